@@ -22,7 +22,9 @@ pub use outbox::Output;
 pub use position::Position;
 pub use replay::LoadError;
 pub use runtime::{Coordinator, Phase};
-pub use state_machine::{CoordinatorError, Marker, RECORD_WORK, Replayed, StateMachine, Turn};
+pub use state_machine::{
+    CoordinatorError, Marker, RECORD_WORK, ReplayError, Replayed, StateMachine, Turn,
+};
 pub use uncommitted::Uncommitted;
 pub use writer::{Append, BatchTooLarge, KeyValue, TransactionalProducer, WriteConfig};
 

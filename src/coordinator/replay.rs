@@ -4,7 +4,7 @@ use base::Offset;
 use bytes::Bytes;
 use records::{Batch, BatchError, Batches, ControlKey, ControlType};
 
-use crate::state_machine::{Marker, Replayed, StateMachine};
+use crate::state_machine::{Marker, ReplayError, Replayed, StateMachine};
 use crate::writer::DECOMPRESSED_BYTES_MAX;
 
 /// Why a log cannot be loaded.
@@ -24,7 +24,7 @@ pub enum LoadError {
         /// The record's offset.
         offset: Offset,
         /// The cause.
-        reason: String,
+        reason: ReplayError,
     },
 }
 

@@ -1,5 +1,6 @@
 //! The interface between the runtime and a coordinator's state machine.
 
+use base::wire::DecodeError;
 use base::{Instant, LeaderEpoch, Now, Offset, ProducerId, Token};
 
 use crate::outbox::Outbox;
@@ -28,8 +29,8 @@ pub trait StateMachine: Sized {
     /// Applies a record while the partition loads.
     ///
     /// # Errors
-    /// An error message if the record cannot be decoded. The load then fails.
-    fn replay(&mut self, record: &Replayed<'_>) -> Result<(), String>;
+    /// If the record cannot be decoded. The load then fails.
+    fn replay(&mut self, record: &Replayed<'_>) -> Result<(), ReplayError>;
 
     /// Applies a transaction marker while the partition loads. `is_committed` says whether the
     /// marker is below the high watermark.
@@ -96,6 +97,25 @@ pub enum CoordinatorError {
     AppendFailed(i16),
     /// The commit timeout passed or a queue is full. The request's writes may still commit.
     TimedOut,
+}
+
+/// Why a state machine rejects a record of its log.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReplayError {
+    /// The key or value does not match its schema.
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    /// A field has a value that no coordinator writes.
+    #[error("invalid {field} {value}")]
+    InvalidField {
+        /// The field's name.
+        field: &'static str,
+        /// The stored value.
+        value: i64,
+    },
+    /// The named field must not be negative.
+    #[error("negative {0}")]
+    Negative(&'static str),
 }
 
 /// A record read from the log.

@@ -29,8 +29,11 @@ impl StateMachine for Sums {
     type Event = u8;
     type Metadata = u8;
 
-    fn replay(&mut self, record: &Replayed<'_>) -> Result<(), String> {
-        let [value] = record.value.ok_or("a tombstone")? else { return Err("too long".into()) };
+    fn replay(&mut self, record: &Replayed<'_>) -> Result<(), ReplayError> {
+        let bytes = record.value.unwrap_or_default();
+        let [value] = bytes else {
+            return Err(ReplayError::InvalidField { field: "length", value: bytes.len() as i64 });
+        };
         self.sums.insert(record.key.to_vec(), *value);
         Ok(())
     }

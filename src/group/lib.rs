@@ -1,54 +1,36 @@
 //! Groups of every type and committed offsets, as records in `__consumer_offsets`.
 //!
 //! [`GroupCoordinator`] is the state machine for one partition of that topic (Kafka's
-//! `GroupMetadataManager`, `ClassicGroup` and `OffsetMetadataManager`). [`coordinator_partition`]
-//! maps a group to its partition.
+//! `GroupCoordinatorShard`). It routes to `OffsetManager` and to `GroupManager`, which has one
+//! component per group type. [`coordinator_partition`] maps a group to its partition.
 //!
 //! Depends on `base`, `protocol`, `metadata`, `acl`, `telemetry` and `coordinator`, and on
 //! `share_state` for the requests to the share coordinator. Deliberately absent: the authorization
 //! of requests, and the delivery of records to share groups.
 
-mod admin;
-mod apply;
 mod assignor;
-mod backlog;
-mod commit;
-mod commit_progress;
+mod classic;
 mod config;
 mod consumer;
 mod counts;
-mod deletion;
-mod dispatch;
-mod expiry;
-mod fetch;
-mod group;
-mod join;
-mod leave;
 mod machine;
+mod manager;
 mod membership;
 mod message;
-mod migration;
 mod offsets;
 mod partitions;
 mod placement;
-mod reason;
-mod rebalance;
 mod record;
 mod report;
 mod share;
-mod share_requests;
 mod streams;
-mod streams_requests;
-mod sweep;
-mod sweeper;
-mod sync;
-mod visible;
+mod turn;
 
-pub use admin::reduce_list_filters;
 pub use assignor::Assignor;
 pub use config::GroupConfig;
 pub use consumer::config::ConsumerConfig;
 pub use machine::GroupCoordinator;
+pub use manager::admin::reduce_list_filters;
 pub use membership::config::{MembershipConfig, Overridable};
 pub use message::{
     GroupCall, GroupReply, GroupRequest, OffsetTransaction, ShareReply, ShareRequest,

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use base::{CompactSort, order_of};
+use base::{CompactSort, TopicId, order_of};
 use protocol::Str;
 
 use crate::assignor::{Partition, TopicNames};
@@ -44,11 +44,16 @@ pub(crate) fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
 /// Groups sorted partitions by topic.
 pub(crate) fn by_topic(
     partitions: impl Iterator<Item = Partition>,
-) -> impl Iterator<Item = (base::TopicId, Vec<i32>)> {
+) -> impl Iterator<Item = (TopicId, Vec<i32>)> {
     let mut partitions = partitions.peekable();
     std::iter::from_fn(move || {
         let topic = partitions.peek()?.0;
         let of_topic = std::iter::from_fn(|| partitions.next_if(|it| it.0 == topic));
         Some((topic, of_topic.map(|(_, index)| index).collect()))
     })
+}
+
+/// The inverse of [`by_topic`].
+pub(crate) fn flatten<'a>(topics: impl Iterator<Item = (TopicId, &'a Vec<i32>)>) -> Vec<Partition> {
+    sorted(topics.flat_map(|(id, indexes)| indexes.iter().map(move |index| (id, *index))))
 }

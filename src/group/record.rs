@@ -1,117 +1,84 @@
-//! Group and offset records, as Kafka 4.4 writes them.
+//! What the records of all group types have in common.
 
-use bytes::Bytes;
-use coordinator::KeyValue;
-use protocol::group_metadata_value::MemberMetadata;
-use protocol::{
-    EncodeError, GroupMetadataKey, GroupMetadataValue, GroupRecord, OffsetCommitKey,
-    OffsetCommitValue, Str,
-};
-
-use crate::group::{Group, Member};
-use crate::offsets::{OffsetAndMetadata, TopicPartition};
-
-/// The version of a group's value.
-const GROUP_VERSION: i16 = 3;
-/// The version of an offset's value.
-const OFFSET_VERSION: i16 = 4;
-/// The only version with an expiry time.
-const OFFSET_VERSION_EXPIRING: i16 = 1;
 /// The longest string in a record.
 pub(crate) const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
-fn group_record(id: &Str, value: Option<GroupMetadataValue>) -> KeyValue {
-    let key = GroupMetadataKey { group: id.clone(), ..Default::default() };
-    let (key, value) = GroupRecord::GroupMetadata(key, value)
-        .encode(GROUP_VERSION)
-        .expect("string lengths were validated");
-    KeyValue { key, value }
-}
+/// Defines `encode` and `decode` for a group type with server-side assignment.
+///
+/// Kafka gives each type its own schemas for the same five records. The arguments are their
+/// `GroupRecord` variants and key types. The calling module converts the values, in `epoch_value`
+/// and `read_epoch` and so on, and its further records, in `own_record` and `read_own`.
+macro_rules! membership_records {
+    (
+        epoch: $epoch:ident($epoch_key:ident),
+        target_epoch: $target_epoch:ident($target_epoch_key:ident),
+        member: $member:ident($member_key:ident),
+        target: $target:ident($target_key:ident),
+        assignment: $assignment:ident($assignment_key:ident),
+    ) => {
+        pub(crate) fn encode(group_id: Str, change: &Change) -> Result<KeyValue, EncodeError> {
+            let record = match change {
+                Change::Epoch(value) => GroupRecord::$epoch(
+                    protocol::$epoch_key { group_id, ..Default::default() },
+                    value.as_ref().map(epoch_value),
+                ),
+                Change::TargetEpoch(value) => GroupRecord::$target_epoch(
+                    protocol::$target_epoch_key { group_id, ..Default::default() },
+                    value.map(|(assignment_epoch, assignment_timestamp)| TargetEpochValue {
+                        assignment_epoch,
+                        assignment_timestamp,
+                        ..Default::default()
+                    }),
+                ),
+                Change::Member(id, value) => GroupRecord::$member(
+                    protocol::$member_key { group_id, member_id: id.clone(), ..Default::default() },
+                    value.as_ref().map(|(instance_id, it)| member_value(instance_id.clone(), it)),
+                ),
+                Change::Target(id, value) => GroupRecord::$target(
+                    protocol::$target_key { group_id, member_id: id.clone(), ..Default::default() },
+                    value.as_deref().map(target_value),
+                ),
+                Change::Assignment(id, value) => GroupRecord::$assignment(
+                    protocol::$assignment_key {
+                        group_id,
+                        member_id: id.clone(),
+                        ..Default::default()
+                    },
+                    value.as_deref().map(assignment_value),
+                ),
+                Change::Own(change) => own_record(group_id, change),
+            };
+            // Every value has only version 0.
+            record.encode(0).map(|(key, value)| KeyValue { key, value })
+        }
 
-/// A group with its members and their assignments.
-pub(crate) fn group_metadata(
-    id: &Str,
-    group: &Group,
-    assignment: impl Fn(&Str, &Member) -> Bytes,
-) -> KeyValue {
-    let protocol = group.protocol_name.as_deref().unwrap_or_default();
-    let member = |(id, member): (&Str, &Member)| MemberMetadata {
-        member_id: id.clone(),
-        group_instance_id: member.instance_id.clone(),
-        client_id: member.client_id.clone(),
-        client_host: member.client_host.clone(),
-        rebalance_timeout: member.rebalance_timeout_ms,
-        session_timeout: member.session_timeout_ms,
-        subscription: member.metadata(protocol),
-        assignment: assignment(id, member),
-        ..Default::default()
+        /// The group id and the change, if the record belongs to this group type.
+        pub(crate) fn decode(record: &GroupRecord) -> Option<(Str, Change)> {
+            let (id, change) = match record {
+                GroupRecord::$epoch(key, value) => {
+                    (&key.group_id, Change::Epoch(value.as_ref().map(read_epoch)))
+                }
+                GroupRecord::$target_epoch(key, value) => {
+                    let value =
+                        value.as_ref().map(|it| (it.assignment_epoch, it.assignment_timestamp));
+                    (&key.group_id, Change::TargetEpoch(value))
+                }
+                GroupRecord::$member(key, value) => {
+                    let value = value.as_ref().map(read_member);
+                    (&key.group_id, Change::Member(key.member_id.clone(), value))
+                }
+                GroupRecord::$target(key, value) => {
+                    let value = value.as_ref().map(read_target);
+                    (&key.group_id, Change::Target(key.member_id.clone(), value))
+                }
+                GroupRecord::$assignment(key, value) => {
+                    let value = value.as_ref().map(read_assignment);
+                    (&key.group_id, Change::Assignment(key.member_id.clone(), value))
+                }
+                other => read_own(other)?,
+            };
+            Some((id.clone(), change))
+        }
     };
-    let value = GroupMetadataValue {
-        protocol_type: group.protocol_type.clone().unwrap_or_default(),
-        generation: group.generation,
-        protocol: group.protocol_name.clone(),
-        leader: group.leader.clone(),
-        current_state_timestamp: group.state_since_ms.unwrap_or(-1),
-        members: group.members().iter().map(member).collect(),
-        ..Default::default()
-    };
-    group_record(id, Some(value))
 }
-
-/// A group that was just created.
-pub(crate) fn new_group_metadata(id: &Str, group: &Group) -> KeyValue {
-    let value = GroupMetadataValue {
-        protocol: None,
-        leader: None,
-        current_state_timestamp: group.state_since_ms.unwrap_or(-1),
-        ..Default::default()
-    };
-    group_record(id, Some(value))
-}
-
-/// A group's tombstone.
-pub(crate) fn group_tombstone(id: &Str) -> KeyValue {
-    group_record(id, None)
-}
-
-fn offset_record(
-    group: &Str,
-    topic_partition: &TopicPartition,
-    value: Option<OffsetCommitValue>,
-    version: i16,
-) -> Result<KeyValue, EncodeError> {
-    let key = OffsetCommitKey {
-        group: group.clone(),
-        topic: topic_partition.0.clone(),
-        partition: topic_partition.1,
-        ..Default::default()
-    };
-    let (key, value) = GroupRecord::OffsetCommit(key, value).encode(version)?;
-    Ok(KeyValue { key, value })
-}
-
-/// A committed offset; an error when its metadata is too long for the version.
-pub(crate) fn offset_commit(
-    group: &Str,
-    topic_partition: &TopicPartition,
-    committed: &OffsetAndMetadata,
-) -> Result<KeyValue, EncodeError> {
-    let value = OffsetCommitValue {
-        offset: committed.offset,
-        leader_epoch: committed.leader_epoch,
-        metadata: committed.metadata.clone(),
-        commit_timestamp: committed.commit_timestamp_ms,
-        expire_timestamp: committed.expire_timestamp_ms.unwrap_or(-1),
-        topic_id: committed.topic_id,
-        ..Default::default()
-    };
-    let expires = committed.expire_timestamp_ms.is_some();
-    let version = if expires { OFFSET_VERSION_EXPIRING } else { OFFSET_VERSION };
-    offset_record(group, topic_partition, Some(value), version)
-}
-
-/// An offset's tombstone.
-pub(crate) fn offset_tombstone(group: &Str, topic_partition: &TopicPartition) -> KeyValue {
-    offset_record(group, topic_partition, None, OFFSET_VERSION)
-        .expect("string lengths were validated")
-}
+pub(crate) use membership_records;

@@ -1,16 +1,15 @@
 //! A coordinator's groups and offsets, for the shard's report.
 
-use std::ops::Bound;
-
 use base::{Offset, PartitionIndex};
 use protocol::Str;
 use telemetry::{CommittedOffset, GroupCounters, GroupReport, Groups};
 
-use crate::admin::CLASSIC;
-use crate::dispatch::TYPES;
-use crate::group::Group;
+use crate::classic::CLASSIC;
+use crate::classic::group::Group;
 use crate::machine::GroupCoordinator;
+use crate::manager::TYPES;
 use crate::membership::any::AnyGroup;
+use crate::offsets::store::behind;
 
 /// What the report of one shard lists.
 const GROUPS_MAX: usize = 2_000;
@@ -35,12 +34,7 @@ type Summary = (&'static str, &'static str, usize);
 impl GroupCoordinator {
     /// The counters since the coordinator was created.
     pub fn counters(&self) -> GroupCounters {
-        GroupCounters {
-            consumer_rebalances: self.consumers.rebalances(),
-            share_rebalances: self.shares.rebalances(),
-            streams_rebalances: self.streams.rebalances(),
-            ..self.counters
-        }
+        self.groups.with_rebalances(self.offsets.counters())
     }
 
     /// Adds the groups from `position` on, until they have used up `budget`, which counts offsets.
@@ -53,7 +47,7 @@ impl GroupCoordinator {
     ) -> Option<ReportPosition> {
         let rest = self.list_groups(position, budget, report);
         if rest.is_none() {
-            report.offsets += self.offsets.count();
+            report.offsets += self.offsets.store().count();
         }
         rest
     }
@@ -66,15 +60,16 @@ impl GroupCoordinator {
     ) -> Option<ReportPosition> {
         while report.listed.len() < GROUPS_MAX {
             let last = position.last_listed.as_ref();
-            let typed = self.typed().into_iter().filter_map(|it| it.list_committed(last).next());
+            let typed =
+                self.groups.typed().into_iter().filter_map(|it| it.list_committed(last).next());
             let classic = self.classic_after(last).next();
             let id = typed.map(|(id, _)| id).chain(classic.map(|(id, _)| id)).min()?;
             if *budget == 0 {
                 return Some(position);
             }
-            let (kind, state, members) = match self.groups.get(id) {
+            let (kind, state, members) = match self.groups.classic().get(id) {
                 Some(group) => self.classic_summary(group),
-                None => summary(self.find_committed(id)?),
+                None => summary(self.groups.find_committed(id)?),
             };
             let offsets = self.report_offsets(id, budget, report);
             *budget = budget.saturating_sub(GROUP_COST + members / VISITS_PER_OFFSET);
@@ -116,7 +111,7 @@ impl GroupCoordinator {
         index: usize,
         after: Option<&Str>,
     ) -> Box<dyn Iterator<Item = (&Str, Summary)> + '_> {
-        match self.typed().get(index) {
+        match self.groups.typed().get(index) {
             Some(groups) => Box::new(groups.list_committed(after).map(|it| (it.0, summary(it.1)))),
             None => {
                 Box::new(self.classic_after(after).map(|it| (it.0, self.classic_summary(it.1))))
@@ -125,12 +120,11 @@ impl GroupCoordinator {
     }
 
     fn classic_after(&self, id: Option<&Str>) -> impl Iterator<Item = (&Str, &Group)> + use<'_> {
-        self.groups
-            .range::<Str, _>((id.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+        self.groups.classic().latest().range::<Str, _>(behind(id))
     }
 
     fn classic_summary(&self, group: &Group) -> Summary {
-        (CLASSIC, self.visible.state(group).name(), group.members().len())
+        (CLASSIC, self.groups.classic().committed_state(group).name(), group.members().len())
     }
 
     fn report_offsets(
@@ -139,7 +133,7 @@ impl GroupCoordinator {
         budget: &mut usize,
         report: &mut Groups,
     ) -> Vec<CommittedOffset> {
-        if let Some(group) = self.shares.committed().get(id) {
+        if let Some(group) = self.groups.shares().committed().get(id) {
             let topics = &group.own().partitions().initialized;
             *budget = budget.saturating_sub(topics.len());
             let count = topics.values().map(|(_, indexes)| indexes.len()).sum();
@@ -147,7 +141,7 @@ impl GroupCoordinator {
             let listed = &mut report.share_partitions_listed;
             return all_or_none(count, each, budget, listed).unwrap_or_default();
         }
-        let Some(offsets) = self.offsets.of(id) else { return Vec::new() };
+        let Some(offsets) = self.offsets.store().of(id) else { return Vec::new() };
         let each = offsets.iter().map(|((topic, index), value)| (topic, *index, value.offset));
         let listed = all_or_none(offsets.len(), each, budget, &mut report.offsets_listed);
         report.offsets_omitted += if listed.is_none() { offsets.len() as u64 } else { 0 };

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use base::{Instant, LeaderEpoch, Offset, Token};
-use coordinator::{CoordinatorError, Position, Replayed, StateMachine};
+use coordinator::{CoordinatorError, Position, ReplayError, Replayed, StateMachine};
 use metadata::{Image, TopicChange};
 use protocol::ErrorCode;
 
@@ -104,7 +104,7 @@ impl StateMachine for ShareCoordinator {
     type Event = Infallible;
     type Metadata = Image;
 
-    fn replay(&mut self, replayed: &Replayed<'_>) -> Result<(), String> {
+    fn replay(&mut self, replayed: &Replayed<'_>) -> Result<(), ReplayError> {
         if let Some((key, change)) = record::decode(replayed.key, replayed.value)? {
             self.store.replay(key, change, replayed.offset);
         }

@@ -2,7 +2,7 @@
 
 use base::{LeaderEpoch, Offset, PartitionIndex};
 use bytes::Bytes;
-use coordinator::KeyValue;
+use coordinator::{KeyValue, ReplayError};
 use protocol::{
     ShareRecord, ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue,
 };
@@ -28,9 +28,9 @@ pub(crate) fn encode(key: &ShareKey, change: &Change) -> KeyValue {
 pub(crate) fn decode(
     key: &[u8],
     value: Option<&[u8]>,
-) -> Result<Option<(ShareKey, Change)>, String> {
+) -> Result<Option<(ShareKey, Change)>, ReplayError> {
     let (key, value) = (Bytes::copy_from_slice(key), value.map(Bytes::copy_from_slice));
-    let record = ShareRecord::decode(&key, value.as_ref()).map_err(|error| error.to_string())?;
+    let record = ShareRecord::decode(&key, value.as_ref())?;
     let (group, topic, partition, change) = match record {
         ShareRecord::ShareSnapshot(key, value) => {
             let change = value.map(snapshot).map_or(Change::Tombstone, Change::Snapshot);

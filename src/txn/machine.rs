@@ -1,7 +1,7 @@
 //! Carries out the decisions of `rules`: records, markers, responses and timers.
 
 use base::{Duration, Instant, SortedSet, Timers, Token};
-use coordinator::{CoordinatorError, Position, Replayed, StateMachine};
+use coordinator::{CoordinatorError, Position, ReplayError, Replayed, StateMachine};
 use metadata::Image;
 use protocol::{ErrorCode, Str};
 use tracing::{debug, info, warn};
@@ -234,7 +234,7 @@ impl StateMachine for TransactionCoordinator {
     type Event = MarkersWritten;
     type Metadata = Image;
 
-    fn replay(&mut self, record: &Replayed<'_>) -> Result<(), String> {
+    fn replay(&mut self, record: &Replayed<'_>) -> Result<(), ReplayError> {
         self.has_uncommitted_tail |= !record.is_committed;
         if let Some((id, transaction)) = record::decode(record.key, record.value)? {
             self.store.replace(id, transaction);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::{PartitionIndex, ProducerEpoch, ProducerId, TopicPartition};
 use bytes::Bytes;
-use coordinator::KeyValue;
+use coordinator::{KeyValue, ReplayError};
 use protocol::transaction_log_value::PartitionsSchema;
 use protocol::{Str, TransactionLogKey, TransactionLogValue, TransactionRecord};
 
@@ -31,10 +31,9 @@ pub(crate) fn encode(
 pub(crate) fn decode(
     key: &[u8],
     value: Option<&[u8]>,
-) -> Result<Option<(Str, Option<Transaction>)>, String> {
+) -> Result<Option<(Str, Option<Transaction>)>, ReplayError> {
     let (key, value) = (Bytes::copy_from_slice(key), value.map(Bytes::copy_from_slice));
-    let record =
-        TransactionRecord::decode(&key, value.as_ref()).map_err(|error| error.to_string())?;
+    let record = TransactionRecord::decode(&key, value.as_ref())?;
     let TransactionRecord::TransactionLog(key, value) = record else { return Ok(None) };
     Ok(Some((key.transactional_id, value.map(from_value).transpose()?)))
 }
@@ -63,12 +62,13 @@ fn to_value(transaction: &Transaction, has_tags: bool) -> TransactionLogValue {
     value
 }
 
-fn from_value(value: TransactionLogValue) -> Result<Transaction, String> {
-    let state = State::from_code(value.transaction_status)
+fn from_value(value: TransactionLogValue) -> Result<Transaction, ReplayError> {
+    let status = value.transaction_status;
+    let state = State::from_code(status)
         .filter(|state| !matches!(state, State::Dead | State::PrepareEpochFence))
-        .ok_or_else(|| format!("invalid transaction status {}", value.transaction_status))?;
+        .ok_or(ReplayError::InvalidField { field: "transaction status", value: status.into() })?;
     if value.producer_id < 0 || value.producer_epoch < 0 {
-        return Err("negative producer id or epoch".to_owned());
+        return Err(ReplayError::Negative("producer id or epoch"));
     }
     let is_active = state == State::Ongoing || state.is_prepared();
     let topics = value.transaction_partitions.filter(|_| is_active).unwrap_or_default();

@@ -11,7 +11,8 @@ use broker_core::mail::Requester;
 use broker_core::replicas::{CoordinatorLog, LoadRead, PartitionEvent};
 use bytes::Bytes;
 use coordinator::{
-    Append, CoordinatorError, KeyValue, Position, Replayed, StateMachine, Turn, WriteConfig,
+    Append, CoordinatorError, KeyValue, Position, ReplayError, Replayed, StateMachine, Turn,
+    WriteConfig,
 };
 use intercom::{CoordinatorRequest, PartitionKey};
 use metadata::Image;
@@ -39,7 +40,7 @@ impl StateMachine for Counter {
     type Event = ();
     type Metadata = Image;
 
-    fn replay(&mut self, _: &Replayed<'_>) -> Result<(), String> {
+    fn replay(&mut self, _: &Replayed<'_>) -> Result<(), ReplayError> {
         self.0.push(Position::default());
         Ok(())
     }

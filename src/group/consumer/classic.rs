@@ -15,22 +15,21 @@ use super::convert::{read_member, write_assignment};
 use super::group::{ClassicDetails, ConsumerGroup};
 use super::manager::ConsumerGroups;
 use crate::assignor::Partition;
-use crate::group::{CONSUMER_PROTOCOL, Member};
+use crate::classic::group::CONSUMER_PROTOCOL;
+use crate::classic::join::Join;
 use crate::membership::assignment::{Assignment, MemberState};
 use crate::membership::groups::Context;
 use crate::membership::sessions::RebalanceTimer;
 use crate::message::{JOIN_VERSION_ID_REQUIRED, join_error};
 
-/// Handles JoinGroup. `id` is empty for a new member.
+/// Handles JoinGroup. The member id is empty for a new member.
 pub(crate) fn join(
     groups: &mut ConsumerGroups,
     cx: Context<'_>,
     random: &mut Random,
-    version: i16,
-    id: &Str,
-    protocol_type: &str,
-    member: &Member,
+    join: &Join,
 ) -> Result<JoinGroupResponse, ErrorCode> {
+    let Join { member_id: id, protocol_type, as_member: member, .. } = join;
     let (group, config) = (groups.group(cx), groups.config());
     let instance_id = member.instance_id.as_ref();
     if !config.allows_upgrade && !config.allows_downgrade {
@@ -45,7 +44,7 @@ pub(crate) fn join(
     }
     let is_new = id.is_empty();
     let id = if is_new { Uuid::random(random).to_string().into() } else { id.clone() };
-    if is_new && instance_id.is_none() && version >= JOIN_VERSION_ID_REQUIRED {
+    if is_new && instance_id.is_none() && join.version >= JOIN_VERSION_ID_REQUIRED {
         return Ok(join_error(id, ErrorCode::MEMBER_ID_REQUIRED));
     }
     if !is_new && instance_id.is_some() {

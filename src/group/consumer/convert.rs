@@ -12,7 +12,7 @@ use protocol::{
 
 use super::group::{Change, ClassicDetails, ConsumerGroup, Details, Subscription};
 use crate::assignor::Partition;
-use crate::group::{CONSUMER_PROTOCOL, Group, GroupState, Member};
+use crate::classic::group::{CONSUMER_PROTOCOL, Group, GroupState, Member};
 use crate::membership::assignment::Assignment;
 use crate::membership::metadata_hash::metadata_hash;
 use crate::partitions::{by_topic, sorted, topic_names};

@@ -8,15 +8,11 @@ use protocol::consumer_group_current_member_assignment_value::TopicPartitions;
 use protocol::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
 use protocol::consumer_group_target_assignment_member_value::TopicPartition;
 use protocol::{
-    ConsumerGroupCurrentMemberAssignmentKey as AssignmentKey,
     ConsumerGroupCurrentMemberAssignmentValue as AssignmentValue,
-    ConsumerGroupMemberMetadataKey as MemberKey, ConsumerGroupMemberMetadataValue as MemberValue,
-    ConsumerGroupMetadataKey as EpochKey, ConsumerGroupMetadataValue as EpochValue,
+    ConsumerGroupMemberMetadataValue as MemberValue, ConsumerGroupMetadataValue as EpochValue,
     ConsumerGroupPartitionMetadataKey, ConsumerGroupRegularExpressionKey as RegexKey,
     ConsumerGroupRegularExpressionValue as RegexValue,
-    ConsumerGroupTargetAssignmentMemberKey as TargetKey,
     ConsumerGroupTargetAssignmentMemberValue as TargetValue,
-    ConsumerGroupTargetAssignmentMetadataKey as TargetEpochKey,
     ConsumerGroupTargetAssignmentMetadataValue as TargetEpochValue, EncodeError, GroupRecord, Str,
 };
 
@@ -24,95 +20,52 @@ use super::group::{Change, ClassicDetails, ConsumerChange, Details, Resolved, Su
 use crate::assignor::Partition;
 use crate::membership::assignment::{Assignment, MemberState};
 use crate::message::own;
-use crate::partitions::{by_topic, sorted, topic_names};
+use crate::partitions::{by_topic, flatten, sorted, topic_names};
+use crate::record::membership_records;
 
-/// Every value has only this version.
-const VERSION: i16 = 0;
-
-pub(crate) fn encode(group_id: Str, change: &Change) -> Result<KeyValue, EncodeError> {
-    let record = match change {
-        Change::Epoch(value) => GroupRecord::ConsumerGroupMetadata(
-            EpochKey { group_id, ..Default::default() },
-            value.map(|(epoch, metadata_hash, ())| EpochValue {
-                epoch,
-                metadata_hash,
-                ..Default::default()
-            }),
-        ),
-        Change::TargetEpoch(value) => GroupRecord::ConsumerGroupTargetAssignmentMetadata(
-            TargetEpochKey { group_id, ..Default::default() },
-            value.map(|(assignment_epoch, assignment_timestamp)| TargetEpochValue {
-                assignment_epoch,
-                assignment_timestamp,
-                ..Default::default()
-            }),
-        ),
-        Change::Member(id, value) => GroupRecord::ConsumerGroupMemberMetadata(
-            MemberKey { group_id, member_id: id.clone(), ..Default::default() },
-            value.as_ref().map(|(instance_id, details)| member_value(instance_id.clone(), details)),
-        ),
-        Change::Target(id, value) => GroupRecord::ConsumerGroupTargetAssignmentMember(
-            TargetKey { group_id, member_id: id.clone(), ..Default::default() },
-            value.as_deref().map(target_value),
-        ),
-        Change::Assignment(id, value) => GroupRecord::ConsumerGroupCurrentMemberAssignment(
-            AssignmentKey { group_id, member_id: id.clone(), ..Default::default() },
-            value.as_deref().map(assignment_value),
-        ),
-        Change::Own(ConsumerChange::Regex(regex, value)) => {
-            GroupRecord::ConsumerGroupRegularExpression(
-                RegexKey { group_id, regular_expression: regex.clone(), ..Default::default() },
-                value.as_ref().map(|it| RegexValue {
-                    topics: it.topics.to_vec(),
-                    version: it.metadata_offset,
-                    timestamp: it.timestamp_ms,
-                    ..Default::default()
-                }),
-            )
-        }
-        Change::Own(ConsumerChange::PartitionMetadataTombstone) => {
-            GroupRecord::ConsumerGroupPartitionMetadata(
-                ConsumerGroupPartitionMetadataKey { group_id, ..Default::default() },
-                None,
-            )
-        }
-    };
-    record.encode(VERSION).map(|(key, value)| KeyValue { key, value })
+membership_records! {
+    epoch: ConsumerGroupMetadata(ConsumerGroupMetadataKey),
+    target_epoch: ConsumerGroupTargetAssignmentMetadata(ConsumerGroupTargetAssignmentMetadataKey),
+    member: ConsumerGroupMemberMetadata(ConsumerGroupMemberMetadataKey),
+    target: ConsumerGroupTargetAssignmentMember(ConsumerGroupTargetAssignmentMemberKey),
+    assignment: ConsumerGroupCurrentMemberAssignment(ConsumerGroupCurrentMemberAssignmentKey),
 }
 
-/// The group id and the change, if the record holds state of a consumer group.
-pub(crate) fn decode(record: &GroupRecord) -> Option<(Str, Change)> {
-    let (id, change) = match record {
-        GroupRecord::ConsumerGroupMetadata(key, value) => {
-            let value = value.as_ref().map(|it| (it.epoch, it.metadata_hash, ()));
-            (&key.group_id, Change::Epoch(value))
-        }
-        GroupRecord::ConsumerGroupTargetAssignmentMetadata(key, value) => {
-            let value = value.as_ref().map(|it| (it.assignment_epoch, it.assignment_timestamp));
-            (&key.group_id, Change::TargetEpoch(value))
-        }
-        GroupRecord::ConsumerGroupMemberMetadata(key, value) => {
-            (&key.group_id, Change::Member(key.member_id.clone(), value.as_ref().map(read_member)))
-        }
-        GroupRecord::ConsumerGroupTargetAssignmentMember(key, value) => {
-            (&key.group_id, Change::Target(key.member_id.clone(), value.as_ref().map(read_target)))
-        }
-        GroupRecord::ConsumerGroupCurrentMemberAssignment(key, value) => {
-            let value = value.as_ref().map(read_assignment);
-            (&key.group_id, Change::Assignment(key.member_id.clone(), value))
-        }
-        GroupRecord::ConsumerGroupRegularExpression(key, value) => {
-            let value = value.as_ref().map(|it| Resolved {
-                topics: topic_names(&it.topics),
-                metadata_offset: it.version,
-                timestamp_ms: it.timestamp,
-            });
-            let regex = key.regular_expression.clone();
-            (&key.group_id, Change::Own(ConsumerChange::Regex(regex, value)))
-        }
-        _ => return None,
-    };
-    Some((id.clone(), change))
+fn own_record(group_id: Str, change: &ConsumerChange) -> GroupRecord {
+    match change {
+        ConsumerChange::Regex(regex, value) => GroupRecord::ConsumerGroupRegularExpression(
+            RegexKey { group_id, regular_expression: regex.clone(), ..Default::default() },
+            value.as_ref().map(|it| RegexValue {
+                topics: it.topics.to_vec(),
+                version: it.metadata_offset,
+                timestamp: it.timestamp_ms,
+                ..Default::default()
+            }),
+        ),
+        ConsumerChange::PartitionMetadataTombstone => GroupRecord::ConsumerGroupPartitionMetadata(
+            ConsumerGroupPartitionMetadataKey { group_id, ..Default::default() },
+            None,
+        ),
+    }
+}
+
+fn read_own(record: &GroupRecord) -> Option<(&Str, Change)> {
+    let GroupRecord::ConsumerGroupRegularExpression(key, value) = record else { return None };
+    let value = value.as_ref().map(|it| Resolved {
+        topics: topic_names(&it.topics),
+        metadata_offset: it.version,
+        timestamp_ms: it.timestamp,
+    });
+    let regex = key.regular_expression.clone();
+    Some((&key.group_id, Change::Own(ConsumerChange::Regex(regex, value))))
+}
+
+fn epoch_value(&(epoch, metadata_hash, ()): &(i32, i64, ())) -> EpochValue {
+    EpochValue { epoch, metadata_hash, ..Default::default() }
+}
+
+fn read_epoch(value: &EpochValue) -> (i32, i64, ()) {
+    (value.epoch, value.metadata_hash, ())
 }
 
 fn member_value(instance_id: Option<Str>, details: &Details) -> MemberValue {
@@ -169,8 +122,7 @@ fn target_value(target: &[Partition]) -> TargetValue {
 }
 
 fn read_target(value: &TargetValue) -> Arc<[Partition]> {
-    let topics = value.topic_partitions.iter();
-    sorted(topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index)))).into()
+    flatten(value.topic_partitions.iter().map(|it| (it.topic_id, &it.partitions))).into()
 }
 
 fn assignment_value(assignment: &Assignment<Partition>) -> AssignmentValue {
@@ -203,14 +155,8 @@ fn read_assignment(value: &AssignmentValue) -> Arc<Assignment<Partition>> {
             topic.partitions.iter().map(|index| (topic.topic_id, *index)).zip(epochs)
         }))
     };
-    let state = match value.state {
-        0 => MemberState::Stable,
-        1 => MemberState::Unrevoked,
-        // An unknown state is also reconciled at the next heartbeat.
-        _ => MemberState::Unreleased,
-    };
     Arc::new(Assignment {
-        state,
+        state: MemberState::from_code(value.state),
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         assigned: owned(&value.assigned_partitions),

@@ -22,6 +22,17 @@ pub(crate) enum MemberState {
     Unreleased = 2,
 }
 
+impl MemberState {
+    pub(crate) fn from_code(code: i8) -> Self {
+        match code {
+            0 => Self::Stable,
+            1 => Self::Unrevoked,
+            // An unknown state is also reconciled at the next heartbeat.
+            _ => Self::Unreleased,
+        }
+    }
+}
+
 /// What a member owns. Both lists are sorted and give the epoch at which it got each partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Assignment<P> {

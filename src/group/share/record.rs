@@ -2,21 +2,17 @@
 
 use std::sync::Arc;
 
-use base::{SortedMap, TopicId};
+use base::SortedMap;
 use coordinator::KeyValue;
 use protocol::share_group_current_member_assignment_value::TopicPartitions;
 use protocol::share_group_state_partition_metadata_value::{TopicInfo, TopicPartitionsInfo};
 use protocol::share_group_target_assignment_member_value::TopicPartition;
 use protocol::{
-    EncodeError, GroupRecord, ShareGroupCurrentMemberAssignmentKey as AssignmentKey,
-    ShareGroupCurrentMemberAssignmentValue as AssignmentValue,
-    ShareGroupMemberMetadataKey as MemberKey, ShareGroupMemberMetadataValue as MemberValue,
-    ShareGroupMetadataKey as EpochKey, ShareGroupMetadataValue as EpochValue,
+    EncodeError, GroupRecord, ShareGroupCurrentMemberAssignmentValue as AssignmentValue,
+    ShareGroupMemberMetadataValue as MemberValue, ShareGroupMetadataValue as EpochValue,
     ShareGroupStatePartitionMetadataKey as StateKey,
     ShareGroupStatePartitionMetadataValue as StateValue,
-    ShareGroupTargetAssignmentMemberKey as TargetKey,
     ShareGroupTargetAssignmentMemberValue as TargetValue,
-    ShareGroupTargetAssignmentMetadataKey as TargetEpochKey,
     ShareGroupTargetAssignmentMetadataValue as TargetEpochValue, Str,
 };
 
@@ -25,83 +21,36 @@ use super::state::{ByTopic, StatePartitions};
 use crate::assignor::Partition;
 use crate::membership::assignment::Assignment;
 use crate::message::own;
-use crate::partitions::{by_topic, sorted, topic_names};
+use crate::partitions::{by_topic, flatten, topic_names};
+use crate::record::membership_records;
 
-/// Every value has only this version.
-const VERSION: i16 = 0;
-
-pub(crate) fn encode(group_id: Str, change: &Change) -> Result<KeyValue, EncodeError> {
-    let record = match change {
-        Change::Epoch(value) => GroupRecord::ShareGroupMetadata(
-            EpochKey { group_id, ..Default::default() },
-            value.map(|(epoch, metadata_hash, ())| EpochValue {
-                epoch,
-                metadata_hash,
-                ..Default::default()
-            }),
-        ),
-        Change::TargetEpoch(value) => GroupRecord::ShareGroupTargetAssignmentMetadata(
-            TargetEpochKey { group_id, ..Default::default() },
-            value.map(|(assignment_epoch, assignment_timestamp)| TargetEpochValue {
-                assignment_epoch,
-                assignment_timestamp,
-                ..Default::default()
-            }),
-        ),
-        Change::Member(id, value) => GroupRecord::ShareGroupMemberMetadata(
-            MemberKey { group_id, member_id: id.clone(), ..Default::default() },
-            value.as_ref().map(|(_, details)| member_value(details)),
-        ),
-        Change::Target(id, value) => GroupRecord::ShareGroupTargetAssignmentMember(
-            TargetKey { group_id, member_id: id.clone(), ..Default::default() },
-            value.as_deref().map(target_value),
-        ),
-        Change::Assignment(id, value) => GroupRecord::ShareGroupCurrentMemberAssignment(
-            AssignmentKey { group_id, member_id: id.clone(), ..Default::default() },
-            value.as_deref().map(assignment_value),
-        ),
-        Change::Own(value) => GroupRecord::ShareGroupStatePartitionMetadata(
-            StateKey { group_id, ..Default::default() },
-            value.as_deref().map(state_value),
-        ),
-    };
-    record.encode(VERSION).map(|(key, value)| KeyValue { key, value })
+membership_records! {
+    epoch: ShareGroupMetadata(ShareGroupMetadataKey),
+    target_epoch: ShareGroupTargetAssignmentMetadata(ShareGroupTargetAssignmentMetadataKey),
+    member: ShareGroupMemberMetadata(ShareGroupMemberMetadataKey),
+    target: ShareGroupTargetAssignmentMember(ShareGroupTargetAssignmentMemberKey),
+    assignment: ShareGroupCurrentMemberAssignment(ShareGroupCurrentMemberAssignmentKey),
 }
 
-/// The group id and the change, if the record holds state of a share group.
-pub(crate) fn decode(record: &GroupRecord) -> Option<(Str, Change)> {
-    let (id, change) = match record {
-        GroupRecord::ShareGroupMetadata(key, value) => {
-            let value = value.as_ref().map(|it| (it.epoch, it.metadata_hash, ()));
-            (&key.group_id, Change::Epoch(value))
-        }
-        GroupRecord::ShareGroupTargetAssignmentMetadata(key, value) => {
-            let value = value.as_ref().map(|it| (it.assignment_epoch, it.assignment_timestamp));
-            (&key.group_id, Change::TargetEpoch(value))
-        }
-        GroupRecord::ShareGroupMemberMetadata(key, value) => {
-            let value = value.as_ref().map(|it| (None, read_member(it)));
-            (&key.group_id, Change::Member(key.member_id.clone(), value))
-        }
-        GroupRecord::ShareGroupTargetAssignmentMember(key, value) => {
-            let value = value.as_ref().map(|it| {
-                flatten(it.topic_partitions.iter().map(|it| (it.topic_id, &it.partitions))).into()
-            });
-            (&key.group_id, Change::Target(key.member_id.clone(), value))
-        }
-        GroupRecord::ShareGroupCurrentMemberAssignment(key, value) => {
-            let value = value.as_ref().map(read_assignment);
-            (&key.group_id, Change::Assignment(key.member_id.clone(), value))
-        }
-        GroupRecord::ShareGroupStatePartitionMetadata(key, value) => {
-            (&key.group_id, Change::Own(value.as_ref().map(read_state)))
-        }
-        _ => return None,
-    };
-    Some((id.clone(), change))
+fn own_record(group_id: Str, state: &Option<Arc<StatePartitions>>) -> GroupRecord {
+    let key = StateKey { group_id, ..Default::default() };
+    GroupRecord::ShareGroupStatePartitionMetadata(key, state.as_deref().map(state_value))
 }
 
-fn member_value(details: &Details) -> MemberValue {
+fn read_own(record: &GroupRecord) -> Option<(&Str, Change)> {
+    let GroupRecord::ShareGroupStatePartitionMetadata(key, value) = record else { return None };
+    Some((&key.group_id, Change::Own(value.as_ref().map(read_state))))
+}
+
+fn epoch_value(&(epoch, metadata_hash, ()): &(i32, i64, ())) -> EpochValue {
+    EpochValue { epoch, metadata_hash, ..Default::default() }
+}
+
+fn read_epoch(value: &EpochValue) -> (i32, i64, ()) {
+    (value.epoch, value.metadata_hash, ())
+}
+
+fn member_value(_instance_id: Option<Str>, details: &Details) -> MemberValue {
     MemberValue {
         rack_id: details.rack_id.clone(),
         client_id: details.client_id.clone(),
@@ -112,13 +61,14 @@ fn member_value(details: &Details) -> MemberValue {
 }
 
 /// Copies the fields, because the record also holds the member's own list of topic names.
-fn read_member(value: &MemberValue) -> Arc<Details> {
-    Arc::new(Details {
+fn read_member(value: &MemberValue) -> (Option<Str>, Arc<Details>) {
+    let details = Details {
         rack_id: value.rack_id.as_ref().map(own),
         client_id: own(&value.client_id),
         client_host: own(&value.client_host),
         topics: topic_names(&value.subscribed_topic_names),
-    })
+    };
+    (None, Arc::new(details))
 }
 
 fn target_value(target: &[Partition]) -> TargetValue {
@@ -128,6 +78,10 @@ fn target_value(target: &[Partition]) -> TargetValue {
         ..Default::default()
     });
     TargetValue { topic_partitions: topics.collect(), ..Default::default() }
+}
+
+fn read_target(value: &TargetValue) -> Arc<[Partition]> {
+    flatten(value.topic_partitions.iter().map(|it| (it.topic_id, &it.partitions))).into()
 }
 
 fn assignment_value(assignment: &Assignment<Partition>) -> AssignmentValue {
@@ -184,8 +138,4 @@ fn read_state(value: &StateValue) -> Arc<StatePartitions> {
         initialized: value.initialized_topics.iter().map(topic).collect(),
         deleting: deleting.collect(),
     })
-}
-
-fn flatten<'a>(topics: impl Iterator<Item = (TopicId, &'a Vec<i32>)>) -> Vec<Partition> {
-    sorted(topics.flat_map(|(id, indexes)| indexes.iter().map(move |index| (id, *index))))
 }

@@ -9,13 +9,9 @@ use protocol::streams_group_member_metadata_value::{Endpoint, KeyValue as Tag};
 use protocol::streams_group_metadata_value::LastAssignmentConfig;
 use protocol::streams_group_target_assignment_member_value::TaskIds as TargetTasks;
 use protocol::{
-    EncodeError, GroupRecord, Str, StreamsGroupCurrentMemberAssignmentKey as AssignmentKey,
-    StreamsGroupCurrentMemberAssignmentValue as AssignmentValue,
-    StreamsGroupMemberMetadataKey as MemberKey, StreamsGroupMemberMetadataValue as MemberValue,
-    StreamsGroupMetadataKey as EpochKey, StreamsGroupMetadataValue as EpochValue,
-    StreamsGroupTargetAssignmentMemberKey as TargetKey,
+    EncodeError, GroupRecord, Str, StreamsGroupCurrentMemberAssignmentValue as AssignmentValue,
+    StreamsGroupMemberMetadataValue as MemberValue, StreamsGroupMetadataValue as EpochValue,
     StreamsGroupTargetAssignmentMemberValue as TargetValue,
-    StreamsGroupTargetAssignmentMetadataKey as TargetEpochKey,
     StreamsGroupTargetAssignmentMetadataValue as TargetEpochValue,
     StreamsGroupTopologyKey as TopologyKey,
 };
@@ -25,74 +21,29 @@ use super::task::{ROLES, Role, Task, by_role, from_roles};
 use super::topology::Topology;
 use crate::membership::assignment::{Assignment, MemberState};
 use crate::partitions::sorted;
+use crate::record::membership_records;
 
-/// Every value has only this version.
-const VERSION: i16 = 0;
 /// Streams groups number the member states from one.
 const FIRST_STATE: i8 = 1;
 
-pub(crate) fn encode(group_id: Str, change: &Change) -> Result<KeyValue, EncodeError> {
-    let record = match change {
-        Change::Epoch(value) => GroupRecord::StreamsGroupMetadata(
-            EpochKey { group_id, ..Default::default() },
-            value.as_ref().map(epoch_value),
-        ),
-        Change::TargetEpoch(value) => GroupRecord::StreamsGroupTargetAssignmentMetadata(
-            TargetEpochKey { group_id, ..Default::default() },
-            value.map(|(assignment_epoch, assignment_timestamp)| TargetEpochValue {
-                assignment_epoch,
-                assignment_timestamp,
-                ..Default::default()
-            }),
-        ),
-        Change::Member(id, value) => GroupRecord::StreamsGroupMemberMetadata(
-            MemberKey { group_id, member_id: id.clone(), ..Default::default() },
-            value.as_ref().map(|(instance_id, details)| member_value(instance_id.clone(), details)),
-        ),
-        Change::Target(id, value) => GroupRecord::StreamsGroupTargetAssignmentMember(
-            TargetKey { group_id, member_id: id.clone(), ..Default::default() },
-            value.as_deref().map(target_value),
-        ),
-        Change::Assignment(id, value) => GroupRecord::StreamsGroupCurrentMemberAssignment(
-            AssignmentKey { group_id, member_id: id.clone(), ..Default::default() },
-            value.as_deref().map(assignment_value),
-        ),
-        Change::Own(topology) => GroupRecord::StreamsGroupTopology(
-            TopologyKey { group_id, ..Default::default() },
-            topology.as_deref().map(Topology::to_record),
-        ),
-    };
-    record.encode(VERSION).map(|(key, value)| KeyValue { key, value })
+membership_records! {
+    epoch: StreamsGroupMetadata(StreamsGroupMetadataKey),
+    target_epoch: StreamsGroupTargetAssignmentMetadata(StreamsGroupTargetAssignmentMetadataKey),
+    member: StreamsGroupMemberMetadata(StreamsGroupMemberMetadataKey),
+    target: StreamsGroupTargetAssignmentMember(StreamsGroupTargetAssignmentMemberKey),
+    assignment: StreamsGroupCurrentMemberAssignment(StreamsGroupCurrentMemberAssignmentKey),
 }
 
-/// The group id and the change, if the record holds state of a streams group.
-pub(crate) fn decode(record: &GroupRecord) -> Option<(Str, Change)> {
-    let (group_id, change) = match record {
-        GroupRecord::StreamsGroupMetadata(key, value) => {
-            (&key.group_id, Change::Epoch(value.as_ref().map(read_epoch)))
-        }
-        GroupRecord::StreamsGroupTargetAssignmentMetadata(key, value) => {
-            let value = value.as_ref().map(|it| (it.assignment_epoch, it.assignment_timestamp));
-            (&key.group_id, Change::TargetEpoch(value))
-        }
-        GroupRecord::StreamsGroupMemberMetadata(key, value) => {
-            (&key.group_id, Change::Member(key.member_id.clone(), value.as_ref().map(read_member)))
-        }
-        GroupRecord::StreamsGroupTargetAssignmentMember(key, value) => {
-            (&key.group_id, Change::Target(key.member_id.clone(), value.as_ref().map(read_target)))
-        }
-        GroupRecord::StreamsGroupCurrentMemberAssignment(key, value) => {
-            let value = value.as_ref().map(read_assignment);
-            (&key.group_id, Change::Assignment(key.member_id.clone(), value))
-        }
-        GroupRecord::StreamsGroupTopology(key, value) => {
-            let topology =
-                value.as_ref().map(|it| Topology::new(it.epoch, it.subtopologies.iter().cloned()));
-            (&key.group_id, Change::Own(topology.map(Arc::new)))
-        }
-        _ => return None,
-    };
-    Some((group_id.clone(), change))
+fn own_record(group_id: Str, topology: &Option<Arc<Topology>>) -> GroupRecord {
+    let key = TopologyKey { group_id, ..Default::default() };
+    GroupRecord::StreamsGroupTopology(key, topology.as_deref().map(Topology::to_record))
+}
+
+fn read_own(record: &GroupRecord) -> Option<(&Str, Change)> {
+    let GroupRecord::StreamsGroupTopology(key, value) = record else { return None };
+    let topology =
+        value.as_ref().map(|it| Topology::new(it.epoch, it.subtopologies.iter().cloned()));
+    Some((&key.group_id, Change::Own(topology.map(Arc::new))))
 }
 
 fn epoch_value((epoch, metadata_hash, details): &(i32, i64, EpochDetails)) -> EpochValue {
@@ -218,14 +169,8 @@ fn read_assignment(value: &AssignmentValue) -> Arc<Assignment<Task>> {
             entry.partitions.iter().map(task).zip(epochs.chain(std::iter::repeat(fallback)))
         }))
     };
-    let state = match value.state.wrapping_sub(FIRST_STATE) {
-        0 => MemberState::Stable,
-        1 => MemberState::Unrevoked,
-        // An unknown state is also reconciled at the next heartbeat.
-        _ => MemberState::Unreleased,
-    };
     Arc::new(Assignment {
-        state,
+        state: MemberState::from_code(value.state.wrapping_sub(FIRST_STATE)),
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         assigned: owned([&value.active_tasks, &value.standby_tasks, &value.warmup_tasks]),

@@ -7,7 +7,7 @@ use coordinator::RECORD_WORK;
 use super::consumer::add_partitions;
 use super::transactions::{end, in_transaction};
 use super::*;
-use crate::backlog::{OFFSET_WORK, OFFSETS_PER_SLICE};
+use crate::offsets::backlog::{OFFSET_WORK, OFFSETS_PER_SLICE};
 
 const COUNT: usize = 3 * OFFSETS_PER_SLICE + 7;
 const LAST: i32 = COUNT as i32 - 1;
@@ -29,7 +29,7 @@ fn request(offset: i64) -> protocol::OffsetCommitRequest {
 }
 
 fn stored(world: &World) -> usize {
-    world.coordinator.machine().offsets.count() as usize
+    world.coordinator.machine().offsets.store().count() as usize
 }
 
 /// Runs a turn, which validates one slice, applies one, or does both.
@@ -114,8 +114,8 @@ fn a_transaction_ends_in_slices_even_if_its_marker_overtakes_them() {
         assert_eq!(stored(&world), 0);
         let read = send_fetch(&mut world);
         assert_eq!(fetched(&mut world, read), expected);
-        assert!(world.coordinator.machine().offsets.pending_after(None).is_none());
-        assert_eq!(world.reloaded().machine().offsets.count() as usize, expected.len());
+        assert!(world.coordinator.machine().offsets.store().pending_after(None).is_none());
+        assert_eq!(world.reloaded().machine().offsets.store().count() as usize, expected.len());
     }
 }
 
@@ -129,7 +129,7 @@ fn a_topic_that_is_deleted_during_a_commit_keeps_no_offsets() {
     world.pass(0);
     let codes = commit_codes(world.response(ticket));
     assert_eq!((codes[0], codes[COUNT - 1]), (NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
-    assert_eq!((stored(&world), world.reloaded().machine().offsets.count()), (0, 0));
+    assert_eq!((stored(&world), world.reloaded().machine().offsets.store().count()), (0, 0));
 }
 
 #[test]

@@ -32,8 +32,8 @@ use self::world::{
     TOPIC, TOPIC_ID, World, commit, commit_request, join, join_request, loading, protocols,
     records_in, shown, sync,
 };
-use crate::group::GroupState;
-use crate::record::offset_commit;
+use crate::classic::group::GroupState;
+use crate::offsets::record::offset_commit;
 use crate::*;
 
 /// `__consumer_offsets-0` of Apache Kafka 4.4.0 after kcat was in group `kg`, an admin client
@@ -318,7 +318,7 @@ fn a_member_that_does_not_sync_is_removed() {
     for _ in 0..4 {
         world.pass(5_000);
         let groups = world.coordinator.machine();
-        let id = groups.groups["g"].members().keys().next().cloned();
+        let id = groups.groups.classic().latest()["g"].members().keys().next().cloned();
         if let Some(id) = id {
             heartbeat(&mut world, &id, generation);
         }
@@ -674,7 +674,7 @@ fn requests_fail_during_a_load_and_after_an_unload() {
     std::mem::swap(&mut world.coordinator, &mut coordinator);
     let loading = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
     assert_eq!(join_code(&world.ask(9, join("g", "", None))), loading);
-    assert_eq!(heartbeat(&mut world, "m", 1), ErrorCode::NONE, "it need not join anew");
+    assert_eq!(heartbeat(&mut world, "m", 1), ErrorCode::NONE, "it need not join reloaded");
     assert_eq!(commit_codes(world.ask(9, commit("g", "m", 1, &[(TOPIC, 0, 1)]))), [loading]);
     let group = OffsetFetchRequestGroup {
         group_id: "g".into(),
@@ -705,15 +705,23 @@ fn a_log_of_kafka_is_loaded() {
     let mut coordinator = loading(&GroupConfig::default(), &metadata::Image::default(), 1);
     coordinator.load(Bytes::from_static(KAFKAS_LOG)).unwrap();
     let groups = coordinator.machine();
-    let names: Vec<&str> = groups.groups.keys().map(|name| &**name).collect();
+    let names: Vec<&str> = groups.groups.classic().latest().keys().map(|name| &**name).collect();
     assert_eq!(names, ["kg2", "simple"], "kg had no offsets and expired");
-    let kg2 = &groups.groups["kg2"];
+    let kg2 = &groups.groups.classic().latest()["kg2"];
     assert_eq!((kg2.state, kg2.generation), (GroupState::Empty, 2));
     assert_eq!(kg2.protocol_type.as_deref(), Some("consumer"));
-    let offsets: SortedMap<i32, i64> =
-        groups.offsets.of("kg2").unwrap().iter().map(|(at, own)| (at.1, own.offset)).collect();
+    let offsets: SortedMap<i32, i64> = groups
+        .offsets
+        .store()
+        .of("kg2")
+        .unwrap()
+        .iter()
+        .map(|(at, own)| (at.1, own.offset))
+        .collect();
     assert_eq!(offsets, SortedMap::from([(0, 2), (1, 3)]));
-    assert!(groups.offsets.of("simple").unwrap().values().all(|own| !own.topic_id.is_zero()));
+    assert!(
+        groups.offsets.store().of("simple").unwrap().values().all(|own| !own.topic_id.is_zero())
+    );
 }
 
 /// A record without what differs from run to run.
@@ -783,7 +791,7 @@ fn marker(offset: i64, producer: i64, kind: ControlType) -> Bytes {
 }
 
 fn offset_record(group: &str, partition: i32, offset: i64) -> KeyValue {
-    let committed = crate::offsets::OffsetAndMetadata {
+    let committed = crate::offsets::store::OffsetAndMetadata {
         offset,
         leader_epoch: -1,
         metadata: Str::new(),

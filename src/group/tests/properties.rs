@@ -6,7 +6,7 @@ use protocol::leave_group_request::MemberIdentity;
 use protocol::{ErrorCode, HeartbeatRequest, LeaveGroupRequest, Str};
 
 use super::world::{World, commit, join, shown, sync};
-use crate::group::{Group, GroupState};
+use crate::classic::group::{Group, GroupState};
 use crate::{GroupConfig, GroupReply, GroupRequest};
 
 const GROUP: &str = "g";
@@ -114,7 +114,7 @@ impl Simulation {
             Step::Restart => {
                 self.world.restart();
                 self.receive();
-                let group = self.world.coordinator.machine().groups.get(GROUP);
+                let group = self.world.coordinator.machine().groups.classic().latest().get(GROUP);
                 self.newest = group.map_or(-1, |group| group.generation);
                 let newest = self.newest;
                 self.generations.retain(|generation, _| *generation <= newest);
@@ -166,16 +166,16 @@ impl Simulation {
 
     fn check(&self) {
         let groups = self.world.coordinator.machine();
-        let Some(group) = groups.groups.get(GROUP) else { return };
+        let Some(group) = groups.groups.classic().latest().get(GROUP) else { return };
         check_group(group);
         let sessions = group.members().values().filter(|own| own.session_timer.is_some()).count();
         let group_timers = [group.join_timer, group.sync_timer].iter().flatten().count();
         let timers = sessions + group.pending.len() + group_timers;
-        assert_eq!(groups.timers.len(), timers + 1, "no timer is lost; one is for expiry");
+        assert_eq!(groups.groups.classic().timer_count(), timers, "no timer is lost");
         if matches!(group.state, GroupState::Stable | GroupState::Empty) {
-            let anew = self.world.reloaded();
+            let reloaded = self.world.reloaded();
             let live = shown(&self.world.coordinator, GROUP);
-            assert_eq!(shown(&anew, GROUP), live, "the log says what is");
+            assert_eq!(shown(&reloaded, GROUP), live, "replay gives the live state");
         }
     }
 }

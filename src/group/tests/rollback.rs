@@ -27,7 +27,7 @@ fn a_failed_commit_is_rolled_back_and_its_error_is_translated() {
 }
 
 fn offsets_of(world: &World, group: &str) -> Vec<i64> {
-    let offsets = world.coordinator.machine().offsets.of(group).into_iter().flatten();
+    let offsets = world.coordinator.machine().offsets.store().of(group).into_iter().flatten();
     offsets.map(|(_, value)| value.offset).collect()
 }
 
@@ -46,7 +46,7 @@ fn a_failed_creation_fails_the_join_and_leaves_no_timer() {
     let mut world = world();
     world.append_error = STORAGE_ERROR;
     assert_eq!(join_code(&world.ask(3, join("g", "", None))), ErrorCode::NOT_COORDINATOR);
-    assert_eq!(world.coordinator.machine().timers.len(), 1, "only the expiry timer");
+    assert_eq!(world.coordinator.machine().groups.classic().timer_count(), 0);
 }
 
 #[test]

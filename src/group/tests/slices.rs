@@ -24,7 +24,7 @@ fn filled() -> World {
 }
 
 fn stored(world: &World) -> u64 {
-    world.coordinator.machine().offsets.count()
+    world.coordinator.machine().offsets.store().count()
 }
 
 /// Deletes the topic without running a timer.
@@ -64,7 +64,7 @@ fn the_offsets_of_a_deleted_topic_vanish_at_once_and_are_removed_in_slices() {
     assert_eq!(fetch(&mut world, 8, "c", Some(&[(TOPIC, 9)])), [(9, -1, NONE)]);
     run_slices(&mut world);
     end(&mut world, 7, true);
-    assert_eq!((stored(&world), world.reloaded().machine().offsets.count()), (0, 0));
+    assert_eq!((stored(&world), world.reloaded().machine().offsets.store().count()), (0, 0));
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn a_removal_waits_for_its_commits_and_is_repeated_after_a_failed_append() {
     assert_eq!(fetch(&mut world, 8, "a", None), []);
     world.append_error = None;
     world.pass(1_000);
-    assert_eq!(world.reloaded().machine().offsets.count(), 0);
+    assert_eq!(world.reloaded().machine().offsets.store().count(), 0);
 }
 
 #[test]

@@ -353,6 +353,7 @@ pub(crate) fn shown(coordinator: &Coordinator<GroupCoordinator>, group: &str) ->
     let groups = coordinator.machine();
     let offsets: Vec<_> = groups
         .offsets
+        .store()
         .of(group)
         .into_iter()
         .flatten()
@@ -360,7 +361,7 @@ pub(crate) fn shown(coordinator: &Coordinator<GroupCoordinator>, group: &str) ->
             (topic_partition, own.offset, &own.metadata, own.commit_timestamp_ms)
         })
         .collect();
-    let group = groups.groups.get(group)?;
+    let group = groups.groups.classic().latest().get(group)?;
     let protocol = group.protocol_name.clone().unwrap_or_default();
     let members: Vec<_> = group
         .members()

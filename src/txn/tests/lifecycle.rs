@@ -198,7 +198,7 @@ fn unknown_record_types_are_skipped_and_invalid_values_rejected() {
     let mut value = record.value.as_ref().unwrap().to_vec();
     assert!(record::decode(&record.key, Some(&value[..9])).is_err());
     value[16] = 8;
-    let error = record::decode(&record.key, Some(&value)).unwrap_err();
+    let error = record::decode(&record.key, Some(&value)).unwrap_err().to_string();
     assert_eq!(error, "invalid transaction status 8");
 }
 

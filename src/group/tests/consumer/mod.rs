@@ -201,7 +201,17 @@ fn regular_expressions_follow_topics_and_permissions() {
             (None, Some("x.*".into()));
         world.ask(1, GroupRequest::ConsumerHeartbeat(Box::new((request, grants))));
         world.pass(wait_ms);
-        world.coordinator.machine().consumers.get("g").unwrap().own().topics().names().len()
+        world
+            .coordinator
+            .machine()
+            .groups
+            .consumers()
+            .get("g")
+            .unwrap()
+            .own()
+            .topics()
+            .names()
+            .len()
     };
     let mut world = configured(|_| ());
     (0..1_000).for_each(|id| add_topic(&mut world, &format!("x{id}"), 10 + id, 1));
@@ -225,7 +235,17 @@ fn regular_expressions_follow_topics_and_permissions() {
     assert_eq!(matched(&mut world, 1_000), 890);
     beat(&mut world, "a", -1, &[]);
     assert_eq!(
-        world.coordinator.machine().consumers.get("g").unwrap().own().topics().names().len(),
+        world
+            .coordinator
+            .machine()
+            .groups
+            .consumers()
+            .get("g")
+            .unwrap()
+            .own()
+            .topics()
+            .names()
+            .len(),
         0
     );
 }
@@ -247,7 +267,18 @@ fn members_change_while_an_assignment_is_computed() {
     assert_eq!(beat(&mut world, "c", 2, &[]).1.len(), 2_500);
     beat(&mut world, "c", -1, &[]);
     world.pass(100);
-    assert!(world.coordinator.machine().consumers.get("g").unwrap().roster().targets().is_empty());
+    assert!(
+        world
+            .coordinator
+            .machine()
+            .groups
+            .consumers()
+            .get("g")
+            .unwrap()
+            .roster()
+            .targets()
+            .is_empty()
+    );
 }
 
 #[test]

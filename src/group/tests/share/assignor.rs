@@ -16,7 +16,7 @@ fn settle(world: &mut World, member: &str, topics: &[&str]) -> Targets {
         }
         world.pass(100);
     }
-    let group = world.coordinator.machine().shares.get("g").unwrap();
+    let group = world.coordinator.machine().groups.shares().get("g").unwrap();
     assert_eq!(group.target_epoch(), group.epoch());
     group
         .roster()

@@ -83,7 +83,7 @@ fn persist(world: &mut World, failing: &[i32]) -> Vec<(i32, i32, i64)> {
 
 /// How many topics are initializing, initialized and deleting.
 fn topics(world: &World) -> [usize; 3] {
-    let state = world.coordinator.machine().shares.get("g").unwrap().own().partitions();
+    let state = world.coordinator.machine().groups.shares().get("g").unwrap().own().partitions();
     [state.initializing.len(), state.initialized.len(), state.deleting.len()]
 }
 

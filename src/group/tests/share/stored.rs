@@ -45,7 +45,7 @@ fn kafkas_groups_continue_without_a_rebalance_or_an_initialization() {
     let mut world = world();
     world.delete_topic();
     load(&mut world, &pairs(LOG));
-    let groups = world.coordinator.machine().shares.latest();
+    let groups = world.coordinator.machine().groups.shares().latest();
     assert_eq!(Vec::from_iter(groups.keys()), [&Str::from("kept")]);
     let topic = groups["kept"].own().partitions().topics().pop_first().unwrap();
     add_topic(&mut world, TOPIC, u128::from_be_bytes(topic.0), 4);

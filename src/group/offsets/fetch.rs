@@ -1,6 +1,7 @@
 //! OffsetFetch, for one group.
 
-use base::Uuid;
+use base::{Token, Uuid};
+use coordinator::{CoordinatorError, Turn};
 use metadata::Image;
 use protocol::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use protocol::offset_fetch_response::{
@@ -8,11 +9,13 @@ use protocol::offset_fetch_response::{
 };
 use protocol::{ErrorCode, Str};
 
-use crate::commit::VERSION_TOPIC_IDS;
-use crate::machine::GroupCoordinator;
-use crate::message::no_offset;
-use crate::offsets::{OffsetAndMetadata, Offsets, TopicPartition, VisibleOffsets};
-use crate::sweeper::Sweeper;
+use super::OffsetManager;
+use super::commit::VERSION_TOPIC_IDS;
+use super::store::{OffsetAndMetadata, Offsets, TopicPartition, VisibleOffsets};
+use super::sweeper::Sweeper;
+use crate::manager::GroupManager;
+use crate::message::{GroupCall, GroupReply, GroupRequest, no_offset};
+use crate::turn::Machine;
 
 /// One group's part of a request.
 struct Fetch<'a> {
@@ -26,24 +29,30 @@ struct Fetch<'a> {
     unstable: Option<&'a Offsets>,
 }
 
-impl GroupCoordinator {
-    /// Validates the member epoch, unless the group is a classic one or has no offsets.
-    pub(crate) fn may_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
-        let group = self.find_committed(&request.group_id).filter(|it| it.has_offsets());
-        let Some(group) = group else { return Ok(()) };
-        if request.member_id.is_none() && request.member_epoch < 0 {
-            return Ok(());
-        }
-        let member = group.member_epoch(request.member_id.as_deref().unwrap_or(""))?;
-        match member.is_classic {
-            _ if member.epoch == request.member_epoch => Ok(()),
-            true => Err(ErrorCode::ILLEGAL_GENERATION),
-            false => Err(ErrorCode::STALE_MEMBER_EPOCH),
-        }
+impl OffsetManager {
+    pub(super) fn handle_fetch(
+        &self,
+        turn: &mut Turn<'_, impl Machine>,
+        groups: &GroupManager,
+        call: &GroupCall,
+        ticket: Token,
+    ) {
+        let GroupRequest::Fetch { group, require_stable } = &call.request else {
+            base::unexpected(&call.request)
+        };
+        let response = if self.in_doubt.contains(&group.group_id) {
+            call.failure_response(CoordinatorError::Loading)
+        } else if let Err(error) = may_fetch(groups, group) {
+            call.refuse(error)
+        } else {
+            GroupReply::Fetch(self.fetch(turn.metadata, call.version, group, *require_stable))
+        };
+        turn.charge(response.entries());
+        turn.respond_now(ticket, response);
     }
 
     /// The committed offsets of a group. A missing offset or group gives −1 and no error.
-    pub(crate) fn fetch(
+    fn fetch(
         &self,
         image: &Image,
         version: i16,
@@ -98,7 +107,7 @@ impl Fetch<'_> {
             return no_offset(topic_partition.1, ErrorCode::UNSTABLE_OFFSET_COMMIT);
         }
         match committed {
-            Some(committed) => answer(topic_partition.1, committed),
+            Some(committed) => partition_response(topic_partition.1, committed),
             None => no_offset(topic_partition.1, ErrorCode::NONE),
         }
     }
@@ -121,12 +130,30 @@ impl Fetch<'_> {
     }
 }
 
-fn answer(partition: i32, committed: &OffsetAndMetadata) -> OffsetFetchResponsePartitions {
+fn partition_response(
+    partition: i32,
+    committed: &OffsetAndMetadata,
+) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index: partition,
         committed_offset: committed.offset,
         committed_leader_epoch: committed.leader_epoch,
         metadata: Some(committed.metadata.clone()),
         ..Default::default()
+    }
+}
+
+/// Validates the member epoch, unless the group is a classic one or has no offsets.
+fn may_fetch(groups: &GroupManager, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
+    let group = groups.find_committed(&request.group_id).filter(|it| it.has_offsets());
+    let Some(group) = group else { return Ok(()) };
+    if request.member_id.is_none() && request.member_epoch < 0 {
+        return Ok(());
+    }
+    let member = group.member_epoch(request.member_id.as_deref().unwrap_or(""))?;
+    match member.is_classic {
+        _ if member.epoch == request.member_epoch => Ok(()),
+        true => Err(ErrorCode::ILLEGAL_GENERATION),
+        false => Err(ErrorCode::STALE_MEMBER_EPOCH),
     }
 }

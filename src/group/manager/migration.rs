@@ -10,34 +10,35 @@
 
 use acl::Grants;
 use base::{SortedSet, Uuid};
-use coordinator::KeyValue;
+use coordinator::{KeyValue, Turn};
 use protocol::{
     ConsumerGroupHeartbeatRequest as Request, ConsumerGroupHeartbeatResponse as Response,
     ErrorCode, JoinGroupResponse, Str,
 };
 
+use super::GroupManager;
+use crate::classic::group::Group;
+use crate::classic::join::Join;
+use crate::classic::record::{group_metadata, new_group_metadata};
 use crate::consumer::group::Consumer;
 use crate::consumer::{classic, convert, heartbeat};
-use crate::group::{Group, Member};
-use crate::machine::{GroupCoordinator, GroupTurn, context};
 use crate::membership::assignment::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::membership::error::HeartbeatError;
 use crate::membership::groups::Context;
 use crate::membership::sessions::RebalanceTimer;
 use crate::message::{GroupCall, own};
-use crate::reason::Reason;
-use crate::record::{group_metadata, new_group_metadata};
+use crate::turn::{Machine, context};
 
 /// A stored classic group loads as stable. If it needs a rebalance, its record therefore gets a
 /// generation that no member has, which makes them rejoin after a failover. The gap leaves room for
 /// the generations that join phases hand out before the next record is written.
 const GENERATION_GAP: i32 = 1_000;
 
-impl GroupCoordinator {
+impl GroupManager {
     /// Handles ConsumerGroupHeartbeat. An error changes nothing.
     pub(crate) fn consumer_heartbeat(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         call: &GroupCall,
         request: &Request,
         grants: &Grants,
@@ -57,7 +58,7 @@ impl GroupCoordinator {
             true => Uuid::random(&mut self.random).to_string().into(),
             false => own(&request.member_id),
         };
-        let upgrades = self.groups.contains_key(&id);
+        let upgrades = self.classic.get(&id).is_some();
         if upgrades {
             self.stage_upgrade(cx, request)?;
         }
@@ -73,31 +74,27 @@ impl GroupCoordinator {
     }
 
     /// Handles JoinGroup for a consumer group with members.
-    pub(crate) fn join_consumer_group(
+    pub(super) fn join_consumer_group(
         &mut self,
-        turn: &mut GroupTurn<'_>,
-        cx: Context<'_>,
-        version: i16,
-        id: &Str,
-        protocol_type: &str,
-        member: &Member,
+        turn: &mut Turn<'_, impl Machine>,
+        join: &Join,
     ) -> Result<JoinGroupResponse, ErrorCode> {
+        let cx = context(turn, &join.group_id);
         let was_mixed = !self.consumers.group(cx).has_only_classic_members();
-        let (groups, random) = (&mut self.consumers, &mut self.random);
-        let mut response = classic::join(groups, cx, random, version, id, protocol_type, member)?;
+        let mut response = classic::join(&mut self.consumers, cx, &mut self.random, join)?;
         self.consumers.write(turn, cx, [None, None])?;
         self.consumers.renew_session(cx, &response.member_id, RebalanceTimer::Restart);
         // A static member may have replaced the last one that used the consumer protocol.
         if was_mixed && self.downgrade(turn, cx, false) {
-            response.protocol_name.clone_from(&self.group_mut(cx.id).protocol_name);
+            response.protocol_name.clone_from(&self.classic.latest()[cx.id].protocol_name);
         }
         Ok(response)
     }
 
     /// Converts a consumer group in which only classic members remain besides `members`.
-    pub(crate) fn downgrade_without(
+    pub(super) fn downgrade_without(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         cx: Context<'_>,
         members: &SortedSet<Str>,
     ) -> bool {
@@ -110,9 +107,9 @@ impl GroupCoordinator {
     }
 
     /// Replaces an empty group of another type with an empty classic group.
-    pub(crate) fn downgrade_empty(
+    pub(super) fn downgrade_empty(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         id: &Str,
     ) -> Result<(), ErrorCode> {
         let group = Group::new(Some(turn.now.wall_ms));
@@ -121,7 +118,7 @@ impl GroupCoordinator {
 
     fn consumer_leave(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         cx: Context<'_>,
         request: &Request,
     ) -> Result<Response, ErrorCode> {
@@ -136,7 +133,7 @@ impl GroupCoordinator {
     }
 
     fn stage_upgrade(&mut self, cx: Context<'_>, request: &Request) -> Result<(), HeartbeatError> {
-        let (group, config) = (&self.groups[cx.id], self.consumers.config());
+        let (group, config) = (&self.classic.latest()[cx.id], self.consumers.config());
         let upgrade = match group.members().len() {
             0 => return Ok(()),
             _ if !config.allows_upgrade => Err("group.consumer.migration.policy forbids it"),
@@ -157,11 +154,16 @@ impl GroupCoordinator {
     }
 
     /// Converts the group, with its staged changes, if it has only classic members.
-    fn downgrade(&mut self, turn: &mut GroupTurn<'_>, cx: Context<'_>, has_shrunk: bool) -> bool {
+    fn downgrade(
+        &mut self,
+        turn: &mut Turn<'_, impl Machine>,
+        cx: Context<'_>,
+        has_shrunk: bool,
+    ) -> bool {
         let group = self.consumers.group(cx);
         let is_allowed = group.has_only_classic_members()
             && self.consumers.config().allows_downgrade
-            && group.members().len() <= self.config.group_size_max;
+            && group.members().len() <= self.classic.config().group_size_max;
         let converted = is_allowed.then(|| convert::downgrade(group, cx.image, cx.now.wall_ms));
         let Some(mut converted) = converted.flatten() else { return false };
         let must_rebalance = has_shrunk || !group.is_stable();
@@ -173,16 +175,15 @@ impl GroupCoordinator {
         if self.replace_with_classic(turn, cx.id, record, converted).is_err() {
             return false;
         }
-        self.renew_sessions(cx.now.mono, cx.id);
         if must_rebalance {
-            self.prepare_rebalance(turn, cx.id, Reason::new("converted from a consumer group"));
+            self.classic.rebalance(turn, cx.id, "converted from a consumer group");
         }
         true
     }
 
     fn replace_with_classic(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         id: &Str,
         record: KeyValue,
         group: Group,
@@ -190,8 +191,7 @@ impl GroupCoordinator {
         let (cx, kind) = (context(turn, id), self.find(id).map_or("", |it| it.kind()));
         self.owner(id).delete(turn, cx, Some(record))?;
         tracing::info!(group = ?id, "converted {kind} group to classic group");
-        self.groups.insert(id.clone(), group);
-        self.visible.group_created(turn.position(), id.clone());
+        self.classic.insert(turn, id, group);
         Ok(())
     }
 }

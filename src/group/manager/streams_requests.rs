@@ -1,9 +1,10 @@
 //! The coordinator's requests for streams groups. A join may replace an empty classic group.
 
 use base::SortedSet;
+use coordinator::Turn;
 use protocol::{Str, StreamsGroupHeartbeatRequest as Request};
 
-use crate::machine::{GroupCoordinator, GroupTurn, context};
+use super::GroupManager;
 use crate::membership::assignment::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::membership::error::HeartbeatError;
 use crate::message::{GroupCall, GroupReply, StreamsHeartbeatReply, own, streams_heartbeat_error};
@@ -11,12 +12,13 @@ use crate::streams::describe::describe;
 use crate::streams::group::Streams;
 use crate::streams::heartbeat::{heartbeat, prepare_leave};
 use crate::streams::request::Heartbeat;
+use crate::turn::{Machine, context};
 
-impl GroupCoordinator {
+impl GroupManager {
     /// Handles StreamsGroupHeartbeat. An error changes nothing.
     pub(crate) fn streams_heartbeat(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         call: &GroupCall,
         request: &Request,
     ) -> GroupReply {
@@ -26,13 +28,13 @@ impl GroupCoordinator {
         }
     }
 
-    pub(crate) fn streams_describe(&self, turn: &GroupTurn<'_>, id: &Str) -> GroupReply {
+    pub(crate) fn streams_describe(&self, turn: &Turn<'_, impl Machine>, id: &Str) -> GroupReply {
         GroupReply::StreamsDescribe(Box::new(describe(&self.streams, context(turn, id))))
     }
 
     fn try_streams_heartbeat(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         call: &GroupCall,
         request: &Request,
     ) -> Result<StreamsHeartbeatReply, HeartbeatError> {

@@ -3,27 +3,33 @@
 //! Other requests that may write queue meanwhile, so no member joins a group that has lost some of
 //! its offsets.
 
-use base::PartitionIndex;
+use base::{PartitionIndex, SortedSet, Token};
+use coordinator::Turn;
 use protocol::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
-use protocol::{DeleteGroupsRequest, ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse};
+use protocol::{
+    DeleteGroupsRequest, DeleteGroupsResponse, ErrorCode, OffsetDeleteRequest,
+    OffsetDeleteResponse, Str,
+};
 
-use crate::group::GroupState;
-use crate::machine::{GroupCoordinator, GroupTurn};
-use crate::message::own;
-use crate::sweeper::{GROUP_WORK, has_room};
+use super::OffsetManager;
+use crate::classic::group::GroupState;
+use crate::manager::GroupManager;
+use crate::message::{deleted, own};
+use crate::turn::{GROUP_WORK, Machine, has_room};
 
-impl GroupCoordinator {
+impl OffsetManager {
     /// Runs one slice from the group at index `next`. Returns whether it has reached the end, after
-    /// which the handler of DeleteGroups finds little left to do.
-    pub(crate) fn empty_groups(
+    /// which [`Self::delete_groups`] finds little left to do.
+    pub(super) fn empty_groups(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
+        groups: &GroupManager,
         request: &DeleteGroupsRequest,
         next: &mut usize,
     ) -> bool {
         while let Some(id) = request.groups_names.get(*next) {
             turn.charge(GROUP_WORK);
-            if self.check_empty(id).is_ok() {
+            if groups.check_empty(id).is_ok() {
                 let id = &own(id);
                 while let Some(partition) = self.offsets.any_of(id).cloned()
                     && self.remove_offset(turn, id, &partition)
@@ -38,14 +44,47 @@ impl GroupCoordinator {
         true
     }
 
-    /// Runs one slice of OffsetDelete and adds to its `results`. The last one returns the response.
-    pub(crate) fn delete_offsets(
+    /// Deletes empty groups and their offsets. A repeated id gets one result.
+    pub(super) fn delete_groups(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
+        groups: &mut GroupManager,
+        request: &DeleteGroupsRequest,
+        ticket: Token,
+    ) -> DeleteGroupsResponse {
+        let names: SortedSet<&Str> = request.groups_names.iter().collect();
+        let mut results = Vec::new();
+        for id in names {
+            let outcome = match groups.shares().get(id) {
+                Some(_) => groups.delete_share_group(turn, id, ticket),
+                None => groups.check_empty(id).and_then(|()| {
+                    self.remove_all(turn, &own(id))?;
+                    groups.delete(turn, id)
+                }),
+            };
+            results.push(deleted(id, outcome.err().unwrap_or(ErrorCode::NONE)));
+        }
+        DeleteGroupsResponse { results, ..Default::default() }
+    }
+
+    fn remove_all(&mut self, turn: &mut Turn<'_, impl Machine>, id: &Str) -> Result<(), ErrorCode> {
+        while let Some(partition) = self.offsets.any_of(id).cloned() {
+            if !self.remove_offset(turn, id, &partition) {
+                return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs one slice of OffsetDelete and adds to its `results`. The last one returns the response.
+    pub(super) fn delete_offsets(
+        &mut self,
+        turn: &mut Turn<'_, impl Machine>,
+        groups: &GroupManager,
         request: &OffsetDeleteRequest,
         results: &mut Vec<OffsetDeleteResponseTopic>,
     ) -> Option<OffsetDeleteResponse> {
-        if let Err(error_code) = self.may_delete_offsets(&request.group_id) {
+        if let Err(error_code) = may_delete_offsets(groups, &request.group_id) {
             return Some(OffsetDeleteResponse { error_code, ..Default::default() });
         }
         let id = &own(&request.group_id);
@@ -57,7 +96,7 @@ impl GroupCoordinator {
                     .push(OffsetDeleteResponseTopic { name: name.clone(), ..Default::default() });
             }
             let topic = turn.metadata.topic_by_name(name);
-            let is_subscribed = topic.is_some() && self.is_subscribed(id, name);
+            let is_subscribed = topic.is_some() && groups.is_subscribed(id, name);
             let results = &mut results[index].partitions;
             for partition in &requested.partitions[results.len()..] {
                 if !has_room(turn) {
@@ -85,15 +124,15 @@ impl GroupCoordinator {
         }
         Some(OffsetDeleteResponse { topics: std::mem::take(results), ..Default::default() })
     }
+}
 
-    fn may_delete_offsets(&self, group_id: &str) -> Result<(), ErrorCode> {
-        if let Some(group) = self.find(group_id) {
-            return group.has_offsets().then_some(()).ok_or(ErrorCode::GROUP_ID_NOT_FOUND);
-        }
-        let group = self.groups.get(group_id).ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
-        if group.state != GroupState::Empty && !group.uses_consumer_protocol() {
-            return Err(ErrorCode::NON_EMPTY_GROUP);
-        }
-        Ok(())
+fn may_delete_offsets(groups: &GroupManager, group_id: &str) -> Result<(), ErrorCode> {
+    if let Some(group) = groups.find(group_id) {
+        return group.has_offsets().then_some(()).ok_or(ErrorCode::GROUP_ID_NOT_FOUND);
     }
+    let group = groups.classic().get(group_id).ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
+    if group.state != GroupState::Empty && !group.uses_consumer_protocol() {
+        return Err(ErrorCode::NON_EMPTY_GROUP);
+    }
+    Ok(())
 }

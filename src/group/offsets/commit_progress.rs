@@ -4,38 +4,38 @@ use coordinator::{KeyValue, TransactionalProducer};
 use protocol::offset_commit_response::OffsetCommitResponseTopic;
 use protocol::{ErrorCode, Str};
 
-use crate::offsets::{OffsetAndMetadata, TopicPartition};
-use crate::record::offset_commit;
+use super::record::offset_commit;
+use super::store::{OffsetAndMetadata, TopicPartition};
 
 /// What distinguishes the APIs and versions that commit offsets.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CommitOptions {
-    pub(crate) uses_topic_ids: bool,
-    pub(crate) knows_member_epochs: bool,
-    pub(crate) producer: Option<TransactionalProducer>,
-    pub(crate) verified: Result<(), ErrorCode>,
+pub(super) struct CommitOptions {
+    pub(super) uses_topic_ids: bool,
+    pub(super) knows_member_epochs: bool,
+    pub(super) producer: Option<TransactionalProducer>,
+    pub(super) verified: Result<(), ErrorCode>,
 }
 
 /// An OffsetCommit or TxnOffsetCommit whose offsets are being validated and encoded. Other requests
 /// that may write queue meanwhile, so it takes effect as if it had run in its first turn.
 #[derive(Debug)]
-pub(crate) struct Commit {
-    pub(crate) options: CommitOptions,
-    pub(crate) allowed: Result<(), ErrorCode>,
-    pub(crate) group_id: Str,
+pub(super) struct Commit {
+    pub(super) options: CommitOptions,
+    pub(super) allowed: Result<(), ErrorCode>,
+    pub(super) group_id: Str,
     /// The results so far, whose number is also the position of the next slice.
-    pub(crate) topics: Vec<OffsetCommitResponseTopic>,
-    pub(crate) accepted: Vec<AcceptedOffset>,
-    pub(crate) bytes: usize,
+    pub(super) topics: Vec<OffsetCommitResponseTopic>,
+    pub(super) accepted: Vec<AcceptedOffset>,
+    pub(super) bytes: usize,
     /// The limit of the first turn. A later, higher one must not admit a partly encoded commit.
-    pub(crate) bytes_max: usize,
+    pub(super) bytes_max: usize,
 }
 
 /// A valid offset with its record.
 #[derive(Debug)]
-pub(crate) struct AcceptedOffset {
-    pub(crate) partition: TopicPartition,
-    pub(crate) value: OffsetAndMetadata,
+pub(super) struct AcceptedOffset {
+    pub(super) partition: TopicPartition,
+    pub(super) value: OffsetAndMetadata,
     record: KeyValue,
 }
 
@@ -46,12 +46,12 @@ impl AsRef<KeyValue> for AcceptedOffset {
 }
 
 impl Commit {
-    pub(crate) fn is_too_large(&self) -> bool {
+    pub(super) fn is_too_large(&self) -> bool {
         self.bytes > self.bytes_max
     }
 
     /// Adds a valid offset to the write.
-    pub(crate) fn accept(
+    pub(super) fn accept(
         &mut self,
         partition: TopicPartition,
         value: OffsetAndMetadata,

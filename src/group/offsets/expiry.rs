@@ -1,12 +1,14 @@
 //! Which offsets and groups have expired.
 
+use coordinator::Turn;
 use protocol::Str;
 
-use crate::group::{Group, GroupState};
-use crate::machine::{GroupCoordinator, GroupTurn};
-use crate::offsets::{OffsetAndMetadata, TopicPartition, behind};
-use crate::sweep::select;
-use crate::sweeper::GROUP_WORK;
+use super::OffsetManager;
+use super::store::{OffsetAndMetadata, TopicPartition};
+use super::sweep::select;
+use crate::classic::group::{Group, GroupState};
+use crate::manager::GroupManager;
+use crate::turn::{GROUP_WORK, Machine};
 
 /// Since when an offset of a group counts as unused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,30 +21,23 @@ enum UnusedSince {
     Never,
 }
 
-impl GroupCoordinator {
-    /// The next group whose offsets can expire.
-    pub(crate) fn expirable_after(&self, id: Option<&Str>) -> Option<Str> {
-        let typed = self.typed().into_iter().filter_map(|groups| groups.list(id).next());
-        let typed = typed.filter(|(_, group)| group.has_offsets()).map(|(id, _)| id);
-        let classic = self.groups.range::<Str, _>(behind(id)).next().map(|(id, _)| id);
-        typed.chain(classic).min().cloned()
-    }
-
+impl OffsetManager {
     /// Removes a group's expired offsets after a partition, until the slice ends, and then the
     /// group if it is empty. Returns the last partition visited, unless the group is done.
-    pub(crate) fn expire(
+    pub(super) fn expire(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
+        groups: &mut GroupManager,
         id: &Str,
         after: Option<&TopicPartition>,
     ) -> Option<TopicPartition> {
         turn.charge(GROUP_WORK);
         // Only a classic group records when it became empty.
-        let since = self.groups.get(id).map_or(UnusedSince::Commit, unused_since);
+        let since = groups.classic().get(id).map_or(UnusedSince::Commit, unused_since);
         let now_ms = turn.now.wall_ms;
         let (expired, last) = select(turn, self.offsets.of_after(id, after), |partition, value| {
             self.is_expired(value, since, now_ms)
-                && !self.is_subscribed(id, &partition.0)
+                && !groups.is_subscribed(id, &partition.0)
                 && !self.offsets.is_unstable(id, partition)
         });
         for topic_partition in &expired {
@@ -50,8 +45,8 @@ impl GroupCoordinator {
             self.counters.offset_expirations += u64::from(is_removed);
         }
         // The id may have passed to a share group between two slices.
-        let is_unused = self.offsets.any_of(id).is_none() && self.shares.get(id).is_none();
-        if is_unused && self.delete_one(turn, id).is_ok() {
+        let is_unused = self.offsets.any_of(id).is_none() && groups.shares().get(id).is_none();
+        if is_unused && groups.delete(turn, id).is_ok() {
             tracing::info!(group = ?id, "deleted empty group with no offsets");
         }
         last
@@ -65,7 +60,7 @@ impl GroupCoordinator {
         };
         match committed.expire_timestamp_ms {
             Some(at_ms) => now_ms >= at_ms,
-            None => now_ms.saturating_sub(since_ms) >= self.config.offsets_retention_ms,
+            None => now_ms.saturating_sub(since_ms) >= self.retention_ms,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use base::{Duration, Offset, PartitionIndex, SortedMap, SortedSet, Token, TopicId};
 
+use coordinator::Turn;
 use protocol::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition as AlteredPartition,
     AlterShareGroupOffsetsResponseTopic as AlteredTopic,
@@ -14,7 +15,7 @@ use protocol::{
 };
 use share_state::Failure;
 
-use crate::machine::{GroupCoordinator, GroupTurn, context};
+use super::GroupManager;
 use crate::membership::assignment::{JOIN_EPOCH, LEAVE_EPOCH};
 use crate::membership::error::HeartbeatError;
 use crate::membership::groups::Context;
@@ -24,15 +25,16 @@ use crate::record::STRING_BYTES_MAX;
 use crate::share::group::Share;
 use crate::share::jobs::{Outcome, Purpose};
 use crate::share::{describe, heartbeat};
+use crate::turn::{Machine, context};
 
 /// The minimum time between a failed initialization and the heartbeat that repeats it.
 const INITIALIZE_BACKOFF: Duration = Duration::from_secs(1);
 
-impl GroupCoordinator {
+impl GroupManager {
     /// The response may be incomplete until the jobs for `ticket` have ended.
     pub(crate) fn handle_share(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         call: &GroupCall,
         request: &ShareRequest,
         ticket: Token,
@@ -71,7 +73,7 @@ impl GroupCoordinator {
     /// Deletes a share group, after its state if it has any.
     pub(crate) fn delete_share_group(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         id: &Str,
         ticket: Token,
     ) -> Result<(), ErrorCode> {
@@ -82,14 +84,18 @@ impl GroupCoordinator {
         let operations = self.shares.begin_deleting(cx, &topics);
         self.shares.write(turn, cx, [None, None])?;
         if operations.is_empty() {
-            return self.delete_one(turn, id);
+            return self.delete(turn, id);
         }
         self.share_jobs.start(turn, id, Purpose::DeleteGroup(ticket), operations);
         Ok(())
     }
 
     /// Records what the share coordinator has done, and completes the response that waits for it.
-    pub(crate) fn on_state_responses(&mut self, turn: &mut GroupTurn<'_>, event: StateResponses) {
+    pub(crate) fn on_state_responses(
+        &mut self,
+        turn: &mut Turn<'_, impl Machine>,
+        event: StateResponses,
+    ) {
         let id = &event.group.clone();
         let Some(mut outcome) = self.share_jobs.advance(turn, event) else { return };
         let cx = context(turn, id);
@@ -109,7 +115,7 @@ impl GroupCoordinator {
         let mut result = self.shares.write(turn, cx, [None, None]);
         if let Purpose::DeleteGroup(_) = outcome.purpose {
             let failure = failed_topics.values().next().map_or(Ok(()), |it| Err(it.code));
-            result = result.and(failure).and_then(|()| self.delete_one(turn, id));
+            result = result.and(failure).and_then(|()| self.delete(turn, id));
         }
         let Some(ticket) = outcome.purpose.ticket() else { return };
         self.share_jobs.complete(turn, ticket, |reply| match reply {
@@ -141,11 +147,16 @@ impl GroupCoordinator {
     }
 
     /// Removes the topics that were deleted from a group's record.
-    pub(crate) fn forget_deleted_share_topics(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
+    pub(crate) fn forget_deleted_share_topics(
+        &mut self,
+        turn: &mut Turn<'_, impl Machine>,
+        id: &Str,
+        is_deleted: impl Fn(TopicId) -> bool,
+    ) {
         let cx = context(turn, id);
         let mut topics = self.shares.group(cx).own().partitions().topics();
         turn.charge(topics.len());
-        topics.retain(|topic| self.sweeper.is_deleted(*topic));
+        topics.retain(|topic| is_deleted(*topic));
         if topics.is_empty() {
             return;
         }
@@ -158,7 +169,7 @@ impl GroupCoordinator {
     /// An error changes nothing.
     fn share_heartbeat(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         call: &GroupCall,
         request: &ShareGroupHeartbeatRequest,
     ) -> Result<ShareGroupHeartbeatResponse, HeartbeatError> {
@@ -187,7 +198,7 @@ impl GroupCoordinator {
     /// Creates the group if it does not exist.
     fn alter_share_offsets(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         request: &AlterShareGroupOffsetsRequest,
         ticket: Token,
     ) -> Result<AlterShareGroupOffsetsResponse, ErrorCode> {
@@ -225,7 +236,7 @@ impl GroupCoordinator {
 
     fn delete_share_offsets(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         request: &DeleteShareGroupOffsetsRequest,
         ticket: Token,
     ) -> Result<DeleteShareGroupOffsetsResponse, ErrorCode> {

@@ -3,69 +3,36 @@
 use std::sync::Arc;
 
 use base::PartitionIndex;
-use coordinator::TransactionalProducer;
+use coordinator::{TransactionalProducer, Turn};
 use metadata::{Image, Topic};
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::offset_commit_response::OffsetCommitResponseTopic;
 use protocol::{ErrorCode, OffsetCommitRequest, OffsetCommitResponse, Str};
 
-use crate::backlog::{Job, OFFSET_WORK, OFFSETS_PER_SLICE};
-use crate::commit_progress::{Commit, CommitOptions};
-use crate::group::{Group, GroupState};
-use crate::machine::{GroupCoordinator, GroupTurn};
+use super::OffsetManager;
+use super::backlog::{Job, OFFSET_WORK, OFFSETS_PER_SLICE};
+use super::commit_progress::{Commit, CommitOptions};
+use super::record::offset_tombstone;
+use super::store::{OffsetAndMetadata, OffsetKey, TopicPartition};
+use crate::classic::group::{Group, GroupState};
+use crate::manager::GroupManager;
 use crate::membership::any::AnyGroup;
 use crate::message::{GroupCall, GroupRequest, committed as partition_result, own};
-use crate::offsets::{OffsetAndMetadata, OffsetKey, TopicPartition};
-use crate::record::offset_tombstone;
+use crate::turn::Machine;
 
 /// From this version on topics are named by their ids.
-pub(crate) const VERSION_TOPIC_IDS: i16 = 10;
+pub(super) const VERSION_TOPIC_IDS: i16 = 10;
 /// From this version on, an unknown group and a stale member epoch have their own error codes.
 const VERSION_MEMBER_EPOCHS: i16 = 9;
 /// The TxnOffsetCommit version that has both of the above.
 const TXN_VERSION_TOPIC_IDS: i16 = 6;
 
-impl GroupCoordinator {
-    /// Validates the member. The offsets of a TxnOffsetCommit will stay pending until its marker.
-    pub(crate) fn begin_commit(&mut self, turn: &GroupTurn<'_>, call: &GroupCall) -> Commit {
-        let request = commit_request(call);
-        let options = match &call.request {
-            GroupRequest::TxnCommit(_, transaction) => CommitOptions {
-                uses_topic_ids: call.version >= TXN_VERSION_TOPIC_IDS,
-                knows_member_epochs: call.version >= TXN_VERSION_TOPIC_IDS,
-                producer: Some(TransactionalProducer {
-                    id: transaction.producer_id,
-                    epoch: transaction.producer_epoch,
-                    guard: transaction.verification.unwrap_or_default(),
-                }),
-                verified: transaction.verification.map(|_| ()),
-            },
-            _ => CommitOptions {
-                uses_topic_ids: call.version >= VERSION_TOPIC_IDS,
-                knows_member_epochs: call.version >= VERSION_MEMBER_EPOCHS,
-                producer: None,
-                verified: Ok(()),
-            },
-        };
-        let allowed = options.verified.and_then(|()| match self.find(&request.group_id) {
-            Some(group) => check_member_epoch(group, turn.metadata, request, options),
-            None => self.may_commit(request, options),
-        });
-        Commit {
-            options,
-            allowed,
-            group_id: own(&request.group_id),
-            topics: Vec::with_capacity(request.topics.len()),
-            accepted: Vec::new(),
-            bytes: 0,
-            bytes_max: turn.plain_bytes_max(),
-        }
-    }
-
+impl OffsetManager {
     /// Runs one slice. The last one writes all offsets atomically and returns the response.
-    pub(crate) fn run_commit(
+    pub(super) fn run_commit(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
+        groups: &mut GroupManager,
         call: &GroupCall,
         commit: &mut Commit,
     ) -> Option<OffsetCommitResponse> {
@@ -88,9 +55,9 @@ impl GroupCoordinator {
         }
         if !commit.accepted.is_empty() {
             if commit.options.producer.is_none() {
-                self.renew_session(turn.now.mono, &commit.group_id, &request.member_id);
+                groups.renew_classic_session(turn.now.mono, &commit.group_id, &request.member_id);
             }
-            self.write_offsets(turn, commit);
+            self.write_offsets(turn, groups, commit);
         }
         let topics = std::mem::take(&mut commit.topics);
         Some(OffsetCommitResponse { topics, ..Default::default() })
@@ -99,7 +66,7 @@ impl GroupCoordinator {
     /// Adds the results for some partitions of the commit's last topic.
     fn check_offsets(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         request: &OffsetCommitRequest,
         requested: &OffsetCommitRequestTopic,
         partitions: &[OffsetCommitRequestPartition],
@@ -119,12 +86,17 @@ impl GroupCoordinator {
                 commit.accept(key, value)
             });
             let error = checked.err().unwrap_or(ErrorCode::NONE);
-            let results = &mut commit.topics.last_mut().expect("it was added").partitions;
+            let results = &mut commit.topics.last_mut().expect("the topic has a result").partitions;
             results.push(partition_result(partition.partition_index, error));
         }
     }
 
-    fn write_offsets(&mut self, turn: &mut GroupTurn<'_>, commit: &mut Commit) {
+    fn write_offsets(
+        &mut self,
+        turn: &mut Turn<'_, impl Machine>,
+        groups: &mut GroupManager,
+        commit: &mut Commit,
+    ) {
         let (producer, group) = (commit.options.producer, commit.group_id.clone());
         let is_written = match producer {
             _ if commit.is_too_large() => false,
@@ -138,52 +110,19 @@ impl GroupCoordinator {
             }
             return;
         }
-        if !self.groups.contains_key(&group) && self.find(&group).is_none() {
-            self.groups.insert(group.clone(), Group::new(Some(turn.now.wall_ms)));
-            self.visible.group_created(turn.position(), group.clone());
-        }
+        groups.create_if_absent(turn, &group);
         let offsets = std::mem::take(&mut commit.accepted).into_iter();
         self.counters.offset_commits += offsets.len() as u64;
-        self.submit(turn, Job::Store { group, transaction: producer.map(|it| it.id), offsets });
-    }
-
-    /// Validates the member and generation of a commit.
-    fn may_commit(
-        &self,
-        request: &OffsetCommitRequest,
-        options: CommitOptions,
-    ) -> Result<(), ErrorCode> {
-        let generation = request.generation_id_or_member_epoch;
-        let Some(group) = self.groups.get(&request.group_id) else {
-            return match generation {
-                // A simple consumer. The commit creates the group.
-                ..0 => Ok(()),
-                _ if options.knows_member_epochs => Err(ErrorCode::GROUP_ID_NOT_FOUND),
-                _ => Err(ErrorCode::ILLEGAL_GENERATION),
-            };
-        };
-        if generation < 0 && group.state == GroupState::Empty {
-            return Ok(());
-        }
-        let is_transactional = options.producer.is_some();
-        let instance_id = request.group_instance_id.as_ref();
-        if generation < 0 && request.member_id.is_empty() && instance_id.is_none() {
-            // Producers from before KIP-447 do not know the member.
-            return if is_transactional { Ok(()) } else { Err(ErrorCode::UNKNOWN_MEMBER_ID) };
-        }
-        group.check_member(&request.member_id, instance_id)?;
-        if generation != group.generation {
-            return Err(ErrorCode::ILLEGAL_GENERATION);
-        }
-        if group.state == GroupState::CompletingRebalance && !is_transactional {
-            return Err(ErrorCode::REBALANCE_IN_PROGRESS);
-        }
-        Ok(())
+        self.submit(
+            turn,
+            groups,
+            Job::Store { group, transaction: producer.map(|it| it.id), offsets },
+        );
     }
 
     fn check_metadata(&self, partition: &OffsetCommitRequestPartition) -> Result<(), ErrorCode> {
         let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
-        let units_max = self.config.offset_metadata_units_max;
+        let units_max = self.metadata_units_max;
         // A string never has more UTF-16 units than bytes.
         if metadata.len() > units_max && metadata.encode_utf16().count() > units_max {
             return Err(ErrorCode::OFFSET_METADATA_TOO_LARGE);
@@ -191,15 +130,10 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    pub(crate) fn is_subscribed(&self, group_id: &str, topic: &str) -> bool {
-        self.groups.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
-            || self.find(group_id).is_some_and(|group| group.consumes(topic))
-    }
-
     /// Removes an offset if there is one. Returns whether it did.
-    pub(crate) fn remove_offset(
+    pub(super) fn remove_offset(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         group: &Str,
         topic_partition: &TopicPartition,
     ) -> bool {
@@ -296,4 +230,78 @@ fn read(
         expire_timestamp_ms: (retention_ms != -1).then(|| now_ms.saturating_add(retention_ms)),
         topic_id: topic.id,
     }
+}
+
+/// Validates the member. The offsets of a TxnOffsetCommit will stay pending until its marker.
+pub(super) fn begin(
+    turn: &Turn<'_, impl Machine>,
+    groups: &GroupManager,
+    call: &GroupCall,
+) -> Commit {
+    let request = commit_request(call);
+    let options = match &call.request {
+        GroupRequest::TxnCommit(_, transaction) => CommitOptions {
+            uses_topic_ids: call.version >= TXN_VERSION_TOPIC_IDS,
+            knows_member_epochs: call.version >= TXN_VERSION_TOPIC_IDS,
+            producer: Some(TransactionalProducer {
+                id: transaction.producer_id,
+                epoch: transaction.producer_epoch,
+                guard: transaction.verification.unwrap_or_default(),
+            }),
+            verified: transaction.verification.map(|_| ()),
+        },
+        _ => CommitOptions {
+            uses_topic_ids: call.version >= VERSION_TOPIC_IDS,
+            knows_member_epochs: call.version >= VERSION_MEMBER_EPOCHS,
+            producer: None,
+            verified: Ok(()),
+        },
+    };
+    let allowed = options.verified.and_then(|()| match groups.find(&request.group_id) {
+        Some(group) => check_member_epoch(group, turn.metadata, request, options),
+        None => check_generation(groups.classic().get(&request.group_id), request, options),
+    });
+    Commit {
+        options,
+        allowed,
+        group_id: own(&request.group_id),
+        topics: Vec::with_capacity(request.topics.len()),
+        accepted: Vec::new(),
+        bytes: 0,
+        bytes_max: turn.plain_bytes_max(),
+    }
+}
+
+/// Validates the member and generation of a commit to a classic or unknown group.
+fn check_generation(
+    group: Option<&Group>,
+    request: &OffsetCommitRequest,
+    options: CommitOptions,
+) -> Result<(), ErrorCode> {
+    let generation = request.generation_id_or_member_epoch;
+    let Some(group) = group else {
+        return match generation {
+            // A simple consumer. The commit creates the group.
+            ..0 => Ok(()),
+            _ if options.knows_member_epochs => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+            _ => Err(ErrorCode::ILLEGAL_GENERATION),
+        };
+    };
+    if generation < 0 && group.state == GroupState::Empty {
+        return Ok(());
+    }
+    let is_transactional = options.producer.is_some();
+    let instance_id = request.group_instance_id.as_ref();
+    if generation < 0 && request.member_id.is_empty() && instance_id.is_none() {
+        // Producers from before KIP-447 do not know the member.
+        return if is_transactional { Ok(()) } else { Err(ErrorCode::UNKNOWN_MEMBER_ID) };
+    }
+    group.check_member(&request.member_id, instance_id)?;
+    if generation != group.generation {
+        return Err(ErrorCode::ILLEGAL_GENERATION);
+    }
+    if group.state == GroupState::CompletingRebalance && !is_transactional {
+        return Err(ErrorCode::REBALANCE_IN_PROGRESS);
+    }
+    Ok(())
 }

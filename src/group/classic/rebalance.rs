@@ -2,24 +2,26 @@
 
 use base::{Instant, millis};
 use bytes::Bytes;
+use coordinator::Turn;
 use protocol::{ErrorCode, Str, SyncGroupResponse};
 
-use crate::group::{Group, GroupState};
-use crate::join::joined;
-use crate::machine::{GroupCoordinator, GroupTurn, Timer};
+use super::group::{Group, GroupState};
+use super::join::joined;
+use super::reason::Reason;
+use super::record::group_metadata;
+use super::{ClassicGroups, Timer};
 use crate::message::{GroupReply, sync_error};
-use crate::reason::Reason;
-use crate::record::group_metadata;
+use crate::turn::Machine;
 
 /// The minimum join timeout. A static member with a timeout of zero would otherwise make the timer
 /// fire continuously.
 const JOIN_TIMEOUT_MS_MIN: i32 = 100;
 
-impl GroupCoordinator {
+impl ClassicGroups {
     /// Starts a rebalance, or checks whether the current join phase is complete.
-    pub(crate) fn rebalance_or_complete(
+    pub(super) fn rebalance_or_complete(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         id: &Str,
         reason: Reason<'_>,
     ) {
@@ -31,7 +33,7 @@ impl GroupCoordinator {
     }
 
     /// Ends the join phase when everyone joined. The first one always lasts its delay.
-    pub(crate) fn maybe_complete_join(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
+    pub(super) fn maybe_complete_join(&mut self, turn: &mut Turn<'_, impl Machine>, id: &Str) {
         let group = self.group_mut(id);
         let is_preparing = group.state == GroupState::PreparingRebalance;
         if is_preparing && !group.is_initial && group.has_all_joined() {
@@ -40,9 +42,9 @@ impl GroupCoordinator {
     }
 
     /// Begins a rebalance.
-    pub(crate) fn prepare_rebalance(
+    pub(super) fn prepare_rebalance(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         id: &Str,
         reason: Reason<'_>,
     ) {
@@ -93,9 +95,9 @@ impl GroupCoordinator {
     }
 
     /// Ends the initial delay, or extends it if a member joined during it.
-    pub(crate) fn initial_delay_over(
+    pub(super) fn initial_delay_over(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         id: &Str,
         delay_ms: i32,
         remaining_ms: i32,
@@ -111,7 +113,7 @@ impl GroupCoordinator {
     }
 
     /// Ends the join phase and removes the dynamic members that did not rejoin.
-    pub(crate) fn complete_join(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
+    pub(super) fn complete_join(&mut self, turn: &mut Turn<'_, impl Machine>, id: &Str) {
         let group = self.group_mut(id);
         let timer = group.join_timer.take();
         let late = group
@@ -144,7 +146,7 @@ impl GroupCoordinator {
         self.set_sync_timeout(turn.now.mono, id);
     }
 
-    fn respond_to_joins(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
+    fn respond_to_joins(&mut self, turn: &mut Turn<'_, impl Machine>, id: &Str) {
         let group = self.group_mut(id);
         let members: Vec<Str> = group.members().keys().cloned().collect();
         tracing::debug!(group = ?id, generation = group.generation, members = members.len(),
@@ -173,7 +175,12 @@ impl GroupCoordinator {
     }
 
     /// Removes the members that did not send SyncGroup in time.
-    pub(crate) fn sync_expired(&mut self, turn: &mut GroupTurn<'_>, id: &Str, generation: i32) {
+    pub(super) fn sync_expired(
+        &mut self,
+        turn: &mut Turn<'_, impl Machine>,
+        id: &Str,
+        generation: i32,
+    ) {
         let group = self.group_mut(id);
         let is_due = matches!(group.state, GroupState::CompletingRebalance | GroupState::Stable);
         let late = std::mem::take(&mut group.pending_sync);
@@ -187,7 +194,12 @@ impl GroupCoordinator {
     }
 
     /// The session of a member or pending member has expired.
-    pub(crate) fn session_expired(&mut self, turn: &mut GroupTurn<'_>, id: &Str, member_id: &Str) {
+    pub(super) fn session_expired(
+        &mut self,
+        turn: &mut Turn<'_, impl Machine>,
+        id: &Str,
+        member_id: &Str,
+    ) {
         let group = self.group_mut(id);
         let is_pending = group.pending.contains_key(member_id);
         if let Some(member) = group.member_mut(member_id) {
@@ -214,7 +226,7 @@ impl GroupCoordinator {
     }
 
     /// Registers a pending member id.
-    pub(crate) fn add_pending_member(&mut self, now: Instant, id: &Str, member_id: &Str, ms: i32) {
+    pub(super) fn add_pending_member(&mut self, now: Instant, id: &Str, member_id: &Str, ms: i32) {
         let kind = Timer::Session { group: id.clone(), member: member_id.clone() };
         let timer = self.timers.set(now + millis(ms), kind);
         let former = self.group_mut(id).pending.insert(member_id.clone(), timer);
@@ -222,7 +234,12 @@ impl GroupCoordinator {
     }
 
     /// Fails every pending SyncGroup and clears the assignments.
-    pub(crate) fn fail_sync(&mut self, turn: &mut GroupTurn<'_>, id: &Str, error: ErrorCode) {
+    pub(super) fn fail_sync(
+        &mut self,
+        turn: &mut Turn<'_, impl Machine>,
+        id: &Str,
+        error: ErrorCode,
+    ) {
         let members: Vec<Str> = self.group_mut(id).members().keys().cloned().collect();
         for member_id in members {
             let member = self.group_mut(id).member_mut(&member_id);
@@ -236,7 +253,7 @@ impl GroupCoordinator {
     }
 
     /// Responds to every pending SyncGroup once the assignment is committed.
-    pub(crate) fn respond_to_syncs(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
+    pub(super) fn respond_to_syncs(&mut self, turn: &mut Turn<'_, impl Machine>, id: &Str) {
         let members: Vec<Str> = self.group_mut(id).members().keys().cloned().collect();
         for member_id in members {
             let group = self.group_mut(id);
@@ -251,7 +268,7 @@ impl GroupCoordinator {
     }
 
     /// The SyncGroup response for a member of a stable group.
-    pub(crate) fn assignment_of(&mut self, id: &Str, member_id: &str) -> SyncGroupResponse {
+    pub(super) fn assignment_of(&mut self, id: &Str, member_id: &str) -> SyncGroupResponse {
         let group = self.group_mut(id);
         let assignment = group.member(member_id).map(|member| member.assignment.clone());
         SyncGroupResponse {
@@ -264,7 +281,7 @@ impl GroupCoordinator {
 }
 
 /// A rebalance is complete when the group is stable or empty.
-pub(crate) fn log_completion(id: &Str, group: &Group) {
+pub(super) fn log_completion(id: &Str, group: &Group) {
     tracing::info!(
         group = ?id,
         generation = group.generation,

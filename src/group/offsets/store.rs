@@ -1,5 +1,4 @@
-//! The offsets of all groups, including those pending in open transactions (Kafka's
-//! `OffsetMetadataManager`).
+//! The offsets of all groups, including those pending in open transactions.
 //!
 //! A method that changes state takes the position of its write, or `None` during a load.
 

@@ -3,18 +3,20 @@
 //! One pass removes what belongs to deleted topics, and a periodic one what has expired. A slice
 //! waits until the previous one is committed, so a pass leaves room for the writes of clients.
 
-use coordinator::RECORD_WORK;
+use coordinator::{RECORD_WORK, Turn};
 use protocol::Str;
 
+use super::OffsetManager;
+use super::store::{OffsetAndMetadata, OffsetKey, TopicPartition, behind};
+use super::sweeper::{Cursor, Stage};
 use crate::assignor::SLICE_WORK;
-use crate::machine::{GroupCoordinator, GroupTurn};
+use crate::manager::GroupManager;
 use crate::membership::any::AnyGroups;
-use crate::offsets::{OffsetAndMetadata, OffsetKey, TopicPartition};
-use crate::sweeper::{Cursor, GROUP_WORK, Stage, has_room};
+use crate::turn::{GROUP_WORK, Machine, has_room};
 
-impl GroupCoordinator {
+impl OffsetManager {
     /// Runs one slice if it is due. Deleted topics go first.
-    pub(crate) fn sweep(&mut self, turn: &mut GroupTurn<'_>) {
+    pub(super) fn sweep(&mut self, turn: &mut Turn<'_, impl Machine>, groups: &mut GroupManager) {
         if self.sweeper.next_timer().is_none_or(|at| at > turn.now.mono) {
             return;
         }
@@ -24,15 +26,15 @@ impl GroupCoordinator {
             self.sweeper.removal = Some((Stage::Pending(None), topics));
         }
         // Each pass makes a step, even if other timers have used up the slice.
-        while self.remove_deleted(turn) && has_room(turn) {}
-        while self.remove_expired(turn) && has_room(turn) {}
+        while self.remove_deleted(turn, groups) && has_room(turn) {}
+        while self.remove_expired(turn, groups) && has_room(turn) {}
         (self.sweeper.written, self.sweeper.continue_at) = (turn.position(), turn.now.mono);
     }
 
     /// Removes an offset, pending or not, if it belongs to a deleted topic.
-    pub(crate) fn remove_if_stale(
+    pub(super) fn remove_if_stale(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         group: &Str,
         partition: &TopicPartition,
     ) {
@@ -46,7 +48,11 @@ impl GroupCoordinator {
     }
 
     /// Makes one step of the removal. Returns false if there is none.
-    fn remove_deleted(&mut self, turn: &mut GroupTurn<'_>) -> bool {
+    fn remove_deleted(
+        &mut self,
+        turn: &mut Turn<'_, impl Machine>,
+        groups: &mut GroupManager,
+    ) -> bool {
         let Some((stage, _)) = &mut self.sweeper.removal else { return false };
         turn.charge(GROUP_WORK);
         let next = match std::mem::replace(stage, Stage::Committing) {
@@ -72,23 +78,28 @@ impl GroupCoordinator {
                 }
             }
             Stage::ShareGroups(last) => {
-                let next = self.shares.list(last.as_ref()).next().map(|(id, _)| id.clone());
+                let next = groups.shares().list(last.as_ref()).next().map(|(id, _)| id.clone());
                 let Some(id) = next else { return false };
-                self.forget_deleted_share_topics(turn, &id);
+                groups
+                    .forget_deleted_share_topics(turn, &id, |topic| self.sweeper.is_deleted(topic));
                 Stage::ShareGroups(Some(id))
             }
             Stage::Committing => return false,
         };
-        self.sweeper.removal.as_mut().expect("it was running").0 = next;
+        self.sweeper.removal.as_mut().expect("a removal is running").0 = next;
         true
     }
 
     /// Makes one step of the expiry. Returns false if there is none.
-    fn remove_expired(&mut self, turn: &mut GroupTurn<'_>) -> bool {
+    fn remove_expired(
+        &mut self,
+        turn: &mut Turn<'_, impl Machine>,
+        groups: &mut GroupManager,
+    ) -> bool {
         let cursor = self.sweeper.expiry.take();
-        let next = cursor.and_then(|cursor| resume(cursor, |it| self.expirable_after(it)));
+        let next = cursor.and_then(|cursor| resume(cursor, |it| expirable_after(groups, it)));
         let Some((id, after)) = next else { return false };
-        let last = self.expire(turn, &id, after.as_ref());
+        let last = self.expire(turn, groups, &id, after.as_ref());
         self.sweeper.expiry = Some(Some((id, last)));
         true
     }
@@ -96,8 +107,8 @@ impl GroupCoordinator {
 
 /// Visits offsets until the slice is used up, counting the removal of those that match. Returns
 /// these, and the last partition visited unless it has reached the end.
-pub(crate) fn select<'a>(
-    turn: &mut GroupTurn<'_>,
+pub(super) fn select<'a>(
+    turn: &mut Turn<'_, impl Machine>,
     offsets: impl Iterator<Item = (&'a TopicPartition, &'a OffsetAndMetadata)>,
     matches: impl Fn(&TopicPartition, &OffsetAndMetadata) -> bool,
 ) -> (Vec<TopicPartition>, Option<TopicPartition>) {
@@ -120,4 +131,12 @@ fn resume(cursor: Cursor, next: impl FnOnce(Option<&Str>) -> Option<Str>) -> Cur
         Some((_, Some(_))) => cursor,
         done => Some((next(done.as_ref().map(|(id, _)| id))?, None)),
     }
+}
+
+/// The next group whose offsets can expire.
+fn expirable_after(groups: &GroupManager, id: Option<&Str>) -> Option<Str> {
+    let typed = groups.typed().into_iter().filter_map(|it| it.list(id).next());
+    let typed = typed.filter(|(_, group)| group.has_offsets()).map(|(id, _)| id);
+    let classic = groups.classic().latest().range::<Str, _>(behind(id)).next().map(|(id, _)| id);
+    typed.chain(classic).min().cloned()
 }

@@ -5,20 +5,20 @@ const CLIENT_REASON_BYTES_MAX: usize = 255;
 
 /// The cause of a rebalance.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reason<'a> {
-    pub(crate) cause: &'static str,
+pub(super) struct Reason<'a> {
+    pub(super) cause: &'static str,
     /// The member that triggered it.
-    pub(crate) member: Option<&'a str>,
+    pub(super) member: Option<&'a str>,
     /// The reason in that member's request.
-    pub(crate) client: Option<&'a str>,
+    pub(super) client: Option<&'a str>,
 }
 
 impl<'a> Reason<'a> {
-    pub(crate) fn new(cause: &'static str) -> Self {
+    pub(super) fn new(cause: &'static str) -> Self {
         Self { cause, member: None, client: None }
     }
 
-    pub(crate) fn member(cause: &'static str, member: &'a str, client: Option<&'a str>) -> Self {
+    pub(super) fn member(cause: &'static str, member: &'a str, client: Option<&'a str>) -> Self {
         let client = client.filter(|text| !text.is_empty());
         let client = client.map(|text| &text[..text.floor_char_boundary(CLIENT_REASON_BYTES_MAX)]);
         Self { cause, member: Some(member), client }

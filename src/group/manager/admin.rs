@@ -1,31 +1,32 @@
 //! ListGroups, DescribeGroups and DeleteGroups for one coordinator's groups.
 
-use base::{SortedSet, Token};
-use protocol::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use base::SortedSet;
+use coordinator::Turn;
+use protocol::describe_groups_response::DescribedGroup;
 use protocol::list_groups_response::ListedGroup;
 use protocol::{
-    DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
-    ErrorCode, ListGroupsRequest, ListGroupsResponse, Str, static_str,
+    DescribeGroupsRequest, DescribeGroupsResponse, ErrorCode, ListGroupsRequest,
+    ListGroupsResponse, Str, static_str,
 };
 
-use crate::dispatch::TYPES;
-use crate::group::{Group, GroupState, Member};
-use crate::machine::{GroupCoordinator, GroupTurn, context};
-use crate::message::{deleted, own};
-use crate::record::group_tombstone;
+use super::{GroupManager, TYPES};
+use crate::classic::CLASSIC;
+use crate::classic::group::GroupState;
+use crate::classic::record::group_tombstone;
+use crate::message::own;
+use crate::turn::{Machine, context};
 
-pub(crate) const CLASSIC: &str = "classic";
 /// The state reported for an unknown group.
 const DEAD: &str = "Dead";
 /// From this version on, an unknown group is an error.
 const VERSION_NOT_FOUND: i16 = 6;
 
-impl GroupCoordinator {
+impl GroupManager {
     /// Lists the groups that match the filters. An empty filter matches all.
     pub(crate) fn list(&self, request: &ListGroupsRequest) -> ListGroupsResponse {
-        let classic = self.visible.groups(&self.groups).map(|(id, group)| {
+        let classic = self.classic.list_committed().map(|(id, group)| {
             let protocol_type = group.protocol_type.clone().unwrap_or_default();
-            (id, CLASSIC, self.visible.state(group).name(), protocol_type)
+            (id, CLASSIC, self.classic.committed_state(group).name(), protocol_type)
         });
         let typed = self.typed().into_iter().flat_map(|groups| groups.list_committed(None));
         let typed = typed.map(|(id, it)| (id, it.kind(), it.state(), static_str(it.kind())));
@@ -49,9 +50,8 @@ impl GroupCoordinator {
         version: i16,
         request: &DescribeGroupsRequest,
     ) -> DescribeGroupsResponse {
-        let groups = request.groups.iter().map(|id| match self.visible.group(&self.groups, id) {
-            Some(group) => describe_group(id, group, self.visible.state(group)),
-            None => self.describe_missing(id, version),
+        let groups = request.groups.iter().map(|id| {
+            self.classic.describe(id).unwrap_or_else(|| self.describe_missing(id, version))
         });
         DescribeGroupsResponse { groups: groups.collect(), ..Default::default() }
     }
@@ -73,27 +73,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Deletes empty groups and their offsets. A repeated id gets one result.
-    pub(crate) fn delete(
-        &mut self,
-        turn: &mut GroupTurn<'_>,
-        request: &DeleteGroupsRequest,
-        ticket: Token,
-    ) -> DeleteGroupsResponse {
-        let names: SortedSet<&Str> = request.groups_names.iter().collect();
-        let mut results = Vec::new();
-        for id in names {
-            let outcome = match self.shares.get(id) {
-                Some(_) => self.delete_share_group(turn, id, ticket),
-                None => self.delete_one(turn, id),
-            };
-            results.push(deleted(id, outcome.err().unwrap_or(ErrorCode::NONE)));
-        }
-        DeleteGroupsResponse { results, ..Default::default() }
-    }
-
     pub(crate) fn check_empty(&self, id: &str) -> Result<(), ErrorCode> {
-        let is_empty = self.groups.get(id).map(|group| group.state == GroupState::Empty);
+        let is_empty = self.classic.get(id).map(|group| group.state == GroupState::Empty);
         let is_empty = is_empty.or_else(|| Some(self.find(id)?.size() == 0));
         is_empty
             .ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?
@@ -101,24 +82,20 @@ impl GroupCoordinator {
             .ok_or(ErrorCode::NON_EMPTY_GROUP)
     }
 
-    pub(crate) fn delete_one(
+    /// Deletes an empty group. The caller has removed its offsets.
+    pub(crate) fn delete(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         id: &Str,
     ) -> Result<(), ErrorCode> {
         self.check_empty(id)?;
         let id = &own(id);
-        while let Some(topic_partition) = self.offsets.any_of(id).cloned() {
-            if !self.remove_offset(turn, id, &topic_partition) {
-                return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
-            }
-        }
         if self.find(id).is_some() {
             let cx = context(turn, id);
             return self.owner(id).delete(turn, cx, None);
         }
         turn.write(&[group_tombstone(id)]).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
-        self.drop_group(turn, id);
+        self.classic.remove(turn, id);
         Ok(())
     }
 }
@@ -146,35 +123,4 @@ fn has_type(request: &ListGroupsRequest, kind: &str) -> bool {
 fn has_state(request: &ListGroupsRequest, state: &str) -> bool {
     let filter = &request.states_filter;
     filter.is_empty() || filter.iter().any(|name| name.trim().eq_ignore_ascii_case(state))
-}
-
-/// Member metadata and assignments are included only for a stable group.
-fn describe_group(id: &Str, group: &Group, state: GroupState) -> DescribedGroup {
-    let is_stable = state == GroupState::Stable;
-    let protocol = group.protocol_name.clone().unwrap_or_default();
-    let member = |(id, member): (&Str, &Member)| {
-        let described = DescribedGroupMember {
-            member_id: id.clone(),
-            group_instance_id: member.instance_id.clone(),
-            client_id: member.client_id.clone(),
-            client_host: member.client_host.clone(),
-            ..Default::default()
-        };
-        if !is_stable {
-            return described;
-        }
-        DescribedGroupMember {
-            member_metadata: member.metadata(&protocol),
-            member_assignment: member.assignment.clone(),
-            ..described
-        }
-    };
-    DescribedGroup {
-        group_id: id.clone(),
-        group_state: static_str(state.name()),
-        protocol_type: group.protocol_type.clone().unwrap_or_default(),
-        protocol_data: if is_stable { protocol.clone() } else { Str::new() },
-        members: group.members().iter().map(member).collect(),
-        ..Default::default()
-    }
 }

@@ -1,30 +1,26 @@
 //! SyncGroup and Heartbeat.
 
-use base::{SortedMap, Token};
+use base::{Instant, SortedMap, Token};
 use bytes::Bytes;
+use coordinator::Turn;
 use protocol::{ErrorCode, HeartbeatRequest, Str, SyncGroupRequest};
 
-use crate::consumer::classic;
-use crate::group::{Group, GroupState};
-use crate::machine::{GroupCoordinator, GroupTurn, context};
+use super::ClassicGroups;
+use super::group::{Group, GroupState};
+use super::reason::Reason;
+use super::rebalance::log_completion;
+use super::record::group_metadata;
 use crate::message::{GroupReply, own, sync_error};
-use crate::reason::Reason;
-use crate::rebalance::log_completion;
-use crate::record::group_metadata;
+use crate::turn::Machine;
 
-impl GroupCoordinator {
+impl ClassicGroups {
     /// Handles SyncGroup. The response waits for the leader's assignment.
     pub(crate) fn sync(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        turn: &mut Turn<'_, impl Machine>,
         request: &SyncGroupRequest,
         ticket: Token,
     ) {
-        if self.consumers.get(&request.group_id).is_some() {
-            let id = own(&request.group_id);
-            let response = classic::sync(&mut self.consumers, context(turn, &id), request);
-            return turn.respond(ticket, GroupReply::Sync(response.unwrap_or_else(sync_error)));
-        }
         let checked = self.groups.get(&request.group_id).map(|group| check_sync(group, request));
         let state = match checked.unwrap_or(Err(ErrorCode::UNKNOWN_MEMBER_ID)) {
             Ok(state) => state,
@@ -54,7 +50,7 @@ impl GroupCoordinator {
     }
 
     /// Stores the leader's assignment.
-    fn assign(&mut self, turn: &mut GroupTurn<'_>, id: &Str, request: &SyncGroupRequest) {
+    fn assign(&mut self, turn: &mut Turn<'_, impl Machine>, id: &Str, request: &SyncGroupRequest) {
         let given = request.assignments.iter();
         let given: SortedMap<&str, &Bytes> =
             given.map(|part| (&*part.member_id, &part.assignment)).collect::<SortedMap<_, _>>();
@@ -78,29 +74,23 @@ impl GroupCoordinator {
         group.assigned_at = turn.position();
         group.transition(GroupState::Stable, turn.now.wall_ms);
         log_completion(id, group);
-        self.counters.classic_rebalances += 1;
+        self.rebalances += 1;
         self.respond_to_syncs(turn, id);
     }
 
     /// Renews a member's session.
     pub(crate) fn heartbeat(
         &mut self,
-        turn: &mut GroupTurn<'_>,
+        now: Instant,
         request: &HeartbeatRequest,
     ) -> Result<(), ErrorCode> {
-        if self.consumers.get(&request.group_id).is_some() {
-            let id = own(&request.group_id);
-            let cx = context(turn, &id);
-            let result = classic::heartbeat(&mut self.consumers, cx, request, !turn.is_full());
-            return self.consumers.write(turn, cx, [None, None]).and(result);
-        }
         let group = self.groups.get(&request.group_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
         group.check_member(&request.member_id, request.group_instance_id.as_ref())?;
         if request.generation_id != group.generation {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
         let state = group.state;
-        self.renew_session(turn.now.mono, &request.group_id, &request.member_id);
+        self.renew_session(now, &request.group_id, &request.member_id);
         match state {
             GroupState::Empty => Err(ErrorCode::UNKNOWN_MEMBER_ID),
             GroupState::PreparingRebalance => Err(ErrorCode::REBALANCE_IN_PROGRESS),

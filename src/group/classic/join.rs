@@ -1,44 +1,50 @@
 //! JoinGroup.
 
-use base::Token;
+use base::{Random, Token};
 use bytes::Bytes;
+use coordinator::Turn;
 use protocol::{ErrorCode, JoinGroupRequest, JoinGroupResponse, Str};
 
-use crate::config::GroupConfig;
-use crate::group::{Group, GroupState, Member};
-use crate::machine::{GroupCoordinator, GroupTurn, context};
+use super::group::{Group, GroupState, Member};
+use super::reason::Reason;
+use super::record::{group_metadata, new_group_metadata};
+use super::{ClassicConfig, ClassicGroups};
 use crate::message::{
-    GroupCall, GroupReply, GroupRequest, JOIN_VERSION_ID_REQUIRED, join_error, own,
-    protocol_name_for, sync_error,
+    GroupCall, GroupReply, JOIN_VERSION_ID_REQUIRED, join_error, own, protocol_name_for, sync_error,
 };
-use crate::reason::Reason;
-use crate::record::{STRING_BYTES_MAX, group_metadata, new_group_metadata};
+use crate::record::STRING_BYTES_MAX;
+use crate::turn::Machine;
 
 /// How long a member that is new may wait for its first generation (`ClassicGroup`'s limit).
-pub(crate) const NEW_MEMBER_TIMEOUT_MS: i32 = 300_000;
+const NEW_MEMBER_TIMEOUT_MS: i32 = 300_000;
 /// The suffix of a member id: a dash and a UUID.
 const ID_SUFFIX_BYTES: usize = 37;
-/// From this version on a leader can be told that its assignment is not needed.
+/// From this version on the response can make the leader skip the assignment.
 const VERSION_SKIP_ASSIGNMENT: i16 = 9;
 
 /// A JoinGroup request. Fields that become group state are copied out of the frame.
 #[derive(Debug)]
-struct Join {
+pub(crate) struct Join {
     ticket: Token,
-    version: i16,
-    group_id: Str,
-    member_id: Str,
-    protocol_type: Str,
-    as_member: Member,
+    pub(crate) version: i16,
+    pub(crate) group_id: Str,
+    pub(crate) member_id: Str,
+    pub(crate) protocol_type: Str,
+    pub(crate) as_member: Member,
     reason: Option<Str>,
 }
 
 impl Join {
-    fn response(&self, turn: &mut GroupTurn<'_>, response: JoinGroupResponse) {
+    fn response(&self, turn: &mut Turn<'_, impl Machine>, response: JoinGroupResponse) {
         turn.respond_now(self.ticket, GroupReply::Join(response));
     }
 
-    fn error(&self, turn: &mut GroupTurn<'_>, member_id: Str, error: ErrorCode) {
+    pub(crate) fn error(
+        &self,
+        turn: &mut Turn<'_, impl Machine>,
+        member_id: Str,
+        error: ErrorCode,
+    ) {
         self.response(turn, join_error(member_id, error));
     }
 
@@ -47,44 +53,15 @@ impl Join {
     }
 }
 
-impl GroupCoordinator {
-    /// Handles a JoinGroup request.
-    pub(crate) fn join(&mut self, turn: &mut GroupTurn<'_>, call: GroupCall, ticket: Token) {
-        let GroupRequest::Join(request) = &call.request else { unreachable!("it is a join") };
-        if let Err(error) = check(&self.config, &call, request) {
-            return turn.respond_now(ticket, call.refuse(error));
-        }
-        let join = read(&call, request, ticket);
+impl ClassicGroups {
+    /// Handles JoinGroup, and creates the group if necessary. `random` generates member ids.
+    pub(crate) fn join(
+        &mut self,
+        turn: &mut Turn<'_, impl Machine>,
+        random: &mut Random,
+        join: Join,
+    ) {
         let group_id = join.group_id.clone();
-        if let Some(group) = self.find(&group_id) {
-            let Join { version, member_id, protocol_type, as_member, .. } = &join;
-            let (is_empty, is_consumer) =
-                (group.size() == 0, self.consumers.get(&group_id).is_some());
-            if !(is_consumer || is_empty && group.has_offsets()) {
-                return join.error(turn, Str::new(), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
-            }
-            if !is_empty {
-                let cx = context(turn, &group_id);
-                let joined = self.join_consumer_group(
-                    turn,
-                    cx,
-                    *version,
-                    member_id,
-                    protocol_type,
-                    as_member,
-                );
-                let response = joined.unwrap_or_else(|error| join_error(member_id.clone(), error));
-                return turn.respond(ticket, GroupReply::Join(response));
-            }
-            if protocol_type.is_empty() || as_member.protocols.is_empty() {
-                return join.error(turn, member_id.clone(), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
-            }
-            if member_id.is_empty()
-                && let Err(error) = self.downgrade_empty(turn, &group_id)
-            {
-                return join.error(turn, Str::new(), error);
-            }
-        }
         let is_new = !self.groups.contains_key(&group_id);
         if is_new {
             if !join.member_id.is_empty() {
@@ -93,11 +70,11 @@ impl GroupCoordinator {
             }
             self.groups.insert(group_id.clone(), Group::new(Some(turn.now.wall_ms)));
         }
-        self.admit(turn, join);
+        self.admit(turn, random, join);
         if is_new {
             let record = new_group_metadata(&group_id, self.group_mut(&group_id));
             match turn.write(&[record]) {
-                Ok(()) => self.visible.group_created(turn.position(), group_id),
+                Ok(()) => self.undo.record(turn.position(), group_id, None),
                 Err(_) => {
                     tracing::warn!(group = ?group_id, "group record exceeds the batch size limit")
                 }
@@ -105,7 +82,7 @@ impl GroupCoordinator {
         }
     }
 
-    fn admit(&mut self, turn: &mut GroupTurn<'_>, join: Join) {
+    fn admit(&mut self, turn: &mut Turn<'_, impl Machine>, random: &mut Random, join: Join) {
         let size_max = self.config.group_size_max;
         let group = self.group_mut(&join.group_id);
         let id = join.member_id.clone();
@@ -117,7 +94,7 @@ impl GroupCoordinator {
             return join.error(turn, id, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
         if id.is_empty() {
-            return self.admit_new(turn, join);
+            return self.admit_new(turn, random, join);
         }
         if group.pending.contains_key(&id) {
             if join.instance_id().is_some() {
@@ -133,8 +110,8 @@ impl GroupCoordinator {
     }
 
     /// Admits a member that has no id yet.
-    fn admit_new(&mut self, turn: &mut GroupTurn<'_>, join: Join) {
-        let uuid = random_uuid(&mut self.random);
+    fn admit_new(&mut self, turn: &mut Turn<'_, impl Machine>, random: &mut Random, join: Join) {
+        let uuid = random_uuid(random);
         let name = join.instance_id().unwrap_or(&join.as_member.client_id);
         let id = Str::from(format!("{name}-{uuid}"));
         let group = self.group_mut(&join.group_id);
@@ -152,7 +129,7 @@ impl GroupCoordinator {
         join.error(turn, id, ErrorCode::MEMBER_ID_REQUIRED);
     }
 
-    fn add_member(&mut self, turn: &mut GroupTurn<'_>, join: Join, id: Str) {
+    fn add_member(&mut self, turn: &mut Turn<'_, impl Machine>, join: Join, id: Str) {
         let Join { group_id, protocol_type, as_member, reason, .. } = join;
         let group = self.group_mut(&group_id);
         let pending = group.pending.remove(&id);
@@ -167,7 +144,7 @@ impl GroupCoordinator {
     }
 
     /// A member joins again.
-    fn rejoin(&mut self, turn: &mut GroupTurn<'_>, join: Join) {
+    fn rejoin(&mut self, turn: &mut Turn<'_, impl Machine>, join: Join) {
         let id = &join.member_id;
         let group = self.group_mut(&join.group_id);
         let is_leader = group.is_leader(id);
@@ -195,7 +172,7 @@ impl GroupCoordinator {
     }
 
     /// Updates the member from its request, which then waits for the next generation.
-    fn update_member(&mut self, turn: &mut GroupTurn<'_>, join: Join, id: &Str) {
+    fn update_member(&mut self, turn: &mut Turn<'_, impl Machine>, join: Join, id: &Str) {
         let group = self.group_mut(&join.group_id);
         if let Some((ticket, _)) = group.take_join(id) {
             // The new request supersedes this one. Kafka never responds to it.
@@ -206,7 +183,7 @@ impl GroupCoordinator {
     }
 
     /// A static member rejoins without its member id. It replaces and fences the old one.
-    fn replace_static(&mut self, turn: &mut GroupTurn<'_>, join: Join, old: Str, id: Str) {
+    fn replace_static(&mut self, turn: &mut Turn<'_, impl Machine>, join: Join, old: Str, id: Str) {
         let (group_id, reason) = (join.group_id.clone(), join.reason.clone());
         let group = self.group_mut(&group_id);
         let former_leader = group.leader.clone();
@@ -261,7 +238,7 @@ fn replaced(group: &Group, id: &Str, version: i16, leader: Option<Str>) -> JoinG
 }
 
 /// The JoinGroup response for a member of the current generation.
-pub(crate) fn joined(
+pub(super) fn joined(
     group: &Group,
     id: &Str,
     version: i16,
@@ -291,13 +268,12 @@ fn has_room(group: &Group, id: &str, size_max: usize) -> bool {
     }
 }
 
-fn check(
-    config: &GroupConfig,
+pub(crate) fn validate(
+    config: &ClassicConfig,
     call: &GroupCall,
     request: &JoinGroupRequest,
 ) -> Result<(), ErrorCode> {
-    let allowed = config.session_timeout_ms_min..=config.session_timeout_ms_max;
-    if !allowed.contains(&request.session_timeout_ms) {
+    if !config.session_timeouts_ms.contains(&request.session_timeout_ms) {
         return Err(ErrorCode::INVALID_SESSION_TIMEOUT);
     }
     let names = request.protocols.iter().map(|protocol| &protocol.name);
@@ -309,7 +285,7 @@ fn check(
     if texts.into_iter().all(fits) { Ok(()) } else { Err(ErrorCode::INVALID_REQUEST) }
 }
 
-fn read(call: &GroupCall, request: &JoinGroupRequest, ticket: Token) -> Join {
+pub(crate) fn read(call: &GroupCall, request: &JoinGroupRequest, ticket: Token) -> Join {
     let protocols = request.protocols.iter();
     let protocols =
         protocols.map(|it| (own(&it.name), Bytes::copy_from_slice(&it.metadata))).collect();
@@ -343,7 +319,7 @@ fn read(call: &GroupCall, request: &JoinGroupRequest, ticket: Token) -> Join {
 }
 
 /// A UUID of version 4, as Java prints it.
-fn random_uuid(random: &mut base::Random) -> String {
+fn random_uuid(random: &mut Random) -> String {
     let high = (random.next_u64() & !0xf000) | 0x4000;
     let low = (random.next_u64() & !(0xc000 << 48)) | (0x8000 << 48);
     let (time_low, time_mid, time_high) = (high >> 32, (high >> 16) & 0xffff, high & 0xffff);

@@ -1,0 +1,27 @@
+//! What the components need from a turn of the coordinator runtime.
+
+use coordinator::{StateMachine, Turn};
+use metadata::Image;
+use protocol::Str;
+
+use crate::assignor::SLICE_WORK;
+use crate::membership::groups::Context;
+use crate::message::{GroupReply, StateRequests};
+
+/// The work of finding a group and its offsets.
+pub(crate) const GROUP_WORK: usize = 8;
+
+/// The state machine that hosts the components. They are generic so as not to depend on it.
+pub(crate) trait Machine:
+    StateMachine<Response = GroupReply, Action = StateRequests, Metadata = Image>
+{
+}
+
+/// Whether the slice may do more work.
+pub(crate) fn has_room(turn: &Turn<'_, impl Machine>) -> bool {
+    turn.work() < SLICE_WORK
+}
+
+pub(crate) fn context<'a>(turn: &Turn<'a, impl Machine>, id: &'a Str) -> Context<'a> {
+    Context { now: turn.now, image: turn.metadata, id }
+}
