@@ -1,4 +1,4 @@
-//! Where something listens.
+//! Network addresses.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// A host and a port.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HostPort {
-    /// A name or an address, without the brackets of IPv6.
+    /// A host name or IP address, without IPv6 brackets.
     pub host: Arc<str>,
     /// The TCP port.
     pub port: u16,

@@ -1,4 +1,4 @@
-//! A type for every number that could be mistaken for another.
+//! Newtypes for identifiers, offsets and epochs.
 
 use std::fmt;
 use std::str::FromStr;
@@ -22,24 +22,23 @@ macro_rules! number {
 }
 
 number! {
-    /// The position of a record in a partition, from 0. Negative values have a meaning of their
-    /// own in some requests (ListOffsets) and are never the position of a record.
+    /// A record's offset in a partition. Negative values are sentinels, as in ListOffsets.
     Offset(i64)
 }
 number! {
-    /// Counts the leaders that a partition or the quorum has had; −1 where there is none.
+    /// The leader epoch of a partition or the quorum, or −1 for none.
     LeaderEpoch(i32)
 }
 number! {
-    /// A broker or controller, as `node.id` names it; −1 where there is none.
+    /// The `node.id` of a broker or controller, or −1 for none.
     NodeId(i32)
 }
 number! {
-    /// Which partition of its topic, from 0.
+    /// A partition's index in its topic.
     PartitionIndex(i32)
 }
 number! {
-    /// Names an idempotent or transactional producer; −1 where there is none.
+    /// The id of an idempotent or transactional producer, or −1 for none.
     ProducerId(i64)
 }
 number! {
@@ -47,12 +46,12 @@ number! {
     ProducerEpoch(i16)
 }
 number! {
-    /// One machine of a node: a data shard, or the quorum shard. Dense, from 0.
+    /// The index of a data shard or the quorum shard within its node.
     ShardId(u16)
 }
 
 impl Offset {
-    /// The offset `records` further on.
+    /// Adds a number of records.
     #[must_use]
     pub fn plus(self, records: i64) -> Offset {
         Offset(self.0 + records)
@@ -79,8 +78,7 @@ impl ProducerEpoch {
     pub const NONE: ProducerEpoch = ProducerEpoch(-1);
 }
 
-/// A 128-bit identifier, written as Kafka writes it: base64 for URLs, 22 characters, unpadded
-/// (`org.apache.kafka.common.Uuid`).
+/// Kafka's `Uuid`: 128 bits, displayed as 22 characters of unpadded base64url.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Uuid(pub [u8; 16]);
 
@@ -92,7 +90,7 @@ impl std::hash::Hash for Uuid {
     }
 }
 
-/// Names a topic for its whole life, unlike its name, which can be used again.
+/// Identifies a topic. Unlike a name, it is never reused.
 pub type TopicId = Uuid;
 
 impl Uuid {
@@ -101,29 +99,17 @@ impl Uuid {
     /// The id of the topic `__cluster_metadata` (`Uuid.METADATA_TOPIC_ID`).
     pub const METADATA_TOPIC: Uuid = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
 
-    /// A random (version 4) id made from 16 random bytes.
-    ///
-    /// The result can equal a reserved one or begin with a dash, both of which Kafka avoids in
-    /// `Uuid.randomUuid`: draw again while [`Uuid::is_awkward`].
-    pub fn from_random_bytes(bytes: [u8; 16]) -> Self {
-        Self(uuid::Builder::from_random_bytes(bytes).into_uuid().into_bytes())
-    }
-
-    /// Draws ids from `random` until one is neither reserved nor begins with a dash.
+    /// A version 4 UUID. As in Kafka it never starts with a dash, which would look like an option.
     pub fn random(random: &mut crate::Random) -> Self {
         loop {
             let mut bytes = [0; 16];
             random.fill(&mut bytes);
-            let id = Self::from_random_bytes(bytes);
-            if !id.is_awkward() {
+            // The version bits rule out the reserved ids.
+            let id = Self(uuid::Builder::from_random_bytes(bytes).into_uuid().into_bytes());
+            if !id.to_string().starts_with('-') {
                 return id;
             }
         }
-    }
-
-    /// Whether it is reserved, or begins with a dash so that a command line takes it for an option.
-    pub fn is_awkward(self) -> bool {
-        self == Self::ZERO || self == Self::METADATA_TOPIC || self.to_string().starts_with('-')
     }
 
     /// Whether it is all zeros.
@@ -144,26 +130,19 @@ impl fmt::Debug for Uuid {
     }
 }
 
-/// A text that is no [`Uuid`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A string that is not a valid [`Uuid`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("'{0}' is not 16 bytes in unpadded base64url")]
 pub struct NotAUuid(pub String);
-
-impl fmt::Display for NotAUuid {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "'{}' is not 16 bytes in unpadded base64url", self.0)
-    }
-}
-
-impl std::error::Error for NotAUuid {}
 
 impl FromStr for Uuid {
     type Err = NotAUuid;
 
     /// Reads base64url; padding is accepted as Java's decoder accepts it.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let refuse = || NotAUuid(text.chars().take(64).collect());
-        let bytes = URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).map_err(|_| refuse())?;
-        Ok(Self(bytes.try_into().map_err(|_| refuse())?))
+        let invalid = || NotAUuid(text.chars().take(64).collect());
+        let bytes = URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).map_err(|_| invalid())?;
+        Ok(Self(bytes.try_into().map_err(|_| invalid())?))
     }
 }
 
@@ -172,12 +151,12 @@ impl FromStr for Uuid {
 pub struct TopicPartition {
     /// The name of the topic.
     pub topic: Arc<str>,
-    /// Which of its partitions.
+    /// The partition index.
     pub partition: PartitionIndex,
 }
 
 impl fmt::Display for TopicPartition {
-    /// As Kafka names it, and the folder of its log: `topic-3`.
+    /// `topic-3`, which is also the name of the partition directory.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}-{}", self.topic, self.partition)
     }

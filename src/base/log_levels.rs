@@ -1,36 +1,35 @@
-//! From which level on the parts of a node write log lines.
+//! The log level of each logger.
 
 use crate::SortedMap;
 
-/// A level, by the names of Kafka's loggers. A line is written where its own level is this one or
-/// a graver one.
+/// A log level, with Log4j's names. Each includes the more severe ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogLevel {
-    /// No line.
+    /// Logs nothing.
     Off,
-    /// Nothing here is that grave: no line either.
+    /// Logs nothing either, because no statement has this level.
     Fatal,
-    /// What failed.
+    /// Failures.
     Error,
-    /// What needs to be looked at.
+    /// Conditions that need attention.
     Warn,
-    /// What happens to the node.
+    /// State changes.
     Info,
-    /// What it does.
+    /// Details for debugging.
     Debug,
     /// Everything.
     Trace,
 }
 
 impl LogLevel {
-    /// The level with this name.
+    /// Parses an upper-case name.
     pub fn of_name(name: &str) -> Option<Self> {
         let all =
             [Self::Off, Self::Fatal, Self::Error, Self::Warn, Self::Info, Self::Debug, Self::Trace];
         all.into_iter().find(|level| level.name() == name)
     }
 
-    /// Its name.
+    /// The upper-case name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Off => "OFF",
@@ -44,8 +43,7 @@ impl LogLevel {
     }
 }
 
-/// The loggers of a node, which are its crates and modules, with their levels. One without a level
-/// has that of the module above it, or else the root's.
+/// Levels by logger, which is a module path. A logger without a level inherits its parent's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLevels {
     root: LogLevel,
@@ -53,7 +51,7 @@ pub struct LogLevels {
 }
 
 impl LogLevels {
-    /// What the root logger is called.
+    /// The name of the root logger.
     pub const ROOT: &str = "root";
 
     /// The root with this level, and no other logger.
@@ -61,10 +59,10 @@ impl LogLevels {
         Self { root, loggers: SortedMap::new() }
     }
 
-    /// Gives a logger a level, or takes it away. One that was unknown is known from then on.
+    /// Sets or clears a logger's level, and adds the logger if it is new.
     ///
     /// # Panics
-    /// If the root would have none.
+    /// If the root's level is cleared.
     pub fn set(&mut self, logger: &str, level: Option<LogLevel>) {
         if logger == Self::ROOT {
             self.root = level.expect("the root has a level");
@@ -78,14 +76,14 @@ impl LogLevels {
         logger == Self::ROOT || self.loggers.contains_key(logger)
     }
 
-    /// The level that counts for a logger.
+    /// The effective level of a logger.
     pub fn level_of(&self, logger: &str) -> LogLevel {
         let own = self.loggers.get(logger).copied().flatten();
-        let inherited = || logger.rsplit_once("::").map(|(above, _)| self.level_of(above));
+        let inherited = || logger.rsplit_once("::").map(|(parent, _)| self.level_of(parent));
         own.or_else(inherited).unwrap_or(self.root)
     }
 
-    /// Every logger with the level that counts for it, the root first.
+    /// Every logger with its effective level, the root first.
     pub fn iter(&self) -> impl Iterator<Item = (&str, LogLevel)> {
         let others = self.loggers.keys().map(|logger| (&**logger, self.level_of(logger)));
         [(Self::ROOT, self.root)].into_iter().chain(others)
@@ -103,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_logger_without_a_level_has_that_above_it() {
+    fn a_logger_inherits_its_parents_level() {
         let mut levels = LogLevels::new(LogLevel::Warn);
         levels.set("broker", None);
         levels.set("broker::strays", None);

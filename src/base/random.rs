@@ -1,17 +1,16 @@
-//! Randomness that is a function of its seed.
+//! Deterministic pseudo-random numbers.
 
 /// A small seeded generator (xoshiro256++, seeded by SplitMix64).
 ///
-/// Everything that is random in a machine comes from one of these, given at construction, so that
-/// a simulation repeats. Each concern takes a stream of its own with [`Random::fork`]: a further
-/// draw in one place then changes nothing elsewhere. It is no source of secrets.
+/// State machines use no other randomness, so simulations are reproducible. Each concern has its
+/// own [`Random::fork`], so an extra draw affects no other. It is not cryptographically secure.
 #[derive(Clone, Debug)]
 pub struct Random {
     state: [u64; 4],
 }
 
 impl Random {
-    /// A generator whose whole sequence follows from `seed`.
+    /// Seeds a generator.
     pub fn new(seed: u64) -> Self {
         let mut mix = seed;
         let state = std::array::from_fn(|_| {
@@ -24,7 +23,7 @@ impl Random {
         Self { state }
     }
 
-    /// A stream of its own for the concern called `name`; the parent's sequence is not advanced.
+    /// Derives an independent stream called `name`, without advancing this one.
     pub fn fork(&self, name: &str) -> Random {
         let mut seed = self.state[0] ^ self.state[3].rotate_left(17);
         for byte in name.bytes() {
@@ -47,7 +46,7 @@ impl Random {
     /// # Panics
     /// If `bound` is zero.
     pub fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "a random number below zero was asked for");
+        assert!(bound > 0, "the bound must be positive");
         let wide = u128::from(self.next_u64()) * u128::from(bound);
         u64::try_from(wide >> 64).expect("the upper half of a u128 fits a u64")
     }

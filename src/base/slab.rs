@@ -1,9 +1,8 @@
-//! A slab: what is in flight, each named by a token that cannot be mistaken for a later one.
+//! A bounded slab with generation-checked keys.
 
-/// Names one entry of a [`Slab`]: its index, and the generation of what stands there.
+/// The key of a [`Slab`] entry: a slot index and its generation.
 ///
-/// A token outlives its entry harmlessly: once the entry is removed the token finds nothing, even
-/// when the index is used again.
+/// A stale token finds nothing, even after its slot is reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Token {
     index: u32,
@@ -18,20 +17,20 @@ impl std::hash::Hash for Token {
 }
 
 impl Token {
-    /// A token for an operation whose end nobody waits for.
+    /// The token of an operation whose completion is ignored.
     pub const NONE: Token = Token { index: u32::MAX, generation: u32::MAX };
 
-    /// A token made of its two halves, as a driver keeps it across a system call.
+    /// The inverse of [`Self::to_bits`].
     pub const fn from_bits(bits: u64) -> Self {
         Self { index: (bits >> 32) as u32, generation: bits as u32 }
     }
 
-    /// The two halves in one word.
+    /// Packs the token into a word, which a driver can pass through the kernel.
     pub const fn to_bits(self) -> u64 {
         ((self.index as u64) << 32) | self.generation as u64
     }
 
-    /// The index in the slab, small and dense: it can index a table beside the slab.
+    /// The slot index. Indexes are dense, so they suit a parallel table.
     pub const fn index(self) -> usize {
         self.index as usize
     }
@@ -43,7 +42,7 @@ struct Entry<T> {
     value: Option<T>,
 }
 
-/// A bounded store of values that are named by [`Token`]s.
+/// A bounded collection keyed by [`Token`].
 #[derive(Clone, Debug)]
 pub struct Slab<T> {
     entries: Vec<Entry<T>>,
@@ -61,27 +60,27 @@ impl<T> Slab<T> {
         Self { entries: Vec::new(), free: Vec::new(), limit }
     }
 
-    /// How many values it holds.
+    /// The number of values.
     pub fn len(&self) -> usize {
         self.entries.len() - self.free.len()
     }
 
-    /// Whether it holds nothing.
+    /// Whether there is no value.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Whether a further insert would be refused.
+    /// Whether an insertion would fail.
     pub fn is_full(&self) -> bool {
         self.len() == self.limit
     }
 
-    /// Keeps `value`, or gives it back when the slab is full.
+    /// Inserts `value`, or returns it if the slab is full.
     #[inline]
     pub fn insert(&mut self, value: T) -> Result<Token, T> {
         if let Some(index) = self.free.pop() {
             let entry = &mut self.entries[index as usize];
-            // The place is vacant. An assignment would check that again, and copy the value twice.
+            // The slot is vacant. An assignment would check that again, and copy the value twice.
             std::mem::forget(entry.value.replace(value));
             return Ok(Token { index, generation: entry.generation });
         }
@@ -93,7 +92,7 @@ impl<T> Slab<T> {
         Ok(Token { index, generation: 0 })
     }
 
-    /// Keeps a value for which the caller has ensured room, as `invariant` states. Unlike `expect`,
+    /// Inserts a value for which the caller ensured room, as `invariant` states. Unlike `expect`,
     /// it does not format the value, which can be large or hold credentials.
     ///
     /// # Panics
@@ -105,21 +104,21 @@ impl<T> Slab<T> {
         token
     }
 
-    /// The value that `token` names, if it is still there.
+    /// The token's value, unless the token is stale.
     #[inline]
     pub fn get(&self, token: Token) -> Option<&T> {
         let entry = self.entries.get(token.index())?;
         if entry.generation == token.generation { entry.value.as_ref() } else { None }
     }
 
-    /// The value that `token` names, if it is still there, to be changed.
+    /// The token's value, unless the token is stale.
     #[inline]
     pub fn get_mut(&mut self, token: Token) -> Option<&mut T> {
         let entry = self.entries.get_mut(token.index())?;
         if entry.generation == token.generation { entry.value.as_mut() } else { None }
     }
 
-    /// Takes out the value that `token` names, if it is still there.
+    /// Removes the token's value, unless the token is stale.
     #[inline]
     pub fn remove(&mut self, token: Token) -> Option<T> {
         let entry = self.entries.get_mut(token.index())?;
@@ -143,12 +142,12 @@ impl<T> Slab<T> {
         }
     }
 
-    /// How many places it has: their indexes lie below.
+    /// The number of slots, occupied or vacant.
     pub fn places(&self) -> usize {
         self.entries.len()
     }
 
-    /// The value in a place, if there is one, with its token.
+    /// The token and value of an occupied slot.
     pub fn at(&self, index: usize) -> Option<(Token, &T)> {
         let entry = self.entries.get(index)?;
         let index = u32::try_from(index).expect("the limit fits a u32");
@@ -161,7 +160,7 @@ impl<T> Slab<T> {
         (0..self.places()).filter_map(|index| self.at(index))
     }
 
-    /// Every value with its token, in order of index, to be changed.
+    /// See [`Self::iter`].
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (Token, &mut T)> {
         self.entries.iter_mut().enumerate().filter_map(|(index, entry)| {
             let index = u32::try_from(index).expect("the limit fits a u32");

@@ -1,4 +1,4 @@
-//! Time as a machine sees it: it enters with each step and is never asked for.
+//! Time for state machines, which receive it with each step and never read a clock.
 
 pub use std::time::Duration;
 
@@ -8,9 +8,9 @@ pub fn millis(ms: impl Into<i64>) -> Duration {
     Duration::from_millis(u64::try_from(ms.into()).unwrap_or(0))
 }
 
-/// Monotonic time of one process, in nanoseconds since a start that has no meaning outside of it.
+/// Monotonic time in nanoseconds, from an arbitrary origin in each process.
 ///
-/// Timers use it. It never goes back, and it says nothing about the date.
+/// It is unrelated to wall-clock time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(u64);
 
@@ -56,10 +56,10 @@ impl std::ops::Add<Duration> for Instant {
     }
 }
 
-/// What the clocks showed when a step began.
+/// Both clocks at the start of a step.
 ///
-/// The two are skewed apart by the simulator, as they are by an administrator who sets the date:
-/// timers and time-outs use `mono`; retention, LogAppendTime and token expiry use `wall_ms`.
+/// The wall clock can jump, and the simulator skews it. Timers and timeouts use `mono`; retention,
+/// LogAppendTime and token expiry use `wall_ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
     /// Monotonic time.

@@ -1,15 +1,15 @@
-//! Timers of a machine, which knows one wake-up of its driver and many times of its own.
+//! Multiplexes a state machine's timers onto the driver's single wake-up.
 
 use crate::{Instant, Slab, SortedMap, Token};
 
-/// Names a timer that is set.
+/// A handle for cancelling a timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TimerId {
     at: Instant,
     sequence: u64,
 }
 
-/// What is to happen at which time. Timers of one instant expire in the order they were set.
+/// A timer queue. Timers with equal deadlines expire in the order in which they were set.
 #[derive(Clone, Debug)]
 pub struct Timers<T> {
     /// Holds tokens, so that all users share the code of one map (decision 0039).
@@ -26,37 +26,37 @@ impl<T> Default for Timers<T> {
 
 impl<T> Timers<T> {
     /// Sets a timer.
-    pub fn set(&mut self, at: Instant, what: T) -> TimerId {
+    pub fn set(&mut self, at: Instant, value: T) -> TimerId {
         let id = TimerId { at, sequence: self.next_sequence };
         self.next_sequence += 1;
-        let Ok(token) = self.values.insert(what) else { panic!("four billion timers are set") };
+        let Ok(token) = self.values.insert(value) else { panic!("four billion timers are set") };
         self.queue.insert(id, token);
         id
     }
 
-    /// Takes a timer back; nothing when it has expired already.
+    /// Cancels a timer. Returns `None` if it has already expired or been cancelled.
     pub fn cancel(&mut self, id: TimerId) -> Option<T> {
         self.values.remove(self.queue.remove(&id)?)
     }
 
-    /// When the next one expires: what to ask the driver for.
+    /// The earliest deadline.
     #[inline]
     pub fn next_at(&self) -> Option<Instant> {
         self.queue.first_key_value().map(|(id, _)| id.at)
     }
 
-    /// Takes out the next one that has expired by `now`. A caller loops until there is none.
+    /// Removes the earliest timer if it is due at `now`.
     pub fn expired(&mut self, now: Instant) -> Option<T> {
         let entry = self.queue.first_entry()?;
         if entry.key().at > now { None } else { self.values.remove(entry.remove()) }
     }
 
-    /// How many are set.
+    /// The number of pending timers.
     pub fn len(&self) -> usize {
         self.queue.len()
     }
 
-    /// Whether none is set.
+    /// Whether no timer is pending.
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }

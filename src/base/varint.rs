@@ -1,6 +1,4 @@
-//! Variable-length integers as Kafka writes them: seven bits a byte, lowest first, the high bit
-//! says that more follow; signed ones are zigzag-encoded before
-//! (`org.apache.kafka.common.utils.ByteUtils`).
+//! Kafka's varints (`ByteUtils`): LEB128, with zigzag encoding for signed values.
 //!
 //! An encoding longer than needed is accepted, and bits of the last byte above the width of the
 //! type are dropped, both as Kafka's reader does.
@@ -13,28 +11,18 @@ pub const VARINT_BYTES_MAX: usize = 5;
 /// The longest encoding of 64 bits, in bytes.
 pub const VARLONG_BYTES_MAX: usize = 10;
 
-/// Why bytes hold no integer of variable length.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Why a varint cannot be decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadVarint {
-    /// The bytes end before the integer does: more bytes could complete it.
+    /// The input ends within the varint.
+    #[error("the bytes end within a variable-length integer")]
     Truncated,
-    /// More bytes follow each other than the type can have: nothing can complete it.
+    /// The encoding exceeds the type's maximum length.
+    #[error("a variable-length integer has too many bytes")]
     TooLong,
 }
 
-impl std::fmt::Display for BadVarint {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(match self {
-            BadVarint::Truncated => "the bytes end within a variable-length integer",
-            BadVarint::TooLong => "a variable-length integer has too many bytes",
-        })
-    }
-}
-
-impl std::error::Error for BadVarint {}
-
-/// Reads an unsigned 32-bit integer from the start of `bytes`: the value, and how many bytes it
-/// took (1 to 5).
+/// Decodes an unsigned 32-bit integer. Returns the value and its encoded length.
 #[inline]
 pub fn read_unsigned_varint(bytes: &[u8]) -> Result<(u32, usize), BadVarint> {
     match *bytes {
@@ -47,8 +35,7 @@ pub fn read_unsigned_varint(bytes: &[u8]) -> Result<(u32, usize), BadVarint> {
     }
 }
 
-/// Reads an unsigned 64-bit integer from the start of `bytes`: the value, and how many bytes it
-/// took (1 to 10).
+/// Decodes an unsigned 64-bit integer. Returns the value and its encoded length.
 #[inline]
 pub fn read_unsigned_varlong(bytes: &[u8]) -> Result<(u64, usize), BadVarint> {
     match *bytes {
@@ -58,16 +45,14 @@ pub fn read_unsigned_varlong(bytes: &[u8]) -> Result<(u64, usize), BadVarint> {
     }
 }
 
-/// Reads a zigzag-encoded 32-bit integer from the start of `bytes`: the value, and how many bytes
-/// it took (1 to 5).
+/// Decodes a signed 32-bit integer. Returns the value and its encoded length.
 #[inline]
 pub fn read_varint(bytes: &[u8]) -> Result<(i32, usize), BadVarint> {
     let (raw, length) = read_unsigned_varint(bytes)?;
     Ok(((raw >> 1) as i32 ^ -((raw & 1) as i32), length))
 }
 
-/// Reads a zigzag-encoded 64-bit integer from the start of `bytes`: the value, and how many bytes
-/// it took (1 to 10).
+/// Decodes a signed 64-bit integer. Returns the value and its encoded length.
 #[inline]
 pub fn read_varlong(bytes: &[u8]) -> Result<(i64, usize), BadVarint> {
     let (raw, length) = read_unsigned_varlong(bytes)?;
@@ -175,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_does_not_end() {
+    fn truncated_and_overlong_encodings_are_rejected() {
         assert_eq!(read_unsigned_varint(&[]), Err(BadVarint::Truncated));
         assert_eq!(read_unsigned_varint(&[0x80; 4]), Err(BadVarint::Truncated));
         assert_eq!(read_unsigned_varint(&[0x80; 5]), Err(BadVarint::TooLong));
@@ -187,7 +172,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_value_comes_back(wide: u64, shift in 0_u32..64, tail: Vec<u8>) {
+        fn every_value_round_trips(wide: u64, shift in 0_u32..64, tail: Vec<u8>) {
             let wide = wide >> shift;
             let narrow = wide as u32;
             let mut out = Vec::new();
@@ -215,7 +200,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_or_refused(bytes: Vec<u8>) {
+        fn decoding_stops_at_a_final_byte(bytes: Vec<u8>) {
             for length in [
                 read_varint(&bytes).map(|(_, length)| length),
                 read_unsigned_varlong(&bytes).map(|(_, length)| length),

@@ -1,56 +1,56 @@
-/// Why bytes are not the message that they should be.
+/// Why a message cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes end too early, or a length points beyond their end.
     #[error("{wanted} more bytes are needed and {left} are left")]
     Truncated {
-        /// How many bytes the next value takes.
+        /// The bytes needed.
         wanted: usize,
-        /// How many there are.
+        /// The bytes remaining.
         left: usize,
     },
     /// A variable-length integer has more bytes than its type can have.
     #[error("a variable-length integer has too many bytes")]
     VarintTooLong,
-    /// Null stands where the schema allows none.
+    /// A non-nullable field is null.
     #[error("{field} must not be null")]
     Null {
         /// The field's name in the schema.
         field: &'static str,
     },
-    /// An array claims more elements than there are bytes left, or than any array may have.
+    /// An array's length exceeds the remaining bytes or the limit.
     #[error("the array {field} claims {elements} elements")]
     ArrayTooLong {
         /// The field's name in the schema.
         field: &'static str,
-        /// What the bytes claim.
+        /// The declared length.
         elements: usize,
     },
     /// All arrays and tagged fields together exceed the reader's limit.
     #[error("the request has too many array elements or strings; split it into smaller requests")]
     TooManyElements,
-    /// A string is longer than any string may be.
+    /// A string exceeds the length limit.
     #[error("the string {field} claims {bytes} bytes")]
     StringTooLong {
         /// The field's name in the schema.
         field: &'static str,
-        /// What the bytes claim.
+        /// The string's length.
         bytes: usize,
     },
-    /// A structure claims more tagged fields than there are bytes left, or than it may have.
+    /// The number of tagged fields exceeds the remaining bytes or the limit.
     #[error("a structure claims {0} tagged fields")]
     TooManyTags(u32),
-    /// A known tagged field does not fill the size that was given for it.
+    /// A known tagged field differs from its declared size.
     #[error("the tagged field {tag} takes {used} bytes of {size}")]
     TagSize {
         /// The tag.
         tag: u32,
-        /// What the bytes claim.
+        /// The declared size.
         size: usize,
-        /// What reading the field took.
+        /// The decoded size.
         used: usize,
     },
-    /// A known tagged field stands in a version that does not have it.
+    /// A known tagged field occurs in a version that does not have it.
     #[error("version {version} has no tag {tag}")]
     TagNotInVersion {
         /// The tag.
@@ -63,27 +63,27 @@ pub enum DecodeError {
     UnsupportedVersion {
         /// The message's name in the schema.
         message: &'static str,
-        /// What was asked for.
+        /// The requested version.
         version: i16,
     },
-    /// A record of a family has a type that this family does not know.
+    /// A record has an unknown type.
     #[error("{family} has no record of type {kind}")]
     UnknownRecord {
-        /// The family.
+        /// The record enum, such as `MetadataRecord`.
         family: &'static str,
-        /// The type that the bytes claim.
+        /// The type id.
         kind: i32,
     },
-    /// A number stands for nothing that this software knows, and without it there is no request.
+    /// An enumerated field has an unknown value, which invalidates the request.
     #[error("the {what} {number} is unknown")]
     UnknownElement {
-        /// What it should be.
+        /// The name of the enumeration.
         what: &'static str,
-        /// What the bytes claim.
+        /// The value.
         number: i8,
     },
-    /// Bytes follow where the message should end.
-    #[error("{0} bytes follow the end")]
+    /// The message has trailing bytes.
+    #[error("{0} trailing bytes")]
     Trailing(usize),
     /// The frame of a metadata record has a version that is not known.
     #[error("the frame version {0} of a metadata record is not known")]
@@ -93,8 +93,7 @@ pub enum DecodeError {
 /// Why a message cannot be written in a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
-    /// A field has a value that the version cannot carry and that must not be lost
-    /// (Kafka's `UnsupportedVersionException`).
+    /// A non-ignorable field is set in a version that lacks it.
     #[error("version {version} cannot carry {field}")]
     FieldNotInVersion {
         /// The field's name in the schema.
@@ -102,7 +101,7 @@ pub enum EncodeError {
         /// The version of the message.
         version: i16,
     },
-    /// The version has no tagged fields at all, and there are some.
+    /// Tagged fields are set in a version that is not flexible.
     #[error("version {version} cannot carry tagged fields")]
     TagsNotInVersion {
         /// The version of the message.
@@ -114,12 +113,12 @@ pub enum EncodeError {
         /// The field's name in the schema.
         field: &'static str,
     },
-    /// A string or byte field is longer than its length field can say.
-    #[error("{field} has {bytes} bytes, too many")]
+    /// A string or bytes field overflows its length prefix.
+    #[error("{field} is too long ({bytes} bytes)")]
     TooLong {
         /// The field's name in the schema.
         field: &'static str,
-        /// How long it is.
+        /// The field's length.
         bytes: usize,
     },
     /// Unknown tagged fields are not in ascending order, or one has the tag of a known field.
@@ -130,7 +129,7 @@ pub enum EncodeError {
     UnsupportedVersion {
         /// The message's name in the schema.
         message: &'static str,
-        /// What was asked for.
+        /// The requested version.
         version: i16,
     },
 }

@@ -35,8 +35,7 @@ pub trait Message: Structure {
     /// The versions that exist.
     const VERSIONS: RangeInclusive<i16>;
 
-    /// Reads it in `version`. Fields that the version does not have get their defaults. What
-    /// follows it is left in the reader.
+    /// Decodes the message, leaving trailing bytes. Fields that `version` lacks get their defaults.
     fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
         if !Self::VERSIONS.contains(&version) {
             return Err(DecodeError::UnsupportedVersion { message: Self::NAME, version });
@@ -47,7 +46,7 @@ pub trait Message: Structure {
         Ok(message)
     }
 
-    /// Writes it in `version`. An error is kept in the writer.
+    /// Encodes the message. The writer records any error.
     fn encode(&self, writer: &mut Writer, version: i16) {
         if !Self::VERSIONS.contains(&version) {
             return writer.fail(EncodeError::UnsupportedVersion { message: Self::NAME, version });
@@ -55,7 +54,7 @@ pub trait Message: Structure {
         self.write_fields(writer, version);
     }
 
-    /// How many bytes it takes in `version`, without writing them.
+    /// The encoded size, computed without writing.
     fn encoded_size(&self, version: i16) -> Result<usize, EncodeError> {
         let mut counter = Writer::counting();
         self.encode(&mut counter, version);

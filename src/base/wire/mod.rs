@@ -1,10 +1,8 @@
-//! Reading and writing what Kafka's message schemas describe, in memory.
+//! The primitive types of Kafka's wire format.
 //!
-//! The code generated from the schemas (crates `protocol` and `records`) is written against
-//! [`Decoder`] and [`Writer`]; everything is big-endian. A reader borrows nothing: strings and byte
-//! fields are slices of the frame that share its memory, so that record data is never copied. A
-//! writer yields a list of parts in which large record data stands by itself, uncopied, or as a gap
-//! that is filled from a file.
+//! The generated code in `protocol` and `records` uses [`Decoder`] and [`Writer`]. Decoded strings
+//! and bytes are reference-counted slices of the frame. An encoded message is a list of parts, so
+//! large record data is not copied and file data can use sendfile.
 //!
 //! The limits are those that Apache Kafka 4.4's generated readers enforce.
 #![deny(clippy::indexing_slicing)]
@@ -23,11 +21,10 @@ pub use writer::{Encoded, Part, Writer};
 
 use bytes::Bytes;
 
-/// A string of a message: UTF-8 in reference-counted bytes, cheap to clone, compared and hashed as
-/// `str`.
+/// A reference-counted UTF-8 string, compared and hashed as `str`.
 ///
-/// One that was decoded shares the memory of its frame and keeps that memory in use: what outlives
-/// the request is copied first, `Str::from(&*name)`. [`static_str`] makes one without allocating.
+/// A decoded string pins its whole frame, so copy any that outlives the request:
+/// `Str::from(&*name)`.
 pub type Str = bytestring::ByteString;
 
 /// A [`Str`] of a constant.
@@ -36,27 +33,27 @@ pub const fn static_str(text: &'static str) -> Str {
     Str::from_static(text)
 }
 
-/// The most elements that an array may claim.
+/// The maximum length of an array.
 pub const ARRAY_ELEMENTS_MAX: usize = 1_000_000;
-/// The most tagged fields that one structure may claim.
+/// The maximum number of tagged fields in one structure.
 pub const TAGGED_FIELDS_MAX: u32 = 10_000;
-/// Above every tag that can be written (Kafka's writer takes tags for signed numbers).
+/// The exclusive upper bound of tags, which Kafka treats as signed.
 pub const UNKNOWN_TAGS_END: u32 = i32::MAX as u32;
 /// The longest string, in bytes of UTF-8, in every version of every message.
 pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
 /// Record data of at least this many bytes becomes a part of its own instead of being copied.
-pub const RECORDS_APART_BYTES_MIN: usize = 4_096;
+pub const ZERO_COPY_BYTES_MIN: usize = 4_096;
 
 /// The records of one partition in a request or response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Records {
     /// In memory. A decoded message always has this one, sharing the frame's memory.
     Bytes(Bytes),
-    /// Somewhere else, in a file as a rule. Encoding leaves a gap of this size.
+    /// Held by the caller, usually in a file. Encoding leaves a gap for them.
     Elsewhere {
-        /// How many bytes the gap has.
+        /// The size of the gap in bytes.
         length: u32,
-        /// Tells the owner of the gap which one it is; never sent.
+        /// Identifies the gap to the caller. It is not sent.
         slot: u32,
     },
 }
@@ -68,7 +65,7 @@ impl Default for Records {
 }
 
 impl Records {
-    /// How many bytes they take on the wire, without their length.
+    /// The size in bytes, without the length prefix.
     pub fn len(&self) -> usize {
         match self {
             Records::Bytes(bytes) => bytes.len(),
@@ -82,8 +79,7 @@ impl Records {
     }
 }
 
-/// The tagged fields of a structure that its schema does not know, in the order of their arrival
-/// (KIP-482). They are kept and written back.
+/// Unknown tagged fields (KIP-482) in their original order. Encoding preserves them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct UnknownTags(pub Vec<(u32, Bytes)>);
 

@@ -6,14 +6,14 @@ use crate::varint::{self, BadVarint};
 
 /// Strings count against the element limit too: handlers copy them and responses echo them.
 pub const STRING_BYTES_PER_ELEMENT: usize = 64;
-/// A name is looked up, or echoed in an error message, once for each element of the array behind
-/// it. Behind one that is longer than any topic name, elements therefore count several times.
+/// A name is looked up, or echoed in an error message, once for each element of the array after it.
+/// After a name that is longer than any topic name, elements therefore count several times.
 pub const NAME_BYTES_MAX: usize = 255;
 const NAME_BYTES_PER_ELEMENT: usize = 16;
 
-/// Reads the fields of a message, one after the other, from a frame.
+/// A cursor over a frame.
 ///
-/// After an error its position means nothing: the frame is given up.
+/// After an error the position is unspecified.
 #[derive(Clone, Debug)]
 pub struct Reader {
     frame: Bytes,
@@ -25,18 +25,18 @@ pub struct Reader {
 }
 
 macro_rules! fixed_size {
-    ($(#[$doc:meta])* $name:ident, $type:ty, $bytes:literal) => {
-        $(#[$doc])*
+    ($($type:ident),*) => {$(
+        #[doc = concat!("Reads a big-endian `", stringify!($type), "`.")]
         #[inline]
-        pub fn $name(&mut self) -> Result<$type, DecodeError> {
-            Ok(<$type>::from_be_bytes(self.array_of_bytes::<$bytes>()?))
+        pub fn $type(&mut self) -> Result<$type, DecodeError> {
+            Ok(<$type>::from_be_bytes(self.array_of_bytes()?))
         }
-    };
+    )*};
 }
 
 macro_rules! array_of {
-    ($(#[$doc:meta])* $name:ident, $type:ty, $element:ident) => {
-        $(#[$doc])*
+    ($name:ident, $type:ty, $element:ident) => {
+        #[doc = concat!("Reads the elements of an array of `", stringify!($type), "`.")]
         pub fn $name(&mut self, count: usize) -> Result<Vec<$type>, DecodeError> {
             let mut elements = Vec::with_capacity(self.capacity(count, size_of::<$type>()));
             for _ in 0..count {
@@ -58,12 +58,12 @@ impl Reader {
         (self.elements_left, self.element_weight) = (elements_max, 1);
     }
 
-    /// What is left of that limit.
+    /// The remainder of the element limit.
     pub fn elements_left(&self) -> usize {
         self.elements_left
     }
 
-    /// How many bytes were not read yet.
+    /// The number of unread bytes.
     pub fn remaining(&self) -> usize {
         self.frame.len() - self.position
     }
@@ -83,7 +83,7 @@ impl Reader {
         self.position = 0;
     }
 
-    /// Everything that was not read yet, sharing the frame's memory.
+    /// Consumes all unread bytes, without copying.
     pub fn rest(&mut self) -> Bytes {
         let rest = self.frame.slice(self.position..);
         self.position = self.frame.len();
@@ -102,34 +102,7 @@ impl Reader {
         Ok(taken)
     }
 
-    fixed_size! {
-        /// int8.
-        i8, i8, 1
-    }
-    fixed_size! {
-        /// int16.
-        i16, i16, 2
-    }
-    fixed_size! {
-        /// int32.
-        i32, i32, 4
-    }
-    fixed_size! {
-        /// int64.
-        i64, i64, 8
-    }
-    fixed_size! {
-        /// uint16.
-        u16, u16, 2
-    }
-    fixed_size! {
-        /// uint32.
-        u32, u32, 4
-    }
-    fixed_size! {
-        /// float64; every bit pattern is accepted and kept.
-        f64, f64, 8
-    }
+    fixed_size!(i8, i16, i32, i64, u16, u32, f64);
 
     /// bool: any byte but zero is true.
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
@@ -155,8 +128,7 @@ impl Reader {
         }
     }
 
-    /// A string that must not be null. `flexible` says how its length is written. What is not
-    /// UTF-8 in it becomes U+FFFD, as in Kafka's reader.
+    /// A non-null string, compact if `flexible`. Invalid UTF-8 becomes U+FFFD, as in Kafka.
     pub fn string(&mut self, flexible: bool, field: &'static str) -> Result<Str, DecodeError> {
         self.nullable_string(flexible, field)?.ok_or(DecodeError::Null { field })
     }
@@ -204,13 +176,12 @@ impl Reader {
         }
     }
 
-    /// How many elements the array has that follows; it must not be null. Never more than there
-    /// are bytes left.
+    /// The length of a non-null array. It never exceeds the remaining bytes.
     pub fn array(&mut self, flexible: bool, field: &'static str) -> Result<usize, DecodeError> {
         self.nullable_array(flexible, field)?.ok_or(DecodeError::Null { field })
     }
 
-    /// How many elements the array has that follows, or none for null.
+    /// The length of an array, or `None` for null.
     pub fn nullable_array(
         &mut self,
         flexible: bool,
@@ -226,32 +197,16 @@ impl Reader {
         Ok(Some(elements))
     }
 
-    /// For how many of `count` elements room may be made at once, so that a claim never takes more
-    /// memory than the bytes that came with it.
+    /// The capacity to reserve for `count` elements, bounded by the size of the remaining input.
     pub fn capacity(&self, count: usize, element_bytes: usize) -> usize {
         count.min(self.remaining() / element_bytes.max(1) + 1)
     }
 
-    array_of! {
-        /// The elements of an array of int8.
-        i8_elements, i8, i8
-    }
-    array_of! {
-        /// The elements of an array of int16.
-        i16_elements, i16, i16
-    }
-    array_of! {
-        /// The elements of an array of int32.
-        i32_elements, i32, i32
-    }
-    array_of! {
-        /// The elements of an array of int64.
-        i64_elements, i64, i64
-    }
-    array_of! {
-        /// The elements of an array of uuid.
-        uuid_elements, Uuid, uuid
-    }
+    array_of!(i8_elements, i8, i8);
+    array_of!(i16_elements, i16, i16);
+    array_of!(i32_elements, i32, i32);
+    array_of!(i64_elements, i64, i64);
+    array_of!(uuid_elements, Uuid, uuid);
 
     /// The elements of an array of strings.
     pub fn string_elements(
@@ -277,7 +232,7 @@ impl Reader {
         Ok(count)
     }
 
-    /// The tag of the tagged field that follows, and where it must end.
+    /// The tag and end position of the next tagged field.
     pub fn tag(&mut self) -> Result<(u32, usize), DecodeError> {
         let tag = self.unsigned_varint()?;
         let size = self.unsigned_varint()? as usize;
@@ -321,7 +276,7 @@ impl Reader {
         if flexible { self.compact_length() } else { Ok(i64::from(self.i32()?)) }
     }
 
-    /// A compact length is one more than what it stands for; zero is null.
+    /// A compact length is stored plus one, and zero means null.
     fn compact_length(&mut self) -> Result<i64, DecodeError> {
         Ok(i64::from(self.unsigned_varint()?) - 1)
     }

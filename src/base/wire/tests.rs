@@ -5,7 +5,7 @@ fn reader(bytes: &[u8]) -> Reader {
 }
 
 #[test]
-fn both_forms_of_every_length_come_back() {
+fn compact_and_fixed_lengths_round_trip() {
     for flexible in [false, true] {
         let mut writer = Writer::with_capacity(0);
         writer.string("tópic", flexible, "a");
@@ -33,7 +33,7 @@ fn both_forms_of_every_length_come_back() {
 }
 
 #[test]
-fn hostile_lengths_are_refused_before_memory_is_taken() {
+fn oversized_lengths_are_rejected_before_allocation() {
     let mut huge_array = reader(&[0x7f, 0xff, 0xff, 0xff, 0]);
     assert!(matches!(huge_array.array(false, "a"), Err(DecodeError::ArrayTooLong { .. })));
     let mut huge_bytes = reader(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0]);
@@ -46,22 +46,12 @@ fn hostile_lengths_are_refused_before_memory_is_taken() {
     assert_eq!(reader(&[0x80; 6]).unsigned_varint(), Err(DecodeError::VarintTooLong));
     let many = Bytes::from(vec![0; ARRAY_ELEMENTS_MAX + 5]);
     assert_eq!(Reader::new(many).capacity(ARRAY_ELEMENTS_MAX, 1_000), 1_001);
-    let mut million = BytesOf(&1_000_001_i32.to_be_bytes()).padded(1_000_001);
+    let mut million = reader(&[&1_000_001_i32.to_be_bytes()[..], &vec![0; 1_000_001]].concat());
     assert!(matches!(million.array(false, "a"), Err(DecodeError::ArrayTooLong { .. })));
 }
 
-struct BytesOf<'a>(&'a [u8]);
-
-impl BytesOf<'_> {
-    fn padded(&self, zeros: usize) -> Reader {
-        let mut bytes = self.0.to_vec();
-        bytes.resize(bytes.len() + zeros, 0);
-        Reader::new(Bytes::from(bytes))
-    }
-}
-
 #[test]
-fn what_is_not_utf8_is_replaced_as_in_java() {
+fn invalid_utf8_is_replaced_as_in_java() {
     let mut text = reader(&[0, 3, b'a', 0xff, b'b']);
     assert_eq!(text.string(false, "a").as_deref(), Ok("a\u{fffd}b"));
 }
@@ -78,7 +68,7 @@ fn the_string_limit_applies_after_replacement() {
 
 #[test]
 fn large_records_are_parts_and_files_are_gaps() {
-    let large = Bytes::from(vec![7; RECORDS_APART_BYTES_MIN]);
+    let large = Bytes::from(vec![7; ZERO_COPY_BYTES_MIN]);
     let write = |mut writer: Writer| {
         writer.i16(1);
         writer.records(&Records::Bytes(Bytes::from_static(b"small")), false, "r");
@@ -92,18 +82,18 @@ fn large_records_are_parts_and_files_are_gaps() {
     assert_eq!(counted.len(), written.len());
     let encoded = written.finish().expect("no error");
     assert_eq!(encoded.length, counted.len());
-    let [Part::Bytes(_), Part::Bytes(apart), Part::Bytes(_), gap, Part::Bytes(tail)] =
+    let [Part::Bytes(_), Part::Bytes(uncopied), Part::Bytes(_), gap, Part::Bytes(tail)] =
         encoded.parts.as_slice()
     else {
         panic!("{encoded:?}");
     };
-    assert_eq!(apart.as_ptr(), large.as_ptr());
+    assert_eq!(uncopied.as_ptr(), large.as_ptr());
     assert_eq!(gap, &Part::Gap { length: 9, slot: 3 });
     assert_eq!(tail.as_ref(), [0, 0, 0, 0]);
 }
 
 #[test]
-fn unknown_tags_are_merged_in_order_or_refused() {
+fn unknown_tags_are_merged_in_order_or_rejected() {
     let tags = |tags: &[u32]| {
         UnknownTags(tags.iter().map(|tag| (*tag, Bytes::from_static(b"x"))).collect())
     };
@@ -123,7 +113,7 @@ fn unknown_tags_are_merged_in_order_or_refused() {
 }
 
 #[test]
-fn the_first_error_is_the_one_that_counts() {
+fn a_writer_keeps_its_first_error() {
     let mut writer = Writer::counting();
     writer.string(&"x".repeat(STRING_BYTES_MAX + 1), true, "a");
     writer.fail(EncodeError::Null { field: "b" });

@@ -1,7 +1,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{
-    EncodeError, RECORDS_APART_BYTES_MIN, Records, STRING_BYTES_MAX, UNKNOWN_TAGS_END, UnknownTags,
+    EncodeError, Records, STRING_BYTES_MAX, UNKNOWN_TAGS_END, UnknownTags, ZERO_COPY_BYTES_MIN,
 };
 use crate::{Uuid, varint};
 
@@ -15,11 +15,11 @@ const INITIAL_BYTES: usize = 64;
 pub enum Part {
     /// Bytes to send.
     Bytes(Bytes),
-    /// Bytes that stand elsewhere: see [`Records::Elsewhere`].
+    /// A placeholder for [`Records::External`].
     Gap {
-        /// How many bytes belong here.
+        /// The size in bytes.
         length: u32,
-        /// Which [`Records::Elsewhere`] left it.
+        /// The slot of the [`Records::External`].
         slot: u32,
     },
 }
@@ -34,7 +34,7 @@ pub struct Encoded {
 }
 
 impl Encoded {
-    /// All of it in one slice, copied only if there are several parts.
+    /// The message as one buffer, copied only if there are several parts.
     ///
     /// # Panics
     /// If there is a gap.
@@ -56,24 +56,24 @@ impl Encoded {
 }
 
 impl Part {
-    /// Whether its bytes stand elsewhere.
+    /// Whether the part is a placeholder.
     pub fn is_gap(&self) -> bool {
         matches!(self, Part::Gap { .. })
     }
 }
 
-/// Writes the fields of a message, one after the other.
+/// Encodes the fields of a message.
 ///
-/// The first error is kept and returned by [`Writer::finish`]; what is written after it is lost.
+/// [`Writer::finish`] returns the first error and then discards the output.
 #[derive(Debug)]
 pub struct Writer {
     buffer: Vec<u8>,
     /// Record data that stays out of the buffer, with the position at which it belongs.
-    apart: Vec<(usize, Part)>,
+    uncopied: Vec<(usize, Part)>,
     /// Once `buffered_bytes` exceeds this, the writer only measures.
     buffered_bytes_max: usize,
     buffered_bytes: usize,
-    apart_bytes: usize,
+    uncopied_bytes: usize,
     error: Option<EncodeError>,
 }
 
@@ -84,18 +84,18 @@ impl Default for Writer {
 }
 
 macro_rules! fixed_size {
-    ($(#[$doc:meta])* $name:ident, $type:ty) => {
-        $(#[$doc])*
+    ($($type:ident),*) => {$(
+        #[doc = concat!("Writes a big-endian `", stringify!($type), "`.")]
         #[inline(never)]
-        pub fn $name(&mut self, value: $type) {
+        pub fn $type(&mut self, value: $type) {
             self.put(&value.to_be_bytes());
         }
-    };
+    )*};
 }
 
 macro_rules! array_of {
-    ($(#[$doc:meta])* $name:ident, $type:ty, $element:ident) => {
-        $(#[$doc])*
+    ($name:ident, $type:ty, $element:ident) => {
+        #[doc = concat!("Writes the elements of an array of `", stringify!($type), "`.")]
         pub fn $name(&mut self, elements: &[$type]) {
             for element in elements {
                 self.$element(*element);
@@ -105,14 +105,14 @@ macro_rules! array_of {
 }
 
 impl Writer {
-    /// A writer whose buffer has room for `bytes` bytes and grows beyond.
+    /// A writer with an initial capacity of `bytes`.
     pub fn with_capacity(bytes: usize) -> Self {
         Self {
             buffer: Vec::with_capacity(bytes),
-            apart: Vec::new(),
+            uncopied: Vec::new(),
             buffered_bytes_max: usize::MAX,
             buffered_bytes: 0,
-            apart_bytes: 0,
+            uncopied_bytes: 0,
             error: None,
         }
     }
@@ -126,7 +126,7 @@ impl Writer {
         Self { buffered_bytes_max: bytes, ..Self::with_capacity(bytes) }
     }
 
-    /// What `write` writes, after its length as an int32.
+    /// The output of `write` with an int32 length prefix.
     ///
     /// A small frame is written in one pass. For a larger one, that pass measures it and a second
     /// one fills a buffer of exactly its size.
@@ -145,15 +145,15 @@ impl Writer {
             writer = Self::with_capacity(writer.buffered_bytes);
             writer.i32(0);
             write(&mut writer);
-            assert_eq!(writer.len(), measured, "a message was measured wrong");
+            assert_eq!(writer.len(), measured, "both passes must write the same size");
         }
-        *writer.buffer.first_chunk_mut().expect("it starts with a length") = length.to_be_bytes();
+        *writer.buffer.first_chunk_mut().expect("the length prefix") = length.to_be_bytes();
         writer.finish()
     }
 
     /// How many bytes were written, gaps included.
     pub fn len(&self) -> usize {
-        self.buffered_bytes + self.apart_bytes
+        self.buffered_bytes + self.uncopied_bytes
     }
 
     /// Whether nothing was written.
@@ -165,7 +165,7 @@ impl Writer {
         self.buffered_bytes > self.buffered_bytes_max
     }
 
-    /// Notes that the message cannot be written. Only the first error counts.
+    /// Records an error, unless there already is one.
     #[cold]
     pub fn fail(&mut self, error: EncodeError) {
         self.error.get_or_insert(error);
@@ -177,20 +177,20 @@ impl Writer {
         self.fail(EncodeError::FieldNotInVersion { field, version });
     }
 
-    /// What went wrong first, if anything.
+    /// The first error, if any.
     pub fn error(&self) -> Option<EncodeError> {
         self.error
     }
 
-    /// What was written, or the first error.
+    /// The encoded message, or the first error.
     pub fn finish(self) -> Result<Encoded, EncodeError> {
         if let Some(error) = self.error {
             return Err(error);
         }
         let length = self.len();
-        let mut parts = Vec::with_capacity(2 * self.apart.len() + 1);
+        let mut parts = Vec::with_capacity(2 * self.uncopied.len() + 1);
         let (mut rest, mut taken) = (Bytes::from(self.buffer), 0);
-        for (position, part) in self.apart {
+        for (position, part) in self.uncopied {
             // Never empty: the length of the records precedes them.
             parts.push(Part::Bytes(rest.split_to(position - taken)));
             parts.push(part);
@@ -202,12 +202,12 @@ impl Writer {
         Ok(Encoded { parts, length })
     }
 
-    /// What was written as one slice, or the first error.
+    /// The encoded message as one buffer, or the first error.
     ///
     /// # Panics
     /// If there is a gap.
     pub fn into_bytes(mut self) -> Result<Bytes, EncodeError> {
-        if self.apart.is_empty() && self.error.is_none() {
+        if self.uncopied.is_empty() && self.error.is_none() {
             // `Bytes` would need another allocation to remember spare capacity.
             if self.buffer.len() <= ONE_PASS_BYTES_MAX {
                 // This is cheaper than a reallocation.
@@ -219,7 +219,7 @@ impl Writer {
         self.finish().map(Encoded::into_bytes)
     }
 
-    /// Bytes as they are, without a length.
+    /// Raw bytes, without a length prefix.
     #[inline]
     pub fn put(&mut self, bytes: &[u8]) {
         self.buffered_bytes += bytes.len();
@@ -228,34 +228,7 @@ impl Writer {
         }
     }
 
-    fixed_size! {
-        /// int8.
-        i8, i8
-    }
-    fixed_size! {
-        /// int16.
-        i16, i16
-    }
-    fixed_size! {
-        /// int32.
-        i32, i32
-    }
-    fixed_size! {
-        /// int64.
-        i64, i64
-    }
-    fixed_size! {
-        /// uint16.
-        u16, u16
-    }
-    fixed_size! {
-        /// uint32.
-        u32, u32
-    }
-    fixed_size! {
-        /// float64.
-        f64, f64
-    }
+    fixed_size!(i8, i16, i32, i64, u16, u32, f64);
 
     /// bool: one byte, 0 or 1.
     pub fn bool(&mut self, value: bool) {
@@ -301,7 +274,7 @@ impl Writer {
         self.put(value.as_bytes());
     }
 
-    /// The null of a string.
+    /// A null string.
     pub fn null_string(&mut self, flexible: bool) {
         if flexible {
             self.unsigned_varint(0);
@@ -316,12 +289,12 @@ impl Writer {
         self.put(value);
     }
 
-    /// How many elements follow.
+    /// The length of an array.
     pub fn array(&mut self, elements: usize, flexible: bool, field: &'static str) {
         self.long_length(elements, flexible, field);
     }
 
-    /// The null of bytes, records and arrays.
+    /// Null bytes, null records or a null array.
     pub fn null(&mut self, flexible: bool) {
         if flexible {
             self.unsigned_varint(0);
@@ -334,39 +307,24 @@ impl Writer {
     pub fn records(&mut self, value: &Records, flexible: bool, field: &'static str) {
         self.long_length(value.len(), flexible, field);
         let part = match value {
-            Records::Bytes(bytes) if bytes.len() < RECORDS_APART_BYTES_MIN => {
+            Records::Bytes(bytes) if bytes.len() < ZERO_COPY_BYTES_MIN => {
                 return self.put(bytes);
             }
             Records::Bytes(bytes) => Part::Bytes(bytes.clone()),
             Records::Elsewhere { length: 0, .. } => return,
             Records::Elsewhere { length, slot } => Part::Gap { length: *length, slot: *slot },
         };
-        self.apart_bytes += value.len();
+        self.uncopied_bytes += value.len();
         if !self.is_measuring() {
-            self.apart.push((self.buffer.len(), part));
+            self.uncopied.push((self.buffer.len(), part));
         }
     }
 
-    array_of! {
-        /// The elements of an array of int8.
-        i8_elements, i8, i8
-    }
-    array_of! {
-        /// The elements of an array of int16.
-        i16_elements, i16, i16
-    }
-    array_of! {
-        /// The elements of an array of int32.
-        i32_elements, i32, i32
-    }
-    array_of! {
-        /// The elements of an array of int64.
-        i64_elements, i64, i64
-    }
-    array_of! {
-        /// The elements of an array of uuid.
-        uuid_elements, Uuid, uuid
-    }
+    array_of!(i8_elements, i8, i8);
+    array_of!(i16_elements, i16, i16);
+    array_of!(i32_elements, i32, i32);
+    array_of!(i64_elements, i64, i64);
+    array_of!(uuid_elements, Uuid, uuid);
 
     /// The elements of an array of strings.
     pub fn string_elements(
@@ -403,8 +361,8 @@ impl Writer {
         self.unknown_tags(unknown, 0, UNKNOWN_TAGS_END);
     }
 
-    /// Unknown tagged fields with tags from `from` up to, not including, `to`: called between the
-    /// known ones, the last time with [`UNKNOWN_TAGS_END`], it writes them all in ascending order.
+    /// Writes the unknown tagged fields in `from..to`. Calls between the known fields keep tags
+    /// sorted.
     pub fn unknown_tags(&mut self, unknown: &UnknownTags, from: u32, to: u32) {
         let mut previous = None;
         for (tag, bytes) in &unknown.0 {
