@@ -4,20 +4,20 @@ use base::wire::Message;
 
 use crate::messages::*;
 
-/// What a listener is for (`listeners` in the schemas).
+/// A listener type (`listeners` in the schemas).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listener {
-    /// Clients and brokers talk to brokers.
+    /// A broker listener.
     Broker,
-    /// Brokers, controllers and the admin client talk to controllers.
+    /// A controller listener.
     Controller,
 }
 
-/// A message that a client sends, and what answers it.
+/// A request message.
 pub trait Request: Message {
     /// The API.
     const API_KEY: ApiKey;
-    /// The answer.
+    /// The response message.
     type Response: Message;
 }
 
@@ -33,8 +33,7 @@ struct Facts {
 
 include!(concat!(env!("OUT_DIR"), "/api_keys.rs"));
 
-/// Kafka 4.4.0 still names these versions of Produce, for the sake of old librdkafka, and refuses
-/// them (`ApiKeys.PRODUCE_API_VERSIONS_RESPONSE_MIN_VERSION`, KAFKA-18659).
+/// Kafka 4.4.0 advertises Produce from v0 for old librdkafka, but rejects v0 to v2 (KAFKA-18659).
 const PRODUCE_ADVERTISED_FIRST: i16 = 0;
 
 impl ApiKey {
@@ -43,7 +42,7 @@ impl ApiKey {
         Some(FACTS.get(usize::try_from(code).ok()?)?.key)
     }
 
-    /// Its number.
+    /// The numeric API key.
     pub const fn code(self) -> i16 {
         self as i16
     }
@@ -53,7 +52,7 @@ impl ApiKey {
         self.facts().name
     }
 
-    /// All APIs, by number; some have no version left.
+    /// All APIs in key order, including removed ones.
     pub fn all() -> impl Iterator<Item = ApiKey> {
         FACTS.iter().map(|facts| facts.key)
     }
@@ -70,8 +69,7 @@ impl ApiKey {
         self.versions().is_some_and(|(first, last)| (first..=last).contains(&version))
     }
 
-    /// The versions that a broker of Kafka 4.4.0 advertises for the API if it advertises it at all:
-    /// without the last one while that is unsettled, unless `unstable.api.versions.enable` is set.
+    /// The versions that Kafka 4.4.0 advertises. `with_unstable` is `unstable.api.versions.enable`.
     pub fn advertised_versions(self, with_unstable: bool) -> Option<(i16, i16)> {
         let (first, last) = self.versions()?;
         let first = if self == ApiKey::Produce { PRODUCE_ADVERTISED_FIRST } else { first };
@@ -79,7 +77,7 @@ impl ApiKey {
         if first <= last { Some((first, last)) } else { None }
     }
 
-    /// Whether listeners of this kind take it.
+    /// Whether this listener type serves the API.
     pub fn is_taken_by(self, listener: Listener) -> bool {
         self.facts().listeners.contains(&listener)
     }
@@ -100,8 +98,7 @@ impl ApiKey {
         if self.is_flexible(version) { 2 } else { 1 }
     }
 
-    /// The version of the header before a response. The answer to ApiVersions always has the first
-    /// one, since its reader does not know yet what this broker speaks (KIP-511).
+    /// The response header version. ApiVersions always uses 0, because it precedes negotiation.
     #[inline]
     pub fn response_header_version(self, version: i16) -> i16 {
         i16::from(self != ApiKey::ApiVersions && self.is_flexible(version))
@@ -125,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn facts_are_indexed_by_key() {
+    fn the_table_is_indexed_by_key() {
         for (code, facts) in (0..).zip(FACTS) {
             assert_eq!((facts.key.code(), ApiKey::from_code(code)), (code, Some(facts.key)));
         }

@@ -1,4 +1,4 @@
-//! Turns `schemas/*.txt` and `errors.txt` into the Rust that the crate includes.
+//! Generates the crate's code from `schemas/*.txt` and `errors.txt`.
 #![allow(clippy::disallowed_methods, reason = "a build script reads and writes files")]
 
 use std::path::{Path, PathBuf};

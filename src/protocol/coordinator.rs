@@ -1,5 +1,5 @@
-//! How a coordinator's record stands in its topic: the key begins with the record's type, the value
-//! with its version, both as int16 (Kafka's `MessageUtil` and `CoordinatorRecordSerde`).
+//! The encoding of coordinator records (`CoordinatorRecordSerde`): the key starts with an int16
+//! record type, and the value with an int16 version.
 
 use base::wire::{DecodeError, EncodeError, Message, Reader};
 use bytes::Bytes;

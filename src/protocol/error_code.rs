@@ -1,7 +1,6 @@
 use std::fmt;
 
-/// An error code of the protocol (Kafka's `Errors`). Every int16 is one, since newer brokers may
-/// send newer codes; the constants are those of 4.4.0.
+/// A Kafka error code. Any int16 is valid, because newer brokers may send codes that 4.4.0 lacks.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ErrorCode(pub i16);
 
@@ -15,7 +14,7 @@ struct ErrorFacts {
 include!(concat!(env!("OUT_DIR"), "/errors.rs"));
 
 impl ErrorCode {
-    /// Whether it stands for an error at all.
+    /// Whether the code is not `NONE`.
     pub const fn is_error(self) -> bool {
         self.0 != ErrorCode::NONE.0
     }
@@ -31,7 +30,7 @@ impl ErrorCode {
         self.facts().map_or("", |facts| facts.message)
     }
 
-    /// Whether clients try again.
+    /// Whether clients retry after this error.
     pub fn is_retriable(self) -> bool {
         self.facts().is_some_and(|facts| facts.retriable)
     }

@@ -1,4 +1,4 @@
-//! Frames: what stands before a request or response on a connection.
+//! The length prefixes and headers of requests and responses.
 
 use std::cell::Cell;
 
@@ -15,7 +15,7 @@ const NODE_ELEMENTS_MAX: usize = 1_000_000;
 /// The version of the request header that ends with tagged fields.
 const TAGGED_HEADER_VERSION: i16 = 2;
 
-/// A request whose header was read: the body is still bytes.
+/// A request with a decoded header and an undecoded body.
 #[derive(Clone, Debug)]
 pub struct RequestFrame {
     /// The number of the API, known or not.
@@ -24,23 +24,22 @@ pub struct RequestFrame {
     pub api_key: Option<ApiKey>,
     /// The version of the API.
     pub version: i16,
-    /// What the response repeats.
+    /// The id that the response echoes.
     pub correlation_id: i32,
-    /// What the client calls itself.
+    /// The `client.id`.
     pub client_id: Option<Str>,
     body: Reader,
     decoded: Cell<usize>,
 }
 
 impl RequestFrame {
-    /// Reads the header of a frame, from which the four bytes of its length are taken off.
+    /// Decodes the header of a frame without its length prefix.
     ///
-    /// A header of an unknown API, or of a version that the API does not have, is read as far as
-    /// all headers agree, so that the answer can say so; its client id is none and its body empty.
-    /// ApiVersions is the API whose unknown versions still have a known header.
+    /// For an unknown API or version, decoding stops after the correlation id and the body is
+    /// empty. ApiVersions is the exception, because its header is known in every version.
     ///
     /// # Errors
-    /// If the header is not whole.
+    /// If the header is malformed.
     pub fn decode(frame: Bytes) -> Result<Self, DecodeError> {
         Self::decode_from(frame, None)
     }
@@ -83,7 +82,7 @@ impl RequestFrame {
         Ok(Self { api_code, api_key, version, correlation_id, client_id, body, decoded })
     }
 
-    /// A request of the node's own, as if it had come by a connection.
+    /// Wraps an internal request as if a client had sent it.
     ///
     /// # Errors
     /// If the version cannot carry the request.
@@ -107,12 +106,12 @@ impl RequestFrame {
         self.api_key.is_some_and(|key| key.supports(self.version))
     }
 
-    /// The frame as it came, without its length: what an Envelope carries.
+    /// Re-encodes the frame without its length prefix, for an Envelope.
     ///
     /// # Panics
     /// If its API or version is unknown.
     pub fn to_bytes(&self) -> Bytes {
-        let key = self.api_key.filter(|_| self.is_supported()).expect("it was looked at before");
+        let key = self.api_key.filter(|_| self.is_supported()).expect("a supported version");
         let header = RequestHeader {
             request_api_key: self.api_code,
             request_api_version: self.version,
@@ -122,19 +121,19 @@ impl RequestFrame {
         };
         let mut writer = Writer::with_capacity(self.body.remaining());
         header.encode(&mut writer, key.request_header_version(self.version));
-        let header = writer.into_bytes().expect("it was read from a header");
+        let header = writer.into_bytes().expect("a decoded header can be encoded");
         [header, self.body.clone().rest()].concat().into()
     }
 
     /// Reads the body. Bytes that follow it are ignored, as Kafka does.
     ///
     /// # Errors
-    /// If the bytes are not such a request in the frame's version.
+    /// If the body is malformed.
     ///
     /// # Panics
     /// If the frame is of another API.
     pub fn body<R: Request>(&self) -> Result<R, DecodeError> {
-        assert_eq!(self.api_key, Some(R::API_KEY), "the body of another API was asked for");
+        assert_eq!(self.api_key, Some(R::API_KEY), "the request type must match the API key");
         let mut body = self.body.clone();
         let request = R::decode(&mut body, self.version);
         self.decoded.set(self.body.elements_left() - body.elements_left());
@@ -147,7 +146,7 @@ impl RequestFrame {
         read(&self.body).inspect(|elements| self.decoded.set(*elements)).is_some()
     }
 
-    /// A copy that does not keep the memory around the frame in use.
+    /// A copy that does not pin the receive buffer.
     #[must_use]
     pub fn detached(&self) -> Self {
         let mut body = Reader::new(Bytes::copy_from_slice(&self.body.clone().rest()));
@@ -185,10 +184,10 @@ pub fn read_response_header(
     Ok(correlation_id)
 }
 
-/// The frame of a response, its length first.
+/// Encodes a length-prefixed response.
 ///
 /// # Errors
-/// If the version cannot carry the response: a bug of who made it, for the client an unknown error.
+/// If the version cannot represent the response, which is a bug in the handler.
 pub fn encode_response<R: Request>(
     correlation_id: i32,
     version: i16,
@@ -211,7 +210,7 @@ fn response_frame(
     })
 }
 
-/// The frame of a request, its length first.
+/// Encodes a length-prefixed request.
 ///
 /// # Errors
 /// If the version cannot carry the request.
@@ -267,7 +266,7 @@ mod tests {
             let topic = fetch_request::ForgottenTopic { topic, partitions, ..Default::default() };
             let forgotten_topics_data = vec![topic; 2];
             let request = FetchRequest { forgotten_topics_data, ..Default::default() };
-            let frame = encode_request(7, None, 12, &request).expect("carried").into_bytes();
+            let frame = encode_request(7, None, 12, &request).unwrap().into_bytes();
             RequestFrame::decode(without_length(frame)).expect("a header")
         };
         // Each topic counts once, and its name four times.
@@ -283,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_comes_back_in_every_version() {
+    fn a_request_round_trips_in_every_version() {
         for version in FetchRequest::VERSIONS {
             let request = FetchRequest {
                 max_wait_ms: 500,
@@ -294,11 +293,11 @@ mod tests {
                 ..Default::default()
             };
             let client = Some(static_str("client"));
-            let frame = encode_request(7, client.clone(), version, &request).expect("carried");
+            let frame = encode_request(7, client.clone(), version, &request).unwrap();
             let frame = without_length(frame.into_bytes());
-            let own = RequestFrame::of(7, client.clone(), version, &request).expect("carried");
+            let own = RequestFrame::of(7, client.clone(), version, &request).unwrap();
             assert_eq!(own.to_bytes(), frame);
-            for frame in [RequestFrame::decode(frame).expect("whole"), own] {
+            for frame in [RequestFrame::decode(frame).unwrap(), own] {
                 assert_eq!(frame.api_key, Some(ApiKey::Fetch));
                 assert_eq!((frame.correlation_id, frame.client_id.clone()), (7, client.clone()));
                 assert!(frame.is_supported());
@@ -308,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_of_what_is_not_known_are_read_as_far_as_they_agree() {
+    fn unknown_apis_and_versions_keep_their_correlation_id() {
         let decode = |bytes: &'static [u8]| RequestFrame::decode(Bytes::from_static(bytes));
         let unknown_api = decode(&[0x7f, 0, 0, 9, 0, 0, 0, 5]).expect("a header");
         assert_eq!((unknown_api.api_key, unknown_api.correlation_id), (None, 5));
@@ -335,7 +334,7 @@ mod tests {
             }],
             ..Default::default()
         };
-        let encoded = encode_response::<FetchRequest>(9, 17, &response).expect("carried");
+        let encoded = encode_response::<FetchRequest>(9, 17, &response).unwrap();
         let [Part::Bytes(head), gap, Part::Bytes(tail)] = encoded.parts.as_slice() else {
             panic!("{encoded:?}");
         };

@@ -1,14 +1,14 @@
-//! How a metadata record stands in the log of the quorum (Kafka's `MetadataRecordSerde`).
+//! The encoding of records in the metadata log (`MetadataRecordSerde`).
 
 use base::wire::{DecodeError, EncodeError, Reader, Writer};
 use bytes::Bytes;
 
 use crate::MetadataRecord;
 
-/// The only version of the frame that is in use; version 0 was a preview's.
+/// Frame version 0 was used only by the KRaft preview.
 const FRAME_VERSION: u32 = 1;
 
-/// A metadata record with the version of its schema that it is written in.
+/// A metadata record with its schema version.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VersionedRecord {
     /// The record.
@@ -21,15 +21,15 @@ impl VersionedRecord {
     /// Reads a record's value: frame version, type and version as varints, then the body.
     ///
     /// # Errors
-    /// If a part of it is not known, the bytes are not what they should be, or more follow.
+    /// If the type or a version is unknown, the body is malformed, or bytes follow it.
     pub fn decode(value: &Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(value.clone());
         let frame_version = reader.unsigned_varint()?;
         if frame_version != FRAME_VERSION {
             return Err(DecodeError::FrameVersion(frame_version));
         }
-        let kind = small(reader.unsigned_varint()?)?;
-        let version = small(reader.unsigned_varint()?)?;
+        let kind = to_i16(reader.unsigned_varint()?)?;
+        let version = to_i16(reader.unsigned_varint()?)?;
         let record = MetadataRecord::decode_body(kind, version, &mut reader)?;
         match reader.remaining() {
             0 => Ok(Self { record, version }),
@@ -51,10 +51,10 @@ impl VersionedRecord {
     }
 }
 
-fn small(number: u32) -> Result<i16, DecodeError> {
-    let refuse =
+fn to_i16(number: u32) -> Result<i16, DecodeError> {
+    let unknown =
         |_| DecodeError::UnknownRecord { family: "MetadataRecord", kind: number.cast_signed() };
-    i16::try_from(number).map_err(refuse)
+    i16::try_from(number).map_err(unknown)
 }
 
 #[cfg(test)]
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_of_other_kinds_are_refused() {
+    fn invalid_frames_are_rejected() {
         let decode = |bytes: &'static [u8]| VersionedRecord::decode(&Bytes::from_static(bytes));
         assert_eq!(decode(&[0, 12, 0]), Err(DecodeError::FrameVersion(0)));
         let family = "MetadataRecord";
