@@ -1,4 +1,4 @@
-//! A batch in memory: read in place, stamped without touching its records.
+//! A record batch in memory. Parsing it and assigning its offsets do not copy its records.
 
 use base::{LeaderEpoch, Offset};
 use bytes::Bytes;
@@ -8,16 +8,15 @@ use crate::error::BatchError;
 use crate::header::{BatchHeader, HEADER_BYTES, LOG_OVERHEAD_BYTES, MAGIC, TimestampType, offsets};
 use crate::reader::RecordReader;
 
-/// The bytes that tell a batch's size and version, in every version of the format.
+/// The prefix that holds the length and the magic, in every format version.
 const PREFIX_BYTES: usize = offsets::MAGIC + 1;
-/// The least that Kafka lets the length field say: the overhead of a record of version 0.
+/// The smallest length that Kafka accepts: the overhead of a v0 record.
 const LENGTH_MIN: i32 = 14;
-/// The least that it can say in version 2.
 const LENGTH_MIN_V2: i32 = (HEADER_BYTES - LOG_OVERHEAD_BYTES) as i32;
 
-/// One batch of version 2: a counted reference to its bytes, and its header taken apart.
+/// A v2 batch: its reference-counted bytes and its parsed header.
 ///
-/// Reading it checks magic and length; everything else is as its author wrote it.
+/// Parsing validates only the magic and the length.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     header: BatchHeader,
@@ -25,14 +24,14 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// The batch at the start of `bytes`; `None` when it is not whole there.
+    /// The batch at the start of `bytes`, or `None` if it is incomplete.
     #[inline(always)]
     #[expect(clippy::indexing_slicing, reason = "`next_batch_bytes` checked the size")]
     pub fn read(bytes: &Bytes) -> Result<Option<Batch>, BatchError> {
         let Some(size) = next_batch_bytes(bytes)? else { return Ok(None) };
         let magic = bytes[offsets::MAGIC] as i8;
         if magic != MAGIC {
-            return Err(BatchError::OldMagic(magic));
+            return Err(BatchError::LegacyMagic(magic));
         }
         let Some(header) = bytes[..size].first_chunk() else {
             let length = (size - LOG_OVERHEAD_BYTES) as i32;
@@ -44,28 +43,28 @@ impl Batch {
         Ok(Some(Batch { header: BatchHeader::read(header), bytes }))
     }
 
-    /// The fields of its header.
+    /// The parsed header.
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }
 
-    /// All its bytes.
+    /// The whole batch, including the header.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The bytes behind its header: its records, compressed as the header says.
+    /// The records after the header, possibly compressed.
     #[inline]
     pub fn record_bytes(&self) -> Bytes {
         self.bytes.slice(HEADER_BYTES..)
     }
 
-    /// Its size in bytes; never less than [`HEADER_BYTES`].
+    /// The size in bytes, at least [`HEADER_BYTES`].
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Compares the header's checksum with that of the bytes.
+    /// Verifies the CRC.
     #[inline]
     #[expect(clippy::indexing_slicing, reason = "a batch has a whole header")]
     pub fn check_crc(&self) -> Result<(), BatchError> {
@@ -73,16 +72,16 @@ impl Batch {
         if stored == computed { Ok(()) } else { Err(BatchError::Crc { stored, computed }) }
     }
 
-    /// Reads its records one after the other, decompressing as far as it has got.
+    /// Iterates over the records, decompressing incrementally.
     ///
-    /// A record of more than `record_bytes_max` is refused when the batch is compressed: what a
-    /// stream expands to is not bounded by its size (`max.decompressed.message.bytes`).
+    /// In a compressed batch, a record larger than `record_bytes_max` is an error, because the
+    /// batch size does not bound it (`max.decompressed.message.bytes`).
     pub fn records(&self, record_bytes_max: usize) -> Result<RecordReader, BatchError> {
         RecordReader::new(&self.header, self.record_bytes(), record_bytes_max)
     }
 
-    /// The header with what the broker changes when it appends the batch. The records stay as
-    /// they are, so header and [`Batch::record_bytes`] are what is written.
+    /// The header with the fields that the leader assigns. [`Batch::record_bytes`] follow it
+    /// unchanged.
     #[inline]
     pub fn stamp(&self, stamp: &Stamp) -> [u8; HEADER_BYTES] {
         let current = (self.header.timestamp_type(), self.header.max_timestamp);
@@ -117,31 +116,29 @@ impl Batch {
     }
 }
 
-/// What the broker changes in a batch that it appends.
+/// The header fields that the leader assigns at an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     /// The offset of the first record.
     pub base_offset: Offset,
     /// The epoch of the leader that appends.
     pub leader_epoch: LeaderEpoch,
-    /// What becomes of the timestamps.
+    /// The timestamp type and maximum timestamp.
     pub max_timestamp: MaxTimestamp,
 }
 
-/// What a stamp does to the timestamps of a batch.
+/// How an append sets a batch's maximum timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MaxTimestamp {
-    /// Nothing: the batch was built here.
+    /// Unchanged, for a batch that the broker built.
     Keep,
-    /// The topic has CreateTime: the header's maximum becomes what the records really hold
-    /// ([`crate::CheckedRecords::max_timestamp`]). Costs a checksum only if a client lied.
+    /// The records' actual maximum. The CRC is recomputed only if the header had another value.
     CreateTime(i64),
-    /// The topic has LogAppendTime: all records get this time, in milliseconds since 1970. Costs a
-    /// checksum.
+    /// The broker's time in Unix milliseconds. The CRC is recomputed.
     LogAppendTime(i64),
 }
 
-/// The size of the batch of any version at the start of `bytes`; `None` if it is not whole.
+/// The size of the first batch, of any format version, or `None` if it is incomplete.
 #[inline]
 pub(crate) fn next_batch_bytes(bytes: &[u8]) -> Result<Option<usize>, BatchError> {
     let Some(length) = bytes.get(offsets::LENGTH..).and_then(|rest| rest.first_chunk()) else {
@@ -165,10 +162,9 @@ pub fn crc_of(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
 
-/// The checksum that `header` should have in front of `record_bytes`.
+/// The CRC of a batch with this header and these records.
 ///
-/// Hashing the records again is cheaper than combining their old checksum with the header's, for
-/// every size that a batch has: a combination squares matrices.
+/// At every batch size, rehashing the records is cheaper than combining two CRCs.
 pub(crate) fn crc_of_parts(header: &BatchHeader, record_bytes: &[u8]) -> u32 {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     digest.update(&header.write()[offsets::ATTRIBUTES..]);

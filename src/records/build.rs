@@ -1,4 +1,4 @@
-//! Turns `schemas/*.txt` into the Rust that the module `files` includes.
+//! Generates the module `files` from `schemas/*.txt`.
 #![allow(clippy::disallowed_methods, reason = "a build script reads and writes files")]
 
 use std::path::{Path, PathBuf};

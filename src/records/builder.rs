@@ -27,7 +27,7 @@ pub struct NewRecord<'a> {
     pub headers: &'a [RecordHeader<'a>],
 }
 
-/// Collects records into one batch, compressing as they come.
+/// Builds one batch, compressing the records as they are appended.
 #[derive(Debug)]
 pub struct BatchBuilder {
     pub(crate) header: BatchHeader,
@@ -83,14 +83,14 @@ impl BatchBuilder {
         self
     }
 
-    /// Makes it part of the producer's transaction.
+    /// Marks the batch as transactional.
     #[must_use]
     pub fn transactional(mut self) -> Self {
         self.header.set_transactional();
         self
     }
 
-    /// Makes its records control records.
+    /// Marks the batch as a control batch.
     #[must_use]
     pub fn control(mut self) -> Self {
         self.header.set_control();
@@ -105,43 +105,36 @@ impl BatchBuilder {
         self
     }
 
-    /// Sets when tombstones and markers may be removed, in milliseconds since 1970 (KIP-534).
-    #[must_use]
-    pub fn delete_horizon(mut self, delete_horizon_ms: i64) -> Self {
-        self.header.set_delete_horizon_ms(delete_horizon_ms);
-        self
-    }
-
     /// Appends a record at the next offset.
     pub fn append(&mut self, record: &NewRecord<'_>) {
         self.append_at(self.next_offset, record);
     }
 
-    /// Appends a record at `offset`, which compaction may have left behind a gap.
+    /// Appends a record at `offset`, which may leave a gap, as compaction does.
     ///
     /// # Panics
-    /// When the offset is not behind the last one, or more than 2³¹ − 1 behind the first: a bug.
+    /// If offsets do not increase, or the offset delta exceeds `i32::MAX`.
     pub fn append_at(&mut self, offset: Offset, record: &NewRecord<'_>) {
         let NewRecord { timestamp, key, value, headers } = *record;
         self.append_parts(offset, timestamp, key, value, headers.iter().copied());
     }
 
-    /// How many records it holds.
+    /// The number of records.
     pub fn record_count(&self) -> usize {
         self.header.record_count as usize
     }
 
-    /// The offset that [`BatchBuilder::append`] will give.
+    /// The offset of the next appended record.
     pub fn next_offset(&self) -> Offset {
         self.next_offset
     }
 
-    /// The size in bytes that the batch has without compression.
+    /// The uncompressed size of the batch.
     pub fn plain_bytes(&self) -> usize {
         HEADER_BYTES + self.plain_bytes
     }
 
-    /// What [`Self::plain_bytes`] would be after appending `records`, exactly.
+    /// The exact value of [`Self::plain_bytes`] after appending `records`.
     pub fn plain_bytes_with<'a>(&self, records: impl Iterator<Item = NewRecord<'a>>) -> usize {
         let has_base = self.header.record_count > 0 || self.header.delete_horizon_ms().is_some();
         let mut base_timestamp = has_base.then_some(self.header.base_timestamp);
@@ -156,7 +149,7 @@ impl BatchBuilder {
         self.plain_bytes() + sizes.sum::<usize>()
     }
 
-    /// How many bytes `record` would add at most without compression.
+    /// An upper bound on the uncompressed size of `record`.
     pub fn record_bytes(&self, record: &NewRecord<'_>) -> usize {
         // Attributes, timestamp, offset, and the record's own size: each at its longest.
         const FIXED_BYTES_MAX: usize = 1 + 10 + 5 + 5;
@@ -167,18 +160,18 @@ impl BatchBuilder {
     /// The finished batch, with length, count, timestamps and checksum.
     ///
     /// # Panics
-    /// When the batch is larger than 2³¹ − 1 bytes: a bug, limits are far below.
+    /// If the batch exceeds `i32::MAX` bytes. Callers have far lower limits.
     #[expect(clippy::indexing_slicing, reason = "the output starts with room for the header")]
     pub fn build(self) -> Batch {
         let Self { mut header, compressor, .. } = self;
         let mut bytes = compressor.finish();
-        header.length = i32::try_from(bytes.len() - LOG_OVERHEAD_BYTES)
-            .expect("a batch is bounded far below 2 GB by whoever fills it");
+        header.length =
+            i32::try_from(bytes.len() - LOG_OVERHEAD_BYTES).expect("a batch is smaller than 2 GiB");
         header.crc = crc_of_parts(&header, &bytes[HEADER_BYTES..]);
         bytes[..HEADER_BYTES].copy_from_slice(&header.write());
         Batch::read(&Bytes::from(bytes))
-            .expect("the header has magic 2 and a length of its own size or more")
-            .expect("the length is that of the bytes")
+            .expect("the header is valid")
+            .expect("the batch is complete")
     }
 
     fn append_parts<'a>(
@@ -202,12 +195,11 @@ impl BatchBuilder {
         self.compressor.write(out);
     }
 
-    /// Notes a record in the header, and begins it in `self.record`: all that stands before its
-    /// key. `rest` is how many bytes follow.
+    /// Updates the header and encodes the fields before the key. `rest` more bytes will follow.
     fn begin_record(&mut self, offset: Offset, timestamp: i64, rest: usize) {
         assert!(offset >= self.next_offset, "offsets in a batch increase");
         let offset_delta = i32::try_from(offset.0 - self.header.base_offset.0)
-            .expect("offsets in a batch lie within 31 bits");
+            .expect("the offset delta fits an i32");
         if self.header.record_count == 0 && self.header.delete_horizon_ms().is_none() {
             self.header.base_timestamp = timestamp;
         }
@@ -218,7 +210,7 @@ impl BatchBuilder {
         self.header.record_count += 1;
         self.next_offset = offset.plus(1);
 
-        // Wraps for absurd timestamps of a client, as adding the delta again does.
+        // Extreme timestamps wrap, and wrap back when a reader adds the delta.
         let timestamp_delta = timestamp.wrapping_sub(self.header.base_timestamp);
         let body = 1 + varlong_bytes(timestamp_delta) + varint_bytes(offset_delta) + rest;
         let out = &mut self.record;
@@ -229,27 +221,25 @@ impl BatchBuilder {
         write_varint(offset_delta, out);
     }
 
-    /// Begins a record whose bytes from its key on the caller has ready: `rest` of them follow by
-    /// [`BatchBuilder::append_rest`].
+    /// Starts a record whose `rest` bytes, from the key on, follow through [`Self::append_rest`].
     pub(crate) fn append_head(&mut self, offset: Offset, timestamp: i64, rest: usize) {
         self.begin_record(offset, timestamp, rest);
         self.plain_bytes += self.record.len();
         self.compressor.write(&self.record);
     }
 
-    /// Appends bytes of the record that was begun.
     pub(crate) fn append_rest(&mut self, bytes: &[u8]) {
         self.plain_bytes += bytes.len();
         self.compressor.write(bytes);
     }
 
-    /// Bytes of the batch so far; what the codec holds back is not counted.
+    /// The output size so far, without the bytes buffered in the codec.
     pub(crate) fn written(&self) -> usize {
         self.compressor.written()
     }
 }
 
-/// The bytes of key, value and headers, each with its size.
+/// The encoded size of the key, value and headers.
 fn fields_bytes<'a>(
     key: Option<&[u8]>,
     value: Option<&[u8]>,
@@ -276,7 +266,7 @@ fn write_nullable(field: Option<&[u8]>, out: &mut Vec<u8>) {
 }
 
 fn size_of_field(bytes: usize) -> i32 {
-    i32::try_from(bytes).expect("a record is bounded far below 2 GB by whoever makes it")
+    i32::try_from(bytes).expect("a record is smaller than 2 GiB")
 }
 
 #[cfg(test)]
@@ -344,7 +334,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(50))]
 
         #[test]
-        fn what_is_built_is_accepted_and_read_again(
+        fn built_batches_validate_and_round_trip(
             records in prop::collection::vec(owned_record(), 1..40),
             codec in 0_u8..5,
             target in 0_u8..5,

@@ -1,8 +1,7 @@
-//! The compression of a batch's records (`CompressionType`): streams in both directions.
+//! Streaming compression and decompression of a batch's records (`CompressionType`).
 //!
-//! Decompressing takes memory by what the stream really holds, up to a window: 32 KB for gzip, a
-//! block of at most 4 MB for lz4, of at most 22 times its compressed size for snappy, and
-//! 2^[`crate::ZSTD_WINDOW_LOG_MAX`] bytes for zstd.
+//! Decompression memory grows with the actual data, up to 32 KB for gzip, a 4 MB block for lz4, 22
+//! times the compressed block for snappy, and 2^[`crate::ZSTD_WINDOW_LOG_MAX`] bytes for zstd.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -15,18 +14,8 @@ use crate::decoders::{Decoders, KEPT_BYTES_MAX};
 use crate::output::{CHUNK_BYTES, Output};
 use crate::{gzip, lz4, snappy, zstandard};
 
-/// The lowest gzip level.
-pub const GZIP_LEVEL_MIN: i32 = 1;
-/// The highest gzip level.
-pub const GZIP_LEVEL_MAX: i32 = 9;
-/// zlib's own choice, as the configuration writes it.
+/// Selects zlib's default level.
 pub const GZIP_LEVEL_DEFAULT: i32 = -1;
-/// The lowest lz4 level.
-pub const LZ4_LEVEL_MIN: i32 = 1;
-/// The highest lz4 level.
-pub const LZ4_LEVEL_MAX: i32 = 17;
-/// The lz4 level that Kafka's producer uses; it selects the fast compressor.
-pub const LZ4_LEVEL_DEFAULT: i32 = 9;
 /// The lowest zstd level.
 pub const ZSTD_LEVEL_MIN: i32 = -131_072;
 /// The highest zstd level.
@@ -37,7 +26,7 @@ pub const ZSTD_LEVEL_DEFAULT: i32 = 3;
 /// A compression algorithm.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Codec {
-    /// Records stand as they are.
+    /// No compression.
     #[default]
     None,
     /// One or more gzip members.
@@ -51,7 +40,7 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// By its number in a batch's attributes.
+    /// Parses the codec id of a batch's attributes.
     #[inline]
     pub fn from_id(id: u8) -> Option<Self> {
         Some(match id {
@@ -64,7 +53,7 @@ impl Codec {
         })
     }
 
-    /// Its number in a batch's attributes.
+    /// The codec id in a batch's attributes.
     pub fn id(self) -> u8 {
         match self {
             Codec::None => 0,
@@ -75,12 +64,12 @@ impl Codec {
         }
     }
 
-    /// By its name in a configuration (`compression.type`): none, gzip, snappy, lz4 or zstd.
+    /// Parses a `compression.type`: none, gzip, snappy, lz4 or zstd.
     pub fn from_name(name: &str) -> Option<Self> {
         (0..=4).filter_map(Codec::from_id).find(|codec| codec.name() == name)
     }
 
-    /// Its name in a configuration.
+    /// The name in `compression.type`.
     pub fn name(self) -> &'static str {
         match self {
             Codec::None => "none",
@@ -98,26 +87,26 @@ impl fmt::Display for Codec {
     }
 }
 
-/// How to compress: an algorithm with its level.
+/// A codec with its level.
 ///
-/// There is no lz4 level: one compressor serves all. Kafka's levels choose between two.
+/// lz4 has no level, because only the fast compressor is implemented.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
-    /// With [`GZIP_LEVEL_MIN`] to [`GZIP_LEVEL_MAX`], or [`GZIP_LEVEL_DEFAULT`].
+    /// gzip.
     Gzip {
-        /// The level; one out of range means the default.
+        /// 1 to 9. Any other level selects the default.
         level: i32,
     },
-    /// In blocks of 32 KB.
+    /// snappy, in blocks of 32 KB.
     Snappy,
-    /// In blocks of 64 KB.
+    /// lz4, in blocks of 64 KB.
     Lz4,
-    /// With [`ZSTD_LEVEL_MIN`] to [`ZSTD_LEVEL_MAX`].
+    /// Zstandard.
     Zstd {
-        /// The level; one out of range means the nearest.
+        /// Clamped to the range from [`ZSTD_LEVEL_MIN`] to [`ZSTD_LEVEL_MAX`].
         level: i32,
     },
 }
@@ -148,7 +137,7 @@ impl Compression {
     }
 }
 
-/// Appends compressed bytes to a buffer that holds something else already.
+/// Appends compressed bytes to an existing buffer.
 pub(crate) enum Compressor {
     None(Vec<u8>),
     Gzip(Box<flate2::write::GzEncoder<Vec<u8>>>),
@@ -157,7 +146,7 @@ pub(crate) enum Compressor {
     Zstd(Box<zstd::stream::write::Encoder<'static, Vec<u8>>>),
 }
 
-const INTO_MEMORY: &str = "compressing into memory fails only when there is none";
+const INTO_MEMORY: &str = "compressing into a vector cannot fail";
 
 impl Compressor {
     pub(crate) fn new(compression: Compression, out: Vec<u8>) -> Self {
@@ -190,7 +179,7 @@ impl Compressor {
         }
     }
 
-    /// Bytes in the buffer so far; what the codec holds back is not counted.
+    /// The output size so far, without the bytes buffered in the codec.
     pub(crate) fn written(&self) -> usize {
         match self {
             Compressor::None(out) => out.len(),
@@ -218,7 +207,7 @@ impl fmt::Debug for Compressor {
     }
 }
 
-/// Decompresses a stream piece by piece. Errors are those of the stream: it reads from memory.
+/// Decompresses incrementally from memory, so every error means corrupt input.
 pub(crate) enum Decompressor {
     None(Reader<Bytes>),
     Gzip(gzip::Decoder),
@@ -235,7 +224,7 @@ impl Decompressor {
             Codec::Gzip => Decompressor::Gzip(gzip::Decoder::new(input, idle.gzip.take())),
             Codec::Snappy => Decompressor::Snappy(snappy::Decoder::new(input)),
             Codec::Lz4 => Decompressor::Lz4(lz4::Decoder::new(input)),
-            // zstd-jni takes no bytes for no frames, where the other codecs ask for a header.
+            // zstd-jni accepts empty input, while the other codecs require a header.
             Codec::Zstd if input.is_empty() => Decompressor::None(input.reader()),
             Codec::Zstd => Decompressor::Zstd(zstandard::Decoder::new(input, &mut idle.zstd)?),
         })
@@ -325,22 +314,22 @@ impl Window {
         Ok(&self.buffer[self.start..self.end])
     }
 
-    /// Steps over `count` bytes that [`Window::peek`] has shown.
+    /// Consumes `count` bytes that [`Window::peek`] returned.
     #[inline]
     pub(crate) fn consume(&mut self, count: usize) {
-        assert!(count <= self.end - self.start, "only bytes that were seen are stepped over");
+        assert!(count <= self.end - self.start, "only buffered bytes are consumed");
         self.start += count;
     }
 
-    /// How much memory it takes, in bytes; that of the codec comes on top of it.
+    /// The buffer's size, without the codec's own memory.
     #[cfg(test)]
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub(crate) fn buffered_bytes(&self) -> usize {
         self.buffer.len()
     }
 
-    /// The last `count` bytes that were stepped over by the latest [`Window::consume`].
+    /// The last `count` bytes of the latest [`Window::consume`].
     #[expect(clippy::indexing_slicing, reason = "the caller has just consumed these bytes")]
-    pub(crate) fn before(&self, count: usize) -> &[u8] {
+    pub(crate) fn consumed(&self, count: usize) -> &[u8] {
         &self.buffer[self.start - count..self.start]
     }
 
@@ -395,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn large_pieces_and_small_ones_come_back() {
+    fn large_and_small_writes_round_trip() {
         let noise = |length: u32| -> Vec<u8> {
             (0..length).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect()
         };
@@ -409,15 +398,15 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_stream_is_an_error_and_never_a_shorter_one() {
+    fn a_truncated_stream_is_an_error() {
         let pieces = [b"some words, some words, some words".repeat(10)];
         for compression in &ALL[1..] {
             let compressed = compress(*compression, &pieces);
             for length in 5..compressed.len() {
                 let plain = decompress(compression.codec(), &compressed[4..length]);
                 if let Ok(plain) = plain {
-                    // Snappy's framing has no end mark, so a cut between two blocks is not seen.
-                    assert_eq!(*compression, Compression::Snappy, "cut at {length}");
+                    // Snappy has no end mark, so truncation between blocks is undetectable.
+                    assert_eq!(*compression, Compression::Snappy, "truncated at {length}");
                     assert!(plain.len() < pieces[0].len());
                 }
             }
@@ -425,11 +414,11 @@ mod tests {
     }
 
     proptest! {
-        // A compressor's context takes longer to make than to use.
+        // Few cases, because creating a compressor is slow.
         #![proptest_config(ProptestConfig::with_cases(50))]
 
         #[test]
-        fn any_pieces_come_back(pieces: Vec<Vec<u8>>) {
+        fn arbitrary_writes_round_trip(pieces: Vec<Vec<u8>>) {
             for compression in ALL {
                 let compressed = compress(compression, &pieces);
                 prop_assert_eq!(
@@ -440,7 +429,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_decompressed_or_refused(bytes: Vec<u8>, flip in 0_usize..1000, to: u8) {
+        fn corrupt_input_does_not_panic(bytes: Vec<u8>, flip in 0_usize..1000, to: u8) {
             for compression in &ALL[1..] {
                 let _ = decompress(compression.codec(), &bytes);
                 let mut compressed = compress(*compression, &[b"words and words".repeat(20)]);

@@ -1,5 +1,4 @@
-//! Records that steer and that no consumer is shown (`ControlRecordType`): the key says what the
-//! value is. Values with a schema of their own are elsewhere in this crate.
+//! Control record keys and transaction markers. [`crate::files`] has the KRaft values.
 
 use bytes::Bytes;
 
@@ -14,7 +13,7 @@ pub const END_TRANSACTION_VALUE_BYTES: usize = 6;
 /// The largest marker that is read, in bytes; one of version 0 has less than 30.
 const MARKER_BYTES_MAX: usize = 1 << 10;
 
-/// What a control record says.
+/// The type of a control record (`ControlRecordType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlType {
     /// The producer's transaction was aborted.
@@ -23,20 +22,20 @@ pub enum ControlType {
     Commit,
     /// A new leader of the metadata quorum.
     LeaderChange,
-    /// The first record of a snapshot of the metadata.
+    /// The first record of a metadata snapshot.
     SnapshotHeader,
-    /// The last record of a snapshot of the metadata.
+    /// The last record of a metadata snapshot.
     SnapshotFooter,
-    /// The version of the quorum's own protocol (KIP-853).
+    /// `kraft.version` (KIP-853).
     KraftVersion,
-    /// Who votes in the quorum (KIP-853).
+    /// The voter set (KIP-853).
     KraftVoters,
-    /// Something that a later version knows; to be stepped over.
+    /// A type from a newer version, which readers skip.
     Unknown(i16),
 }
 
 impl ControlType {
-    /// By its number in the key.
+    /// Parses the type id of a key.
     pub fn from_id(id: i16) -> Self {
         match id {
             0 => ControlType::Abort,
@@ -50,7 +49,7 @@ impl ControlType {
         }
     }
 
-    /// Its number in the key.
+    /// The type id in a key.
     pub fn id(self) -> i16 {
         match self {
             ControlType::Abort => 0,
@@ -70,7 +69,7 @@ impl ControlType {
 pub struct ControlKey {
     /// Version of the key's own layout; 0 is written.
     pub version: i16,
-    /// What the record says.
+    /// The record's type.
     pub control_type: ControlType,
 }
 
@@ -80,8 +79,7 @@ impl ControlKey {
         Self { version: 0, control_type }
     }
 
-    /// Reads a key; `None` when it is too short or has a negative version, which is corrupt. A
-    /// later version is read as version 0: it can only have more fields.
+    /// `None` if the key is too short or its version is negative. Later versions only add fields.
     pub fn read(key: &[u8]) -> Option<Self> {
         let &[v0, v1, t0, t1] = key.first_chunk::<CONTROL_KEY_BYTES>()?;
         let version = i16::from_be_bytes([v0, v1]);
@@ -103,10 +101,10 @@ pub fn end_transaction_marker(coordinator_epoch: i32) -> [u8; END_TRANSACTION_VA
     [0, 0, e0, e1, e2, e3]
 }
 
-/// What a commit or abort marker says.
+/// A parsed transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndTransaction {
-    /// Whether the transaction was committed, and not aborted.
+    /// True for COMMIT, false for ABORT.
     pub is_commit: bool,
     /// The epoch of the coordinator that wrote it.
     pub coordinator_epoch: i32,
@@ -115,8 +113,7 @@ pub struct EndTransaction {
 }
 
 impl EndTransaction {
-    /// Reads the marker from the records of a control batch; `None` where compaction took it away,
-    /// or where it is none.
+    /// Parses a control batch. `None` if it has another type, or compaction has emptied it.
     pub fn read(header: &BatchHeader, records: Bytes) -> Option<Self> {
         let mut reader = RecordReader::new(header, records, MARKER_BYTES_MAX).ok()?;
         let record = reader.next_record().ok()??;
@@ -136,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_read_as_they_were_written() {
+    fn keys_round_trip() {
         for id in -1..9 {
             let key = ControlKey::new(ControlType::from_id(id));
             assert_eq!(ControlKey::read(&key.write()), Some(key));

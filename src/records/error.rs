@@ -1,8 +1,8 @@
-//! What can be wrong with a batch, and which error code Kafka answers it with.
+//! Batch errors and their Kafka error codes.
 
-/// The Kafka error codes that a batch can cause, by number: this crate does not know the protocol.
+/// Numeric Kafka error codes, because this crate does not depend on `protocol`.
 pub mod code {
-    /// `UNKNOWN_SERVER_ERROR`: what Kafka answers where its own code threw an unexpected exception.
+    /// `UNKNOWN_SERVER_ERROR`, which Kafka returns for an unexpected exception.
     pub const UNKNOWN_SERVER_ERROR: i16 = -1;
     /// `CORRUPT_MESSAGE`, retriable.
     pub const CORRUPT_MESSAGE: i16 = 2;
@@ -16,51 +16,50 @@ pub mod code {
     pub const INVALID_RECORD: i16 = 87;
 }
 
-/// How many records of a batch are named at most when they are rejected one by one. Kafka names
-/// all; a batch can have more than a hundred thousand.
+/// The limit on a response's record errors. Kafka lists all, which can be over 100,000.
 pub const RECORD_ERRORS_MAX: usize = 100;
 
 /// Why a batch cannot be read, or is not accepted from a client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// The length field is below what any format needs. `CORRUPT_MESSAGE`.
+    /// The length field is below the format's minimum. `CORRUPT_MESSAGE`.
     #[error("batch length {length} is below the minimum of {min} bytes")]
     LengthTooSmall {
-        /// What the length field says.
+        /// The length field.
         length: i32,
-        /// The least that it can say.
+        /// The minimum.
         min: i32,
     },
     /// No format has this version. `CORRUPT_MESSAGE`.
     #[error("unknown magic byte {0}")]
     UnknownMagic(i8),
-    /// The checksum does not fit the bytes. `CORRUPT_MESSAGE`.
+    /// The CRC does not match. `CORRUPT_MESSAGE`.
     #[error("CRC mismatch: the batch header has {stored}, the data gives {computed}")]
     Crc {
         /// The header's checksum.
         stored: u32,
-        /// That of the bytes.
+        /// The checksum of the data.
         computed: u32,
     },
-    /// There is no whole batch in the bytes. `INVALID_RECORD`.
+    /// The bytes hold no complete batch. `INVALID_RECORD`.
     #[error("no complete record batch")]
     NoBatch,
-    /// A format version that Kafka 4 no longer takes. `INVALID_RECORD`.
+    /// A format version that Kafka 4 no longer accepts. `INVALID_RECORD`.
     #[error("message format v{0} is not accepted; use v2")]
-    OldMagic(i8),
-    /// A message of magic 0 or 1 in a log that makes no sense. No client is told of it.
+    LegacyMagic(i8),
+    /// A log has a malformed v0 or v1 message. Clients never get this error.
     #[error("a legacy (v0 or v1) message {0}")]
-    OldMessage(&'static str),
+    LegacyMessage(&'static str),
     /// More than one batch for a partition. `INVALID_RECORD`.
     #[error("the request has several batches for one partition")]
     SeveralBatches,
-    /// A produced batch begins at 0: the broker gives the offset. `INVALID_RECORD`.
+    /// The base offset of a produced batch is not 0. `INVALID_RECORD`.
     #[error("a produced batch must start at offset 0, not {0}")]
     BaseOffset(i64),
-    /// The last offset lies before the first. `INVALID_RECORD`.
+    /// The last offset delta is negative. `INVALID_RECORD`.
     #[error("last offset delta {0} is invalid")]
     OffsetRange(i32),
-    /// A batch of no or a negative number of records. `INVALID_RECORD`.
+    /// The record count is not positive. `INVALID_RECORD`.
     #[error("record count {0} is not positive")]
     Count(i32),
     /// Count and offsets contradict each other. `INVALID_RECORD`.
@@ -71,30 +70,29 @@ pub enum BatchError {
         /// The header's last offset delta.
         last_offset_delta: i32,
     },
-    /// Clients write no control records. `INVALID_RECORD`.
+    /// A client sent a control batch. `INVALID_RECORD`.
     #[error("only brokers may write control batches")]
     Control,
-    /// An idempotent producer numbers its records. `INVALID_RECORD`.
+    /// The batch has a producer id but no sequence. `INVALID_RECORD`.
     #[error("producer {producer_id} sent the negative base sequence {base_sequence}")]
     Sequence {
-        /// Whose batch.
+        /// The producer id.
         producer_id: i64,
         /// The negative sequence.
         base_sequence: i32,
     },
-    /// A record's bytes make no sense. `INVALID_RECORD`.
+    /// A record is malformed. `INVALID_RECORD`.
     #[error("record {index}: {fault}")]
     Record {
-        /// Which record, from 0.
+        /// The record's index in the batch.
         index: u32,
-        /// What is wrong with it.
+        /// The cause.
         fault: RecordFault,
     },
     /// Bytes follow the last record. `INVALID_RECORD`.
     #[error("trailing bytes after the last record")]
     BytesAfterRecords,
-    /// Records that are whole, but not accepted. `INVALID_TIMESTAMP` when one of them was rejected
-    /// for its timestamp, `INVALID_RECORD` else.
+    /// Well-formed records break the topic's rules. `INVALID_TIMESTAMP` or `INVALID_RECORD`.
     #[error("{} records failed validation", .0.total)]
     Rejected(RecordErrors),
     /// Larger than `max.message.bytes`. `MESSAGE_TOO_LARGE`.
@@ -105,31 +103,30 @@ pub enum BatchError {
         /// The limit.
         max: usize,
     },
-    /// Its records take more than [`crate::PLAIN_BYTES_MAX`] without compression.
-    /// `MESSAGE_TOO_LARGE`, upon which Kafka's producer sends them in smaller batches.
-    #[error("the batch decompresses to more than {} bytes", crate::PLAIN_BYTES_MAX)]
+    /// Exceeds [`crate::DECOMPRESSED_BYTES_MAX`]. `MESSAGE_TOO_LARGE`, so the producer splits it.
+    #[error("the batch decompresses to more than {} bytes", crate::DECOMPRESSED_BYTES_MAX)]
     TooLargePlain,
     /// Zstandard in a Produce request below version 7. `UNSUPPORTED_COMPRESSION_TYPE`.
     #[error("zstd requires Produce version 7 or later")]
     ZstdNotAllowed,
-    /// A codec number that nobody has given out. `UNKNOWN_SERVER_ERROR`, as Kafka answers.
+    /// An undefined codec id. `UNKNOWN_SERVER_ERROR`, as in Kafka.
     #[error("compression codec {0} is undefined")]
     UnknownCodec(u8),
-    /// The compressed stream is broken. `UNKNOWN_SERVER_ERROR`, as Kafka answers.
+    /// The compressed stream is corrupt. `UNKNOWN_SERVER_ERROR`, as in Kafka.
     #[error("corrupt compressed data: {0}")]
     Compression(String),
 }
 
 impl BatchError {
-    /// The code that Kafka answers a Produce request with; see [`code`].
+    /// The error [`code`] for a Produce response.
     pub fn code(&self) -> i16 {
         match self {
             BatchError::LengthTooSmall { .. }
             | BatchError::UnknownMagic(_)
             | BatchError::Crc { .. } => code::CORRUPT_MESSAGE,
             BatchError::NoBatch
-            | BatchError::OldMagic(_)
-            | BatchError::OldMessage(_)
+            | BatchError::LegacyMagic(_)
+            | BatchError::LegacyMessage(_)
             | BatchError::SeveralBatches
             | BatchError::BaseOffset(_)
             | BatchError::OffsetRange(_)
@@ -148,13 +145,13 @@ impl BatchError {
     }
 }
 
-/// What is wrong with the bytes of a record.
+/// Why a record is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordFault {
     /// The bytes end within the record.
     #[error("the record reaches past the end of the batch")]
     Truncated,
-    /// A number of variable length does not end.
+    /// A varint is too long.
     #[error("malformed varint")]
     Varint,
     /// The size is negative.
@@ -168,7 +165,7 @@ pub enum RecordFault {
         /// The limit.
         max: usize,
     },
-    /// The fields take more or fewer bytes than the size says.
+    /// The fields do not add up to the declared size.
     #[error("the fields do not add up to the declared length of {0} bytes")]
     SizeMismatch(i32),
     /// A negative number of headers, or more than could follow.
@@ -179,12 +176,12 @@ pub enum RecordFault {
     HeaderKeySize(i32),
 }
 
-/// Records that were rejected one by one.
+/// The rejected records of a batch (KIP-467).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordErrors {
-    /// How many.
+    /// The number of rejected records.
     pub total: u32,
-    /// Whether one of them was for its timestamp.
+    /// Whether any was rejected for its timestamp.
     pub any_timestamp: bool,
     /// The first of them, [`RECORD_ERRORS_MAX`] at most, for the response's `record_errors`.
     pub first: Vec<RecordError>,
@@ -211,16 +208,16 @@ impl RecordErrors {
 /// One rejected record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
-    /// Which record of the batch, from 0.
+    /// The record's index in the batch.
     pub index: u32,
-    /// Why.
+    /// The rule that the record breaks.
     pub why: RejectedRecord,
 }
 
-/// Why a record that can be read is not accepted.
+/// Why a well-formed record is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RejectedRecord {
-    /// A compacted topic finds a record by its key.
+    /// The topic is compacted and the record has no key.
     #[error("a compacted topic requires a key")]
     NoKey,
     /// Too far from the broker's time (`message.timestamp.before.max.ms`, `.after.max.ms`).
@@ -228,13 +225,13 @@ pub enum RejectedRecord {
         "timestamp {timestamp} at offset {offset} is outside the accepted range {from} to {to}"
     )]
     Timestamp {
-        /// The record's.
+        /// The record's timestamp.
         timestamp: i64,
         /// Its offset within the batch.
         offset: i64,
-        /// The earliest that is accepted.
+        /// The earliest accepted timestamp.
         from: i64,
-        /// The latest that is accepted.
+        /// The latest accepted timestamp.
         to: i64,
     },
     /// Only a broker marks a batch as LogAppendTime.

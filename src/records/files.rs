@@ -1,8 +1,7 @@
-//! What stands in files as messages of a schema: control records of the quorum and of
-//! transactions, the heads and feet of snapshots, the quorum's state, snapshots of producers, and
-//! entries of the transaction index. Generated from `schemas/`, a module for each.
+//! The messages stored in files, generated from `schemas/`: control records, snapshot headers and
+//! footers, the quorum state, producer snapshots and transaction index entries.
 //!
-//! They are here and not in `protocol`, since logs and raft do not know the wire.
+//! They are not in `protocol`, because the log and Raft do not depend on wire types.
 #![allow(
     missing_docs,
     unused_variables,

@@ -1,4 +1,4 @@
-//! The 61 bytes in front of a batch's records (`DefaultRecordBatch`).
+//! The 61-byte header of a record batch (`DefaultRecordBatch`).
 
 use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
@@ -10,9 +10,9 @@ pub const HEADER_BYTES: usize = 61;
 pub const LOG_OVERHEAD_BYTES: usize = 12;
 /// The format version that this crate reads and writes.
 pub const MAGIC: i8 = 2;
-/// "No timestamp", as records and headers write it.
+/// The timestamp of a record or batch that has none.
 pub const NO_TIMESTAMP: i64 = -1;
-/// "No sequence", as the header of a batch without an idempotent producer writes it.
+/// The base sequence of a non-idempotent batch.
 pub const NO_SEQUENCE: i32 = -1;
 
 /// Where each field of the header begins, in bytes from the start of the batch.
@@ -51,23 +51,22 @@ const TRANSACTIONAL_BIT: i16 = 0x10;
 const CONTROL_BIT: i16 = 0x20;
 const DELETE_HORIZON_BIT: i16 = 0x40;
 
-/// Who set the timestamps of a batch's records.
+/// The source of a batch's timestamps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer, each record its own.
+    /// The producer sets each record's timestamp.
     #[default]
     CreateTime,
-    /// The broker, one for the whole batch: the header's maximum timestamp.
+    /// The broker sets the header's maximum timestamp, which applies to all records.
     LogAppendTime,
 }
 
 /// The fields of the header, in the order in which they are written.
 ///
-/// Any 61 bytes are some header: nothing is judged by reading them.
+/// Parsing validates nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
-    /// Offset of the batch's first record, as it was when the batch was first written (compaction
-    /// can remove that record).
+    /// The offset of the first record, even if compaction has removed it.
     pub base_offset: Offset,
     /// Bytes after this field: the batch is 12 bytes longer.
     pub length: i32,
@@ -77,16 +76,15 @@ pub struct BatchHeader {
     pub magic: i8,
     /// CRC-32C from the attributes to the end of the batch.
     pub crc: u32,
-    /// Codec and flags as they stand; the methods take them apart.
+    /// The codec and flag bits.
     pub attributes: i16,
     /// Last offset less base offset; survives compaction.
     pub last_offset_delta: i32,
-    /// What the records' timestamps are relative to, in milliseconds since 1970; with a delete
-    /// horizon, that horizon.
+    /// The base of the timestamp deltas. It is also the delete horizon, if that flag is set.
     pub base_timestamp: i64,
     /// The largest timestamp of a record (CreateTime), or of them all (LogAppendTime).
     pub max_timestamp: i64,
-    /// Who produced it, −1 for a producer that is not idempotent.
+    /// The producer id, or −1 if the producer is not idempotent.
     pub producer_id: ProducerId,
     /// Epoch of that producer.
     pub producer_epoch: ProducerEpoch,
@@ -147,12 +145,12 @@ impl BatchHeader {
         Some(usize::try_from(self.length).ok()? + LOG_OVERHEAD_BYTES)
     }
 
-    /// The offset of the last record, as the batch was first written. Wraps on absurd fields.
+    /// The offset of the last record, as the batch was first written. Wraps on overflow.
     pub fn last_offset(&self) -> Offset {
         Offset(self.base_offset.0.wrapping_add(i64::from(self.last_offset_delta)))
     }
 
-    /// The offset that follows the batch. Wraps on absurd fields.
+    /// The offset that follows the batch. Wraps on overflow.
     #[inline]
     pub fn next_offset(&self) -> Offset {
         Offset(self.last_offset().0.wrapping_add(1))
@@ -167,7 +165,7 @@ impl BatchHeader {
         increment_sequence(self.base_sequence, self.last_offset_delta)
     }
 
-    /// How the records are compressed: the codec, or the unknown number of one.
+    /// The codec, or its id if that is unknown.
     #[inline]
     pub fn codec(&self) -> Result<Codec, u8> {
         let id = (self.attributes & CODEC_MASK) as u8;
@@ -179,7 +177,7 @@ impl BatchHeader {
         self.attributes & CODEC_MASK != 0
     }
 
-    /// Who set the timestamps.
+    /// The timestamp type.
     pub fn timestamp_type(&self) -> TimestampType {
         if self.attributes & LOG_APPEND_TIME_BIT == 0 {
             TimestampType::CreateTime
@@ -193,13 +191,12 @@ impl BatchHeader {
         self.attributes & TRANSACTIONAL_BIT != 0
     }
 
-    /// Whether it holds control records, which no consumer is shown.
+    /// Whether it is a control batch.
     pub fn is_control(&self) -> bool {
         self.attributes & CONTROL_BIT != 0
     }
 
-    /// When tombstones and markers in the batch may be removed, in milliseconds since 1970, once
-    /// the cleaner has set it (KIP-534).
+    /// The Unix time from which the cleaner may remove tombstones and markers (KIP-534).
     pub fn delete_horizon_ms(&self) -> Option<i64> {
         (self.attributes & DELETE_HORIZON_BIT != 0).then_some(self.base_timestamp)
     }
@@ -210,7 +207,7 @@ impl BatchHeader {
         self.producer_id > ProducerId::NONE
     }
 
-    /// Sets who set the timestamps. Drops unused bits, as Kafka does when it rewrites attributes.
+    /// Also clears the unused bits, as Kafka does when it rewrites the attributes.
     pub(crate) fn set_timestamp_type(&mut self, timestamp_type: TimestampType) {
         self.attributes &= CODEC_MASK | TRANSACTIONAL_BIT | CONTROL_BIT | DELETE_HORIZON_BIT;
         if timestamp_type == TimestampType::LogAppendTime {
@@ -240,14 +237,14 @@ impl BatchHeader {
     }
 }
 
-/// The sequence `increment` records further on; after 2³¹ − 1 comes 0.
+/// Adds to a sequence number, wrapping from `i32::MAX` to 0.
 pub fn increment_sequence(sequence: i32, increment: i32) -> i32 {
     let sum = i64::from(sequence) + i64::from(increment);
     let wrapped = if sum > i64::from(i32::MAX) { sum - (i64::from(i32::MAX) + 1) } else { sum };
     wrapped as i32
 }
 
-/// The sequence `decrement` records before; before 0 comes 2³¹ − 1.
+/// Subtracts from a sequence number, wrapping from 0 to `i32::MAX`.
 pub fn decrement_sequence(sequence: i32, decrement: i32) -> i32 {
     let difference = i64::from(sequence) - i64::from(decrement);
     let wrapped = if difference < 0 { difference + (i64::from(i32::MAX) + 1) } else { difference };
@@ -277,7 +274,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_header_is_written_as_it_was_read(bytes in prop::array::uniform32(any::<u8>()),
+        fn any_header_round_trips(bytes in prop::array::uniform32(any::<u8>()),
                                                 more in prop::array::uniform32(any::<u8>())) {
             let mut header = [0; HEADER_BYTES];
             header[..32].copy_from_slice(&bytes);

@@ -11,14 +11,13 @@ use twox_hash::XxHash32;
 use crate::output::Output;
 
 const FRAME_MAGIC: u32 = 0x184D_2204;
-/// What stands before the blocks that are written: magic, version 1 with independent blocks,
-/// blocks of 64 KB, and the checksum of these two bytes.
+/// The magic, version 1 with independent blocks, a 64 KB block size, and the header checksum.
 const FRAME_HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 const BLOCK_BYTES: usize = 64 * 1024;
-/// The bit of a block's length that says that the block is not compressed.
+/// Set in the length of an uncompressed block.
 const UNCOMPRESSED_BIT: u32 = 0x8000_0000;
 const END_MARK: u32 = 0;
-/// A byte of a compressed block stands for at most this many.
+/// The highest possible compression ratio.
 const EXPANSION_MAX: usize = 255;
 
 /// Compresses in blocks.
@@ -36,10 +35,10 @@ impl Encoder {
 
     pub(crate) fn write(&mut self, mut bytes: &[u8]) {
         while self.block.len() + bytes.len() > BLOCK_BYTES {
-            let (now, later) = bytes.split_at(BLOCK_BYTES - self.block.len());
-            self.block.extend_from_slice(now);
+            let (head, rest) = bytes.split_at(BLOCK_BYTES - self.block.len());
+            self.block.extend_from_slice(head);
             self.write_block();
-            bytes = later;
+            bytes = rest;
         }
         self.block.extend_from_slice(bytes);
     }
@@ -79,7 +78,7 @@ pub(crate) struct Decoder {
     input: Bytes,
     frame: Option<Frame>,
     ended: bool,
-    /// Whether the checksum of the frame's header is compared.
+    /// Whether the header checksum is verified.
     is_strict: bool,
 }
 
@@ -94,8 +93,8 @@ impl Decoder {
         Self { input, frame: None, ended: false, is_strict: true }
     }
 
-    /// For frames in messages of magic 0, whose writers summed up the wrong bytes of their header.
-    pub(crate) fn lax(input: Bytes) -> Self {
+    /// For v0 messages, whose header checksum covers the wrong bytes.
+    pub(crate) fn without_header_checksum(input: Bytes) -> Self {
         Self { is_strict: false, ..Self::new(input) }
     }
 
@@ -116,12 +115,12 @@ impl Decoder {
     #[expect(clippy::indexing_slicing, reason = "`rest` is a suffix of `descriptor`")]
     fn read_frame_header(&mut self) -> io::Result<Frame> {
         let mut rest = &self.input[..];
-        if rest.try_get_u32_le().map_err(|_| ended())? != FRAME_MAGIC {
+        if rest.try_get_u32_le().map_err(|_| truncated())? != FRAME_MAGIC {
             return Err(corrupt("not an lz4 frame"));
         }
         let descriptor = rest;
-        let flags = rest.try_get_u8().map_err(|_| ended())?;
-        let sizes = rest.try_get_u8().map_err(|_| ended())?;
+        let flags = rest.try_get_u8().map_err(|_| truncated())?;
+        let sizes = rest.try_get_u8().map_err(|_| truncated())?;
         let (version, independent) = (flags >> 6, flags & 0x20 != 0);
         let (block_checksums, content_size) = (flags & 0x10 != 0, flags & 0x08 != 0);
         if flags & 0x03 != 0 || version != 1 || !independent {
@@ -132,10 +131,10 @@ impl Decoder {
             return Err(corrupt("lz4 frame with an invalid block size"));
         }
         if content_size {
-            rest.try_get_u64_le().map_err(|_| ended())?;
+            rest.try_get_u64_le().map_err(|_| truncated())?;
         }
         let described = descriptor.len() - rest.len();
-        let checksum = rest.try_get_u8().map_err(|_| ended())?;
+        let checksum = rest.try_get_u8().map_err(|_| truncated())?;
         if self.is_strict && checksum != (xxhash(&descriptor[..described]) >> 8) as u8 {
             return Err(corrupt("lz4 frame with a corrupt descriptor"));
         }
@@ -144,7 +143,7 @@ impl Decoder {
     }
 
     fn read_block(&mut self, frame: Frame, output: &mut Output<'_>) -> io::Result<usize> {
-        let length = self.input.try_get_u32_le().map_err(|_| ended())?;
+        let length = self.input.try_get_u32_le().map_err(|_| truncated())?;
         if length == END_MARK {
             self.ended = true;
             return Ok(0);
@@ -153,8 +152,9 @@ impl Decoder {
         if bytes > frame.block_bytes_max {
             return Err(corrupt("lz4 block is larger than its frame allows"));
         }
-        let (block, mut rest) = self.input.split_at_checked(bytes).ok_or_else(ended)?;
-        if frame.block_checksums && rest.try_get_u32_le().map_err(|_| ended())? != xxhash(block) {
+        let (block, mut rest) = self.input.split_at_checked(bytes).ok_or_else(truncated)?;
+        if frame.block_checksums && rest.try_get_u32_le().map_err(|_| truncated())? != xxhash(block)
+        {
             return Err(corrupt("lz4 block with a wrong checksum"));
         }
         let count = if length & UNCOMPRESSED_BIT != 0 {
@@ -178,12 +178,12 @@ fn xxhash(bytes: &[u8]) -> u32 {
     XxHash32::oneshot(0, bytes)
 }
 
-fn ended() -> io::Error {
+fn truncated() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "truncated lz4 stream")
 }
 
-fn corrupt(what: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+fn corrupt(message: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 #[cfg(test)]
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_header_that_is_written_is_one_that_is_read() {
+    fn the_frame_header_is_valid_and_corruption_is_detected() {
         let frame = Decoder::new(Bytes::from_static(&FRAME_HEADER)).read_frame_header().unwrap();
         assert_eq!((frame.block_bytes_max, frame.block_checksums), (BLOCK_BYTES, false));
         for index in 0..FRAME_HEADER.len() {

@@ -1,4 +1,4 @@
-//! Reads the records of a batch one after the other.
+//! Iterates over the records of a batch.
 
 use std::io;
 
@@ -12,8 +12,7 @@ use crate::record::{Context, Fields, Record, varint_fault};
 /// The longest encoding of a record's size, in bytes.
 const SIZE_BYTES_MAX: usize = base::varint::VARINT_BYTES_MAX;
 
-/// The records of one batch. Each borrows from the reader, so a compressed batch needs memory for
-/// one record at a time; that is why this is no [`Iterator`].
+/// A lending iterator over records, so that a compressed batch needs memory for only one at a time.
 #[derive(Debug)]
 pub struct RecordReader {
     context: Context,
@@ -39,14 +38,14 @@ impl RecordReader {
         let source = match header.codec().map_err(BatchError::UnknownCodec)? {
             Codec::None => Source::Plain { bytes, position: 0 },
             codec => {
-                let window = Box::new(Window::new(codec, bytes).map_err(broken_stream)?);
+                let window = Box::new(Window::new(codec, bytes).map_err(corrupt_stream)?);
                 Source::Stream { window, record_bytes_max }
             }
         };
         Ok(Self { context: Context::of(header), count, index: 0, source })
     }
 
-    /// The next record; `None` after the last. After an error the result has no meaning.
+    /// The next record, or `None` at the end. It must not be called after an error.
     pub fn next_record(&mut self) -> Result<Option<Record<'_>>, BatchError> {
         if self.index == self.count {
             return Ok(None);
@@ -56,7 +55,7 @@ impl RecordReader {
         let record_bytes = match &mut self.source {
             Source::Plain { bytes, position } => {
                 let rest = bytes.get(*position..).unwrap_or_default();
-                let size = whole_record(rest, usize::MAX, index)?;
+                let size = record_size(rest, usize::MAX, index)?;
                 let truncated = BatchError::Record { index, fault: RecordFault::Truncated };
                 let (record, after) = rest.split_at_checked(size).ok_or(truncated)?;
                 *position += size;
@@ -66,7 +65,7 @@ impl RecordReader {
                 record
             }
             Source::Stream { window, record_bytes_max } => {
-                next_of_stream(window, *record_bytes_max, index, last)?
+                next_compressed(window, *record_bytes_max, index, last)?
             }
         };
         let record = Fields { rest: record_bytes }
@@ -76,28 +75,28 @@ impl RecordReader {
     }
 }
 
-fn next_of_stream(
+fn next_compressed(
     window: &mut Window,
     record_bytes_max: usize,
     index: u32,
     last: bool,
 ) -> Result<&[u8], BatchError> {
-    let start = window.peek(SIZE_BYTES_MAX).map_err(broken_stream)?;
-    let size = whole_record(start, record_bytes_max, index)?;
+    let start = window.peek(SIZE_BYTES_MAX).map_err(corrupt_stream)?;
+    let size = record_size(start, record_bytes_max, index)?;
     // One byte more shows whether anything follows the last record.
-    let seen = window.peek(size + usize::from(last)).map_err(broken_stream)?.len();
-    if seen < size {
+    let buffered = window.peek(size + usize::from(last)).map_err(corrupt_stream)?.len();
+    if buffered < size {
         return Err(BatchError::Record { index, fault: RecordFault::Truncated });
     }
-    if last && seen > size {
+    if last && buffered > size {
         return Err(BatchError::BytesAfterRecords);
     }
     window.consume(size);
-    Ok(window.before(size))
+    Ok(window.consumed(size))
 }
 
-/// The size of the record at the start of `bytes`, with that of its size field.
-fn whole_record(bytes: &[u8], record_bytes_max: usize, index: u32) -> Result<usize, BatchError> {
+/// The size of the first record, including its length prefix.
+fn record_size(bytes: &[u8], record_bytes_max: usize, index: u32) -> Result<usize, BatchError> {
     let fault = |fault| BatchError::Record { index, fault };
     let (size, prefix) =
         base::varint::read_varint(bytes).map_err(|bad| fault(varint_fault(bad)))?;
@@ -108,6 +107,6 @@ fn whole_record(bytes: &[u8], record_bytes_max: usize, index: u32) -> Result<usi
     Ok(prefix + body)
 }
 
-pub(crate) fn broken_stream(error: io::Error) -> BatchError {
+pub(crate) fn corrupt_stream(error: io::Error) -> BatchError {
     BatchError::Compression(error.to_string())
 }

@@ -1,4 +1,4 @@
-//! Writes a batch anew, in pieces.
+//! Rewrites a batch incrementally.
 
 use base::Offset;
 use base::varint::{VARINT_BYTES_MAX, VARLONG_BYTES_MAX, read_varint, read_varlong};
@@ -7,19 +7,16 @@ use crate::batch::Batch;
 use crate::builder::BatchBuilder;
 use crate::codec::{Compression, Window};
 use crate::error::{BatchError, RecordFault};
-use crate::reader::broken_stream;
+use crate::reader::corrupt_stream;
 use crate::record::{Context, varint_fault};
 
-/// What stands before the key of a record at most, in bytes: its size, attributes, timestamp and
-/// offset.
+/// The maximum size of the fields before a record's key.
 const HEAD_BYTES_MAX: usize = VARINT_BYTES_MAX + 1 + VARLONG_BYTES_MAX + VARINT_BYTES_MAX;
 
-/// Writes a batch anew: with other compression (`compression.type` of the topic), or because its
-/// offsets were not contiguous. The records get the offsets 0, 1, 2 and so on; producer and
-/// transaction stay. To be called with a batch that [`Batch::check_records`] has accepted.
+/// Rewrites a validated batch with the given compression and with contiguous offsets from 0. The
+/// producer fields and the transactional flag are kept.
 ///
-/// Stops with [`BatchError::TooLarge`] as soon as the result is larger than `batch_bytes_max`, in
-/// bytes.
+/// Fails with [`BatchError::TooLarge`] as soon as the output exceeds `batch_bytes_max`.
 pub fn rebuild(
     batch: &Batch,
     compression: Compression,
@@ -30,17 +27,16 @@ pub fn rebuild(
     rebuild.finish()
 }
 
-/// A [`rebuild`] that can pause, as [`crate::RecordsCheck`] can. What follows the offset of a
-/// record is passed on as it comes, so that a record of any size takes no memory.
+/// An incremental [`rebuild`]. Records are streamed, so none is buffered whole.
 #[derive(Debug)]
 pub struct Rebuild {
-    passage: Passage,
+    copier: RecordCopier,
     builder: BatchBuilder,
     batch_bytes_max: usize,
 }
 
 impl Rebuild {
-    /// Begins; the arguments and errors are those of [`rebuild`].
+    /// See [`rebuild`] for the arguments and errors.
     pub fn new(
         batch: &Batch,
         compression: Compression,
@@ -55,22 +51,22 @@ impl Rebuild {
         if header.is_transactional() {
             builder = builder.transactional();
         }
-        Ok(Self { passage: Passage::new(batch)?, builder, batch_bytes_max })
+        Ok(Self { copier: RecordCopier::new(batch)?, builder, batch_bytes_max })
     }
 
-    /// Goes on for about `budget_bytes` of uncompressed records; says whether all are done. After
-    /// an error it must not be called again.
+    /// Rewrites about `budget_bytes` of uncompressed records, and returns whether it is done. It
+    /// must not be called after an error.
     pub fn advance(&mut self, budget_bytes: usize) -> Result<bool, BatchError> {
         let pause_at = self.plain_bytes().saturating_add(budget_bytes as u64);
-        while !self.passage.is_over() {
+        while !self.copier.is_done() {
             if self.plain_bytes() >= pause_at {
                 return Ok(false);
             }
-            if self.passage.is_between() {
-                let head = self.passage.head()?;
+            if self.copier.is_at_record_start() {
+                let head = self.copier.head()?;
                 self.builder.append_head(self.builder.next_offset(), head.timestamp, head.rest);
             } else {
-                self.passage.pass_on(Some(&mut self.builder))?;
+                self.copier.copy_chunk(Some(&mut self.builder))?;
                 let (bytes, max) = (self.builder.written(), self.batch_bytes_max);
                 if bytes > max {
                     return Err(BatchError::TooLarge { bytes, max });
@@ -80,15 +76,14 @@ impl Rebuild {
         Ok(true)
     }
 
-    /// How many bytes of uncompressed records lie behind.
+    /// The uncompressed bytes processed so far.
     pub fn plain_bytes(&self) -> u64 {
-        self.passage.plain_bytes()
+        self.copier.plain_bytes()
     }
 
-    /// How much of the decompressed stream it holds, in bytes.
     #[cfg(test)]
-    pub(crate) fn held_bytes(&self) -> usize {
-        self.passage.window.held_bytes()
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.copier.window.buffered_bytes()
     }
 
     /// The new batch, once all records are done.
@@ -101,50 +96,47 @@ impl Rebuild {
     }
 }
 
-/// The records of a batch on their way into another one: what stands before the key of each is
-/// read, the rest is passed on as it comes.
+/// Streams records into another batch. It parses the fields before each key and copies the rest.
 #[derive(Debug)]
-pub(crate) struct Passage {
+pub(crate) struct RecordCopier {
     context: Context,
     window: Window,
-    /// How many records are to come.
+    /// The records not yet started.
     left: u32,
     index: u32,
-    /// Bytes of the current record that are to be passed on.
+    /// The bytes of the current record not yet copied.
     rest: usize,
     plain_bytes: u64,
 }
 
-/// What stands before the key of a record.
-pub(crate) struct PassedHead {
+/// The fields before a record's key.
+pub(crate) struct RecordPrefix {
     pub(crate) offset: Offset,
     pub(crate) timestamp: i64,
-    /// How many bytes follow.
+    /// The size of the rest of the record.
     pub(crate) rest: usize,
 }
 
-impl Passage {
+impl RecordCopier {
     pub(crate) fn new(batch: &Batch) -> Result<Self, BatchError> {
         let header = batch.header();
         let codec = header.codec().map_err(BatchError::UnknownCodec)?;
-        let window = Window::new(codec, batch.record_bytes()).map_err(broken_stream)?;
+        let window = Window::new(codec, batch.record_bytes()).map_err(corrupt_stream)?;
         let left = u32::try_from(header.record_count)
             .map_err(|_| BatchError::Count(header.record_count))?;
         let context = Context::of(header);
         Ok(Self { context, window, left, index: 0, rest: 0, plain_bytes: 0 })
     }
 
-    /// Whether all records lie behind.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.rest == 0 && self.left == 0
     }
 
-    /// Whether the next thing is the head of a record.
-    pub(crate) fn is_between(&self) -> bool {
+    pub(crate) fn is_at_record_start(&self) -> bool {
         self.rest == 0
     }
 
-    /// The index of the record whose head comes next.
+    /// The index of the next record.
     pub(crate) fn index(&self) -> u32 {
         self.index
     }
@@ -153,15 +145,15 @@ impl Passage {
         self.plain_bytes
     }
 
-    /// Takes what stands before the key of the next record.
+    /// Consumes the fields before the next record's key.
     #[expect(clippy::indexing_slicing, reason = "a varint's length is within its input")]
-    pub(crate) fn head(&mut self) -> Result<PassedHead, BatchError> {
+    pub(crate) fn head(&mut self) -> Result<RecordPrefix, BatchError> {
         let index = self.index;
         let fault = |fault| BatchError::Record { index, fault };
-        let bytes = self.window.peek(HEAD_BYTES_MAX).map_err(broken_stream)?;
+        let bytes = self.window.peek(HEAD_BYTES_MAX).map_err(corrupt_stream)?;
         let (size, prefix) = read_varint(bytes).map_err(|bad| fault(varint_fault(bad)))?;
         let body = &bytes[prefix..];
-        // Attributes: none is defined.
+        // The attributes byte is unused.
         let delta = body.get(1..).unwrap_or_default();
         let (timestamp_delta, length) =
             read_varlong(delta).map_err(|bad| fault(varint_fault(bad)))?;
@@ -176,21 +168,21 @@ impl Passage {
         self.index += 1;
         let (offset, timestamp) =
             (self.context.offset(offset_delta), self.context.timestamp(timestamp_delta));
-        Ok(PassedHead { offset, timestamp, rest: self.rest })
+        Ok(RecordPrefix { offset, timestamp, rest: self.rest })
     }
 
-    /// Passes on the next piece of the current record, or steps over it.
-    pub(crate) fn pass_on(&mut self, to: Option<&mut BatchBuilder>) -> Result<(), BatchError> {
-        let seen = self.window.peek_chunk().map_err(broken_stream)?;
-        if seen.is_empty() {
+    /// Copies the next chunk of the current record, or skips it if there is no builder.
+    pub(crate) fn copy_chunk(&mut self, to: Option<&mut BatchBuilder>) -> Result<(), BatchError> {
+        let buffered = self.window.peek_chunk().map_err(corrupt_stream)?;
+        if buffered.is_empty() {
             let fault = RecordFault::Truncated;
             return Err(BatchError::Record { index: self.index - 1, fault });
         }
-        let piece = seen.get(..self.rest).unwrap_or(seen);
+        let chunk = buffered.get(..self.rest).unwrap_or(buffered);
         if let Some(builder) = to {
-            builder.append_rest(piece);
+            builder.append_rest(chunk);
         }
-        let count = piece.len();
+        let count = chunk.len();
         self.window.consume(count);
         self.rest -= count;
         self.plain_bytes += count as u64;

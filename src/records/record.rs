@@ -25,14 +25,14 @@ pub struct Record<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Headers<'a> {
     count: u32,
-    // Was checked when the record was read.
+    // Validated when the record was parsed.
     bytes: &'a [u8],
 }
 
 /// One header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeader<'a> {
-    /// Its name. Clients write UTF-8; nobody checks it.
+    /// The header key. It is not validated as UTF-8.
     pub key: &'a [u8],
     /// Its value, if it has one.
     pub value: Option<&'a [u8]>,
@@ -56,7 +56,7 @@ impl<'a> Iterator for Headers<'a> {
 
 impl ExactSizeIterator for Headers<'_> {}
 
-/// What a batch's header contributes to each of its records.
+/// The batch header fields that resolve a record's deltas.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Context {
     base_offset: i64,
@@ -74,18 +74,18 @@ impl Context {
         Self { base_offset, base_timestamp, append_time }
     }
 
-    /// Wraps on absurd deltas, as Java does.
+    /// Wraps on overflow, as Java does.
     pub(crate) fn offset(&self, delta: i32) -> Offset {
         Offset(self.base_offset.wrapping_add(i64::from(delta)))
     }
 
-    /// Wraps on absurd deltas, as Java does.
+    /// Wraps on overflow, as Java does.
     pub(crate) fn timestamp(&self, delta: i64) -> i64 {
         self.append_time.unwrap_or_else(|| self.base_timestamp.wrapping_add(delta))
     }
 }
 
-/// A record with what its header does not resolve yet.
+/// A record with unresolved offset and timestamp deltas.
 #[derive(Clone, Copy)]
 pub(crate) struct RawRecord<'a> {
     pub(crate) timestamp_delta: i64,
@@ -107,13 +107,13 @@ impl<'a> RawRecord<'a> {
     }
 }
 
-/// Fields of records, taken from the front of some bytes.
+/// A cursor that parses record fields.
 pub(crate) struct Fields<'a> {
     pub(crate) rest: &'a [u8],
 }
 
 impl<'a> Fields<'a> {
-    /// A record with the size before it.
+    /// Parses a length-prefixed record.
     #[inline]
     pub(crate) fn record(&mut self) -> Result<RawRecord<'a>, RecordFault> {
         let size = self.varint()?;
@@ -129,7 +129,7 @@ impl<'a> Fields<'a> {
 
     #[inline]
     fn record_body(mut self, size: i32) -> Result<RawRecord<'a>, RecordFault> {
-        // Attributes: none is defined, and Kafka ignores what stands there.
+        // The attributes byte is unused, and Kafka ignores it.
         self.skip_byte()?;
         let timestamp_delta = self.varlong()?;
         let offset_delta = self.varint()?;

@@ -1,6 +1,5 @@
-//! Goes over the records of a batch to keep some of them, in a log that is compacted
-//! (`MemoryRecords.filterTo`), in pieces: a record of any size takes no long step, and no memory
-//! but for what stays of it in the new batch.
+//! Filters a batch's records for compaction (`MemoryRecords.filterTo`). It works incrementally and
+//! buffers only the output.
 
 use base::Offset;
 
@@ -9,33 +8,33 @@ use crate::builder::BatchBuilder;
 use crate::codec::{Codec, Compression};
 use crate::error::BatchError;
 use crate::header::{BatchHeader, NO_TIMESTAMP, TimestampType};
-use crate::rebuild::Passage;
-use crate::walk::RecordWalk;
+use crate::rebuild::RecordCopier;
+use crate::scan::BatchScanner;
 
-/// The largest batch that is written anew, in bytes.
+/// The size limit of a filtered batch.
 pub const RETAINED_BYTES_MAX: usize = 1 << 30;
 
-/// The records of a batch, as far as it takes to say which of them stay.
+/// Scans the keys of a batch, so that the cleaner can choose the records to retain.
 #[derive(Debug)]
 pub struct RecordKeys {
-    walk: RecordWalk,
+    scanner: BatchScanner,
 }
 
-/// How far a walk over records has come.
+/// The result of one step of a key scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keyed {
-    /// There is more to look at.
+    /// The budget is used up.
     Paused,
-    /// A record, all of whose key was shown.
+    /// A record is complete, and its whole key has been passed to the callback.
     Record {
         /// Its offset in the partition.
         offset: Offset,
         /// Whether it has a key.
         has_key: bool,
-        /// Whether it has a value; else it is a tombstone.
+        /// False for a tombstone.
         has_value: bool,
     },
-    /// There are no more.
+    /// The batch has no more records.
     Over,
 }
 
@@ -43,52 +42,49 @@ impl RecordKeys {
     /// Begins at the first record.
     ///
     /// # Errors
-    /// The batch is damaged.
+    /// The batch is corrupt.
     pub fn new(batch: &Batch) -> Result<Self, BatchError> {
-        Ok(Self { walk: RecordWalk::new(batch)? })
+        Ok(Self { scanner: BatchScanner::new(batch)? })
     }
 
-    /// Goes on for about `budget_bytes` of uncompressed records, to the end of the next at most.
-    /// Shows the pieces of its key, each with how many bytes of the key are to come. After an error
-    /// it must not be called again.
+    /// Scans about `budget_bytes`, at most to the end of the next record. `on_key` gets each chunk
+    /// of the key and the number of key bytes left. It must not be called after an error.
     ///
     /// # Errors
-    /// The batch is damaged.
+    /// The batch is corrupt.
     pub fn advance(
         &mut self,
         budget_bytes: usize,
         on_key: impl FnMut(&[u8], u64),
     ) -> Result<Keyed, BatchError> {
-        if self.walk.is_over() {
-            let is_at_end = self.walk.is_at_end()?;
+        if self.scanner.is_done() {
+            let is_at_end = self.scanner.is_at_end()?;
             return if is_at_end { Ok(Keyed::Over) } else { Err(BatchError::BytesAfterRecords) };
         }
-        let pause_at = self.walk.pause_after(budget_bytes);
-        let Some(head) = self.walk.next(pause_at, on_key)? else { return Ok(Keyed::Paused) };
-        let offset = self.walk.context.offset(head.offset_delta);
+        let pause_at = self.scanner.pause_after(budget_bytes);
+        let Some(head) = self.scanner.next(pause_at, on_key)? else { return Ok(Keyed::Paused) };
+        let offset = self.scanner.context.offset(head.offset_delta);
         Ok(Keyed::Record { offset, has_key: head.has_key, has_value: head.has_value })
     }
 
-    /// How many bytes of uncompressed records lie behind.
+    /// The uncompressed bytes processed so far.
     pub fn plain_bytes(&self) -> u64 {
-        self.walk.walked()
+        self.scanner.position()
     }
 }
 
-/// Writes a batch anew with some of its records: offsets, producer, codec and last offset stay as
-/// they were.
+/// Rewrites a batch with a subset of its records, keeping its offsets, producer and codec.
 #[derive(Debug)]
 pub struct RetainedRecords {
-    passage: Passage,
+    copier: RecordCopier,
     builder: BatchBuilder,
     last_offset_delta: i32,
     keeps: bool,
 }
 
 impl RetainedRecords {
-    /// Begins with a batch over whose records a [`RecordKeys`] has gone, and whose offsets rise.
-    /// With a delete horizon, in milliseconds since 1970, the new batch says when its tombstones
-    /// may go (KIP-534); one that it had stays.
+    /// `batch` must have passed a [`RecordKeys`] scan and have increasing offsets. The delete
+    /// horizon (KIP-534) is set only if the batch has none.
     ///
     /// # Errors
     /// The codec is not known.
@@ -108,34 +104,33 @@ impl RetainedRecords {
         if header.timestamp_type() == TimestampType::CreateTime {
             builder.header.max_timestamp = NO_TIMESTAMP;
         }
-        let (passage, last_offset_delta) = (Passage::new(batch)?, header.last_offset_delta);
-        Ok(Self { passage, builder, last_offset_delta, keeps: false })
+        let (copier, last_offset_delta) = (RecordCopier::new(batch)?, header.last_offset_delta);
+        Ok(Self { copier, builder, last_offset_delta, keeps: false })
     }
 
-    /// Goes on for about `budget_bytes` of uncompressed records, and keeps those whose index within
-    /// the batch `keeps` says; says whether all are done. After an error it must not be called
-    /// again.
+    /// Processes about `budget_bytes`, retaining the records whose index `keeps` accepts. Returns
+    /// whether it is done. It must not be called after an error.
     ///
     /// # Errors
-    /// The batch is damaged, or the new one is larger than [`RETAINED_BYTES_MAX`].
+    /// The batch is corrupt, or the new one is larger than [`RETAINED_BYTES_MAX`].
     pub fn advance(
         &mut self,
         budget_bytes: usize,
         keeps: impl Fn(u32) -> bool,
     ) -> Result<bool, BatchError> {
-        let pause_at = self.passage.plain_bytes().saturating_add(budget_bytes as u64);
-        while !self.passage.is_over() {
-            if self.passage.plain_bytes() >= pause_at {
+        let pause_at = self.copier.plain_bytes().saturating_add(budget_bytes as u64);
+        while !self.copier.is_done() {
+            if self.copier.plain_bytes() >= pause_at {
                 return Ok(false);
             }
-            if self.passage.is_between() {
-                self.keeps = keeps(self.passage.index());
-                let head = self.passage.head()?;
+            if self.copier.is_at_record_start() {
+                self.keeps = keeps(self.copier.index());
+                let head = self.copier.head()?;
                 if self.keeps {
                     self.builder.append_head(head.offset, head.timestamp, head.rest);
                 }
             } else {
-                self.passage.pass_on(self.keeps.then_some(&mut self.builder))?;
+                self.copier.copy_chunk(self.keeps.then_some(&mut self.builder))?;
                 let (bytes, max) = (self.builder.written(), RETAINED_BYTES_MAX);
                 if bytes > max {
                     return Err(BatchError::TooLarge { bytes, max });
@@ -145,9 +140,9 @@ impl RetainedRecords {
         Ok(true)
     }
 
-    /// How many bytes of uncompressed records lie behind.
+    /// The uncompressed bytes processed so far.
     pub fn plain_bytes(&self) -> u64 {
-        self.passage.plain_bytes()
+        self.copier.plain_bytes()
     }
 
     /// The new batch, once all records are done.
@@ -157,8 +152,7 @@ impl RetainedRecords {
     }
 }
 
-/// A batch without records in the place of one that lost them all: it keeps what is known of its
-/// producer and of its last offset (`DefaultRecordBatch.writeEmptyHeader`).
+/// An empty batch that preserves the producer state and last offset of a fully compacted one.
 pub fn without_records(header: &BatchHeader) -> Batch {
     let mut builder = BatchBuilder::new(header.base_offset, Compression::None);
     builder.header = BatchHeader { record_count: 0, base_timestamp: NO_TIMESTAMP, ..*header };

@@ -13,7 +13,7 @@ const STREAM_HEADER_BYTES: usize = 16;
 /// The version that is written, and the oldest reader that can read it.
 const VERSION: u32 = 1;
 const BLOCK_BYTES: usize = 32 * 1024;
-/// Three bytes of a compressed block stand for at most 64.
+/// Three compressed bytes expand to at most 64.
 const EXPANSION_MAX: usize = 22;
 
 /// Compresses in blocks.
@@ -34,10 +34,10 @@ impl Encoder {
 
     pub(crate) fn write(&mut self, mut bytes: &[u8]) {
         while self.block.len() + bytes.len() > BLOCK_BYTES {
-            let (now, later) = bytes.split_at(BLOCK_BYTES - self.block.len());
-            self.block.extend_from_slice(now);
+            let (head, rest) = bytes.split_at(BLOCK_BYTES - self.block.len());
+            self.block.extend_from_slice(head);
             self.write_block();
-            bytes = later;
+            bytes = rest;
         }
         self.block.extend_from_slice(bytes);
     }
@@ -104,18 +104,18 @@ impl Decoder {
             }
             Framing::Unknown | Framing::Framed => {}
         }
-        // Streams follow each other where a producer wrote several.
+        // A producer may concatenate several streams.
         if self.skip_stream_header()? {
             self.framing = Framing::Framed;
             return Ok(Some(0));
         }
         let length = if let Framing::Framed = self.framing {
-            self.input.try_get_u32().map_err(|_| ended())? as usize
+            self.input.try_get_u32().map_err(|_| truncated())? as usize
         } else {
             self.framing = Framing::Bare;
             self.input.len()
         };
-        let count = decompress(self.input.get(..length).ok_or_else(ended)?, output)?;
+        let count = decompress(self.input.get(..length).ok_or_else(truncated)?, output)?;
         self.input.advance(length);
         Ok(Some(count))
     }
@@ -141,7 +141,7 @@ fn decompress(block: &[u8], output: &mut Output<'_>) -> io::Result<usize> {
     snap::raw::Decoder::new().decompress(block, output.space(length)).map_err(io::Error::other)
 }
 
-fn ended() -> io::Error {
+fn truncated() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "truncated snappy stream")
 }
 
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_block_and_streams_in_a_row_are_read() {
+    fn raw_blocks_and_concatenated_streams_are_decoded() {
         let bare = snap::raw::Encoder::new().compress_vec(b"bare bare bare bare").unwrap();
         assert_eq!(read(&bare).unwrap(), b"bare bare bare bare");
         let mut framed = Encoder::new(Vec::new());
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claimed_length_takes_no_memory() {
+    fn an_impossible_length_is_rejected_before_allocation() {
         // 2^32 − 1 bytes, in five bytes.
         let error = read(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0]).unwrap_err();
         assert!(error.to_string().contains("claims more"), "{error}");

@@ -1,27 +1,26 @@
-//! Batches as a log holds them: those of magic 2, and the messages of older formats.
+//! Reads the contents of a log segment: v2 batches and legacy messages.
 
 use bytes::Bytes;
 
 use crate::batch::{Batch, next_batch_bytes};
 use crate::error::BatchError;
 use crate::header::{BatchHeader, MAGIC, offsets};
-use crate::old;
+use crate::legacy;
 
-/// A batch as a log holds it.
+/// A batch read from a log.
 #[derive(Clone, Debug)]
 pub struct StoredBatch {
-    /// It; in the place of an old message a batch that says the same, with the same codec.
+    /// The batch. A legacy message is converted to v2, with the same codec.
     pub batch: Batch,
-    /// Its bytes in the log.
+    /// The original bytes.
     pub bytes: Bytes,
 }
 
 impl StoredBatch {
-    /// The one at the start of `bytes`; `None` when it is not whole there. The checksum of an old
-    /// message is compared, that of a batch is not.
+    /// The first batch, or `None` if it is incomplete. Only a legacy message's CRC is verified.
     ///
     /// # Errors
-    /// It is damaged, or one compressed old message holds more than [`crate::OLD_PLAIN_BYTES_MAX`].
+    /// If it is corrupt, or a legacy wrapper exceeds [`crate::LEGACY_DECOMPRESSED_BYTES_MAX`].
     #[inline]
     pub fn read(bytes: &Bytes) -> Result<Option<Self>, BatchError> {
         if bytes.get(offsets::MAGIC) != Some(&(MAGIC as u8)) {
@@ -33,30 +32,29 @@ impl StoredBatch {
     fn read_legacy(bytes: &Bytes) -> Result<Option<Self>, BatchError> {
         let Some(size) = next_batch_bytes(bytes)? else { return Ok(None) };
         let bytes = bytes.slice(..size);
-        let batch = match BatchHeader::stored(&bytes).filter(BatchHeader::is_old) {
-            Some(header) => Some(old::upgrade(&bytes, header)?),
+        let batch = match BatchHeader::stored(&bytes).filter(BatchHeader::is_legacy) {
+            Some(header) => Some(legacy::upgrade(&bytes, header)?),
             None => Batch::read(&bytes)?,
         };
         Ok(batch.map(|batch| Self { batch, bytes }))
     }
 }
 
-/// The batches that stand one after the other in some bytes of a log. An old message counts as one
-/// ([`StoredBatch`]).
+/// Iterates over consecutive batches, converting legacy messages as [`StoredBatch`] does.
 ///
-/// Ends at the first that is not whole, and after an error.
+/// Stops at an incomplete batch, and after an error.
 #[derive(Clone, Debug)]
 pub struct Batches {
     rest: Bytes,
 }
 
 impl Batches {
-    /// Over `bytes`, which begin with a batch.
+    /// `bytes` must start at a batch boundary.
     pub fn new(bytes: Bytes) -> Self {
         Self { rest: bytes }
     }
 
-    /// What was not read: an incomplete batch, or what an error was about.
+    /// The unread bytes. Empty after an error.
     pub fn rest(&self) -> &Bytes {
         &self.rest
     }

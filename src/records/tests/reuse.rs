@@ -4,7 +4,7 @@ use base::Offset;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use super::proof::{RULES, batch, header_of_one, record_of_zeros, with_records};
+use super::against_kafka::{RULES, batch, header_of_one, record_of_zeros, with_records};
 use crate::codec::{Compressor, Window};
 use crate::decoders::KEPT_BYTES_MAX;
 use crate::*;

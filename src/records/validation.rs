@@ -1,9 +1,8 @@
-//! What a broker checks in a batch that a client sent, in Kafka's order (`ProduceRequest`,
+//! Validates a produced batch, in Kafka's order (`ProduceRequest`,
 //! `UnifiedLog.analyzeAndValidateRecords`, `LogValidator`).
 //!
-//! Stricter than Kafka at two places: a record of a compressed batch whose fields do not add up to
-//! its size is refused, where Kafka stores what no consumer can read; and so is a batch whose
-//! records take more than [`PLAIN_BYTES_MAX`].
+//! Unlike Kafka, it rejects a compressed record whose fields do not add up to its size, which no
+//! consumer could read, and a batch that decompresses to more than [`DECOMPRESSED_BYTES_MAX`].
 
 use bytes::Bytes;
 
@@ -14,14 +13,12 @@ use crate::error::{BatchError, RecordError, RecordErrors, RejectedRecord};
 use crate::head::Head;
 use crate::header::{BatchHeader, HEADER_BYTES, NO_TIMESTAMP, TimestampType};
 use crate::record::{Context, Fields};
-use crate::walk::Walk;
+use crate::scan::Scanner;
 
-/// The most that the records of a compressed batch may take without compression, in bytes: what
-/// the size field of an uncompressed one could tell. Kafka has no such limit; it bounds a single
-/// record by the same number (`max.decompressed.message.bytes` at its highest).
-pub const PLAIN_BYTES_MAX: u64 = i32::MAX as u64;
+/// The limit on a batch's decompressed records: the largest length of an uncompressed batch.
+pub const DECOMPRESSED_BYTES_MAX: u64 = i32::MAX as u64;
 
-/// What the topic demands of a batch.
+/// The topic configs that validation applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProduceRules {
     /// The largest batch, in bytes (`max.message.bytes`).
@@ -30,33 +27,29 @@ pub struct ProduceRules {
     pub decompressed_record_bytes_max: usize,
     /// Whether each record must have a key (`cleanup.policy` has `compact`).
     pub key_required: bool,
-    /// Who sets the timestamps (`message.timestamp.type`).
+    /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
-    /// How far back a CreateTime may lie, in milliseconds (`message.timestamp.before.max.ms`).
+    /// `message.timestamp.before.max.ms`.
     pub timestamp_before_max_ms: i64,
-    /// How far ahead a CreateTime may lie, in milliseconds (`message.timestamp.after.max.ms`).
+    /// `message.timestamp.after.max.ms`.
     pub timestamp_after_max_ms: i64,
     /// The broker's time, in milliseconds since 1970.
     pub now_ms: i64,
 }
 
-/// What the records of an accepted batch hold.
+/// The result of validating a batch's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckedRecords {
-    /// The largest timestamp, −1 where none has one. Goes into
-    /// [`crate::MaxTimestamp::CreateTime`].
+    /// The largest timestamp, or −1 if no record has one.
     pub max_timestamp: i64,
-    /// Whether the records have the offsets 0, 1, 2 and so on. If not, the batch must not be
-    /// written as it is but rebuilt ([`crate::rebuild`]). Kafka writes an uncompressed one with
-    /// its wrong offsets, and tries to rebuild a compressed one, but fails
-    /// (`UNKNOWN_SERVER_ERROR`, as its validator has not kept the keys).
+    /// Whether the offset deltas are 0, 1, 2 and so on. If not, the batch needs a
+    /// [`crate::rebuild`]. Kafka stores such a batch if it is uncompressed, and fails otherwise.
     pub offsets_contiguous: bool,
-    /// How many bytes the records have without compression.
+    /// The uncompressed size of the records.
     pub plain_bytes: u64,
 }
 
-/// The one batch that a partition of a Produce request (version 3 and later) may have, from the
-/// bytes of its records field. An incomplete batch behind it is ignored, as Kafka does.
+/// The only batch of a partition in Produce v3+. As in Kafka, a trailing partial batch is ignored.
 #[inline]
 pub fn single_batch(bytes: &Bytes, zstd_allowed: bool) -> Result<Batch, BatchError> {
     let batch = Batch::read(bytes)?.ok_or(BatchError::NoBatch)?;
@@ -70,7 +63,7 @@ pub fn single_batch(bytes: &Bytes, zstd_allowed: bool) -> Result<Batch, BatchErr
 }
 
 impl Batch {
-    /// The cheap half of the check: header, size and checksum. Costs a pass of CRC-32C.
+    /// Validates the header, size and CRC.
     #[inline]
     pub fn check_produced(&self, rules: &ProduceRules) -> Result<(), BatchError> {
         let header = self.header();
@@ -85,8 +78,7 @@ impl Batch {
         check_header(header)
     }
 
-    /// The other half: a walk over all records, decompressing a compressed batch in a window.
-    /// To be called after [`Batch::check_produced`] has accepted the batch.
+    /// Starts to validate the records of a batch that passed [`Batch::check_produced`].
     pub fn check_records(&self, rules: &ProduceRules) -> Result<RecordsCheck, BatchError> {
         self.check_records_with(rules, &mut Decoders::default())
     }
@@ -99,11 +91,15 @@ impl Batch {
         idle: &mut Decoders,
     ) -> Result<RecordsCheck, BatchError> {
         let source = if self.header().is_compressed() {
-            Source::Stream(Walk::new(self, rules.decompressed_record_bytes_max, idle)?)
+            Source::Stream(Scanner::new(self, rules.decompressed_record_bytes_max, idle)?)
         } else {
             Source::Plain { bytes: self.record_bytes(), position: 0 }
         };
-        Ok(RecordsCheck { judge: Judge::new(self.header(), rules)?, source, plain_bytes: 0 })
+        Ok(RecordsCheck {
+            validator: Validator::new(self.header(), rules)?,
+            source,
+            plain_bytes: 0,
+        })
     }
 
     /// [`Batch::check_records`] in one step, without the state that pausing needs.
@@ -113,9 +109,9 @@ impl Batch {
     pub fn check_uncompressed(&self, rules: &ProduceRules) -> Result<CheckedRecords, BatchError> {
         assert!(!self.header().is_compressed(), "a compressed batch is validated in slices");
         let records = self.bytes().get(HEADER_BYTES..).unwrap_or_default();
-        let mut judge = Judge::new(self.header(), rules)?;
-        judge.plain(records, &mut 0, usize::MAX)?;
-        judge.verdict(records.len() as u64)
+        let mut validator = Validator::new(self.header(), rules)?;
+        validator.plain(records, &mut 0, usize::MAX)?;
+        validator.finish(records.len() as u64)
     }
 }
 
@@ -141,11 +137,10 @@ fn check_header(header: &BatchHeader) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// A walk over the records of a batch, which can pause: what a batch of one megabyte expands to
-/// can take seconds.
+/// Incremental validation of a batch's records. Decompressing one megabyte can take seconds.
 #[derive(Debug)]
 pub struct RecordsCheck {
-    judge: Judge,
+    validator: Validator,
     source: Source,
     plain_bytes: u64,
 }
@@ -153,28 +148,28 @@ pub struct RecordsCheck {
 #[derive(Debug)]
 enum Source {
     Plain { bytes: Bytes, position: usize },
-    Stream(Walk),
+    Stream(Scanner),
 }
 
 impl RecordsCheck {
-    /// Goes on for about `budget_bytes` of uncompressed records: `None` says that there is more.
-    /// After a result or an error it must not be called again.
+    /// Validates about `budget_bytes` of uncompressed records. Returns `None` if more remain. It
+    /// must not be called after a result or an error.
     pub fn advance(&mut self, budget_bytes: usize) -> Result<Option<CheckedRecords>, BatchError> {
         let pause_at = self.plain_bytes.saturating_add(budget_bytes as u64);
         match &mut self.source {
             Source::Plain { bytes, position } => {
-                let done = self.judge.plain(bytes, position, budget_bytes)?;
+                let done = self.validator.plain(bytes, position, budget_bytes)?;
                 self.plain_bytes = *position as u64;
                 if !done {
                     return Ok(None);
                 }
             }
-            Source::Stream(walk) => {
-                let stop_at = pause_at.min(PLAIN_BYTES_MAX + 1);
-                let done = self.judge.stream(walk, stop_at);
-                self.plain_bytes = walk.walked();
+            Source::Stream(scanner) => {
+                let stop_at = pause_at.min(DECOMPRESSED_BYTES_MAX + 1);
+                let done = self.validator.stream(scanner, stop_at);
+                self.plain_bytes = scanner.position();
                 let done = done?;
-                if self.plain_bytes > PLAIN_BYTES_MAX {
+                if self.plain_bytes > DECOMPRESSED_BYTES_MAX {
                     return Err(BatchError::TooLargePlain);
                 }
                 if !done {
@@ -182,31 +177,30 @@ impl RecordsCheck {
                 }
             }
         }
-        self.judge.verdict(self.plain_bytes).map(Some)
+        self.validator.finish(self.plain_bytes).map(Some)
     }
 
-    /// How many bytes of uncompressed records lie behind, also after an error.
+    /// The uncompressed bytes processed so far, also after an error.
     pub fn plain_bytes(&self) -> u64 {
         self.plain_bytes
     }
 
-    /// How much of a decompressed stream it holds, in bytes.
     #[cfg(test)]
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub(crate) fn buffered_bytes(&self) -> usize {
         match &self.source {
             Source::Plain { .. } => 0,
-            Source::Stream(walk) => walk.held_bytes(),
+            Source::Stream(scanner) => scanner.buffered_bytes(),
         }
     }
 
     /// Returns its decoder for reuse. The check may be finished, failed or incomplete.
     pub fn recycle(self, idle: &mut Decoders) {
-        if let Source::Stream(walk) = self.source {
-            walk.recycle(idle);
+        if let Source::Stream(scanner) = self.source {
+            scanner.recycle(idle);
         }
     }
 
-    /// Goes on to the end, however long it takes.
+    /// Validates all remaining records without pausing.
     pub fn finish(mut self) -> Result<CheckedRecords, BatchError> {
         loop {
             if let Some(checked) = self.advance(usize::MAX)? {
@@ -216,9 +210,9 @@ impl RecordsCheck {
     }
 }
 
-/// Judges one record after the other, wherever its fields come from.
+/// The per-record rules, shared by the compressed and uncompressed paths.
 #[derive(Debug)]
-struct Judge {
+struct Validator {
     rules: ProduceRules,
     batch_type: TimestampType,
     context: Context,
@@ -229,7 +223,7 @@ struct Judge {
     errors: RecordErrors,
 }
 
-impl Judge {
+impl Validator {
     #[inline]
     fn new(header: &BatchHeader, rules: &ProduceRules) -> Result<Self, BatchError> {
         Ok(Self {
@@ -245,7 +239,7 @@ impl Judge {
         })
     }
 
-    /// Walks over uncompressed records; says whether it came to the end.
+    /// Validates uncompressed records. Returns whether it reached the end.
     #[inline(always)]
     fn plain(
         &mut self,
@@ -270,15 +264,15 @@ impl Judge {
         if rest.is_empty() { Ok(true) } else { Err(BatchError::BytesAfterRecords) }
     }
 
-    /// Walks over compressed records; says whether it came to the end.
-    fn stream(&mut self, walk: &mut Walk, stop_at: u64) -> Result<bool, BatchError> {
+    /// Validates compressed records. Returns whether it reached the end.
+    fn stream(&mut self, scanner: &mut Scanner, stop_at: u64) -> Result<bool, BatchError> {
         while self.index < self.count {
-            match walk.next(stop_at).map_err(|failure| failure.at(self.index))? {
+            match scanner.next(stop_at).map_err(|failure| failure.at(self.index))? {
                 Some(head) => self.record(head),
                 None => return Ok(false),
             }
         }
-        if walk.is_at_end()? { Ok(true) } else { Err(BatchError::BytesAfterRecords) }
+        if scanner.is_at_end()? { Ok(true) } else { Err(BatchError::BytesAfterRecords) }
     }
 
     #[inline(always)]
@@ -299,7 +293,7 @@ impl Judge {
             return Some(RejectedRecord::NoKey);
         }
         if rules.timestamp_type == TimestampType::CreateTime && timestamp != NO_TIMESTAMP {
-            // Wraps as Java does, so that absurd timestamps get Kafka's answer.
+            // Wraps as in Java, so that extreme timestamps get Kafka's result.
             let age = rules.now_ms.wrapping_sub(timestamp);
             let in_range = age <= rules.timestamp_before_max_ms
                 && age.wrapping_neg() <= rules.timestamp_after_max_ms;
@@ -314,7 +308,7 @@ impl Judge {
     }
 
     #[inline]
-    fn verdict(&mut self, plain_bytes: u64) -> Result<CheckedRecords, BatchError> {
+    fn finish(&mut self, plain_bytes: u64) -> Result<CheckedRecords, BatchError> {
         if self.errors.total > 0 {
             return Err(BatchError::Rejected(std::mem::take(&mut self.errors)));
         }

@@ -1,5 +1,5 @@
-//! Tests against batches that Apache Kafka 4.4.0's own classes wrote (`fixtures/`, made by
-//! `tests/crossproof/RecordBatches.java`), and of the answers that its validator gives.
+//! Compares with the batches and validation results of Apache Kafka 4.4.0.
+//! `tests/crossproof/RecordBatches.java` writes the `fixtures/`.
 
 use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use bytes::Bytes;
@@ -51,7 +51,7 @@ pub(super) fn batch(bytes: &[u8]) -> Batch {
     batch
 }
 
-/// The hundred records of the fixtures, through our builder.
+/// Builds the 100 records of the fixtures.
 fn built(builder: BatchBuilder) -> Batch {
     let mut builder = builder;
     for n in 0..100_u8 {
@@ -88,9 +88,9 @@ fn lines(batch: &Batch) -> Vec<String> {
     lines
 }
 
-/// Messages of magic 0 and 1, of each codec of their time.
+/// v0 and v1 messages with every codec that they support.
 #[test]
-fn old_messages_are_read_as_batches() {
+fn legacy_messages_are_read_as_batches() {
     let log = Bytes::from_static(fixture!("old").1);
     let mut batches = Batches::new(log.clone());
     let mut found = Vec::new();
@@ -120,7 +120,7 @@ fn old_messages_are_read_as_batches() {
         .collect();
     assert_eq!(found, expected);
 
-    // Whatever a bit says, it is no message any more, or the offset, which no checksum covers.
+    // A flipped bit is detected everywhere but in the offset, which the CRC does not cover.
     let mut wrapper = log;
     while BatchHeader::stored(&wrapper).unwrap().base_offset != Offset(26) {
         wrapper = wrapper.slice(StoredBatch::read(&wrapper).unwrap().unwrap().bytes.len()..);
@@ -207,11 +207,11 @@ fn rewriting_a_batch_of_kafka_keeps_its_records() {
             }
         }
     }
-    let refused = rebuild(&batch(RECORDS[1].1), Compression::None, 4000);
-    assert!(matches!(refused, Err(BatchError::TooLarge { max: 4000, .. })), "{refused:?}");
+    let result = rebuild(&batch(RECORDS[1].1), Compression::None, 4000);
+    assert!(matches!(result, Err(BatchError::TooLarge { max: 4000, .. })), "{result:?}");
 }
 
-/// A small batch with fields that `change` made wrong, its checksum right again.
+/// A batch with a modified header and a valid CRC.
 fn changed(compression: Compression, change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
     let good = built(BatchBuilder::new(Offset(0), compression));
     let mut header = *good.header();
@@ -243,11 +243,11 @@ pub(super) fn header_of_one(compression: Compression) -> BatchHeader {
     header
 }
 
-/// A name (`RecordBatches judge` takes its rules from it), bytes, and the answer: an error code, or
+/// A name, which selects the topic's rules, the bytes, and the expected result: an error code, or
 /// whether the batch must be rebuilt.
 type Row = (String, Vec<u8>, Result<bool, i16>);
 
-/// A name, a record's size and its body, and the answer.
+/// A name, a record's size and body, and the expected result.
 type RecordRow<'a> = (&'a str, i32, &'a [u8], Result<bool, i16>);
 
 /// The rows of one codec.
@@ -257,13 +257,13 @@ struct Table {
     rows: Vec<Row>,
 }
 
-fn answers() -> Vec<Row> {
+fn cases() -> Vec<Row> {
     let mut rows = Vec::new();
     for codec in (0..=4).filter_map(Codec::from_id) {
         let compression = Compression::from(codec);
         let good = changed(compression, |_| {});
         let mut table = Table { compression, good, rows: Vec::new() };
-        table.add_envelopes();
+        table.add_framing();
         table.add_headers();
         table.add_records();
         if codec != Codec::None {
@@ -275,25 +275,25 @@ fn answers() -> Vec<Row> {
 }
 
 impl Table {
-    fn add(&mut self, name: &str, bytes: Vec<u8>, answer: Result<bool, i16>) {
-        self.rows.push((format!("{}-{name}", self.compression.codec()), bytes, answer));
+    fn add(&mut self, name: &str, bytes: Vec<u8>, expected: Result<bool, i16>) {
+        self.rows.push((format!("{}-{name}", self.compression.codec()), bytes, expected));
     }
 
     fn add_changed(
         &mut self,
         name: &str,
-        answer: Result<bool, i16>,
+        expected: Result<bool, i16>,
         change: impl FnOnce(&mut BatchHeader),
     ) {
-        self.add(name, changed(self.compression, change), answer);
+        self.add(name, changed(self.compression, change), expected);
     }
 
-    /// What a Produce request holds for a partition.
-    fn add_envelopes(&mut self) {
+    /// Cases for the framing of a partition's records field.
+    fn add_framing(&mut self) {
         let good = self.good.clone();
         self.add("good", good.clone(), Ok(false));
         self.add("cut-tail", [&good[..], &good[..30]].concat(), Ok(false));
-        self.add("cut", good[..good.len() - 1].to_vec(), Err(INVALID_RECORD));
+        self.add("truncated", good[..good.len() - 1].to_vec(), Err(INVALID_RECORD));
         self.add("nothing", Vec::new(), Err(INVALID_RECORD));
         self.add("twice", good.repeat(2), Err(INVALID_RECORD));
         self.add("garbage-tail", [&good[..], &[0; 20]].concat(), Err(CORRUPT_MESSAGE));
@@ -361,12 +361,12 @@ impl Table {
             ("record-size-less", 5, &[0, 0, 0, 1, 1, 0], invalid),
             ("record-size-more", 7, &[0, 0, 0, 1, 1, 0, 0], invalid),
         ];
-        for &(name, size, body, answer) in rows {
-            self.add(name, one_record(self.compression, size, body), answer);
+        for &(name, size, body, expected) in rows {
+            self.add(name, one_record(self.compression, size, body), expected);
         }
     }
 
-    /// What only a compressed batch can have wrong.
+    /// Cases for corrupt compressed data.
     fn add_streams(&mut self) {
         let header = *batch(&self.good).header();
         self.add("noise", with_records(header, &[0x55; 200]), Err(UNKNOWN_SERVER_ERROR));
@@ -386,7 +386,7 @@ impl Table {
     }
 }
 
-/// Size and body of a record with a value of so many zeros.
+/// The size and body of a record whose value is `bytes` zeros.
 pub(super) fn record_of_zeros(bytes: usize) -> (i32, Vec<u8>) {
     let mut body = vec![0, 0, 0, 1];
     base::varint::write_varint(bytes as i32, &mut body);
@@ -395,9 +395,9 @@ pub(super) fn record_of_zeros(bytes: usize) -> (i32, Vec<u8>) {
 }
 
 #[test]
-fn a_bomb_is_walked_in_portions_and_never_unpacked() {
+fn a_compression_bomb_is_scanned_in_slices_with_bounded_memory() {
     const BOMB_BYTES: usize = 8 << 20;
-    const PORTION_BYTES: usize = 1 << 20;
+    const SLICE_BYTES: usize = 1 << 20;
     let rules = ProduceRules { decompressed_record_bytes_max: usize::MAX, ..RULES };
     for codec in [Codec::Gzip, Codec::Lz4, Codec::Zstd] {
         let (size, body) = record_of_zeros(BOMB_BYTES);
@@ -405,11 +405,11 @@ fn a_bomb_is_walked_in_portions_and_never_unpacked() {
         assert!(bomb.size() < BOMB_BYTES / 200, "{codec}: {}", bomb.size());
         let mut check = bomb.check_records(&rules).unwrap();
         let mut pauses = 0;
-        while check.advance(PORTION_BYTES).unwrap().is_none() {
+        while check.advance(SLICE_BYTES).unwrap().is_none() {
             pauses += 1;
-            assert!(check.held_bytes() <= 64 * 1024, "{codec}: {}", check.held_bytes());
+            assert!(check.buffered_bytes() <= 64 * 1024, "{codec}: {}", check.buffered_bytes());
         }
-        assert!(pauses >= BOMB_BYTES / PORTION_BYTES - 1, "{codec}: {pauses}");
+        assert!(pauses >= BOMB_BYTES / SLICE_BYTES - 1, "{codec}: {pauses}");
         assert!(matches!(
             bomb.check_records(&RULES).unwrap().finish(),
             Err(BatchError::Record { fault: RecordFault::TooLarge { .. }, .. })
@@ -417,19 +417,19 @@ fn a_bomb_is_walked_in_portions_and_never_unpacked() {
 
         let mut search = RecordSearch::new(&bomb).unwrap();
         let mut pauses = 0;
-        while search.advance(PORTION_BYTES, |_, _| false).unwrap() == Searched::Paused {
+        while search.advance(SLICE_BYTES, |_, _| false).unwrap() == Searched::Paused {
             pauses += 1;
         }
-        assert!(pauses >= BOMB_BYTES / PORTION_BYTES - 1, "{codec}: {pauses}");
+        assert!(pauses >= BOMB_BYTES / SLICE_BYTES - 1, "{codec}: {pauses}");
         assert_eq!(search.plain_bytes(), check.plain_bytes());
 
         let mut rebuild = Rebuild::new(&bomb, codec.into(), bomb.size()).unwrap();
         let mut pauses = 0;
-        while !rebuild.advance(PORTION_BYTES).unwrap() {
+        while !rebuild.advance(SLICE_BYTES).unwrap() {
             pauses += 1;
-            assert!(rebuild.held_bytes() <= 64 * 1024, "{codec}: {}", rebuild.held_bytes());
+            assert!(rebuild.buffered_bytes() <= 64 * 1024, "{codec}: {}", rebuild.buffered_bytes());
         }
-        assert!(pauses >= BOMB_BYTES / PORTION_BYTES - 1, "{codec}: {pauses}");
+        assert!(pauses >= BOMB_BYTES / SLICE_BYTES - 1, "{codec}: {pauses}");
         assert_eq!(rebuild.plain_bytes(), check.plain_bytes());
         let rebuilt = rebuild.finish().unwrap();
         let checked = rebuilt.check_records(&rules).unwrap().finish().unwrap();
@@ -438,12 +438,13 @@ fn a_bomb_is_walked_in_portions_and_never_unpacked() {
 }
 
 #[test]
-fn a_batch_may_hold_what_an_uncompressed_one_could_and_no_more() {
+fn the_decompressed_size_limit_is_exact() {
     const FRAME_BYTES: usize = 32 << 20;
     let zeros = zstd::encode_all(&vec![0; FRAME_BYTES][..], 1).unwrap();
-    for (bytes, is_accepted) in [(PLAIN_BYTES_MAX, true), (PLAIN_BYTES_MAX + 1, false)] {
-        // Before the value stand five bytes of the size, four of fields and five of the value's
-        // size, behind it the number of headers.
+    for (bytes, is_accepted) in
+        [(DECOMPRESSED_BYTES_MAX, true), (DECOMPRESSED_BYTES_MAX + 1, false)]
+    {
+        // The overhead is 5 bytes of size, 4 of fields, 5 of value length and 1 of header count.
         let value = bytes as usize - 15;
         let mut head = Vec::new();
         base::varint::write_varint((value + 10) as i32, &mut head);
@@ -467,7 +468,7 @@ fn a_batch_may_hold_what_an_uncompressed_one_could_and_no_more() {
 }
 
 #[test]
-fn a_search_finds_the_first_record_that_is_wanted() {
+fn a_search_finds_the_first_match() {
     for (name, bytes) in RECORDS {
         let batch = batch(bytes);
         for (wanted, found) in
@@ -489,7 +490,7 @@ fn a_search_finds_the_first_record_that_is_wanted() {
     }
 }
 
-fn answer(name: &str, bytes: &[u8]) -> Result<bool, BatchError> {
+fn validate(name: &str, bytes: &[u8]) -> Result<bool, BatchError> {
     let rules = ProduceRules {
         key_required: name.contains("compacted"),
         timestamp_type: if name.contains("appendtopic") {
@@ -505,21 +506,21 @@ fn answer(name: &str, bytes: &[u8]) -> Result<bool, BatchError> {
 }
 
 #[test]
-fn every_bad_batch_gets_its_answer() {
-    for (name, bytes, expected) in answers() {
-        let got = answer(&name, &bytes);
+fn invalid_batches_get_their_error_codes() {
+    for (name, bytes, expected) in cases() {
+        let got = validate(&name, &bytes);
         assert_eq!(got.as_ref().copied().map_err(BatchError::code), expected, "{name}: {got:?}");
-        // Reading it ends as well, whatever it holds: a log can hold what was never checked.
+        // Reading must terminate too, because a log can hold unvalidated batches.
         let Ok(Some(batch)) = Batch::read(&Bytes::from(bytes)) else { continue };
         let Ok(mut records) = batch.records(1 << 20) else { continue };
         while let Ok(Some(_)) = records.next_record() {}
     }
 }
 
-/// What Kafka's validator makes of the headers of accepted batches: base offset 500, epoch 3.
+/// The fixture has Kafka's headers after an append at offset 500 in leader epoch 3.
 #[test]
-fn a_stamped_header_is_the_one_that_kafka_makes() {
-    let accepted = answers();
+fn stamped_headers_match_kafka() {
+    let accepted = cases();
     let mut compared = 0;
     for line in include_str!("../fixtures/stamped.txt").lines() {
         let (name, expected) = line.split_once(' ').unwrap();
