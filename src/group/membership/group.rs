@@ -33,7 +33,7 @@ pub(crate) trait GroupType: Clone + Debug + Default + 'static {
     /// Whether the type uses [`Roster::has_owner`], which costs a map entry for each owned unit.
     const INDEXES_OWNERS: bool = false;
 
-    /// What is assigned.
+    /// The unit of assignment: a partition or a task.
     type Unit: Clone + Debug + Ord + Hash;
     /// What a member has declared about itself.
     type Details: Clone + Debug + Default + PartialEq;

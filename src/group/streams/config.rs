@@ -20,7 +20,7 @@ pub struct StreamsConfig {
     pub standby_replicas_max: i32,
     /// `task.offset.interval.ms`: how often members report the progress of their state.
     pub task_offset_interval: Overridable,
-    /// `acceptable.recovery.lag`, which members are told.
+    /// `acceptable.recovery.lag`, which is sent to the members.
     pub acceptable_recovery_lag: i64,
     /// `rack.aware.assignment.tags`: the client tags that members should have.
     pub rack_aware_tags: Vec<String>,

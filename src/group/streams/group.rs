@@ -37,7 +37,7 @@ pub(crate) struct Details {
     pub(super) tags: SortedMap<Str, Str>,
 }
 
-/// What is stored with the group epoch.
+/// The fields stored with the group epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EpochDetails {
     /// The epoch of the topology, if the cluster's topics fit it.

@@ -56,7 +56,7 @@ fn heartbeat(world: &mut World, member: &str, generation: i32) -> ErrorCode {
         member_id: member.into(),
         ..Default::default()
     };
-    match world.ask(4, GroupRequest::Heartbeat(request)) {
+    match world.round_trip(4, GroupRequest::Heartbeat(request)) {
         GroupReply::Heartbeat(response) => response.error_code,
         other => panic!("{other:?}"),
     }
@@ -74,7 +74,7 @@ fn leave(world: &mut World, version: i16, members: &[(&str, Option<&str>)]) -> L
         members: if version >= 3 { members.iter().map(member).collect() } else { vec![] },
         ..Default::default()
     };
-    match world.ask(version, GroupRequest::Leave(request)) {
+    match world.round_trip(version, GroupRequest::Leave(request)) {
         GroupReply::Leave(response) => response,
         other => panic!("{other:?}"),
     }
@@ -99,7 +99,7 @@ fn fetch(world: &mut World, version: i16, group: &str, topics: Option<&[(&str, i
         topics: topics.map(|topics| topics.iter().map(topic).collect()),
         ..Default::default()
     };
-    match world.ask(version, GroupRequest::Fetch { group, require_stable: true }) {
+    match world.round_trip(version, GroupRequest::Fetch { group, require_stable: true }) {
         GroupReply::Fetch(response) => fetched(&response),
         other => panic!("{other:?}"),
     }
@@ -121,7 +121,7 @@ fn delete_offsets(world: &mut World, group: &str, topic: &str) -> (ErrorCode, Ve
     };
     let request =
         OffsetDeleteRequest { group_id: group.into(), topics: vec![topic], ..Default::default() };
-    match world.ask(0, GroupRequest::DeleteOffsets(request)) {
+    match world.round_trip(0, GroupRequest::DeleteOffsets(request)) {
         GroupReply::DeleteOffsets(response) => {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             (response.error_code, partitions.map(|own| own.error_code).collect())
@@ -133,9 +133,9 @@ fn delete_offsets(world: &mut World, group: &str, topic: &str) -> (ErrorCode, Ve
 fn delete(world: &mut World, group: &str) -> ErrorCode {
     let groups_names = vec![group.into(), group.into()];
     let request = DeleteGroupsRequest { groups_names, ..Default::default() };
-    match world.ask(2, GroupRequest::Delete(request)) {
+    match world.round_trip(2, GroupRequest::Delete(request)) {
         GroupReply::Delete(response) => {
-            assert_eq!(response.results.len(), 1, "a name that is there twice is answered once");
+            assert_eq!(response.results.len(), 1, "a repeated group id gets one result");
             response.results[0].error_code
         }
         other => panic!("{other:?}"),
@@ -148,7 +148,7 @@ fn describe(
     group: &str,
 ) -> (String, usize, ErrorCode, Option<Str>) {
     let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
-    match world.ask(version, GroupRequest::Describe(request)) {
+    match world.round_trip(version, GroupRequest::Describe(request)) {
         GroupReply::Describe(mut response) => {
             let group = response.groups.remove(0);
             let state = group.group_state.to_string();
@@ -165,8 +165,8 @@ fn list(world: &mut World, states: &[&str], types: &[&str]) -> Vec<String> {
         types_filter: texts(types),
         ..Default::default()
     };
-    let response = world.ask(5, GroupRequest::List(reduce_list_filters(&request)));
-    assert_eq!(response, world.ask(5, GroupRequest::List(request)));
+    let response = world.round_trip(5, GroupRequest::List(reduce_list_filters(&request)));
+    assert_eq!(response, world.round_trip(5, GroupRequest::List(request)));
     match response {
         GroupReply::List(response) => {
             response.groups.iter().map(|group| group.group_id.to_string()).collect()
@@ -195,7 +195,7 @@ fn two_members_meet_in_one_generation_and_get_what_the_leader_assigned() {
     assert_eq!(heartbeat(&mut world, &second, 1), ErrorCode::NONE);
     world.holds_back = true;
     let leader_sync = world.send(5, sync("g", &first, 1, &[(&first, "a"), (&second, "b")]));
-    assert!(world.responses.is_empty(), "nobody learns of an assignment that is not committed");
+    assert!(world.responses.is_empty(), "SyncGroup waits for the commit");
     world.commit_all();
     assert_eq!(world.synced(waits).assignment, "b");
     assert_eq!(world.synced(leader_sync).assignment, "a");
@@ -241,14 +241,14 @@ fn invalid_joins_get_their_error_codes() {
     ];
     let mut world = world();
     let empty = |own: &mut protocol::JoinGroupRequest| own.protocols = vec![];
-    let response = world.ask(9, with(empty));
+    let response = world.round_trip(9, with(empty));
     assert_eq!(join_code(&response), ErrorCode::INCONSISTENT_GROUP_PROTOCOL, "also to a new group");
-    let unknown = world.ask(9, join("other", "someone", None));
+    let unknown = world.round_trip(9, join("other", "someone", None));
     assert_eq!(join_code(&unknown), ErrorCode::UNKNOWN_MEMBER_ID, "a group begins without ids");
     world.stable("g");
     for (request, code) in cases {
         let shown = format!("{request:?}");
-        assert_eq!(join_code(&world.ask(9, request)), code, "{shown:.200}");
+        assert_eq!(join_code(&world.round_trip(9, request)), code, "{shown:.200}");
     }
     let before_ids = world.send(3, join("old", "", None));
     world.pass(3_000);
@@ -260,10 +260,10 @@ fn invalid_joins_get_their_error_codes() {
 }
 
 #[test]
-fn a_full_group_takes_nobody_else() {
+fn a_full_group_rejects_new_members() {
     let mut world = World::new(GroupConfig { group_size_max: 1, ..Default::default() });
     let member = world.stable("g");
-    let response = world.ask(9, join("g", "", None));
+    let response = world.round_trip(9, join("g", "", None));
     assert_eq!(join_code(&response), ErrorCode::GROUP_MAX_SIZE_REACHED);
     let ticket = world.send(9, join("g", &member, None));
     assert_eq!(world.joined(ticket).generation_id, 2, "who is in it stays");
@@ -300,7 +300,7 @@ fn a_session_expires_unless_the_member_has_a_pending_request() {
     world.pass(100_000);
     assert_eq!(describe(&mut world, 5, "g").0, "Empty");
 
-    // An id that nobody joins with does not hold up the others for longer than a session.
+    // An unused pending member id does not hold up the others for longer than a session.
     let first = world.send(9, join("h", "", None));
     let id = world.joined(first).member_id;
     world.send(9, join("h", "", None));
@@ -344,11 +344,11 @@ fn a_static_member_keeps_its_place_and_fences_its_former_self() {
     assert_ne!(new, old);
     let ticket = world.send(5, sync("g", &new, 1, &[]));
     assert_eq!(world.synced(ticket).assignment, "all", "the same assignment");
-    let fenced = world.ask(9, join("g", &old, Some("i")));
+    let fenced = world.round_trip(9, join("g", &old, Some("i")));
     assert_eq!(join_code(&fenced), ErrorCode::FENCED_INSTANCE_ID);
     let mut request = commit_request("g", &old, 1, &[(TOPIC, 0, 1)]);
     request.group_instance_id = Some("i".into());
-    let codes = commit_codes(world.ask(9, GroupRequest::Commit(request)));
+    let codes = commit_codes(world.round_trip(9, GroupRequest::Commit(request)));
     assert_eq!(codes, [ErrorCode::FENCED_INSTANCE_ID]);
     let live = shown(&world.coordinator, "g");
     assert_eq!(shown(&world.reloaded(), "g"), live, "the new id is in the log");
@@ -361,7 +361,7 @@ fn a_static_member_keeps_its_place_and_fences_its_former_self() {
 }
 
 #[test]
-fn a_static_member_without_a_rebalance_timeout_keeps_nobody_busy() {
+fn a_zero_rebalance_timeout_does_not_cause_a_busy_loop() {
     let mut world = world();
     let mut request = join_request("g", "", Some("i"));
     request.rebalance_timeout_ms = 0;
@@ -373,7 +373,7 @@ fn a_static_member_without_a_rebalance_timeout_keeps_nobody_busy() {
     world.send(5, sync("g", &id, 1, &[]));
     world.send(5, sync("g", &other, 1, &[]));
     assert_eq!(describe(&mut world, 5, "g").0, "Stable");
-    // Nobody joins again. It ends when the session of the static member does.
+    // No member rejoins. The rebalance ends when the session of the static member does.
     leave(&mut world, 5, &[(&other, None)]);
     world.pass(10_100);
     assert_eq!(describe(&mut world, 5, "g").0, "Empty");
@@ -393,7 +393,7 @@ fn a_second_static_member_of_the_name_fences_the_one_that_waits() {
 fn old_versions_of_leave_and_join_have_their_shapes() {
     let mut world = world();
     let member = world.stable("g");
-    let response = leave(&mut world, 1, &[("nobody", None)]);
+    let response = leave(&mut world, 1, &[("unknown", None)]);
     assert_eq!((response.error_code, response.members.len()), (ErrorCode::UNKNOWN_MEMBER_ID, 0));
     assert_eq!(leave(&mut world, 2, &[(&member, None)]).error_code, ErrorCode::NONE);
     assert_eq!(describe(&mut world, 5, "g").0, "Empty");
@@ -418,7 +418,7 @@ fn invalid_syncs_get_their_error_codes() {
     };
     let cases = [
         (sync("none", &member, 1, &[]), ErrorCode::UNKNOWN_MEMBER_ID),
-        (sync("g", "nobody", 1, &[]), ErrorCode::UNKNOWN_MEMBER_ID),
+        (sync("g", "unknown", 1, &[]), ErrorCode::UNKNOWN_MEMBER_ID),
         (sync("g", &member, 2, &[]), ErrorCode::ILLEGAL_GENERATION),
         (sync("", &member, 1, &[]), ErrorCode::INVALID_GROUP_ID),
         (typed(Some("connect"), None), ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
@@ -435,7 +435,7 @@ fn invalid_syncs_get_their_error_codes() {
 }
 
 #[test]
-fn an_assignment_that_fits_no_batch_fails_and_the_group_goes_on() {
+fn an_oversized_assignment_fails_and_the_group_rebalances() {
     let write = WriteConfig { batch_bytes_max: 1_000, ..WriteConfig::default() };
     let mut world = World::new(GroupConfig { write, ..Default::default() });
     let (id, ticket) = world.enter("g");
@@ -460,7 +460,7 @@ fn commits_are_validated_against_the_membership() {
         (9, commit("g", &member, 1, &at), none),
         (10, commit("g", &member, 1, &at), none),
         (9, commit("g", &member, 2, &at), ErrorCode::ILLEGAL_GENERATION),
-        (9, commit("g", "nobody", 1, &at), ErrorCode::UNKNOWN_MEMBER_ID),
+        (9, commit("g", "unknown", 1, &at), ErrorCode::UNKNOWN_MEMBER_ID),
         (9, commit("g", "", -1, &at), ErrorCode::UNKNOWN_MEMBER_ID),
         (9, commit("g", &member, -1, &at), ErrorCode::ILLEGAL_GENERATION),
         (8, commit("none", &member, 1, &at), ErrorCode::ILLEGAL_GENERATION),
@@ -472,26 +472,26 @@ fn commits_are_validated_against_the_membership() {
     ];
     for (version, request, code) in cases {
         let shown = format!("{request:?}");
-        assert_eq!(commit_codes(world.ask(version, request)), [code], "{version} {shown}");
+        assert_eq!(commit_codes(world.round_trip(version, request)), [code], "{version} {shown}");
     }
     let mixed = commit("g", &member, 7, &[("gone", 0, 1), (TOPIC, 0, 1)]);
-    let codes = commit_codes(world.ask(9, mixed));
+    let codes = commit_codes(world.round_trip(9, mixed));
     assert_eq!(codes, [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::ILLEGAL_GENERATION]);
     let mut long = commit_request("g", &member, 1, &[(TOPIC, 0, 9), (TOPIC, 1, 6)]);
     long.topics[0].partitions[0].committed_metadata = Some("ä".repeat(4_097).into());
     long.topics[1].partitions[0].committed_metadata = Some("ä".repeat(4_096).into());
-    let codes = commit_codes(world.ask(9, GroupRequest::Commit(long)));
+    let codes = commit_codes(world.round_trip(9, GroupRequest::Commit(long)));
     assert_eq!(codes, [ErrorCode::OFFSET_METADATA_TOO_LARGE, none]);
 
     world.enter("g");
     assert_eq!(
-        commit_codes(world.ask(9, commit("g", &member, 1, &[(TOPIC, 0, 8)]))),
+        commit_codes(world.round_trip(9, commit("g", &member, 1, &[(TOPIC, 0, 8)]))),
         [none],
         "while the others gather a member may still commit"
     );
     let ticket = world.send(9, join("g", &member, None));
     world.joined(ticket);
-    let codes = commit_codes(world.ask(9, commit("g", &member, 2, &at)));
+    let codes = commit_codes(world.round_trip(9, commit("g", &member, 2, &at)));
     assert_eq!(codes, [ErrorCode::REBALANCE_IN_PROGRESS]);
     assert_eq!(fetch(&mut world, 8, "g", Some(&[(TOPIC, 0)])), [(0, 8, none)]);
 }
@@ -502,7 +502,7 @@ fn a_commit_renews_the_session() {
     let member = world.stable("g");
     for _ in 0..3 {
         world.pass(9_000);
-        let codes = commit_codes(world.ask(9, commit("g", &member, 1, &[(TOPIC, 0, 5)])));
+        let codes = commit_codes(world.round_trip(9, commit("g", &member, 1, &[(TOPIC, 0, 5)])));
         assert_eq!(codes, [ErrorCode::NONE]);
     }
 }
@@ -510,7 +510,7 @@ fn a_commit_renews_the_session() {
 #[test]
 fn offsets_are_read_as_each_version_has_them() {
     let mut world = world();
-    world.ask(9, commit("s", "", -1, &[(TOPIC, 0, 5), (TOPIC, 1, 6)]));
+    world.round_trip(9, commit("s", "", -1, &[(TOPIC, 0, 5), (TOPIC, 1, 6)]));
     let none = ErrorCode::NONE;
     assert_eq!(fetch(&mut world, 8, "s", None), [(0, 5, none), (1, 6, none)]);
     assert_eq!(fetch(&mut world, 10, "s", None), [(0, 5, none), (1, 6, none)]);
@@ -522,7 +522,7 @@ fn offsets_are_read_as_each_version_has_them() {
     assert_eq!(fetch(&mut world, 8, "none", Some(&[(TOPIC, 0)])), [(0, -1, none)]);
     assert_eq!(fetch(&mut world, 8, "none", None), []);
 
-    // A commit under way is not read before it is committed.
+    // An in-flight offset is not read before it is committed.
     world.holds_back = true;
     let commit_ticket = world.send(9, commit("s", "", -1, &[(TOPIC, 0, 7)]));
     assert_eq!(fetch(&mut world, 8, "s", None)[0], (0, 5, none));
@@ -535,7 +535,7 @@ fn offsets_are_read_as_each_version_has_them() {
 #[test]
 fn an_offset_of_a_former_topic_of_the_name_is_not_given_by_id() {
     let mut world = world();
-    world.ask(9, commit("s", "", -1, &[(TOPIC, 0, 5)]));
+    world.round_trip(9, commit("s", "", -1, &[(TOPIC, 0, 5)]));
     let again = Uuid([8; 16]);
     let topic = protocol::RemoveTopicRecord { topic_id: TOPIC_ID, ..Default::default() };
     world.image.replay(&topic.into()).unwrap();
@@ -552,7 +552,7 @@ fn an_offset_of_a_former_topic_of_the_name_is_not_given_by_id() {
         topics: Some(vec![topic]),
         ..Default::default()
     };
-    let response = world.ask(10, GroupRequest::Fetch { group, require_stable: false });
+    let response = world.round_trip(10, GroupRequest::Fetch { group, require_stable: false });
     let GroupReply::Fetch(response) = response else { panic!() };
     assert_eq!(fetched(&response), [(0, -1, ErrorCode::NONE)]);
     assert_eq!(fetch(&mut world, 9, "s", Some(&[(TOPIC, 0)])), [(0, 5, ErrorCode::NONE)]);
@@ -564,19 +564,19 @@ fn offsets_and_groups_expire() {
     let config = GroupConfig { offsets_retention_ms: day, ..Default::default() };
     let mut world = World::new(config);
     // A simple group by its commits; old clients say for how long.
-    world.ask(9, commit("simple", "", -1, &[(TOPIC, 0, 5)]));
+    world.round_trip(9, commit("simple", "", -1, &[(TOPIC, 0, 5)]));
     let mut short = commit_request("short", "", -1, &[(TOPIC, 0, 5)]);
     short.retention_time_ms = 60_000;
-    world.ask(4, GroupRequest::Commit(short));
+    world.round_trip(4, GroupRequest::Commit(short));
     // A group of consumers from when it became empty on.
     let member = world.stable("g");
-    world.ask(9, commit("g", &member, 1, &[(TOPIC, 0, 5)]));
+    world.round_trip(9, commit("g", &member, 1, &[(TOPIC, 0, 5)]));
     leave(&mut world, 5, &[(&member, None)]);
 
     world.pass(601_000);
     assert_eq!(list(&mut world, &[], &[]), ["g", "simple"]);
     world.pass(day / 2);
-    world.ask(9, commit("simple", "", -1, &[(TOPIC, 1, 6)]));
+    world.round_trip(9, commit("simple", "", -1, &[(TOPIC, 1, 6)]));
     world.pass(day / 2 + 600_000);
     assert_eq!(list(&mut world, &[], &[]), ["simple"]);
     assert_eq!(fetch(&mut world, 8, "simple", None), [(1, 6, ErrorCode::NONE)]);
@@ -592,7 +592,7 @@ fn offsets_of_subscribed_topics_do_not_expire() {
     let config = GroupConfig { offsets_retention_ms: 1_000_000, ..Default::default() };
     let mut world = World::new(config);
     let member = world.stable("g");
-    world.ask(9, commit("g", &member, 1, &[(TOPIC, 0, 5)]));
+    world.round_trip(9, commit("g", &member, 1, &[(TOPIC, 0, 5)]));
     for _ in 0..500 {
         world.pass(9_000);
         assert_eq!(heartbeat(&mut world, &member, 1), ErrorCode::NONE);
@@ -603,7 +603,7 @@ fn offsets_of_subscribed_topics_do_not_expire() {
 #[test]
 fn deleting_a_topic_deletes_its_offsets() {
     let mut world = world();
-    world.ask(9, commit("s", "", -1, &[(TOPIC, 0, 5), (TOPIC, 1, 6)]));
+    world.round_trip(9, commit("s", "", -1, &[(TOPIC, 0, 5), (TOPIC, 1, 6)]));
     let (name, topic_id) = ("other".into(), Uuid([1; 16]));
     world
         .image
@@ -612,7 +612,7 @@ fn deleting_a_topic_deletes_its_offsets() {
     let partition = protocol::PartitionRecord { topic_id, partition_id: 0, ..Default::default() };
     world.image.replay(&partition.into()).unwrap();
     world.restart();
-    world.ask(9, commit("s", "", -1, &[("other", 0, 7)]));
+    world.round_trip(9, commit("s", "", -1, &[("other", 0, 7)]));
     world.delete_topic();
     assert_eq!(fetch(&mut world, 8, "s", None), [(0, 7, ErrorCode::NONE)]);
     world.restart();
@@ -623,8 +623,8 @@ fn deleting_a_topic_deletes_its_offsets() {
 fn groups_are_listed_described_and_deleted() {
     let mut world = world();
     let member = world.stable("g");
-    world.ask(9, commit("g", &member, 1, &[(TOPIC, 0, 5)]));
-    world.ask(9, commit("simple", "", -1, &[(TOPIC, 0, 5)]));
+    world.round_trip(9, commit("g", &member, 1, &[(TOPIC, 0, 5)]));
+    world.round_trip(9, commit("simple", "", -1, &[(TOPIC, 0, 5)]));
     let (none, not_found) = (ErrorCode::NONE, ErrorCode::GROUP_ID_NOT_FOUND);
     assert_eq!(list(&mut world, &[], &[]), ["g", "simple"]);
     assert_eq!(list(&mut world, &[" stable", "Dead"], &["CLASSIC"]), ["g"]);
@@ -673,9 +673,9 @@ fn requests_fail_during_a_load_and_after_an_unload() {
     assert_eq!(coordinator.phase(), Phase::Loading);
     std::mem::swap(&mut world.coordinator, &mut coordinator);
     let loading = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
-    assert_eq!(join_code(&world.ask(9, join("g", "", None))), loading);
+    assert_eq!(join_code(&world.round_trip(9, join("g", "", None))), loading);
     assert_eq!(heartbeat(&mut world, "m", 1), ErrorCode::NONE, "it need not join reloaded");
-    assert_eq!(commit_codes(world.ask(9, commit("g", "m", 1, &[(TOPIC, 0, 1)]))), [loading]);
+    assert_eq!(commit_codes(world.round_trip(9, commit("g", "m", 1, &[(TOPIC, 0, 1)]))), [loading]);
     let group = OffsetFetchRequestGroup {
         group_id: "g".into(),
         topics: Some(vec![OffsetFetchRequestTopics {
@@ -685,10 +685,10 @@ fn requests_fail_during_a_load_and_after_an_unload() {
         }]),
         ..Default::default()
     };
-    let ask = GroupRequest::Fetch { group, require_stable: false };
-    let GroupReply::Fetch(response) = world.ask(1, ask.clone()) else { panic!() };
+    let request = GroupRequest::Fetch { group, require_stable: false };
+    let GroupReply::Fetch(response) = world.round_trip(1, request.clone()) else { panic!() };
     assert_eq!(fetched(&response), [(4, -1, loading)], "version 1 says it of each partition");
-    let GroupReply::Fetch(response) = world.ask(2, ask) else { panic!() };
+    let GroupReply::Fetch(response) = world.round_trip(2, request) else { panic!() };
     assert_eq!((response.error_code, response.topics.len()), (loading, 0));
 
     std::mem::swap(&mut world.coordinator, &mut coordinator);
@@ -697,7 +697,7 @@ fn requests_fail_during_a_load_and_after_an_unload() {
     world.coordinator.unload(now);
     world.pump();
     assert_eq!(world.joined(waits).error_code, ErrorCode::NOT_COORDINATOR);
-    assert_eq!(join_code(&world.ask(9, join("g", "", None))), ErrorCode::NOT_COORDINATOR);
+    assert_eq!(join_code(&world.round_trip(9, join("g", "", None))), ErrorCode::NOT_COORDINATOR);
 }
 
 #[test]
@@ -762,7 +762,7 @@ fn the_same_records_are_written_as_kafka_writes() {
     let kafkas: Vec<String> = kafkas.map(without_the_particular).collect();
     let mut world = world();
     let member = world.stable("g");
-    world.ask(7, commit("g", &member, 1, &[(TOPIC, 0, 2), (TOPIC, 1, 3)]));
+    world.round_trip(7, commit("g", &member, 1, &[(TOPIC, 0, 2), (TOPIC, 1, 3)]));
     leave(&mut world, 1, &[(&member, None)]);
     let ours: Vec<String> = world.records().into_iter().map(without_the_particular).collect();
     assert_eq!(ours, kafkas);
@@ -825,7 +825,7 @@ fn offsets_of_transactions_count_when_they_end() {
     let group =
         OffsetFetchRequestGroup { group_id: "s".into(), topics: None, ..Default::default() };
     let GroupReply::Fetch(response) =
-        world.ask(8, GroupRequest::Fetch { group, require_stable: false })
+        world.round_trip(8, GroupRequest::Fetch { group, require_stable: false })
     else {
         panic!()
     };
@@ -872,9 +872,9 @@ fn one_request_for_offsets_is_split_and_joined() {
     let groups = split_offset_fetch(old, 7);
     assert_eq!((groups.len(), &*groups[0].group_id, &groups[0].topics), (1, "g", &None));
     let mut world = world();
-    world.ask(9, commit("g", "", -1, &[(TOPIC, 0, 5)]));
-    let ask = GroupRequest::Fetch { group: groups[0].clone(), require_stable: false };
-    let GroupReply::Fetch(response) = world.ask(7, ask) else { panic!() };
+    world.round_trip(9, commit("g", "", -1, &[(TOPIC, 0, 5)]));
+    let request = GroupRequest::Fetch { group: groups[0].clone(), require_stable: false };
+    let GroupReply::Fetch(response) = world.round_trip(7, request) else { panic!() };
     let joined = join_offset_fetch(7, vec![response.clone()]);
     assert_eq!(joined.topics[0].partitions[0].committed_offset, 5);
     assert_eq!(joined.groups.len(), 0);
@@ -885,7 +885,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn hostile_requests_are_answered(
+    fn hostile_requests_get_a_response(
         group in ".{0,3}", member in ".{0,3}", instance in proptest::option::of(".{0,3}"),
         session: i32, rebalance: i32, generation: i32, version in 0_i16..10,
     ) {

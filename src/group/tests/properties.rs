@@ -131,7 +131,7 @@ impl Simulation {
     fn receive(&mut self) {
         for (ticket, response) in std::mem::take(&mut self.world.responses) {
             let found = self.clients.iter_mut().find(|client| client.waits.contains(&ticket));
-            let client = found.expect("someone waits for every answer");
+            let client = found.expect("every response has a pending request");
             client.waits.retain(|waits| *waits != ticket);
             let GroupReply::Join(response) = response else { continue };
             if response.error_code == ErrorCode::MEMBER_ID_REQUIRED {

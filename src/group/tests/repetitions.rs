@@ -58,7 +58,7 @@ fn list_filters_are_reduced_before_they_are_copied() {
 #[test]
 fn a_commit_whose_keys_exceed_a_batch_fails_as_a_whole() {
     let mut world = world();
-    let response = world.ask(9, commit(&"g".repeat(30_000), "", -1, &[(TOPIC, 0, 1); 100]));
+    let response = world.round_trip(9, commit(&"g".repeat(30_000), "", -1, &[(TOPIC, 0, 1); 100]));
     assert_eq!(commit_codes(response), [ErrorCode::UNKNOWN_SERVER_ERROR; 100]);
     assert_eq!(world.end, 0);
 }
@@ -67,7 +67,7 @@ fn a_commit_whose_keys_exceed_a_batch_fails_as_a_whole() {
 fn the_last_offset_of_a_repeated_partition_is_committed() {
     let mut world = world();
     let offsets = Vec::from_iter((0..100).map(|offset| (TOPIC, 1 - offset % 2, i64::from(offset))));
-    world.ask(9, commit("g", "", -1, &offsets));
+    world.round_trip(9, commit("g", "", -1, &offsets));
     let none = ErrorCode::NONE;
     assert_eq!(fetch(&mut world, 8, "g", None), [(0, 99, none), (1, 98, none)]);
 }

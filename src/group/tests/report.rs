@@ -28,8 +28,8 @@ pub(super) fn counters(world: &World) -> GroupCounters {
 fn three_groups() -> World {
     let mut world = world();
     world.stable("b");
-    world.ask(8, commit("a", "", -1, &[(TOPIC, 0, 5), (TOPIC, 1, 7)]));
-    world.ask(8, commit("c", "", -1, &[(TOPIC, 0, 9)]));
+    world.round_trip(8, commit("a", "", -1, &[(TOPIC, 0, 5), (TOPIC, 1, 7)]));
+    world.round_trip(8, commit("c", "", -1, &[(TOPIC, 0, 9)]));
     world
 }
 
@@ -63,7 +63,7 @@ fn what_exceeds_the_limits_is_counted() {
 fn offsets_and_classic_rebalances_are_counted() {
     let mut world = three_groups();
     let offsets = |world: &World| report(world, 1, Groups::default()).0.offsets;
-    world.ask(8, commit("c", "", -1, &[(TOPIC, 0, 10), ("unknown", 0, 1)]));
+    world.round_trip(8, commit("c", "", -1, &[(TOPIC, 0, 10), ("unknown", 0, 1)]));
     assert_eq!(offsets(&world), 3);
     for _ in 0..2 {
         delete_offsets(&mut world, "a", TOPIC);

@@ -15,10 +15,11 @@ fn a_failed_commit_is_rolled_back_and_its_error_is_translated() {
     ];
     for (failure, expected) in cases {
         let mut world = world();
-        world.ask(9, commit("old", "", -1, &[(TOPIC, 0, 4)]));
+        world.round_trip(9, commit("old", "", -1, &[(TOPIC, 0, 4)]));
         world.append_error = Some(failure);
         for group in ["old", "new"] {
-            let response = world.ask(9, commit(group, "", -1, &[(TOPIC, 0, 5), (TOPIC, 0, 6)]));
+            let response =
+                world.round_trip(9, commit(group, "", -1, &[(TOPIC, 0, 5), (TOPIC, 0, 6)]));
             assert_eq!(commit_codes(response), [expected; 2]);
             assert_eq!(offsets_of(&world, group), if group == "old" { vec![4] } else { vec![] });
         }
@@ -34,7 +35,7 @@ fn offsets_of(world: &World, group: &str) -> Vec<i64> {
 #[test]
 fn a_failed_deletion_restores_the_group_and_its_offsets() {
     let mut world = world();
-    world.ask(9, commit("s", "", -1, &[(TOPIC, 0, 4)]));
+    world.round_trip(9, commit("s", "", -1, &[(TOPIC, 0, 4)]));
     let before = shown(&world.coordinator, "s");
     world.append_error = STORAGE_ERROR;
     assert_eq!(delete(&mut world, "s"), ErrorCode::NOT_COORDINATOR);
@@ -45,7 +46,7 @@ fn a_failed_deletion_restores_the_group_and_its_offsets() {
 fn a_failed_creation_fails_the_join_and_leaves_no_timer() {
     let mut world = world();
     world.append_error = STORAGE_ERROR;
-    assert_eq!(join_code(&world.ask(3, join("g", "", None))), ErrorCode::NOT_COORDINATOR);
+    assert_eq!(join_code(&world.round_trip(3, join("g", "", None))), ErrorCode::NOT_COORDINATOR);
     assert_eq!(world.coordinator.machine().groups.classic().timer_count(), 0);
 }
 

@@ -18,7 +18,7 @@ fn filled() -> World {
     add_partitions(&mut world, TOPIC_ID, 2..PARTITIONS);
     let offsets = Vec::from_iter((0..PARTITIONS).map(|it| (TOPIC, it, 5)));
     for group in GROUPS {
-        world.ask(9, commit(group, "", -1, &offsets));
+        world.round_trip(9, commit(group, "", -1, &offsets));
     }
     world
 }
@@ -58,7 +58,7 @@ fn run_slices(world: &mut World) -> usize {
 #[test]
 fn the_offsets_of_a_deleted_topic_vanish_at_once_and_are_removed_in_slices() {
     let mut world = filled();
-    world.ask(5, in_transaction(7, commit_request("a", "", -1, &[(TOPIC, 0, 6)])));
+    world.round_trip(5, in_transaction(7, commit_request("a", "", -1, &[(TOPIC, 0, 6)])));
     bounded(&mut world, announce_deletion);
     assert_eq!(fetch(&mut world, 8, "c", None), []);
     assert_eq!(fetch(&mut world, 8, "c", Some(&[(TOPIC, 9)])), [(9, -1, NONE)]);
@@ -72,8 +72,8 @@ fn the_offsets_of_a_recreated_topic_survive_the_removal() {
     let mut world = filled();
     announce_deletion(&mut world);
     add_topic(&mut world, TOPIC, 1, 2);
-    world.ask(9, commit("c", "", -1, &[(TOPIC, 0, 1)]));
-    world.ask(5, in_transaction(7, commit_request("c", "", -1, &[(TOPIC, 1, 2)])));
+    world.round_trip(9, commit("c", "", -1, &[(TOPIC, 0, 1)]));
+    world.round_trip(5, in_transaction(7, commit_request("c", "", -1, &[(TOPIC, 1, 2)])));
     run_slices(&mut world);
     end(&mut world, 7, true);
     world.restart();
@@ -99,13 +99,13 @@ fn a_removal_waits_for_its_commits_and_is_repeated_after_a_failed_append() {
 fn offsets_and_groups_expire_in_slices() {
     let mut world = filled();
     for group in 0..500 {
-        world.ask(9, commit(&group.to_string(), "", -1, &[(TOPIC, 0, 5)]));
+        world.round_trip(9, commit(&group.to_string(), "", -1, &[(TOPIC, 0, 5)]));
     }
     world.now_ms += world.config.retention_check_interval_ms;
     assert!(run_slices(&mut world) > 1, "visits count as work");
     assert_eq!(stored(&world), 3_500);
     world.now_ms += world.config.offsets_retention_ms;
-    world.ask(9, commit("b", "", -1, &[(TOPIC, 500, 6)]));
+    world.round_trip(9, commit("b", "", -1, &[(TOPIC, 500, 6)]));
     run_slices(&mut world);
     assert_eq!((stored(&world), list(&mut world, &[], &[])), (1, vec!["b".to_owned()]));
 }

@@ -44,7 +44,7 @@ fn read(world: &mut World) -> (i32, i64, ErrorCode) {
 fn an_offset_is_unstable_until_its_marker_is_committed() {
     for (is_commit, expected) in [(true, 2), (false, 1)] {
         let mut world = world();
-        world.ask(9, commit("g", "", -1, &[(TOPIC, 0, 1)]));
+        world.round_trip(9, commit("g", "", -1, &[(TOPIC, 0, 1)]));
         send_offset(&mut world, 7, 2);
         assert_eq!(read(&mut world), UNSTABLE);
         world.holds_back = true;
@@ -91,7 +91,7 @@ fn stale_members_are_fenced() {
         let mut request = commit_request(group, member, generation, &[(TOPIC, 0, 5)]);
         request.group_instance_id = instance.map(Str::from);
         let before = world.end;
-        assert_eq!(commit_codes(world.ask(version, in_transaction(7, request))), [expected]);
+        assert_eq!(commit_codes(world.round_trip(version, in_transaction(7, request))), [expected]);
         assert_eq!(world.end - before, i64::from(expected == NONE));
     }
 }
@@ -152,7 +152,7 @@ proptest! {
                     model.extend((!fails).then_some((offset, Some(producer))));
                 }
                 2 => {
-                    world.ask(9, commit("g", "", -1, &[(TOPIC, 0, offset)]));
+                    world.round_trip(9, commit("g", "", -1, &[(TOPIC, 0, offset)]));
                     model.extend((!fails).then_some((offset, None)));
                 }
                 3 => {

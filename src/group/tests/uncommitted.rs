@@ -1,4 +1,4 @@
-//! Groups while the high watermark stands still.
+//! Groups while the high watermark does not advance.
 
 use super::*;
 
@@ -92,7 +92,7 @@ fn a_full_writer_queues_writes_but_serves_reads_and_renews_sessions() {
 fn offsets_loaded_from_above_the_high_watermark_are_served_once_it_passes_them() {
     let mut world = world();
     for (group, offset) in [("old", 1), ("recent", 2), ("recent", 3)] {
-        world.ask(9, commit(group, "", -1, &[(TOPIC, 0, offset)]));
+        world.round_trip(9, commit(group, "", -1, &[(TOPIC, 0, offset)]));
     }
     world.coordinator = loading(&world.config, &world.image, 2);
     world.coordinator.on_high_watermark(world.now(), Offset(2));

@@ -30,7 +30,7 @@ pub(crate) struct World {
     pub(crate) log: Vec<u8>,
     pub(crate) end: i64,
     pub(crate) responses: SortedMap<u64, GroupReply>,
-    /// What the share coordinator has not answered.
+    /// The pending requests to the share coordinator.
     pub(crate) actions: VecDeque<StateRequests>,
     /// Whether the high watermark stays where it is.
     pub(crate) holds_back: bool,
@@ -186,10 +186,10 @@ impl World {
     }
 
     pub(crate) fn response(&mut self, ticket: u64) -> GroupReply {
-        self.responses.remove(&ticket).expect("an answer")
+        self.responses.remove(&ticket).expect("a response")
     }
 
-    pub(crate) fn ask(&mut self, version: i16, request: GroupRequest) -> GroupReply {
+    pub(crate) fn round_trip(&mut self, version: i16, request: GroupRequest) -> GroupReply {
         let ticket = self.send(version, request);
         self.response(ticket)
     }
@@ -197,14 +197,14 @@ impl World {
     pub(crate) fn joined(&mut self, ticket: u64) -> JoinGroupResponse {
         match self.response(ticket) {
             GroupReply::Join(response) => response,
-            other => panic!("{other:?} is no answer to a join"),
+            other => panic!("{other:?} is not a JoinGroup response"),
         }
     }
 
     pub(crate) fn synced(&mut self, ticket: u64) -> SyncGroupResponse {
         match self.response(ticket) {
             GroupReply::Sync(response) => response,
-            other => panic!("{other:?} is no answer to a sync"),
+            other => panic!("{other:?} is not a SyncGroup response"),
         }
     }
 

@@ -81,7 +81,7 @@ impl Loads {
     }
 
     /// Leaves a process out of [`Self::idlest_processes`] until it gets a task or is restored.
-    pub(super) fn set_aside(&mut self, process: usize) {
+    pub(super) fn exclude(&mut self, process: usize) {
         self.by_load.remove(&(self.processes[process].load(), process));
     }
 
@@ -91,7 +91,7 @@ impl Loads {
 
     pub(super) fn give_task(&mut self, member: usize) {
         let (tasks, index) = self.members[member];
-        self.set_aside(index);
+        self.exclude(index);
         let process = &mut self.processes[index];
         if tasks == self.base {
             self.extras_left = self.extras_left.saturating_sub(1);

@@ -272,7 +272,7 @@ impl Computation {
             if self.loads.has_room(member) {
                 cost += self.give(slot, member);
             } else {
-                self.loads.set_aside(process);
+                self.loads.exclude(process);
                 cost += 1;
             }
         }

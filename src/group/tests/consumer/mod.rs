@@ -47,7 +47,9 @@ fn wrap(request: Request) -> GroupRequest {
 }
 
 fn send(world: &mut World, request: Request) -> Response {
-    let GroupReply::ConsumerHeartbeat(response) = world.ask(1, wrap(request)) else { panic!() };
+    let GroupReply::ConsumerHeartbeat(response) = world.round_trip(1, wrap(request)) else {
+        panic!()
+    };
     response
 }
 
@@ -65,7 +67,7 @@ fn beat(world: &mut World, member: &str, epoch: i32, owned: &[i32]) -> (i32, Vec
 }
 
 fn described(world: &mut World) -> DescribedGroup {
-    let reply = world.ask(1, GroupRequest::ConsumerDescribe("g".into()));
+    let reply = world.round_trip(1, GroupRequest::ConsumerDescribe("g".into()));
     let GroupReply::ConsumerDescribe(group) = reply else { panic!() };
     *group
 }
@@ -199,7 +201,7 @@ fn regular_expressions_follow_topics_and_permissions() {
         let mut request = request("a", 0, &[]);
         (request.subscribed_topic_names, request.subscribed_topic_regex) =
             (None, Some("x.*".into()));
-        world.ask(1, GroupRequest::ConsumerHeartbeat(Box::new((request, grants))));
+        world.round_trip(1, GroupRequest::ConsumerHeartbeat(Box::new((request, grants))));
         world.pass(wait_ms);
         world
             .coordinator
@@ -328,7 +330,7 @@ fn transactional_commits_check_the_member_epoch() {
         (2, "", -1, 1, ErrorCode::NONE),
     ] {
         let request = commit_request("g", member, epoch, &[(TOPIC, partition, 1)]);
-        let codes = commit_codes(world.ask(version, in_transaction(1, request)));
+        let codes = commit_codes(world.round_trip(version, in_transaction(1, request)));
         assert_eq!(codes, [expected], "{version} {member} {epoch} {partition}");
     }
 }
@@ -339,7 +341,7 @@ fn offsets_expire_without_subscribers_and_then_the_group() {
         (config.offsets_retention_ms, config.retention_check_interval_ms) = (1_000, 1_000);
     });
     beat(&mut world, "a", 0, &[]);
-    world.ask(10, commit("g", "a", 2, &[(TOPIC, 0, 7)]));
+    world.round_trip(10, commit("g", "a", 2, &[(TOPIC, 0, 7)]));
     world.pass(40_000);
     assert_eq!(fetch(&mut world, 10, "g", None), [(0, 7, ErrorCode::NONE)]);
     world.pass(6_000);
@@ -369,7 +371,7 @@ fn the_migration_policy_decides_the_group_type() {
         (config.consumer.allows_upgrade, config.consumer.allows_downgrade) = (false, false);
     });
     beat(&mut world, "a", 0, &[]);
-    let code = join_code(&world.ask(9, join("g", "", None)));
+    let code = join_code(&world.round_trip(9, join("g", "", None)));
     assert_eq!(code, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
 }
 
@@ -405,7 +407,7 @@ fn an_upgrade_waits_for_a_cooperative_revocation() {
     assert_eq!(beat(&mut world, "a", 0, &[]), (2, vec![]));
     let interrupted = world.joined(ticket);
     assert_eq!(interrupted.error_code, ErrorCode::REBALANCE_IN_PROGRESS);
-    world.ask(3, join("g", &interrupted.member_id, None));
+    world.round_trip(3, join("g", &interrupted.member_id, None));
     assert_eq!(beat(&mut world, "a", 2, &[]), (2, vec![0]));
 }
 
@@ -427,7 +429,7 @@ fn the_rebalance_after_a_downgrade_survives_a_failover() {
 fn a_consumer_group_is_reported_among_the_classic_ones() {
     let mut world = configured(|_| ());
     world.stable("a");
-    world.ask(8, commit("z", "", -1, &[(TOPIC, 0, 5)]));
+    world.round_trip(8, commit("z", "", -1, &[(TOPIC, 0, 5)]));
     beat(&mut world, "m", 0, &[]);
     let (groups, _) = super::report::report(&world, 1, Default::default());
     let rows: Vec<_> = groups.listed.iter().map(|it| (&*it.id, it.kind, it.members)).collect();
@@ -438,7 +440,7 @@ fn a_consumer_group_is_reported_among_the_classic_ones() {
 fn unlisted_groups_of_all_types_are_counted_once_in_slices() {
     let mut world = configured(|_| ());
     for index in 0..20 {
-        world.ask(8, commit(&format!("{index}-classic"), "", -1, &[(TOPIC, 0, 5)]));
+        world.round_trip(8, commit(&format!("{index}-classic"), "", -1, &[(TOPIC, 0, 5)]));
         let group_id = format!("{index}-consumer").into();
         send(&mut world, Request { group_id, ..request("m", 0, &[]) });
     }

@@ -39,7 +39,7 @@ fn request(member: &str, member_epoch: i32, topics: &[&str]) -> GroupRequest {
 }
 
 fn send(world: &mut World, member: &str, epoch: i32, topics: &[&str]) -> Response {
-    let reply = world.ask(1, request(member, epoch, topics));
+    let reply = world.round_trip(1, request(member, epoch, topics));
     let GroupReply::Share(ShareReply::Heartbeat(response)) = reply else { panic!() };
     response
 }
@@ -54,7 +54,7 @@ fn beat(world: &mut World, member: &str, epoch: i32) -> (i32, Vec<i32>) {
 }
 
 fn described(world: &mut World) -> DescribedGroup {
-    let reply = world.ask(1, GroupRequest::Share(ShareRequest::Describe("g".into())));
+    let reply = world.round_trip(1, GroupRequest::Share(ShareRequest::Describe("g".into())));
     let GroupReply::Share(ShareReply::Describe(group)) = reply else { panic!() };
     *group
 }

@@ -55,7 +55,7 @@ fn kafkas_groups_continue_without_a_rebalance_or_an_initialization() {
     };
     request.group_id = "kept".into();
     let end = world.end;
-    let reply = world.ask(1, GroupRequest::Share(ShareRequest::Heartbeat(request)));
+    let reply = world.round_trip(1, GroupRequest::Share(ShareRequest::Heartbeat(request)));
     let GroupReply::Share(ShareReply::Heartbeat(response)) = reply else { panic!() };
     assert_eq!(response.assignment.unwrap().topic_partitions[0].partitions, [0, 1, 2, 3]);
     assert_eq!((response.member_epoch, world.end, world.actions.len()), (3, end, 0));

@@ -110,7 +110,7 @@ fn unwrap(reply: GroupReply) -> StreamsHeartbeatReply {
 }
 
 fn send(world: &mut World, request: Request) -> Response {
-    unwrap(world.ask(1, wrap(request))).response
+    unwrap(world.round_trip(1, wrap(request))).response
 }
 
 fn assigned(response: &Response) -> Option<Vec<Task>> {
@@ -141,7 +141,7 @@ fn beat(world: &mut World, member: &str, epoch: i32, owned: Option<&str>) -> Str
 }
 
 fn described(world: &mut World, group: &str) -> DescribedGroup {
-    let reply = world.ask(1, GroupRequest::StreamsDescribe(group.into()));
+    let reply = world.round_trip(1, GroupRequest::StreamsDescribe(group.into()));
     let GroupReply::StreamsDescribe(group) = reply else { panic!() };
     *group
 }
@@ -180,7 +180,7 @@ fn members_that_stop_or_do_not_revoke_are_removed() {
 }
 
 #[test]
-fn a_member_that_missed_a_revocation_is_told_again() {
+fn a_missed_revocation_is_sent_again() {
     let mut world = configured(|_| ());
     join(&mut world, "a");
     join(&mut world, "b");
@@ -246,7 +246,7 @@ fn missing_internal_topics_are_defined_for_the_broker() {
         state_changelog_topics: vec![changelog],
         ..Default::default()
     };
-    let reply = unwrap(world.ask(1, wrap(joining("a", vec![writer, reader]))));
+    let reply = unwrap(world.round_trip(1, wrap(joining("a", vec![writer, reader]))));
     assert_eq!(shown(&reply.response), "2 [] !3");
     let topics = reply.missing_topics.unwrap();
     let topics = topics
@@ -259,7 +259,7 @@ fn missing_internal_topics_are_defined_for_the_broker() {
 fn invalid_and_huge_joins_change_nothing() {
     let mut world = configured(|_| ());
     add_topic(&mut world, "wide", 2, 1_000);
-    world.ask(8, commit("g", "", -1, &[(TOPIC, 0, 5)]));
+    world.round_trip(8, commit("g", "", -1, &[(TOPIC, 0, 5)]));
     let changed = |change: &dyn Fn(&mut Subtopology)| {
         let mut subtopology = stateful();
         change(&mut subtopology);
@@ -366,7 +366,7 @@ fn a_transaction_commits_only_the_tasks_that_the_member_has_kept() {
     for (version, stale) in stale {
         for (epoch, partition, code) in [(3, 0, NONE), (2, 0, NONE), (2, 1, stale), (1, 0, stale)] {
             let request = commit_request("g", "a", epoch, &[(TOPIC, partition, 5)]);
-            assert_eq!(commit_codes(world.ask(version, in_transaction(1, request))), [code]);
+            assert_eq!(commit_codes(world.round_trip(version, in_transaction(1, request))), [code]);
         }
     }
 }
@@ -391,7 +391,7 @@ fn a_failed_write_is_undone() {
 fn a_group_is_reported_until_it_expires_with_its_offsets() {
     let mut world = configured(|config| config.membership.session_timeout.default_ms = i32::MAX);
     join(&mut world, "a");
-    world.ask(9, commit("g", "a", 2, &[(TOPIC, 0, 5)]));
+    world.round_trip(9, commit("g", "a", 2, &[(TOPIC, 0, 5)]));
     world.pass(world.config.offsets_retention_ms + 600_000);
     let (report, _) = report::report(&world, 100, Default::default());
     let rows = report.listed.iter().map(|it| (it.kind, it.state, it.members, it.offsets.len()));
