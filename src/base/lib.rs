@@ -1,8 +1,8 @@
-//! The words that every other crate speaks: identifiers, offsets, time, seeded randomness and
-//! bounded containers.
+//! Shared primitives: identifiers, time, seeded randomness, containers, rate limiters and the basic
+//! types of the wire format.
 //!
-//! Depends on: nothing of this workspace. Deliberately absent: I/O, clocks, threads, errors of the
-//! Kafka protocol, and anything that only one crate needs (an item enters when two crates use it).
+//! Depends on no other crate of the workspace. Deliberately absent: I/O, clocks, threads, Kafka
+//! error codes, and anything that only one crate needs.
 
 mod address;
 mod compact;
