@@ -1,10 +1,9 @@
-//! Logs that are cleaned while the node runs.
+//! Log compaction on a running node.
 
 use base::{Duration, Offset};
 use bytes::Bytes;
 use fakeworld::FaultPlan;
 use protocol::ErrorCode;
-use protocol::ProduceRequest;
 use records::{BatchBuilder, Compression, NewRecord};
 
 use crate::client::{self, DIRECTORY, World};
@@ -16,10 +15,9 @@ pub(crate) fn keyed(timestamp: i64, key: &str, value: &str) -> Bytes {
     builder.build().bytes().clone()
 }
 
-/// Of what is clean a crash within the interval of the checkpoints, a minute, must not take the
-/// knowledge.
+/// Otherwise a crash within the one-minute checkpoint interval would lose the cleaner's progress.
 #[test]
-fn soon_after_a_cleaning_the_checkpoint_says_so() {
+fn cleaner_checkpoint_is_written_soon_after_compaction() {
     let settings = "log.cleanup.policy=compact
 log.cleaner.min.cleanable.ratio=0.01
                     log.cleaner.backoff.ms=100
@@ -29,7 +27,7 @@ log.roll.ms=50
     world.create_topic("orders", 1);
     for (timestamp, value) in [(1_000, "old"), (2_000, "new"), (3_000, "newest")] {
         let request = client::produce("orders", 0, keyed(timestamp, "a", value));
-        let response = world.call::<ProduceRequest>(9, &request);
+        let response = world.round_trip(9, &request);
         let partition = &response.responses[0].partition_responses[0];
         assert_eq!(partition.error_code, ErrorCode::NONE);
     }
@@ -41,7 +39,7 @@ log.roll.ms=50
         if text.is_some_and(|text| text.contains("orders 0 2")) {
             return;
         }
-        assert!(world.now() < until, "nothing is said of the cleaning: {contents:?}");
+        assert!(world.now() < until, "no cleaner checkpoint: {contents:?}");
         for _ in 0..10 {
             world.pause();
         }

@@ -1,4 +1,4 @@
-//! A world with one node and a client that asks one thing at a time, or several.
+//! A simulated single node, and a client for it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,16 +29,14 @@ use protocol::{
 use records::Batches;
 use telemetry::{NodeReport, REPORT_INTERVAL};
 
-use crate::script::{Cluster, Script, replay};
+use crate::fake_quorum::{Cluster, FakeQuorum, replay};
 use crate::turns::{Recorded, Turn, Turns};
 
 const PORT: u16 = 9092;
 const SLOTS: u32 = 16;
-/// Where a node of these tests has its first log directory, and its metadata log.
+/// The first log directory, which also has the metadata log.
 pub(crate) const DIRECTORY: &str = "/data";
-/// Its second one, where it has two.
 pub(crate) const SECOND_DIRECTORY: &str = "/more";
-/// Its third one.
 pub(crate) const THIRD_DIRECTORY: &str = "/most";
 
 pub(crate) struct World {
@@ -48,26 +46,26 @@ pub(crate) struct World {
     shards: u16,
     directories: &'static [&'static str],
     calls_max: usize,
-    /// Of the node, besides the usual ones.
+    /// Additional lines of the node's properties file.
     settings: &'static str,
     seed: u64,
     starts: u64,
     report_interval: Option<Duration>,
     turns: Turns,
-    /// What has arrived on connections whose answer nobody has taken yet.
+    /// Received bytes that have not been returned as a response yet.
     inboxes: Vec<(ClientSocket, BytesMut)>,
 }
 
-/// A request that was sent on a connection of its own.
-pub(crate) struct Begun(ClientSocket);
+/// A request that awaits its response.
+pub(crate) struct InFlight(ClientSocket);
 
 impl World {
     pub(crate) fn new(seed: u64, shards: u16, faults: FaultPlan) -> Self {
         Self::with_directories(seed, shards, faults, &[DIRECTORY])
     }
 
-    /// A world in whose shards only a few calls can be under way at once.
-    pub(crate) fn with_few_calls(seed: u64, shards: u16, calls_max: usize) -> Self {
+    /// A node with a low limit on pending requests between shards.
+    pub(crate) fn with_pending_limit(seed: u64, shards: u16, calls_max: usize) -> Self {
         Self::with(seed, shards, FaultPlan::calm(), &[DIRECTORY], calls_max, "")
     }
 
@@ -87,7 +85,7 @@ impl World {
         Self::with(seed, shards, faults, directories, Setup::CALLS_MAX, "")
     }
 
-    /// A world of one shard whose node has settings of its own.
+    /// A node with one shard and additional settings.
     pub(crate) fn with_settings(
         seed: u64,
         faults: FaultPlan,
@@ -146,20 +144,19 @@ impl World {
         self.fake.set_trouble(self.node, Path::new(directory), trouble);
     }
 
-    /// The metadata, as the quorum has them.
     pub(crate) fn image(&self) -> Image {
-        self.cluster.lock().expect("no panic").clone()
+        self.cluster.lock().expect("the image lock").clone()
     }
 
-    /// The metadata say no more in which directories the logs of a topic are.
-    pub(crate) fn forget_directories(&mut self, topic: &str) {
-        self.name_directory(topic, Uuid::ZERO);
+    /// Clears the directory assignments of a topic's replicas in the metadata.
+    pub(crate) fn unassign_directories(&mut self, topic: &str) {
+        self.assign_directory(topic, Uuid::ZERO);
     }
 
-    /// The metadata say that the logs of a topic are in this directory.
-    pub(crate) fn name_directory(&mut self, topic: &str, directory: Uuid) {
-        let mut image = self.cluster.lock().expect("no panic");
-        let topic = image.topic_by_name(topic).expect("it was made").clone();
+    /// Assigns a topic's replicas to a directory in the metadata.
+    pub(crate) fn assign_directory(&mut self, topic: &str, directory: Uuid) {
+        let mut image = self.cluster.lock().expect("the image lock");
+        let topic = image.topic_by_name(topic).expect("the topic exists").clone();
         for index in topic.partitions.keys() {
             let record = PartitionChangeRecord {
                 partition_id: index.0,
@@ -174,12 +171,12 @@ impl World {
 
     /// Changes the leader of a topic's first partition; -1 is none.
     pub(crate) fn set_leader(&mut self, topic: &str, leader: i32) {
-        let topic_id = self.image().topic_by_name(topic).expect("it was made").id;
+        let topic_id = self.image().topic_by_name(topic).expect("the topic exists").id;
         let record =
             PartitionChangeRecord { topic_id, partition_id: 0, leader, ..Default::default() };
         replay(&self.cluster, record);
-        // The script publishes its metadata after every such request.
-        self.call(7, &CreateTopicsRequest::default());
+        // The fake quorum publishes its metadata after every CreateTopics.
+        self.round_trip(7, &CreateTopicsRequest::default());
     }
 
     /// Applies a metadata record, which the shards see with the next [`Self::publish`].
@@ -190,7 +187,7 @@ impl World {
     /// Applies a metadata record and lets every shard see it.
     pub(crate) fn publish(&mut self, record: impl Into<protocol::MetadataRecord>) {
         replay(&self.cluster, record);
-        self.call(7, &CreateTopicsRequest::default());
+        self.round_trip(7, &CreateTopicsRequest::default());
         self.pause();
     }
 
@@ -205,33 +202,32 @@ impl World {
         let until = self.now() + duration;
         let mut responses: Vec<_> = sockets.iter().map(|_| Vec::new()).collect();
         for socket in sockets {
-            self.begin_on(*socket, version, request);
+            self.send_on(*socket, version, request);
         }
         while let Some(event) = self.next_event(until) {
             if let WorldEvent::Received(socket, _) = event
                 && let Some(index) = sockets.iter().position(|it| *it == socket)
-                && let Some(response) = self.answered::<R>(version, &Begun(socket))
+                && let Some(response) = self.try_response::<R>(version, &InFlight(socket))
             {
                 responses[index].push(response);
                 assert!(responses[index].len() < 2_000, "nothing slows the client down");
                 self.inboxes.retain(|(known, _)| *known != socket);
-                self.begin_on(socket, version, request);
+                self.send_on(socket, version, request);
             }
         }
         responses
     }
 
-    /// What the node says when it gives up.
-    pub(crate) fn gives_up(&mut self) -> String {
+    pub(crate) fn await_fatal_error(&mut self) -> String {
         let until = self.now() + Duration::from_secs(60);
         while let Some(event) = self.fake.next_event(until) {
             match event {
-                WorldEvent::Exited(_, Exit::Failed(sentence)) => return sentence,
+                WorldEvent::Exited(_, Exit::Failed(message)) => return message,
                 WorldEvent::Exited(_, exit) => panic!("{exit:?}"),
                 _ => {}
             }
         }
-        panic!("the node goes on");
+        panic!("the node did not fail");
     }
 
     /// Restarts the node so that its shards publish reports.
@@ -241,7 +237,7 @@ impl World {
         self.start();
     }
 
-    /// A report that was begun after this call.
+    /// A report whose collection started after this call.
     pub(crate) fn report(&mut self) -> NodeReport {
         let until = self.now() + REPORT_INTERVAL + Duration::from_millis(10);
         while self.now() < until {
@@ -266,44 +262,43 @@ impl World {
         self.fake.trace().lines().filter(|l| l.contains("> Mesh") && has_body(l)).count()
     }
 
-    /// How many reads of files have ended lately, as the trace has them.
+    /// The completed file reads in the retained trace.
     pub(crate) fn reads(&self) -> usize {
         self.fake.trace().lines().filter(|line| line.contains("< read for ")).count()
     }
 
-    /// Breaks off what was begun: the client goes.
-    pub(crate) fn abandon(&mut self, begun: Begun) {
-        self.fake.close(begun.0, false);
+    /// Disconnects without waiting for the response.
+    pub(crate) fn abandon(&mut self, in_flight: InFlight) {
+        self.fake.close(in_flight.0, false);
         self.pause();
     }
 
-    /// The length of the one file whose path ends so.
-    pub(crate) fn bytes_of(&mut self, end: &str) -> usize {
+    /// The length of the only file with this path suffix.
+    pub(crate) fn file_size(&mut self, end: &str) -> usize {
         let files = self.files();
         let mut found = files.iter().filter(|file| file.ends_with(end));
         let (Some(file), None) = (found.next(), found.next()) else { panic!("{end} in {files:?}") };
-        self.fake.disk(self.node).peek(file).expect("it was listed").len()
+        self.fake.disk(self.node).peek(file).expect("a listed file").len()
     }
 
-    /// Damages the one file whose path ends so, at this byte.
-    pub(crate) fn damage(&mut self, end: &str, byte: usize) {
+    /// Flips a bit at `byte` in the file with this path suffix.
+    pub(crate) fn corrupt(&mut self, end: &str, byte: usize) {
         let file = self.files().into_iter().find(|file| file.ends_with(end));
-        self.fake.disk(self.node).flip_bit(&file.expect("it is there"), byte);
+        self.fake.disk(self.node).flip_bit(&file.expect("the file exists"), byte);
     }
 
     pub(crate) fn files(&mut self) -> Vec<PathBuf> {
         self.fake.disk(self.node).files()
     }
 
-    /// All files with what is in them.
     pub(crate) fn contents(&mut self) -> SortedMap<PathBuf, Vec<u8>> {
         let files = self.files();
         let disk = self.fake.disk(self.node);
-        let content = |file: &PathBuf| disk.peek(file).expect("it was listed").to_vec();
+        let content = |file: &PathBuf| disk.peek(file).expect("a listed file").to_vec();
         files.into_iter().map(|file| (file.clone(), content(&file))).collect()
     }
 
-    /// Puts a file on the disk, as if it had always been there.
+    /// Creates a durable file without going through the node.
     pub(crate) fn install(&mut self, path: &str, content: &[u8]) {
         self.fake.disk(self.node).install(Path::new(path), content);
     }
@@ -312,17 +307,17 @@ impl World {
         self.start_with(|_| {});
     }
 
-    /// Starts the node; only so many of its shards learn of the metadata.
-    pub(crate) fn start_heard_by(&mut self, shards: u16) {
-        self.start_with(|script| script.heard_by = shards);
+    /// Starts the node, but publishes metadata only to the first `shards`.
+    pub(crate) fn start_publishing_to(&mut self, shards: u16) {
+        self.start_with(|fake_quorum| fake_quorum.publish_to = shards);
     }
 
-    /// Starts the node; its controller takes a while to let it go.
-    pub(crate) fn start_let_go_after(&mut self, patience: Duration) {
-        self.start_with(|script| script.lets_go_after = patience);
+    /// Starts the node with a controller that delays its controlled shutdown.
+    pub(crate) fn start_with_shutdown_delay(&mut self, delay: Duration) {
+        self.start_with(|fake_quorum| fake_quorum.shutdown_delay = delay);
     }
 
-    fn start_with(&mut self, set_up: impl FnOnce(&mut Script)) {
+    fn start_with(&mut self, set_up: impl FnOnce(&mut FakeQuorum)) {
         self.starts += 1;
         let random = Random::new(self.seed ^ self.starts << 32);
         let mut seats = Vec::new();
@@ -337,13 +332,14 @@ impl World {
             seats.push(Seat { core: usize::from(shard), machine: Box::new(machine) as Box<_> });
         }
         let cluster = Arc::clone(&self.cluster);
-        let has_choice = self.directories.len() > 1;
-        let mut script = Script::new(self.shards, cluster, has_choice, random.fork("quorum"));
+        let has_many_directories = self.directories.len() > 1;
+        let mut fake_quorum =
+            FakeQuorum::new(self.shards, cluster, has_many_directories, random.fork("quorum"));
         let settings = self.settings.lines().filter_map(|line| line.split_once('='));
         let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        script.authorizer = acl::Authorizer::new(&settings).expect("valid settings");
-        set_up(&mut script);
-        seats.push(Seat { core: 0, machine: Box::new(script) });
+        fake_quorum.authorizer = acl::Authorizer::new(&settings).expect("valid settings");
+        set_up(&mut fake_quorum);
+        seats.push(Seat { core: 0, machine: Box::new(fake_quorum) });
         self.fake.start(self.node, seats);
     }
 
@@ -357,16 +353,16 @@ impl World {
         self.await_exit(&Exit::Crashed(crash));
     }
 
-    /// The node is to crash after so many more effects. Whether it did within a while, in which
-    /// something is done again and again.
+    /// Schedules a crash after `effects` more effects. Returns whether it happened within 600
+    /// ticks.
     pub(crate) fn crashes_after(
         &mut self,
         effects: u64,
         crash: Crash,
-        mut meanwhile: impl FnMut(&mut Self, usize),
+        mut on_tick: impl FnMut(&mut Self, usize),
     ) -> bool {
         self.fake.crash_after_effects(self.node, effects, crash);
-        for moment in 0..600 {
+        for tick in 0..600 {
             let until = self.now() + Duration::from_micros(100);
             self.fake.wake_at(until, 0);
             while let Some(event) = self.next_event(until) {
@@ -379,15 +375,15 @@ impl World {
                     _ => {}
                 }
             }
-            meanwhile(self, moment);
+            on_tick(self, tick);
         }
         self.fake.crash_after_effects(self.node, u64::MAX, crash);
         false
     }
 
-    /// Lets so many moments pass, and does something in each.
-    pub(crate) fn passes(&mut self, moments: usize, mut meanwhile: impl FnMut(&mut Self)) {
-        for _ in 0..moments {
+    /// Advances time in ticks of 100 µs.
+    pub(crate) fn run_ticks(&mut self, ticks: usize, mut on_tick: impl FnMut(&mut Self)) {
+        for _ in 0..ticks {
             let until = self.now() + Duration::from_micros(100);
             self.fake.wake_at(until, 0);
             while let Some(event) = self.next_event(until) {
@@ -395,13 +391,16 @@ impl World {
                     break;
                 }
             }
-            meanwhile(self);
+            on_tick(self);
         }
     }
 
-    /// The answer to a request, if it has come.
-    pub(crate) fn answered<R: Request>(&self, version: i16, begun: &Begun) -> Option<R::Response> {
-        let inbox = self.inboxes.iter().find(|(socket, _)| *socket == begun.0);
+    pub(crate) fn try_response<R: Request>(
+        &self,
+        version: i16,
+        in_flight: &InFlight,
+    ) -> Option<R::Response> {
+        let inbox = self.inboxes.iter().find(|(socket, _)| *socket == in_flight.0);
         inbox.and_then(|(_, received)| response::<R>(version, received))
     }
 
@@ -410,14 +409,13 @@ impl World {
         self.await_exit(&Exit::Stopped);
     }
 
-    /// Asks the node to stop, and does not wait for that.
-    pub(crate) fn ask_to_stop(&mut self) {
+    pub(crate) fn request_stop(&mut self) {
         self.fake.stop(self.node);
         self.pause();
     }
 
-    /// Asks the node to stop, twice, and does something in each moment until it has.
-    pub(crate) fn stop_meanwhile(&mut self, mut meanwhile: impl FnMut(&mut Self)) {
+    /// Requests a shutdown and calls `on_tick` in every tick, until the node exits.
+    pub(crate) fn stop_with(&mut self, mut on_tick: impl FnMut(&mut Self)) {
         self.fake.stop(self.node);
         let end = self.now() + Duration::from_secs(60);
         while self.now() < end {
@@ -430,10 +428,10 @@ impl World {
                     _ => {}
                 }
             }
-            meanwhile(self);
+            on_tick(self);
             self.fake.stop(self.node);
         }
-        panic!("the node does not end");
+        panic!("the node did not exit");
     }
 
     fn await_exit(&mut self, expected: &Exit) {
@@ -444,7 +442,7 @@ impl World {
                 return;
             }
         }
-        panic!("the node does not end");
+        panic!("the node did not exit");
     }
 
     pub(crate) fn create_topic(&mut self, name: &str, num_partitions: i32) {
@@ -455,18 +453,18 @@ impl World {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        self.call::<CreateTopicsRequest>(7, &request);
+        self.round_trip::<CreateTopicsRequest>(7, &request);
     }
 
     pub(crate) fn delete_topic(&mut self, name: &str) {
         let topic = DeleteTopicState { name: Some(name.into()), ..Default::default() };
         let request = DeleteTopicsRequest { topics: vec![topic], ..Default::default() };
-        self.call::<DeleteTopicsRequest>(6, &request);
+        self.round_trip::<DeleteTopicsRequest>(6, &request);
     }
 
-    /// While the node is down, the cluster deletes a topic, and makes another one of this name.
+    /// Deletes a topic while the node is down, and recreates it if `new_id` is given.
     pub(crate) fn replace_topic(&mut self, name: &str, new_id: Option<Uuid>) {
-        let topic = self.image().topic_by_name(name).expect("it was made").clone();
+        let topic = self.image().topic_by_name(name).expect("the topic exists").clone();
         replay(&self.cluster, RemoveTopicRecord { topic_id: topic.id, ..Default::default() });
         let Some(topic_id) = new_id else { return };
         replay(&self.cluster, TopicRecord { name: name.into(), topic_id, ..Default::default() });
@@ -486,35 +484,34 @@ impl World {
 
     pub(crate) fn delete_records(&mut self, topic: &str, partition_index: i32, offset: i64) {
         let request = delete_records(topic, partition_index, offset);
-        let response = self.call::<DeleteRecordsRequest>(2, &request);
+        let response = self.round_trip(2, &request);
         assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
     }
 
-    pub(crate) fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        let begun = self.begin(version, request);
-        self.end::<R>(version, begun)
+    pub(crate) fn round_trip<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+        let in_flight = self.send(version, request);
+        self.finish::<R>(version, in_flight)
     }
 
-    /// Sends a request on a connection of its own.
-    pub(crate) fn begin<R: Request>(&mut self, version: i16, request: &R) -> Begun {
-        let connected = self.connected();
-        self.begin_on(connected, version, request)
+    /// Sends a request on a new connection.
+    pub(crate) fn send<R: Request>(&mut self, version: i16, request: &R) -> InFlight {
+        let connected = self.connect();
+        self.send_on(connected, version, request)
     }
 
-    /// Sends a request on a connection that has had none.
-    pub(crate) fn begin_on<R: Request>(
+    pub(crate) fn send_on<R: Request>(
         &mut self,
         socket: ClientSocket,
         version: i16,
         request: &R,
-    ) -> Begun {
+    ) -> InFlight {
         let frame = encode_request(7, None, version, request).expect("the version carries it");
         self.fake.send(socket, frame.into_bytes());
-        Begun(socket)
+        InFlight(socket)
     }
 
-    /// A new connection; one that is refused is tried again.
-    pub(crate) fn connected(&mut self) -> ClientSocket {
+    /// Retries until the node accepts a connection.
+    pub(crate) fn connect(&mut self) -> ClientSocket {
         let until = self.now() + Duration::from_secs(120);
         let mut socket = self.fake.connect(self.node, PORT);
         loop {
@@ -530,18 +527,22 @@ impl World {
         }
     }
 
-    /// The answer to a request.
-    pub(crate) fn end<R: Request>(&mut self, version: i16, begun: Begun) -> R::Response {
-        let response = self.receive::<R>(version, &begun);
-        self.fake.close(begun.0, false);
+    /// Waits for the response, and closes the connection.
+    pub(crate) fn finish<R: Request>(&mut self, version: i16, in_flight: InFlight) -> R::Response {
+        let response = self.receive::<R>(version, &in_flight);
+        self.fake.close(in_flight.0, false);
         response
     }
 
     /// Waits for the response, and keeps the connection open.
-    pub(crate) fn receive<R: Request>(&mut self, version: i16, begun: &Begun) -> R::Response {
+    pub(crate) fn receive<R: Request>(
+        &mut self,
+        version: i16,
+        in_flight: &InFlight,
+    ) -> R::Response {
         let until = self.now() + Duration::from_secs(300);
         loop {
-            let inbox = self.inboxes.iter().position(|(socket, _)| *socket == begun.0);
+            let inbox = self.inboxes.iter().position(|(socket, _)| *socket == in_flight.0);
             if let Some(inbox) = inbox
                 && let Some(response) = response::<R>(version, &self.inboxes[inbox].1)
             {
@@ -549,19 +550,19 @@ impl World {
                 return response;
             }
             match self.next_event(until) {
-                Some(WorldEvent::Closed(socket, why)) if socket == begun.0 => {
-                    panic!("closed instead of answered: {why:?}, seed {}", self.seed);
+                Some(WorldEvent::Closed(socket, why)) if socket == in_flight.0 => {
+                    panic!("closed without a response: {why:?}, seed {}", self.seed);
                 }
                 Some(_) => {}
                 None => {
                     let trace: Vec<&str> = self.fake.trace().lines().collect();
-                    panic!("no answer, seed {}:\n{}", self.seed, trace.join("\n"));
+                    panic!("no response, seed {}:\n{}", self.seed, trace.join("\n"));
                 }
             }
         }
     }
 
-    /// The next event; what arrives is kept until somebody wants it.
+    /// Also buffers received bytes in `inboxes`.
     fn next_event(&mut self, until: Instant) -> Option<WorldEvent> {
         let event = self.fake.next_event(until)?;
         if let WorldEvent::Received(socket, bytes) = &event {
@@ -584,7 +585,7 @@ impl World {
     }
 }
 
-/// The answer in what a connection has received, if it is whole.
+/// Decodes the first response, if it is complete.
 pub(crate) fn response<R: Request>(version: i16, received: &BytesMut) -> Option<R::Response> {
     let mut frame = Bytes::copy_from_slice(received);
     if frame.len() < 4 {
@@ -705,7 +706,6 @@ pub(crate) fn list_offsets(topic: &str, partition: i32, timestamp: i64) -> ListO
     ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() }
 }
 
-/// How many bytes of records a fetched partition has.
 pub(crate) fn bytes(partition: &PartitionData) -> usize {
     partition.records.as_ref().map_or(0, |records| match records {
         Records::Bytes(bytes) => bytes.len(),
@@ -713,8 +713,7 @@ pub(crate) fn bytes(partition: &PartitionData) -> usize {
     })
 }
 
-/// The first offset of the batches in a fetched partition, and the one behind the last that is
-/// whole.
+/// The base offset of the first fetched batch, and the end offset of the last complete one.
 pub(crate) fn offsets(partition: &PartitionData) -> Option<(i64, i64)> {
     let Some(Records::Bytes(bytes)) = &partition.records else { return None };
     let whole: Vec<_> = Batches::new(bytes.clone()).map_while(Result::ok).collect();

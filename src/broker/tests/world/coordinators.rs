@@ -6,12 +6,12 @@ use fakeworld::{Crash, Delay, FaultPlan};
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::{ErrorCode, OffsetCommitRequest, OffsetFetchRequest};
 
-use crate::TRIES;
+use crate::ATTEMPTS;
 use crate::client::World;
 
 const OFFSETS: &str = "__consumer_offsets";
 const SLOW: Delay = Delay::us(100_000, 100_000);
-/// So many large commits take several reads to load.
+/// Enough large commits that loading them takes several reads.
 const GROUPS: i64 = 6;
 
 fn world(faults: FaultPlan) -> World {
@@ -37,8 +37,8 @@ fn commit(group: i64, committed_offset: i64) -> OffsetCommitRequest {
 pub(crate) fn committed(world: &mut World, group: i64) -> Option<i64> {
     let group_id = group.to_string().into();
     let request = OffsetFetchRequest { group_id, topics: None, ..Default::default() };
-    for _ in 0..10 * TRIES {
-        let response = world.call(7, &request);
+    for _ in 0..10 * ATTEMPTS {
+        let response = world.round_trip(7, &request);
         if response.error_code == ErrorCode::NONE {
             return response.topics.first().map(|topic| topic.partitions[0].committed_offset);
         }
@@ -58,7 +58,7 @@ fn a_load_ignores_the_reads_of_the_load_before_it() {
     faults.disk.read = SLOW;
     let mut world = world(faults);
     for group in 0..GROUPS {
-        world.call(8, &commit(group, group));
+        world.round_trip(8, &commit(group, group));
     }
     for pauses in (0..20).step_by(3) {
         lose_and_regain_leadership(&mut world);
@@ -75,10 +75,10 @@ fn a_load_includes_the_write_that_the_previous_coordinator_left_in_flight() {
     let mut faults = FaultPlan::calm();
     (faults.disk.write, faults.disk.writes_inline_percent) = (SLOW, 0);
     let mut world = world(faults);
-    let begun = world.begin(8, &commit(0, 7));
+    let in_flight = world.send(8, &commit(0, 7));
     world.pause();
     lose_and_regain_leadership(&mut world);
-    let response = world.end::<OffsetCommitRequest>(8, begun);
+    let response = world.finish::<OffsetCommitRequest>(8, in_flight);
     assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::NOT_COORDINATOR);
     assert_eq!(committed(&mut world, 0), Some(7));
     world.restart(Crash::Process);
@@ -90,9 +90,9 @@ fn commits_beyond_the_uncommitted_limit_wait_and_succeed() {
     let mut faults = FaultPlan::calm();
     (faults.disk.write, faults.disk.writes_inline_percent) = (SLOW, 0);
     let mut world = world(faults);
-    let begun: Vec<_> = (0..12).map(|group| world.begin(8, &commit(group, 1))).collect();
-    for begun in begun {
-        let response = world.end::<OffsetCommitRequest>(8, begun);
+    let in_flight: Vec<_> = (0..12).map(|group| world.send(8, &commit(group, 1))).collect();
+    for in_flight in in_flight {
+        let response = world.finish::<OffsetCommitRequest>(8, in_flight);
         assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::NONE);
     }
 }
@@ -103,7 +103,7 @@ fn counters_outlive_their_coordinator() {
     world.start_reporting();
     for expected in [100, 200] {
         committed(&mut world, 0);
-        world.call(8, &commit(0, 1));
+        world.round_trip(8, &commit(0, 1));
         world.set_leader(OFFSETS, -1);
         let report = &world.report().data[0];
         assert_eq!((report.group_counters.offset_commits, report.groups.offsets), (expected, 0));

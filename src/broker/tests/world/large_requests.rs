@@ -7,14 +7,13 @@ use protocol::produce_request::PartitionProduceData;
 use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use protocol::{
     AccessControlEntryRecord, ClientQuotaRecord, DescribeAclsRequest, DescribeClientQuotasRequest,
-    ErrorCode, FeatureLevelRecord, FetchRequest, OffsetCommitRequest, OffsetFetchRequest,
-    ProduceRequest, ReadShareGroupStateSummaryRequest, ShareFetchRequest, Str,
-    WriteTxnMarkersRequest,
+    ErrorCode, FeatureLevelRecord, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest,
+    ReadShareGroupStateSummaryRequest, ShareFetchRequest, Str, WriteTxnMarkersRequest,
 };
 
 use crate::client::{self, World};
 use crate::turns::Turn;
-use crate::{batch, fetched, produced};
+use crate::{append, batch, fetched};
 
 const PARTITIONS: i32 = 1_100;
 const LAST: i32 = PARTITIONS - 1;
@@ -22,7 +21,7 @@ const LAST: i32 = PARTITIONS - 1;
 fn world_with_topic(partitions: i32) -> World {
     let mut world = World::new(1, 1, FaultPlan::calm());
     world.create_topic("t", partitions);
-    assert_eq!(produced(&mut world, "t", partitions - 1, &["first"]), 0);
+    assert_eq!(append(&mut world, "t", partitions - 1, &["first"]), 0);
     world.pause();
     world.take_turns();
     world
@@ -39,8 +38,8 @@ fn assert_sliced(world: &mut World, partitions: i32, work: fn(&Turn) -> usize) {
 /// The number of steps from the last request to its response, if a turn lies between any two.
 fn stages(world: &mut World) -> usize {
     let turns = world.take_turns();
-    let routed = turns.iter().rposition(|turn| turn.has_received).expect("it has arrived");
-    let between = turns[routed..].iter().position(|turn| turn.has_sent).expect("it was answered");
+    let routed = turns.iter().rposition(|turn| turn.has_received).expect("a request");
+    let between = turns[routed..].iter().position(|turn| turn.has_sent).expect("a response");
     assert_eq!(between % 2, 0);
     between / 2 + 1
 }
@@ -56,9 +55,9 @@ fn produce_to_all(value: &str) -> ProduceRequest {
 #[test]
 fn appends_markers_and_reads_of_many_partitions_take_several_turns() {
     let mut world = world_with_topic(PARTITIONS);
-    let socket = world.connected();
-    let large = world.begin_on(socket, 9, &produce_to_all("large"));
-    world.begin_on(socket, 9, &client::produce("t", LAST, batch(&["small"])));
+    let socket = world.connect();
+    let large = world.send_on(socket, 9, &produce_to_all("large"));
+    world.send_on(socket, 9, &client::produce("t", LAST, batch(&["small"])));
     let response = world.receive::<ProduceRequest>(9, &large);
     let mut rows = response.responses[0].partition_responses.iter();
     assert!(rows.all(|row| row.error_code == ErrorCode::NONE));
@@ -70,21 +69,21 @@ fn appends_markers_and_reads_of_many_partitions_take_several_turns() {
     world.pause();
     world.take_turns();
     let from = Vec::from_iter((0..PARTITIONS).map(|index| (index, 0)));
-    let response = world.call::<FetchRequest>(12, &client::fetch_all("t", &from, 0));
+    let response = world.round_trip(12, &client::fetch_all("t", &from, 0));
     assert_eq!(client::values(&response.responses[0].partitions[7]), ["large"]);
     assert_eq!(stages(&mut world), 6, "decoding, routing, reading, session, response, encoding");
 
     // A coordinator sends the markers of one transaction in many requests at once.
-    let sockets = Vec::from_iter((0..PARTITIONS).step_by(100).map(|it| (it, world.connected())));
-    let begun = sockets.into_iter().map(|(first, socket)| {
+    let sockets = Vec::from_iter((0..PARTITIONS).step_by(100).map(|it| (it, world.connect())));
+    let in_flight = sockets.into_iter().map(|(first, socket)| {
         let partition_indexes = (first..first + 100).collect();
         let topic =
             WritableTxnMarkerTopic { name: "t".into(), partition_indexes, ..Default::default() };
         let markers = vec![WritableTxnMarker { topics: vec![topic], ..Default::default() }];
-        world.begin_on(socket, 1, &WriteTxnMarkersRequest { markers, ..Default::default() })
+        world.send_on(socket, 1, &WriteTxnMarkersRequest { markers, ..Default::default() })
     });
-    for begun in Vec::from_iter(begun) {
-        let response = world.end::<WriteTxnMarkersRequest>(1, begun);
+    for in_flight in Vec::from_iter(in_flight) {
+        let response = world.finish::<WriteTxnMarkersRequest>(1, in_flight);
         let mut rows = response.markers[0].topics[0].partitions.iter();
         assert!(rows.all(|row| row.error_code == ErrorCode::NONE));
     }
@@ -126,10 +125,10 @@ fn long_lists_of_acls_and_quotas_are_built_and_encoded_in_separate_turns() {
         permission_type: 1,
         ..Default::default()
     };
-    let resources = world.call(3, &any).resources;
+    let resources = world.round_trip(3, &any).resources;
     assert_eq!(Vec::from_iter(resources.iter().map(|it| it.acls.len())), [2; 550]);
     assert_eq!(stages(&mut world), 3);
-    let entries = world.call(1, &DescribeClientQuotasRequest::default()).entries;
+    let entries = world.round_trip(1, &DescribeClientQuotasRequest::default()).entries;
     assert_eq!((entries.map(|it| it.len()), stages(&mut world)), (Some(1_100), 2));
 }
 
@@ -138,7 +137,7 @@ fn large_offset_requests_are_executed_and_encoded_in_separate_turns() {
     let mut world = world_with_topic(1);
     let mut commit = OffsetCommitRequest { group_id: "g".into(), ..Default::default() };
     commit.topics.push_mut(Default::default()).partitions = vec![Default::default(); 1_100];
-    assert_eq!(world.call(8, &commit).topics[0].partitions.len(), 1_100);
+    assert_eq!(world.round_trip(8, &commit).topics[0].partitions.len(), 1_100);
     assert_eq!(stages(&mut world), 2, "refusing it, and the response");
 
     world.create_topic("__consumer_offsets", 1);
@@ -146,7 +145,7 @@ fn large_offset_requests_are_executed_and_encoded_in_separate_turns() {
     let mut fetch = OffsetFetchRequest { group_id: "g".into(), ..Default::default() };
     let topic = fetch.topics.insert(Vec::new()).push_mut(Default::default());
     (topic.name, topic.partition_indexes) = ("t".into(), (0..2_200).map(|it| it % 1_100).collect());
-    let response = world.call(7, &fetch);
+    let response = world.round_trip(7, &fetch);
     assert!(response.topics[0].partitions.iter().map(|it| it.partition_index).eq(0..1_100));
     assert_eq!(stages(&mut world), 4, "decoding, reading, building the response and encoding it");
 }
@@ -159,7 +158,7 @@ fn share_requests_for_many_partitions_take_several_turns() {
     let topic = summary.topics.push_mut(Default::default());
     topic.topic_id = Uuid([9; 16]);
     (0..5_000).for_each(|it| topic.partitions.push_mut(Default::default()).partition = it);
-    let results = world.call(0, &summary).results;
+    let results = world.round_trip(0, &summary).results;
     assert!(results[0].partitions.iter().map(|it| it.partition).eq(0..5_000));
     assert_eq!(stages(&mut world), 4, "three slices and the response");
 
@@ -173,7 +172,7 @@ fn share_requests_for_many_partitions_take_several_turns() {
     topic.topic_id = Uuid([9; 16]);
     (0..PARTITIONS)
         .for_each(|it| topic.partitions.push_mut(Default::default()).partition_index = it);
-    assert_eq!(world.call(1, &fetch).responses[0].partitions.len(), PARTITIONS as usize);
+    assert_eq!(world.round_trip(1, &fetch).responses[0].partitions.len(), PARTITIONS as usize);
     assert_eq!(stages(&mut world), 3, "routing, building the response and encoding it");
 }
 
@@ -182,7 +181,7 @@ fn a_large_topic_is_deleted_in_slices_and_its_name_is_reused_only_afterwards() {
     let mut world = world_with_topic(300);
     world.delete_topic("t");
     world.create_topic("t", 300);
-    assert_eq!(produced(&mut world, "t", 299, &["second"]), 0);
+    assert_eq!(append(&mut world, "t", 299, &["second"]), 0);
     assert_eq!(fetched(&mut world, "t", 299, 0), ["second"]);
     assert_sliced(&mut world, 300, |turn| turn.file_effects);
 }

@@ -1,4 +1,4 @@
-//! What clients meet that ask for more than a node keeps.
+//! Limits on pending requests, repeated partitions and the wait for a listener's address.
 
 use protocol::describe_producers_request::TopicRequest;
 use protocol::join_group_request::JoinGroupRequestProtocol;
@@ -8,9 +8,9 @@ use base::{Duration, Instant};
 use fakeworld::{Crash, Delay, FaultPlan};
 
 use crate::client::World;
-use crate::{fetched, produced};
+use crate::{append, fetched};
 
-/// Joins a group that is new: the answer waits for some seconds, in case more members come.
+/// Joins a new group, so the response waits for the initial rebalance delay.
 fn join() -> JoinGroupRequest {
     let protocol = JoinGroupRequestProtocol { name: "range".into(), ..Default::default() };
     JoinGroupRequest {
@@ -23,22 +23,22 @@ fn join() -> JoinGroupRequest {
 }
 
 #[test]
-fn clients_that_ask_and_go_away_leave_a_node_that_serves_others() {
+fn abandoned_joins_do_not_block_producers() {
     const CALLS_MAX: usize = 4;
     for shards in [1, 2] {
-        let mut world = World::with_few_calls(1, shards, CALLS_MAX);
+        let mut world = World::with_pending_limit(1, shards, CALLS_MAX);
         world.create_topic("__consumer_offsets", 1);
         world.create_topic("orders", 2);
-        produced(&mut world, "orders", 0, &["before"]);
+        append(&mut world, "orders", 0, &["before"]);
         for _ in 0..20 * CALLS_MAX {
-            let begun = world.begin::<JoinGroupRequest>(0, &join());
+            let in_flight = world.send::<JoinGroupRequest>(0, &join());
             world.pause();
-            world.abandon(begun);
+            world.abandon(in_flight);
         }
-        let joined = world.call::<JoinGroupRequest>(0, &join());
-        assert_eq!(joined.error_code, ErrorCode::NOT_COORDINATOR, "it is to try again later");
+        let joined = world.round_trip::<JoinGroupRequest>(0, &join());
+        assert_eq!(joined.error_code, ErrorCode::NOT_COORDINATOR, "a retriable error");
         for partition in [0, 1] {
-            produced(&mut world, "orders", partition, &["after"]);
+            append(&mut world, "orders", partition, &["after"]);
         }
     }
 }
@@ -50,25 +50,25 @@ fn a_repeated_partition_has_its_producers_described_once() {
     let partition_indexes = vec![1, 0, 1, 0];
     let topic = TopicRequest { name: "orders".into(), partition_indexes, ..Default::default() };
     let request = DescribeProducersRequest { topics: vec![topic; 3], ..Default::default() };
-    let response = world.call(0, &request);
+    let response = world.round_trip(0, &request);
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     assert_eq!(partitions.map(|it| it.partition_index).collect::<Vec<_>>(), [1, 0]);
 }
 
-/// A node that is started again after a crash, while its address stays taken for so long.
-fn started_again(linger: Delay) -> World {
+/// Restarts a crashed node whose address stays in use for `linger`.
+fn restarted(linger: Delay) -> World {
     let mut plan = FaultPlan::calm();
     plan.network.linger = linger;
     let mut world = World::new(1, 2, plan);
     world.create_topic("orders", 1);
-    produced(&mut world, "orders", 0, &["before"]);
+    append(&mut world, "orders", 0, &["before"]);
     world.restart(Crash::Process);
     world
 }
 
 #[test]
-fn an_address_that_is_still_taken_is_waited_for() {
-    let mut world = started_again(Delay::us(1_000_000, 1_500_000));
+fn bind_is_retried_while_the_address_is_in_use() {
+    let mut world = restarted(Delay::us(1_000_000, 1_500_000));
     for _ in 0..100 {
         world.pause();
     }
@@ -76,10 +76,10 @@ fn an_address_that_is_still_taken_is_waited_for() {
 }
 
 #[test]
-fn an_address_that_stays_taken_ends_the_start() {
-    let mut world = started_again(Delay::us(60_000_000, 60_000_000));
-    let begun: Instant = world.now();
-    let sentence = world.gives_up();
-    assert!(sentence.contains("cannot listen on"), "{sentence}");
-    assert!(world.now().since(begun) < Duration::from_secs(5), "{:?}", world.now());
+fn startup_fails_if_the_address_stays_in_use() {
+    let mut world = restarted(Delay::us(60_000_000, 60_000_000));
+    let started: Instant = world.now();
+    let message = world.await_fatal_error();
+    assert!(message.contains("cannot listen on"), "{message}");
+    assert!(world.now().since(started) < Duration::from_secs(5), "{:?}", world.now());
 }

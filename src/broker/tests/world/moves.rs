@@ -1,5 +1,4 @@
-//! Replicas that move between log directories: what their clients see, and what is left whenever
-//! the node ends meanwhile.
+//! Replica moves between log directories (AlterReplicaLogDirs), with crashes and disk failures.
 
 use std::path::Path;
 
@@ -8,20 +7,18 @@ use bytes::Bytes;
 use commitlog::FUTURE_MARKER;
 use fakeworld::{ClientSocket, Crash, Delay, FaultPlan, Trouble};
 use protocol::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
-use protocol::{
-    AlterReplicaLogDirsRequest, DescribeLogDirsRequest, ErrorCode, FetchRequest, ProduceRequest,
-};
+use protocol::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest, ErrorCode, ProduceRequest};
 use records::Batches;
 
-use crate::client::{self, Begun, DIRECTORY, SECOND_DIRECTORY, THIRD_DIRECTORY, World};
-use crate::{TRIES, batch, produced};
+use crate::client::{self, DIRECTORY, InFlight, SECOND_DIRECTORY, THIRD_DIRECTORY, World};
+use crate::{ATTEMPTS, append, batch};
 
 const BOTH: [&str; 2] = [DIRECTORY, SECOND_DIRECTORY];
 const ALL: &[&str] = &[DIRECTORY, SECOND_DIRECTORY, THIRD_DIRECTORY];
 const TOPIC: &str = "orders";
 
-/// A replica as DescribeLogDirs shows it: its directory, whether it is a copy, how far it lags.
-type Place = (String, bool, i64);
+/// A replica in DescribeLogDirs: its directory, whether it is a future replica, and its lag.
+type ReplicaInfo = (String, bool, i64);
 
 fn request(topic: &str, partition: i32, directory: &str) -> AlterReplicaLogDirsRequest {
     let (name, partitions) = (topic.into(), vec![partition]);
@@ -33,73 +30,74 @@ fn request(topic: &str, partition: i32, directory: &str) -> AlterReplicaLogDirsR
 
 fn alter(world: &mut World, topic: &str, partition: i32, directory: &str) -> ErrorCode {
     let request = request(topic, partition, directory);
-    let response = world.call::<AlterReplicaLogDirsRequest>(2, &request);
+    let response = world.round_trip::<AlterReplicaLogDirsRequest>(2, &request);
     let [topic] = &response.results[..] else { panic!("{response:?}") };
     let [partition] = &topic.partitions[..] else { panic!("{response:?}") };
     partition.error_code
 }
 
-fn places(world: &mut World, topic: &str, partition: i32) -> Vec<Place> {
+fn replica_dirs(world: &mut World, topic: &str, partition: i32) -> Vec<ReplicaInfo> {
     let all = DescribeLogDirsRequest { topics: None, ..Default::default() };
-    let response = world.call::<DescribeLogDirsRequest>(4, &all);
-    let mut places = Vec::new();
+    let response = world.round_trip(4, &all);
+    let mut replica_dirs = Vec::new();
     for result in response.results {
         let topics = result.topics.iter().filter(|one| &*one.name == topic);
         let partitions = topics.flat_map(|topic| &topic.partitions);
         for one in partitions.filter(|one| one.partition_index == partition) {
-            places.push((result.log_dir.to_string(), one.is_future_key, one.offset_lag));
+            replica_dirs.push((result.log_dir.to_string(), one.is_future_key, one.offset_lag));
         }
     }
-    places
+    replica_dirs
 }
 
-/// Where the partition is, once it moves no more.
-fn settles(world: &mut World, topic: &str, partition: i32) -> String {
-    for _ in 0..TRIES {
-        if let [(directory, false, 0)] = &places(world, topic, partition)[..] {
+/// Waits until the partition has no future replica, and returns its directory.
+fn await_move(world: &mut World, topic: &str, partition: i32) -> String {
+    for _ in 0..ATTEMPTS {
+        if let [(directory, false, 0)] = &replica_dirs(world, topic, partition)[..] {
             return directory.clone();
         }
         world.pause();
     }
-    panic!("it moves on and on: {:?}", places(world, topic, partition));
+    panic!("the move never completed: {:?}", replica_dirs(world, topic, partition));
 }
 
 fn other(directory: &str) -> &'static str {
     if directory == DIRECTORY { SECOND_DIRECTORY } else { DIRECTORY }
 }
 
-/// The directory that the metadata name.
-fn named(world: &World) -> Option<&'static str> {
+fn assigned_dir(world: &World) -> Option<&'static str> {
     let image = world.image();
     let topic = image.topic_by_name(TOPIC)?;
     let id = topic.partition(base::PartitionIndex(0))?.directory_of(NodeId(1));
     (0..ALL.len()).find(|index| Some(World::directory_id(*index)) == id).map(|index| ALL[index])
 }
 
-/// The folders of partition 0 of the topic whose names begin and end so, with their directories.
-fn folders(world: &mut World, end: &str) -> Vec<(String, String)> {
+/// The log directory and name of each partition directory of partition 0 with this suffix.
+fn partition_dirs(world: &mut World, suffix: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     for file in world.files() {
-        let Some(folder) = file.parent().filter(|it| it.parent() != Some(Path::new("/"))) else {
+        let Some(log_path) = file.parent().filter(|it| it.parent() != Some(Path::new("/"))) else {
             continue;
         };
-        let name = folder.file_name().expect("it has a name").to_string_lossy().into_owned();
-        let is_current = end.is_empty() && name == format!("{TOPIC}-0");
-        let is_aside =
-            !end.is_empty() && name.starts_with(&format!("{TOPIC}-0.")) && name.ends_with(end);
-        let directory = folder.parent().expect("a directory").display().to_string();
-        if (is_current || is_aside) && !found.contains(&(directory.clone(), name.clone())) {
+        let name = log_path.file_name().expect("a file name").to_string_lossy().into_owned();
+        let is_current = suffix.is_empty() && name == format!("{TOPIC}-0");
+        let has_suffix = !suffix.is_empty()
+            && name.starts_with(&format!("{TOPIC}-0."))
+            && name.ends_with(suffix);
+        let directory = log_path.parent().expect("a directory").display().to_string();
+        if (is_current || has_suffix) && !found.contains(&(directory.clone(), name.clone())) {
             found.push((directory, name));
         }
     }
     found
 }
 
-/// The values in the segments of a folder, in order.
-fn values_in(world: &mut World, folder: &str) -> Vec<String> {
+/// The record values in a partition directory, in offset order.
+fn values_in(world: &mut World, log_path: &str) -> Vec<String> {
     let mut values = Vec::new();
     for (path, content) in world.contents() {
-        if path.parent() != Some(Path::new(folder)) || path.extension().is_none_or(|it| it != "log")
+        if path.parent() != Some(Path::new(log_path))
+            || path.extension().is_none_or(|it| it != "log")
         {
             continue;
         }
@@ -114,15 +112,15 @@ fn values_in(world: &mut World, folder: &str) -> Vec<String> {
     values
 }
 
-/// Apache Kafka can start on what is there, and finds all that was acknowledged: there is one log,
-/// or none and one copy that the metadata name; and a copy that the metadata name has everything.
-fn kafka_finds(world: &mut World, acknowledged: &[String]) {
-    let current = folders(world, "");
-    let future = folders(world, "-future");
+/// Kafka would load the future replica if the metadata assigns its directory, and otherwise the
+/// current log. That log must have every acknowledged record.
+fn assert_kafka_can_recover(world: &mut World, acknowledged: &[String]) {
+    let current = partition_dirs(world, "");
+    let future = partition_dirs(world, "-future");
     assert!(current.len() <= 1 && future.len() <= 1, "{current:?} {future:?}");
-    let promoted = future.first().filter(|(directory, _)| named(world) == Some(directory));
+    let promoted = future.first().filter(|(directory, _)| assigned_dir(world) == Some(directory));
     let (directory, name) = promoted.or(current.first()).cloned().unwrap_or_else(|| {
-        panic!("the log is lost: {future:?}, the metadata name {:?}", named(world))
+        panic!("the log is lost: {future:?}, assigned to {:?}", assigned_dir(world))
     });
     let found = values_in(world, &format!("{directory}/{name}"));
     let missing = acknowledged.iter().find(|value| !found.iter().any(|found| found == *value));
@@ -130,97 +128,94 @@ fn kafka_finds(world: &mut World, acknowledged: &[String]) {
 }
 
 #[test]
-fn a_partition_moves_and_keeps_its_records_whatever_comes_meanwhile() {
+fn a_move_keeps_concurrent_appends() {
     for seed in 0..20 {
         let mut world = World::with_directories(seed, 2, crate::slow(seed), &BOTH);
         world.create_topic(TOPIC, 2);
         let mut expected: Vec<String> = Vec::new();
         for number in 0..10 {
             let value = number.to_string();
-            produced(&mut world, TOPIC, 0, &[&value]);
+            append(&mut world, TOPIC, 0, &[&value]);
             expected.push(value);
         }
-        let mut directory = settles(&mut world, TOPIC, 0);
+        let mut directory = await_move(&mut world, TOPIC, 0);
         for round in 0..3 {
             let to = other(&directory);
             assert_eq!(alter(&mut world, TOPIC, 0, to), ErrorCode::NONE);
             for number in 0..5 {
                 let value = format!("{round}-{number}");
-                let offset = produced(&mut world, TOPIC, 0, &[&value]);
+                let offset = append(&mut world, TOPIC, 0, &[&value]);
                 assert_eq!(offset, expected.len() as i64, "seed {seed}");
                 expected.push(value);
             }
-            directory = settles(&mut world, TOPIC, 0);
+            directory = await_move(&mut world, TOPIC, 0);
             assert_eq!(directory, to, "seed {seed}");
             assert_eq!(fetched(&mut world, TOPIC, 0, 0), expected, "seed {seed}");
         }
-        assert_eq!(alter(&mut world, TOPIC, 0, &directory), ErrorCode::NONE, "it is there");
+        assert_eq!(alter(&mut world, TOPIC, 0, &directory), ErrorCode::NONE, "a no-op");
         world.stop();
         world.start();
         assert_eq!(fetched(&mut world, TOPIC, 0, 0), expected, "seed {seed}");
-        assert_eq!(settles(&mut world, TOPIC, 0), directory);
-        assert_eq!(named(&world), Some(&*directory), "seed {seed}");
+        assert_eq!(await_move(&mut world, TOPIC, 0), directory);
+        assert_eq!(assigned_dir(&world), Some(&*directory), "seed {seed}");
     }
 }
 
-/// Another process can have had the number of this node while it stood still, and had its own
-/// directories named.
+/// While this node was paused, another process with its id may have assigned other directories.
 #[test]
-fn a_directory_that_is_not_that_of_the_log_does_not_stay_named() {
+fn a_wrong_directory_assignment_is_corrected() {
     let mut world = World::with_directories(1, 1, FaultPlan::calm(), &BOTH);
     world.create_topic(TOPIC, 1);
-    produced(&mut world, TOPIC, 0, &["first"]);
-    let directory = settles(&mut world, TOPIC, 0);
-    assert_eq!(named(&world), Some(&*directory));
-    world.name_directory(TOPIC, Uuid([77; 16]));
-    assert_eq!(named(&world), None);
-    // With this the broker is shown the metadata.
+    append(&mut world, TOPIC, 0, &["first"]);
+    let directory = await_move(&mut world, TOPIC, 0);
+    assert_eq!(assigned_dir(&world), Some(&*directory));
+    world.assign_directory(TOPIC, Uuid([77; 16]));
+    assert_eq!(assigned_dir(&world), None);
+    // This publishes the metadata.
     world.create_topic("another", 1);
-    for _ in 0..TRIES {
-        if named(&world) == Some(&*directory) {
+    for _ in 0..ATTEMPTS {
+        if assigned_dir(&world) == Some(&*directory) {
             return;
         }
         world.pause();
     }
-    panic!("{:?} stays named", named(&world));
+    panic!("{:?} is still assigned", assigned_dir(&world));
 }
 
 /// Produces to the topic on connections that are open already, until none is left.
-struct Stream {
+struct Producer {
     sockets: Vec<ClientSocket>,
-    sent: Vec<(String, Begun)>,
+    sent: Vec<(String, InFlight)>,
 }
 
-impl Stream {
+impl Producer {
     fn new(world: &mut World, count: usize) -> Self {
-        Self { sockets: (0..count).map(|_| world.connected()).collect(), sent: Vec::new() }
+        Self { sockets: (0..count).map(|_| world.connect()).collect(), sent: Vec::new() }
     }
 
     fn send(&mut self, world: &mut World) {
         let Some(socket) = self.sockets.pop() else { return };
         let value = format!("stream{}", self.sent.len());
         let request = client::produce(TOPIC, 0, batch(&[&value]));
-        self.sent.push((value, world.begin_on::<ProduceRequest>(socket, 9, &request)));
+        self.sent.push((value, world.send_on::<ProduceRequest>(socket, 9, &request)));
     }
 
-    /// What was acknowledged by now.
     fn acknowledged(&self, world: &World) -> Vec<String> {
-        let is_acknowledged = |begun: &Begun| {
-            let response = world.answered::<ProduceRequest>(9, begun);
+        let is_acknowledged = |in_flight: &InFlight| {
+            let response = world.try_response::<ProduceRequest>(9, in_flight);
             response.is_some_and(|response| {
                 response.responses[0].partition_responses[0].error_code == ErrorCode::NONE
             })
         };
-        let sent = self.sent.iter().filter(|(_, begun)| is_acknowledged(begun));
+        let sent = self.sent.iter().filter(|(_, in_flight)| is_acknowledged(in_flight));
         sent.map(|(value, _)| value.clone()).collect()
     }
 }
 
 #[test]
-fn a_crash_at_any_effect_of_a_move_loses_nothing_and_the_move_goes_on() {
+fn a_crash_at_any_effect_of_a_move_loses_no_records() {
     const SLOW: Trouble = Trouble::SlowSyncs(Delay::us(2_000, 3_000));
-    // How many batches are sent, how many moments apart; and how many effects lie between two
-    // crashes.
+    // Batches sent, ticks between them, and the step between crash points.
     for (crash, seed, (sent, pace), (trouble, step)) in [
         (Crash::Process, 1, (12, 1), (None, 1)),
         (Crash::Machine, 2, (12, 1), (None, 1)),
@@ -232,36 +227,36 @@ fn a_crash_at_any_effect_of_a_move_loses_nothing_and_the_move_goes_on() {
             let mut world = World::with_syncs(seed, 1, FaultPlan::calm());
             world.create_topic(TOPIC, 1);
             for value in ["a", "b", "c"] {
-                produced(&mut world, TOPIC, 0, &[value]);
+                append(&mut world, TOPIC, 0, &[value]);
             }
-            let from = settles(&mut world, TOPIC, 0);
+            let from = await_move(&mut world, TOPIC, 0);
             let to = other(&from);
-            let asks = world.connected();
-            let mut stream = Stream::new(&mut world, sent);
+            let socket = world.connect();
+            let mut producer = Producer::new(&mut world, sent);
             world.set_trouble(to, trouble);
-            world.begin_on::<AlterReplicaLogDirsRequest>(asks, 2, &request(TOPIC, 0, to));
-            let has_crashed = world.crashes_after(effects, crash, |world, moment| {
-                if moment % pace == 0 {
-                    stream.send(world);
+            world.send_on::<AlterReplicaLogDirsRequest>(socket, 2, &request(TOPIC, 0, to));
+            let has_crashed = world.crashes_after(effects, crash, |world, tick| {
+                if tick % pace == 0 {
+                    producer.send(world);
                 }
             });
             let mut acknowledged: Vec<String> = ["a", "b", "c"].map(str::to_owned).into();
-            acknowledged.extend(stream.acknowledged(&world));
+            acknowledged.extend(producer.acknowledged(&world));
             if has_crashed {
-                kafka_finds(&mut world, &acknowledged);
+                assert_kafka_can_recover(&mut world, &acknowledged);
                 world.set_trouble(to, None);
                 world.start();
             }
-            produced(&mut world, TOPIC, 0, &["z"]);
+            append(&mut world, TOPIC, 0, &["z"]);
             acknowledged.push("z".to_owned());
-            let directory = settles(&mut world, TOPIC, 0);
+            let directory = await_move(&mut world, TOPIC, 0);
             assert!(directory == to || has_crashed, "{effects}");
-            let mut lasting = fetched(&mut world, TOPIC, 0, 0);
-            lasting.retain(|value| acknowledged.contains(value));
-            assert_eq!(lasting, acknowledged, "after {effects} effects, {crash:?}");
-            assert_eq!(folders(&mut world, "").len(), 1);
-            assert_eq!(folders(&mut world, "-future"), []);
-            kafka_finds(&mut world, &acknowledged);
+            let mut stored = fetched(&mut world, TOPIC, 0, 0);
+            stored.retain(|value| acknowledged.contains(value));
+            assert_eq!(stored, acknowledged, "after {effects} effects, {crash:?}");
+            assert_eq!(partition_dirs(&mut world, "").len(), 1);
+            assert_eq!(partition_dirs(&mut world, "-future"), []);
+            assert_kafka_can_recover(&mut world, &acknowledged);
             if !has_crashed {
                 assert_eq!(acknowledged.len(), sent + 4, "all that was sent");
                 break;
@@ -272,194 +267,194 @@ fn a_crash_at_any_effect_of_a_move_loses_nothing_and_the_move_goes_on() {
 }
 
 #[test]
-fn a_move_can_be_given_up_or_led_elsewhere_at_any_time() {
-    for moments in (0..40).step_by(3) {
+fn a_move_can_be_cancelled_or_redirected_at_any_time() {
+    for ticks in (0..40).step_by(3) {
         for last in ALL {
             let mut world = World::with_directories(1, 1, FaultPlan::calm(), ALL);
             world.create_topic(TOPIC, 1);
             let mut expected = vec!["a".to_owned()];
-            produced(&mut world, TOPIC, 0, &["a"]);
-            let from = settles(&mut world, TOPIC, 0);
+            append(&mut world, TOPIC, 0, &["a"]);
+            let from = await_move(&mut world, TOPIC, 0);
             let mut others = ALL.iter().filter(|directory| **directory != from);
-            let to = others.next().expect("there are three");
-            let mut stream = Stream::new(&mut world, 12);
+            let to = others.next().unwrap();
+            let mut producer = Producer::new(&mut world, 12);
             assert_eq!(alter(&mut world, TOPIC, 0, to), ErrorCode::NONE);
-            world.passes(moments, |world| stream.send(world));
+            world.run_ticks(ticks, |world| producer.send(world));
             assert_eq!(alter(&mut world, TOPIC, 0, last), ErrorCode::NONE);
-            world.passes(100, |world| stream.send(world));
-            assert_eq!(settles(&mut world, TOPIC, 0), *last, "after {moments}");
-            let acknowledged = stream.acknowledged(&world);
-            assert_eq!(acknowledged.len(), 12, "after {moments}");
+            world.run_ticks(100, |world| producer.send(world));
+            assert_eq!(await_move(&mut world, TOPIC, 0), *last, "after {ticks}");
+            let acknowledged = producer.acknowledged(&world);
+            assert_eq!(acknowledged.len(), 12, "after {ticks}");
             expected.extend(acknowledged);
             assert_eq!(fetched(&mut world, TOPIC, 0, 0), expected);
-            assert_eq!(folders(&mut world, "-future"), []);
-            assert_eq!(folders(&mut world, "").len(), 1);
-            let index = ALL.iter().position(|one| one == last).expect("it is one of them");
-            let named = world.image().topic_by_name(TOPIC).expect("it is there").clone();
-            let named = named.partition(base::PartitionIndex(0)).expect("it is there").clone();
-            assert_eq!(named.directory_of(NodeId(1)), Some(World::directory_id(index)));
+            assert_eq!(partition_dirs(&mut world, "-future"), []);
+            assert_eq!(partition_dirs(&mut world, "").len(), 1);
+            let index = ALL.iter().position(|one| one == last).unwrap();
+            let assigned_dir = world.image().topic_by_name(TOPIC).unwrap().clone();
+            let assigned_dir = assigned_dir.partition(base::PartitionIndex(0)).unwrap().clone();
+            assert_eq!(assigned_dir.directory_of(NodeId(1)), Some(World::directory_id(index)));
         }
     }
 }
 
 #[test]
-fn a_node_stops_whatever_moves_are_asked_for_meanwhile() {
-    for moments in (0..200).step_by(7) {
-        let mut faults = slow_names(1_000, 2_000);
+fn move_requests_do_not_block_shutdown() {
+    for ticks in (0..200).step_by(7) {
+        let mut faults = slow_renames(1_000, 2_000);
         faults.disk.sync = Delay::us(500, 1_500);
         let mut world = World::with_settings(1, faults, ALL, "");
         world.create_topic(TOPIC, 1);
-        produced(&mut world, TOPIC, 0, &["a"]);
-        let from = settles(&mut world, TOPIC, 0);
-        let sockets: Vec<ClientSocket> = (0..400).map(|_| world.connected()).collect();
-        let mut asks = sockets.into_iter().zip(ALL.iter().cycle());
-        let ask = |world: &mut World| {
-            if let Some((socket, directory)) = asks.next() {
+        append(&mut world, TOPIC, 0, &["a"]);
+        let from = await_move(&mut world, TOPIC, 0);
+        let sockets: Vec<ClientSocket> = (0..400).map(|_| world.connect()).collect();
+        let mut requests = sockets.into_iter().zip(ALL.iter().cycle());
+        let request_move = |world: &mut World| {
+            if let Some((socket, directory)) = requests.next() {
                 let request = request(TOPIC, 0, directory);
-                world.begin_on::<AlterReplicaLogDirsRequest>(socket, 2, &request);
+                world.send_on::<AlterReplicaLogDirsRequest>(socket, 2, &request);
             }
         };
-        let to = ALL.iter().find(|directory| **directory != from).expect("there are three");
+        let to = ALL.iter().find(|directory| **directory != from).unwrap();
         assert_eq!(alter(&mut world, TOPIC, 0, to), ErrorCode::NONE);
-        world.passes(moments, |_| {});
-        world.stop_meanwhile(ask);
+        world.run_ticks(ticks, |_| {});
+        world.stop_with(request_move);
         world.start();
-        assert_eq!(fetched(&mut world, TOPIC, 0, 0), ["a"], "after {moments}");
+        assert_eq!(fetched(&mut world, TOPIC, 0, 0), ["a"], "after {ticks}");
     }
 }
 
 #[test]
-fn a_topic_can_be_deleted_and_made_again_while_its_partition_moves() {
-    for moments in (0..40).step_by(3) {
+fn a_topic_can_be_recreated_during_a_move() {
+    for ticks in (0..40).step_by(3) {
         let mut world = World::with_directories(1, 2, FaultPlan::calm(), &BOTH);
         world.create_topic(TOPIC, 1);
-        produced(&mut world, TOPIC, 0, &["old"]);
-        let from = settles(&mut world, TOPIC, 0);
+        append(&mut world, TOPIC, 0, &["old"]);
+        let from = await_move(&mut world, TOPIC, 0);
         assert_eq!(alter(&mut world, TOPIC, 0, other(&from)), ErrorCode::NONE);
-        world.passes(moments, |_| {});
+        world.run_ticks(ticks, |_| {});
         world.delete_topic(TOPIC);
         world.create_topic(TOPIC, 1);
-        assert_eq!(produced(&mut world, TOPIC, 0, &["new"]), 0, "after {moments}");
-        settles(&mut world, TOPIC, 0);
-        assert_eq!(folders(&mut world, "-future"), [], "after {moments}");
+        assert_eq!(append(&mut world, TOPIC, 0, &["new"]), 0, "after {ticks}");
+        await_move(&mut world, TOPIC, 0);
+        assert_eq!(partition_dirs(&mut world, "-future"), [], "after {ticks}");
         world.restart(Crash::Process);
-        assert_eq!(fetched(&mut world, TOPIC, 0, 0), ["new"], "after {moments}");
+        assert_eq!(fetched(&mut world, TOPIC, 0, 0), ["new"], "after {ticks}");
     }
 }
 
 #[test]
-fn a_topic_whose_disk_has_failed_can_be_deleted_while_its_copy_is() {
-    for moments in 0..20 {
-        let mut world = World::with_settings(1, slow_names(1_000, 2_000), &BOTH, "");
+fn an_offline_topic_can_be_deleted_while_its_move_is_cancelled() {
+    for ticks in 0..20 {
+        let mut world = World::with_settings(1, slow_renames(1_000, 2_000), &BOTH, "");
         world.create_topic(TOPIC, 1);
-        produced(&mut world, TOPIC, 0, &["a"]);
-        if settles(&mut world, TOPIC, 0) == DIRECTORY {
+        append(&mut world, TOPIC, 0, &["a"]);
+        if await_move(&mut world, TOPIC, 0) == DIRECTORY {
             alter(&mut world, TOPIC, 0, SECOND_DIRECTORY);
-            assert_eq!(settles(&mut world, TOPIC, 0), SECOND_DIRECTORY);
+            assert_eq!(await_move(&mut world, TOPIC, 0), SECOND_DIRECTORY);
         }
-        let socket = world.connected();
+        let socket = world.connect();
         assert_eq!(alter(&mut world, TOPIC, 0, DIRECTORY), ErrorCode::NONE);
-        world.passes(10, |_| {});
+        world.run_ticks(10, |_| {});
         assert_eq!(alter(&mut world, TOPIC, 0, SECOND_DIRECTORY), ErrorCode::NONE);
         world.set_trouble(SECOND_DIRECTORY, Some(Trouble::Broken));
-        world.begin_on::<ProduceRequest>(socket, 9, &client::produce(TOPIC, 0, batch(&["b"])));
-        world.passes(moments, |_| {});
+        world.send_on::<ProduceRequest>(socket, 9, &client::produce(TOPIC, 0, batch(&["b"])));
+        world.run_ticks(ticks, |_| {});
         world.delete_topic(TOPIC);
         world.set_trouble(SECOND_DIRECTORY, None);
         world.restart(Crash::Process);
         world.create_topic(TOPIC, 1);
-        assert_eq!(produced(&mut world, TOPIC, 0, &["new"]), 0, "after {moments}");
+        assert_eq!(append(&mut world, TOPIC, 0, &["new"]), 0, "after {ticks}");
     }
 }
 
 #[test]
-fn a_directory_that_fails_while_a_partition_moves_takes_no_more_than_what_is_in_it() {
-    for moments in (0..40).step_by(3) {
+fn a_directory_failure_during_a_move_loses_no_records() {
+    for ticks in (0..40).step_by(3) {
         for target_fails in [true, false] {
             let mut world = World::with_syncs(1, 1, FaultPlan::calm());
             world.create_topic(TOPIC, 1);
-            produced(&mut world, TOPIC, 0, &["a"]);
-            let from = settles(&mut world, TOPIC, 0);
-            // The one with the metadata log stays.
+            append(&mut world, TOPIC, 0, &["a"]);
+            let from = await_move(&mut world, TOPIC, 0);
+            // The metadata directory must not be the one that fails.
             if from != SECOND_DIRECTORY && !target_fails {
                 alter(&mut world, TOPIC, 0, SECOND_DIRECTORY);
-                settles(&mut world, TOPIC, 0);
+                await_move(&mut world, TOPIC, 0);
             } else if from != DIRECTORY && target_fails {
                 alter(&mut world, TOPIC, 0, DIRECTORY);
-                settles(&mut world, TOPIC, 0);
+                await_move(&mut world, TOPIC, 0);
             }
             let to = if target_fails { SECOND_DIRECTORY } else { DIRECTORY };
-            let mut stream = Stream::new(&mut world, 12);
+            let mut producer = Producer::new(&mut world, 12);
             assert_eq!(alter(&mut world, TOPIC, 0, to), ErrorCode::NONE);
-            world.passes(moments, |world| stream.send(world));
+            world.run_ticks(ticks, |world| producer.send(world));
             world.set_trouble(SECOND_DIRECTORY, Some(Trouble::Broken));
-            world.passes(100, |world| stream.send(world));
+            world.run_ticks(100, |world| producer.send(world));
             let mut acknowledged = vec!["a".to_owned()];
             if target_fails {
-                produced(&mut world, TOPIC, 0, &["z"]);
+                append(&mut world, TOPIC, 0, &["z"]);
                 acknowledged.push("z".to_owned());
             }
-            acknowledged.splice(1..1, stream.acknowledged(&world));
+            acknowledged.splice(1..1, producer.acknowledged(&world));
             if target_fails {
                 let found = fetched(&mut world, TOPIC, 0, 0);
                 let missing = acknowledged.iter().find(|value| !found.contains(value));
-                assert_eq!(missing, None, "after {moments}");
+                assert_eq!(missing, None, "after {ticks}");
             }
             world.set_trouble(SECOND_DIRECTORY, None);
             world.restart(Crash::Process);
-            produced(&mut world, TOPIC, 0, &["later"]);
+            append(&mut world, TOPIC, 0, &["later"]);
             let found = fetched(&mut world, TOPIC, 0, 0);
             let missing = acknowledged.iter().find(|value| !found.contains(value));
-            assert_eq!(missing, None, "after {moments}, the target fails: {target_fails}");
+            assert_eq!(missing, None, "after {ticks}, the target fails: {target_fails}");
         }
     }
 }
 
 #[test]
-fn nothing_moves_where_a_directory_is_offline_and_offline_is_what_moves_nowhere() {
+fn moves_are_rejected_while_a_directory_is_offline() {
     let mut world = World::with_directories(1, 1, FaultPlan::calm(), ALL);
     world.create_topic(TOPIC, 3);
     for partition in 0..3 {
-        produced(&mut world, TOPIC, partition, &["a"]);
+        append(&mut world, TOPIC, partition, &["a"]);
     }
-    let places: Vec<String> =
-        (0..3).map(|partition| settles(&mut world, TOPIC, partition)).collect();
-    let lost = places.iter().position(|it| it == THIRD_DIRECTORY).expect("one is there") as i32;
-    let sound = places.iter().position(|it| it == DIRECTORY).expect("one is there") as i32;
+    let replica_dirs: Vec<String> =
+        (0..3).map(|partition| await_move(&mut world, TOPIC, partition)).collect();
+    let lost = replica_dirs.iter().position(|it| it == THIRD_DIRECTORY).unwrap() as i32;
+    let online = replica_dirs.iter().position(|it| it == DIRECTORY).unwrap() as i32;
     world.set_trouble(THIRD_DIRECTORY, Some(Trouble::Broken));
     let request = client::produce(TOPIC, lost, batch(&["x"]));
-    world.call::<ProduceRequest>(9, &request);
+    world.round_trip(9, &request);
     let storage = ErrorCode::KAFKA_STORAGE_ERROR;
-    assert_eq!(alter(&mut world, TOPIC, sound, THIRD_DIRECTORY), storage);
-    assert_eq!(alter(&mut world, TOPIC, sound, SECOND_DIRECTORY), storage);
+    assert_eq!(alter(&mut world, TOPIC, online, THIRD_DIRECTORY), storage);
+    assert_eq!(alter(&mut world, TOPIC, online, SECOND_DIRECTORY), storage);
     assert_eq!(alter(&mut world, TOPIC, lost, SECOND_DIRECTORY), storage);
-    assert_eq!(alter(&mut world, TOPIC, sound, DIRECTORY), ErrorCode::NONE);
-    let fetch = client::fetch(TOPIC, sound, 0, 0);
-    let response = world.call::<FetchRequest>(12, &fetch);
+    assert_eq!(alter(&mut world, TOPIC, online, DIRECTORY), ErrorCode::NONE);
+    let fetch = client::fetch(TOPIC, online, 0, 0);
+    let response = world.round_trip(12, &fetch);
     assert_eq!(client::values(&response.responses[0].partitions[0]), ["a"]);
 }
 
-/// A world in which names take long.
-fn slow_names(shortest_us: u64, longest_us: u64) -> FaultPlan {
+/// Slow directory operations, such as renames.
+fn slow_renames(shortest_us: u64, longest_us: u64) -> FaultPlan {
     let mut faults = FaultPlan::calm();
     faults.disk.names = Delay::us(shortest_us, longest_us);
     faults
 }
 
-/// Asks for a move to each of these in turn, while something else happens.
-fn asks_meanwhile(world: &mut World, sockets: Vec<ClientSocket>, directories: &[&str]) {
-    let moments = 2 * sockets.len();
+/// Requests a move to each directory in turn, one per tick.
+fn request_moves(world: &mut World, sockets: Vec<ClientSocket>, directories: &[&str]) {
+    let ticks = 2 * sockets.len();
     let mut sockets = sockets.into_iter().enumerate();
-    world.passes(moments, |world| {
+    world.run_ticks(ticks, |world| {
         if let Some((number, socket)) = sockets.next() {
             let request = request(TOPIC, 0, directories[number % directories.len()]);
-            world.begin_on::<AlterReplicaLogDirsRequest>(socket, 2, &request);
+            world.send_on::<AlterReplicaLogDirsRequest>(socket, 2, &request);
         }
     });
 }
 
 #[test]
-fn any_directory_may_fail_at_any_time_of_a_move_and_another_may_be_asked_for_then() {
+fn redirecting_a_move_after_directory_failures_loses_no_records() {
     const OTHERS: &str = "others";
     let fails: [&[&str]; 3] = [
         &[THIRD_DIRECTORY],
@@ -467,11 +462,10 @@ fn any_directory_may_fail_at_any_time_of_a_move_and_another_may_be_asked_for_the
         &[THIRD_DIRECTORY, SECOND_DIRECTORY],
     ];
     let mut outcomes = SortedSet::new();
-    for (fails, moments) in fails.iter().flat_map(|it| (0..240).step_by(4).map(move |at| (it, at)))
-    {
+    for (fails, ticks) in fails.iter().flat_map(|it| (0..240).step_by(4).map(move |at| (it, at))) {
         let mut world = World::with_settings(
             1,
-            slow_names(1_000, 2_000),
+            slow_renames(1_000, 2_000),
             ALL,
             "log.flush.interval.messages=1\n",
         );
@@ -482,51 +476,51 @@ fn any_directory_may_fail_at_any_time_of_a_move_and_another_may_be_asked_for_the
             (OTHERS, 0, SECOND_DIRECTORY),
             (OTHERS, 1, THIRD_DIRECTORY),
         ] {
-            produced(&mut world, topic, partition, &["a"]);
-            settles(&mut world, topic, partition);
+            append(&mut world, topic, partition, &["a"]);
+            await_move(&mut world, topic, partition);
             assert_eq!(alter(&mut world, topic, partition, to), ErrorCode::NONE);
-            assert_eq!(settles(&mut world, topic, partition), to);
+            assert_eq!(await_move(&mut world, topic, partition), to);
         }
-        let finders: Vec<ClientSocket> = (0..2).map(|_| world.connected()).collect();
-        let sockets = (0..40).map(|_| world.connected()).collect();
+        let writers: Vec<ClientSocket> = (0..2).map(|_| world.connect()).collect();
+        let sockets = (0..40).map(|_| world.connect()).collect();
         assert_eq!(alter(&mut world, TOPIC, 0, THIRD_DIRECTORY), ErrorCode::NONE);
-        world.passes(moments, |_| {});
-        for (directory, finder) in fails.iter().zip(finders) {
-            // Whoever writes into the directory finds it.
+        world.run_ticks(ticks, |_| {});
+        for (directory, writer) in fails.iter().zip(writers) {
+            // A write detects the failure.
             let partition = i32::from(*directory == THIRD_DIRECTORY);
             world.set_trouble(directory, Some(Trouble::Broken));
             let write = client::produce(OTHERS, partition, batch(&["x"]));
-            world.begin_on::<ProduceRequest>(finder, 9, &write);
-            world.passes(10, |_| {});
+            world.send_on::<ProduceRequest>(writer, 9, &write);
+            world.run_ticks(10, |_| {});
         }
-        asks_meanwhile(&mut world, sockets, &[DIRECTORY, SECOND_DIRECTORY]);
+        request_moves(&mut world, sockets, &[DIRECTORY, SECOND_DIRECTORY]);
         let write = client::produce(TOPIC, 0, batch(&["b"]));
-        let response = world.call::<ProduceRequest>(9, &write);
+        let response = world.round_trip(9, &write);
         let is_written = match response.responses[0].partition_responses[0].error_code {
             ErrorCode::NONE => true,
             ErrorCode::KAFKA_STORAGE_ERROR => false,
-            code => panic!("{code} after {moments}"),
+            code => panic!("{code} after {ticks}"),
         };
         outcomes.insert((fails.len(), is_written));
         for directory in [SECOND_DIRECTORY, THIRD_DIRECTORY] {
             world.set_trouble(directory, None);
         }
         world.restart(Crash::Process);
-        produced(&mut world, TOPIC, 0, &["c"]);
+        append(&mut world, TOPIC, 0, &["c"]);
         let expected: &[&str] = if is_written { &["a", "b", "c"] } else { &["a", "c"] };
         let found = fetched(&mut world, TOPIC, 0, 0);
-        assert_eq!(found, expected, "{fails:?} after {moments}");
+        assert_eq!(found, expected, "{fails:?} after {ticks}");
     }
-    // Where only the directory of the copy fails, that matters once the copy is the log.
+    // A failure of only the destination matters once the future replica has been promoted.
     assert_eq!(outcomes.into_iter().collect::<Vec<_>>(), [(1, false), (1, true), (2, false)]);
 }
 
-/// What cannot be read of the log's directory when the node starts again.
-fn log_is_out_of_sight(world: &mut World, unreadable: &str) -> bool {
+/// Restarts with an unreadable path, and returns whether the partition is offline.
+fn is_offline_after_restart(world: &mut World, unreadable: &str) -> bool {
     world.set_trouble(unreadable, Some(Trouble::Broken));
     world.restart(Crash::Process);
     let write = client::produce(TOPIC, 0, batch(&["x"]));
-    let response = world.call::<ProduceRequest>(9, &write);
+    let response = world.round_trip(9, &write);
     world.set_trouble(unreadable, None);
     match response.responses[0].partition_responses[0].error_code {
         ErrorCode::NONE => false,
@@ -536,176 +530,175 @@ fn log_is_out_of_sight(world: &mut World, unreadable: &str) -> bool {
 }
 
 #[test]
-fn a_copy_that_lacks_records_is_not_taken_for_the_log_where_that_is_out_of_sight() {
-    let mark = format!("{SECOND_DIRECTORY}/{TOPIC}-0/{FUTURE_MARKER}");
-    let mut copies = 0;
-    for moments in (0..400).step_by(2) {
+fn a_stale_future_replica_does_not_replace_an_offline_log() {
+    let marker = format!("{SECOND_DIRECTORY}/{TOPIC}-0/{FUTURE_MARKER}");
+    let mut futures = 0;
+    for ticks in (0..400).step_by(2) {
         let settings = "log.flush.interval.messages=1\n";
-        let mut world = World::with_settings(1, slow_names(1_000, 2_000), ALL, settings);
+        let mut world = World::with_settings(1, slow_renames(1_000, 2_000), ALL, settings);
         world.create_topic(TOPIC, 1);
-        produced(&mut world, TOPIC, 0, &["a"]);
-        settles(&mut world, TOPIC, 0);
+        append(&mut world, TOPIC, 0, &["a"]);
+        await_move(&mut world, TOPIC, 0);
         assert_eq!(alter(&mut world, TOPIC, 0, SECOND_DIRECTORY), ErrorCode::NONE);
-        assert_eq!(settles(&mut world, TOPIC, 0), SECOND_DIRECTORY);
+        assert_eq!(await_move(&mut world, TOPIC, 0), SECOND_DIRECTORY);
         assert_eq!(alter(&mut world, TOPIC, 0, THIRD_DIRECTORY), ErrorCode::NONE);
-        world.passes(moments, |_| {});
+        world.run_ticks(ticks, |_| {});
         world.set_trouble(THIRD_DIRECTORY, Some(Trouble::Broken));
-        world.passes(200, |_| {});
-        if folders(&mut world, "").len() != 2 {
-            // The copy has not got the name of the log, or has taken its place.
+        world.run_ticks(200, |_| {});
+        if partition_dirs(&mut world, "").len() != 2 {
+            // The future replica was not renamed yet, or has replaced the current log.
             continue;
         }
-        copies += 1;
-        assert_eq!(produced(&mut world, TOPIC, 0, &["b"]), 1, "after {moments}");
+        futures += 1;
+        assert_eq!(append(&mut world, TOPIC, 0, &["b"]), 1, "after {ticks}");
         world.set_trouble(THIRD_DIRECTORY, None);
-        let unreadable = if copies % 2 == 0 { &*mark } else { SECOND_DIRECTORY };
-        assert!(log_is_out_of_sight(&mut world, unreadable), "after {moments}: {unreadable}");
+        let unreadable = if futures % 2 == 0 { &*marker } else { SECOND_DIRECTORY };
+        assert!(is_offline_after_restart(&mut world, unreadable), "after {ticks}: {unreadable}");
         world.restart(Crash::Process);
-        assert_eq!(produced(&mut world, TOPIC, 0, &["c"]), 2, "after {moments}");
-        assert_eq!(fetched(&mut world, TOPIC, 0, 0), ["a", "b", "c"], "after {moments}");
-        assert_eq!(settles(&mut world, TOPIC, 0), SECOND_DIRECTORY);
+        assert_eq!(append(&mut world, TOPIC, 0, &["c"]), 2, "after {ticks}");
+        assert_eq!(fetched(&mut world, TOPIC, 0, 0), ["a", "b", "c"], "after {ticks}");
+        assert_eq!(await_move(&mut world, TOPIC, 0), SECOND_DIRECTORY);
     }
-    assert!(copies > 1, "the copy got the name of the log and the log got it back {copies} times");
+    assert!(futures > 1, "only {futures} promotions were rolled back");
 }
 
 #[test]
-fn a_copy_that_the_metadata_name_waits_for_a_log_that_is_out_of_sight() {
-    let mut named_copies = 0;
-    for moments in (0..400).step_by(4) {
+fn an_assigned_future_replica_waits_for_the_offline_log() {
+    let mut assigned_futures = 0;
+    for ticks in (0..400).step_by(4) {
         let settings = "log.flush.interval.messages=1\n";
-        let mut world = World::with_settings(1, slow_names(1_000, 2_000), ALL, settings);
+        let mut world = World::with_settings(1, slow_renames(1_000, 2_000), ALL, settings);
         world.create_topic(TOPIC, 1);
-        produced(&mut world, TOPIC, 0, &["a"]);
-        settles(&mut world, TOPIC, 0);
+        append(&mut world, TOPIC, 0, &["a"]);
+        await_move(&mut world, TOPIC, 0);
         assert_eq!(alter(&mut world, TOPIC, 0, SECOND_DIRECTORY), ErrorCode::NONE);
-        assert_eq!(settles(&mut world, TOPIC, 0), SECOND_DIRECTORY);
+        assert_eq!(await_move(&mut world, TOPIC, 0), SECOND_DIRECTORY);
         assert_eq!(alter(&mut world, TOPIC, 0, THIRD_DIRECTORY), ErrorCode::NONE);
-        world.passes(moments, |_| {});
-        let current = folders(&mut world, "");
+        world.run_ticks(ticks, |_| {});
+        let current = partition_dirs(&mut world, "");
         let is_log_left = current.iter().any(|(directory, _)| directory == SECOND_DIRECTORY);
-        if folders(&mut world, "-future").is_empty() || !is_log_left {
+        if partition_dirs(&mut world, "-future").is_empty() || !is_log_left {
             continue;
         }
-        named_copies += usize::from(named(&world) == Some(THIRD_DIRECTORY));
-        assert!(log_is_out_of_sight(&mut world, SECOND_DIRECTORY), "after {moments}");
+        assigned_futures += usize::from(assigned_dir(&world) == Some(THIRD_DIRECTORY));
+        assert!(is_offline_after_restart(&mut world, SECOND_DIRECTORY), "after {ticks}");
         world.restart(Crash::Process);
-        assert_eq!(produced(&mut world, TOPIC, 0, &["b"]), 1, "after {moments}");
-        assert_eq!(fetched(&mut world, TOPIC, 0, 0), ["a", "b"], "after {moments}");
-        assert_eq!(settles(&mut world, TOPIC, 0), THIRD_DIRECTORY);
+        assert_eq!(append(&mut world, TOPIC, 0, &["b"]), 1, "after {ticks}");
+        assert_eq!(fetched(&mut world, TOPIC, 0, 0), ["a", "b"], "after {ticks}");
+        assert_eq!(await_move(&mut world, TOPIC, 0), THIRD_DIRECTORY);
     }
-    assert!(named_copies > 1, "the metadata named a copy beside its log {named_copies} times");
+    assert!(assigned_futures > 1, "only {assigned_futures} future replicas were assigned");
 }
 
-/// Lets the copy in this directory be marked; the name of the mark takes so long to be durable.
-fn is_being_marked(world: &mut World, directory: &str, sync_us: u64) {
+/// Runs until the future replica's marker exists and its directory sync, of `sync_us`, has started.
+fn await_marker_sync(world: &mut World, directory: &str, sync_us: u64) {
     let mut slow = None;
     for _ in 0..1_000 {
-        world.passes(1, |_| {});
-        let copies = folders(world, "-future");
-        let copy = copies.iter().find(|(here, _)| here == directory);
-        let Some(folder) = copy.map(|(here, name)| format!("{here}/{name}")) else { continue };
-        let segment = Path::new(&folder).join("00000000000000000000.log");
+        world.run_ticks(1, |_| {});
+        let futures = partition_dirs(world, "-future");
+        let future = futures.iter().find(|(here, _)| here == directory);
+        let Some(log_path) = future.map(|(here, name)| format!("{here}/{name}")) else { continue };
+        let segment = Path::new(&log_path).join("00000000000000000000.log");
         let is_copied = world.contents().get(&segment).is_some_and(|content| !content.is_empty());
         if slow.is_none() && is_copied {
             let delay = Delay::us(sync_us, sync_us);
-            world.set_trouble(&folder, Some(Trouble::SlowFolderSyncs(delay)));
-            slow = Some(folder);
-        } else if slow.is_some() && world.files().contains(&Path::new(&folder).join(FUTURE_MARKER))
+            world.set_trouble(&log_path, Some(Trouble::SlowFolderSyncs(delay)));
+            slow = Some(log_path);
+        } else if slow.is_some()
+            && world.files().contains(&Path::new(&log_path).join(FUTURE_MARKER))
         {
-            // The sync is under way.
-            return world.passes(2, |_| {});
+            return world.run_ticks(2, |_| {});
         }
     }
-    panic!("no copy is marked in {directory}");
+    panic!("no future replica marker in {directory}");
 }
 
 #[test]
-fn what_becomes_of_the_mark_in_a_copy_that_was_given_up_does_not_touch_another_one() {
+fn a_failed_marker_sync_of_a_cancelled_move_does_not_affect_the_next() {
     let mut world = World::with_directories(1, 1, FaultPlan::calm(), ALL);
     world.create_topic(TOPIC, 1);
-    produced(&mut world, TOPIC, 0, &["a"]);
-    if settles(&mut world, TOPIC, 0) != DIRECTORY {
+    append(&mut world, TOPIC, 0, &["a"]);
+    if await_move(&mut world, TOPIC, 0) != DIRECTORY {
         assert_eq!(alter(&mut world, TOPIC, 0, DIRECTORY), ErrorCode::NONE);
-        assert_eq!(settles(&mut world, TOPIC, 0), DIRECTORY);
+        assert_eq!(await_move(&mut world, TOPIC, 0), DIRECTORY);
     }
     assert_eq!(alter(&mut world, TOPIC, 0, THIRD_DIRECTORY), ErrorCode::NONE);
-    is_being_marked(&mut world, THIRD_DIRECTORY, 300_000);
+    await_marker_sync(&mut world, THIRD_DIRECTORY, 300_000);
     let ends_at = world.now() + Duration::from_millis(300);
     assert_eq!(alter(&mut world, TOPIC, 0, SECOND_DIRECTORY), ErrorCode::NONE);
-    is_being_marked(&mut world, SECOND_DIRECTORY, 600_000);
-    assert!(world.now() + Duration::from_millis(10) < ends_at, "the first is still under way");
-    // It fails, for its folder has another name by now.
-    world.passes(4_000, |_| {});
-    assert_eq!(folders(&mut world, "-future").len(), 1, "the second is");
-    assert_eq!(settles(&mut world, TOPIC, 0), SECOND_DIRECTORY);
-    assert_eq!(produced(&mut world, TOPIC, 0, &["b"]), 1);
+    await_marker_sync(&mut world, SECOND_DIRECTORY, 600_000);
+    assert!(world.now() + Duration::from_millis(10) < ends_at, "the first sync is pending");
+    // The first sync fails, because its directory has been renamed.
+    world.run_ticks(4_000, |_| {});
+    assert_eq!(partition_dirs(&mut world, "-future").len(), 1, "the second sync is pending");
+    assert_eq!(await_move(&mut world, TOPIC, 0), SECOND_DIRECTORY);
+    assert_eq!(append(&mut world, TOPIC, 0, &["b"]), 1);
     assert_eq!(fetched(&mut world, TOPIC, 0, 0), ["a", "b"]);
 }
 
 #[test]
-fn a_log_with_a_damaged_batch_stays_where_it_is_and_takes_appends() {
-    // The length says 64 KiB more, or 16 MiB; the batch is another than its checksum says; or, if
-    // it is small, the next one has another offset.
+fn a_corrupt_log_does_not_move_but_accepts_appends() {
+    // Corrupts the length (by 64 KiB or 16 MiB), the records, or the next batch's base offset.
     for byte in [9, 8, 62, 70] {
         for large in [false, true] {
             let mut world = World::with_directories(1, 1, FaultPlan::calm(), &BOTH);
             world.create_topic(TOPIC, 1);
             let value = if large { "v".repeat(200_000) } else { "v".to_owned() };
             for _ in 0..5 {
-                produced(&mut world, TOPIC, 0, &[&value]);
+                append(&mut world, TOPIC, 0, &[&value]);
             }
-            let from = settles(&mut world, TOPIC, 0);
-            world.damage("orders-0/00000000000000000000.log", byte);
+            let from = await_move(&mut world, TOPIC, 0);
+            world.corrupt("orders-0/00000000000000000000.log", byte);
             assert_eq!(alter(&mut world, TOPIC, 0, other(&from)), ErrorCode::NONE);
-            world.passes(1_000, |_| {});
+            world.run_ticks(1_000, |_| {});
             assert!(world.reads() < 20, "byte {byte}, large: {large}: {}", world.reads());
-            assert_eq!(produced(&mut world, TOPIC, 0, &["w"]), 5);
-            let places = places(&mut world, TOPIC, 0);
-            assert_eq!(places[0].0, from);
-            // Where little is left appends waited for the copy, and it was given up.
-            assert_eq!(places.len(), if large { 2 } else { 1 }, "{places:?}");
+            assert_eq!(append(&mut world, TOPIC, 0, &["w"]), 5);
+            let replica_dirs = replica_dirs(&mut world, TOPIC, 0);
+            assert_eq!(replica_dirs[0].0, from);
+            // With little left to copy, appends wait for the move, so it is cancelled.
+            assert_eq!(replica_dirs.len(), if large { 2 } else { 1 }, "{replica_dirs:?}");
         }
     }
 }
 
 #[test]
-fn a_full_disk_does_not_keep_a_partition_that_moves_from_being_read() {
+fn a_moving_partition_is_readable_on_a_full_disk() {
     let full_at = (0..150).step_by(5).map(Some).chain([None]);
-    for moments in full_at {
+    for ticks in full_at {
         let settings = "log.flush.interval.messages=1\n";
-        let mut world = World::with_settings(1, slow_names(300, 600), &BOTH, settings);
+        let mut world = World::with_settings(1, slow_renames(300, 600), &BOTH, settings);
         world.create_topic(TOPIC, 1);
         for value in ["a", "b"] {
-            produced(&mut world, TOPIC, 0, &[value]);
+            append(&mut world, TOPIC, 0, &[value]);
         }
-        let from = settles(&mut world, TOPIC, 0);
+        let from = await_move(&mut world, TOPIC, 0);
         let to = other(&from);
-        if moments.is_none() {
-            // The log cannot say where it begins.
+        if ticks.is_none() {
+            // The current log cannot checkpoint its start offset.
             world.set_trouble(&from, Some(Trouble::Full));
         }
         world.delete_records(TOPIC, 0, 1);
         assert_eq!(alter(&mut world, TOPIC, 0, to), ErrorCode::NONE);
-        if let Some(moments) = moments {
-            // Sooner or later it is the copy that cannot.
-            world.passes(moments, |_| {});
+        if let Some(ticks) = ticks {
+            // At some tick, the future replica cannot either.
+            world.run_ticks(ticks, |_| {});
             world.set_trouble(to, Some(Trouble::Full));
         }
-        world.passes(300, |_| {});
+        world.run_ticks(300, |_| {});
         let begins = world.now();
         let fetch = client::fetch(TOPIC, 0, 1, 0);
-        let response = world.call::<FetchRequest>(12, &fetch);
-        assert!(world.now() < begins + Duration::from_secs(5), "after {moments:?}");
+        let response = world.round_trip(12, &fetch);
+        assert!(world.now() < begins + Duration::from_secs(5), "after {ticks:?}");
         assert_eq!(client::values(&response.responses[0].partitions[0]), ["b"]);
         for directory in BOTH {
             world.set_trouble(directory, None);
         }
-        produced(&mut world, TOPIC, 0, &["z"]);
-        // It is given up where it held up appends.
+        append(&mut world, TOPIC, 0, &["z"]);
+        // A move that blocked appends was cancelled.
         assert_eq!(alter(&mut world, TOPIC, 0, to), ErrorCode::NONE);
-        let settled = (0..TRIES).any(|_| settles(&mut world, TOPIC, 0) == to);
-        assert!(settled, "after {moments:?}");
-        assert_eq!(fetched(&mut world, TOPIC, 0, 1), ["b", "z"], "after {moments:?}");
+        let settled = (0..ATTEMPTS).any(|_| await_move(&mut world, TOPIC, 0) == to);
+        assert!(settled, "after {ticks:?}");
+        assert_eq!(fetched(&mut world, TOPIC, 0, 1), ["b", "z"], "after {ticks:?}");
     }
 }
 

@@ -6,7 +6,7 @@ use protocol::client_quota_record::EntityData;
 use protocol::{ApiVersionsRequest, ClientQuotaRecord, FetchRequest, MetadataRequest};
 
 use crate::client::{self, World};
-use crate::{batch, produced};
+use crate::{append, batch};
 
 const SHARDS: u16 = 4;
 const BYTE_RATE: f64 = 20_000.0;
@@ -18,7 +18,7 @@ const SPREADS: [(usize, usize); 3] = [(1, 1), (4, SHARDS as usize), (7, 1)];
 fn node() -> World {
     let mut world = World::new(1, SHARDS, FaultPlan::calm());
     world.create_topic("orders", 1);
-    produced(&mut world, "orders", 0, &[&"x".repeat(VALUE_BYTES)]);
+    append(&mut world, "orders", 0, &[&"x".repeat(VALUE_BYTES)]);
     world
 }
 
@@ -38,7 +38,7 @@ fn connect(world: &mut World, (count, step): (usize, usize)) -> Vec<ClientSocket
     let mut all = Vec::new();
     for _ in 0..count * step {
         world.pause();
-        all.push(world.connected());
+        all.push(world.connect());
     }
     all.into_iter().step_by(step).collect()
 }
@@ -62,9 +62,12 @@ fn producers_share_their_quota_across_shards() {
         let responses = world.saturate(&sockets, 9, &request, RUN);
         assert_rate_and_fairness(&responses.iter().map(Vec::len).collect::<Vec<_>>());
         assert_eq!(responses[0][0].throttle_time_ms, 0);
-        assert!(world.call(3, &request).throttle_time_ms > 0, "a new connection is throttled too");
+        assert!(
+            world.round_trip(3, &request).throttle_time_ms > 0,
+            "a new connection is throttled too"
+        );
         set_quota(&mut world, "producer_byte_rate", None);
-        assert_eq!(world.call(9, &request).throttle_time_ms, 0);
+        assert_eq!(world.round_trip(9, &request).throttle_time_ms, 0);
     }
 }
 
@@ -80,8 +83,8 @@ fn consumers_share_their_quota_across_shards_and_followers_have_none() {
         }
         let counts = responses.iter().map(|all| all.iter().map(|it| it.responses.len()).sum());
         assert_rate_and_fairness(&counts.collect::<Vec<_>>());
-        world.call(12, &request);
-        let response = world.call(12, &FetchRequest { replica_id: 2, ..request });
+        world.round_trip(12, &request);
+        let response = world.round_trip(12, &FetchRequest { replica_id: 2, ..request });
         assert_eq!((response.throttle_time_ms, response.responses.len()), (0, 1));
     }
 }
@@ -90,12 +93,12 @@ fn consumers_share_their_quota_across_shards_and_followers_have_none() {
 fn the_request_quota_throttles_any_api_for_at_most_one_sample() {
     let mut world = node();
     set_quota(&mut world, "request_percentage", Some(1e-6));
-    assert_eq!(world.call(3, &ApiVersionsRequest::default()).throttle_time_ms, 1_000);
+    assert_eq!(world.round_trip(3, &ApiVersionsRequest::default()).throttle_time_ms, 1_000);
     let sockets = connect(&mut world, (1, 1));
     let duration = Duration::from_millis(2_500);
     let responses = world.saturate(&sockets, 12, &MetadataRequest::default(), duration);
     assert_eq!(responses[0].iter().map(|it| it.throttle_time_ms).collect::<Vec<_>>(), [1_000; 3]);
     let fetch = client::fetch("orders", 0, 0, 0);
-    assert_eq!(world.call(12, &fetch).throttle_time_ms, 1_000);
-    assert_eq!(world.call(12, &FetchRequest { replica_id: 2, ..fetch }).throttle_time_ms, 0);
+    assert_eq!(world.round_trip(12, &fetch).throttle_time_ms, 1_000);
+    assert_eq!(world.round_trip(12, &FetchRequest { replica_id: 2, ..fetch }).throttle_time_ms, 0);
 }

@@ -1,36 +1,34 @@
-//! Topics that are deleted and made again under their names: what the clients of the new one see,
-//! and what becomes of the folders of the old one.
+//! Topics that are deleted and recreated with the same name.
 
 use base::Uuid;
 use fakeworld::{Crash, Delay, FaultPlan, Trouble};
 
 use crate::client::{DIRECTORY, SECOND_DIRECTORY, THIRD_DIRECTORY, World};
-use crate::{TRIES, batch, client, fetched, produced, slow};
-use protocol::{ErrorCode, ProduceRequest};
+use crate::{ATTEMPTS, append, batch, client, fetched, slow};
+use protocol::ErrorCode;
 
-/// How the node ends.
 #[derive(Clone, Copy, Debug)]
-enum End {
+enum Shutdown {
     Stop,
     Crash,
 }
 
-const ENDS: [End; 2] = [End::Stop, End::Crash];
+const SHUTDOWNS: [Shutdown; 2] = [Shutdown::Stop, Shutdown::Crash];
 
-fn end(world: &mut World, end: End) {
-    match end {
-        End::Stop => world.stop(),
-        End::Crash => world.crash(Crash::Process),
+fn shut_down(world: &mut World, kind: Shutdown) {
+    match kind {
+        Shutdown::Stop => world.stop(),
+        Shutdown::Crash => world.crash(Crash::Process),
     }
 }
 
-/// Waits until a topic that was deleted has given back its names, and is there again: that is more
-/// round trips than a client tries, where the disk is slow.
-fn await_folders(world: &mut World, partitions: usize) {
-    for _ in 0..TRIES {
-        let deleted = folders(world, "-delete").len();
+/// Waits until the old logs are renamed and the new ones exist. On a slow disk, that outlasts a
+/// client's retries.
+fn await_recreation(world: &mut World, partitions: usize) {
+    for _ in 0..ATTEMPTS {
+        let deleted = partition_dirs(world, "-delete").len();
         let logs = (0..partitions).map(|partition| format!("/orders-{partition}"));
-        let here = logs.filter(|log| folders(world, log).len() == 1).count();
+        let here = logs.filter(|log| partition_dirs(world, log).len() == 1).count();
         if (deleted, here) == (partitions, partitions) {
             return;
         }
@@ -39,64 +37,64 @@ fn await_folders(world: &mut World, partitions: usize) {
     panic!("{:?}", world.files());
 }
 
-/// The folders that end so, whatever they hold.
-fn folders(world: &mut World, ending: &str) -> Vec<String> {
+fn partition_dirs(world: &mut World, suffix: &str) -> Vec<String> {
     let files = world.files();
-    let folders = files.iter().filter_map(|file| file.parent());
-    let mut folders: Vec<String> = folders.map(|folder| folder.display().to_string()).collect();
-    folders.dedup();
-    folders.retain(|folder| folder.ends_with(ending));
-    folders
+    let partition_dirs = files.iter().filter_map(|file| file.parent());
+    let mut partition_dirs: Vec<String> =
+        partition_dirs.map(|log_path| log_path.display().to_string()).collect();
+    partition_dirs.dedup();
+    partition_dirs.retain(|log_path| log_path.ends_with(suffix));
+    partition_dirs
 }
 
 #[test]
-fn a_topic_that_is_made_again_has_nothing_of_its_predecessor() {
-    for (seed, ends) in (0..20).flat_map(|seed| ENDS.map(|ends| (seed, ends))) {
+fn a_recreated_topic_starts_empty() {
+    for (seed, shutdown) in (0..20).flat_map(|seed| SHUTDOWNS.map(|shutdown| (seed, shutdown))) {
         let mut world = World::new(seed, 2, slow(seed));
         world.create_topic("orders", 2);
         for partition in [0, 1] {
-            produced(&mut world, "orders", partition, &["a"; 20]);
+            append(&mut world, "orders", partition, &["a"; 20]);
             world.delete_records("orders", partition, 15);
         }
         world.delete_topic("orders");
         world.create_topic("orders", 2);
-        await_folders(&mut world, 2);
+        await_recreation(&mut world, 2);
         for partition in [0, 1] {
-            assert_eq!(produced(&mut world, "orders", partition, &["b", "c"]), 0, "seed {seed}");
+            assert_eq!(append(&mut world, "orders", partition, &["b", "c"]), 0, "seed {seed}");
         }
-        end(&mut world, ends);
+        shut_down(&mut world, shutdown);
         world.start();
         for partition in [0, 1] {
             let values = fetched(&mut world, "orders", partition, 0);
-            assert_eq!(values, ["b", "c"], "seed {seed} {ends:?}");
-            assert_eq!(produced(&mut world, "orders", partition, &["d"]), 2, "seed {seed}");
+            assert_eq!(values, ["b", "c"], "seed {seed} {shutdown:?}");
+            assert_eq!(append(&mut world, "orders", partition, &["d"]), 2, "seed {seed}");
         }
     }
 }
 
 #[test]
-fn what_is_left_of_a_deleted_topic_goes_at_the_next_start() {
-    for ends in ENDS {
+fn startup_removes_logs_marked_for_deletion() {
+    for shutdown in SHUTDOWNS {
         let mut world = World::new(1, 2, FaultPlan::calm());
         world.create_topic("orders", 2);
         for partition in [0, 1] {
-            produced(&mut world, "orders", partition, &["a"]);
+            append(&mut world, "orders", partition, &["a"]);
         }
         world.delete_topic("orders");
         world.create_topic("orders", 1);
-        produced(&mut world, "orders", 0, &["b"]);
-        assert_eq!(folders(&mut world, "-delete").len(), 2);
-        end(&mut world, ends);
-        assert_eq!(folders(&mut world, "-delete").len(), 2);
+        append(&mut world, "orders", 0, &["b"]);
+        assert_eq!(partition_dirs(&mut world, "-delete").len(), 2);
+        shut_down(&mut world, shutdown);
+        assert_eq!(partition_dirs(&mut world, "-delete").len(), 2);
         world.start();
-        assert_eq!(fetched(&mut world, "orders", 0, 0), ["b"], "{ends:?}");
+        assert_eq!(fetched(&mut world, "orders", 0, 0), ["b"], "{shutdown:?}");
         world.pause();
-        assert_eq!(folders(&mut world, "-delete"), [""; 0], "{ends:?}");
+        assert_eq!(partition_dirs(&mut world, "-delete"), [""; 0], "{shutdown:?}");
     }
 }
 
 #[test]
-fn a_node_that_stops_finishes_what_it_began_to_delete() {
+fn shutdown_completes_the_renames_of_deleted_logs() {
     const BATCH_BYTES: usize = 1_000_000;
     // Each rolls the log, so that a segment is being synced.
     const BATCHES: i64 = 12;
@@ -105,74 +103,74 @@ fn a_node_that_stops_finishes_what_it_began_to_delete() {
         World::with(1, 2, FaultPlan::calm(), &[DIRECTORY], broker::Setup::CALLS_MAX, settings);
     world.create_topic("orders", 1);
     let value = "x".repeat(BATCH_BYTES);
-    produced(&mut world, "orders", 0, &[&value]);
+    append(&mut world, "orders", 0, &[&value]);
     let slow = Delay::us(20_000_000, 20_000_000);
-    // The checkpoints are on the disk long before.
-    let folder = format!("{DIRECTORY}/orders-0");
-    world.set_trouble(&folder, Some(Trouble::SlowSyncs(slow)));
+    // Only the log's syncs are slow, so the checkpoints are written first.
+    let log_path = format!("{DIRECTORY}/orders-0");
+    world.set_trouble(&log_path, Some(Trouble::SlowSyncs(slow)));
     for offset in 1..BATCHES {
-        assert_eq!(produced(&mut world, "orders", 0, &[&value]), offset);
+        assert_eq!(append(&mut world, "orders", 0, &[&value]), offset);
     }
     world.delete_topic("orders");
     world.pause();
-    assert_eq!(folders(&mut world, "/orders-0").len(), 1, "it has to wait");
+    assert_eq!(partition_dirs(&mut world, "/orders-0").len(), 1, "the rename awaits the sync");
     world.stop();
-    assert_eq!(folders(&mut world, "/orders-0"), [""; 0]);
-    assert_eq!(folders(&mut world, "-delete").len(), 1);
+    assert_eq!(partition_dirs(&mut world, "/orders-0"), [""; 0]);
+    assert_eq!(partition_dirs(&mut world, "-delete").len(), 1);
 }
 
 #[test]
-fn a_log_whose_topic_went_while_the_node_was_down_is_set_aside() {
-    for (seed, ends) in (0..10).flat_map(|seed| ENDS.map(|ends| (seed, ends))) {
-        // The new topic is there at the start, or comes later.
+fn logs_of_a_topic_deleted_during_downtime_become_strays() {
+    for (seed, shutdown) in (0..10).flat_map(|seed| SHUTDOWNS.map(|shutdown| (seed, shutdown))) {
+        // The topic is recreated before or after the restart.
         for new_id in [Some(Uuid([5; 16])), None] {
             let mut world = World::new(seed, 2, slow(seed));
             world.create_topic("orders", 3);
             world.create_topic("others", 1);
-            produced(&mut world, "others", 0, &["x"]);
+            append(&mut world, "others", 0, &["x"]);
             for partition in 0..3 {
-                produced(&mut world, "orders", partition, &["a"; 20]);
+                append(&mut world, "orders", partition, &["a"; 20]);
                 world.delete_records("orders", partition, 15);
             }
-            end(&mut world, ends);
+            shut_down(&mut world, shutdown);
             world.replace_topic("orders", new_id);
             world.start();
             assert_eq!(fetched(&mut world, "others", 0, 0), ["x"], "seed {seed}");
-            let strays = folders(&mut world, "-stray");
-            assert_eq!(strays.len(), 3, "seed {seed} {ends:?} {new_id:?}: {strays:?}");
+            let strays = partition_dirs(&mut world, "-stray");
+            assert_eq!(strays.len(), 3, "seed {seed} {shutdown:?} {new_id:?}: {strays:?}");
             if new_id.is_none() {
                 world.create_topic("orders", 3);
             }
             for partition in 0..3 {
-                assert_eq!(produced(&mut world, "orders", partition, &["b"]), 0, "seed {seed}");
+                assert_eq!(append(&mut world, "orders", partition, &["b"]), 0, "seed {seed}");
             }
-            end(&mut world, ends);
+            shut_down(&mut world, shutdown);
             world.start();
             for partition in 0..3 {
                 let values = fetched(&mut world, "orders", partition, 0);
-                assert_eq!(values, ["b"], "seed {seed} {ends:?} {new_id:?}");
+                assert_eq!(values, ["b"], "seed {seed} {shutdown:?} {new_id:?}");
             }
-            assert_eq!(folders(&mut world, "-stray"), strays);
+            assert_eq!(partition_dirs(&mut world, "-stray"), strays);
         }
     }
 }
 
-/// The topic is deleted while one of its directories is offline, and made again in the others.
+/// The topic is deleted and recreated while one of its directories is offline.
 #[test]
-fn a_directory_that_comes_back_has_nothing_to_say_of_a_topic_that_was_deleted() {
+fn old_logs_in_a_restored_directory_become_strays() {
     const PARTITIONS: i32 = 6;
     let directories: &[&str] = &[DIRECTORY, SECOND_DIRECTORY, THIRD_DIRECTORY];
-    for ends in ENDS {
+    for shutdown in SHUTDOWNS {
         let mut world = World::with_directories(1, 1, FaultPlan::calm(), directories);
         world.create_topic("orders", PARTITIONS);
         for partition in 0..PARTITIONS {
-            produced(&mut world, "orders", partition, &["a"; 3]);
+            append(&mut world, "orders", partition, &["a"; 3]);
         }
         world.set_trouble(SECOND_DIRECTORY, Some(Trouble::Broken));
         let mut offline = 0;
         for partition in 0..PARTITIONS {
             let request = client::produce("orders", partition, batch(&["x"]));
-            let response = world.call::<ProduceRequest>(9, &request);
+            let response = world.round_trip(9, &request);
             let code = response.responses[0].partition_responses[0].error_code;
             offline += usize::from(code == ErrorCode::KAFKA_STORAGE_ERROR);
         }
@@ -180,20 +178,20 @@ fn a_directory_that_comes_back_has_nothing_to_say_of_a_topic_that_was_deleted() 
         world.delete_topic("orders");
         world.create_topic("orders", PARTITIONS);
         for partition in 0..PARTITIONS {
-            assert_eq!(produced(&mut world, "orders", partition, &["b"]), 0);
+            assert_eq!(append(&mut world, "orders", partition, &["b"]), 0);
         }
-        end(&mut world, ends);
+        shut_down(&mut world, shutdown);
         world.set_trouble(SECOND_DIRECTORY, None);
         world.start();
         for partition in 0..PARTITIONS {
-            assert_eq!(fetched(&mut world, "orders", partition, 0), ["b"], "{ends:?}");
+            assert_eq!(fetched(&mut world, "orders", partition, 0), ["b"], "{shutdown:?}");
         }
-        let strays = folders(&mut world, "-stray");
+        let strays = partition_dirs(&mut world, "-stray");
         assert_eq!(strays.len(), offline, "{strays:?}");
         assert!(strays.iter().all(|stray| stray.starts_with(SECOND_DIRECTORY)), "{strays:?}");
-        for _ in 0..TRIES {
+        for _ in 0..ATTEMPTS {
             world.pause();
         }
-        assert_eq!(folders(&mut world, "-stray"), strays);
+        assert_eq!(partition_dirs(&mut world, "-stray"), strays);
     }
 }

@@ -1,6 +1,4 @@
-//! Three brokers, each in a process of its own, that keep one partition between them. Whoever leads
-//! it dies again and again; what was acknowledged is in the log of whoever leads it next, and in
-//! the end all three have the same bytes.
+//! Replication, ISR changes and failover on three simulated brokers with a fake controller.
 #![allow(clippy::disallowed_types, reason = "the test looks into the machines from outside")]
 
 mod fetching;
@@ -26,37 +24,35 @@ use intercom::{
     ListenerSetup, Message, Placement, Published, QuorumReply, QuorumRequest, Reply, Request,
 };
 use metadata::{Image, LEADER_UNCHANGED, Partition, SecurityProtocol, ids_of};
-use protocol::alter_partition_request::PartitionData as AskedPartition;
+use protocol::alter_partition_request::PartitionData as ProposedPartition;
 use protocol::alter_partition_response::{PartitionData, TopicData};
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use protocol::register_broker_record::BrokerEndpoint;
 use protocol::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerRegistrationChangeRecord, ConfigRecord,
-    DeleteRecordsRequest, ErrorCode, FetchRequest, ListOffsetsRequest, OffsetCommitRequest,
-    OffsetFetchRequest, PartitionChangeRecord, PartitionRecord, ProduceRequest,
-    RegisterBrokerRecord, TopicRecord, encode_request,
+    DeleteRecordsRequest, ErrorCode, FetchRequest, OffsetCommitRequest, OffsetFetchRequest,
+    PartitionChangeRecord, PartitionRecord, ProduceRequest, RegisterBrokerRecord, TopicRecord,
+    encode_request,
 };
 
 use crate::client;
-use crate::script::{Cluster, replay};
+use crate::fake_quorum::{Cluster, replay};
 
 const NODES: usize = 3;
 const PORT: u16 = 9092;
 const SLOTS: u32 = 16;
-/// What producers write to, and what the coordinator of groups does. Each has one partition.
+/// The data topic and the offsets topic, with one partition each.
 const TOPIC: Uuid = Uuid([7; 16]);
 const OFFSETS: Uuid = Uuid([8; 16]);
 const TOPICS: [(Uuid, &str); 2] = [(TOPIC, "t"), (OFFSETS, "__consumer_offsets")];
 const DATA: &str = "/data";
-/// How soon a node hears of what has changed in the metadata.
-const NEWS_AFTER: Duration = Duration::from_millis(5);
+const METADATA_DELAY: Duration = Duration::from_millis(5);
 const ROUNDS: u64 = 40;
 
-/// What the controller does for the partition of a topic, with the metadata that all nodes share.
 fn partition(cluster: &Cluster, topic: Uuid) -> Partition {
-    let image = cluster.lock().expect("no panic");
-    Partition::clone(image.partition(topic, PartitionIndex(0)).expect("it was made"))
+    let image = cluster.lock().expect("the image lock");
+    Partition::clone(image.partition(topic, PartitionIndex(0)).expect("the topic exists"))
 }
 
 fn change(cluster: &Cluster, topic_id: Uuid, change: impl FnOnce(&mut PartitionChangeRecord)) {
@@ -70,7 +66,7 @@ fn change(cluster: &Cluster, topic_id: Uuid, change: impl FnOnce(&mut PartitionC
     replay(cluster, record);
 }
 
-fn demand(cluster: &Cluster, isr_min: &str) {
+fn set_min_isr(cluster: &Cluster, isr_min: &str) {
     set_topic_config(cluster, "min.insync.replicas", isr_min);
 }
 
@@ -84,15 +80,15 @@ fn set_topic_config(cluster: &Cluster, name: &str, value: &str) {
 }
 
 fn is_alive(cluster: &Cluster, node: NodeId) -> bool {
-    let image = cluster.lock().expect("no panic");
+    let image = cluster.lock().expect("the image lock");
     image.broker(node).is_some_and(|broker| !broker.fenced)
 }
 
-/// A broker is gone: the others of the ISR go on, unless it was the last.
+/// Fences a broker, removes it from each ISR unless it is the last member, and elects new leaders.
 fn fence(cluster: &Cluster, node: NodeId) {
     let broker_epoch = {
-        let image = cluster.lock().expect("no panic");
-        image.broker(node).expect("it registered").epoch
+        let image = cluster.lock().expect("the image lock");
+        image.broker(node).expect("a registration").epoch
     };
     let (broker_id, fenced) = (node.0, 1);
     replay(
@@ -124,18 +120,18 @@ fn alter(cluster: &Cluster, request: &AlterPartitionRequest) -> AlterPartitionRe
     AlterPartitionResponse { topics: topics.collect(), ..Default::default() }
 }
 
-fn alter_one(cluster: &Cluster, topic: Uuid, asked: &AskedPartition) -> PartitionData {
+fn alter_one(cluster: &Cluster, topic: Uuid, proposal: &ProposedPartition) -> PartitionData {
     let before = partition(cluster, topic);
     let is_eligible = |(node, epoch): (i32, i64)| {
-        let image = cluster.lock().expect("no panic");
+        let image = cluster.lock().expect("the image lock");
         let broker = image.broker(NodeId(node));
         broker.is_some_and(|it| !it.fenced && (epoch == -1 || epoch == it.epoch))
     };
-    let members = asked.new_isr_with_epochs.iter().map(|it| (it.broker_id, it.broker_epoch));
+    let members = proposal.new_isr_with_epochs.iter().map(|it| (it.broker_id, it.broker_epoch));
     let members: Vec<(i32, i64)> = members.collect();
-    let error_code = if asked.leader_epoch != before.leader_epoch.0 {
+    let error_code = if proposal.leader_epoch != before.leader_epoch.0 {
         ErrorCode::FENCED_LEADER_EPOCH
-    } else if asked.partition_epoch != before.partition_epoch {
+    } else if proposal.partition_epoch != before.partition_epoch {
         ErrorCode::INVALID_UPDATE_VERSION
     } else if !members.iter().all(|member| is_eligible(*member)) {
         ErrorCode::INELIGIBLE_REPLICA
@@ -163,12 +159,12 @@ struct Quorum {
     published: Offset,
     /// The epoch that this process got, once it was registered.
     broker_epoch: Option<i64>,
-    is_away: Arc<AtomicBool>,
+    is_controller_down: Arc<AtomicBool>,
 }
 
 impl Quorum {
     fn publish(&mut self, now: Now, effects: &mut Effects<Message>) {
-        let image = self.cluster.lock().expect("no panic").clone();
+        let image = self.cluster.lock().expect("the image lock").clone();
         let offset = image.provenance().last_offset;
         if offset > self.published {
             self.published = offset;
@@ -186,10 +182,10 @@ impl Quorum {
             };
             effects.push(Effect::Post { to: ShardId(0), message: Message::Published(published) });
         }
-        effects.push(Effect::WakeAt(now.mono + NEWS_AFTER));
+        effects.push(Effect::WakeAt(now.mono + METADATA_DELAY));
     }
 
-    fn answer(&mut self, request: QuorumRequest) -> QuorumReply {
+    fn handle(&mut self, request: QuorumRequest) -> QuorumReply {
         match request {
             QuorumRequest::BrokerReady { endpoints, directories, .. } => {
                 let end_points = endpoints.iter().map(|endpoint| BrokerEndpoint {
@@ -198,7 +194,8 @@ impl Quorum {
                     port: endpoint.port,
                     ..Default::default()
                 });
-                let epoch = self.cluster.lock().expect("no panic").provenance().last_offset.0 + 1;
+                let epoch =
+                    self.cluster.lock().expect("the image lock").provenance().last_offset.0 + 1;
                 let record = RegisterBrokerRecord {
                     broker_id: self.node.0,
                     broker_epoch: epoch,
@@ -219,13 +216,13 @@ impl Quorum {
                 QuorumReply::BrokerReady(Ok(epoch))
             }
             QuorumRequest::AssignDirectories(_) => QuorumReply::AssignDirectories(true),
-            QuorumRequest::AlterPartition(_) if self.is_away.load(Ordering::Relaxed) => {
+            QuorumRequest::AlterPartition(_) if self.is_controller_down.load(Ordering::Relaxed) => {
                 QuorumReply::AlterPartition(AlterPartitionResponse::default())
             }
             QuorumRequest::AlterPartition(request) => {
                 QuorumReply::AlterPartition(alter(&self.cluster, &request))
             }
-            other => panic!("nobody asks for {other:?} here"),
+            other => panic!("unexpected request {other:?}"),
         }
     }
 }
@@ -237,7 +234,7 @@ impl Machine for Quorum {
         match event {
             Event::Started | Event::WakeUp => self.publish(now, effects),
             Event::Mesh { from, message: Message::Request { id, body: Request::Quorum(body) } } => {
-                let body = Reply::Quorum(Box::new(self.answer(*body)));
+                let body = Reply::Quorum(Box::new(self.handle(*body)));
                 effects.reply(from, Message::Reply { id, body });
             }
             Event::Mesh { message: Message::Settled(_), .. } => {}
@@ -249,8 +246,8 @@ impl Machine for Quorum {
 struct Brokers {
     fake: Fake<Message>,
     cluster: Cluster,
-    /// Whether the controller cannot be asked for other in-sync replicas.
-    is_away: Arc<AtomicBool>,
+    /// While set, AlterPartition has no effect.
+    is_controller_down: Arc<AtomicBool>,
     random: Random,
     /// Additional lines of every broker's properties file.
     settings: &'static str,
@@ -265,9 +262,9 @@ impl Brokers {
     /// A fault-free cluster that has committed one record, with its leader and its followers.
     fn running(settings: &'static str) -> (Self, usize, [usize; 2]) {
         let mut world = Self::with_settings(1, FaultPlan::calm(), settings);
-        world.settle();
+        world.await_full_isr();
         assert_eq!(world.produce("first"), Some(0));
-        let leader = world.leader().expect("it took a record");
+        let leader = world.leader().expect("a leader");
         (world, leader, [(leader + 1) % NODES, (leader + 2) % NODES])
     }
 
@@ -304,10 +301,16 @@ impl Brokers {
                 },
             );
         }
-        demand(&cluster, "2");
+        set_min_isr(&cluster, "2");
         let (fake, random) = (Fake::new(options), Random::new(seed));
-        let mut world =
-            Self { fake, cluster, is_away: Arc::default(), random, settings, report_interval };
+        let mut world = Self {
+            fake,
+            cluster,
+            is_controller_down: Arc::default(),
+            random,
+            settings,
+            report_interval,
+        };
         for node in 0..NODES {
             assert_eq!(world.fake.add_node(), node);
             world.fake.disk(node).install_directory(Path::new(DATA));
@@ -317,7 +320,7 @@ impl Brokers {
     }
 
     fn start(&mut self, node: usize) {
-        let id = NodeId(i32::try_from(node).expect("few") + 1);
+        let id = NodeId(id_of(node));
         let random = Random::new(self.random.next_u64());
         let report_interval = self.report_interval;
         let shard = Shard::new(
@@ -328,9 +331,10 @@ impl Brokers {
         let mut placement = Placement::new(1);
         TOPICS.iter().for_each(|(topic, _)| placement.place(*topic, 1));
         let cluster = Arc::clone(&self.cluster);
-        let is_away = Arc::clone(&self.is_away);
+        let is_controller_down = Arc::clone(&self.is_controller_down);
         let (published, broker_epoch) = (Offset(-1), None);
-        let quorum = Quorum { node: id, cluster, placement, published, broker_epoch, is_away };
+        let quorum =
+            Quorum { node: id, cluster, placement, published, broker_epoch, is_controller_down };
         let seats = vec![
             Seat { core: 0, machine: Box::new(shard) as Box<_> },
             Seat { core: 1, machine: Box::new(quorum) },
@@ -338,19 +342,18 @@ impl Brokers {
         self.fake.start(node, seats);
     }
 
-    /// A process is killed, or a machine loses power, and with it the end of its log.
+    /// Kills the process or the machine, at random, and fences the broker.
     fn crash(&mut self, node: usize) {
-        self.end(node);
-        fence(&self.cluster, NodeId(i32::try_from(node).expect("few") + 1));
+        self.crash_unfenced(node);
+        fence(&self.cluster, NodeId(id_of(node)));
     }
 
-    /// The same, and nobody has noticed it yet.
-    fn end(&mut self, node: usize) {
+    fn crash_unfenced(&mut self, node: usize) {
         let crash = if self.random.chance(50) { Crash::Process } else { Crash::Machine };
-        self.end_by(node, crash);
+        self.crash_with(node, crash);
     }
 
-    fn end_by(&mut self, node: usize, crash: Crash) {
+    fn crash_with(&mut self, node: usize, crash: Crash) {
         self.fake.crash(node, crash);
         let until = self.fake.now() + Duration::from_secs(1);
         while let Some(event) = self.fake.next_event(until) {
@@ -359,11 +362,11 @@ impl Brokers {
                 return;
             }
         }
-        panic!("{node} does not end");
+        panic!("{node} did not exit");
     }
 
-    fn pause(&mut self, how_long: Duration) {
-        let until = self.fake.now() + how_long;
+    fn pause(&mut self, duration: Duration) {
+        let until = self.fake.now() + duration;
         self.fake.wake_at(until, 0);
         while let Some(event) = self.fake.next_event(until) {
             if matches!(event, WorldEvent::Timer(_)) {
@@ -381,8 +384,8 @@ impl Brokers {
         leader.filter(|leader| self.fake.is_running(*leader))
     }
 
-    /// Asks a node; nothing where the connection breaks, or there is no answer for long.
-    fn call<R: protocol::Request>(
+    /// `None` after a disconnect or a timeout.
+    fn round_trip<R: protocol::Request>(
         &mut self,
         node: usize,
         version: i16,
@@ -394,7 +397,7 @@ impl Brokers {
         while let Some(event) = self.fake.next_event(until) {
             match event {
                 WorldEvent::Connected(connected) if connected == socket => {
-                    let frame = encode_request(7, None, version, request).expect("it is carried");
+                    let frame = encode_request(7, None, version, request).expect("a valid message");
                     self.fake.send(socket, frame.into_bytes());
                 }
                 WorldEvent::Received(from, bytes) if from == socket => {
@@ -405,7 +408,7 @@ impl Brokers {
                     }
                 }
                 WorldEvent::Closed(closed, _) if closed == socket => return None,
-                WorldEvent::Exited(node, exit) => panic!("{node} ends: {exit:?}"),
+                WorldEvent::Exited(node, exit) => panic!("{node} exited: {exit:?}"),
                 _ => {}
             }
         }
@@ -413,11 +416,11 @@ impl Brokers {
         None
     }
 
-    /// What the leader answers to a record, if it does.
+    /// The leader's error code and base offset, if it responds.
     fn try_produce(&mut self, value: &str) -> Option<(ErrorCode, i64)> {
         let leader = self.leader()?;
         let request = client::produce("t", 0, crate::batch(&[value]));
-        let response = self.call::<ProduceRequest>(leader, 9, &request)?;
+        let response = self.round_trip(leader, 9, &request)?;
         let partition = &response.responses[0].partition_responses[0];
         Some((partition.error_code, partition.base_offset))
     }
@@ -428,35 +431,45 @@ impl Brokers {
         (error == ErrorCode::NONE).then_some(offset)
     }
 
+    fn produce_with_retries(&mut self, value: &str) {
+        while self.produce(value).is_none() {
+            self.pause(Duration::from_millis(50));
+        }
+    }
+
     /// Waits until all are in sync, and returns what a consumer reads.
-    fn settle(&mut self) -> Vec<String> {
+    fn await_full_isr(&mut self) -> Vec<String> {
         for _ in 0..300 {
-            let is_whole = |(topic, _)| partition(&self.cluster, topic).isr.len() == NODES;
+            let is_full = |(topic, _)| partition(&self.cluster, topic).isr.len() == NODES;
             let request = client::fetch("t", 0, 0, 0);
-            if TOPICS.into_iter().all(is_whole)
+            if TOPICS.into_iter().all(is_full)
                 && let Some(leader) = self.leader()
-                && let Some(response) = self.call::<FetchRequest>(leader, 12, &request)
+                && let Some(response) = self.round_trip(leader, 12, &request)
             {
                 return client::values(&response.responses[0].partitions[0]);
             }
             self.pause(Duration::from_millis(200));
         }
         let trace: Vec<&str> = self.fake.trace().lines().collect();
-        panic!("not all get in sync: {:?}\n{}", partition(&self.cluster, TOPIC), trace.join("\n"));
+        panic!(
+            "the ISR stayed incomplete: {:?}\n{}",
+            partition(&self.cluster, TOPIC),
+            trace.join("\n")
+        );
     }
 
     fn log_of(&mut self, node: usize) -> Vec<u8> {
         let disk = self.fake.disk(node);
         let files =
             disk.files().into_iter().filter(|file| file.extension().is_some_and(|it| it == "log"));
-        // What was deleted stays for a while.
+        // Skips the logs that await deletion.
         let files: Vec<_> = files.filter(|file| file.starts_with("/data/t-0")).collect();
-        files.iter().flat_map(|file| disk.peek(file).expect("it was listed").to_vec()).collect()
+        files.iter().flat_map(|file| disk.peek(file).expect("a listed file").to_vec()).collect()
     }
 }
 
 fn id_of(node: usize) -> i32 {
-    i32::try_from(node).expect("few") + 1
+    i32::try_from(node).expect("a node id") + 1
 }
 
 fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
@@ -495,7 +508,7 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
 }
 
 #[test]
-fn what_was_acknowledged_outlives_its_leaders() {
+fn acknowledged_records_survive_leader_crashes() {
     for seed in 0..15 {
         let mut world = Brokers::new(seed, FaultPlan::rough(&mut Random::new(seed)));
         let mut acknowledged = SortedMap::new();
@@ -526,7 +539,7 @@ fn what_was_acknowledged_outlives_its_leaders() {
         if let Some(node) = down {
             world.start(node);
         }
-        let values = world.settle();
+        let values = world.await_full_isr();
         assert!(acknowledged.len() > 10, "seed {seed}: {acknowledged:?}");
         for (offset, value) in &acknowledged {
             let at = usize::try_from(*offset).expect("positive");
@@ -540,11 +553,11 @@ fn what_was_acknowledged_outlives_its_leaders() {
     }
 }
 
-/// Nothing else happens at the followers that would have them write what they have fetched.
+/// No other event at the followers would trigger the write.
 #[test]
-fn what_a_quiet_follower_fetches_is_written_at_once() {
+fn an_idle_follower_appends_without_delay() {
     let mut world = Brokers::new(1, FaultPlan::calm());
-    world.settle();
+    world.await_full_isr();
     for value in ["a", "b", "c"] {
         world.pause(Duration::from_millis(130));
         let before = world.fake.now();
@@ -555,20 +568,18 @@ fn what_a_quiet_follower_fetches_is_written_at_once() {
 }
 
 #[test]
-fn a_record_that_too_few_have_is_not_acknowledged() {
+fn acks_all_requires_min_isr() {
     let mut world = Brokers::new(1, FaultPlan::calm());
-    while world.produce("first").is_none() {
-        world.pause(Duration::from_millis(50));
-    }
-    let leader = world.leader().expect("it took a record");
+    world.produce_with_retries("first");
+    let leader = world.leader().expect("a leader");
     let followers: Vec<usize> = (0..NODES).filter(|node| *node != leader).collect();
     for node in &followers {
-        world.end(*node);
+        world.crash_unfenced(*node);
     }
     let late = world.try_produce("late").map(|(error, _)| error);
     assert_eq!(late, Some(ErrorCode::REQUEST_TIMED_OUT));
     for node in &followers {
-        fence(&world.cluster, NodeId(i32::try_from(*node).expect("few") + 1));
+        fence(&world.cluster, NodeId(id_of(*node)));
     }
     world.pause(Duration::from_millis(50));
     let refused = world.try_produce("refused").map(|(error, _)| error);
@@ -576,49 +587,44 @@ fn a_record_that_too_few_have_is_not_acknowledged() {
     for node in followers {
         world.start(node);
     }
-    assert_eq!(world.settle(), ["first", "late"]);
+    assert_eq!(world.await_full_isr(), ["first", "late"]);
 }
 
-/// Who has left the ISR may lead next, since its topic demands more: what it lacks is not
-/// acknowledged, though the metadata bring both at once.
+/// One image shrinks the ISR and raises min.insync.replicas. The removed replica is then eligible
+/// to lead, so the high watermark must not pass its log end.
 #[test]
-fn an_isr_that_has_shrunk_is_judged_by_what_its_topic_demands_since() {
+fn an_isr_shrink_uses_the_min_isr_of_the_same_image() {
     let mut world = Brokers::new(1, FaultPlan::calm());
-    while world.produce("first").is_none() {
-        world.pause(Duration::from_millis(50));
-    }
-    let leader = world.leader().expect("it took a record");
+    world.produce_with_retries("first");
+    let leader = world.leader().expect("a leader");
     let behind = (leader + 1) % NODES;
-    world.is_away.store(true, Ordering::Relaxed);
-    world.end(behind);
+    world.is_controller_down.store(true, Ordering::Relaxed);
+    world.crash_unfenced(behind);
     assert_eq!(world.try_produce("late").map(|it| it.0), Some(ErrorCode::REQUEST_TIMED_OUT));
-    // It does not count any more as one that may join again at any time.
+    // Waits until the follower no longer counts as caught up.
     world.pause(Duration::from_secs(3));
-    demand(&world.cluster, "3");
+    set_min_isr(&world.cluster, "3");
     let mut isr = ids_of(&partition(&world.cluster, TOPIC).isr);
     isr.retain(|id| usize::try_from(*id - 1).ok() != Some(behind));
     change(&world.cluster, TOPIC, |record| record.isr = Some(isr));
     world.pause(Duration::from_millis(50));
-    let response = world.call::<FetchRequest>(leader, 12, &client::fetch("t", 0, 0, 0));
+    let response = world.round_trip(leader, 12, &client::fetch("t", 0, 0, 0));
     let response = response.expect("the leader is there");
     assert_eq!(client::values(&response.responses[0].partitions[0]), ["first"]);
-    world.is_away.store(false, Ordering::Relaxed);
+    world.is_controller_down.store(false, Ordering::Relaxed);
     world.start(behind);
-    assert_eq!(world.settle(), ["first", "late"]);
+    assert_eq!(world.await_full_isr(), ["first", "late"]);
 }
 
-/// It asks again after `replica.fetch.backoff.ms`, and not as often as the leader can answer.
 #[test]
-fn a_follower_without_space_is_patient() {
+fn a_follower_with_a_full_disk_backs_off() {
     // The produce request waits for a second, in which five backoffs fit.
     let mut world = Brokers::with_settings(1, FaultPlan::calm(), "replica.fetch.backoff.ms=200\n");
-    while world.produce("first").is_none() {
-        world.pause(Duration::from_millis(50));
-    }
-    let leader = world.leader().expect("it took a record");
+    world.produce_with_retries("first");
+    let leader = world.leader().expect("a leader");
     let follower = (leader + 1) % NODES;
     // Otherwise it leaves the ISR and stops fetching.
-    world.is_away.store(true, Ordering::Relaxed);
+    world.is_controller_down.store(true, Ordering::Relaxed);
     world.fake.disk(follower).set_capacity_bytes(1);
     assert_eq!(world.try_produce("late").map(|it| it.0), Some(ErrorCode::REQUEST_TIMED_OUT));
     let written = format!("n{follower}.0 > write");
@@ -628,64 +634,58 @@ fn a_follower_without_space_is_patient() {
 }
 
 #[test]
-fn a_follower_that_stands_still_leaves_the_isr_and_returns() {
+fn an_isolated_follower_leaves_and_rejoins_the_isr() {
     let mut world = Brokers::new(2, FaultPlan::calm());
-    while world.produce("first").is_none() {
-        world.pause(Duration::from_millis(50));
-    }
-    let leader = world.leader().expect("it took a record");
+    world.produce_with_retries("first");
+    let leader = world.leader().expect("a leader");
     world.fake.cut((leader + 1) % NODES, Duration::from_secs(8));
     assert_eq!(world.try_produce("late").map(|it| it.0), Some(ErrorCode::REQUEST_TIMED_OUT));
     world.pause(Duration::from_secs(3));
     assert_eq!(partition(&world.cluster, TOPIC).isr.len(), 2);
     assert_eq!(world.produce("without it"), Some(2));
-    assert_eq!(world.settle(), ["first", "late", "without it"]);
+    assert_eq!(world.await_full_isr(), ["first", "late", "without it"]);
 }
 
 #[test]
-fn a_change_that_the_controller_has_not_heard_of_is_proposed_again_soon() {
+fn a_lost_alter_partition_is_retried_promptly() {
     let mut world = Brokers::new(2, FaultPlan::calm());
-    while world.produce("first").is_none() {
-        world.pause(Duration::from_millis(50));
-    }
-    let leader = world.leader().expect("it took a record");
-    world.is_away.store(true, Ordering::Relaxed);
+    world.produce_with_retries("first");
+    let leader = world.leader().expect("a leader");
+    world.is_controller_down.store(true, Ordering::Relaxed);
     world.fake.cut((leader + 1) % NODES, Duration::from_secs(60));
     assert_eq!(world.try_produce("late").map(|it| it.0), Some(ErrorCode::REQUEST_TIMED_OUT));
     world.pause(Duration::from_millis(3_500));
     assert_eq!(partition(&world.cluster, TOPIC).isr.len(), 3);
-    world.is_away.store(false, Ordering::Relaxed);
+    world.is_controller_down.store(false, Ordering::Relaxed);
     world.pause(Duration::from_millis(60));
     assert_eq!(partition(&world.cluster, TOPIC).isr.len(), 2);
 }
 
 #[test]
-fn what_is_deleted_is_gone_for_every_later_leader() {
+fn delete_records_survives_failover() {
     let mut world = Brokers::new(3, FaultPlan::calm());
     for value in ["first", "second"] {
-        while world.produce(value).is_none() {
-            world.pause(Duration::from_millis(50));
-        }
+        world.produce_with_retries(value);
     }
-    let leader = world.leader().expect("it took records");
+    let leader = world.leader().expect("a leader");
     let request = client::delete_records("t", 0, 1);
-    let response = world.call::<DeleteRecordsRequest>(leader, 2, &request).expect("an answer");
+    let response = world.round_trip(leader, 2, &request).expect("a response");
     assert_eq!(response.topics[0].partitions[0].low_watermark, 1);
     world.crash(leader);
     world.pause(Duration::from_millis(50));
     let leader = world.leader().expect("another one is in sync");
     let request = client::list_offsets("t", 0, -2);
-    let response = world.call::<ListOffsetsRequest>(leader, 6, &request).expect("an answer");
+    let response = world.round_trip(leader, 6, &request).expect("a response");
     assert_eq!(response.topics[0].partitions[0].offset, 1);
 }
 
 #[test]
-fn a_new_replica_begins_with_a_batch_of_which_some_records_are_deleted() {
+fn a_new_replica_accepts_a_log_start_inside_a_batch() {
     let mut world = Brokers::new(4, FaultPlan::calm());
     let request = client::produce("t", 0, crate::batch(&["a", "b", "c"]));
     let leader = loop {
         if let Some(leader) = world.leader()
-            && let Some(response) = world.call::<ProduceRequest>(leader, 9, &request)
+            && let Some(response) = world.round_trip(leader, 9, &request)
             && response.responses[0].partition_responses[0].error_code == ErrorCode::NONE
         {
             break leader;
@@ -694,7 +694,7 @@ fn a_new_replica_begins_with_a_batch_of_which_some_records_are_deleted() {
     };
     let others: Vec<usize> = (0..NODES).filter(|node| *node != leader).collect();
     let assign = |world: &Brokers, replicas: &[usize]| {
-        let id = |node: &usize| i32::try_from(*node).expect("few") + 1;
+        let id = |node: &usize| id_of(*node);
         change(&world.cluster, TOPIC, |record| {
             record.isr = Some(vec![id(&leader), id(&others[0])]);
             record.replicas = Some(replicas.iter().map(id).collect());
@@ -702,23 +702,23 @@ fn a_new_replica_begins_with_a_batch_of_which_some_records_are_deleted() {
     };
     assign(&world, &[leader, others[0]]);
     let request = client::delete_records("t", 0, 1);
-    let response = world.call::<DeleteRecordsRequest>(leader, 2, &request).expect("an answer");
+    let response = world.round_trip(leader, 2, &request).expect("a response");
     assert_eq!(response.topics[0].partitions[0].low_watermark, 1);
     assign(&world, &[leader, others[0], others[1]]);
-    world.settle();
+    world.await_full_isr();
     let expected = world.log_of(leader);
     assert!(!expected.is_empty() && world.log_of(others[1]) == expected);
-    let id = i32::try_from(others[1]).expect("few") + 1;
+    let id = id_of(others[1]);
     change(&world.cluster, TOPIC, |record| record.leader = id);
     assert_eq!(world.offset_at(others[1], 6, -2), (ErrorCode::NONE, 1));
 }
 
 impl Brokers {
-    /// What a node answers to a search for an offset, once it leads.
+    /// The result of ListOffsets, once the node leads.
     fn offset_at(&mut self, node: usize, version: i16, timestamp: i64) -> (ErrorCode, i64) {
         let request = client::list_offsets("t", 0, timestamp);
         for _ in 0..200 {
-            let response = self.call::<ListOffsetsRequest>(node, version, &request);
+            let response = self.round_trip(node, version, &request);
             let found = response.map(|response| response.topics[0].partitions[0].clone());
             let leads = |code| {
                 code != ErrorCode::NOT_LEADER_OR_FOLLOWER
@@ -734,16 +734,14 @@ impl Brokers {
 }
 
 #[test]
-fn the_end_that_clients_are_told_does_not_go_back() {
+fn the_latest_offset_is_monotonic_across_restarts() {
     let mut world = Brokers::new(5, FaultPlan::calm());
-    while world.produce("first").is_none() {
-        world.pause(Duration::from_millis(50));
-    }
+    world.produce_with_retries("first");
     for node in 0..NODES {
-        world.end_by(node, Crash::Process);
-        fence(&world.cluster, NodeId(i32::try_from(node).expect("few") + 1));
+        world.crash_with(node, Crash::Process);
+        fence(&world.cluster, NodeId(id_of(node)));
     }
-    // It has the record, and alone it cannot tell that it was acknowledged.
+    // The node has the record, but cannot know alone that it was committed.
     let last = NODES - 1;
     world.start(last);
     for timestamp in [-1, -3, 5_000] {
@@ -755,17 +753,15 @@ fn the_end_that_clients_are_told_does_not_go_back() {
     for node in 0..last {
         world.start(node);
     }
-    world.settle();
+    world.await_full_isr();
     assert_eq!(world.offset_at(last, 7, -1), (ErrorCode::NONE, 1));
 }
 
 #[test]
-fn a_replica_that_is_given_up_goes_and_comes_back_anew() {
+fn a_removed_replica_catches_up_when_it_is_added_again() {
     for seed in 0..10 {
         let mut world = Brokers::new(seed, crate::slow(seed));
-        while world.produce("first").is_none() {
-            world.pause(Duration::from_millis(50));
-        }
+        world.produce_with_retries("first");
         let leader = partition(&world.cluster, TOPIC).leader;
         let others: Vec<i32> = (1..4).filter(|node| *node != leader.0).collect();
         let assign = |world: &Brokers, replicas: Vec<i32>| {
@@ -779,7 +775,7 @@ fn a_replica_that_is_given_up_goes_and_comes_back_anew() {
         while world.produce("second").is_none() {}
         let gone = usize::try_from(others[1] - 1).expect("positive");
         assign(&world, vec![leader.0, others[0], others[1]]);
-        let values = world.settle();
+        let values = world.await_full_isr();
         assert!(values.len() > 1, "seed {seed}: {values:?}");
         let expected = world.log_of(usize::try_from(leader.0 - 1).expect("positive"));
         assert!(world.log_of(gone) == expected, "seed {seed}");
@@ -799,12 +795,12 @@ impl Brokers {
         let topic = OffsetCommitRequestTopic { name, partitions, ..Default::default() };
         let (group_id, topics) = ("g".into(), vec![topic]);
         let request = OffsetCommitRequest { group_id, topics, ..Default::default() };
-        let response = self.call::<OffsetCommitRequest>(leader, 8, &request);
+        let response = self.round_trip(leader, 8, &request);
         let error = response.map(|response| response.topics[0].partitions[0].error_code);
         error == Some(ErrorCode::NONE)
     }
 
-    /// What the group has committed, as its coordinator says once there is one.
+    /// The group's committed offset, once a coordinator has loaded.
     fn committed(&mut self) -> i64 {
         let topic = OffsetFetchRequestTopics {
             name: "t".into(),
@@ -816,7 +812,7 @@ impl Brokers {
         let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
         for _ in 0..200 {
             if let Some(leader) = self.leader_of(OFFSETS)
-                && let Some(response) = self.call::<OffsetFetchRequest>(leader, 8, &request)
+                && let Some(response) = self.round_trip::<OffsetFetchRequest>(leader, 8, &request)
                 && response.groups[0].error_code == ErrorCode::NONE
             {
                 return response.groups[0].topics[0].partitions[0].committed_offset;
@@ -828,7 +824,7 @@ impl Brokers {
 }
 
 #[test]
-fn the_next_coordinator_knows_what_was_committed() {
+fn committed_offsets_survive_coordinator_failover() {
     for seed in 0..10 {
         let mut world = Brokers::new(seed, crate::slow(seed));
         let mut committed = -1;
@@ -838,8 +834,8 @@ fn the_next_coordinator_knows_what_was_committed() {
                     committed = offset;
                 }
             }
-            world.settle();
-            let leader = world.leader_of(OFFSETS).expect("somebody is in sync");
+            world.await_full_isr();
+            let leader = world.leader_of(OFFSETS).expect("a coordinator");
             world.crash(leader);
             let found = world.committed();
             assert!(found >= committed, "seed {seed}: {found} after {committed}");

@@ -21,24 +21,23 @@ impl Consumer {
     fn start(seed: u64) -> (World, Self) {
         let mut world = World::new(seed, 4, FaultPlan::calm());
         world.create_topic("t", PARTITIONS);
-        let all =
-            (0..PARTITIONS).map(|index| (index, produced(&mut world, "t", index, &["a"]) + 1));
+        let all = (0..PARTITIONS).map(|index| (index, append(&mut world, "t", index, &["a"]) + 1));
         let (all, mut consumer) = (all.collect::<Vec<_>>(), Self { id: 0, epoch: 0 });
-        consumer.id = consumer.call(&mut world, client::fetch_all("t", &all, 0)).session_id;
-        assert_eq!(consumer.call(&mut world, poll(1)).responses, []);
+        consumer.id = consumer.round_trip(&mut world, client::fetch_all("t", &all, 0)).session_id;
+        assert_eq!(consumer.round_trip(&mut world, poll(1)).responses, []);
         (world, consumer)
     }
 
-    fn begin(&mut self, world: &mut World, request: FetchRequest) -> client::Begun {
+    fn send(&mut self, world: &mut World, request: FetchRequest) -> client::InFlight {
         world.pause();
         let request = FetchRequest { session_id: self.id, session_epoch: self.epoch, ..request };
         self.epoch += 1;
-        world.begin(12, &request)
+        world.send(12, &request)
     }
 
-    fn call(&mut self, world: &mut World, request: FetchRequest) -> FetchResponse {
-        let begun = self.begin(world, request);
-        let response = world.end::<FetchRequest>(12, begun);
+    fn round_trip(&mut self, world: &mut World, request: FetchRequest) -> FetchResponse {
+        let in_flight = self.send(world, request);
+        let response = world.finish::<FetchRequest>(12, in_flight);
         assert_eq!(response.error_code, ErrorCode::NONE);
         response
     }
@@ -51,7 +50,7 @@ fn poll(max_wait_ms: i32) -> FetchRequest {
 /// Leaves a connection open, so that the following ones go to another shard.
 fn occupy_next_shard(world: &mut World) {
     world.pause();
-    world.connected();
+    world.connect();
     world.pause();
 }
 
@@ -71,7 +70,7 @@ fn an_incremental_response_is_a_full_one_without_the_unchanged_partitions() {
             let index = random.below(PARTITIONS as u64) as i32;
             let (end, mut request) = (&mut ends[index as usize], poll(0));
             match random.below(10) {
-                0..=2 => *end = produced(&mut world, "t", index, &["b"]) + 1,
+                0..=2 => *end = append(&mut world, "t", index, &["b"]) + 1,
                 3 => world.delete_records("t", index, *end),
                 4 if offsets.len() > 1 => {
                     (_, _) = (offsets.remove(&index), known.remove(&index));
@@ -88,9 +87,9 @@ fn an_incremental_response_is_a_full_one_without_the_unchanged_partitions() {
             }
             request.max_wait_ms = [0, 10, 10][random.below(3) as usize];
             request.min_bytes = [1, 1, 10_000][random.below(3) as usize];
-            let found = rows(consumer.call(&mut world, request));
+            let found = rows(consumer.round_trip(&mut world, request));
             let all: Vec<_> = offsets.clone().into_iter().collect();
-            let mut expected = rows(world.call(12, &client::fetch_all("t", &all, 0)));
+            let mut expected = rows(world.round_trip(12, &client::fetch_all("t", &all, 0)));
             expected.retain(|index, row| {
                 let now = (row.high_watermark, row.log_start_offset);
                 let has_changed = known.insert(*index, now) != Some(now);
@@ -106,17 +105,17 @@ fn only_the_owner_of_a_changed_partition_is_involved() {
     let (mut world, mut consumer) = Consumer::start(1);
     let (before, start) = (world.sent("Session"), world.now());
     for index in 0..PARTITIONS {
-        let waiting = consumer.begin(&mut world, poll(LONG_POLL_MS));
+        let waiting = consumer.send(&mut world, poll(LONG_POLL_MS));
         world.pause();
-        produced(&mut world, "t", index, &["b"]);
-        assert_eq!(client::values(&rows(world.end::<FetchRequest>(12, waiting))[&index]), ["b"]);
-        assert_eq!(consumer.call(&mut world, client::fetch("t", index, 2, 10)).responses, []);
+        append(&mut world, "t", index, &["b"]);
+        assert_eq!(client::values(&rows(world.finish::<FetchRequest>(12, waiting))[&index]), ["b"]);
+        assert_eq!(consumer.round_trip(&mut world, client::fetch("t", index, 2, 10)).responses, []);
     }
     assert!(world.now().since(start) < Duration::from_secs(10));
     // Six partitions are on other shards. Each costs an update, then a request and its reply.
     assert_eq!((world.sent("SessionUpdate"), world.sent("Session") - before), (6, 12));
     consumer.epoch = -1;
-    consumer.call(&mut world, poll(0));
+    consumer.round_trip(&mut world, poll(0));
     assert_eq!(world.sent("CloseSession"), 3);
 }
 
@@ -124,11 +123,11 @@ fn only_the_owner_of_a_changed_partition_is_involved() {
 fn a_session_waits_for_the_minimum_bytes_of_all_owners() {
     let (mut world, mut consumer) = Consumer::start(2);
     let (min_bytes, start) = (4 * batch(&["b"]).len() as i32, world.now());
-    let waiting = consumer.begin(&mut world, FetchRequest { min_bytes, ..poll(LONG_POLL_MS) });
+    let waiting = consumer.send(&mut world, FetchRequest { min_bytes, ..poll(LONG_POLL_MS) });
     for index in [0, 1, 1, 0] {
-        produced(&mut world, "t", index, &["b"]);
+        append(&mut world, "t", index, &["b"]);
     }
-    let found = rows(world.end::<FetchRequest>(12, waiting));
+    let found = rows(world.finish::<FetchRequest>(12, waiting));
     assert_eq!(found.values().flat_map(client::values).count(), 4);
     assert!(world.now().since(start) < Duration::from_secs(10));
 }
@@ -137,10 +136,11 @@ fn a_session_waits_for_the_minimum_bytes_of_all_owners() {
 fn partitions_that_exceed_the_byte_limit_take_turns() {
     let (mut world, mut consumer) = Consumer::start(3);
     for index in 0..PARTITIONS {
-        produced(&mut world, "t", index, &["b"]);
+        append(&mut world, "t", index, &["b"]);
     }
     for turn in 0..2 * PARTITIONS {
-        let mut found = rows(consumer.call(&mut world, FetchRequest { max_bytes: 1, ..poll(10) }));
+        let mut found =
+            rows(consumer.round_trip(&mut world, FetchRequest { max_bytes: 1, ..poll(10) }));
         found.retain(|_, row| client::bytes(row) > 0);
         assert_eq!(found.into_keys().collect::<Vec<_>>(), [turn % PARTITIONS]);
     }
@@ -152,14 +152,14 @@ fn a_session_follows_a_topic_name_through_deletion_and_recreation() {
     world.delete_topic("t");
     for _ in 0..2 {
         let errors =
-            rows(consumer.call(&mut world, poll(10))).into_values().map(|it| it.error_code);
+            rows(consumer.round_trip(&mut world, poll(10))).into_values().map(|it| it.error_code);
         assert!(errors.eq([ErrorCode::UNKNOWN_TOPIC_OR_PARTITION; PARTITIONS as usize]));
     }
     world.create_topic("t", PARTITIONS);
     for value in ["c", "d"] {
-        produced(&mut world, "t", 5, &[value]);
+        append(&mut world, "t", 5, &[value]);
     }
-    assert_eq!(client::values(&rows(consumer.call(&mut world, poll(10)))[&5]), ["d"]);
+    assert_eq!(client::values(&rows(consumer.round_trip(&mut world, poll(10)))[&5]), ["d"]);
 }
 
 #[test]
@@ -170,10 +170,10 @@ fn only_the_session_of_a_follower_ends_with_its_connection() {
     {
         let mut consumer = Consumer { id: 0, epoch: 0 };
         let request = FetchRequest { replica_id, ..client::fetch("t", 0, 1, 0) };
-        consumer.id = consumer.call(&mut world, request.clone()).session_id;
+        consumer.id = consumer.round_trip(&mut world, request.clone()).session_id;
         assert_ne!(consumer.id, 0);
-        let begun = consumer.begin(&mut world, request);
-        assert_eq!(world.end::<FetchRequest>(12, begun).error_code, expected);
+        let in_flight = consumer.send(&mut world, request);
+        assert_eq!(world.finish::<FetchRequest>(12, in_flight).error_code, expected);
     }
 }
 
@@ -182,12 +182,12 @@ fn a_waiting_request_fails_once_another_has_continued_its_session() {
     let mut world = World::new(6, 1, FaultPlan::calm());
     world.create_topic("t", 1);
     let mut consumer = Consumer { id: 0, epoch: 0 };
-    consumer.id = consumer.call(&mut world, client::fetch("t", 0, 0, 0)).session_id;
-    let [old, new] = [1_000, LONG_POLL_MS].map(|ms| consumer.begin(&mut world, poll(ms)));
-    let error = world.end::<FetchRequest>(12, old).error_code;
+    consumer.id = consumer.round_trip(&mut world, client::fetch("t", 0, 0, 0)).session_id;
+    let [old, new] = [1_000, LONG_POLL_MS].map(|ms| consumer.send(&mut world, poll(ms)));
+    let error = world.finish::<FetchRequest>(12, old).error_code;
     assert_eq!(error, ErrorCode::INVALID_FETCH_SESSION_EPOCH);
-    produced(&mut world, "t", 0, &["a"]);
-    assert_eq!(client::values(&rows(world.end::<FetchRequest>(12, new))[&0]), ["a"]);
+    append(&mut world, "t", 0, &["a"]);
+    assert_eq!(client::values(&rows(world.finish::<FetchRequest>(12, new))[&0]), ["a"]);
 }
 
 #[test]
@@ -196,13 +196,13 @@ fn a_session_continues_on_the_connections_of_other_shards() {
     for index in 0..4 {
         occupy_next_shard(&mut world);
         let stale = FetchRequest { session_id: consumer.id, session_epoch: 99, ..poll(0) };
-        assert_eq!(world.call(12, &stale).error_code, ErrorCode::INVALID_FETCH_SESSION_EPOCH);
-        assert_eq!(consumer.call(&mut world, poll(0)).responses, []);
-        let waiting = consumer.begin(&mut world, poll(LONG_POLL_MS));
-        produced(&mut world, "t", index, &["b"]);
-        let found = rows(world.end::<FetchRequest>(12, waiting));
+        assert_eq!(world.round_trip(12, &stale).error_code, ErrorCode::INVALID_FETCH_SESSION_EPOCH);
+        assert_eq!(consumer.round_trip(&mut world, poll(0)).responses, []);
+        let waiting = consumer.send(&mut world, poll(LONG_POLL_MS));
+        append(&mut world, "t", index, &["b"]);
+        let found = rows(world.finish::<FetchRequest>(12, waiting));
         assert_eq!((found.len(), client::values(&found[&index])), (1, vec!["b".to_owned()]));
-        assert_eq!(consumer.call(&mut world, client::fetch("t", index, 2, 0)).responses, []);
+        assert_eq!(consumer.round_trip(&mut world, client::fetch("t", index, 2, 0)).responses, []);
     }
     assert!(world.sent("TakeSession") >= 4 * 2 * 3, "the session has not moved four times");
 }
@@ -211,10 +211,10 @@ fn a_session_continues_on_the_connections_of_other_shards() {
 fn a_session_is_ended_from_the_connection_of_another_shard() {
     let (mut world, mut consumer) = Consumer::start(8);
     occupy_next_shard(&mut world);
-    world.call(12, &FetchRequest { session_id: consumer.id, ..poll(0) });
+    world.round_trip(12, &FetchRequest { session_id: consumer.id, ..poll(0) });
     assert_eq!(world.sent("EndSession"), 3);
-    let begun = consumer.begin(&mut world, poll(0));
-    let error = world.end::<FetchRequest>(12, begun).error_code;
+    let in_flight = consumer.send(&mut world, poll(0));
+    let error = world.finish::<FetchRequest>(12, in_flight).error_code;
     assert_eq!(error, ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
 }
 
@@ -228,10 +228,10 @@ fn only_the_first_batch_of_a_response_exceeds_the_limit_of_its_partition() {
         let rows = rows(response).into_iter().filter(|(_, row)| client::bytes(row) > 0);
         rows.map(|(index, _)| index).collect::<Vec<_>>()
     };
-    assert_eq!(served(world.call(12, &request)), [0]);
-    assert_eq!(served(consumer.call(&mut world, request)), [0]);
+    assert_eq!(served(world.round_trip(12, &request)), [0]);
+    assert_eq!(served(consumer.round_trip(&mut world, request)), [0]);
     for index in 1..PARTITIONS {
-        assert_eq!(served(consumer.call(&mut world, poll(0))), [index]);
+        assert_eq!(served(consumer.round_trip(&mut world, poll(0))), [index]);
     }
 }
 
@@ -241,12 +241,15 @@ fn a_session_with_topic_ids_reports_deletion_and_recreation() {
     let mut world = World::new(10, 2, FaultPlan::calm());
     world.create_topic("t", 2);
     let mut request = client::fetch_all("", &[(0, 0), (1, 0)], 0);
-    request.topics[0].topic_id = world.image().topic_id("t").expect("it was created");
+    request.topics[0].topic_id = world.image().topic_id("t").expect("the topic exists");
     let session_id =
-        world.call(16, &FetchRequest { session_epoch: 0, ..request.clone() }).session_id;
+        world.round_trip(16, &FetchRequest { session_epoch: 0, ..request.clone() }).session_id;
     let errors = |world: &mut World, request: &FetchRequest| {
         world.pause();
-        rows(world.call(16, request)).into_values().map(|it| it.error_code).collect::<Vec<_>>()
+        rows(world.round_trip(16, request))
+            .into_values()
+            .map(|it| it.error_code)
+            .collect::<Vec<_>>()
     };
     let next =
         |session_epoch| FetchRequest { session_id, session_epoch, topics: vec![], ..poll(0) };
@@ -255,7 +258,7 @@ fn a_session_with_topic_ids_reports_deletion_and_recreation() {
     world.delete_topic("t");
     assert_eq!(errors(&mut world, &next(2)), [unknown; 2]);
     world.create_topic("t", 1);
-    produced(&mut world, "t", 0, &["a"]);
+    append(&mut world, "t", 0, &["a"]);
     assert_eq!(errors(&mut world, &next(3)), [ErrorCode::INCONSISTENT_TOPIC_ID, unknown]);
     assert_eq!(errors(&mut world, &request), [ErrorCode::UNKNOWN_TOPIC_ID; 2]);
 }
@@ -265,16 +268,16 @@ fn a_session_with_topic_ids_reports_deletion_and_recreation() {
 fn a_session_that_continues_in_a_version_without_diverging_epochs_gets_an_error() {
     let mut world = World::new(11, 4, FaultPlan::calm());
     world.create_topic("t", 1);
-    // The scripted controller assigns the first leader epoch at a restart.
+    // The fake quorum assigns the first leader epoch at a restart.
     world.stop();
     world.start();
-    produced(&mut world, "t", 0, &["a"]);
+    append(&mut world, "t", 0, &["a"]);
     let mut consumer = Consumer { id: 0, epoch: 0 };
-    consumer.id = consumer.call(&mut world, client::fetch("t", 0, 1, 0)).session_id;
+    consumer.id = consumer.round_trip(&mut world, client::fetch("t", 0, 1, 0)).session_id;
     let mut request = client::fetch("t", 0, 5, 0);
     request.topics[0].partitions[0].last_fetched_epoch = 0;
-    assert_eq!(rows(consumer.call(&mut world, request))[&0].diverging_epoch.end_offset, 1);
+    assert_eq!(rows(consumer.round_trip(&mut world, request))[&0].diverging_epoch.end_offset, 1);
     let next = FetchRequest { session_id: consumer.id, session_epoch: consumer.epoch, ..poll(0) };
     world.pause();
-    assert_eq!(world.call(11, &next).error_code, ErrorCode::UNSUPPORTED_VERSION);
+    assert_eq!(world.round_trip(11, &next).error_code, ErrorCode::UNSUPPORTED_VERSION);
 }

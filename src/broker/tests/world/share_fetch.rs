@@ -10,8 +10,8 @@ use protocol::{
     ShareFetchRequest, ShareFetchResponse, fetch_response,
 };
 
-use crate::client::{self, Begun, DIRECTORY, World};
-use crate::{TRIES, cleaning, produced, quotas, slow};
+use crate::client::{self, DIRECTORY, InFlight, World};
+use crate::{ATTEMPTS, append, cleaning, quotas, slow};
 
 const STATE_TOPIC: &str = "__share_group_state";
 const ACCEPT: i8 = 1;
@@ -25,7 +25,7 @@ fn node(seed: u64, faults: FaultPlan, settings: &'static str) -> World {
     world.publish(FeatureLevelRecord { name, feature_level: 1, ..Default::default() });
     world.create_topic("t", PARTITIONS);
     world.create_topic(STATE_TOPIC, 1);
-    // The scripted controller creates partitions without a leader epoch.
+    // The fake quorum creates partitions without a leader epoch.
     world.stop();
     world.start();
     initialize(&mut world, 1, 0);
@@ -33,7 +33,7 @@ fn node(seed: u64, faults: FaultPlan, settings: &'static str) -> World {
 }
 
 fn topic_id(world: &World) -> TopicId {
-    world.image().topic_id("t").expect("it was created")
+    world.image().topic_id("t").expect("the topic exists")
 }
 
 fn initialize(world: &mut World, state_epoch: i32, start_offset: i64) {
@@ -47,9 +47,12 @@ fn initialize_group(world: &mut World, group: &str, state_epoch: i32, start_offs
     let topics = vec![InitializeStateData { topic_id, partitions, ..Default::default() }];
     let request =
         InitializeShareGroupStateRequest { group_id: group.into(), topics, ..Default::default() };
-    let is_done = (0..TRIES).any(|_| {
+    let is_done = (0..ATTEMPTS).any(|_| {
         world.pause();
-        world.call(0, &request).results[0].partitions.iter().all(|it| !it.error_code.is_error())
+        world.round_trip(0, &request).results[0]
+            .partitions
+            .iter()
+            .all(|it| !it.error_code.is_error())
     });
     assert!(is_done, "the share coordinator never loads");
 }
@@ -84,7 +87,7 @@ impl Member {
             topics: vec![FetchTopic { topic_id, partitions, ..Default::default() }],
             ..Default::default()
         };
-        Self { socket: world.connected(), request }
+        Self { socket: world.connect(), request }
     }
 
     /// Adds an acknowledgement to the next request.
@@ -99,17 +102,17 @@ impl Member {
         self.request.topics[0].partitions[partition as usize].acknowledgement_batches.push(batch);
     }
 
-    fn begin(&mut self, world: &mut World) -> Begun {
-        let begun = world.begin_on(self.socket, 2, &self.request);
+    fn send(&mut self, world: &mut World) -> InFlight {
+        let in_flight = world.send_on(self.socket, 2, &self.request);
         self.request.share_session_epoch += 1;
         let partitions = &mut self.request.topics[0].partitions;
         partitions.iter_mut().for_each(|it| it.acknowledgement_batches.clear());
-        begun
+        in_flight
     }
 
     fn fetch(&mut self, world: &mut World) -> ShareFetchResponse {
-        let begun = self.begin(world);
-        world.receive::<ShareFetchRequest>(2, &begun)
+        let in_flight = self.send(world);
+        world.receive::<ShareFetchRequest>(2, &in_flight)
     }
 }
 
@@ -144,14 +147,14 @@ fn batches_of_every_size_are_delivered_once_after_a_restart_with_slow_disks() {
         let mut expected = Vec::new();
         for (index, bytes) in [10, 5_000, 300_000, 70, 120_000].repeat(7).into_iter().enumerate() {
             let pair = ["a", "b"].map(|name| format!("{index}{name}{}", "x".repeat(bytes / 2)));
-            produced(&mut world, "t", index as i32 % PARTITIONS, &[&pair[0], &pair[1]]);
+            append(&mut world, "t", index as i32 % PARTITIONS, &[&pair[0], &pair[1]]);
             expected.extend(pair);
         }
         world.stop();
         world.start();
         let (mut member, mut delivered) = (Member::new(&mut world, "a"), Vec::new());
         member.request.max_records = 5;
-        for _ in 0..TRIES {
+        for _ in 0..ATTEMPTS {
             let response = member.fetch(&mut world);
             let ranges = acquired(&response);
             assert!(ranges.iter().map(|it| it.2 - it.1 + 1).sum::<i64>() <= 6, "{ranges:?}");
@@ -169,7 +172,7 @@ fn partitions_beyond_the_limit_on_reads_wait_their_turn() {
     let mut faults = FaultPlan::calm();
     faults.disk.read = Delay::us(100_000, 100_000);
     let mut world = node(1, faults, "");
-    produced(&mut world, "t", 0, &[&"x".repeat(5_000)]);
+    append(&mut world, "t", 0, &[&"x".repeat(5_000)]);
     let mut members = Vec::new();
     for group in (0..20).map(|index| format!("g{index}")) {
         initialize_group(&mut world, &group, 1, 0);
@@ -177,12 +180,12 @@ fn partitions_beyond_the_limit_on_reads_wait_their_turn() {
         member.request.group_id = Some(group.into());
         members.push(member);
     }
-    let waiting = Vec::from_iter(members.iter_mut().map(|it| it.begin(&mut world)));
+    let waiting = Vec::from_iter(members.iter_mut().map(|it| it.send(&mut world)));
     (0..8).for_each(|_| world.pause());
-    let answered = |it: &&Begun| world.answered::<ShareFetchRequest>(2, it).is_some();
-    assert_eq!(waiting.iter().filter(answered).count(), 8);
-    for begun in &waiting {
-        assert_eq!(acquired(&world.receive::<ShareFetchRequest>(2, begun)), [(0, 0, 0, 1)]);
+    let is_complete = |it: &&InFlight| world.try_response::<ShareFetchRequest>(2, it).is_some();
+    assert_eq!(waiting.iter().filter(is_complete).count(), 8);
+    for in_flight in &waiting {
+        assert_eq!(acquired(&world.receive::<ShareFetchRequest>(2, in_flight)), [(0, 0, 0, 1)]);
     }
 }
 
@@ -192,16 +195,16 @@ fn waiting_members_get_new_records_in_turn() {
     let mut members = ["a", "b", "c", "d"].map(|id| Member::new(&mut world, id));
     let mut waiting = Vec::new();
     for member in &mut members {
-        waiting.push(member.begin(&mut world));
+        waiting.push(member.send(&mut world));
         world.pause();
     }
     let start = world.now();
     for round in 0..12 {
         let (turn, partition) = (round % 4, round as i32 % PARTITIONS);
-        let offset = produced(&mut world, "t", partition, &["x"]);
+        let offset = append(&mut world, "t", partition, &["x"]);
         let response = world.receive::<ShareFetchRequest>(2, &waiting[turn]);
         assert_eq!(acquired(&response), [(partition, offset, offset, 1)]);
-        waiting[turn] = members[turn].begin(&mut world);
+        waiting[turn] = members[turn].send(&mut world);
         world.pause();
     }
     assert!(world.now() < start + Duration::from_secs(1));
@@ -210,7 +213,7 @@ fn waiting_members_get_new_records_in_turn() {
 #[test]
 fn an_unwritten_acknowledgement_fails_and_keeps_its_lock_until_that_expires() {
     let mut world = node(1, FaultPlan::calm(), "");
-    produced(&mut world, "t", 0, &["a", "b"]);
+    append(&mut world, "t", 0, &["a", "b"]);
     let (mut first, mut second) = (Member::new(&mut world, "a"), Member::new(&mut world, "b"));
     assert_eq!(acquired(&first.fetch(&mut world)), [(0, 0, 1, 1)]);
     let locked_at = world.now();
@@ -229,11 +232,11 @@ fn an_unwritten_acknowledgement_fails_and_keeps_its_lock_until_that_expires() {
 #[test]
 fn a_lost_leadership_ends_waits_and_locks_but_not_acknowledgements() {
     let mut world = node(1, FaultPlan::calm(), "");
-    produced(&mut world, "t", 0, &["a", "b"]);
+    append(&mut world, "t", 0, &["a", "b"]);
     let mut member = Member::new(&mut world, "a");
     member.fetch(&mut world);
     member.acknowledge(0, (0, 0), ACCEPT);
-    let (waiting, start) = (member.begin(&mut world), world.now());
+    let (waiting, start) = (member.send(&mut world), world.now());
     world.pause();
     world.set_leader("t", -1);
     let response = world.receive::<ShareFetchRequest>(2, &waiting);
@@ -246,7 +249,7 @@ fn a_lost_leadership_ends_waits_and_locks_but_not_acknowledgements() {
 #[test]
 fn an_offset_reset_is_seen_after_the_last_session_or_by_the_next_write() {
     let mut world = node(1, FaultPlan::calm(), "");
-    produced(&mut world, "t", 0, &["a", "b", "c"]);
+    append(&mut world, "t", 0, &["a", "b", "c"]);
     let mut member = Member::new(&mut world, "a");
     member.fetch(&mut world);
     initialize(&mut world, 2, 1);
@@ -255,7 +258,7 @@ fn an_offset_reset_is_seen_after_the_last_session_or_by_the_next_write() {
     (0..10).for_each(|_| world.pause());
     assert_eq!(acquired(&member.fetch(&mut world)), [(0, 1, 2, 1)]);
     member.acknowledge(0, (1, 2), ACCEPT);
-    let waiting = member.begin(&mut world);
+    let waiting = member.send(&mut world);
     world.pause();
     world.abandon(waiting);
     initialize(&mut world, 3, 2);
@@ -270,10 +273,10 @@ fn a_group_without_a_start_offset_follows_its_reset_policy() {
         let mut world = node(1, FaultPlan::calm(), "");
         initialize(&mut world, 2, -1);
         configure(&mut world, "share.auto.offset.reset", policy);
-        produced(&mut world, "t", 0, &["a", "b"]);
-        let waiting = Member::new(&mut world, "a").begin(&mut world);
+        append(&mut world, "t", 0, &["a", "b"]);
+        let waiting = Member::new(&mut world, "a").send(&mut world);
         (0..5).for_each(|_| world.pause());
-        produced(&mut world, "t", 0, &["c"]);
+        append(&mut world, "t", 0, &["c"]);
         let response = world.receive::<ShareFetchRequest>(2, &waiting);
         assert_eq!(acquired(&response)[0].1, first, "{policy}");
     }
@@ -285,7 +288,7 @@ fn released_records_that_were_compacted_away_are_not_delivered_again() {
         log.cleaner.backoff.ms=100\nlog.roll.ms=50\n";
     let (mut world, value) = (node(1, FaultPlan::calm(), settings), "x".repeat(5_000));
     let produce = |world: &mut World, timestamp, key| {
-        world.call(9, &client::produce("t", 0, cleaning::keyed(timestamp, key, &value)));
+        world.round_trip(9, &client::produce("t", 0, cleaning::keyed(timestamp, key, &value)));
     };
     produce(&mut world, 1_000, "a");
     produce(&mut world, 1_000, "b");
@@ -307,9 +310,9 @@ fn a_throttled_member_locks_nothing() {
     let mut world = node(1, FaultPlan::calm(), "");
     quotas::set_quota(&mut world, "consumer_byte_rate", Some(1_000.0));
     let mut member = Member::new(&mut world, "a");
-    produced(&mut world, "t", 0, &[&"x".repeat(20_000)]);
+    append(&mut world, "t", 0, &[&"x".repeat(20_000)]);
     assert_eq!(acquired(&member.fetch(&mut world)), [(0, 0, 0, 1)]);
-    produced(&mut world, "t", 0, &["y"]);
+    append(&mut world, "t", 0, &["y"]);
     let response = member.fetch(&mut world);
     assert!(response.throttle_time_ms > 0 && acquired(&response).is_empty(), "{response:?}");
     quotas::set_quota(&mut world, "consumer_byte_rate", None);
@@ -334,7 +337,7 @@ fn a_session_that_collects_unknown_partitions_is_closed() {
 fn reports_have_the_records_in_flight_and_the_stored_progress() {
     let mut world = node(1, FaultPlan::calm(), "");
     world.start_reporting();
-    produced(&mut world, "t", 0, &["a", "b", "c", "d"]);
+    append(&mut world, "t", 0, &["a", "b", "c", "d"]);
     let mut member = Member::new(&mut world, "a");
     assert_eq!(acquired(&member.fetch(&mut world)), [(0, 0, 3, 1)]);
     let figures = |world: &mut World| {
@@ -357,7 +360,7 @@ fn reports_have_the_records_in_flight_and_the_stored_progress() {
 fn reports_count_requests_per_topic_and_expired_locks_per_partition() {
     let mut world = node(1, FaultPlan::calm(), "");
     world.start_reporting();
-    produced(&mut world, "t", 1, &["a", "b", "c"]);
+    append(&mut world, "t", 1, &["a", "b", "c"]);
     let mut member = Member::new(&mut world, "a");
     assert_eq!(acquired(&member.fetch(&mut world)), [(1, 0, 2, 1)]);
     member.acknowledge(1, (0, 0), ACCEPT);

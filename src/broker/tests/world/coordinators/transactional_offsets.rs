@@ -14,7 +14,7 @@ use protocol::{
 };
 
 use super::OFFSETS;
-use crate::TRIES;
+use crate::ATTEMPTS;
 use crate::client::{DIRECTORY, World};
 
 const NONE: ErrorCode = ErrorCode::NONE;
@@ -37,7 +37,7 @@ impl Producer {
             transaction_timeout_ms: 600_000,
             ..Default::default()
         };
-        let response = world.call(4, &request);
+        let response = world.round_trip(4, &request);
         assert_eq!(response.error_code, NONE);
         Self { world, id: response.producer_id, epoch: response.producer_epoch }
     }
@@ -50,7 +50,7 @@ impl Producer {
             group_id: "g".into(),
             ..Default::default()
         };
-        assert_eq!(self.world.call(3, &request).error_code, NONE);
+        assert_eq!(self.world.round_trip(3, &request).error_code, NONE);
     }
 
     fn send_offset(&mut self, version: i16, committed_offset: i64) -> ErrorCode {
@@ -71,7 +71,7 @@ impl Producer {
             topics: vec![topic],
             ..Default::default()
         };
-        self.world.call(version, &request).topics[0].partitions[0].error_code
+        self.world.round_trip(version, &request).topics[0].partitions[0].error_code
     }
 
     /// Ends the transaction and returns the group's offset once it is stable.
@@ -83,7 +83,7 @@ impl Producer {
             committed,
             ..Default::default()
         };
-        assert_eq!(self.world.call(3, &request).error_code, NONE);
+        assert_eq!(self.world.round_trip(3, &request).error_code, NONE);
         self.await_offset(true, NONE)
     }
 
@@ -95,9 +95,9 @@ impl Producer {
         };
         let (group_id, topics) = ("g".into(), Some(vec![topic]));
         let request = OffsetFetchRequest { group_id, topics, require_stable, ..Default::default() };
-        for _ in 0..10 * TRIES {
+        for _ in 0..10 * ATTEMPTS {
             self.world.pause();
-            let response = self.world.call(7, &request);
+            let response = self.world.round_trip(7, &request);
             let partition = response.topics.first().map(|topic| &topic.partitions[0]);
             if let Some(partition) = partition.filter(|it| it.error_code == expected) {
                 return partition.committed_offset;

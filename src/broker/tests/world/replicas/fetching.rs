@@ -23,7 +23,7 @@ impl Brokers {
         version: i16,
         request: &FetchRequest,
     ) -> fetch_response::PartitionData {
-        let mut response = self.call(node, version, request).expect("a response");
+        let mut response = self.round_trip(node, version, request).expect("a response");
         response.responses.remove(0).partitions.remove(0)
     }
 }
@@ -43,7 +43,7 @@ fn errors_about_leadership_name_the_leader_and_its_endpoint() {
     let mut request = client::produce("t", 0, crate::batch(&["a"]));
     request.topic_data[0].topic_id = TOPIC;
     for version in [9, 10, 13] {
-        let response = world.call(follower, version, &request).expect("a response");
+        let response = world.round_trip(follower, version, &request).expect("a response");
         let hint = &response.responses[0].partition_responses[0].current_leader;
         let nodes = response.node_endpoints.iter();
         let nodes = nodes.map(|it| (it.node_id, &*it.host, it.port, it.rack.as_deref())).collect();
@@ -53,7 +53,7 @@ fn errors_about_leadership_name_the_leader_and_its_endpoint() {
     request.topics[0].topic_id = TOPIC;
     request.topics[0].partitions[0].current_leader_epoch = epoch - 1;
     for version in [15, 16] {
-        let response = world.call(follower, version, &request).expect("a response");
+        let response = world.round_trip(follower, version, &request).expect("a response");
         let hint = &response.responses[0].partitions[0].current_leader;
         let nodes = response.node_endpoints.iter();
         let nodes = nodes.map(|it| (it.node_id, &*it.host, it.port, it.rack.as_deref())).collect();
@@ -68,7 +68,7 @@ fn a_new_leader_does_not_wait_for_the_long_polls_of_its_followers() {
     for (offset, idle_ms) in (1..).zip([2_000, 2_150, 2_300]) {
         world.pause(Duration::from_millis(idle_ms));
         change(&world.cluster, TOPIC, |record| record.leader = id_of(leader));
-        world.pause(2 * NEWS_AFTER);
+        world.pause(2 * METADATA_DELAY);
         let before = world.fake.now();
         assert_eq!(world.produce("next"), Some(offset));
         assert!(world.fake.now().since(before) < Duration::from_millis(50));
@@ -83,7 +83,7 @@ fn min_bytes_is_compared_with_the_backlog_of_all_owners() {
         let (mut world, _) = crate::two_owners(1);
         let value = "x".repeat(value_bytes as usize);
         for index in 0..20 {
-            crate::produced(&mut world, "orders", index % 2, &[&value]);
+            crate::append(&mut world, "orders", index % 2, &[&value]);
         }
         let limit = value_bytes * 5 / 2;
         for (offset, min_bytes, max_bytes, partition_max_bytes, waits) in [
@@ -99,7 +99,7 @@ fn min_bytes_is_compared_with_the_backlog_of_all_owners() {
                 part.partition_max_bytes = partition_max_bytes;
             }
             let before = world.now();
-            world.call(12, &request);
+            world.round_trip(12, &request);
             assert_eq!(world.now().since(before) >= Duration::from_secs(1), waits, "{request:?}");
         }
     }
@@ -118,31 +118,31 @@ fn a_fetch_does_not_wait_at_the_end_of_an_older_segment() {
 #[test]
 fn the_leader_redirects_a_consumer_to_an_in_sync_follower_in_its_rack() {
     let (mut world, leader, [follower, lagging]) = Brokers::running(BY_RACK);
-    world.end(lagging);
+    world.crash_unfenced(lagging);
     assert_eq!(world.produce("second"), None);
     world.pause(Duration::from_secs(3));
-    for (asked, near, preferred, records) in [
+    for (target, near, preferred, records) in [
         (leader, follower, id_of(follower), 0),
         (leader, leader, -1, 2),
         (leader, lagging, -1, 2),
         (leader, NODES, -1, 2),
         (follower, leader, -1, 2),
     ] {
-        let data = world.fetch_from(asked, 11, &fetch_near(near, 0));
+        let data = world.fetch_from(target, 11, &fetch_near(near, 0));
         let found = (data.preferred_read_replica, client::values(&data).len(), data.high_watermark);
-        assert_eq!(found, (preferred, records, 2), "broker {asked}, rack of {near}");
+        assert_eq!(found, (preferred, records, 2), "broker {target}, rack of {near}");
     }
     let beyond = world.fetch_from(leader, 11, &fetch_near(follower, 3));
     assert_eq!(beyond.error_code, ErrorCode::OFFSET_OUT_OF_RANGE);
 
     let mut request = FetchRequest { session_epoch: 0, ..fetch_near(follower, 0) };
-    request.session_id = world.call(leader, 11, &request).expect("a response").session_id;
+    request.session_id = world.round_trip(leader, 11, &request).expect("a response").session_id;
     request.session_epoch = 1;
     assert_eq!(world.fetch_from(leader, 11, &request).preferred_read_replica, id_of(follower));
 }
 
 #[test]
-fn an_unknown_selector_is_a_warning_and_redirects_nobody() {
+fn an_unknown_selector_warns_and_does_not_redirect() {
     let warning = |settings| setup(0, NodeId(1), settings).config.replica_selector_warning();
     let unknown = "replica.selector.class=com.example.Selector\n";
     assert!(warning(unknown).is_some_and(|text| text.contains("com.example.Selector")));
@@ -210,11 +210,11 @@ fn every_replica_describes_its_producers() {
     let mut builder = builder.producer(ProducerId(5), ProducerEpoch(2), 0);
     builder.append(&NewRecord { timestamp: 1_000, ..Default::default() });
     let request = client::produce("t", 0, builder.build().bytes().clone());
-    world.call(leader, 9, &request).expect("a response");
+    world.round_trip(leader, 9, &request).expect("a response");
     let topic = TopicRequest { name: "t".into(), partition_indexes: vec![0], ..Default::default() };
     let request = DescribeProducersRequest { topics: vec![topic], ..Default::default() };
     for node in 0..NODES {
-        let response = world.call(node, 0, &request).expect("a response");
+        let response = world.round_trip(node, 0, &request).expect("a response");
         let producers = response.topics[0].partitions[0].active_producers.iter();
         let found: Vec<_> = producers.map(|it| (it.producer_id, it.producer_epoch)).collect();
         assert_eq!(found, [(5, 2)], "broker {node}");

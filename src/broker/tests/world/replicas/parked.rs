@@ -1,4 +1,4 @@
-//! Parked requests under a small memory budget: what they hold, and when they let go of it.
+//! The memory that delayed requests hold and release under a small budget.
 
 use fakeworld::ClientSocket;
 
@@ -8,14 +8,15 @@ const SMALL_BUDGET: &str = "queued.max.request.bytes=1000000\nsocket.request.max
                             replica.lag.time.max.ms=600000\n";
 
 impl Brokers {
-    /// Sends a request on each of so many new connections, without waiting for responses.
+    /// Sends a request on each of `count` new connections, without waiting for responses.
     fn park<R: protocol::Request>(
         &mut self,
         node: usize,
         count: usize,
         (version, request): (i16, &R),
     ) -> Vec<ClientSocket> {
-        let frame = encode_request(7, None, version, request).expect("it encodes").into_bytes();
+        let frame =
+            encode_request(7, None, version, request).expect("a valid request").into_bytes();
         let sockets: Vec<_> = (0..count).map(|_| self.fake.connect(node, PORT)).collect();
         self.pause(Duration::from_millis(20));
         sockets.iter().for_each(|socket| self.fake.send(*socket, frame.clone()));
@@ -32,7 +33,7 @@ impl Brokers {
 /// A leader whose followers are in the ISR and do not fetch.
 fn without_followers() -> (Brokers, usize) {
     let (mut world, leader, followers) = Brokers::running(SMALL_BUDGET);
-    followers.into_iter().for_each(|node| world.end_by(node, Crash::Process));
+    followers.into_iter().for_each(|node| world.crash_with(node, Crash::Process));
     (world, leader)
 }
 
@@ -45,7 +46,7 @@ fn produce(acks: i16, timeout_ms: i32) -> ProduceRequest {
 fn producers_that_wait_for_followers_release_their_records() {
     let (mut world, leader) = without_followers();
     world.park(leader, 30, (9, &produce(-1, i32::MAX)));
-    let response = world.call(leader, 9, &produce(1, 1_000)).expect("it is admitted");
+    let response = world.round_trip(leader, 9, &produce(1, 1_000)).expect("a response");
     let partition = &response.responses[0].partition_responses[0];
     assert_eq!((partition.error_code, partition.base_offset), (ErrorCode::NONE, 31));
     assert_eq!(world.gauge(leader, "requests parked at partitions"), 30);
@@ -72,6 +73,6 @@ fn a_timeout_or_a_disconnect_frees_everything() {
 fn long_polls_end_early_when_other_consumers_need_their_memory() {
     let (mut world, leader, _) = Brokers::running(SMALL_BUDGET);
     world.park(leader, 500, (12, &client::fetch("t", 0, 1, i32::MAX)));
-    let response = world.call(leader, 12, &client::fetch("t", 0, 0, 0)).expect("it is admitted");
+    let response = world.round_trip(leader, 12, &client::fetch("t", 0, 0, 0)).expect("a response");
     assert_eq!(client::values(&response.responses[0].partitions[0]), ["first"]);
 }

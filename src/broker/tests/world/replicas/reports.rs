@@ -15,13 +15,13 @@ impl Brokers {
     /// A cluster in sync that has had no Produce yet, and its leader.
     fn reporting() -> (Self, usize) {
         let mut world = Self::create(1, FaultPlan::calm(), "", Some(REPORT_INTERVAL));
-        world.settle();
+        world.await_full_isr();
         world.pause(Duration::from_secs(1));
-        let leader = world.leader().expect("it has settled");
+        let leader = world.leader().expect("a leader");
         (world, leader)
     }
 
-    /// A report that was begun after this call.
+    /// A report whose collection started after this call.
     fn report(&mut self, node: usize) -> NodeReport {
         self.pause(REPORT_INTERVAL + NOISE);
         NodeReport::new(self.fake.reports(node))
@@ -69,7 +69,7 @@ fn a_slow_write_is_in_the_append_stage() {
     (faults.disk.write, faults.disk.writes_inline_percent) = (DELAY_US, 0);
     world.fake.set_faults(faults);
     let request = ProduceRequest { acks: 1, ..client::produce("t", 0, crate::batch(&["slow"])) };
-    world.call::<ProduceRequest>(leader, 9, &request).expect("a response");
+    world.round_trip(leader, 9, &request).expect("a response");
     assert_slow_in(&world.report(leader), Stage::Append, DELAY);
 }
 
@@ -126,7 +126,7 @@ fn a_timeout_and_the_retry_after_it_are_in_the_replication_stage() {
     world.fake.pause((leader + 1) % NODES, Duration::from_millis(1_500));
     let request = ProduceRequest { timeout_ms: 300, ..request };
     for _ in 0..2 {
-        world.call::<ProduceRequest>(leader, 9, &request).expect("a response");
+        world.round_trip(leader, 9, &request).expect("a response");
     }
     let report = world.report(leader);
     let slow = report.slow_requests();
@@ -140,16 +140,16 @@ fn a_timeout_and_the_retry_after_it_are_in_the_replication_stage() {
 }
 
 #[test]
-fn counters_match_what_was_sent() {
+fn counters_match_the_traffic() {
     let (mut world, leader) = Brokers::reporting();
     let follower = (leader + 1) % NODES;
     let before = world.report(leader).topics()["t"];
     let batch = crate::batch(&["a", "b", "c"]);
     let bytes = 2 * batch.len() as u64;
     for (node, topic) in [(leader, "t"), (leader, "t"), (follower, "t"), (leader, "unknown")] {
-        world.call::<ProduceRequest>(node, 9, &client::produce(topic, 0, batch.clone())).unwrap();
+        world.round_trip(node, 9, &client::produce(topic, 0, batch.clone())).unwrap();
     }
-    let fetched = world.call::<FetchRequest>(leader, 12, &client::fetch("t", 0, 0, 0)).unwrap();
+    let fetched = world.round_trip(leader, 12, &client::fetch("t", 0, 0, 0)).unwrap();
     let records = &fetched.responses[0].partitions[0].records;
     assert!(matches!(records, Some(Records::Bytes(it)) if it.len() as u64 == bytes));
 
@@ -195,7 +195,7 @@ fn isr_counts_follow_a_follower_that_leaves_and_returns() {
     world.crash(followers[1]);
     assert_eq!(counts(&mut world), (1, [2, 1, 1], [shrinks + 4, expands]));
     followers.into_iter().for_each(|node| world.start(node));
-    world.settle();
+    world.await_full_isr();
     assert_eq!(counts(&mut world), (3, [0, 0, 0], [shrinks + 4, expands + 4]));
 }
 
@@ -203,9 +203,9 @@ fn isr_counts_follow_a_follower_that_leaves_and_returns() {
 fn groups_beyond_one_slice_are_reported_with_their_lag() {
     let (mut world, leader) = Brokers::reporting();
     for value in ["a", "b", "c"] {
-        world.produce(value).expect("it is in sync");
+        world.produce(value).expect("an acknowledgement");
     }
-    let coordinator = world.leader_of(OFFSETS).expect("it has settled");
+    let coordinator = world.leader_of(OFFSETS).expect("a leader");
     let ids: Vec<String> = (100..200).map(|index| format!("g{index}")).collect();
     for id in &ids {
         let partitions =
@@ -213,7 +213,7 @@ fn groups_beyond_one_slice_are_reported_with_their_lag() {
         let topic = OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() };
         let (group_id, topics) = (id.as_str().into(), vec![topic]);
         let request = OffsetCommitRequest { group_id, topics, ..Default::default() };
-        world.call::<OffsetCommitRequest>(coordinator, 8, &request).expect("a response");
+        world.round_trip(coordinator, 8, &request).expect("a response");
     }
     let report = world.report(coordinator);
     let groups = &report.data[0].groups.listed;

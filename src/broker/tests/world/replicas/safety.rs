@@ -12,7 +12,7 @@ fn a_follower_rejects_batches_of_a_later_epoch_than_its_fetch() {
     const EPOCH_BYTE: usize = 14;
     let (mut world, leader, [follower, _]) = Brokers::running("");
     let before = world.log_of(leader);
-    world.end_by(follower, Crash::Process);
+    world.crash_with(follower, Crash::Process);
     fence(&world.cluster, NodeId(id_of(follower)));
     // A batch of this size is sent from the file.
     assert_eq!(world.produce(&"x".repeat(10_000)), Some(1));
@@ -21,7 +21,7 @@ fn a_follower_rejects_batches_of_a_later_epoch_than_its_fetch() {
     world.pause(Duration::from_secs(2));
     assert_eq!(world.log_of(follower).len(), before.len());
     world.fake.disk(leader).flip_bit(Path::new(SEGMENT), before.len() + EPOCH_BYTE);
-    world.settle();
+    world.await_full_isr();
     assert!(world.log_of(follower) == world.log_of(leader));
 }
 
@@ -29,9 +29,9 @@ fn a_follower_rejects_batches_of_a_later_epoch_than_its_fetch() {
 #[test]
 fn a_stopped_follower_leaves_the_isr_once() {
     let (mut world, _, [follower, _]) = Brokers::running("");
-    demand(&world.cluster, "3");
+    set_min_isr(&world.cluster, "3");
     let before = partition(&world.cluster, TOPIC).partition_epoch;
-    world.end(follower);
+    world.crash_unfenced(follower);
     assert_eq!(world.produce("late"), None);
     world.pause(Duration::from_secs(10));
     let after = partition(&world.cluster, TOPIC);
@@ -58,7 +58,7 @@ impl Brokers {
     }
 
     fn high_watermark_of(&mut self, node: usize) -> i64 {
-        let response = self.call::<FetchRequest>(node, 12, &client::fetch("t", 0, 0, 0));
+        let response = self.round_trip(node, 12, &client::fetch("t", 0, 0, 0));
         response.expect("the broker is up").responses[0].partitions[0].high_watermark
     }
 }
@@ -98,24 +98,24 @@ fn a_follower_that_syncs_every_record_rejoins_after_recovery_and_after_a_full_tr
     world.pause(Duration::from_secs(3));
     assert_eq!((world.produce("second"), world.produce("third")), (Some(1), Some(2)));
     let request = client::delete_records("t", 0, 2);
-    world.call::<DeleteRecordsRequest>(leader, 2, &request).expect("a response");
+    world.round_trip(leader, 2, &request).expect("a response");
     world.start(follower);
-    world.settle();
+    world.await_full_isr();
     assert_eq!(world.log_of(follower).len(), crate::batch(&["third"]).len());
 }
 
-/// The only response in which the high watermark is new also tells the follower to truncate.
+/// The only response with a new high watermark also has a diverging epoch.
 #[test]
 fn a_follower_learns_the_high_watermark_of_an_idle_partition_after_truncating() {
     let (mut world, old, followers) = Brokers::running("");
-    followers.iter().for_each(|node| world.end_by(*node, Crash::Process));
+    followers.iter().for_each(|node| world.crash_with(*node, Crash::Process));
     assert_eq!(world.produce("lost"), None);
-    world.end_by(old, Crash::Process);
+    world.crash_with(old, Crash::Process);
     fence(&world.cluster, NodeId(id_of(old)));
     followers.iter().for_each(|node| world.start(*node));
     world.pause(Duration::from_secs(3));
     world.start(old);
-    assert_eq!(world.settle(), ["first"]);
+    assert_eq!(world.await_full_isr(), ["first"]);
     world.pause(Duration::from_secs(12));
     let checkpoint = world.fake.disk(old).peek(Path::new("/data/replication-offset-checkpoint"));
     let checkpoint = String::from_utf8_lossy(checkpoint.expect("it was written"));

@@ -33,7 +33,7 @@ fn with_backlog(side: &str) -> (Brokers, i32) {
 
 fn seconds_to_catch_up(world: &mut Brokers) -> u64 {
     let before = world.fake.now();
-    world.settle();
+    world.await_full_isr();
     world.fake.now().since(before).as_secs()
 }
 

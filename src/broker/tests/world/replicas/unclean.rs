@@ -14,7 +14,7 @@ impl Brokers {
     }
 
     fn kill(&mut self, node: usize) {
-        self.end_by(node, Crash::Process);
+        self.crash_with(node, Crash::Process);
         fence(&self.cluster, NodeId(id_of(node)));
     }
 
@@ -23,7 +23,7 @@ impl Brokers {
     }
 
     fn values_on(&mut self, node: usize, offset: i64) -> Vec<String> {
-        let response = self.call::<FetchRequest>(node, 12, &client::fetch("t", 0, offset, 0));
+        let response = self.round_trip(node, 12, &client::fetch("t", 0, offset, 0));
         let partition = &response.expect("the broker is up").responses[0].partitions[0];
         assert_eq!(partition.error_code, ErrorCode::NONE);
         client::values(partition)
@@ -35,12 +35,12 @@ const NEW: [&str; 6] = ["1", "2", "3", "4", "5", "6"];
 /// A leader that was alone has deleted the records below `start`, and checkpointed that.
 fn deleted_alone(start: i64) -> (Brokers, usize, [usize; 2]) {
     let (mut world, old, followers) = Brokers::running(SETTINGS);
-    demand(&world.cluster, "1");
+    set_min_isr(&world.cluster, "1");
     followers.iter().for_each(|node| world.kill(*node));
     world.pause(Duration::from_millis(100));
     world.produce_all(&["lost"; 4]);
     let request = client::delete_records("t", 0, start);
-    world.call::<DeleteRecordsRequest>(old, 2, &request).expect("a response");
+    world.round_trip(old, 2, &request).expect("a response");
     world.pause(Duration::from_secs(61));
     (world, old, followers)
 }

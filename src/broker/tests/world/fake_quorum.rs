@@ -1,4 +1,4 @@
-//! A quorum shard that does what the broker asks at once and keeps nothing on disk.
+//! A fake quorum shard that handles the broker's requests at once, in memory.
 #![allow(clippy::disallowed_types, reason = "the test looks into the machine from outside")]
 
 use std::sync::{Arc, Mutex};
@@ -23,41 +23,40 @@ use protocol::{
     RegisterBrokerRecord, RemoveTopicRecord, RequestFrame, Str, TopicRecord, encode_response,
 };
 
-/// What survives a crash of the node: the cluster. The test holds the other end.
+/// The cluster's metadata. It survives a node's crash, and the test can change it.
 pub(crate) type Cluster = Arc<Mutex<Image>>;
 
-pub(crate) struct Script {
+pub(crate) struct FakeQuorum {
     cluster: Cluster,
     placement: Placement,
     pub(crate) authorizer: acl::Authorizer,
-    /// The image that last lacked a topic that was there before.
+    /// The metadata offset of the last topic deletion.
     last_deleted: Offset,
-    /// Up to which image each data shard has given back the names of what was deleted.
+    /// Per data shard, the offset up to which it has renamed the logs of deleted topics.
     settled: Vec<Offset>,
-    /// Topics that get no owners before that.
+    /// New topics that get no owners until every shard has reached `last_deleted`.
     waiting: Vec<TopicId>,
     random: Random,
-    /// Whether the broker chooses between several directories.
-    has_choice: bool,
+    has_many_directories: bool,
     registered: bool,
     stopping: bool,
-    /// So many data shards, the keeper first, learn of the metadata.
-    pub(crate) heard_by: u16,
-    /// How long the controller takes to let the broker go.
-    pub(crate) lets_go_after: Duration,
-    /// The broker's question for that.
-    leaving: Option<(ShardId, Token, QuorumRequest)>,
+    /// The number of data shards that receive metadata, starting with the primary.
+    pub(crate) publish_to: u16,
+    /// The duration of a controlled shutdown.
+    pub(crate) shutdown_delay: Duration,
+    /// The delayed shutdown request.
+    pending_shutdown: Option<(ShardId, Token, QuorumRequest)>,
 }
 
-impl Script {
+impl FakeQuorum {
     pub(crate) fn new(
         data_shards: u16,
         cluster: Cluster,
-        has_choice: bool,
+        has_many_directories: bool,
         random: Random,
     ) -> Self {
         let mut placement = Placement::new(data_shards);
-        for topic in cluster.lock().expect("no panic").topics().values() {
+        for topic in cluster.lock().expect("the image lock").topics().values() {
             placement.place(topic.id, topic.partitions.len());
         }
         let (registered, stopping) = (false, false);
@@ -71,20 +70,20 @@ impl Script {
             settled,
             waiting,
             random,
-            has_choice,
+            has_many_directories,
             registered,
             stopping,
-            heard_by: data_shards,
-            lets_go_after: Duration::ZERO,
-            leaving: None,
+            publish_to: data_shards,
+            shutdown_delay: Duration::ZERO,
+            pending_shutdown: None,
         }
     }
 
     fn publish(&self, effects: &mut Effects<Message>) {
-        let image = Arc::new(self.cluster.lock().expect("no panic").clone());
+        let image = Arc::new(self.cluster.lock().expect("the image lock").clone());
         let mut authorizer = self.authorizer.clone();
         authorizer.update(image.acls());
-        for to in (0..self.heard_by).map(ShardId) {
+        for to in (0..self.publish_to).map(ShardId) {
             let published = Published {
                 is_obsolete: false,
                 is_electing: false,
@@ -116,7 +115,11 @@ impl Script {
                 replicas: vec![1],
                 isr: vec![1],
                 leader: 1,
-                directories: vec![if self.has_choice { Uuid::ZERO } else { Uuid([9; 16]) }],
+                directories: vec![if self.has_many_directories {
+                    Uuid::ZERO
+                } else {
+                    Uuid([9; 16])
+                }],
                 ..Default::default()
             });
         }
@@ -127,24 +130,24 @@ impl Script {
 
     fn delete(&mut self, name: Option<Str>) -> DeletableTopicResult {
         let topic_id = {
-            let image = self.cluster.lock().expect("no panic");
+            let image = self.cluster.lock().expect("the image lock");
             let name = name.as_ref().expect("the tests name topics");
-            image.topic_by_name(name).expect("it was made").id
+            image.topic_by_name(name).expect("the topic exists").id
         };
         self.replay(RemoveTopicRecord { topic_id, ..Default::default() });
         self.placement.remove(topic_id);
-        self.last_deleted = self.cluster.lock().expect("no panic").provenance().last_offset;
+        self.last_deleted = self.cluster.lock().expect("the image lock").provenance().last_offset;
         DeletableTopicResult { name, topic_id, ..Default::default() }
     }
 
-    /// Gives owners to new topics, once nothing that was deleted can have their names.
+    /// Assigns owners to new topics, once no deleted log can have their names.
     fn place_waiting(&mut self) {
         if self.settled.iter().any(|settled| *settled < self.last_deleted) {
             return;
         }
-        let image = self.cluster.lock().expect("no panic");
+        let image = self.cluster.lock().expect("the image lock");
         for id in self.waiting.drain(..) {
-            let topic = image.topic(id).expect("it is deleted when it has owners");
+            let topic = image.topic(id).expect("a waiting topic exists");
             self.placement.place(id, topic.partitions.len());
         }
         if let Some(broker) = image.broker(NodeId(1)) {
@@ -153,7 +156,7 @@ impl Script {
     }
 
     fn partitions_in(&self, directories: &[Uuid]) -> Vec<PartitionKey> {
-        let image = self.cluster.lock().expect("no panic");
+        let image = self.cluster.lock().expect("the image lock");
         let mut found = Vec::new();
         for topic in image.topics().values() {
             for (index, partition) in topic.partitions.iter() {
@@ -176,33 +179,34 @@ impl Script {
         self.replay(record);
     }
 
-    /// The broker leads what is in its directories, if this holds of who leads it.
-    fn lead(&self, wants: impl Fn(NodeId) -> bool) {
+    /// Makes the broker lead each partition in its online directories whose leader matches
+    /// `replaces`.
+    fn elect(&self, replaces: impl Fn(NodeId) -> bool) {
         let directories = {
-            let image = self.cluster.lock().expect("no panic");
-            image.broker(NodeId(1)).expect("it registered").directories.clone()
+            let image = self.cluster.lock().expect("the image lock");
+            image.broker(NodeId(1)).expect("a registration").directories.clone()
         };
         for key in self.partitions_in(&directories) {
-            if wants(self.leader_of(key)) {
+            if replaces(self.leader_of(key)) {
                 self.change(key, |record| record.leader = 1);
             }
         }
     }
 
     fn leader_of(&self, key: PartitionKey) -> NodeId {
-        let image = self.cluster.lock().expect("no panic");
-        let topic = image.topic(key.topic).expect("it is there");
-        topic.partition(key.partition).expect("it is there").leader
+        let image = self.cluster.lock().expect("the image lock");
+        let topic = image.topic(key.topic).expect("the partition exists");
+        topic.partition(key.partition).expect("the partition exists").leader
     }
 
-    /// The broker has lost directories: nobody leads what is in them.
-    fn lose(&self, failed: &[Uuid]) {
+    /// Takes directories offline, which leaves their partitions without a leader.
+    fn fail_directories(&self, failed: &[Uuid]) {
         for key in self.partitions_in(failed) {
             self.change(key, |record| record.leader = -1);
         }
         let mut log_dirs = {
-            let image = self.cluster.lock().expect("no panic");
-            image.broker(NodeId(1)).expect("it registered first").directories.clone()
+            let image = self.cluster.lock().expect("the image lock");
+            image.broker(NodeId(1)).expect("a registration").directories.clone()
         };
         log_dirs.retain(|directory| !failed.contains(directory));
         self.replay(BrokerRegistrationChangeRecord {
@@ -213,7 +217,7 @@ impl Script {
         });
     }
 
-    fn answer(&mut self, request: QuorumRequest, effects: &mut Effects<Message>) -> QuorumReply {
+    fn handle(&mut self, request: QuorumRequest, effects: &mut Effects<Message>) -> QuorumReply {
         match request {
             QuorumRequest::BrokerReady { endpoints, directories, .. } => {
                 self.registered = true;
@@ -231,8 +235,7 @@ impl Script {
                     log_dirs: directories,
                     ..Default::default()
                 });
-                // It is back.
-                self.lead(|_| true);
+                self.elect(|_| true);
                 self.publish(effects);
                 QuorumReply::BrokerReady(Ok(5))
             }
@@ -241,13 +244,13 @@ impl Script {
                     self.change(key, |record| record.directories = Some(vec![directory]));
                 }
                 if self.registered {
-                    self.lead(|leader| leader == NodeId::NONE);
+                    self.elect(|leader| leader == NodeId::NONE);
                 }
                 self.publish(effects);
                 QuorumReply::AssignDirectories(true)
             }
             QuorumRequest::DirectoriesChanged { failed, .. } => {
-                self.lose(&failed);
+                self.fail_directories(&failed);
                 self.publish(effects);
                 QuorumReply::DirectoriesChanged
             }
@@ -257,37 +260,37 @@ impl Script {
                 }
                 QuorumReply::BrokerStopping
             }
-            QuorumRequest::Api(frame, _) => QuorumReply::Api(Ok(self.answer_api(&frame, effects))),
+            QuorumRequest::Api(frame, _) => QuorumReply::Api(Ok(self.handle_api(&frame, effects))),
             QuorumRequest::CreateOwnTopics(request) => {
                 let frame = RequestFrame::of(0, None, 7, &request).expect("the latest version");
-                QuorumReply::Api(Ok(self.answer_api(&frame, effects)))
+                QuorumReply::Api(Ok(self.handle_api(&frame, effects)))
             }
             QuorumRequest::AllocateProducerIds => {
                 let first = ProducerId(0);
                 QuorumReply::AllocateProducerIds(Ok(ProducerIdBlock { first, length: 1_000 }))
             }
             QuorumRequest::AlterPartition(request) => {
-                panic!("partitions of the script have one replica each: {request:?}")
+                panic!("unexpected AlterPartition: {request:?}")
             }
         }
     }
 
-    fn answer_api(&mut self, frame: &RequestFrame, effects: &mut Effects<Message>) -> Bytes {
+    fn handle_api(&mut self, frame: &RequestFrame, effects: &mut Effects<Message>) -> Bytes {
         let (id, version) = (frame.correlation_id, frame.version);
         let response = match frame.api_key {
             Some(ApiKey::CreateTopics) => {
-                let request = frame.body().expect("it is such a request");
+                let request = frame.body().expect("a valid request");
                 let response = self.create_all(request, effects);
                 encode_response::<CreateTopicsRequest>(id, version, &response)
             }
             Some(ApiKey::DeleteTopics) => {
-                let request = frame.body().expect("it is such a request");
+                let request = frame.body().expect("a valid request");
                 let response = self.delete_all(request, effects);
                 encode_response::<DeleteTopicsRequest>(id, version, &response)
             }
-            other => panic!("the script has no answer to {other:?}"),
+            other => panic!("unsupported API {other:?}"),
         };
-        response.expect("it is carried").into_bytes()
+        response.expect("a valid message").into_bytes()
     }
 
     fn create_all(
@@ -313,15 +316,15 @@ impl Script {
     }
 }
 
-/// Changes the metadata by a record.
+/// Applies a metadata record.
 pub(crate) fn replay(cluster: &Cluster, record: impl Into<Record>) {
-    let mut image = cluster.lock().expect("no panic");
-    image.replay(&record.into()).expect("the tests replay what fits");
+    let mut image = cluster.lock().expect("the image lock");
+    image.replay(&record.into()).expect("a valid record");
     let last_offset = image.provenance().last_offset.plus(1);
     image.set_provenance(Provenance { last_offset, ..Provenance::default() });
 }
 
-impl Machine for Script {
+impl Machine for FakeQuorum {
     type Message = Message;
 
     fn step(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
@@ -331,18 +334,18 @@ impl Machine for Script {
             Event::Stop => effects.push(Effect::Stopped),
             Event::Mesh { from, message: Message::Request { id, body: Request::Quorum(body) } }
                 if matches!(*body, QuorumRequest::BrokerStopping)
-                    && self.lets_go_after > Duration::ZERO =>
+                    && self.shutdown_delay > Duration::ZERO =>
             {
-                self.leaving = Some((from, id, *body));
-                effects.push(Effect::WakeAt(now.mono + self.lets_go_after));
+                self.pending_shutdown = Some((from, id, *body));
+                effects.push(Effect::WakeAt(now.mono + self.shutdown_delay));
             }
             Event::WakeUp => {
-                let (to, id, request) = self.leaving.take().expect("it waits for nothing else");
-                let body = Reply::Quorum(Box::new(self.answer(request, effects)));
+                let (to, id, request) = self.pending_shutdown.take().expect("a delayed shutdown");
+                let body = Reply::Quorum(Box::new(self.handle(request, effects)));
                 effects.reply(to, Message::Reply { id, body });
             }
             Event::Mesh { from, message: Message::Request { id, body: Request::Quorum(body) } } => {
-                let body = Reply::Quorum(Box::new(self.answer(*body, effects)));
+                let body = Reply::Quorum(Box::new(self.handle(*body, effects)));
                 effects.reply(from, Message::Reply { id, body });
             }
             Event::Mesh { from, message: Message::Settled(offset) } => {
@@ -352,7 +355,7 @@ impl Machine for Script {
                     self.publish(effects);
                 }
             }
-            other => panic!("the script did not expect {other:?}"),
+            other => panic!("unexpected event {other:?}"),
         }
     }
 }
