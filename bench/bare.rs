@@ -1,8 +1,8 @@
-//! The ceiling: what any broker must pay at least, on the same frames and connections.
+//! A minimal server: the lower bound on a broker's cost for the same requests and connections.
 //!
 //! One thread serves all producers (`produce`). A connection that fetches moves to its own thread
-//! and gets `sendfile` from the page cache. There are no offsets, indexes, partitions or syncs.
-//! In a cluster, each node leads an equal share of the partitions and follows the rest.
+//! and gets `sendfile` from the page cache. There are no offsets, indexes, partitions or syncs. In
+//! a cluster, each node leads an equal share of the partitions and follows the rest.
 
 mod cursor;
 mod followers;
@@ -32,62 +32,58 @@ use protocol::{
 };
 use uring::{OpenCount, OpenFile, Socket};
 
-use crate::beside::{OLD_BYTES, OLD_TOPIC};
+use crate::cold_reader::{OLD_BYTES, OLD_TOPIC};
 
-/// The largest request that is believed.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
-/// Bytes of a `sendfile`, as a broker sends them so that other connections get their turn.
+/// Like a broker, the server limits each `sendfile` for fairness between connections.
 const SEND_FILE_BYTES: usize = 256 << 10;
-/// The only version of Produce that is understood: that of Kafka's own client.
+/// The only supported Produce version, which Kafka's Java client sends.
 const PRODUCE_VERSION: i16 = 13;
-/// The id of every topic but one.
+/// The id of every topic except [`OLD_TOPIC`].
 const TOPIC_ID: Uuid = Uuid([7; 16]);
-/// What can be fetched of these.
-const SHORT: Fetchable = Fetchable { topic_id: TOPIC_ID, file: "fetch.log", bytes: 256 << 20 };
-/// What can be fetched of the one with the old log, where a broker would keep it.
-const OLD: Fetchable =
-    Fetchable { topic_id: Uuid([8; 16]), file: "old-log-0/0.log", bytes: OLD_BYTES };
+const DEFAULT_FILE: FetchFile =
+    FetchFile { topic_id: TOPIC_ID, file: "fetch.log", bytes: 256 << 20 };
+/// The log of [`OLD_TOPIC`], in a partition directory so that it can be evicted like a broker's.
+const OLD_FILE: FetchFile =
+    FetchFile { topic_id: Uuid([8; 16]), file: "old-log-0/0.log", bytes: OLD_BYTES };
 const CONTROLLER_ID: i32 = 1;
 
-/// A file that is fetched from, made once.
+/// A file that serves fetches. It is created on first use.
 #[derive(Clone, Copy, Debug)]
-struct Fetchable {
+struct FetchFile {
     topic_id: Uuid,
     file: &'static str,
     bytes: u64,
 }
 
-/// What every connection knows.
 #[derive(Debug)]
 struct Shared {
-    folder: PathBuf,
+    directory: PathBuf,
     /// The ports of all nodes, whose ids count from 1.
     ports: Vec<u16>,
-    /// How many partitions a topic has that was created.
+    /// The partition count of the last topic created.
     partitions: AtomicU64,
 }
 
 /// Listens on 127.0.0.1 until the process ends. `peers` are the ports of the other nodes.
-///
-/// # Errors
-/// A sentence: the port is taken, or the folder cannot be written.
-pub fn serve(folder: &Path, port: u16, peers: &[u16]) -> Result<(), String> {
-    fs::create_dir_all(folder).map_err(|error| format!("making {}: {error}", folder.display()))?;
+pub fn serve(directory: &Path, port: u16, peers: &[u16]) -> Result<(), String> {
+    fs::create_dir_all(directory)
+        .map_err(|error| format!("making {}: {error}", directory.display()))?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let listener = TcpListener::bind(address).map_err(|error| format!("{address}: {error}"))?;
-    serve_on(&listener, folder, peers)
+    serve_on(&listener, directory, peers)
 }
 
-/// The same on a socket that listens already.
-///
-/// # Errors
-/// A sentence: nothing more can be accepted.
-pub fn serve_on(listener: &TcpListener, folder: &Path, peers: &[u16]) -> Result<(), String> {
+/// Like [`serve`], on a bound listener.
+pub fn serve_on(listener: &TcpListener, directory: &Path, peers: &[u16]) -> Result<(), String> {
     let address = listener.local_addr().map_err(|error| format!("the listener: {error}"))?;
     let mut ports = [peers, &[address.port()]].concat();
     ports.sort_unstable();
-    let shared =
-        Arc::new(Shared { folder: folder.to_path_buf(), ports, partitions: AtomicU64::new(1) });
+    let shared = Arc::new(Shared {
+        directory: directory.to_path_buf(),
+        ports,
+        partitions: AtomicU64::new(1),
+    });
     produce::serve(listener, &shared, peers).map_err(|error| format!("serving: {error}"))
 }
 
@@ -125,7 +121,7 @@ impl Session {
             input.read_exact(&mut prefix)?;
             let mut frame = vec![0; request_length(prefix)?];
             input.read_exact(&mut frame)?;
-            self.handle_rare(&frame)?;
+            self.handle_non_produce(&frame)?;
             self.flush()?;
         }
     }
@@ -140,49 +136,49 @@ impl Session {
         Ok(())
     }
 
-    fn handle_rare(&mut self, frame: &[u8]) -> io::Result<()> {
+    fn handle_non_produce(&mut self, frame: &[u8]) -> io::Result<()> {
         let frame = RequestFrame::decode(Bytes::copy_from_slice(frame)).map_err(invalid)?;
         let shared = &self.shared;
         match frame.api_key {
             Some(ApiKey::ApiVersions) => {
-                self.answer::<ApiVersionsRequest>(&frame, &api_versions(), |_| Ok(()))
+                self.respond::<ApiVersionsRequest>(&frame, &api_versions(), |_| Ok(()))
             }
             Some(ApiKey::InitProducerId) => {
                 let response = InitProducerIdResponse { producer_id: 1, ..Default::default() };
-                self.answer::<InitProducerIdRequest>(&frame, &response, |_| Ok(()))
+                self.respond::<InitProducerIdRequest>(&frame, &response, |_| Ok(()))
             }
             Some(ApiKey::Metadata) => {
                 let response = metadata(shared, &frame.body().map_err(invalid)?);
-                self.answer::<MetadataRequest>(&frame, &response, |_| Ok(()))
+                self.respond::<MetadataRequest>(&frame, &response, |_| Ok(()))
             }
             Some(ApiKey::CreateTopics) => {
                 let response = create_topics(shared, &frame.body().map_err(invalid)?)?;
-                self.answer::<CreateTopicsRequest>(&frame, &response, |_| Ok(()))
+                self.respond::<CreateTopicsRequest>(&frame, &response, |_| Ok(()))
             }
             Some(ApiKey::DeleteTopics) => {
                 let response = delete_topics(&frame.body().map_err(invalid)?);
-                self.answer::<DeleteTopicsRequest>(&frame, &response, |_| Ok(()))
+                self.respond::<DeleteTopicsRequest>(&frame, &response, |_| Ok(()))
             }
             Some(ApiKey::ListOffsets) => {
                 let response = list_offsets(&frame.body().map_err(invalid)?);
-                self.answer::<ListOffsetsRequest>(&frame, &response, |_| Ok(()))
+                self.respond::<ListOffsetsRequest>(&frame, &response, |_| Ok(()))
             }
             Some(ApiKey::Fetch) => {
                 let request = frame.body().map_err(invalid)?;
-                let from = fetched_from(&request);
+                let from = fetch_file(&request);
                 let (position, length, response) = fetch(from, &request);
                 if self.fetched.is_none() {
-                    self.fetched = Some(from.make(&self.shared.folder)?);
+                    self.fetched = Some(from.open_or_create(&self.shared.directory)?);
                 }
-                self.answer::<FetchRequest>(&frame, &response, |session| {
+                self.respond::<FetchRequest>(&frame, &response, |session| {
                     session.send_file(position, length)
                 })
             }
-            _ => Err(invalid("an API that nobody needs here")),
+            _ => Err(invalid("unsupported API")),
         }
     }
 
-    fn answer<R: Request>(
+    fn respond<R: Request>(
         &mut self,
         frame: &RequestFrame,
         response: &R::Response,
@@ -202,7 +198,7 @@ impl Session {
     }
 
     fn send_file(&mut self, position: u64, length: usize) -> io::Result<()> {
-        let file = self.fetched.as_ref().expect("it was opened before the answer was made");
+        let file = self.fetched.as_ref().expect("the Fetch handler opened the file");
         let mut sent = 0;
         while sent < length {
             let turn = SEND_FILE_BYTES.min(length - sent);
@@ -252,7 +248,7 @@ fn metadata(shared: &Shared, request: &MetadataRequest) -> MetadataResponse {
     };
     let partitions = 0..shared.partitions.load(Ordering::Relaxed) as i32;
     let topic = |name: Option<Str>| metadata_response::MetadataResponseTopic {
-        topic_id: name.as_ref().map_or(TOPIC_ID, |name| Fetchable::of(name).topic_id),
+        topic_id: name.as_ref().map_or(TOPIC_ID, |name| FetchFile::of(name).topic_id),
         name,
         partitions: partitions.clone().map(partition).collect(),
         ..Default::default()
@@ -263,7 +259,7 @@ fn metadata(shared: &Shared, request: &MetadataRequest) -> MetadataResponse {
         port: i32::from(*port),
         ..Default::default()
     };
-    let topics = request.topics.iter().flatten().map(|asked| topic(asked.name.clone()));
+    let topics = request.topics.iter().flatten().map(|requested| topic(requested.name.clone()));
     MetadataResponse {
         brokers: (1..).zip(&shared.ports).map(broker).collect(),
         controller_id: CONTROLLER_ID,
@@ -277,9 +273,9 @@ fn create_topics(
     request: &CreateTopicsRequest,
 ) -> io::Result<CreateTopicsResponse> {
     let create = |topic: &protocol::create_topics_request::CreatableTopic| {
-        let fetched = Fetchable::of(&topic.name);
-        if fetched.topic_id == OLD.topic_id {
-            fetched.make(&shared.folder)?;
+        let fetched = FetchFile::of(&topic.name);
+        if fetched.topic_id == OLD_FILE.topic_id {
+            fetched.open_or_create(&shared.directory)?;
         }
         let partitions = u64::try_from(topic.num_partitions).unwrap_or(1);
         shared.partitions.store(partitions, Ordering::Relaxed);
@@ -307,18 +303,18 @@ fn delete_topics(request: &DeleteTopicsRequest) -> DeleteTopicsResponse {
 }
 
 fn list_offsets(request: &ListOffsetsRequest) -> ListOffsetsResponse {
-    let topic = |asked: &protocol::list_offsets_request::ListOffsetsTopic| {
-        let offset = Fetchable::of(&asked.name).bytes as i64;
-        let partition = |asked: &protocol::list_offsets_request::ListOffsetsPartition| {
+    let topic = |requested: &protocol::list_offsets_request::ListOffsetsTopic| {
+        let offset = FetchFile::of(&requested.name).bytes as i64;
+        let partition = |requested: &protocol::list_offsets_request::ListOffsetsPartition| {
             list_offsets_response::ListOffsetsPartitionResponse {
-                partition_index: asked.partition_index,
+                partition_index: requested.partition_index,
                 offset,
                 ..Default::default()
             }
         };
         list_offsets_response::ListOffsetsTopicResponse {
-            name: asked.name.clone(),
-            partitions: asked.partitions.iter().map(partition).collect(),
+            name: requested.name.clone(),
+            partitions: requested.partitions.iter().map(partition).collect(),
             ..Default::default()
         }
     };
@@ -326,16 +322,15 @@ fn list_offsets(request: &ListOffsetsRequest) -> ListOffsetsResponse {
     ListOffsetsResponse { topics, ..Default::default() }
 }
 
-/// What is fetched from.
-fn fetched_from(request: &FetchRequest) -> Fetchable {
+fn fetch_file(request: &FetchRequest) -> FetchFile {
     let topic_id = request.topics.first().map(|topic| topic.topic_id);
-    if topic_id == Some(OLD.topic_id) { OLD } else { SHORT }
+    if topic_id == Some(OLD_FILE.topic_id) { OLD_FILE } else { DEFAULT_FILE }
 }
 
-/// Where in the file the answer lies, how long it is, and what stands around it.
-fn fetch(from: Fetchable, request: &FetchRequest) -> (u64, usize, FetchResponse) {
-    let asked = request.topics.first().and_then(|topic| topic.partitions.first());
-    let (index, offset, bytes_max) = asked.map_or((0, 0, 0), |partition| {
+/// The file position and length of the records, and the response that encloses them.
+fn fetch(from: FetchFile, request: &FetchRequest) -> (u64, usize, FetchResponse) {
+    let requested = request.topics.first().and_then(|topic| topic.partitions.first());
+    let (index, offset, bytes_max) = requested.map_or((0, 0, 0), |partition| {
         (partition.partition, partition.fetch_offset, partition.partition_max_bytes)
     });
     let position = u64::try_from(offset).unwrap_or(0).min(from.bytes);
@@ -358,17 +353,17 @@ fn fetch(from: Fetchable, request: &FetchRequest) -> (u64, usize, FetchResponse)
     (position, length as usize, response)
 }
 
-impl Fetchable {
+impl FetchFile {
     fn of(name: &Str) -> Self {
-        if &**name == OLD_TOPIC { OLD } else { SHORT }
+        if &**name == OLD_TOPIC { OLD_FILE } else { DEFAULT_FILE }
     }
 
     /// Opens the file, written once so that the page cache has it.
-    fn make(self, folder: &Path) -> io::Result<OpenFile> {
-        let path = folder.join(self.file);
-        fs::create_dir_all(path.parent().unwrap_or(folder))?;
+    fn open_or_create(self, directory: &Path) -> io::Result<OpenFile> {
+        let path = directory.join(self.file);
+        fs::create_dir_all(path.parent().unwrap_or(directory))?;
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path)?;
-        // One of several connections writes it, the others wait.
+        // The first connection to get the lock writes the file.
         file.lock()?;
         let piece = vec![1; 1 << 20];
         let mut position = file.metadata()?.len();

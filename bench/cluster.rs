@@ -7,7 +7,7 @@ use harness::{Layout, Member};
 use tempfile::TempDir;
 
 use crate::scenario::OWN_DISK;
-use crate::servers::{Node, Place, Target};
+use crate::servers::{LaunchOptions, Node, Target};
 
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_BACKOFF: Duration = Duration::from_millis(5);
@@ -33,11 +33,11 @@ pub(crate) fn retry<T>(attempt: impl FnMut() -> Result<T, String>) -> Result<T, 
 /// Formats and starts a node for each of `roles`, with ids from 1. Does not wait for them.
 pub(crate) fn start(
     target: Target,
-    place: &Place,
+    launch: &LaunchOptions,
     settings: &[(&str, &str)],
     roles: &[Roles],
 ) -> Result<Vec<Node>, String> {
-    let mut nodes = format(target, place, settings, roles, None)?;
+    let mut nodes = format(target, launch, settings, roles, None)?;
     nodes.iter_mut().try_for_each(Node::spawn)?;
     Ok(nodes)
 }
@@ -45,7 +45,7 @@ pub(crate) fn start(
 /// Only formats the nodes, optionally with a secured broker listener.
 pub(crate) fn format(
     target: Target,
-    place: &Place,
+    launch: &LaunchOptions,
     settings: &[(&str, &str)],
     roles: &[Roles],
     secured: Option<&Secured>,
@@ -55,7 +55,7 @@ pub(crate) fn format(
         layout.listener_name = secured.protocol;
     }
     let prepare = |member: &Member| {
-        let mut node = Node::create(target, place, *member)?;
+        let mut node = Node::create(target, launch, *member)?;
         let own_disk = TempDir::with_prefix_in("bench-", MEMORY);
         let own_disk = own_disk.map_err(|error| format!("creating a directory: {error}"))?;
         let properties = layout.properties(member, &node.data()).with(settings);

@@ -1,4 +1,4 @@
-//! The requests of a load, made before it starts: sending one costs no CRC and no encoding.
+//! Prebuilt Produce requests, so that sending one costs no CRC and no encoding.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -11,15 +11,12 @@ use records::{BatchBuilder, Compression, NewRecord};
 use client::Topic;
 use loadgen::request_frame;
 
-/// How many different frames are sent in turn, at least: more than a core's cache takes for free,
-/// few enough to be made in no time.
+/// Enough distinct frames that they do not all stay in the CPU cache.
 const FRAMES_MIN: usize = 64;
-/// The seed of all contents.
 const SEED: u64 = 7;
-/// How long a broker may wait for its replicas.
 const TIMEOUT_MS: i32 = 30_000;
 
-/// What the requests of a produce load are made of.
+/// The contents of a load's Produce requests.
 #[derive(Clone, Debug)]
 pub struct BatchShape {
     /// Bytes of a batch, filled with as many records as fit, at least one. 0 is a single record.
@@ -29,7 +26,7 @@ pub struct BatchShape {
     /// Keyed records: each request carries a batch for every partition, as that of a producer whose
     /// keys spread. Without it, a request carries one batch.
     pub keyed: bool,
-    /// Which replicas answer: 0, 1 or -1 for all.
+    /// The producer's `acks`: 0, 1 or -1.
     pub acks: i16,
 }
 
@@ -49,7 +46,7 @@ impl Frames {
         let partitions = topic.partitions.max(1);
         let count = FRAMES_MIN.next_multiple_of(partitions as usize);
         let mut random = Random::new(SEED);
-        let mut made = Self {
+        let mut built = Self {
             frames: Vec::with_capacity(count),
             payload_bytes: 0,
             records: 0,
@@ -61,18 +58,18 @@ impl Frames {
                 true => 0..partitions,
                 false => partition..partition + 1,
             };
-            (made.payload_bytes, made.records) = (0, 0);
+            (built.payload_bytes, built.records) = (0, 0);
             let mut partition_data = Vec::new();
             for index in of_request {
                 let (batch, records) = batch(shape, &mut random);
-                made.payload_bytes += batch.len();
-                made.records += records;
+                built.payload_bytes += batch.len();
+                built.records += records;
                 let records = Some(Records::Bytes(batch));
                 partition_data.push(PartitionProduceData { index, records, ..Default::default() });
             }
-            made.frames.push(frame(number, topic, version, shape.acks, partition_data)?);
+            built.frames.push(frame(number, topic, version, shape.acks, partition_data)?);
         }
-        Ok(made)
+        Ok(built)
     }
 }
 
@@ -141,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_as_full_as_it_can_be_and_valid() {
+    fn batches_are_full_and_valid() {
         let shape = BatchShape { batch_bytes: 16_384, record_bytes: 1_000, keyed: false, acks: 1 };
         let (frames, requests) = requests(&shape, 6);
         assert_eq!((frames.frames.len(), frames.records), (66, 16));

@@ -15,9 +15,9 @@ use records::{BatchBuilder, Compression, NewRecord};
 
 use self::probe::Probe;
 use crate::cluster::retry;
-use crate::servers::{Place, Server, Target};
+use crate::servers::{LaunchOptions, Server, Target};
 
-/// Of each topic.
+/// Per topic.
 const PARTITIONS: i32 = 10;
 /// Just under the limit on a request's elements. An entry with a name counts twice.
 const ELEMENTS: usize = 199_000;
@@ -137,8 +137,8 @@ pub fn run_at_limit(print: &mut dyn FnMut(&str)) -> Result<(), String> {
 }
 
 fn start_node() -> Result<Server, String> {
-    let place = Place { folder: std::env::temp_dir(), pinned: false, binary: None };
-    Server::start(Target::Corelane, &place, SETTINGS)
+    let launch = LaunchOptions { directory: std::env::temp_dir(), pinned: false, binary: None };
+    Server::start(Target::Corelane, &launch, SETTINGS)
 }
 
 /// Commits an offset for the group `g`.

@@ -1,26 +1,25 @@
-//! Measuring: a load generator, the bare ceiling, and the comparison of Corelane with both the
-//! ceiling and Apache Kafka.
+//! Benchmarks that compare Corelane with Apache Kafka and with a minimal server.
 //!
-//! Depends on `loadgen` for clients, schedules and histograms, `uring` for a client that costs
-//! little, and `harness` for processes and Kafka's jars. It uses no broker crate: what is measured
-//! is the released program in its own process.
+//! Uses `loadgen` for clients, schedules and histograms, `uring` for a low-overhead client, and
+//! `harness` for processes and Kafka's jars. The broker under test is a separate process.
 #![allow(
     clippy::disallowed_methods,
     reason = "a measurement reads clocks and files, starts threads and processes, and waits"
 )]
 
 pub mod bare;
-mod beside;
 mod callgrind;
 mod cluster;
+mod cold_reader;
 pub mod compare;
 pub mod disk;
+mod fake_broker;
 mod frames;
 pub mod holds;
 mod load;
+mod log_maintenance;
 mod machine;
 mod measure;
-mod nominal;
 mod plot;
 mod quorum;
 mod scenario;
@@ -29,13 +28,12 @@ pub mod suite;
 mod sustained;
 mod table;
 mod tools;
-mod upkeep;
 mod warmup;
 mod work;
 
 pub use client::{Client, Topic};
 pub use frames::BatchShape;
-pub use load::{Answer, Load, Outcome, Pace, Plan, Work};
+pub use load::{Load, Outcome, Pace, Plan, RequestSource, Transfer};
 pub use loadgen::{Latencies, Schedule};
 pub use servers::Target;
 pub use sustained::Figures;

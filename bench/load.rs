@@ -1,7 +1,7 @@
-//! The load itself: many connections on one thread and one ring, which costs the client little.
+//! A low-overhead load generator: many connections on one thread and one ring.
 //!
-//! A paced load is an open loop: each request has an intended time that no answer moves, and its
-//! latency counts from there. A saturating load keeps as many requests in flight as it may.
+//! A paced load is an open loop: latency counts from each request's scheduled time. A saturating
+//! load is a closed loop that keeps the maximum number of requests in flight.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -18,84 +18,77 @@ use uring::{Completion, Operation, Ring, Socket, Wait};
 use crate::Latencies;
 use crate::Schedule;
 
-/// How long the answers to the last requests may take.
-const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long a load stays silent before it is given up.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// The last part of a wait is spent looking. A sleeping core takes tens of microseconds to wake,
-/// and the server would pay for the interrupt that wakes it.
+/// The timeout for outstanding responses at the end of a run.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// A run fails after this long without a response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The end of each wait is a busy loop. A sleeping core takes tens of microseconds to wake, and the
+/// server would pay for the interrupt.
 const SPIN: Duration = Duration::from_micros(300);
-/// Completions that are handled at once.
 const COMPLETIONS_MAX: usize = 1024;
 
 /// When requests are sent.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Pace {
-    /// As fast as the answers come.
+    /// A closed loop at full speed.
     Saturate,
-    /// So many in a second, over all connections.
+    /// Requests per second, over all connections.
     Rate(f64),
 }
 
-/// What a load sends, and what it makes of the answers. Answers come in the order of requests.
-pub trait Work {
-    /// The next request of a connection.
-    ///
-    /// # Errors
-    /// A sentence when it cannot be made.
-    fn next(&mut self, connection: usize) -> Result<Bytes, String>;
+/// Builds a load's requests and checks their responses, which arrive in request order.
+pub trait RequestSource {
+    /// The next request frame of a connection.
+    fn next_request(&mut self, connection: usize) -> Result<Bytes, String>;
 
-    /// Judges the next answer (without its length) on a connection.
-    ///
-    /// # Errors
-    /// A sentence when the broker did not do what it was asked.
-    fn answer(&mut self, connection: usize, frame: Bytes) -> Result<Answer, String>;
+    /// Checks a connection's next response, given without its length prefix.
+    fn on_response(&mut self, connection: usize, frame: Bytes) -> Result<Transfer, String>;
 
-    /// What each request counts for when the broker is asked not to answer.
-    fn unanswered(&self) -> Option<Answer>;
+    /// The size of each request if it gets no response (`acks=0`).
+    fn fire_and_forget(&self) -> Option<Transfer>;
 
-    /// How much an answer may have at once: the room that is made to receive it.
-    fn answer_bytes(&self) -> usize;
+    /// The size of a connection's receive buffer.
+    fn receive_buffer_bytes(&self) -> usize;
 }
 
-/// What one request came to.
+/// The data that one request transferred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Answer {
+pub struct Transfer {
     /// Bytes of record batches, sent or received.
     pub bytes: u64,
-    /// Records in them.
+    /// The number of records.
     pub records: u64,
 }
 
-/// How a load is sent.
+/// The concurrency, rate and length of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// How many connections.
+    /// The number of connections.
     pub connections: usize,
-    /// How many requests each may have in flight.
+    /// Requests in flight per connection.
     pub depth: usize,
     /// When requests are sent.
     pub pace: Pace,
-    /// For how long; the last answers are awaited beyond it.
+    /// How long requests are sent. The last responses may arrive later.
     pub duration: Duration,
-    /// After how many requests it ends early.
+    /// The run ends early after this many requests.
     pub requests_max: u64,
 }
 
-/// What a load came to.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// Requests that were answered (or sent, if no answer was asked for).
+    /// Completed requests. With `acks=0`, a request completes when it is sent.
     pub requests: u64,
-    /// Requests that were meant to be sent but could not be in time: the pace was not held.
+    /// Scheduled requests that were never sent, because the server fell behind.
     pub unsent: u64,
     /// Bytes of record batches.
     pub bytes: u64,
-    /// Records in them.
+    /// The number of records.
     pub records: u64,
-    /// From the first request to the last answer.
+    /// From the first request to the last response.
     pub elapsed: Duration,
-    /// From the intended time of a request to its answer.
+    /// From each request's scheduled time to its response.
     pub latencies: Latencies,
 }
 
@@ -103,12 +96,12 @@ struct Connection {
     socket: Arc<Socket>,
     input: BytesMut,
     output: VecDeque<Bytes>,
-    /// The kernel takes no more until it says so.
+    /// Waiting for `POLLOUT`.
     blocked: bool,
-    /// When the requests in flight were meant to be sent.
+    /// The scheduled times of the requests in flight.
     in_flight: VecDeque<Duration>,
-    /// Requests that were meant to be sent since the start, and those that were.
-    owed: u64,
+    /// Requests that have become due in this run.
+    due: u64,
     sent: u64,
 }
 
@@ -128,14 +121,11 @@ struct Run<'a, W> {
     released: u64,
     sent: u64,
     outcome: Outcome,
-    last_answer: Duration,
+    last_response: Duration,
 }
 
-impl<W: Work> Load<W> {
+impl<W: RequestSource> Load<W> {
     /// Opens the connections.
-    ///
-    /// # Errors
-    /// A sentence: the kernel or the broker refuses.
     pub fn connect(address: SocketAddr, connections: usize, work: W) -> Result<Self, String> {
         Self::connect_each(&vec![address; connections], work)
     }
@@ -167,16 +157,13 @@ impl<W: Work> Load<W> {
         Plan { connections, depth: 1, pace: Pace::Saturate, duration, requests_max: u64::MAX }
     }
 
-    /// Sends the load and awaits the answers.
-    ///
-    /// # Errors
-    /// A sentence: an answer is an error, is missing, or a connection is gone.
+    /// Sends the load and awaits the responses. Fails on an error response, timeout or disconnect.
     pub fn run(&mut self, plan: Plan) -> Result<Outcome, String> {
-        assert!(plan.depth > 0, "a connection may have a request in flight");
-        assert_eq!(plan.connections, self.connections.len(), "the plan is that of this load");
+        assert!(plan.depth > 0, "depth must be positive");
+        assert_eq!(plan.connections, self.connections.len(), "connection count mismatch");
         for connection in &mut self.connections {
-            assert!(connection.in_flight.is_empty(), "the last run awaited its answers");
-            (connection.owed, connection.sent) = (0, 0);
+            assert!(connection.in_flight.is_empty(), "the previous run was not drained");
+            (connection.due, connection.sent) = (0, 0);
         }
         let schedule = match plan.pace {
             Pace::Saturate => None,
@@ -190,7 +177,7 @@ impl<W: Work> Load<W> {
             released: 0,
             sent: 0,
             outcome: Outcome::default(),
-            last_answer: Duration::ZERO,
+            last_response: Duration::ZERO,
         };
         run.complete()
     }
@@ -202,11 +189,11 @@ impl<W> std::fmt::Debug for Load<W> {
     }
 }
 
-impl<W: Work> Run<'_, W> {
+impl<W: RequestSource> Run<'_, W> {
     fn complete(mut self) -> Result<Outcome, String> {
         let mut completions: Vec<Completion<usize>> = Vec::new();
         if self.schedule.is_none() {
-            (0..self.plan.connections).try_for_each(|index| self.pump(index))?;
+            (0..self.plan.connections).try_for_each(|index| self.send_due(index))?;
         }
         loop {
             let now = self.started.elapsed();
@@ -215,12 +202,12 @@ impl<W: Work> Run<'_, W> {
             if stopped && self.is_drained() {
                 break;
             }
-            if now >= self.plan.duration + DRAIN_TIME_MAX {
-                self.give_up(now)?;
+            if now >= self.plan.duration + DRAIN_TIMEOUT {
+                self.abandon_unsent(now)?;
                 break;
             }
-            if now > self.last_answer + SILENCE_MAX && self.sent > self.outcome.requests {
-                return Err(format!("no answer for {SILENCE_MAX:?}"));
+            if now > self.last_response + RESPONSE_TIMEOUT && self.sent > self.outcome.requests {
+                return Err(format!("no response for {RESPONSE_TIMEOUT:?}"));
             }
             self.wait(now)?;
             self.load.ring.take_completions(&mut completions, COMPLETIONS_MAX);
@@ -228,14 +215,14 @@ impl<W: Work> Run<'_, W> {
                 self.handle(&completion)?;
             }
         }
-        self.outcome.elapsed = self.last_answer;
+        self.outcome.elapsed = self.last_response;
         Ok(self.outcome)
     }
 
-    /// Owes the connections, one after the other, what is meant to have been sent by now.
+    /// Assigns the requests that are due to the connections, round-robin.
     fn release(&mut self, now: Duration) -> Result<(), String> {
         let Some(schedule) = self.schedule else { return Ok(()) };
-        // What is due at the very end belongs to the next second.
+        // The end of the run is exclusive.
         let due = match now.checked_sub(self.plan.duration) {
             None => schedule.due(now),
             Some(_) => schedule.due(self.plan.duration.saturating_sub(Duration::from_nanos(1))),
@@ -243,9 +230,9 @@ impl<W: Work> Run<'_, W> {
         let due = due.min(self.plan.requests_max);
         while self.released < due {
             let index = (self.released % self.plan.connections as u64) as usize;
-            self.load.connections[index].owed += 1;
+            self.load.connections[index].due += 1;
             self.released += 1;
-            self.pump(index)?;
+            self.send_due(index)?;
         }
         Ok(())
     }
@@ -258,10 +245,10 @@ impl<W: Work> Run<'_, W> {
         !behind && self.load.connections.iter().all(idle)
     }
 
-    /// Counts what could not be sent, with the time that it has waited so far.
-    fn give_up(&mut self, now: Duration) -> Result<(), String> {
+    /// Records each unsent request with its wait so far.
+    fn abandon_unsent(&mut self, now: Duration) -> Result<(), String> {
         if self.load.connections.iter().any(|connection| !connection.in_flight.is_empty()) {
-            return Err(format!("responses are missing {DRAIN_TIME_MAX:?} after the last request"));
+            return Err(format!("responses are missing {DRAIN_TIMEOUT:?} after the last request"));
         }
         if let Some(schedule) = self.schedule {
             self.outcome.unsent = self.released - self.sent;
@@ -305,26 +292,26 @@ impl<W: Work> Run<'_, W> {
             }
             self.receive(index)?;
         }
-        self.pump(index)
+        self.send_due(index)
     }
 
     fn receive(&mut self, index: usize) -> Result<(), String> {
-        let answer_bytes = self.load.work.answer_bytes();
+        let receive_buffer_bytes = self.load.work.receive_buffer_bytes();
         loop {
             let connection = &mut self.load.connections[index];
-            if connection.input.capacity() - connection.input.len() < answer_bytes / 2 {
-                connection.input.reserve(answer_bytes);
+            if connection.input.capacity() - connection.input.len() < receive_buffer_bytes / 2 {
+                connection.input.reserve(receive_buffer_bytes);
             }
             match connection.socket.receive(&mut connection.input) {
                 Ok(0) => return Err("the broker closed a connection".to_owned()),
-                Ok(_) => self.take_answers(index)?,
+                Ok(_) => self.take_responses(index)?,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(format!("receiving: {error}")),
             }
         }
     }
 
-    fn take_answers(&mut self, index: usize) -> Result<(), String> {
+    fn take_responses(&mut self, index: usize) -> Result<(), String> {
         loop {
             let connection = &mut self.load.connections[index];
             let Some(length) = connection.input.first_chunk::<4>() else { return Ok(()) };
@@ -336,55 +323,56 @@ impl<W: Work> Run<'_, W> {
             }
             let frame = connection.input.split_to(4 + length).freeze().slice(4..);
             let intended = connection.in_flight.pop_front();
-            let intended = intended.ok_or("an answer that nothing was asked for")?;
-            let answer = self.load.work.answer(index, frame)?;
-            self.count(answer, Some(intended));
+            let intended = intended.ok_or("a response without a request")?;
+            let transfer = self.load.work.on_response(index, frame)?;
+            self.count(transfer, Some(intended));
         }
     }
 
-    fn count(&mut self, answer: Answer, intended: Option<Duration>) {
+    fn count(&mut self, transfer: Transfer, intended: Option<Duration>) {
         let now = self.started.elapsed();
         self.outcome.requests += 1;
-        self.outcome.bytes += answer.bytes;
-        self.outcome.records += answer.records;
-        self.last_answer = now;
+        self.outcome.bytes += transfer.bytes;
+        self.outcome.records += transfer.records;
+        self.last_response = now;
         if let Some(intended) = intended {
             self.outcome.latencies.record(now.saturating_sub(intended));
         }
     }
 
-    /// Sends what may be sent on a connection.
-    fn pump(&mut self, index: usize) -> Result<(), String> {
+    /// Sends a connection's due requests, up to the in-flight limit.
+    fn send_due(&mut self, index: usize) -> Result<(), String> {
         let now = self.started.elapsed();
-        let mut unanswered = 0;
+        let mut unacknowledged = 0;
         loop {
             let connection = &mut self.load.connections[index];
-            if connection.blocked || connection.in_flight.len() + unanswered >= self.plan.depth {
+            if connection.blocked || connection.in_flight.len() + unacknowledged >= self.plan.depth
+            {
                 break;
             }
             let intended = match self.schedule {
                 None if now >= self.plan.duration || self.sent >= self.plan.requests_max => break,
                 None => now,
-                Some(_) if connection.sent >= connection.owed => break,
+                Some(_) if connection.sent >= connection.due => break,
                 Some(schedule) => {
                     let connections = self.plan.connections as u64;
                     schedule.intended(connection.sent * connections + index as u64)
                 }
             };
-            connection.output.push_back(self.load.work.next(index)?);
+            connection.output.push_back(self.load.work.next_request(index)?);
             connection.sent += 1;
             self.sent += 1;
-            match self.load.work.unanswered() {
-                Some(answer) => {
-                    self.count(answer, None);
-                    unanswered += 1;
+            match self.load.work.fire_and_forget() {
+                Some(transfer) => {
+                    self.count(transfer, None);
+                    unacknowledged += 1;
                 }
                 None => connection.in_flight.push_back(intended),
             }
         }
         self.flush(index)?;
-        if unanswered > 0 {
-            // No answer leads back to this connection: the next turn does.
+        if unacknowledged > 0 {
+            // No response will wake this connection.
             self.await_writable(index);
         }
         Ok(())
@@ -415,7 +403,6 @@ impl<W: Work> Run<'_, W> {
     }
 }
 
-/// In the mask of a completion: the kernel takes more to send (`POLLOUT` of Linux).
 const POLL_OUT: u32 = 4;
 
 impl Connection {
@@ -426,7 +413,7 @@ impl Connection {
             output: VecDeque::new(),
             blocked: false,
             in_flight: VecDeque::new(),
-            owed: 0,
+            due: 0,
             sent: 0,
         }
     }

@@ -1,6 +1,6 @@
-//! `cargo xtask bench`: load a broker, be the ceiling, or compare.
+//! The command line of `cargo xtask bench`.
 #![allow(clippy::disallowed_methods, reason = "a command writes files and ends with its code")]
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "it talks to a person")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "command-line output")]
 
 use std::env;
 use std::fs;
@@ -17,7 +17,7 @@ use bench::{
 use clap::{Args, Parser, Subcommand};
 
 #[derive(Parser)]
-#[command(name = "bench", about = "Load a broker, be the ceiling, or compare")]
+#[command(name = "bench", about = "Corelane's benchmarks")]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -29,14 +29,14 @@ enum Command {
     Suite(suite::Options),
     /// Count instructions, allocations, system calls and wakeups per request.
     Counts(suite::counts::Options),
-    /// Load a broker with requests to produce, or to fetch what this has produced.
+    /// Produce to any broker, and optionally fetch the records.
     Load(LoadOptions),
-    /// Be the ceiling: what any broker must pay at least.
+    /// Run the minimal server, a lower bound on any broker's cost.
     Bare {
         /// The port on 127.0.0.1.
         #[arg(long)]
         port: u16,
-        /// Where the files are kept.
+        /// Data directory.
         #[arg(long)]
         data: PathBuf,
         /// The port of another node to replicate to; may be given several times.
@@ -45,7 +45,7 @@ enum Command {
     },
     /// Write like a replicated load, without a broker: what the disk allows.
     Disk(disk::Options),
-    /// Compare Corelane with the ceiling and with Apache Kafka, in one run.
+    /// Compare Corelane with the minimal server and Apache Kafka.
     Compare(CompareOptions),
     /// Measure how long large requests hold a shard.
     Holds {
@@ -88,16 +88,16 @@ struct LoadOptions {
     /// 0, 1, or -1 for all.
     #[arg(long, default_value_t = 1, allow_hyphen_values = true)]
     acks: i16,
-    /// Requests in a second; without it, as many as are answered.
+    /// Requests per second [default: full speed].
     #[arg(long)]
     rate: Option<f64>,
-    /// For how long.
+    /// Duration of the load.
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
-    /// Fetch in circles for as long again, with answers of this size.
+    /// Then fetch the topic repeatedly for the same time, with responses of this size.
     #[arg(long, value_name = "BYTES")]
     fetch_bytes: Option<i32>,
-    /// Leave the topic there.
+    /// Do not delete the topic.
     #[arg(long)]
     keep: bool,
 }
@@ -107,22 +107,22 @@ struct CompareOptions {
     /// Only this scenario; may be given several times.
     #[arg(long = "scenario", value_name = "NAME")]
     scenarios: Vec<String>,
-    /// Who takes part.
+    /// Servers to measure.
     #[arg(long, value_delimiter = ',', default_value = "bare,corelane,kafka")]
     targets: Vec<String>,
-    /// How often each takes its turn.
+    /// Rounds per server.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
     /// Loads of 3 seconds instead of 15.
     #[arg(long)]
     quick: bool,
-    /// In which folder data is kept meanwhile: it decides which disk is measured.
-    #[arg(long)]
-    folder: Option<PathBuf>,
+    /// Parent of the data directories, on the disk to measure.
+    #[arg(long = "folder")]
+    directory: Option<PathBuf>,
     /// Let server and client share all cores.
     #[arg(long)]
     not_pinned: bool,
-    /// Write docs/benchmarks/scenarios.md and its pictures, instead of printing.
+    /// Write docs/benchmarks/scenarios.md and its charts instead of printing.
     #[arg(long)]
     write: bool,
 }
@@ -140,8 +140,8 @@ fn main() -> ExitCode {
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(sentence) => {
-            eprintln!("bench: {sentence}");
+        Err(error) => {
+            eprintln!("bench: {error}");
             ExitCode::FAILURE
         }
     }
@@ -184,7 +184,7 @@ fn fetch(
     let shape = FetchShape {
         bytes_max,
         wait_max: Duration::from_millis(500),
-        from: FetchFrom::StartInCircles,
+        from: FetchFrom::StartLooping,
         unit: OffsetUnit::Records,
     };
     let work = Fetch::new(client, topic, shape, options.connections)?;
@@ -221,17 +221,17 @@ fn print(what: &str, outcome: &Outcome) {
 fn compare(options: &CompareOptions) -> Result<(), String> {
     let target = |name: &String| {
         let named = |target: &Target| target.name().eq_ignore_ascii_case(name);
-        Target::ALL.into_iter().find(named).ok_or_else(|| format!("who is {name}?"))
+        Target::ALL.into_iter().find(named).ok_or_else(|| format!("unknown target {name}"))
     };
-    let typed: Vec<String> = env::args().skip(1).collect();
+    let arguments: Vec<String> = env::args().skip(1).collect();
     let options_of_run = compare::Options {
         scenarios: options.scenarios.clone(),
         targets: options.targets.iter().map(target).collect::<Result<_, _>>()?,
         rounds: options.rounds,
         quick: options.quick,
-        folder: options.folder.clone().unwrap_or_else(env::temp_dir),
+        directory: options.directory.clone().unwrap_or_else(env::temp_dir),
         pinned: !options.not_pinned,
-        command: format!("cargo xtask bench {}", typed.join(" ")),
+        command: format!("cargo xtask bench {}", arguments.join(" ")),
     };
     let report = compare::run(&options_of_run, &mut |line| eprintln!("{line}"))?;
     if options.write {
@@ -242,11 +242,11 @@ fn compare(options: &CompareOptions) -> Result<(), String> {
 }
 
 fn write(docs: &Path, report: &Report) -> Result<(), String> {
-    let pictures = docs.join("benchmarks");
+    let charts = docs.join("benchmarks");
     let fail = |error| format!("writing to docs: {error}");
-    fs::create_dir_all(&pictures).map_err(fail)?;
-    for (name, picture) in &report.pictures {
-        fs::write(pictures.join(name), picture).map_err(fail)?;
+    fs::create_dir_all(&charts).map_err(fail)?;
+    for (name, chart) in &report.charts {
+        fs::write(charts.join(name), chart).map_err(fail)?;
     }
-    fs::write(pictures.join("scenarios.md"), &report.text).map_err(fail)
+    fs::write(charts.join("scenarios.md"), &report.text).map_err(fail)
 }

@@ -1,4 +1,4 @@
-//! One scenario against one server: what came of it, and what it cost the server.
+//! Runs one scenario against one server, and measures throughput, latency, CPU and memory.
 
 use std::net::SocketAddr;
 use std::thread;
@@ -11,29 +11,24 @@ use crate::servers::{Server, Target};
 use crate::work::{Fetch, FetchFrom, FetchShape, Produce};
 use client::{Client, Topic};
 
-/// What is fetched is produced before, in such batches.
+/// The batches that fill a log before a measurement.
 pub(crate) const PREFILL_SHAPE: BatchShape =
     BatchShape { batch_bytes: 16 << 10, record_bytes: 1_000, keyed: false, acks: 1 };
-/// How much is there to be fetched, in bytes.
 const PREFILL_BYTES: u64 = 256 << 20;
-/// How long producing that may take.
 const PREFILL_TIME_MAX: Duration = Duration::from_secs(60);
-/// Where a produce load ends early: beyond it the disk is measured, which throttles all writers
-/// once too much of the page cache waits for it.
+/// A produce load ends here, before the kernel's dirty page limit makes it measure the disk.
 const PRODUCED_BYTES_MAX: u64 = 2_000_000_000;
 /// How long a broker waits for the first byte of a fetch.
 pub(crate) const FETCH_WAIT_MAX: Duration = Duration::from_millis(500);
-/// How long the memory of a server is let settle.
+/// The wait before reading a server's resident memory.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 /// How long a consumer may lag behind the last record that was produced.
 const CATCH_UP_TIME: Duration = Duration::from_millis(600);
 
-/// How a produce load is sent.
+/// The parameters of a produce load.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Producing {
-    /// Partitions of the topic.
+pub(crate) struct ProduceLoad {
     pub(crate) partitions: i32,
-    /// Connections.
     pub(crate) connections: usize,
     /// Requests in flight on each.
     pub(crate) depth: usize,
@@ -49,18 +44,16 @@ pub(crate) struct Producing {
     pub(crate) synced: bool,
 }
 
-/// How long to load.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Times {
-    /// Before anything is counted, so that a virtual machine has compiled what it needs.
+pub(crate) struct Durations {
+    /// Unmeasured, so that a JVM can compile its hot code.
     pub(crate) warm_up: Duration,
-    /// While it is counted.
     pub(crate) measured: Duration,
 }
 
-/// What a round came to. Figures that a scenario does not have are `None`.
+/// The results of one round. Those that a scenario does not measure are `None`.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Measured {
+pub(crate) struct Metrics {
     /// Server CPU seconds for 10⁹ bytes of batches.
     pub(crate) cpu_per_gigabyte: Option<f64>,
     /// Server CPU seconds for 10⁶ requests.
@@ -69,29 +62,24 @@ pub(crate) struct Measured {
     pub(crate) requests_per_cpu: Option<f64>,
     /// 10⁶ bytes of batches a second.
     pub(crate) megabytes_per_second: Option<f64>,
-    /// Requests a second.
     pub(crate) requests_per_second: Option<f64>,
-    /// Requests that could not be sent when they were meant to be, even late.
+    /// Scheduled requests that were never sent.
     pub(crate) unsent: Option<f64>,
-    /// Milliseconds from the intended time of a request to its answer: the median.
+    /// Latencies run from a request's scheduled time to its response.
     pub(crate) p50_ms: Option<f64>,
-    /// The median as a multiple of that without what is measured.
-    pub(crate) p50_to_alone: Option<f64>,
-    /// The 99th percentile.
+    /// The p50 divided by that without the background work.
+    pub(crate) p50_to_baseline: Option<f64>,
     pub(crate) p99_ms: Option<f64>,
-    /// The 99.9th percentile.
     pub(crate) p999_ms: Option<f64>,
-    /// The longest.
     pub(crate) max_ms: Option<f64>,
-    /// The 99th percentile beside a reader of what is in the page cache.
-    pub(crate) p99_beside_warm_ms: Option<f64>,
-    /// That beside a reader of what is not, as a multiple of it.
+    /// The p99 while a consumer reads a cached log.
+    pub(crate) warm_p99_ms: Option<f64>,
+    /// The p99 with an evicted log, divided by that with a cached one.
     pub(crate) cold_to_warm: Option<f64>,
-    /// The 99th percentile while the server has nothing else to do.
-    pub(crate) p99_alone_ms: Option<f64>,
-    /// That while it has, as a multiple of it.
-    pub(crate) beside_to_alone: Option<f64>,
-    /// All of them, for a picture.
+    /// The p99 without the background work.
+    pub(crate) baseline_p99_ms: Option<f64>,
+    /// The p99 divided by that baseline.
+    pub(crate) p99_to_baseline: Option<f64>,
     pub(crate) latencies: Option<Latencies>,
     /// Resident megabytes before any load.
     pub(crate) idle_megabytes: Option<f64>,
@@ -99,33 +87,29 @@ pub(crate) struct Measured {
     pub(crate) loaded_megabytes: Option<f64>,
     /// Resident kilobytes that each idle connection adds.
     pub(crate) kilobytes_per_connection: Option<f64>,
-    /// Milliseconds from the start of the program to its first answer, on a new folder.
+    /// From process start to the first response, on an empty directory.
     pub(crate) first_start_ms: Option<f64>,
-    /// The same on a folder that was used before.
+    /// The same after a clean shutdown.
     pub(crate) later_start_ms: Option<f64>,
-    /// Milliseconds from the start of the program after a crash until every partition answers.
+    /// From process start after a crash until every partition is online.
     pub(crate) recovery_ms: Option<f64>,
-    /// Milliseconds from the death of the leading controller until a topic is created.
+    /// From killing the active controller until a topic is created.
     pub(crate) failover_ms: Option<f64>,
-    /// Milliseconds that it takes to create many topics.
     pub(crate) creation_ms: Option<f64>,
 }
 
-/// Loads a server with requests to produce, and counts what is there afterwards.
-///
-/// # Errors
-/// A sentence: an answer is wrong, or records are missing.
+/// Runs a produce load, and checks that every acknowledged record was stored.
 pub(crate) fn produce(
     server: &Server,
     name: &str,
-    how: &Producing,
-    times: Times,
-) -> Result<Measured, String> {
+    spec: &ProduceLoad,
+    times: Durations,
+) -> Result<Metrics, String> {
     let mut client = Client::connect(server.address())?;
-    let topic = client.create_topic(name, how.partitions, how.configs())?;
-    let work = Produce::new(&client, &topic, &how.shape(), how.connections)?;
-    let plan = how.plan(work.payload_bytes(), times.measured);
-    let mut load = Load::connect(server.address(), how.connections, work)?;
+    let topic = client.create_topic(name, spec.partitions, spec.configs())?;
+    let work = Produce::new(&client, &topic, &spec.shape(), spec.connections)?;
+    let plan = spec.plan(work.payload_bytes(), times.measured);
+    let mut load = Load::connect(server.address(), spec.connections, work)?;
     let warm_up = load.run(Plan { duration: times.warm_up, ..plan })?;
     let measured = run(server, &mut load, plan)?;
     check_offsets(server, &mut client, &topic, warm_up.records + measured.outcome.records)?;
@@ -134,23 +118,20 @@ pub(crate) fn produce(
     Ok(measured.figures())
 }
 
-/// Loads a server with consumers that read a topic in circles from the page cache.
-///
-/// # Errors
-/// A sentence: an answer is wrong.
+/// Runs consumers that read a cached topic repeatedly.
 pub(crate) fn fetch(
     server: &Server,
     name: &str,
     connections: usize,
     bytes_max: i32,
-    times: Times,
-) -> Result<Measured, String> {
+    times: Durations,
+) -> Result<Metrics, String> {
     let mut client = Client::connect(server.address())?;
     let topic = client.create_topic(name, 1, &[])?;
     if server.target != Target::Bare {
         prefill(server.address(), &client, &topic, PREFILL_BYTES, &PREFILL_SHAPE)?;
     }
-    let from = FetchFrom::StartInCircles;
+    let from = FetchFrom::StartLooping;
     let unit = server.target.offset_unit();
     let shape = FetchShape { bytes_max, wait_max: FETCH_WAIT_MAX, from, unit };
     let work = Fetch::new(&mut client, &topic, shape, connections)?;
@@ -169,24 +150,21 @@ pub(crate) fn fetch(
     Ok(measured.figures())
 }
 
-/// Loads a server with producers and, at the same time, consumers that wait for each record.
-///
-/// # Errors
-/// A sentence: an answer is wrong, or a consumer did not see all that was produced.
+/// Runs producers and long-polling consumers, which must receive every record.
 pub(crate) fn long_poll(
     server: &Server,
     name: &str,
-    how: &Producing,
+    spec: &ProduceLoad,
     bytes_max: i32,
-    times: Times,
-) -> Result<Measured, String> {
+    times: Durations,
+) -> Result<Metrics, String> {
     let mut client = Client::connect(server.address())?;
-    let topic = client.create_topic(name, how.partitions, how.configs())?;
-    let work = Produce::new(&client, &topic, &how.shape(), how.connections)?;
-    let plan = how.plan(work.payload_bytes(), times.measured);
-    let mut load = Load::connect(server.address(), how.connections, work)?;
+    let topic = client.create_topic(name, spec.partitions, spec.configs())?;
+    let work = Produce::new(&client, &topic, &spec.shape(), spec.connections)?;
+    let plan = spec.plan(work.payload_bytes(), times.measured);
+    let mut load = Load::connect(server.address(), spec.connections, work)?;
     load.run(Plan { duration: times.warm_up, ..plan })?;
-    let consumers = how.partitions as usize;
+    let consumers = spec.partitions as usize;
     let (from, unit) = (FetchFrom::End, server.target.offset_unit());
     let shape = FetchShape { bytes_max, wait_max: FETCH_WAIT_MAX, from, unit };
     let work = Fetch::new(&mut client, &topic, shape, consumers)?;
@@ -214,11 +192,8 @@ pub(crate) fn long_poll(
     Ok(measured.figures())
 }
 
-/// Memory before any load, and what idle connections add to it.
-///
-/// # Errors
-/// A sentence: a connection is refused.
-pub(crate) fn idle(server: &Server, connections: usize) -> Result<Measured, String> {
+/// Measures the idle memory, and how much each idle connection adds.
+pub(crate) fn idle(server: &Server, connections: usize) -> Result<Metrics, String> {
     thread::sleep(SETTLE_TIME);
     let before = server.process().resident_bytes()?;
     let clients: client::Result<Vec<Client>> =
@@ -228,21 +203,21 @@ pub(crate) fn idle(server: &Server, connections: usize) -> Result<Measured, Stri
     let after = server.process().resident_bytes()?;
     drop(clients);
     let added = after.saturating_sub(before) as f64 / 1024.0;
-    Ok(Measured {
+    Ok(Metrics {
         idle_megabytes: Some(before as f64 / 1e6),
         kilobytes_per_connection: Some(added / connections as f64),
-        ..Measured::default()
+        ..Metrics::default()
     })
 }
 
-/// What a load came to, with the server's share.
+/// A load's outcome, and the server's CPU time and memory.
 pub(crate) struct Run {
     outcome: Outcome,
     cpu_seconds: f64,
     loaded_bytes: u64,
 }
 
-pub(crate) fn run<W: crate::load::Work>(
+pub(crate) fn run<W: crate::load::RequestSource>(
     server: &Server,
     load: &mut Load<W>,
     plan: Plan,
@@ -251,16 +226,16 @@ pub(crate) fn run<W: crate::load::Work>(
     let outcome = load.run(plan)?;
     let cpu_seconds = server.process().cpu_seconds()? - before;
     if outcome.requests == 0 {
-        return Err("not one request was answered".to_owned());
+        return Err("no request completed".to_owned());
     }
     Ok(Run { outcome, cpu_seconds, loaded_bytes: server.process().resident_bytes()? })
 }
 
 impl Run {
-    pub(crate) fn figures(self) -> Measured {
+    pub(crate) fn figures(self) -> Metrics {
         let Run { outcome, cpu_seconds, loaded_bytes } = self;
         let percentile = |percent| Some(outcome.latencies.percentile_ms(percent));
-        Measured {
+        Metrics {
             cpu_per_gigabyte: Some(cpu_seconds / (outcome.bytes as f64 / 1e9)),
             cpu_per_million: Some(cpu_seconds / (outcome.requests as f64 / 1e6)),
             requests_per_cpu: Some(outcome.requests as f64 / cpu_seconds.max(0.01)),
@@ -273,12 +248,12 @@ impl Run {
             max_ms: percentile(100.0),
             latencies: Some(outcome.latencies),
             loaded_megabytes: Some(loaded_bytes as f64 / 1e6),
-            ..Measured::default()
+            ..Metrics::default()
         }
     }
 }
 
-impl Producing {
+impl ProduceLoad {
     /// The settings of the topic.
     pub(crate) fn configs(&self) -> &'static [(&'static str, &'static str)] {
         if self.synced { &[("flush.messages", "1")] } else { &[] }
@@ -317,10 +292,7 @@ fn check_offsets(
     }
 }
 
-/// Produces what is there before something is measured.
-///
-/// # Errors
-/// A sentence: it is refused, or takes too long.
+/// Fills a topic with `bytes` of batches.
 pub(crate) fn prefill(
     address: SocketAddr,
     client: &Client,
@@ -343,6 +315,6 @@ pub(crate) fn prefill(
     let outcome = load.run(plan)?;
     match outcome.requests == requests_max {
         true => Ok(()),
-        false => Err(format!("producing what has to be there took {:?}", started.elapsed())),
+        false => Err(format!("filling the topic timed out after {:?}", started.elapsed())),
     }
 }

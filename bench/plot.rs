@@ -1,4 +1,4 @@
-//! Percentiles as a picture.
+//! Latency percentile charts.
 
 use plotters::prelude::*;
 use plotters::style::FontTransform;
@@ -15,10 +15,7 @@ const MARGIN: u32 = 12;
 const LABELS_WIDTH: u32 = 60;
 const LABELS_HEIGHT: u32 = 36;
 
-/// An SVG of latency over percentile, both in orders of magnitude, a line for each server.
-///
-/// # Errors
-/// A sentence: it cannot be drawn.
+/// An SVG of latency over percentile on logarithmic axes, with a line for each server.
 pub(crate) fn percentiles(title: &str, lines: &[(Target, Latencies)]) -> Result<String, String> {
     let mut text = String::new();
     draw(&mut text, title, lines).map_err(|error| format!("drawing {title}: {error}"))?;
@@ -55,8 +52,8 @@ fn draw(
     }
     let font = ("sans-serif", 14).into_font().transform(FontTransform::None);
     for (row, (target, _)) in (0..).zip(lines) {
-        let place = (LABELS_WIDTH as i32 + 30, 50 + row * 18);
-        area.draw(&Text::new(target.name(), place, font.clone().color(&color(*target))))?;
+        let position = (LABELS_WIDTH as i32 + 30, 50 + row * 18);
+        area.draw(&Text::new(target.name(), position, font.clone().color(&color(*target))))?;
     }
     area.present()?;
     drop(chart);
@@ -92,20 +89,20 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_picture_has_a_line_and_a_name_for_each_server() {
+    fn a_chart_names_each_server() {
         let mut latencies = Latencies::default();
         (1..1_000).for_each(|value| latencies.record(Duration::from_micros(value)));
         let lines = [(Target::Bare, latencies.clone()), (Target::Kafka, latencies)];
-        let picture = percentiles("produce", &lines).expect("is drawn");
-        assert!(picture.starts_with("<svg") && picture.contains("</svg>"), "{picture}");
+        let chart = percentiles("produce", &lines).expect("is drawn");
+        assert!(chart.starts_with("<svg") && chart.contains("</svg>"), "{chart}");
         for word in ["produce", "bare", "Kafka", "99.99 %", "90 %"] {
-            assert!(picture.contains(word), "{word}: {picture}");
+            assert!(chart.contains(word), "{word}: {chart}");
         }
-        assert!(!picture.contains("Corelane"));
+        assert!(!chart.contains("Corelane"));
     }
 
     #[test]
-    fn nothing_measured_is_drawn_as_well() {
+    fn an_empty_histogram_can_be_drawn() {
         percentiles("empty", &[(Target::Bare, Latencies::default())]).expect("is drawn");
     }
 }

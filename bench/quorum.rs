@@ -1,6 +1,4 @@
-//! What the metadata of a cluster cost: how long nothing can be changed after the leader of three
-//! controllers was killed, how fast topics are created, what many partitions cost that others keep,
-//! and how long heartbeats take beside a load.
+//! Controller benchmarks: failover, topic creation, large metadata, and heartbeats under load.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,70 +7,66 @@ use std::time::{Duration, Instant};
 
 use crate::Latencies;
 use crate::cluster::{self, Roles, retry};
+use crate::fake_broker;
 use crate::load::{Load, Pace, Plan};
-use crate::measure::{self, Measured, Producing, Times};
-use crate::nominal;
-use crate::servers::{Node, Place, Server, Target};
+use crate::measure::{self, Durations, Metrics, ProduceLoad};
+use crate::servers::{LaunchOptions, Node, Server, Target};
 use crate::table::median;
 use crate::work::Produce;
 use client::Client;
 
-/// The controllers have the numbers from 1 on; then comes the broker.
+/// Controller ids start at 1, and the broker's follows.
 const CONTROLLERS: usize = 3;
 /// How often the leader is killed in a round.
 const KILLS: usize = 3;
-/// How long a controller that was killed runs again before the next one is.
-const REST: Duration = Duration::from_secs(3);
-/// How long a load runs before, and how long its parts are, between which it can end.
-const LEAD: Duration = Duration::from_secs(1);
-const LOAD_PART: Duration = Duration::from_millis(500);
+/// The time for a restarted controller to catch up before the next kill.
+const KILL_INTERVAL: Duration = Duration::from_secs(3);
+/// The background load's head start. It runs in slices, between which it can be stopped.
+const HEAD_START: Duration = Duration::from_secs(1);
+const LOAD_SLICE: Duration = Duration::from_millis(500);
 /// Where a load ends early, to bound disk use: 9 GB for two loads and three kills.
 const LOAD_BYTES_MAX: u64 = 1_500_000_000;
-/// Topics that are created one after the other, and how many of them in a request.
 const CREATED_TOPICS: usize = 10_000;
-const CREATED_AT_ONCE: usize = 100;
+const TOPICS_PER_REQUEST: usize = 100;
 
-/// Topics that a broker in name keeps, and the partitions of each: 100,000.
-const KEPT_TOPICS: usize = 50;
-const KEPT_PARTITIONS: i32 = 2_000;
-/// Changes that are made one after the other before those are there, and when they are.
+/// 100,000 partitions, assigned to the fake broker.
+const LARGE_TOPICS: usize = 50;
+const PARTITIONS_PER_TOPIC: i32 = 2_000;
+/// Topics created one by one, before and after those partitions exist.
 const CHANGES: usize = 200;
-/// Nobody is fenced for lack of heartbeats, and nearly all metadata are in a snapshot.
-const KEEPING: &[(&str, &str)] = &[
+/// The fake broker is never fenced, and nearly all metadata is in a snapshot.
+const LARGE_METADATA_SETTINGS: &[(&str, &str)] = &[
     ("broker.session.timeout.ms", "3600000"),
     ("metadata.log.max.record.bytes.between.snapshots", "1000000"),
 ];
 
-/// Heartbeats a second: those of 200 brokers, by the default of 2 s between two.
+/// Equivalent to 200 brokers at the default interval of 2 s.
 const HEARTBEATS_PER_SECOND: f64 = 100.0;
 
-/// The time from the death of the leading controller until a topic is created: the median of some.
-/// Where others are to be loaded, the controllers are brokers as well, to which somebody produces.
-///
-/// # Errors
-/// A sentence: a node does not come up, or no topic can be created.
+/// The median time from killing the active controller until a topic is created. With a `load`, the
+/// controllers are combined nodes that receive it.
 pub(crate) fn failover(
     target: Target,
-    place: &Place,
+    launch: &LaunchOptions,
     settings: &[(&str, &str)],
-    load: Option<&Producing>,
-) -> Result<Measured, String> {
+    load: Option<&ProduceLoad>,
+) -> Result<Metrics, String> {
     let mut roles =
         vec![if load.is_some() { Roles::Combined } else { Roles::Controller }; CONTROLLERS];
     roles.push(Roles::Broker);
-    kill_leaders(&mut cluster::start(target, place, settings, &roles)?, load, KILLS)
+    kill_leaders(&mut cluster::start(target, launch, settings, &roles)?, load, KILLS)
 }
 
 /// The same on three running controllers and a broker.
 pub(crate) fn kill_leaders(
     nodes: &mut [Node],
-    load: Option<&Producing>,
+    load: Option<&ProduceLoad>,
     kills: usize,
-) -> Result<Measured, String> {
+) -> Result<Metrics, String> {
     let broker = nodes[CONTROLLERS].address;
     let mut topics = 0;
     create_topic(broker, &mut topics)?;
-    if let Some(Producing { partitions, .. }) = load {
+    if let Some(ProduceLoad { partitions, .. }) = load {
         for node in &nodes[..CONTROLLERS] {
             let name = own_topic(node);
             retry(|| Ok(Client::connect(broker)?.create_topic_on(node.id, &name, *partitions)?))?;
@@ -80,13 +74,13 @@ pub(crate) fn kill_leaders(
     }
     let (mut times, mut throughputs) = (Latencies::default(), Vec::new());
     for _ in 0..kills {
-        thread::sleep(REST);
+        thread::sleep(KILL_INTERVAL);
         let leader = Client::connect(broker)?.quorum_leader()?;
         let victim = usize::try_from(leader - 1).map_err(|_| "the quorum has no leader")?;
         let process = nodes[victim].process.take().ok_or("the leader does not run")?;
         let survivors = nodes[..CONTROLLERS].iter().filter(|node| node.id != leader);
-        let loads = load.map(|how| survivors.map(|node| own_load(node, how)).collect());
-        let (time, throughput) = beside(loads.transpose()?.unwrap_or_default(), || {
+        let loads = load.map(|spec| survivors.map(|node| own_load(node, spec)).collect());
+        let (time, throughput) = under_load(loads.transpose()?.unwrap_or_default(), || {
             let killed = Instant::now();
             process.kill();
             create_topic(broker, &mut topics)?;
@@ -98,25 +92,25 @@ pub(crate) fn kill_leaders(
         // A topic that is deleted while its node starts would stay on the disk as a stray.
         retry(|| Ok(Client::connect(nodes[victim].address)?.quorum_leader()?))?;
     }
-    Ok(Measured {
+    Ok(Metrics {
         failover_ms: Some(times.percentile_ms(50.0)),
         megabytes_per_second: median(throughputs),
         latencies: Some(times),
-        ..Measured::default()
+        ..Metrics::default()
     })
 }
 
-/// Does something while these loads run, and says how many megabytes a second they came to.
-fn beside<T>(
+/// Runs `action` during the loads. Also returns their throughput in MB/s.
+fn under_load<T>(
     loads: Vec<(SocketAddr, Produce, Plan)>,
     action: impl FnOnce() -> Result<T, String>,
 ) -> Result<(T, f64), String> {
-    let over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     let saturate = |(address, work, plan): (SocketAddr, Produce, Plan)| {
         let mut requests_max = LOAD_BYTES_MAX / work.payload_bytes() as u64;
         let mut load = Load::connect(address, plan.connections, work)?;
         let mut throughputs = Vec::new();
-        while !over.load(Ordering::Relaxed) && requests_max > 0 {
+        while !stop.load(Ordering::Relaxed) && requests_max > 0 {
             let outcome = load.run(Plan { requests_max, ..plan })?;
             requests_max -= outcome.requests;
             throughputs.push(outcome.megabytes_per_second());
@@ -124,12 +118,12 @@ fn beside<T>(
         Ok(median(throughputs).unwrap_or_default())
     };
     thread::scope(|scope| {
-        let lead = if loads.is_empty() { Duration::ZERO } else { LEAD };
+        let lead = if loads.is_empty() { Duration::ZERO } else { HEAD_START };
         let loads = loads.into_iter().map(|load| scope.spawn(|| saturate(load)));
         let loads = loads.collect::<Vec<_>>();
         thread::sleep(lead);
         let done = action();
-        over.store(true, Ordering::Relaxed);
+        stop.store(true, Ordering::Relaxed);
         let joined = loads.into_iter().map(|load| load.join().map_err(|_| "a load has failed")?);
         let throughput = joined.sum::<Result<f64, String>>()?;
         Ok((done?, throughput))
@@ -137,17 +131,14 @@ fn beside<T>(
 }
 
 /// The time to create many topics.
-///
-/// # Errors
-/// A sentence: the server does not come up, or refuses.
-pub(crate) fn creation(target: Target, place: &Place) -> Result<Measured, String> {
-    let server = Server::start(target, place, &[])?;
+pub(crate) fn creation(target: Target, launch: &LaunchOptions) -> Result<Metrics, String> {
+    let server = Server::start(target, launch, &[])?;
     let mut client = Client::connect(server.address())?;
     let elapsed = create_many(&mut client, "created", CREATED_TOPICS)?;
-    Ok(Measured {
+    Ok(Metrics {
         creation_ms: Some(elapsed.as_secs_f64() * 1e3),
         loaded_megabytes: Some(server.process().resident_bytes()? as f64 / 1e6),
-        ..Measured::default()
+        ..Metrics::default()
     })
 }
 
@@ -158,102 +149,97 @@ pub(crate) fn create_many(
     count: usize,
 ) -> Result<Duration, String> {
     let started = Instant::now();
-    for request in 0..count.div_ceil(CREATED_AT_ONCE) {
-        let names = (0..CREATED_AT_ONCE).map(|topic| format!("{name}-{request}-{topic}"));
+    for request in 0..count.div_ceil(TOPICS_PER_REQUEST) {
+        let names = (0..TOPICS_PER_REQUEST).map(|topic| format!("{name}-{request}-{topic}"));
         client.create_topics(&names.collect::<Vec<_>>(), 1, &[])?;
     }
     Ok(started.elapsed())
 }
 
-/// The metadata of many partitions, which another broker keeps: the memory that they take after a
-/// start, the time from it until a topic is created, and what a topic more costs, as a multiple of
-/// what one costs without them.
-///
-/// # Errors
-/// A sentence: the server does not come up, or refuses.
-pub(crate) fn many_partitions(target: Target, place: &Place) -> Result<Measured, String> {
-    let mut server = Server::start(target, place, KEEPING)?;
+/// Memory, restart time and topic creation latency with the metadata of 100,000 partitions.
+pub(crate) fn many_partitions(target: Target, launch: &LaunchOptions) -> Result<Metrics, String> {
+    let mut server = Server::start(target, launch, LARGE_METADATA_SETTINGS)?;
     let idle = server.process().resident_bytes()?;
     let mut controller = Client::connect(server.controller_address())?;
-    nominal::register(&mut controller)?.unfence(&mut controller)?;
+    fake_broker::register(&mut controller)?.unfence(&mut controller)?;
     let mut client = Client::connect(server.address())?;
-    let alone = changes(&mut client, "first")?;
-    for topic in 0..KEPT_TOPICS {
-        client.create_topic_on(nominal::ID, &format!("kept-{topic}"), KEPT_PARTITIONS)?;
+    let baseline = creation_latencies(&mut client, "first")?;
+    for topic in 0..LARGE_TOPICS {
+        client.create_topic_on(fake_broker::ID, &format!("kept-{topic}"), PARTITIONS_PER_TOPIC)?;
     }
     let before = server.process().cpu_seconds()?;
-    let beside = changes(&mut client, "more")?;
+    let loaded = creation_latencies(&mut client, "more")?;
     let cpu = server.process().cpu_seconds()? - before;
     server.stop();
     let started = Instant::now();
-    server.start_again()?;
-    retry(|| Ok(Client::connect(server.address())?.create_topic_on(nominal::ID, "after", 1)?))?;
-    Ok(Measured {
+    server.launch()?;
+    retry(|| {
+        Ok(Client::connect(server.address())?.create_topic_on(fake_broker::ID, "after", 1)?)
+    })?;
+    Ok(Metrics {
         failover_ms: Some(started.elapsed().as_secs_f64() * 1e3),
         cpu_per_million: Some(cpu / CHANGES as f64 * 1e6),
-        p50_ms: Some(beside.percentile_ms(50.0)),
-        p50_to_alone: Some(beside.percentile_ms(50.0) / alone.percentile_ms(50.0)),
-        p99_ms: Some(beside.percentile_ms(99.0)),
+        p50_ms: Some(loaded.percentile_ms(50.0)),
+        p50_to_baseline: Some(loaded.percentile_ms(50.0) / baseline.percentile_ms(50.0)),
+        p99_ms: Some(loaded.percentile_ms(99.0)),
         idle_megabytes: Some(idle as f64 / 1e6),
         loaded_megabytes: Some(server.process().resident_bytes()? as f64 / 1e6),
-        ..Measured::default()
+        ..Metrics::default()
     })
 }
 
-/// How long it takes to create a topic, again and again.
-fn changes(client: &mut Client, name: &str) -> Result<Latencies, String> {
+/// The latencies of sequential topic creations.
+fn creation_latencies(client: &mut Client, name: &str) -> Result<Latencies, String> {
     let mut latencies = Latencies::default();
     for topic in 0..CHANGES {
         let started = Instant::now();
-        client.create_topic_on(nominal::ID, &format!("{name}-{topic}"), 1)?;
+        client.create_topic_on(fake_broker::ID, &format!("{name}-{topic}"), 1)?;
         latencies.record(started.elapsed());
     }
     Ok(latencies)
 }
 
-/// How long heartbeats take while somebody produces, and while nobody does.
-///
-/// # Errors
-/// A sentence: the server does not come up, or refuses.
+/// Broker heartbeat latency with and without a produce load.
 pub(crate) fn heartbeats(
     target: Target,
-    place: &Place,
+    launch: &LaunchOptions,
     settings: &'static [(&'static str, &'static str)],
-    how: &Producing,
-    times: Times,
-) -> Result<Measured, String> {
-    let server = Server::start(target, place, settings)?;
+    spec: &ProduceLoad,
+    times: Durations,
+) -> Result<Metrics, String> {
+    let server = Server::start(target, launch, settings)?;
     let controller = server.controller_address();
-    let heartbeats = nominal::register(&mut Client::connect(controller)?)?;
+    let heartbeats = fake_broker::register(&mut Client::connect(controller)?)?;
     let mut heartbeats = Load::connect(controller, 1, heartbeats)?;
     let pace = Pace::Rate(HEARTBEATS_PER_SECOND);
     let duration = times.measured;
     let plan = Plan { connections: 1, depth: 5, pace, duration, requests_max: u64::MAX };
     heartbeats.run(Plan { duration: times.warm_up, ..plan })?;
-    let alone = measure::run(&server, &mut heartbeats, plan)?.figures();
+    let baseline = measure::run(&server, &mut heartbeats, plan)?.figures();
     let mut client = Client::connect(server.address())?;
-    let topic = client.create_topic("produced", how.partitions, how.configs())?;
-    let work = Produce::new(&client, &topic, &how.shape(), how.connections)?;
-    let producing = how.plan(work.payload_bytes(), times.warm_up + duration);
-    let (address, connections) = (server.address(), how.connections);
-    let (produced, beside) = thread::scope(|scope| {
+    let topic = client.create_topic("produced", spec.partitions, spec.configs())?;
+    let work = Produce::new(&client, &topic, &spec.shape(), spec.connections)?;
+    let producing = spec.plan(work.payload_bytes(), times.warm_up + duration);
+    let (address, connections) = (server.address(), spec.connections);
+    let (produced, loaded) = thread::scope(|scope| {
         let produce = move || Load::connect(address, connections, work)?.run(producing);
         let producer = scope.spawn(produce);
         thread::sleep(times.warm_up);
-        let beside = measure::run(&server, &mut heartbeats, plan);
-        (producer.join().map_err(|_| "the producers have failed".to_owned()), beside)
+        let loaded = measure::run(&server, &mut heartbeats, plan);
+        (producer.join().map_err(|_| "the producers have failed".to_owned()), loaded)
     });
-    let (produced, beside) = (produced??, beside?.figures());
-    let beside_to_alone = beside.p99_ms.zip(alone.p99_ms).map(|(beside, alone)| beside / alone);
-    Ok(Measured {
+    let (produced, loaded) = (produced??, loaded?.figures());
+    let p99_to_baseline =
+        loaded.p99_ms.zip(baseline.p99_ms).map(|(loaded, baseline)| loaded / baseline);
+    Ok(Metrics {
         megabytes_per_second: Some(produced.megabytes_per_second()),
-        p99_alone_ms: alone.p99_ms,
-        beside_to_alone,
-        ..beside
+        baseline_p99_ms: baseline.p99_ms,
+        p99_to_baseline,
+        ..loaded
     })
 }
 
-/// Creates a topic, as soon as that is possible.
+/// Retries until a topic is created.
 fn create_topic(broker: SocketAddr, topics: &mut usize) -> Result<(), String> {
     retry(|| {
         *topics += 1;
@@ -267,11 +253,11 @@ pub(crate) fn own_topic(node: &Node) -> String {
     format!("loaded-{}", node.id)
 }
 
-/// As much as this broker takes, to its own topic.
-fn own_load(node: &Node, how: &Producing) -> Result<(SocketAddr, Produce, Plan), String> {
+/// A saturating load on the node's own topic.
+fn own_load(node: &Node, spec: &ProduceLoad) -> Result<(SocketAddr, Produce, Plan), String> {
     let mut client = retry(|| Ok(Client::connect(node.address)?))?;
-    let topic = client.await_leaders(&own_topic(node), how.partitions)?;
-    let work = Produce::new(&client, &topic, &how.shape(), how.connections)?;
-    let plan = how.plan(work.payload_bytes(), LOAD_PART);
+    let topic = client.await_leaders(&own_topic(node), spec.partitions)?;
+    let work = Produce::new(&client, &topic, &spec.shape(), spec.connections)?;
+    let plan = spec.plan(work.payload_bytes(), LOAD_SLICE);
     Ok((node.address, work, plan))
 }

@@ -29,12 +29,12 @@ const SINGLE_KAFKA: &[(&str, &str)] = &[
     ("log.segment.delete.delay.ms", "500"),
 ];
 
-/// Whom a figure belongs to.
+/// A server implementation to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
-    /// The ceiling: [`crate::bare`].
+    /// The minimal server, [`crate::bare`].
     Bare,
-    /// What is measured.
+    /// Corelane.
     Corelane,
     /// Apache Kafka.
     Kafka,
@@ -53,7 +53,7 @@ impl Target {
         }
     }
 
-    /// What its offsets count.
+    /// The unit of its offsets.
     pub fn offset_unit(self) -> OffsetUnit {
         match self {
             Target::Bare => OffsetUnit::Bytes,
@@ -64,16 +64,16 @@ impl Target {
 
 /// Where servers keep their data, and whether they stay on one core.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
-    /// The folder that temporary folders are made in: it decides which disk is measured.
-    pub(crate) folder: PathBuf,
+pub(crate) struct LaunchOptions {
+    /// The parent of the data directories, on the disk to measure.
+    pub(crate) directory: PathBuf,
     /// The server on core 0, the client on core 1.
     pub(crate) pinned: bool,
     /// Replaces [`corelane_binary`].
     pub(crate) binary: Option<PathBuf>,
 }
 
-/// A node of the harness that runs a target, pinned if its place says so.
+/// A harness node that runs a target, optionally pinned to the server's core.
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) id: i32,
@@ -88,30 +88,34 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn create(target: Target, place: &Place, member: Member) -> Result<Self, String> {
+    pub(crate) fn create(
+        target: Target,
+        launch: &LaunchOptions,
+        member: Member,
+    ) -> Result<Self, String> {
         let program = match target {
             // The harness neither formats nor launches it: see `spawn`.
             Target::Bare => Program::Corelane(PathBuf::new()),
             Target::Corelane => {
-                Program::Corelane(place.binary.clone().map_or_else(corelane_binary, Ok)?)
+                Program::Corelane(launch.binary.clone().map_or_else(corelane_binary, Ok)?)
             }
             Target::Kafka => Program::Kafka(kafka::VERSION),
         };
-        let inner = harness::Node::create(&place.folder, member, program, Jvm::Standard)?;
-        let (id, address, pinned) = (member.id, member.address(), place.pinned);
+        let inner = harness::Node::create(&launch.directory, member, program, Jvm::Standard)?;
+        let (id, address, pinned) = (member.id, member.address(), launch.pinned);
         Ok(Self { id, address, inner, own_disk: None, peers: Vec::new(), target, pinned })
     }
 
     /// Starts it without waiting: a controller does not respond until it has a quorum.
     pub(crate) fn spawn(&mut self) -> Result<(), String> {
         if self.target != Target::Bare {
-            return self.on_its_core(harness::Node::launch);
+            return self.with_affinity(harness::Node::launch);
         }
         let own = env::current_exe().map_err(|error| format!("finding this program: {error}"))?;
         let mut command = Command::new(own);
         command.args(["bare", "--port", &self.address.port().to_string(), "--data"]);
         command.arg(self.data()).args(self.peers.iter().map(|port| format!("--peer={port}")));
-        self.on_its_core(|node| node.launch_command(command))
+        self.with_affinity(|node| node.launch_command(command))
     }
 
     /// Shuts it down, or kills it if that takes too long.
@@ -122,7 +126,7 @@ impl Node {
         }
     }
 
-    fn on_its_core(
+    fn with_affinity(
         &mut self,
         launch: impl FnOnce(&mut harness::Node) -> Result<(), String> + Send,
     ) -> Result<(), String> {
@@ -159,26 +163,26 @@ impl Server {
     /// Starts a server on a new directory, with its defaults except for these settings.
     pub(crate) fn start(
         target: Target,
-        place: &Place,
+        launch: &LaunchOptions,
         settings: &'static [(&'static str, &'static str)],
     ) -> Result<Self, String> {
         let member = Member::reserve(1, Roles::Combined)?;
-        let node = Node::create(target, place, member)?;
+        let node = Node::create(target, launch, member)?;
         if target == Target::Kafka {
             let properties = Layout::new(vec![member]).properties(&member, &node.data());
             node.write_properties(properties.with(SINGLE_KAFKA).with(settings))?;
             node.format(&[])?;
         }
         let mut server = Self { target, start_time: Duration::ZERO, node, settings };
-        server.start_again()?;
+        server.launch()?;
         Ok(server)
     }
 
     /// Starts it on its existing directory and waits until it responds.
-    pub(crate) fn start_again(&mut self) -> Result<(), String> {
+    pub(crate) fn launch(&mut self) -> Result<(), String> {
         let (address, settings) = (self.address(), Properties::default().with(self.settings));
         match self.target {
-            Target::Corelane => self.node.on_its_core(|node| node.launch_dev(&settings))?,
+            Target::Corelane => self.node.with_affinity(|node| node.launch_dev(&settings))?,
             Target::Bare | Target::Kafka => self.node.spawn()?,
         }
         let ready =

@@ -92,8 +92,8 @@ pub struct Options {
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
     /// Parent of the temporary data directories.
-    #[arg(long, default_value_os_t = env::temp_dir())]
-    folder: PathBuf,
+    #[arg(long = "folder", default_value_os_t = env::temp_dir())]
+    directory: PathBuf,
 }
 
 /// Measures, stores and prints each result, and keeps the pages current.
@@ -121,7 +121,7 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     let limit = options.memory.filter(|_| options.reserve_memory);
     let _reserve = limit.map(|it| reserve_memory_beyond(u64::from(it) * 1_000_000)).transpose()?;
     let machine = machine() + &limit.map(|it| format!(", {it} MB of memory")).unwrap_or_default();
-    let mut runner = Runner { options, store: &store, print, logs, bed: None, java: None };
+    let mut runner = Runner { options, store: &store, print, logs, testbed: None, java: None };
     let (started, commit, mut failed) = (Instant::now(), commit(), Vec::new());
     let run = UNIX_EPOCH.elapsed().ok().map(|it| it.as_secs());
     for (index, job @ (load, setup)) in jobs.iter().enumerate() {
@@ -197,7 +197,7 @@ struct Runner<'a> {
     store: &'a Store,
     print: &'a (dyn Fn(&str) + Sync),
     logs: PathBuf,
-    bed: Option<Testbed>,
+    testbed: Option<Testbed>,
     java: Option<Java>,
 }
 
@@ -207,7 +207,7 @@ impl Runner<'_> {
         let result = thread::scope(|scope| scope.spawn(|| self.measure(job)).join());
         let error = match result.unwrap_or_else(|_| Err("the benchmark panicked".to_owned())) {
             Ok(result) => {
-                self.bed.take_if(|_| load.order == Order::Last);
+                self.testbed.take_if(|_| load.order == Order::Last);
                 return result;
             }
             Err(error) => error,
@@ -216,32 +216,32 @@ impl Runner<'_> {
         // Any of the logs may not exist yet.
         let _ = fs::create_dir_all(&kept);
         let _ = fs::copy(self.logs.join("client.log"), kept.join("client.log"));
-        for node in self.bed.iter().flat_map(|bed| &bed.nodes) {
+        for node in self.testbed.iter().flat_map(|testbed| &testbed.nodes) {
             let _ = fs::copy(node.log_file(), kept.join(format!("node-{}.log", node.id)));
         }
-        (self.bed, self.java) = (None, None);
+        (self.testbed, self.java) = (None, None);
         (self.print)(&format!("    failed: {error}\n    logs: {}", kept.display()));
         let note = format!("Failed: {}", error.lines().next().unwrap_or_default());
         Measurement { note, ..Measurement::default() }
     }
 
     fn measure(&mut self, (load, setup): Job) -> Result<Measurement, String> {
-        let running = self.bed.take().filter(|bed| bed.setup.name == setup.name);
+        let running = self.testbed.take().filter(|testbed| testbed.setup.name == setup.name);
         let binary = self.options.baseline.as_deref().filter(|_| setup.is_old_release);
         let binary =
             binary.or(self.options.glommio.as_deref().filter(|_| setup.name == GLOMMIO_3.name));
-        let bed =
-            running.map_or_else(|| Testbed::start(setup, &self.options.folder, binary), Ok)?;
-        let bed = self.bed.insert(bed);
+        let testbed =
+            running.map_or_else(|| Testbed::start(setup, &self.options.directory, binary), Ok)?;
+        let testbed = self.testbed.insert(testbed);
         if setup.pinned && !pin_client() {
             return Err("a pinned setup needs two cores".to_owned());
         }
-        bed.await_brokers()?;
+        testbed.await_brokers()?;
         let megabytes = self.options.memory.or(self.options.smoke.then_some(SMOKE_MEMORY_MB));
         let memory_bytes =
             megabytes.map_or_else(memory_bytes, |it| Ok(u64::from(it) * 1_000_000))?;
         let result = (load.run)(&mut Session {
-            bed,
+            testbed,
             store: self.store,
             java: &mut self.java,
             java_log: &self.logs.join("client.log"),
@@ -251,8 +251,11 @@ impl Runner<'_> {
             memory_bytes,
             print: self.print,
         });
-        let result = bed.check_alive().and(result)?;
-        Ok(Measurement { still_warming: result.still_warming || bed.is_still_warming, ..result })
+        let result = testbed.check_alive().and(result)?;
+        Ok(Measurement {
+            still_warming: result.still_warming || testbed.is_still_warming,
+            ..result
+        })
     }
 }
 
@@ -295,8 +298,8 @@ mod tests {
     #[test]
     fn the_minimal_program_runs_after_the_peak_that_sets_its_rate() {
         let jobs = planned("suite --only synced,wide-tail").unwrap();
-        let place = |job| jobs.iter().position(|it| *it == job).unwrap();
-        assert!(place(("wide-peak", "corelane-retention")) < place(("wide-tail", "bare")));
+        let position = |job| jobs.iter().position(|it| *it == job).unwrap();
+        assert!(position(("wide-peak", "corelane-retention")) < position(("wide-tail", "bare")));
     }
 
     #[test]

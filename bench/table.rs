@@ -1,30 +1,28 @@
-//! Medians as Markdown.
+//! Markdown tables of the results of `bench compare`.
 
 use std::fmt::Write;
 
 use loadgen::{Latencies, number};
 
-use crate::measure::Measured;
-use crate::scenario::{Aim, Bound, Figure, Scenario};
+use crate::measure::Metrics;
+use crate::scenario::{Bound, Goal, Metric, Scenario};
 use crate::servers::Target;
 
 /// The rounds of one scenario, by server.
 #[derive(Clone, Debug)]
 pub(crate) struct Rounds {
-    /// The scenario.
     pub(crate) scenario: Scenario,
-    /// What was measured, in the order of the rounds.
-    pub(crate) measured: Vec<(Target, Measured)>,
-    /// What went wrong.
+    /// In round order.
+    pub(crate) measured: Vec<(Target, Metrics)>,
     pub(crate) failures: Vec<String>,
 }
 
 impl Rounds {
-    /// What is shown of a figure: its median over all rounds, or what they give together.
-    pub(crate) fn figure(&self, target: Target, figure: Figure) -> Option<f64> {
+    /// A metric's median over the rounds. Failover percentiles use the merged histogram.
+    pub(crate) fn figure(&self, target: Target, figure: Metric) -> Option<f64> {
         match figure {
-            Figure::FailoverP99 => Some(self.latencies(target)?.percentile_ms(99.0)),
-            Figure::FailoverMax => Some(self.latencies(target)?.percentile_ms(100.0)),
+            Metric::FailoverP99 => Some(self.latencies(target)?.percentile_ms(99.0)),
+            Metric::FailoverMax => Some(self.latencies(target)?.percentile_ms(100.0)),
             _ => median(self.of(target).filter_map(|measured| figure.of(measured)).collect()),
         }
     }
@@ -37,19 +35,19 @@ impl Rounds {
         Some(merged)
     }
 
-    fn of(&self, target: Target) -> impl Iterator<Item = &Measured> {
-        let of_target = self.measured.iter().filter(move |(whose, _)| *whose == target);
+    fn of(&self, target: Target) -> impl Iterator<Item = &Metrics> {
+        let of_target = self.measured.iter().filter(move |(server, _)| *server == target);
         of_target.map(|(_, measured)| measured)
     }
 }
 
-/// A table for each scenario, under a heading, with what was done.
+/// A heading, a description and a table for each scenario.
 pub(crate) fn markdown(all: &[Rounds]) -> String {
     let mut text = String::new();
     for rounds in all {
-        let Scenario { name, what, .. } = rounds.scenario;
+        let Scenario { name, description, .. } = rounds.scenario;
         // Writing to a string cannot fail.
-        let _ = write!(text, "### {name}\n\n{what}\n\n{}\n", table(rounds));
+        let _ = write!(text, "### {name}\n\n{description}\n\n{}\n", table(rounds));
         for failure in &rounds.failures {
             let _ = writeln!(text, "- failed: {failure}");
         }
@@ -62,17 +60,17 @@ pub(crate) fn markdown(all: &[Rounds]) -> String {
 
 fn table(rounds: &Rounds) -> String {
     let mut text = String::from(
-        "| | bare | Corelane | Kafka | Corelane/bare | Corelane/Kafka | to reach |\n\
+        "| | bare | Corelane | Kafka | Corelane/bare | Corelane/Kafka | goal |\n\
          |---|---:|---:|---:|---:|---:|---|\n",
     );
     for figure in rounds.scenario.figures {
         let [bare, corelane, kafka] = Target::ALL.map(|target| rounds.figure(target, *figure));
-        let aims: Vec<String> = rounds
+        let goals: Vec<String> = rounds
             .scenario
-            .aims
+            .goals
             .iter()
-            .filter(|aim| aim.figure == *figure)
-            .map(|aim| judged(aim, rounds))
+            .filter(|goal| goal.figure == *figure)
+            .map(|goal| goal_verdict(goal, rounds))
             .collect();
         let _ = writeln!(
             text,
@@ -83,21 +81,21 @@ fn table(rounds: &Rounds) -> String {
             number(kafka),
             number(ratio(corelane, bare)),
             number(ratio(corelane, kafka)),
-            aims.join("; ")
+            goals.join("; ")
         );
     }
     text
 }
 
-fn judged(aim: &Aim, rounds: &Rounds) -> String {
-    let own = rounds.figure(Target::Corelane, aim.figure);
-    let (found, of) = match aim.against {
+fn goal_verdict(goal: &Goal, rounds: &Rounds) -> String {
+    let own = rounds.figure(Target::Corelane, goal.figure);
+    let (found, of) = match goal.against {
         Some(target) => {
-            (ratio(own, rounds.figure(target, aim.figure)), format!(" of {}", target.name()))
+            (ratio(own, rounds.figure(target, goal.figure)), format!(" of {}", target.name()))
         }
         None => (own, String::new()),
     };
-    let (words, limit, reached) = match aim.bound {
+    let (words, limit, reached) = match goal.bound {
         Bound::AtMost(limit) => ("at most", limit, found.map(|found| found <= limit)),
         Bound::AtLeast(limit) => ("at least", limit, found.map(|found| found >= limit)),
     };
@@ -113,7 +111,6 @@ pub(crate) fn ratio(left: Option<f64>, right: Option<f64>) -> Option<f64> {
     right.filter(|right| *right > 0.0).and_then(|right| left.map(|left| left / right))
 }
 
-/// The middle one, or the mean of the two in the middle.
 pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let middle = values.len() / 2;
@@ -151,8 +148,8 @@ mod tests {
     }
 
     #[test]
-    fn a_table_has_medians_ratios_and_what_was_reached() {
-        let of = |cpu| Measured { cpu_per_gigabyte: Some(cpu), ..Measured::default() };
+    fn a_table_has_medians_ratios_and_verdicts() {
+        let of = |cpu| Metrics { cpu_per_gigabyte: Some(cpu), ..Metrics::default() };
         let rounds = Rounds {
             scenario: SCENARIOS[0],
             measured: vec![
@@ -175,22 +172,19 @@ mod tests {
     }
 
     #[test]
-    fn an_aim_that_is_missed_is_said() {
-        let aims: &[Aim] = &[
-            Aim { figure: Figure::Throughput, against: None, bound: Bound::AtLeast(80.0) },
-            Aim { figure: Figure::P999, against: None, bound: Bound::AtMost(1.0) },
+    fn a_missed_goal_is_marked() {
+        let goals: &[Goal] = &[
+            Goal { figure: Metric::Throughput, against: None, bound: Bound::AtLeast(80.0) },
+            Goal { figure: Metric::P999, against: None, bound: Bound::AtMost(1.0) },
         ];
-        let measured = Measured {
-            megabytes_per_second: Some(79.0),
-            p999_ms: Some(0.5),
-            ..Measured::default()
-        };
+        let measured =
+            Metrics { megabytes_per_second: Some(79.0), p999_ms: Some(0.5), ..Metrics::default() };
         let rounds = Rounds {
-            scenario: Scenario { aims, ..SCENARIOS[0] },
+            scenario: Scenario { goals, ..SCENARIOS[0] },
             measured: vec![(Target::Corelane, measured)],
             failures: Vec::new(),
         };
-        assert_eq!(judged(&aims[0], &rounds), "at least 80.0: **missed**");
-        assert_eq!(judged(&aims[1], &rounds), "at most 1.00: reached");
+        assert_eq!(goal_verdict(&goals[0], &rounds), "at least 80.0: **missed**");
+        assert_eq!(goal_verdict(&goals[1], &rounds), "at most 1.00: reached");
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use harness::{Child, kafka};
 
-use crate::measure::Measured;
+use crate::measure::Metrics;
 use crate::servers::Server;
 use client::Client;
 
@@ -14,11 +14,8 @@ const RECORD_BYTES: u64 = 1_000;
 const TOOL_MEGABYTE: f64 = 1_048_576.0;
 const TOOL_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Lets `producer-perf-test` send so many records of 1,000 bytes, without a throttle.
-///
-/// # Errors
-/// A sentence: the tool fails or says what cannot be understood.
-pub(crate) fn producer_perf(server: &Server, name: &str, records: u64) -> Result<Measured, String> {
+/// Runs `producer-perf-test` unthrottled, with records of 1,000 bytes.
+pub(crate) fn producer_perf(server: &Server, name: &str, records: u64) -> Result<Metrics, String> {
     let mut client = Client::connect(server.address())?;
     let topic = client.create_topic(name, 1, &[])?;
     let measured = run_producer(server, name, records)?;
@@ -26,11 +23,8 @@ pub(crate) fn producer_perf(server: &Server, name: &str, records: u64) -> Result
     Ok(measured)
 }
 
-/// Lets `consumer-perf-test` read what `producer-perf-test` has sent before.
-///
-/// # Errors
-/// A sentence: a tool fails or says what cannot be understood.
-pub(crate) fn consumer_perf(server: &Server, name: &str, records: u64) -> Result<Measured, String> {
+/// Fills a topic with `producer-perf-test`, and measures `consumer-perf-test` on it.
+pub(crate) fn consumer_perf(server: &Server, name: &str, records: u64) -> Result<Metrics, String> {
     let mut client = Client::connect(server.address())?;
     let topic = client.create_topic(name, 1, &[])?;
     run_producer(server, name, records)?;
@@ -41,16 +35,17 @@ pub(crate) fn consumer_perf(server: &Server, name: &str, records: u64) -> Result
     let before = server.process().cpu_seconds()?;
     let text = Child::run(&mut command, TOOL_TIMEOUT)?.stdout;
     let cpu_seconds = server.process().cpu_seconds()? - before;
-    let fields = read_consumer(&text).ok_or_else(|| format!("consumer-perf-test said:\n{text}"))?;
+    let fields =
+        read_consumer(&text).ok_or_else(|| format!("consumer-perf-test printed:\n{text}"))?;
     client.delete_topic(&topic)?;
-    Ok(Measured {
+    Ok(Metrics {
         cpu_per_gigabyte: Some(cpu_seconds / (fields.megabytes / 1e3)),
         megabytes_per_second: Some(fields.megabytes_per_second),
-        ..Measured::default()
+        ..Metrics::default()
     })
 }
 
-fn run_producer(server: &Server, topic: &str, records: u64) -> Result<Measured, String> {
+fn run_producer(server: &Server, topic: &str, records: u64) -> Result<Metrics, String> {
     let mut command = kafka::tool("producer-perf-test")?;
     let address = server.address().to_string();
     command.args(["--bootstrap-server", &address, "--topic", topic, "--throughput", "-1"]);
@@ -60,19 +55,20 @@ fn run_producer(server: &Server, topic: &str, records: u64) -> Result<Measured, 
     let before = server.process().cpu_seconds()?;
     let text = Child::run(&mut command, TOOL_TIMEOUT)?.stdout;
     let cpu_seconds = server.process().cpu_seconds()? - before;
-    let said = read_producer(&text).ok_or_else(|| format!("producer-perf-test said:\n{text}"))?;
-    if said.records != records {
-        return Err(format!("{} records of {records} were sent", said.records));
+    let summary =
+        read_producer(&text).ok_or_else(|| format!("producer-perf-test printed:\n{text}"))?;
+    if summary.records != records {
+        return Err(format!("{} records of {records} were sent", summary.records));
     }
     let bytes = (records * RECORD_BYTES) as f64;
-    Ok(Measured {
+    Ok(Metrics {
         cpu_per_gigabyte: Some(cpu_seconds / (bytes / 1e9)),
-        megabytes_per_second: Some(said.records_per_second * RECORD_BYTES as f64 / 1e6),
-        p50_ms: Some(said.p50_ms),
-        p99_ms: Some(said.p99_ms),
-        p999_ms: Some(said.p999_ms),
-        max_ms: Some(said.max_ms),
-        ..Measured::default()
+        megabytes_per_second: Some(summary.records_per_second * RECORD_BYTES as f64 / 1e6),
+        p50_ms: Some(summary.p50_ms),
+        p99_ms: Some(summary.p99_ms),
+        p999_ms: Some(summary.p999_ms),
+        max_ms: Some(summary.max_ms),
+        ..Metrics::default()
     })
 }
 
@@ -86,7 +82,7 @@ pub(crate) struct ProducerSummary {
     pub(crate) max_ms: f64,
 }
 
-/// Reads the last line, which sums up; lines before it report on the way.
+/// Parses the final summary line, skipping the progress lines.
 pub(crate) fn read_producer(text: &str) -> Option<ProducerSummary> {
     let line = text.lines().rfind(|line| line.contains("99.9th"))?;
     let before = |mark: &str| -> Option<f64> {
@@ -104,13 +100,13 @@ pub(crate) fn read_producer(text: &str) -> Option<ProducerSummary> {
 }
 
 #[derive(Debug, PartialEq)]
-struct ConsumerSaid {
+struct ConsumerSummary {
     megabytes: f64,
     megabytes_per_second: f64,
 }
 
-/// Reads the figures by the names in the line above them.
-fn read_consumer(text: &str) -> Option<ConsumerSaid> {
+/// Parses the CSV result by its column names.
+fn read_consumer(text: &str) -> Option<ConsumerSummary> {
     let mut lines = text.lines().skip_while(|line| !line.starts_with("start.time"));
     let names: Vec<&str> = lines.next()?.split(", ").collect();
     let figures: Vec<&str> = lines.next()?.split(", ").collect();
@@ -118,7 +114,7 @@ fn read_consumer(text: &str) -> Option<ConsumerSaid> {
         let index = names.iter().position(|known| *known == name)?;
         Some(figures.get(index)?.trim().parse::<f64>().ok()? * TOOL_MEGABYTE / 1e6)
     };
-    Some(ConsumerSaid {
+    Some(ConsumerSummary {
         megabytes: figure("data.consumed.in.MB")?,
         megabytes_per_second: figure("fetch.MB.sec")?,
     })
@@ -134,10 +130,10 @@ mod tests {
                     351.0 ms max latency.\n50000 records sent, 9982.031 records/sec (9.52 MB/sec), \
                     1.87 ms avg latency, 352.00 ms max latency, 1 ms 50th, 4 ms 95th, 29 ms 99th, \
                     58 ms 99.9th.\n";
-        let said = read_producer(text).expect("it is what the tool prints");
-        assert_eq!((said.records, said.records_per_second), (50_000, 9_982.031));
-        assert_eq!((said.p50_ms, said.p99_ms, said.p999_ms), (1.0, 29.0, 58.0));
-        assert_eq!((said.max_ms, read_producer("nothing")), (352.0, None));
+        let summary = read_producer(text).unwrap();
+        assert_eq!((summary.records, summary.records_per_second), (50_000, 9_982.031));
+        assert_eq!((summary.p50_ms, summary.p99_ms, summary.p999_ms), (1.0, 29.0, 58.0));
+        assert_eq!((summary.max_ms, read_producer("nothing")), (352.0, None));
     }
 
     #[test]
@@ -146,8 +142,8 @@ mod tests {
                     nMsg.sec, rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec\n\
                     2026-01-01 00:00:00:000, 2026-01-01 00:00:01:000, 100.0000, 90.0, 1000, 999.0, \
                     10, 500, 200.0000, 1.0\n";
-        let said = read_consumer(text).expect("it is what the tool prints");
-        assert_eq!((said.megabytes, said.megabytes_per_second), (104.8576, 209.7152));
+        let summary = read_consumer(text).unwrap();
+        assert_eq!((summary.megabytes, summary.megabytes_per_second), (104.8576, 209.7152));
         assert_eq!(read_consumer("WARN nothing"), None);
     }
 }

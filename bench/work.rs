@@ -1,4 +1,4 @@
-//! What loads are made of: producing, and fetching what was produced.
+//! The Produce and Fetch request sources.
 
 use std::time::Duration;
 
@@ -7,52 +7,50 @@ use protocol::{FetchRequest, ProduceRequest, Records};
 use records::Batches;
 
 use crate::frames::{BatchShape, Frames};
-use crate::load::{Answer, Work};
+use crate::load::{RequestSource, Transfer};
 use client::frame::{check_correlation, read_response};
 use client::{Client, Topic, requests, succeeded};
 use loadgen::request_frame;
 
-/// Room to receive the small answers of produce requests.
-const PRODUCE_ANSWER_BYTES: usize = 4 << 10;
-/// Room to receive fetched records.
-const FETCH_ANSWER_BYTES: usize = 256 << 10;
+const PRODUCE_BUFFER_BYTES: usize = 4 << 10;
+const FETCH_BUFFER_BYTES: usize = 256 << 10;
 
-/// Sends batches that were made beforehand, over and over.
+/// Sends prebuilt batches in a cycle.
 #[derive(Debug)]
 pub struct Produce {
     frames: Frames,
-    /// Of each connection: the next frame to send, and the next to be answered.
-    places: Vec<(usize, usize)>,
+    /// Per connection: the next frame to send, and the next to be acknowledged.
+    positions: Vec<(usize, usize)>,
 }
 
-/// Where a fetch begins, and where it goes on at the end.
+/// The starting offset of a fetch load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchFrom {
-    /// At the first record, and there again after the last.
-    StartInCircles,
-    /// At the end, waiting for what is produced.
+    /// Offset 0, and again from there after reaching the high watermark.
+    StartLooping,
+    /// The log end, waiting for new records.
     End,
 }
 
-/// What the offsets of a broker count.
+/// The unit of a server's offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetUnit {
     /// Records, as Kafka's do.
     Records,
-    /// Bytes of a file: those of the bare program, which knows nothing of records.
+    /// File positions, in the minimal server.
     Bytes,
 }
 
 /// How records are fetched.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchShape {
-    /// Bytes of one answer, at most.
+    /// The maximum size of a response.
     pub bytes_max: i32,
     /// How long the broker waits for the first byte.
     pub wait_max: Duration,
-    /// Where it begins.
+    /// The starting offset.
     pub from: FetchFrom,
-    /// What offsets count.
+    /// The unit of offsets.
     pub unit: OffsetUnit,
 }
 
@@ -62,15 +60,12 @@ pub struct Fetch {
     topic: Topic,
     version: i16,
     shape: FetchShape,
-    /// Of each connection: the partition and the offset to fetch.
-    places: Vec<(i32, i64)>,
+    /// Per connection: the partition and the offset to fetch.
+    positions: Vec<(i32, i64)>,
 }
 
 impl Produce {
-    /// Makes the batches.
-    ///
-    /// # Errors
-    /// A sentence: the broker does not take what would be sent.
+    /// Builds the request frames.
     pub fn new(
         client: &Client,
         topic: &Topic,
@@ -79,10 +74,10 @@ impl Produce {
     ) -> Result<Self, String> {
         let frames = Frames::new(topic, client.version::<ProduceRequest>()?, shape)?;
         // Each connection begins with another partition.
-        let place =
+        let position =
             |connection| (connection % frames.frames.len(), connection % frames.frames.len());
-        let places = (0..connections).map(place).collect();
-        Ok(Self { frames, places })
+        let positions = (0..connections).map(position).collect();
+        Ok(Self { frames, positions })
     }
 
     /// Bytes of the batches of one request.
@@ -90,44 +85,41 @@ impl Produce {
         self.frames.payload_bytes
     }
 
-    fn made(&self) -> Answer {
-        Answer { bytes: self.frames.payload_bytes as u64, records: self.frames.records }
+    fn transfer(&self) -> Transfer {
+        Transfer { bytes: self.frames.payload_bytes as u64, records: self.frames.records }
     }
 }
 
-impl Work for Produce {
-    fn next(&mut self, connection: usize) -> Result<Bytes, String> {
-        let (next, _) = &mut self.places[connection];
+impl RequestSource for Produce {
+    fn next_request(&mut self, connection: usize) -> Result<Bytes, String> {
+        let (next, _) = &mut self.positions[connection];
         let frame = self.frames.frames[*next].clone();
         *next = (*next + 1) % self.frames.frames.len();
         Ok(frame)
     }
 
-    fn answer(&mut self, connection: usize, frame: Bytes) -> Result<Answer, String> {
-        let (_, expected) = &mut self.places[connection];
+    fn on_response(&mut self, connection: usize, frame: Bytes) -> Result<Transfer, String> {
+        let (_, expected) = &mut self.positions[connection];
         check_correlation(&frame, *expected as i32)?;
-        let (_, answer) = read_response::<ProduceRequest>(frame, self.frames.version)?;
+        let (_, response) = read_response::<ProduceRequest>(frame, self.frames.version)?;
         *expected = (*expected + 1) % self.frames.frames.len();
-        for partition in answer.responses.iter().flat_map(|topic| &topic.partition_responses) {
+        for partition in response.responses.iter().flat_map(|topic| &topic.partition_responses) {
             succeeded("Produce", partition.error_code)?;
         }
-        Ok(self.made())
+        Ok(self.transfer())
     }
 
-    fn unanswered(&self) -> Option<Answer> {
-        (self.frames.acks == 0).then(|| self.made())
+    fn fire_and_forget(&self) -> Option<Transfer> {
+        (self.frames.acks == 0).then(|| self.transfer())
     }
 
-    fn answer_bytes(&self) -> usize {
-        PRODUCE_ANSWER_BYTES
+    fn receive_buffer_bytes(&self) -> usize {
+        PRODUCE_BUFFER_BYTES
     }
 }
 
 impl Fetch {
-    /// Finds where to begin.
-    ///
-    /// # Errors
-    /// A sentence: the broker does not say.
+    /// Looks up the starting offsets.
     pub fn new(
         client: &mut Client,
         topic: &Topic,
@@ -136,18 +128,18 @@ impl Fetch {
     ) -> Result<Self, String> {
         let version = client.version::<FetchRequest>()?;
         let begin = match shape.from {
-            FetchFrom::StartInCircles => vec![0; topic.partitions as usize],
+            FetchFrom::StartLooping => vec![0; topic.partitions as usize],
             FetchFrom::End => client.end_offsets(topic)?,
         };
         let all = (0..topic.partitions).zip(begin).cycle();
-        let places = all.take(connections).collect();
-        Ok(Self { topic: topic.clone(), version, shape, places })
+        let positions = all.take(connections).collect();
+        Ok(Self { topic: topic.clone(), version, shape, positions })
     }
 }
 
-impl Work for Fetch {
-    fn next(&mut self, connection: usize) -> Result<Bytes, String> {
-        let (partition, fetch_offset) = self.places[connection];
+impl RequestSource for Fetch {
+    fn next_request(&mut self, connection: usize) -> Result<Bytes, String> {
+        let (partition, fetch_offset) = self.positions[connection];
         let mut request = FetchRequest {
             max_wait_ms: self.shape.wait_max.as_millis() as i32,
             min_bytes: 1,
@@ -157,15 +149,15 @@ impl Work for Fetch {
         request_frame(connection as i32, self.version, &request)
     }
 
-    fn answer(&mut self, connection: usize, frame: Bytes) -> Result<Answer, String> {
+    fn on_response(&mut self, connection: usize, frame: Bytes) -> Result<Transfer, String> {
         check_correlation(&frame, connection as i32)?;
-        let (_, answer) = read_response::<FetchRequest>(frame, self.version)?;
-        succeeded("Fetch", answer.error_code)?;
-        let partition = answer.responses.first().and_then(|topic| topic.partitions.first());
-        let partition = partition.ok_or("a fetch was answered without its partition")?;
+        let (_, response) = read_response::<FetchRequest>(frame, self.version)?;
+        succeeded("Fetch", response.error_code)?;
+        let partition = response.responses.first().and_then(|topic| topic.partitions.first());
+        let partition = partition.ok_or("a Fetch response omits the partition")?;
         succeeded("Fetch", partition.error_code)?;
-        let (_, offset) = &mut self.places[connection];
-        let mut found = Answer::default();
+        let (_, offset) = &mut self.positions[connection];
+        let mut found = Transfer::default();
         if let Some(Records::Bytes(bytes)) = &partition.records {
             found.bytes = bytes.len() as u64;
             if self.shape.unit == OffsetUnit::Bytes {
@@ -178,17 +170,17 @@ impl Work for Fetch {
                 }
             }
         }
-        if self.shape.from == FetchFrom::StartInCircles && *offset >= partition.high_watermark {
+        if self.shape.from == FetchFrom::StartLooping && *offset >= partition.high_watermark {
             *offset = 0;
         }
         Ok(found)
     }
 
-    fn unanswered(&self) -> Option<Answer> {
+    fn fire_and_forget(&self) -> Option<Transfer> {
         None
     }
 
-    fn answer_bytes(&self) -> usize {
-        FETCH_ANSWER_BYTES
+    fn receive_buffer_bytes(&self) -> usize {
+        FETCH_BUFFER_BYTES
     }
 }

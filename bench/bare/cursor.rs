@@ -1,14 +1,14 @@
-//! Reading a Produce request in place, as cheaply as it can be done.
+//! A zero-copy parser for Produce requests.
 
 use std::io;
 
-/// What is left of a request.
+/// The unread bytes of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor<'a>(&'a [u8]);
 
 /// A Produce request with one topic.
 #[derive(Debug)]
-pub(crate) struct Produced<'a> {
+pub(crate) struct ProduceView<'a> {
     pub(crate) correlation_id: i32,
     pub(crate) acks: i16,
     pub(crate) topic_id: &'a [u8],
@@ -19,11 +19,8 @@ pub(crate) struct Produced<'a> {
 /// A batch is at least as long as its header.
 const BATCH_BYTES_MIN: usize = records::HEADER_BYTES;
 
-/// Reads what stands behind the API key of a Produce request of version 13.
-///
-/// # Errors
-/// It is none, or has more than one topic.
-pub(crate) fn read_produce(mut cursor: Cursor<'_>) -> io::Result<Produced<'_>> {
+/// Parses a Produce v13 request after its API key. Fails unless it has exactly one topic.
+pub(crate) fn read_produce(mut cursor: Cursor<'_>) -> io::Result<ProduceView<'_>> {
     let version = cursor.i16()?;
     let correlation_id = cursor.i32()?;
     let client_id_bytes = cursor.i16()?;
@@ -48,7 +45,7 @@ pub(crate) fn read_produce(mut cursor: Cursor<'_>) -> io::Result<Produced<'_>> {
         }
         batches.push((index, batch));
     }
-    Ok(Produced { correlation_id, acks, topic_id, batches })
+    Ok(ProduceView { correlation_id, acks, topic_id, batches })
 }
 
 impl<'a> Cursor<'a> {

@@ -1,4 +1,4 @@
-//! The ceiling's produce path. A turn receives from every ready connection into one buffer, checks
+//! The minimal produce path. A turn receives from every ready connection into one buffer, checks
 //! the CRCs, writes the buffer with one call into preallocated space, and then responds.
 //! With followers, a response also waits until each has done the same with its request.
 
@@ -20,7 +20,7 @@ use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::retry_on_intr;
 
-use super::cursor::{self, Cursor, Produced};
+use super::cursor::{self, Cursor, ProduceView};
 use super::followers::{Follower, LEADER_API_KEY};
 use super::{REQUEST_BYTES_MAX, Session, Shared, invalid, request_length};
 
@@ -41,7 +41,7 @@ pub(super) fn serve(listener: &TcpListener, shared: &Arc<Shared>, peers: &[u16])
     rustix::net::listen(listener, 4_096)?;
     let followers = (1..).zip(peers).map(|(id, port)| Follower::connect(*port, poller.as_fd(), id));
     let mut node = Node {
-        log: Log::new(shared.folder.join("produced.log"))?,
+        log: Log::new(shared.directory.join("produced.log"))?,
         followers: followers.collect::<io::Result<_>>()?,
         connections: Connections::new(),
         led: Vec::new(),
@@ -97,7 +97,7 @@ struct Responses {
 }
 
 impl Node<'_> {
-    /// Gives up the connection if it turns out to be a consumer's.
+    /// Removes and returns the connection if it sends a Fetch.
     fn receive(&mut self, id: u64) -> Option<(Session, Vec<u8>)> {
         let (session, rest) = self.connections.get_mut(&id)?;
         let (buffered, prepared) = (self.log.buffered, session.output.len());
@@ -177,8 +177,8 @@ impl Log {
             received => &room[..rest.len() + received],
         };
         let mut frames = 0;
-        while let Some((prefix, behind)) = input.split_first_chunk()
-            && let Some((frame, behind)) = behind.split_at_checked(request_length(*prefix)?)
+        while let Some((prefix, tail)) = input.split_first_chunk()
+            && let Some((frame, tail)) = tail.split_at_checked(request_length(*prefix)?)
         {
             let mut cursor = Cursor::new(frame);
             let api = cursor.i16()?;
@@ -194,11 +194,11 @@ impl Log {
                     fs::remove_file(&self.path)?;
                     (self.file, self.length, self.allocated) = (File::create(&self.path)?, 0, 0);
                 }
-                session.handle_rare(frame)?;
+                session.handle_non_produce(frame)?;
             }
             self.buffered += 4 + frame.len();
             frames += usize::from(api != LEADER_API_KEY);
-            input = behind;
+            input = tail;
         }
         input.clone_into(rest);
         Ok(Role::Producer { frames })
@@ -218,7 +218,7 @@ impl Log {
 }
 
 /// Checks the CRCs and appends a version 13 response.
-fn respond(request: &Produced<'_>, output: &mut Vec<u8>) -> io::Result<()> {
+fn respond(request: &ProduceView<'_>, output: &mut Vec<u8>) -> io::Result<()> {
     for (_, batch) in &request.batches {
         let (header, checked) = batch.split_at(records::offsets::ATTRIBUTES);
         if !header.ends_with(&records::crc_of(checked).to_be_bytes()) {

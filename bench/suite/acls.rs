@@ -33,7 +33,7 @@ pub(super) fn create(session: &Session<'_>) -> Result<(), String> {
     let other =
         |n: usize| allow(&format!("u{n}"), &format!("team{n}."), [LITERAL, PREFIXED][n % 2]);
     let all: Vec<_> = (1..ACLS).map(other).chain([allow("ANONYMOUS", "load", PREFIXED)]).collect();
-    let mut client = Client::connect(session.bed.nodes[0].address)?;
+    let mut client = Client::connect(session.testbed.nodes[0].address)?;
     all.chunks(1_000).try_for_each(|creations| {
         let request = CreateAclsRequest { creations: creations.to_vec(), ..Default::default() };
         let response = client.call(&request)?;

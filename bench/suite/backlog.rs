@@ -30,7 +30,7 @@ const FETCH_BYTES: i32 = 1 << 20;
 const PASS_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Who reads the backlog over and over, as fast as possible.
+/// Reads the backlog repeatedly, at full speed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reader {
     Consumer,
@@ -50,9 +50,9 @@ pub(super) fn p99_beside(
     rate: f64,
     reader: Reader,
 ) -> Result<Measurement, String> {
-    let (node, bytes) = (&session.bed.nodes[0], session.count(BYTES));
+    let (node, bytes) = (&session.testbed.nodes[0], session.count(BYTES));
     let (leader, id, directory) = (node.address, node.id, node.data().join(format!("{TOPIC}-0")));
-    if session.bed.setup.target == Target::Bare {
+    if session.testbed.setup.target == Target::Bare {
         let failed = |error| format!("{}: {error}", directory.display());
         let log = write_minimal(&directory, bytes).map_err(failed)?;
         let pass = || read_minimal(&log, reader).map_err(failed);
@@ -68,7 +68,7 @@ pub(super) fn p99_beside(
         Reader::Consumer => replay(&backlog),
         Reader::NewReplica => catch_up(&backlog),
     })?;
-    session.bed.delete_topic(TOPIC)?;
+    session.testbed.delete_topic(TOPIC)?;
     Ok(measured)
 }
 
@@ -127,9 +127,9 @@ fn read_minimal(path: &Path, reader: Reader) -> io::Result<()> {
     Ok(())
 }
 
-/// A consumer reads it.
+/// Fetches the whole backlog once.
 fn replay(backlog: &Backlog) -> Result<(), String> {
-    let (from, unit) = (FetchFrom::StartInCircles, OffsetUnit::Records);
+    let (from, unit) = (FetchFrom::StartLooping, OffsetUnit::Records);
     let shape = FetchShape { bytes_max: FETCH_BYTES, wait_max: FETCH_WAIT_MAX, from, unit };
     let work = Fetch::new(&mut Client::connect(backlog.leader)?, &backlog.topic, shape, 1)?;
     let (duration, requests_max) = (PASS_TIMEOUT, backlog.bytes / FETCH_BYTES as u64);

@@ -83,13 +83,13 @@ pub fn run(options: &Options, print: &dyn Fn(&str)) -> Result<(), String> {
     let budgets = options.budgets.as_deref().map(budgets::read).transpose()?.unwrap_or_default();
     // The write-back of a recent build could make the disk slow, which moves appends to threads.
     rustix::fs::sync();
-    let mut bed = Testbed::start(COUNTED, &env::temp_dir(), options.binary.as_deref())?;
-    bed.await_brokers().map_err(|error| format!("{error}\n{}", bed.nodes[0].log_tail()))?;
+    let mut testbed = Testbed::start(COUNTED, &env::temp_dir(), options.binary.as_deref())?;
+    testbed.await_brokers().map_err(|error| format!("{error}\n{}", testbed.nodes[0].log_tail()))?;
     print(&format!("{HEADING}\n{RULE}"));
     let mut exceeded = Vec::new();
     for &request in Request::value_variants() {
         if options.only.is_empty() || options.only.contains(&request) {
-            let counts = count(&mut bed, request, options.requests, options.keep.as_deref())?;
+            let counts = count(&mut testbed, request, options.requests, options.keep.as_deref())?;
             table_lines(request, &counts).iter().for_each(|line| print(line));
             exceeded.extend(budgets::exceeded(&budgets, request, &counts));
         }
@@ -100,7 +100,7 @@ pub fn run(options: &Options, print: &dyn Fn(&str)) -> Result<(), String> {
 /// The value is the leader's instructions.
 pub(super) fn measure(session: &mut Session<'_>, request: Request) -> Result<Measurement, String> {
     let requests = session.count(REQUESTS);
-    let counts = count(session.bed, request, requests, None)?;
+    let counts = count(session.testbed, request, requests, None)?;
     let value = counts["leader instructions"];
     Ok(Measurement { table: vec![counts], ..Measurement::of(value) })
 }
@@ -115,14 +115,14 @@ pub(super) fn table_lines(request: Request, counts: &Counts) -> Vec<String> {
 }
 
 fn count(
-    bed: &mut Testbed,
+    testbed: &mut Testbed,
     request: Request,
     requests: u64,
     keep: Option<&Path>,
 ) -> Result<Counts, String> {
-    let mut send = request.prepare(bed)?;
+    let mut send = request.prepare(testbed)?;
     (0..WARMUP_REQUESTS).try_for_each(|_| send())?;
-    let nodes = &bed.nodes[..request.roles().len()];
+    let nodes = &testbed.nodes[..request.roles().len()];
     // These include the creation of a topic, so a count of zero means that it cannot be seen.
     for profile in dump(nodes)? {
         if Totals::parse(&profile)?.allocations == 0 {
@@ -139,11 +139,11 @@ fn count(
         {
             counts.insert(format!("{role} {name}"), total as f64 / requests as f64);
         }
-        if let Some(folder) = keep {
+        if let Some(directory) = keep {
             // `callgrind_annotate` takes a call from before the dump for its caller's own cost.
             let profile = profile.replace("\ncalls=0 ", "\ncalls=1 ");
-            let path = folder.join(format!("{request}.{role}.callgrind"));
-            let written = fs::create_dir_all(folder).and_then(|()| fs::write(&path, profile));
+            let path = directory.join(format!("{request}.{role}.callgrind"));
+            let written = fs::create_dir_all(directory).and_then(|()| fs::write(&path, profile));
             written.map_err(|error| format!("{}: {error}", path.display()))?;
         }
     }

@@ -39,12 +39,12 @@ pub(super) fn commits(session: &mut Session<'_>) -> Result<Measurement, String> 
 pub(super) fn convergence(session: &mut Session<'_>) -> Result<Measurement, String> {
     let (topics, mut round) = (large_topics(session)?, 0);
     let size = session.count(LARGE_GROUP_MEMBERS) as usize;
-    session.rounds(|Session { bed, .. }| {
+    session.rounds(|Session { testbed, .. }| {
         round += 1;
-        let mut group = Groups::connect(bed, &[format!("large{round}").into()], size, &topics)?;
-        let before = bed.cpu_seconds()?;
+        let mut group = Groups::connect(testbed, &[format!("large{round}").into()], size, &topics)?;
+        let before = testbed.cpu_seconds()?;
         let value = group.converge(|_| Ok(()))?.as_secs_f64() * 1e3;
-        let cost = bed.cpu_seconds()? - before;
+        let cost = testbed.cpu_seconds()? - before;
         group.leave()?;
         Ok(Round { value, cost, note: format!("{} s of CPU", significant(cost)) })
     })
@@ -53,11 +53,11 @@ pub(super) fn convergence(session: &mut Session<'_>) -> Result<Measurement, Stri
 /// The peak growth of the resident set in MB while the large group converges.
 pub(super) fn memory(session: &mut Session<'_>) -> Result<Measurement, String> {
     let (topics, size) = (large_topics(session)?, session.count(LARGE_GROUP_MEMBERS) as usize);
-    let (bed, name) = (&*session.bed, Str::from("memory"));
-    bed.coordinator(&name)?;
-    let before = resident_megabytes(&bed.nodes)?;
-    let (mut group, mut peak) = (Groups::connect(bed, &[name], size, &topics)?, before);
-    group.converge(|_| resident_megabytes(&bed.nodes).map(|now| peak = peak.max(now)))?;
+    let (testbed, name) = (&*session.testbed, Str::from("memory"));
+    testbed.coordinator(&name)?;
+    let before = resident_megabytes(&testbed.nodes)?;
+    let (mut group, mut peak) = (Groups::connect(testbed, &[name], size, &topics)?, before);
+    group.converge(|_| resident_megabytes(&testbed.nodes).map(|now| peak = peak.max(now)))?;
     group.leave()?;
     Ok(Measurement::of(peak - before))
 }
@@ -67,18 +67,18 @@ pub(super) fn memory(session: &mut Session<'_>) -> Result<Measurement, String> {
 pub(super) fn longest_hold(session: &mut Session<'_>) -> Result<Measurement, String> {
     let (topics, mut round) = (large_topics(session)?, 0);
     let size = session.count(LARGE_GROUP_MEMBERS) as usize;
-    session.rounds(|Session { bed, .. }| {
+    session.rounds(|Session { testbed, .. }| {
         round += 1;
         let names = [Str::from(format!("probed{round}"))];
         let members = Members::new(&names, size, &topics, 1);
-        let load = Load::connect(bed.coordinator(&names[0])?, 1, members)?;
+        let load = Load::connect(testbed.coordinator(&names[0])?, 1, members)?;
         let mut group = Groups { plan: load.closed_loop(HEARTBEAT_INTERVAL), load };
-        let (before, mut latencies) = (bed.cpu_seconds()?, crate::Latencies::default());
+        let (before, mut latencies) = (testbed.cpu_seconds()?, crate::Latencies::default());
         group.converge(|outcome| {
             latencies.merge(&outcome.latencies);
             Ok(())
         })?;
-        let cost = bed.cpu_seconds()? - before;
+        let cost = testbed.cpu_seconds()? - before;
         group.leave()?;
         let p50 = significant(latencies.percentile_ms(50.0));
         let note = format!("{} heartbeats, p50 {p50} ms", latencies.count());
@@ -87,18 +87,18 @@ pub(super) fn longest_hold(session: &mut Session<'_>) -> Result<Measurement, Str
 }
 
 fn steady_state(session: &mut Session<'_>, activity: Activity) -> Result<Measurement, String> {
-    let topics = [session.bed.topic(SMALL_GROUP_PARTITIONS)?];
+    let topics = [session.testbed.topic(SMALL_GROUP_PARTITIONS)?];
     let name = |index| Str::from(format!("{activity:?}{index}"));
     let names: Vec<_> = (0..session.count(SMALL_GROUPS)).map(name).collect();
-    let mut groups = Groups::connect(session.bed, &names, SMALL_GROUP_MEMBERS, &topics)?;
+    let mut groups = Groups::connect(session.testbed, &names, SMALL_GROUP_MEMBERS, &topics)?;
     let plan = groups.load.closed_loop(Duration::from_secs_f64(session.seconds(ROUND_SECONDS)));
-    let result = session.rounds(|Session { bed, .. }| {
+    let result = session.rounds(|Session { testbed, .. }| {
         // After the first round this only renews the sessions.
         groups.converge(|_| Ok(()))?;
         groups.load.work().activity = activity;
-        let before = bed.cpu_seconds()?;
+        let before = testbed.cpu_seconds()?;
         let outcome = groups.load.run(plan)?;
-        let cost = (bed.cpu_seconds()? - before) / outcome.requests as f64;
+        let cost = (testbed.cpu_seconds()? - before) / outcome.requests as f64;
         let note = format!("{} requests/s", significant(outcome.requests_per_second()));
         Ok(Round { value: 1.0 / cost, cost, note })
     })?;
@@ -109,7 +109,7 @@ fn steady_state(session: &mut Session<'_>, activity: Activity) -> Result<Measure
 fn large_topics(session: &mut Session<'_>) -> Result<Vec<Topic>, String> {
     let partitions = session.count(LARGE_GROUP_MEMBERS) as i32;
     let names = (0..LARGE_GROUP_TOPICS).map(|index| format!("large{index}"));
-    names.map(|name| session.bed.ensure_topic(&name, partitions)).collect()
+    names.map(|name| session.testbed.ensure_topic(&name, partitions)).collect()
 }
 
 /// Connected members, and how they send heartbeats for one interval.
@@ -121,14 +121,14 @@ struct Groups {
 impl Groups {
     /// Every member has its own connection.
     fn connect(
-        bed: &Testbed,
+        testbed: &Testbed,
         names: &[Str],
         size: usize,
         topics: &[Topic],
     ) -> Result<Self, String> {
         let mut addresses = Vec::new();
         for name in names {
-            addresses.extend(vec![bed.coordinator(name)?; size]);
+            addresses.extend(vec![testbed.coordinator(name)?; size]);
         }
         let members = Members::new(names, size, topics, addresses.len());
         let load = Load::connect_each(&addresses, members)?;

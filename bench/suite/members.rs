@@ -12,7 +12,7 @@ use protocol::consumer_group_heartbeat_request::TopicPartitions;
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::{ConsumerGroupHeartbeatRequest, OffsetCommitRequest, Str};
 
-use crate::load::{Answer, Work};
+use crate::load::{RequestSource, Transfer};
 
 const HEARTBEAT_VERSION: i16 = 1;
 const COMMIT_VERSION: i16 = 10;
@@ -174,8 +174,8 @@ impl Member {
     }
 }
 
-impl Work for Members {
-    fn next(&mut self, connection: usize) -> Result<Bytes, String> {
+impl RequestSource for Members {
+    fn next_request(&mut self, connection: usize) -> Result<Bytes, String> {
         let member = &mut self.members[self.turns[connection]];
         match self.activity {
             Activity::Heartbeat => member.heartbeat(&self.topics, member.epoch),
@@ -184,26 +184,26 @@ impl Work for Members {
         }
     }
 
-    fn answer(&mut self, connection: usize, frame: Bytes) -> Result<Answer, String> {
+    fn on_response(&mut self, connection: usize, frame: Bytes) -> Result<Transfer, String> {
         let index = self.turns[connection];
         self.turns[connection] = (index + self.turns.len()) % self.members.len();
         let Activity::Commit = self.activity else {
-            return self.on_heartbeat(index, frame).map(|()| Answer::default());
+            return self.on_heartbeat(index, frame).map(|()| Transfer::default());
         };
         let response = read_response::<OffsetCommitRequest>(frame, COMMIT_VERSION)?.1;
         let partitions = || response.topics.iter().flat_map(|topic| &topic.partitions);
         partitions().try_for_each(|it| succeeded("OffsetCommit", it.error_code))?;
         match partitions().count() == self.partitions_per_member {
-            true => Ok(Answer::default()),
+            true => Ok(Transfer::default()),
             false => Err("an OffsetCommit response omits a partition".to_owned()),
         }
     }
 
-    fn unanswered(&self) -> Option<Answer> {
+    fn fire_and_forget(&self) -> Option<Transfer> {
         None
     }
 
-    fn answer_bytes(&self) -> usize {
+    fn receive_buffer_bytes(&self) -> usize {
         4 << 10
     }
 }

@@ -24,9 +24,9 @@ pub(super) fn p99_beside_scrapes(
 ) -> Result<Measurement, String> {
     let partitions = session.count(IDLE_PARTITIONS_PER_TOPIC) as i32;
     for name in IDLE_TOPICS {
-        session.bed.ensure_topic(name, partitions)?;
+        session.testbed.ensure_topic(name, partitions)?;
     }
-    let address = admin_address(&session.bed.nodes[0])?;
+    let address = admin_address(&session.testbed.nodes[0])?;
     native::p99_beside(session, |length| {
         let bytes = (0..scrapes).try_fold(0, |_, _| {
             thread::sleep(length / (scrapes + 1));

@@ -10,7 +10,7 @@ use super::session::{Round, Session};
 use super::store::Measurement;
 use super::testbed::Testbed;
 use crate::load::{Load, Outcome};
-use crate::measure::Producing;
+use crate::measure::ProduceLoad;
 use crate::quorum;
 use crate::scenario::{KEYED, SATURATING};
 use crate::work::Produce;
@@ -26,11 +26,11 @@ pub(super) fn replicated(
     let load = Workload { duration, warmup: 0.3, producers: 4, linger_ms: 5, ..Default::default() };
     let records = |megabytes: f64| (megabytes * 1e6 / f64::from(load.record_size)).ceil() as u64;
     let rate = Rate(megabytes_per_second.map(records));
-    session.rounds(|Session { bed, .. }| {
-        let topic = bed.topic(12)?;
-        let before = bed.cpu_seconds()?;
-        let step = bed.step(&topic.name, &load, rate)?;
-        let cost = (bed.cpu_seconds()? - before) / step.acknowledged as f64;
+    session.rounds(|Session { testbed, .. }| {
+        let topic = testbed.topic(12)?;
+        let before = testbed.cpu_seconds()?;
+        let step = testbed.step(&topic.name, &load, rate)?;
+        let cost = (testbed.cpu_seconds()? - before) / step.acknowledged as f64;
         let latency = step.end_to_end.ok_or("nothing was consumed")?;
         let value = rate.0.map_or(step.megabytes_per_second, |_| latency.p99_ms);
         Ok(Round { value, cost, note: note(step.megabytes_per_second, latency.p50_ms) })
@@ -42,10 +42,11 @@ pub(super) fn single(
     session: &mut Session<'_>,
     megabytes_per_second: Option<f64>,
 ) -> Result<Measurement, String> {
-    let how = Producing { bytes_per_second: megabytes_per_second.map(|it| it * 1e6), ..SATURATING };
+    let spec =
+        ProduceLoad { bytes_per_second: megabytes_per_second.map(|it| it * 1e6), ..SATURATING };
     let seconds = session.seconds(ROUND_SECONDS);
     session.rounds(|session| {
-        let (outcome, cost) = produce(session.bed, &how, seconds)?;
+        let (outcome, cost) = produce(session.testbed, &spec, seconds)?;
         let [p50, p99] = [50.0, 99.0].map(|percent| outcome.latencies.percentile_ms(percent));
         let value = megabytes_per_second.map_or(outcome.megabytes_per_second(), |_| p99);
         Ok(Round { value, cost, note: note(outcome.megabytes_per_second(), p50) })
@@ -60,15 +61,18 @@ pub(super) fn p99_beside(
 ) -> Result<Measurement, String> {
     let (duration, warmup) = (session.seconds(3.0), 0.3);
     let load = Workload { duration, warmup, producers: 4, linger_ms: 0, ..Default::default() };
-    session.rounds(|Session { bed, .. }| {
-        let (topic, before) = (bed.topic(6)?.name, bed.cpu_seconds()?);
+    session.rounds(|Session { testbed, .. }| {
+        let (topic, before) = (testbed.topic(6)?.name, testbed.cpu_seconds()?);
         let (step, note) = thread::scope(|scope| {
             let other = scope.spawn(|| disturb(Duration::from_secs_f64(duration + warmup)));
-            (bed.step(&topic, &load, Rate(Some(2_000))), other.join().expect("it does not panic"))
+            (
+                testbed.step(&topic, &load, Rate(Some(2_000))),
+                other.join().expect("a load thread panicked"),
+            )
         });
         let (note, latency) = (note?, step?.produce.ok_or("nothing was acknowledged")?);
         let note = format!("{note}, p50 {} ms", significant(latency.p50_ms));
-        Ok(Round { value: latency.p99_ms, cost: bed.cpu_seconds()? - before, note })
+        Ok(Round { value: latency.p99_ms, cost: testbed.cpu_seconds()? - before, note })
     })
 }
 
@@ -76,7 +80,7 @@ pub(super) fn p99_beside(
 pub(super) fn keyed(session: &mut Session<'_>) -> Result<Measurement, String> {
     let seconds = session.seconds(ROUND_SECONDS);
     session.rounds(|session| {
-        let (outcome, cost) = produce(session.bed, &KEYED, seconds)?;
+        let (outcome, cost) = produce(session.testbed, &KEYED, seconds)?;
         let note = format!("{} requests/s", significant(outcome.requests_per_second()));
         Ok(Round { value: 1.0 / cost, cost, note })
     })
@@ -84,11 +88,11 @@ pub(super) fn keyed(session: &mut Session<'_>) -> Result<Measurement, String> {
 
 /// Milliseconds to create 10,000 topics, after 1,000 as a warm-up.
 pub(super) fn create_topics(session: &mut Session<'_>) -> Result<Measurement, String> {
-    session.bed.delete_loaded_topic()?;
-    let mut client = Client::connect(session.bed.nodes[0].address)?;
+    session.testbed.delete_loaded_topic()?;
+    let mut client = Client::connect(session.testbed.nodes[0].address)?;
     quorum::create_many(&mut client, "warm", session.count(1_000) as usize)?;
     // The broker has opened the earlier logs once it serves this one.
-    session.bed.create_topic("warmed", 1, &[])?;
+    session.testbed.create_topic("warmed", 1, &[])?;
     let elapsed = quorum::create_many(&mut client, "created", session.count(10_000) as usize)?;
     Ok(Measurement::of(elapsed.as_secs_f64() * 1e3))
 }
@@ -98,13 +102,13 @@ pub(super) fn election(session: &mut Session<'_>) -> Result<Measurement, String>
     let (mut rounds, mut note) = (Vec::new(), String::new());
     let kills = session.count(3) as usize;
     for _ in 0..session.count(2) {
-        let bed = &mut *session.bed;
-        let found = quorum::kill_leaders(&mut bed.nodes, Some(&SATURATING), kills)?;
+        let testbed = &mut *session.testbed;
+        let found = quorum::kill_leaders(&mut testbed.nodes, Some(&SATURATING), kills)?;
         rounds.extend(found.latencies.map(|times| times.percentile_ms(100.0)));
         note = format!("beside {} MB/s", loadgen::number(found.megabytes_per_second));
-        bed.await_brokers()?;
-        let topics: Vec<_> = bed.nodes.iter().take(3).map(quorum::own_topic).collect();
-        topics.iter().try_for_each(|topic| bed.delete_topic(topic))?;
+        testbed.await_brokers()?;
+        let topics: Vec<_> = testbed.nodes.iter().take(3).map(quorum::own_topic).collect();
+        topics.iter().try_for_each(|topic| testbed.delete_topic(topic))?;
     }
     let value = rounds.iter().copied().reduce(f64::max);
     Ok(Measurement { value, rounds, note, ..Measurement::default() })
@@ -112,19 +116,19 @@ pub(super) fn election(session: &mut Session<'_>) -> Result<Measurement, String>
 
 /// Loads the first node. Also returns the server's CPU seconds per request.
 pub(super) fn produce(
-    bed: &mut Testbed,
-    how: &Producing,
+    testbed: &mut Testbed,
+    spec: &ProduceLoad,
     seconds: f64,
 ) -> Result<(Outcome, f64), String> {
-    let (topic, address) = (bed.topic(how.partitions)?, bed.nodes[0].address);
-    let work = Produce::new(&Client::connect(address)?, &topic, &how.shape(), how.connections)?;
-    let plan = how.plan(work.payload_bytes(), Duration::from_secs_f64(seconds));
-    let mut load = Load::connect(address, how.connections, work)?;
+    let (topic, address) = (testbed.topic(spec.partitions)?, testbed.nodes[0].address);
+    let work = Produce::new(&Client::connect(address)?, &topic, &spec.shape(), spec.connections)?;
+    let plan = spec.plan(work.payload_bytes(), Duration::from_secs_f64(seconds));
+    let mut load = Load::connect(address, spec.connections, work)?;
     // One request on each connection, so that all have been accepted.
-    load.run(crate::Plan { depth: 1, requests_max: how.connections as u64, ..plan })?;
-    let before = bed.cpu_seconds()?;
+    load.run(crate::Plan { depth: 1, requests_max: spec.connections as u64, ..plan })?;
+    let before = testbed.cpu_seconds()?;
     let outcome = load.run(plan)?;
-    let cost = (bed.cpu_seconds()? - before) / outcome.requests as f64;
+    let cost = (testbed.cpu_seconds()? - before) / outcome.requests as f64;
     Ok((outcome, cost))
 }
 

@@ -36,16 +36,16 @@ pub(super) struct Perf {
 pub(super) fn cpu(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, String> {
     let full = session.count(perf.records);
     // A cold JVM would take a minute for a full round.
-    let is_jvm = session.bed.setup.target == Target::Kafka;
+    let is_jvm = session.testbed.setup.target == Target::Kafka;
     let mut perf = Perf { records: if is_jvm { full.div_ceil(8) } else { full }, ..perf };
     session.rounds(|session| {
-        let topic = session.bed.topic(perf.partitions)?.name;
+        let topic = session.testbed.topic(perf.partitions)?.name;
         let stored = stored_records(session, &topic)?;
-        let before = session.bed.cpu_seconds()?;
+        let before = session.testbed.cpu_seconds()?;
         let summary = produce(session, &topic, perf)?;
-        let cost = (session.bed.cpu_seconds()? - before) * 1e6 / perf.records as f64;
+        let cost = (session.testbed.cpu_seconds()? - before) * 1e6 / perf.records as f64;
         let added = stored_records(session, &topic)? - stored;
-        if session.bed.setup.target != Target::Bare && added != perf.records as i64 {
+        if session.testbed.setup.target != Target::Bare && added != perf.records as i64 {
             return Err(format!("{} records were sent, but {added} stored", perf.records));
         }
         perf.records = ((summary.records_per_second * ROUND_SECONDS_MAX) as u64).clamp(1, full);
@@ -59,7 +59,7 @@ pub(super) fn cpu_once_settled(
     session: &mut Session<'_>,
     perf: Perf,
 ) -> Result<Measurement, String> {
-    session.bed.topic(perf.partitions)?;
+    session.testbed.topic(perf.partitions)?;
     thread::sleep(SETTLING_TIME);
     cpu(session, perf)
 }
@@ -69,7 +69,7 @@ pub(super) fn cpu_beside_idle(
     perf: Perf,
 ) -> Result<Measurement, String> {
     let partitions = session.count(IDLE_PARTITIONS) as i32;
-    session.bed.create_topic("idle", partitions, &[])?;
+    session.testbed.create_topic("idle", partitions, &[])?;
     cpu(session, perf)
 }
 
@@ -81,35 +81,36 @@ pub(super) fn p99(
 ) -> Result<Measurement, String> {
     let perf = Perf { records: session.count(perf.records), ..perf };
     let topic = format!("latency{}", configs.len());
-    session.bed.create_topic(&topic, perf.partitions, configs)?;
+    session.testbed.create_topic(&topic, perf.partitions, configs)?;
     let measured = session.rounds(|session| {
-        let before = session.bed.cpu_seconds()?;
+        let before = session.testbed.cpu_seconds()?;
         let summary = produce(session, &topic, perf)?;
-        let cost = session.bed.cpu_seconds()? - before;
+        let cost = session.testbed.cpu_seconds()? - before;
         Ok(Round { value: summary.p99_ms, cost, note: format!("p50 {} ms", summary.p50_ms) })
     })?;
-    session.bed.delete_topic(&topic)?;
+    session.testbed.delete_topic(&topic)?;
     Ok(measured)
 }
 
 /// The producer's longest latency in milliseconds when a leader is killed.
 pub(super) fn leader_killed(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, String> {
-    let target = session.bed.setup.target;
+    let target = session.testbed.setup.target;
     // Kafka waits for the broker's session to expire, which varies little and takes long.
     let kills = if session.smoke || target == Target::Kafka { 1 } else { 3 };
     let mut rounds = Vec::new();
     for kill in 0..kills {
-        let bed = &mut *session.bed;
-        let mut dead = bed.nodes.iter_mut().filter(|node| node.process.is_none());
+        let testbed = &mut *session.testbed;
+        let mut dead = testbed.nodes.iter_mut().filter(|node| node.process.is_none());
         dead.try_for_each(|node| node.spawn())?;
-        bed.await_brokers()?;
-        let topic = bed.create_topic(&format!("kill{kill}"), perf.partitions, &[])?.name;
+        testbed.await_brokers()?;
+        let topic = testbed.create_topic(&format!("kill{kill}"), perf.partitions, &[])?.name;
         produce(session, &topic, Perf { throughput: -1, ..perf })?;
 
-        let bed = &mut *session.bed;
-        let controller = Client::connect(bed.nodes[0].address)?.quorum_leader()?;
-        let layout = bed.cluster.layout(&topic)?;
-        let mut leaders = bed.nodes.iter_mut().filter(|node| layout.led_by(node.id).count() > 0);
+        let testbed = &mut *session.testbed;
+        let controller = Client::connect(testbed.nodes[0].address)?.quorum_leader()?;
+        let layout = testbed.cluster.layout(&topic)?;
+        let mut leaders =
+            testbed.nodes.iter_mut().filter(|node| layout.led_by(node.id).count() > 0);
         let victim = leaders.find(|node| node.id != controller).and_then(|it| it.process.take());
         let victim = victim.ok_or("only the active controller leads partitions")?;
         let summary = thread::scope(|scope| {
@@ -130,16 +131,18 @@ pub(super) fn produce(
     perf: Perf,
 ) -> Result<ProducerSummary, String> {
     let Perf { records, record_bytes, throughput, .. } = perf;
-    let servers: Vec<_> = session.bed.nodes.iter().map(|node| node.address.to_string()).collect();
+    let servers: Vec<_> =
+        session.testbed.nodes.iter().map(|node| node.address.to_string()).collect();
     let line = format!(
         "--bootstrap-server {} --topic {topic} --num-records {records} \
          --throughput {throughput} --command-property acks=all",
         servers.join(",")
     );
     let words = line.split(' ').chain(perf.properties.iter().copied()).map(str::to_owned);
-    let secured = session.bed.client_properties.iter().map(|(key, value)| format!("{key}={value}"));
+    let secured =
+        session.testbed.client_properties.iter().map(|(key, value)| format!("{key}={value}"));
     let payload = if perf.is_json {
-        let path = session.bed.nodes[0].directory().join("payloads");
+        let path = session.testbed.nodes[0].directory().join("payloads");
         if !path.exists() {
             fs::write(&path, json_lines()).map_err(|it| format!("{}: {it}", path.display()))?;
         }
@@ -172,5 +175,5 @@ fn json_lines() -> String {
 }
 
 fn stored_records(session: &mut Session<'_>, topic: &str) -> Result<i64, String> {
-    Ok(session.bed.cluster.await_leaders(topic)?.1.iter().sum())
+    Ok(session.testbed.cluster.await_leaders(topic)?.1.iter().sum())
 }

@@ -20,7 +20,7 @@ const RECORD_BYTES: usize = 200_000;
 pub(super) fn run(session: &mut Session<'_>) -> Result<Measurement, String> {
     let shape = BatchShape { batch_bytes: 0, record_bytes: RECORD_BYTES, keyed: false, acks: 1 };
     let (topic_count, kills) = (session.count(TOPICS), session.count(3));
-    let node = &mut session.bed.nodes[0];
+    let node = &mut session.testbed.nodes[0];
     let (mut client, mut topics) = (Client::connect(node.address)?, Vec::new());
     for index in 0..topic_count {
         topics.push(client.create_topic(&format!("restart{index}"), PARTITIONS, &[])?);

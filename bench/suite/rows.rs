@@ -299,7 +299,7 @@ const SUSTAINED_PEAK: Load = load("sustained-peak", "MB/s", |it| sustained::peak
 const SUSTAINED_LATENCY: Load =
     load("sustained-latency", "ms", |it| sustained::p99(it, half_of_kafka(it)?));
 const UNDISTURBED: Load = load("undisturbed", "ms", |it| {
-    let run = it.store.get(SUSTAINED_LATENCY.name, it.bed.setup.name).unwrap_or_default();
+    let run = it.store.get(SUSTAINED_LATENCY.name, it.testbed.setup.name).unwrap_or_default();
     let p99 = run.table.first().and_then(|line| line.get(Figures::PRODUCE_P99));
     p99.copied().map(Measurement::of).ok_or_else(|| "sustained-latency has not run".to_owned())
 });
@@ -342,7 +342,7 @@ pub(super) const SMALL: Load = load("small", "µs/record", |it| {
 const ACLS: Load = load("acls", SMALL.unit, |it| acls::create(it).and_then(|()| (SMALL.run)(it)));
 const MEMORY: Load = Load {
     order: Order::First,
-    ..load("memory", "MB", |it| resident_megabytes(&it.bed.nodes).map(Measurement::of))
+    ..load("memory", "MB", |it| resident_megabytes(&it.testbed.nodes).map(Measurement::of))
 };
 const PEAK: Load = load("peak", "MB/s", |it| native::single(it, None));
 const LATENCY: Load =

@@ -49,7 +49,7 @@ pub(super) fn tls(directory: &Path) -> Result<Secured, String> {
 
 /// [`perf::cpu`] after a short run. A cold JVM encrypts so slowly that a round could time out.
 pub(super) fn produce_cpu(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, String> {
-    let (topic, records) = (session.bed.topic(perf.partitions)?.name, session.count(20_000));
+    let (topic, records) = (session.testbed.topic(perf.partitions)?.name, session.count(20_000));
     perf::produce(session, &topic, Perf { records, ..perf })?;
     perf::cpu(session, perf)
 }
@@ -57,23 +57,23 @@ pub(super) fn produce_cpu(session: &mut Session<'_>, perf: Perf) -> Result<Measu
 /// Server CPU in seconds per GB that `kafka-consumer-perf-test` reads from the page cache.
 pub(super) fn fetch_cpu(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, String> {
     let records = session.count(perf.records);
-    session.bed.delete_loaded_topic()?;
-    let topic = session.bed.topic(perf.partitions)?.name;
+    session.testbed.delete_loaded_topic()?;
+    let topic = session.testbed.topic(perf.partitions)?.name;
     perf::produce(session, &topic, Perf { records, ..perf })?;
     let line = format!(
         "--bootstrap-server {} --topic {topic} --num-records {records} --hide-header \
          --command-property enable.auto.commit=false",
-        session.bed.nodes[0].address
+        session.testbed.nodes[0].address
     );
     let mut arguments: Vec<_> = line.split(' ').map(str::to_owned).collect();
-    for (key, value) in &session.bed.client_properties {
+    for (key, value) in &session.testbed.client_properties {
         arguments.extend(["--command-property".to_owned(), format!("{key}={value}")]);
     }
     session.rounds(|session| {
-        let before = session.bed.cpu_seconds()?;
+        let before = session.testbed.cpu_seconds()?;
         let output = session.java()?.run("ConsumerPerformance", &arguments)?;
         let gigabytes = records as f64 * f64::from(perf.record_bytes) / 1e9;
-        let cost = (session.bed.cpu_seconds()? - before) / gigabytes;
+        let cost = (session.testbed.cpu_seconds()? - before) / gigabytes;
         match output.split(", ").collect::<Vec<_>>()[..] {
             [_, _, _, rate, count, ..] if count.parse() == Ok(records) => {
                 Ok(Round { value: cost, cost, note: format!("{rate} MiB/s") })
@@ -88,8 +88,8 @@ pub(super) fn p99_beside_handshakes(
     session: &mut Session<'_>,
     per_second: u32,
 ) -> Result<Measurement, String> {
-    let (address, is_smoke) = (&session.bed.nodes[0].address.to_string(), session.smoke);
-    let settings = &session.bed.cluster.settings().clone();
+    let (address, is_smoke) = (&session.testbed.nodes[0].address.to_string(), session.smoke);
+    let settings = &session.testbed.cluster.settings().clone();
     native::p99_beside(session, |length| {
         let (total, started) = ((length * per_second).as_secs() as u32, Instant::now());
         let ended = thread::scope(|scope| {
@@ -100,7 +100,7 @@ pub(super) fn p99_beside_handshakes(
                 scope.spawn(move || connect_at(due, address, settings))
             };
             let threads: Vec<_> = (0..HANDSHAKE_THREADS).map(spawn).collect();
-            let ends = threads.into_iter().map(|it| it.join().expect("it does not panic"));
+            let ends = threads.into_iter().map(|it| it.join().expect("a load thread panicked"));
             ends.collect::<Result<Vec<_>, _>>()
         });
         let seconds = ended?.into_iter().fold(started, Instant::max).duration_since(started);
@@ -127,9 +127,9 @@ fn connect_at(
 
 /// The growth of the resident set in KB for each connection that is idle after one request.
 pub(super) fn idle_kilobytes(session: &mut Session<'_>) -> Result<Measurement, String> {
-    let (bed, count) = (&*session.bed, session.count(IDLE_CONNECTIONS));
-    let before = resident_megabytes(&bed.nodes)?;
-    let open = |_| Client::open(&bed.nodes[0].address.to_string(), bed.cluster.settings());
+    let (testbed, count) = (&*session.testbed, session.count(IDLE_CONNECTIONS));
+    let before = resident_megabytes(&testbed.nodes)?;
+    let open = |_| Client::open(&testbed.nodes[0].address.to_string(), testbed.cluster.settings());
     let _open = (0..count).map(open).collect::<Result<Vec<_>, _>>()?;
-    Ok(Measurement::of((resident_megabytes(&bed.nodes)? - before) * 1e3 / count as f64))
+    Ok(Measurement::of((resident_megabytes(&testbed.nodes)? - before) * 1e3 / count as f64))
 }

@@ -1,4 +1,4 @@
-//! What a load gets to measure with, and the rule for warm-up and rounds.
+//! The context of a measurement, and the rule for warm-up and rounds.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ const STEADY: f64 = 0.95;
 const SMOKE_DIVISOR: u64 = 50;
 
 pub(super) struct Session<'a> {
-    pub(super) bed: &'a mut Testbed,
+    pub(super) testbed: &'a mut Testbed,
     pub(super) store: &'a Store,
     pub(super) java: &'a mut Option<Java>,
     pub(super) java_log: &'a Path,
@@ -45,13 +45,13 @@ impl Session<'_> {
         mut round: impl FnMut(&mut Self) -> Result<Round, String>,
     ) -> Result<Measurement, String> {
         // Only a JVM needs a warm-up of more than one round.
-        let has_cold_jvm = self.bed.setup.target == Target::Kafka;
+        let has_cold_jvm = self.testbed.setup.target == Target::Kafka;
         let had_java = self.java.is_some();
         let (started, mut rounds, mut costs) = (Instant::now(), Vec::new(), Vec::new());
-        let mut usages = vec![CpuUsage::of(&self.bed.nodes)?];
+        let mut usages = vec![CpuUsage::of(&self.testbed.nodes)?];
         loop {
             let Round { value, cost, note } = round(self)?;
-            usages.push(CpuUsage::of(&self.bed.nodes)?);
+            usages.push(CpuUsage::of(&self.testbed.nodes)?);
             rounds.push(value);
             costs.push(cost);
             (self.print)(&format!("    round {}: {} ({note})", rounds.len(), significant(value)));

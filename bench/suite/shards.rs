@@ -6,7 +6,7 @@ use super::native;
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Testbed, resident_megabytes};
-use crate::measure::Producing;
+use crate::measure::ProduceLoad;
 use crate::scenario::KEYED;
 
 pub(super) const COLUMNS: [&str; 7] =
@@ -16,10 +16,10 @@ const SECONDS: f64 = 2.0;
 
 /// One node. A wide request has a record for every partition, a narrow one for a single partition.
 pub(super) fn single(session: &mut Session<'_>, wide: bool) -> Result<Measurement, String> {
-    let how = Producing { partitions: PARTITIONS, connections: 64, keyed: wide, ..KEYED };
+    let spec = ProduceLoad { partitions: PARTITIONS, connections: 64, keyed: wide, ..KEYED };
     let seconds = session.seconds(SECONDS);
-    let (outcome, cost) = native::produce(session.bed, &how, seconds)?;
-    report(session.bed, outcome.requests + how.connections as u64, cost)
+    let (outcome, cost) = native::produce(session.testbed, &spec, seconds)?;
+    report(session.testbed, outcome.requests + spec.connections as u64, cost)
 }
 
 pub(super) fn replicated(session: &mut Session<'_>) -> Result<Measurement, String> {
@@ -32,22 +32,22 @@ pub(super) fn replicated(session: &mut Session<'_>) -> Result<Measurement, Strin
         partitioner: Partitioner::RoundRobin,
         ..Workload::default()
     };
-    let bed = &mut *session.bed;
-    let topic = bed.topic(PARTITIONS)?;
-    let before = bed.cpu_seconds()?;
-    let requests = bed.step(&topic.name, &load, Rate(Some(2_000)))?.requests;
-    report(bed, requests, (bed.cpu_seconds()? - before) / requests as f64)
+    let testbed = &mut *session.testbed;
+    let topic = testbed.topic(PARTITIONS)?;
+    let before = testbed.cpu_seconds()?;
+    let requests = testbed.step(&topic.name, &load, Rate(Some(2_000)))?.requests;
+    report(testbed, requests, (testbed.cpu_seconds()? - before) / requests as f64)
 }
 
 /// Stops the nodes. The value is messages per request.
-fn report(bed: &mut Testbed, requests: u64, cost: f64) -> Result<Measurement, String> {
-    let memory = resident_megabytes(&bed.nodes)?;
+fn report(testbed: &mut Testbed, requests: u64, cost: f64) -> Result<Measurement, String> {
+    let memory = resident_megabytes(&testbed.nodes)?;
     std::thread::scope(|scope| {
-        for node in &mut bed.nodes {
+        for node in &mut testbed.nodes {
             scope.spawn(|| node.stop());
         }
     });
-    let logs: Vec<_> = bed.nodes.iter().map(|node| node.log_text()).collect();
+    let logs: Vec<_> = testbed.nodes.iter().map(|node| node.log_text()).collect();
     let total = |name| {
         let sum: Option<f64> = logs.iter().map(|log| counter(log, name)).sum();
         sum.ok_or_else(|| format!("a node did not log the runtime counter {name}"))

@@ -20,7 +20,7 @@ use super::session::{Round, Session};
 use super::store::Measurement;
 use super::testbed::Testbed;
 use crate::cluster::retry;
-use crate::load::{Answer, Load, Plan, Work};
+use crate::load::{Load, Plan, RequestSource, Transfer};
 
 const BACKLOG: Perf = Perf {
     partitions: 6,
@@ -40,27 +40,28 @@ const ACCEPT: i8 = 1;
 
 /// Accepted records per CPU second. In each round, new groups read the same backlog.
 pub(super) fn consume(session: &mut Session<'_>) -> Result<Measurement, String> {
-    let (topic, records) = (session.bed.topic(BACKLOG.partitions)?, session.count(BACKLOG.records));
+    let (topic, records) =
+        (session.testbed.topic(BACKLOG.partitions)?, session.count(BACKLOG.records));
     perf::produce(session, &topic.name, Perf { records, ..BACKLOG })?;
     let (count, mut round) = (session.count(GROUPS), 0);
     let duration = Duration::from_secs_f64(session.seconds(ROUND_SECONDS));
-    session.rounds(|Session { bed, .. }| {
+    session.rounds(|Session { testbed, .. }| {
         round += 1;
-        let join = |index| Group::new(bed, format!("share{round}-{index}").into());
+        let join = |index| Group::new(testbed, format!("share{round}-{index}").into());
         let mut groups = (0..count).map(join).collect::<Result<Vec<_>, _>>()?;
         retry(|| {
             let results: Vec<_> = groups.iter_mut().map(|it| it.heartbeat(&topic)).collect();
             results.into_iter().collect::<Result<(), _>>()
         })?;
-        let mut load = connect(bed, &topic, &groups)?;
+        let mut load = connect(testbed, &topic, &groups)?;
         let plan = load.closed_loop(duration);
         // This opens the sessions and loads the share partitions.
         load.run(Plan { requests_max: plan.connections as u64, ..plan })?;
         // Half of the backlog, so that few partitions run dry.
         let requests_max = count * records / FETCH_RECORDS as u64 / 2;
-        let before = bed.cpu_seconds()?;
+        let before = testbed.cpu_seconds()?;
         let outcome = load.run(Plan { requests_max, ..plan })?;
-        let cost = (bed.cpu_seconds()? - before) / outcome.records as f64;
+        let cost = (testbed.cpu_seconds()? - before) / outcome.records as f64;
         groups.into_iter().try_for_each(Group::leave)?;
         if outcome.records == 0 {
             return Err("no record was accepted".to_owned());
@@ -84,8 +85,8 @@ struct Group {
 }
 
 impl Group {
-    fn new(bed: &Testbed, id: Str) -> Result<Self, String> {
-        let mut coordinator = Client::connect(bed.coordinator(&id)?)?;
+    fn new(testbed: &Testbed, id: Str) -> Result<Self, String> {
+        let mut coordinator = Client::connect(testbed.coordinator(&id)?)?;
         coordinator.set_group_config(&id, "share.auto.offset.reset", "earliest")?;
         let member = |index| Member { id: member_id(&id, index), epoch: 0, partitions: Vec::new() };
         Ok(Self { members: (0..MEMBERS).map(member).collect(), id, coordinator })
@@ -132,12 +133,16 @@ impl Group {
 }
 
 /// Connects every member to the leaders of its partitions.
-fn connect(bed: &mut Testbed, topic: &Topic, groups: &[Group]) -> Result<Load<Fetchers>, String> {
-    let layout = bed.cluster.layout(&topic.name)?;
+fn connect(
+    testbed: &mut Testbed,
+    topic: &Topic,
+    groups: &[Group],
+) -> Result<Load<Fetchers>, String> {
+    let layout = testbed.cluster.layout(&topic.name)?;
     let (mut addresses, mut sessions) = (Vec::<SocketAddr>::new(), Vec::new());
     for (group, member) in groups.iter().flat_map(|it| it.members.iter().map(move |own| (it, own)))
     {
-        for node in &bed.nodes {
+        for node in &testbed.nodes {
             let led = layout.led_by(node.id).filter(|it| member.partitions.contains(it));
             let partitions: Vec<_> = led.map(|index| fetch_partition(index, Vec::new())).collect();
             if !partitions.is_empty() {
@@ -173,8 +178,8 @@ struct Fetchers {
     sessions: Vec<ShareSession>,
 }
 
-impl Work for Fetchers {
-    fn next(&mut self, connection: usize) -> Result<Bytes, String> {
+impl RequestSource for Fetchers {
+    fn next_request(&mut self, connection: usize) -> Result<Bytes, String> {
         let session = &mut self.sessions[connection];
         let partitions = std::mem::take(&mut session.partitions);
         let topic = FetchTopic { topic_id: self.topic_id, partitions, ..Default::default() };
@@ -194,7 +199,7 @@ impl Work for Fetchers {
         request_frame(0, FETCH_VERSION, &request)
     }
 
-    fn answer(&mut self, connection: usize, frame: Bytes) -> Result<Answer, String> {
+    fn on_response(&mut self, connection: usize, frame: Bytes) -> Result<Transfer, String> {
         let (session, bytes) = (&mut self.sessions[connection], frame.len() as u64);
         let response = read_response::<ShareFetchRequest>(frame, FETCH_VERSION)?.1;
         succeeded("ShareFetch", response.error_code)?;
@@ -221,14 +226,14 @@ impl Work for Fetchers {
                 session.partitions.push(fetch_partition(data.partition_index, batches));
             }
         }
-        Ok(Answer { bytes, records })
+        Ok(Transfer { bytes, records })
     }
 
-    fn unanswered(&self) -> Option<Answer> {
+    fn fire_and_forget(&self) -> Option<Transfer> {
         None
     }
 
-    fn answer_bytes(&self) -> usize {
+    fn receive_buffer_bytes(&self) -> usize {
         256 << 10
     }
 }

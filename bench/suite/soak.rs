@@ -26,10 +26,10 @@ pub(super) fn run(session: &mut Session<'_>) -> Result<Measurement, String> {
     };
     let [segment, retention] = [segment_bytes, 2 * segment_bytes].map(|it: u32| it.to_string());
     let configs = [("segment.bytes", &*segment), ("retention.bytes", &*retention)];
-    session.bed.create_topic(TOPIC, partitions, &configs)?;
+    session.testbed.create_topic(TOPIC, partitions, &configs)?;
     let duration = (interval * intervals).as_secs_f64();
     let load = Workload { duration, producers: 20, linger_ms: 5, ..Workload::default() };
-    let (Testbed { nodes, cluster, .. }, print) = (&mut *session.bed, session.print);
+    let (Testbed { nodes, cluster, .. }, print) = (&mut *session.testbed, session.print);
     let (mut result, stop) = (Measurement::default(), AtomicBool::new(false));
     print(&format!("    {}", COLUMNS.join(" | ")));
     let mut sample = |point: &Interval| {

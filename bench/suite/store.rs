@@ -39,13 +39,14 @@ impl Measurement {
 }
 
 pub(super) struct Store {
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Store {
-    pub(super) fn open(folder: PathBuf) -> Result<Self, String> {
-        fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-        Ok(Self { folder })
+    pub(super) fn open(directory: PathBuf) -> Result<Self, String> {
+        fs::create_dir_all(&directory)
+            .map_err(|error| format!("{}: {error}", directory.display()))?;
+        Ok(Self { directory })
     }
 
     /// An unreadable file is a failed measurement.
@@ -65,6 +66,6 @@ impl Store {
     }
 
     fn path(&self, load: &str, setup: &str) -> PathBuf {
-        self.folder.join(format!("{load}.{setup}.json"))
+        self.directory.join(format!("{load}.{setup}.json"))
     }
 }

@@ -65,7 +65,7 @@ pub(super) fn run(
     partitions: i32,
     rate: Option<f64>,
 ) -> Result<Figures, String> {
-    let figures = match session.bed.setup.target {
+    let figures = match session.testbed.setup.target {
         Target::Bare => disk::run(&minimal(session, partitions, rate))?,
         Target::Corelane | Target::Kafka => {
             let topic = prepare(session, partitions, rate)?;
@@ -79,7 +79,7 @@ pub(super) fn run(
 /// The minimal program with the writes of such a load.
 fn minimal(session: &Session<'_>, partitions: i32, rate: Option<f64>) -> disk::Options {
     disk::Options {
-        directory: session.bed.nodes[0].data(),
+        directory: session.testbed.nodes[0].data(),
         mode: Mode::Paced,
         partitions: partitions as u64,
         batch_bytes: 16_000,
@@ -95,17 +95,17 @@ pub(super) fn prepare(
     rate: Option<f64>,
 ) -> Result<String, String> {
     let name = format!("sustained{partitions}");
-    if session.bed.loaded_topic() == Some(&name) {
+    if session.testbed.loaded_topic() == Some(&name) {
         return Ok(name);
     }
-    if session.bed.setup.target == Target::Kafka {
-        session.bed.is_still_warming = native::replicated(session, None)?.still_warming;
+    if session.testbed.setup.target == Target::Kafka {
+        session.testbed.is_still_warming = native::replicated(session, None)?.still_warming;
     }
     let fill_bytes = Retention::fill_bytes(session.memory_bytes);
     let retention = Retention::of_fill(fill_bytes, partitions as u64);
     let [segment, retained] = [retention.segment_bytes, retention.bytes].map(|it| it.to_string());
     let configs = [("segment.bytes", &*segment), ("retention.bytes", &*retained)];
-    session.bed.replace_loaded_topic(&name, partitions, &configs)?;
+    session.testbed.replace_loaded_topic(&name, partitions, &configs)?;
     if rate.is_some() {
         load(session, &name, None)?;
     }
@@ -125,12 +125,12 @@ fn load(session: &mut Session<'_>, topic: &str, rate: Option<f64>) -> Result<Fig
     if rate.is_some() {
         load.warmup = session.seconds(load.duration / 20.0);
     }
-    let (stop, cpu_before) = (AtomicBool::new(false), session.bed.cpu_seconds()?);
+    let (stop, cpu_before) = (AtomicBool::new(false), session.testbed.cpu_seconds()?);
     let mut count = |second: &Interval| {
         records_left -= second.records_per_second;
         stop.fetch_or(rate.is_none() && records_left <= 0.0, Ordering::SeqCst);
     };
-    let (Testbed { cluster, .. }, second) = (&mut *session.bed, Duration::from_secs(1));
+    let (Testbed { cluster, .. }, second) = (&mut *session.testbed, Duration::from_secs(1));
     let target = Rate(rate.map(|rate| rate as u64));
     let step = loadgen::run_step(cluster, topic, &load, target, second, &stop, &mut count)?;
     // After a stop, the client waits only briefly for its outstanding records.
@@ -140,7 +140,7 @@ fn load(session: &mut Session<'_>, topic: &str, rate: Option<f64>) -> Result<Fig
     }
     let bytes = step.acknowledged as f64 * record_bytes;
     let measured_part = load.duration / (load.duration + load.warmup);
-    let cpu_seconds = (session.bed.cpu_seconds()? - cpu_before) * measured_part;
+    let cpu_seconds = (session.testbed.cpu_seconds()? - cpu_before) * measured_part;
     let mut figures = Figures::of_load(bytes, bytes / 1e6 / step.megabytes_per_second, cpu_seconds);
     if let (Some(_), Some(produce), Some(end_to_end)) = (rate, step.produce, step.end_to_end) {
         let seconds = step.timeline.iter().filter_map(|second| second.end_to_end_p99_ms);

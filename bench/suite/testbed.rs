@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use crate::callgrind;
 use crate::cluster::{self, Roles, Secured, retry};
-use crate::servers::{Node, Place, Target};
+use crate::servers::{LaunchOptions, Node, Target};
 
 /// Deleted topics leave the disk at once. Nothing else differs from the defaults.
 const PROMPT_DELETION: [(&str, &str); 2] =
@@ -62,10 +62,10 @@ impl Testbed {
     /// Does not wait for the nodes. `binary` replaces the build of this checkout.
     pub(super) fn start(
         setup: Setup,
-        folder: &Path,
+        directory: &Path,
         binary: Option<&Path>,
     ) -> Result<Self, String> {
-        let secrets = TempDir::with_prefix_in("bench-", folder)
+        let secrets = TempDir::with_prefix_in("bench-", directory)
             .map_err(|error| format!("creating a directory: {error}"))?;
         let secured = setup.secure.map(|secure| secure(secrets.path())).transpose()?;
         let mut client_properties = SortedMap::new();
@@ -73,14 +73,14 @@ impl Testbed {
             client_properties.insert("security.protocol".to_owned(), secured.protocol.to_owned());
             client_properties.extend(secured.client.iter().cloned());
         }
-        let place = Place {
-            folder: folder.to_owned(),
+        let launch = LaunchOptions {
+            directory: directory.to_owned(),
             pinned: setup.pinned,
             binary: binary.map(Path::to_owned),
         };
         let settings = [&PROMPT_DELETION, setup.settings].concat();
         let mut nodes =
-            cluster::format(setup.target, &place, &settings, setup.nodes, secured.as_ref())?;
+            cluster::format(setup.target, &launch, &settings, setup.nodes, secured.as_ref())?;
         nodes[..setup.counted_nodes].iter_mut().for_each(|node| callgrind::wrap(node));
         nodes.iter_mut().try_for_each(Node::spawn)?;
         let addresses = brokers(&nodes).map(|node| node.address.to_string()).collect();

@@ -38,10 +38,10 @@ pub(super) fn commits(session: &mut Session<'_>, producers: u64) -> Result<Measu
     let (seconds, producers) = (session.count(ROUND_SECONDS), session.count(producers));
     let name = format!("transactions{producers}");
     // The topic must be empty, because the consumer rejects records that it does not know.
-    let replicas = session.bed.nodes.len() as i16;
-    session.bed.cluster.create_topic(new_topic(&name, producers as i32, replicas, &[]))?;
-    session.bed.cluster.await_leaders(&name)?;
-    let (nodes, address) = (&session.bed.nodes, session.bed.nodes[0].address);
+    let replicas = session.testbed.nodes.len() as i16;
+    session.testbed.cluster.create_topic(new_topic(&name, producers as i32, replicas, &[]))?;
+    session.testbed.cluster.await_leaders(&name)?;
+    let (nodes, address) = (&session.testbed.nodes, session.testbed.nodes[0].address);
 
     let source = harness::workspace_root().join("bench/java/TransactionLoad.java");
     let classes = kafka::compile_java(&source)?;
@@ -81,7 +81,7 @@ pub(super) fn commits(session: &mut Session<'_>, producers: u64) -> Result<Measu
 
 /// The memory in MB of many transactional ids on one node, and their [`RELOAD`] after a restart.
 pub(super) fn many_ids(session: &mut Session<'_>) -> Result<Measurement, String> {
-    let (count, nodes) = (session.count(IDS) as usize, &mut session.bed.nodes);
+    let (count, nodes) = (session.count(IDS) as usize, &mut session.testbed.nodes);
     let address = nodes[0].address;
     // This creates the transaction state topic.
     let find = FindCoordinatorRequest {

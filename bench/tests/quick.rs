@@ -1,4 +1,4 @@
-//! The generator against the bare program, from the first request to the last figure.
+//! Tests of the load generator against the minimal server.
 #![allow(clippy::disallowed_methods, reason = "a test listens, and runs a server on a thread")]
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -11,14 +11,14 @@ use bench::{
 
 const SMALL: BatchShape = BatchShape { batch_bytes: 0, record_bytes: 100, keyed: false, acks: 1 };
 
-/// The bare program on a thread of the test. It ends with the test's process.
+/// Runs the minimal server on a thread until the process exits.
 fn bare_program() -> (SocketAddr, tempfile::TempDir) {
-    let folder = tempfile::TempDir::with_prefix("bench-").expect("a folder");
+    let directory = tempfile::TempDir::with_prefix("bench-").expect("a directory");
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    let address = listener.local_addr().expect("it is bound");
-    let path = folder.path().to_path_buf();
+    let address = listener.local_addr().expect("a local address");
+    let path = directory.path().to_path_buf();
     thread::spawn(move || bare::serve_on(&listener, &path, &[]));
-    (address, folder)
+    (address, directory)
 }
 
 fn plan(connections: usize, depth: usize, pace: Pace, milliseconds: u64) -> Plan {
@@ -34,13 +34,13 @@ fn a_response_waits_until_every_replica_has_the_records() {
     let listeners = [(); 3].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
     let addresses = listeners.each_ref().map(|it| it.local_addr().unwrap());
     let mut starts = listeners.into_iter().zip(addresses).map(|(listener, own)| {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().to_owned();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().to_owned();
         let peers = Vec::from_iter(addresses.iter().filter(|it| **it != own).map(|it| it.port()));
         thread::spawn(move || bare::serve_on(&listener, &path, &peers));
-        folder
+        directory
     });
-    let mut folders = Vec::from_iter(starts.by_ref().take(2));
+    let mut directories = Vec::from_iter(starts.by_ref().take(2));
 
     // In all, more than the socket to the absent follower holds.
     let value = vec![7; 1 << 20];
@@ -53,11 +53,11 @@ fn a_response_waits_until_every_replica_has_the_records() {
     client.socket().set_read_timeout(Some(Duration::from_millis(200))).unwrap();
     assert!(client.socket().peek(&mut [0]).is_err(), "a response came before the third replica");
 
-    folders.extend(starts);
+    directories.extend(starts);
     client.socket().set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     in_flight.into_iter().for_each(|it| drop(client.receive(it).unwrap()));
-    for folder in &folders {
-        let log = std::fs::read(folder.path().join("produced.log")).unwrap();
+    for directory in &directories {
+        let log = std::fs::read(directory.path().join("produced.log")).unwrap();
         assert_eq!(log[16 << 20..][..100], value[..100], "the end of the last record");
     }
     let metadata = client.metadata("any").unwrap();
@@ -65,16 +65,16 @@ fn a_response_waits_until_every_replica_has_the_records() {
 }
 
 #[test]
-fn a_paced_load_sends_what_was_meant_and_times_every_answer() {
-    let (address, _folder) = bare_program();
+fn a_paced_load_follows_its_schedule_and_times_every_response() {
+    let (address, _directory) = bare_program();
     let mut client = Client::connect(address).expect("connects");
-    let topic = client.create_topic("paced", 3, &[]).expect("is made");
+    let topic = client.create_topic("paced", 3, &[]).unwrap();
     let shape = BatchShape { batch_bytes: 16 << 10, record_bytes: 1_000, ..SMALL };
     let work = Produce::new(&client, &topic, &shape, 3).expect("frames");
     let payload = work.payload_bytes() as u64;
     let mut load = Load::connect(address, 3, work).expect("connects");
     for _ in 0..2 {
-        let outcome = load.run(plan(3, 5, Pace::Rate(500.0), 400)).expect("is answered");
+        let outcome = load.run(plan(3, 5, Pace::Rate(500.0), 400)).unwrap();
         assert_eq!((outcome.requests, outcome.unsent), (200, 0));
         assert_eq!(outcome.bytes, 200 * payload);
         assert_eq!(outcome.records, 200 * 16);
@@ -85,63 +85,63 @@ fn a_paced_load_sends_what_was_meant_and_times_every_answer() {
 
 #[test]
 fn a_saturating_load_keeps_to_its_limits() {
-    let (address, _folder) = bare_program();
+    let (address, _directory) = bare_program();
     let mut client = Client::connect(address).expect("connects");
-    let topic = client.create_topic("saturated", 6, &[]).expect("is made");
+    let topic = client.create_topic("saturated", 6, &[]).unwrap();
     let shape = BatchShape { keyed: true, ..SMALL };
     let work = Produce::new(&client, &topic, &shape, 50).expect("frames");
     let mut load = Load::connect(address, 50, work).expect("connects");
-    let outcome = load.run(plan(50, 1, Pace::Saturate, 300)).expect("is answered");
-    // One of each connection, and as many more as the machine can do.
+    let outcome = load.run(plan(50, 1, Pace::Saturate, 300)).unwrap();
+    // At least one request per connection.
     assert!(outcome.requests >= 50, "{outcome:?}");
     assert_eq!(outcome.records, outcome.requests * 6);
-    let mut few = plan(50, 4, Pace::Saturate, LONG_MS);
-    few.requests_max = 1_234;
-    assert_eq!(load.run(few).expect("is answered").requests, 1_234);
+    let mut limited = plan(50, 4, Pace::Saturate, LONG_MS);
+    limited.requests_max = 1_234;
+    assert_eq!(load.run(limited).unwrap().requests, 1_234);
 }
 
 #[test]
-fn nothing_is_awaited_where_no_answer_is_asked_for() {
-    let (address, _folder) = bare_program();
+fn acks_0_awaits_no_response() {
+    let (address, _directory) = bare_program();
     let mut client = Client::connect(address).expect("connects");
-    let topic = client.create_topic("unanswered", 1, &[]).expect("is made");
+    let topic = client.create_topic("unanswered", 1, &[]).unwrap();
     let shape = BatchShape { acks: 0, ..SMALL };
     let work = Produce::new(&client, &topic, &shape, 2).expect("frames");
     let mut load = Load::connect(address, 2, work).expect("connects");
-    let mut few = plan(2, 5, Pace::Saturate, LONG_MS);
-    few.requests_max = 1_000;
-    let outcome = load.run(few).expect("is sent");
+    let mut limited = plan(2, 5, Pace::Saturate, LONG_MS);
+    limited.requests_max = 1_000;
+    let outcome = load.run(limited).unwrap();
     assert_eq!(outcome.requests, 1_000);
     assert_eq!(outcome.latencies.count(), 0);
-    assert_eq!(load.run(plan(2, 5, Pace::Rate(1_000.0), 100)).expect("is sent").requests, 100);
+    assert_eq!(load.run(plan(2, 5, Pace::Rate(1_000.0), 100)).unwrap().requests, 100);
 }
 
 #[test]
-fn fetching_goes_in_circles_through_a_file() {
-    let (address, _folder) = bare_program();
+fn a_looping_fetch_wraps_at_the_log_end() {
+    let (address, _directory) = bare_program();
     let mut client = Client::connect(address).expect("connects");
-    let topic = client.create_topic("fetched", 1, &[]).expect("is made");
+    let topic = client.create_topic("fetched", 1, &[]).unwrap();
     let shape = FetchShape {
         bytes_max: 1 << 20,
         wait_max: Duration::from_millis(500),
-        from: FetchFrom::StartInCircles,
+        from: FetchFrom::StartLooping,
         unit: OffsetUnit::Bytes,
     };
     let work = Fetch::new(&mut client, &topic, shape, 2).expect("offsets");
     let mut load = Load::connect(address, 2, work).expect("connects");
-    let mut few = plan(2, 1, Pace::Saturate, LONG_MS);
-    few.requests_max = 600;
-    let outcome = load.run(few).expect("is answered");
+    let mut limited = plan(2, 1, Pace::Saturate, LONG_MS);
+    limited.requests_max = 600;
+    let outcome = load.run(limited).unwrap();
     assert_eq!((outcome.requests, outcome.bytes), (600, 600 << 20));
 }
 
 #[test]
-fn a_server_that_is_too_slow_is_charged_for_what_it_keeps_waiting() {
+fn latency_includes_queueing_behind_a_slow_server() {
     use std::io::{Read, Write};
-    // It answers each request 20 ms late, one after the other: 50 a second where 100 are meant.
-    let (address, _folder) = bare_program();
+    // The proxy delays each response by 20 ms, so it serves 50 of the 100 requests per second.
+    let (address, _directory) = bare_program();
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    let slow = listener.local_addr().expect("it is bound");
+    let slow = listener.local_addr().expect("a local address");
     thread::spawn(move || {
         let (mut client, _) = listener.accept().expect("the load connects");
         let mut server = std::net::TcpStream::connect(address).expect("connects");
@@ -150,20 +150,20 @@ fn a_server_that_is_too_slow_is_charged_for_what_it_keeps_waiting() {
             let mut frame = vec![0; u32::from_be_bytes(length) as usize];
             client.read_exact(&mut frame).expect("a whole frame");
             server.write_all(&[&length[..], &frame].concat()).expect("passes on");
-            server.read_exact(&mut length).expect("an answer");
+            server.read_exact(&mut length).expect("a response");
             let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-            server.read_exact(&mut frame).expect("an answer");
+            server.read_exact(&mut frame).expect("a response");
             thread::sleep(Duration::from_millis(20));
             client.write_all(&[&length[..], &frame].concat()).expect("passes back");
         }
     });
     let mut client = Client::connect(address).expect("connects");
-    let topic = client.create_topic("slow", 1, &[]).expect("is made");
+    let topic = client.create_topic("slow", 1, &[]).unwrap();
     let work = Produce::new(&client, &topic, &SMALL, 1).expect("frames");
     let mut load = Load::connect(slow, 1, work).expect("connects");
-    let outcome = load.run(plan(1, 1, Pace::Rate(100.0), 500)).expect("is answered");
+    let outcome = load.run(plan(1, 1, Pace::Rate(100.0), 500)).unwrap();
     assert_eq!(outcome.requests, 50);
-    // The last one was meant for 490 ms and answered after a second at least.
+    // The last request was scheduled at 490 ms and completed after at least a second.
     assert!(outcome.latencies.percentile_ms(100.0) > 500.0);
     assert!(outcome.latencies.percentile_ms(50.0) > 200.0);
 }

@@ -11,7 +11,7 @@ use records::{BatchBuilder, Compression, NewRecord};
 
 use super::ROLES;
 use crate::cluster::retry;
-use crate::load::Work;
+use crate::load::RequestSource;
 use crate::suite::members::{Activity, Members};
 use crate::suite::testbed::Testbed;
 
@@ -46,13 +46,13 @@ impl Request {
     }
 
     /// Creates what the request needs.
-    pub(super) fn prepare(self, bed: &mut Testbed) -> Result<Sender, String> {
-        let topic = ensure_topic(bed, &self.to_string(), &[])?;
+    pub(super) fn prepare(self, testbed: &mut Testbed) -> Result<Sender, String> {
+        let topic = ensure_topic(testbed, &self.to_string(), &[])?;
         match self {
-            Self::Produce => producer(bed, topic),
-            Self::Fetch => consumer(bed, &topic),
-            Self::Commit => member(bed, topic, Activity::Commit),
-            Self::Heartbeat => member(bed, topic, Activity::Heartbeat),
+            Self::Produce => producer(testbed, topic),
+            Self::Fetch => consumer(testbed, &topic),
+            Self::Commit => member(testbed, topic, Activity::Commit),
+            Self::Heartbeat => member(testbed, topic, Activity::Heartbeat),
         }
     }
 }
@@ -63,8 +63,8 @@ impl fmt::Display for Request {
     }
 }
 
-fn producer(bed: &Testbed, topic: Topic) -> Result<Sender, String> {
-    let mut client = Client::connect(bed.nodes[0].address)?;
+fn producer(testbed: &Testbed, topic: Topic) -> Result<Sender, String> {
+    let mut client = Client::connect(testbed.nodes[0].address)?;
     let init = InitProducerIdRequest { transactional_id: None, ..Default::default() };
     let (id, epoch) = retry(|| {
         let response = client.call(&init)?;
@@ -92,10 +92,11 @@ fn producer(bed: &Testbed, topic: Topic) -> Result<Sender, String> {
     }))
 }
 
-fn consumer(bed: &Testbed, topic: &Topic) -> Result<Sender, String> {
-    let mut produce = producer(bed, topic.clone())?;
+fn consumer(testbed: &Testbed, topic: &Topic) -> Result<Sender, String> {
+    let mut produce = producer(testbed, topic.clone())?;
     (0..FETCHED_LOG_RECORDS).try_for_each(|_| produce())?;
-    let (mut client, offset) = (Client::connect(bed.nodes[0].address)?, FETCHED_LOG_RECORDS - 1);
+    let (mut client, offset) =
+        (Client::connect(testbed.nodes[0].address)?, FETCHED_LOG_RECORDS - 1);
     let mut request = requests::fetch("", 0, offset, 1 << 20);
     request.topics[0].topic_id = topic.id;
     (request.session_epoch, request.min_bytes, request.max_wait_ms) = (0, 1, 500);
@@ -114,14 +115,14 @@ fn consumer(bed: &Testbed, topic: &Topic) -> Result<Sender, String> {
     }))
 }
 
-fn member(bed: &mut Testbed, topic: Topic, activity: Activity) -> Result<Sender, String> {
+fn member(testbed: &mut Testbed, topic: Topic, activity: Activity) -> Result<Sender, String> {
     // Automatic creation could put the coordinator on any node.
-    ensure_topic(bed, "__consumer_offsets", &[("cleanup.policy", "compact")])?;
-    let mut client = Client::connect(bed.nodes[0].address)?;
+    ensure_topic(testbed, "__consumer_offsets", &[("cleanup.policy", "compact")])?;
+    let mut client = Client::connect(testbed.nodes[0].address)?;
     let mut group = Members::new(&[topic.name.as_str().into()], 1, &[topic], 1);
     let mut send = move |group: &mut Members| {
-        client.send_bytes(&group.next(0)?)?;
-        group.answer(0, client.read_frame()?).map(drop)
+        client.send_bytes(&group.next_request(0)?)?;
+        group.on_response(0, client.read_frame()?).map(drop)
     };
     retry(|| {
         send(&mut group)?;
@@ -132,11 +133,15 @@ fn member(bed: &mut Testbed, topic: Topic, activity: Activity) -> Result<Sender,
 }
 
 /// A topic of one partition that node 1 leads, with three replicas in sync.
-fn ensure_topic(bed: &mut Testbed, name: &str, configs: &[(&str, &str)]) -> Result<Topic, String> {
-    if bed.cluster.layout(name)?.partitions.is_empty() {
-        bed.cluster.create_topic(assigned_topic(name, &[&[1, 2, 3]], configs))?;
+fn ensure_topic(
+    testbed: &mut Testbed,
+    name: &str,
+    configs: &[(&str, &str)],
+) -> Result<Topic, String> {
+    if testbed.cluster.layout(name)?.partitions.is_empty() {
+        testbed.cluster.create_topic(assigned_topic(name, &[&[1, 2, 3]], configs))?;
     }
-    let (layout, _) = bed.cluster.await_leaders(name)?;
+    let (layout, _) = testbed.cluster.await_leaders(name)?;
     match &layout.partitions[..] {
         [partition] if partition.leader == 1 && partition.isr.len() == 3 => Ok(layout.topic),
         partitions => Err(format!("{name} is not in sync under node 1: {partitions:?}")),

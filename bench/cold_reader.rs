@@ -1,4 +1,4 @@
-//! What a reader of an old log does to those who produce meanwhile.
+//! Produce latency while a consumer reads a log that is, or is not, in the page cache.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,39 +6,33 @@ use std::thread;
 use std::time::Duration;
 
 use crate::load::{Load, Pace, Plan};
-use crate::measure::{self, FETCH_WAIT_MAX, Measured, PREFILL_SHAPE, Producing, Times};
+use crate::measure::{self, Durations, FETCH_WAIT_MAX, Metrics, PREFILL_SHAPE, ProduceLoad};
 use crate::servers::{Server, Target};
 use crate::work::{Fetch, FetchFrom, FetchShape, Produce};
 use client::{Client, Topic};
 
-/// The topic with the old log, which stays from round to round. The bare program has it, too.
+/// The topic that the consumer reads. It is reused across rounds.
 pub(crate) const OLD_TOPIC: &str = "old-log";
-/// How long it is, in bytes: more than is read while somebody produces.
+/// More than the consumer can read during one measurement.
 pub(crate) const OLD_BYTES: u64 = 4 << 30;
-/// An answer of the reader.
-const ANSWER_BYTES: i32 = 1 << 20;
-/// How long the reader reads before anything is counted.
-const LEAD: Duration = Duration::from_millis(200);
-/// How long is waited once the log was taken out of the page cache. A virtual machine may give free
-/// memory back to its host (free page reporting): Linux begins 2 s after it became free, takes some
-/// 2 s for each 700 MB, and stands still again and again meanwhile, whatever the server does.
-const GIVE_BACK_TIME: Duration = Duration::from_secs(14);
+const RESPONSE_BYTES: i32 = 1 << 20;
+/// The consumer's head start.
+const HEAD_START: Duration = Duration::from_millis(200);
+/// The wait after evicting the log. With free page reporting, a VM starts returning memory to its
+/// host after 2 s, takes about 2 s per 700 MB, and stalls repeatedly meanwhile.
+const PAGE_REPORTING_TIME: Duration = Duration::from_secs(14);
 
-/// Produces twice beside a reader at full speed: once the log that it reads is in the page cache,
-/// once it is not. `cold_first` says in which order.
-///
-/// # Errors
-/// A sentence: an answer is wrong, or the log cannot be taken out of the cache.
+/// Measures once with the log cached and once with it evicted. `cold_first` sets the order.
 pub(crate) fn produce(
     server: &Server,
     name: &str,
-    how: &Producing,
+    spec: &ProduceLoad,
     cold_first: bool,
-    times: Times,
-) -> Result<Measured, String> {
+    times: Durations,
+) -> Result<Metrics, String> {
     let mut client = Client::connect(server.address())?;
     let known = match server.target {
-        // It knows every name, and has no log before it is told to make one.
+        // The minimal server reports every topic as existing, but only CreateTopics writes the log.
         Target::Bare => None,
         Target::Corelane | Target::Kafka => client.find_topic(OLD_TOPIC, 1)?,
     };
@@ -46,26 +40,26 @@ pub(crate) fn produce(
         Some(old) => old,
         None => old_log(server, &mut client)?,
     };
-    let topic = client.create_topic(name, how.partitions, how.configs())?;
-    let work = Produce::new(&client, &topic, &how.shape(), how.connections)?;
-    let plan = how.plan(work.payload_bytes(), times.measured);
-    let mut load = Load::connect(server.address(), how.connections, work)?;
+    let topic = client.create_topic(name, spec.partitions, spec.configs())?;
+    let work = Produce::new(&client, &topic, &spec.shape(), spec.connections)?;
+    let plan = spec.plan(work.payload_bytes(), times.measured);
+    let mut load = Load::connect(server.address(), spec.connections, work)?;
     load.run(Plan { duration: times.warm_up, ..plan })?;
-    let mut measured = Measured::default();
+    let mut measured = Metrics::default();
     for cold in [cold_first, !cold_first] {
         set_cache(&server.data().join(format!("{OLD_TOPIC}-0")), cold)?;
-        let reader = reader(server, &mut client, &old, times.measured + 2 * LEAD)?;
-        thread::sleep(LEAD);
+        let reader = reader(server, &mut client, &old, times.measured + 2 * HEAD_START)?;
+        thread::sleep(HEAD_START);
         let figures = measure::run(server, &mut load, plan)?.figures();
         reader.join().map_err(|_| "the reader has failed".to_owned())??;
         if cold {
-            let warm = measured.p99_beside_warm_ms;
-            measured = Measured { p99_beside_warm_ms: warm, ..figures };
+            let warm = measured.warm_p99_ms;
+            measured = Metrics { warm_p99_ms: warm, ..figures };
         } else {
-            measured.p99_beside_warm_ms = figures.p99_ms;
+            measured.warm_p99_ms = figures.p99_ms;
         }
     }
-    let (cold, warm) = (measured.p99_ms, measured.p99_beside_warm_ms);
+    let (cold, warm) = (measured.p99_ms, measured.warm_p99_ms);
     measured.cold_to_warm = cold.zip(warm).map(|(cold, warm)| cold / warm);
     client.delete_topic(&topic)?;
     Ok(measured)
@@ -79,21 +73,21 @@ fn old_log(server: &Server, client: &mut Client) -> Result<Topic, String> {
     Ok(topic)
 }
 
-/// Brings the files of a log into the page cache, or takes them out of it.
-fn set_cache(folder: &Path, cold: bool) -> Result<(), String> {
-    // What was not written to the disk stays in the cache.
+/// Loads a log into the page cache, or evicts it.
+fn set_cache(directory: &Path, cold: bool) -> Result<(), String> {
+    // Dirty pages cannot be evicted.
     let script = match cold {
         true => "sync && for file in \"$1\"/*.log; do dd if=\"$file\" iflag=nocache count=0; done",
         false => "cat \"$1\"/*.log >/dev/null",
     };
     let mut command = Command::new("sh");
-    command.args(["-c", script, "sh"]).arg(folder);
+    command.args(["-c", script, "sh"]).arg(directory);
     let output = command.output().map_err(|error| format!("starting sh: {error}"))?;
     if !output.status.success() {
         return Err(format!("the page cache: {}", String::from_utf8_lossy(&output.stderr)));
     }
     if cold {
-        thread::sleep(GIVE_BACK_TIME);
+        thread::sleep(PAGE_REPORTING_TIME);
     }
     Ok(())
 }
@@ -106,8 +100,8 @@ fn reader(
     topic: &Topic,
     duration: Duration,
 ) -> Result<Reader, String> {
-    let (from, unit) = (FetchFrom::StartInCircles, server.target.offset_unit());
-    let shape = FetchShape { bytes_max: ANSWER_BYTES, wait_max: FETCH_WAIT_MAX, from, unit };
+    let (from, unit) = (FetchFrom::StartLooping, server.target.offset_unit());
+    let shape = FetchShape { bytes_max: RESPONSE_BYTES, wait_max: FETCH_WAIT_MAX, from, unit };
     let work = Fetch::new(client, topic, shape, 1)?;
     let requests_max = u64::MAX;
     let plan = Plan { connections: 1, depth: 1, pace: Pace::Saturate, duration, requests_max };
