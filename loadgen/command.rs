@@ -207,10 +207,10 @@ impl Output {
         if self.json.is_some() && self.json == self.html {
             return Err("--json and --html name the same file".to_owned());
         }
-        if let Some(folder) = &self.hdr {
-            fs::create_dir_all(folder).map_err(|error| cannot("create", folder, error))?;
+        if let Some(directory) = &self.hdr {
+            fs::create_dir_all(directory).map_err(|error| cannot("create", directory, error))?;
         }
-        let histogram = self.hdr.as_ref().map(|folder| folder.join("produce-max.hgrm"));
+        let histogram = self.hdr.as_ref().map(|directory| directory.join("produce-max.hgrm"));
         for path in [&self.json, &self.html, &histogram].into_iter().flatten() {
             let probe = match File::create_new(path) {
                 Ok(_) => fs::remove_file(path),
@@ -230,8 +230,8 @@ impl Output {
         }
         for step in &run.steps {
             for (name, latency) in [("produce", &step.produce), ("end-to-end", &step.end_to_end)] {
-                if let (Some(folder), Some(latency)) = (&self.hdr, latency) {
-                    let path = folder.join(format!("{name}-{}.hgrm", step.target_rate));
+                if let (Some(directory), Some(latency)) = (&self.hdr, latency) {
+                    let path = directory.join(format!("{name}-{}.hgrm", step.target_rate));
                     write(&path, &latency.histogram.to_hgrm())?;
                 }
             }

@@ -1,4 +1,4 @@
-//! Latencies, kept so that percentiles of several runs can be taken together.
+//! Mergeable latency histograms.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -6,10 +6,9 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-/// The longest latency that is told apart; a longer one counts as this.
+/// Longer latencies are clamped to this.
 const LATENCY_MAX: Duration = Duration::from_secs(3_600);
-/// Digits of a latency that are kept.
-const DIGITS: u8 = 3;
+const SIGNIFICANT_DIGITS: u8 = 3;
 
 /// A distribution of latencies, exact to three digits, in microseconds from 1 µs to an hour.
 /// It is serialized as pairs of nanoseconds and count.
@@ -20,32 +19,35 @@ pub struct Latencies(Histogram<u64>);
 impl Default for Latencies {
     fn default() -> Self {
         let max = LATENCY_MAX.as_nanos() as u64;
-        Self(Histogram::new_with_bounds(1_000, max, DIGITS).expect("the bounds are in order"))
+        Self(
+            Histogram::new_with_bounds(1_000, max, SIGNIFICANT_DIGITS)
+                .expect("the bounds are in order"),
+        )
     }
 }
 
 impl Latencies {
-    /// Counts one.
+    /// Records one sample.
     pub fn record(&mut self, latency: Duration) {
         self.record_many(latency, 1);
     }
 
-    /// Counts the same latency `count` times.
+    /// Records `count` equal samples.
     pub fn record_many(&mut self, latency: Duration, count: u64) {
         self.0.saturating_record_n(latency.min(LATENCY_MAX).as_nanos() as u64, count);
     }
 
-    /// Adds all that another one counted.
+    /// Adds the samples of another histogram.
     pub fn merge(&mut self, other: &Latencies) {
         self.0.add(&other.0).expect("all have the same bounds");
     }
 
-    /// How many were counted.
+    /// The number of samples.
     pub fn count(&self) -> u64 {
         self.0.len()
     }
 
-    /// The latency in milliseconds that `percent` of all stay within; 100 is the longest one.
+    /// A percentile in milliseconds; 100 is the maximum.
     pub fn percentile_ms(&self, percent: f64) -> f64 {
         self.0.value_at_percentile(percent) as f64 / 1e6
     }
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn one_slow_answer_is_the_longest_and_no_median() {
+    fn an_outlier_is_clamped_and_leaves_the_median() {
         let mut latencies = of((0..999).map(|_| 1));
         latencies.record(Duration::from_secs(1_000_000));
         check(&latencies, 50.0, 1.0);
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_counted_has_no_latency() {
+    fn an_empty_histogram_reports_zero() {
         assert!(Latencies::default().percentile_ms(99.0) < 0.001);
     }
 }

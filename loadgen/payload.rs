@@ -6,7 +6,7 @@ use base::{Offset, Random};
 use bytes::Bytes;
 use records::{BatchBuilder, Compression, NewRecord};
 
-/// Values are cut from this much random data, so that a batch does not compress.
+/// Values are sliced from this much random data, so that a batch does not compress.
 const POOL_BYTES: usize = 1 << 20;
 const STAMP_BYTES: usize = 16;
 

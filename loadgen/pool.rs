@@ -41,7 +41,7 @@ pub(crate) struct Pool {
     clients: usize,
     epoll: OwnedFd,
     links: SortedMap<Key, Link>,
-    /// The earliest next attempt; `Duration::MAX` while one is under way.
+    /// The earliest next attempt; `Duration::MAX` while one is in progress.
     reconnect_at: SortedMap<Key, Duration>,
     /// One thread per broker. Each client has at most one entry in its queue.
     connectors: SortedMap<i32, SyncSender<(Key, String)>>,
@@ -93,7 +93,7 @@ impl Pool {
         connect_broker(broker, address, &self.settings)
     }
 
-    /// Starts to connect, unless an attempt is under way or has just failed.
+    /// Starts to connect, unless an attempt is in progress or has just failed.
     pub(crate) fn connect(&mut self, now: Duration, key: Key, address: &str) {
         self.refresh_metadata();
         let next_attempt = self.reconnect_at.entry(key).or_default();

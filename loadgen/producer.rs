@@ -99,7 +99,7 @@ impl Producer {
         ready.compact_sort();
         let (mut batches, mut records) = (Vec::new(), 0);
         for (_, partition) in ready {
-            let queue = &mut self.queues.get_mut(&partition).expect("it is ready").scheduled;
+            let queue = &mut self.queues.get_mut(&partition).expect("a ready queue").scheduled;
             let count = queue.len().min(self.batch_records);
             records += count;
             if records > self.request_records && !batches.is_empty() {

@@ -13,7 +13,7 @@ const ERROR_KINDS_MAX: usize = 32;
 /// The part of the target rate below which a step counts as overloaded.
 const SUSTAINED: f64 = 0.95;
 
-/// What workers measured in some period.
+/// The workers' counters and histograms for one period.
 #[derive(Default)]
 pub(crate) struct Tally {
     pub(crate) produce: Latencies,

@@ -1,36 +1,33 @@
-//! When each request of an open loop is meant to be sent.
+//! The send times of an open loop.
 
 use std::time::Duration;
 
-/// Requests at an even pace. The n-th one is meant for `n / rate` after the start, whatever became
-/// of those before it: a server that stalls is charged for all that had to wait.
+/// Request `n` is due `n / rate` after the start, regardless of earlier responses. This avoids
+/// coordinated omission: a stall counts for every request that it delays.
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
     nanoseconds_between: f64,
 }
 
 impl Schedule {
-    /// A pace in requests per second.
-    ///
-    /// # Panics
-    /// If it is not a positive number.
+    /// Panics unless the rate is positive.
     pub fn new(requests_per_second: f64) -> Self {
-        assert!(requests_per_second > 0.0, "a pace is positive: {requests_per_second}");
+        assert!(requests_per_second > 0.0, "invalid rate: {requests_per_second}");
         Self { nanoseconds_between: 1e9 / requests_per_second }
     }
 
-    /// When the request of this number, counted from 0, is meant to be sent.
+    /// The scheduled time of a request, numbered from 0.
     pub fn intended(&self, number: u64) -> Duration {
         Duration::from_nanos((number as f64 * self.nanoseconds_between) as u64)
     }
 
-    /// How many requests are meant to have been sent by then.
+    /// The number of requests scheduled up to and including `elapsed`.
     pub fn due(&self, elapsed: Duration) -> u64 {
         let guess = (elapsed.as_nanos() as f64 / self.nanoseconds_between) as u64;
         // The division may be off by one against the multiplication above.
         (guess.saturating_sub(1)..)
             .find(|number| self.intended(*number) > elapsed)
-            .expect("intended times grow without end")
+            .expect("scheduled times increase")
     }
 }
 
@@ -53,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn both_directions_agree_at_odd_paces() {
+    fn due_is_the_inverse_of_intended() {
         for rate in [0.5, 3.0, 7.7, 333.3, 29_999.0, 1_234_567.0] {
             let schedule = Schedule::new(rate);
             for number in (0..100_000).step_by(37) {
@@ -67,10 +64,10 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_does_not_move_what_follows() {
+    fn a_stall_does_not_shift_the_schedule() {
         let schedule = Schedule::new(100.0);
         let before = schedule.due(Duration::from_millis(50));
         let after = schedule.due(Duration::from_millis(1_050));
-        assert_eq!(after - before, 100, "all that was meant for the second is owed");
+        assert_eq!(after - before, 100, "the requests of the stalled second are due");
     }
 }
