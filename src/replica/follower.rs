@@ -1,45 +1,44 @@
-//! Where a follower cuts its log (`AbstractFetcherThread`, KIP-101, KIP-279, KIP-595).
+//! A follower's truncation rules (`AbstractFetcherThread`, KIP-101, KIP-279, KIP-595).
 
 use base::{LeaderEpoch, Offset};
 
-/// The largest epoch up to one that was asked for, and where it ends in a log.
+/// A log's largest epoch at or below a requested one, and its end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The epoch; [`LeaderEpoch::NONE`] where the log knows none that is so old.
+    /// [`LeaderEpoch::NONE`] if the log has no such epoch.
     pub epoch: LeaderEpoch,
-    /// The offset behind its last record.
+    /// The offset after the epoch's last record.
     pub end: Offset,
 }
 
-/// Up to where the follower's log may be the leader's, when a Fetch was answered by a diverging
-/// epoch. `leaders` is what the answer said, `own` the end of that epoch in the follower's log, and
-/// `log_end` the end of this. The high watermark has no say: what lies below that of the follower
-/// may be missing in the log of the leader as well as what lies above may be there.
+/// The offset to truncate to after a Fetch response with the diverging epoch `leader`. `local` is
+/// the result of looking up that epoch in the follower's log.
 ///
-/// Where the follower doesn't know the epoch, what it has of older ones may still differ: the next
-/// Fetch shows it.
-pub fn cut_by_epochs(leaders: EpochEnd, own: EpochEnd, log_end: Offset) -> Offset {
-    let end = match own.epoch {
-        LeaderEpoch::NONE => leaders.end,
-        epoch if epoch == leaders.epoch => own.end.min(leaders.end),
-        _ => own.end,
+/// The follower's high watermark is irrelevant: records above it may be committed, and after an
+/// unclean election the leader may lack records below it. If the follower does not have the epoch,
+/// older epochs may diverge too, which the next Fetch detects.
+pub fn cut_by_epochs(leader: EpochEnd, local: EpochEnd, log_end: Offset) -> Offset {
+    let end = match local.epoch {
+        LeaderEpoch::NONE => leader.end,
+        epoch if epoch == leader.epoch => local.end.min(leader.end),
+        _ => local.end,
     };
     end.min(log_end)
 }
 
-/// How a follower goes on whose leader does not have the offset that it asked for.
+/// A follower's reaction to `OFFSET_OUT_OF_RANGE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restart {
-    /// Its log is longer than the leader's, which is cut off.
+    /// The follower is ahead of the leader: truncate to this offset.
     Cut(Offset),
-    /// The leader has deleted more than the follower has: its log begins anew at this offset.
+    /// The follower is below the leader's log start offset: delete the log and start at this
+    /// offset.
     Anew(Offset),
-    /// By now the leader has it.
+    /// The fetch offset is back in range.
     GoOn,
 }
 
-/// What to do after `OFFSET_OUT_OF_RANGE`: the log of the leader reaches from `start` to `end`,
-/// that of the follower up to `log_end` (`fetchOffsetAndTruncate`).
+/// Compares the follower's `log_end` with the leader's range (`fetchOffsetAndTruncate`).
 pub fn restart_after(start: Offset, end: Offset, log_end: Offset) -> Restart {
     if end < log_end {
         Restart::Cut(end)
@@ -55,8 +54,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_is_cut_where_the_epochs_part() {
-        // The leader's answer, the own end of that epoch, the own log's end, where it is cut.
+    fn log_is_truncated_where_the_epochs_diverge() {
+        // Diverging epoch, local epoch end, local log end offset, truncation offset.
         let table = [
             ((3, 70), (3, 90), 100, 70),
             ((3, 90), (3, 70), 100, 70),
@@ -66,14 +65,14 @@ mod tests {
             ((3, 120), (3, 100), 100, 100),
         ];
         let end = |(epoch, end)| EpochEnd { epoch: LeaderEpoch(epoch), end: Offset(end) };
-        for (leaders, own, log_end, cut) in table {
-            let found = cut_by_epochs(end(leaders), end(own), Offset(log_end));
-            assert_eq!(found, Offset(cut), "{leaders:?} {own:?}");
+        for (leader, local, log_end, expected) in table {
+            let found = cut_by_epochs(end(leader), end(local), Offset(log_end));
+            assert_eq!(found, Offset(expected), "{leader:?} {local:?}");
         }
     }
 
     #[test]
-    fn a_log_out_of_range_is_cut_begun_anew_or_left() {
+    fn out_of_range_log_is_truncated_reset_or_kept() {
         let table = [
             ((0, 50), 60, Restart::Cut(Offset(50))),
             ((70, 90), 60, Restart::Anew(Offset(70))),

@@ -1,87 +1,85 @@
-//! What the leader of a partition knows of its followers, and decides by it (`Partition`,
-//! `Replica`).
+//! A partition leader's follower state, ISR changes and high watermark (`Partition`, `Replica`).
 //!
-//! | the ISR | counts for the high watermark | is left by |
+//! | ISR state | The high watermark waits for | Ends with |
 //! |---|---|---|
-//! | settled | the ISR | a proposal: one at a time |
-//! | to grow | the ISR and who joins | the answer, or a newer partition in the metadata |
-//! | to shrink | the ISR, with who leaves | a newer partition in the metadata |
+//! | committed | the ISR | a proposal, one at a time |
+//! | pending expansion | the ISR and the new member | success, rejection or newer metadata |
+//! | pending shrink | the old ISR | rejection or newer metadata |
 //!
-//! While a change is under way nobody knows which ISR the controller has: the high watermark obeys
-//! both. So it does while the answer is lost; the change is proposed again, and never taken back
-//! unless the controller says that it was not made.
+//! While a change is pending the controller may have either ISR, so their union (the maximal ISR)
+//! counts. A change with an unknown outcome is resent. Only a definite rejection rolls it back.
 
 use base::{Duration, Instant, LeaderEpoch, NodeId, Offset};
 use metadata::{Image, Partition};
 
-/// The broker epoch of a follower too old to say it, which counts as any.
-const EPOCH_UNSAID: i64 = -1;
+/// Sent by a follower that reports no broker epoch. Matches any epoch.
+const NO_BROKER_EPOCH: i64 = -1;
 
 /// How long after its last Fetch DeleteRecords still waits for a follower outside the ISR.
 const FETCH_SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// Whether a follower that fetched as this incarnation of its broker may join the ISR: the broker
-/// is neither fenced nor on its way down, and was not registered anew since (KIP-903).
+/// Whether a follower may join the ISR: its broker is neither fenced nor in controlled shutdown,
+/// and is still registered with the `broker_epoch` of its Fetch (KIP-903).
 pub fn may_join(image: &Image, node: NodeId, broker_epoch: i64) -> bool {
     let broker = image.broker(node).filter(|broker| broker.is_active());
-    broker.is_some_and(|broker| broker_epoch == EPOCH_UNSAID || broker.epoch == broker_epoch)
+    broker.is_some_and(|broker| broker_epoch == NO_BROKER_EPOCH || broker.epoch == broker_epoch)
 }
 
-/// A Fetch of a follower.
+/// The state that a follower reports in a Fetch.
 #[derive(Clone, Copy, Debug)]
 pub struct Fetched {
-    /// Who.
+    /// The follower.
     pub node: NodeId,
-    /// Its broker epoch, or −1.
+    /// The follower's broker epoch, or -1.
     pub broker_epoch: i64,
-    /// From where on: it has everything below.
+    /// The fetch offset, which acknowledges all records below it.
     pub offset: Offset,
-    /// Where its log begins.
+    /// The follower's log start offset.
     pub log_start: Offset,
 }
 
-/// A Fetch that counts for nothing.
+/// Why a follower's Fetch was not recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoReplica {
-    /// The metadata have no such replica, or not yet.
+    /// The node is not a replica in the leader's metadata.
     Unknown,
-    /// The broker was started anew since.
+    /// The follower has already fetched with a higher broker epoch.
     Stale,
 }
 
-/// A change of the ISR, for the controller.
+/// An ISR change for AlterPartition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// The epoch of this leader.
     pub leader_epoch: LeaderEpoch,
-    /// The partition that is changed.
+    /// The partition epoch that the change is based on.
     pub partition_epoch: i32,
-    /// The new ISR, each with the broker epoch that it fetched with; that of the leader is −1.
+    /// The new ISR, with each follower's last reported broker epoch and -1 for the leader.
     pub isr: Vec<(NodeId, i64)>,
 }
 
-/// Why a change has not been made, as far as one knows.
+/// How an AlterPartition request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The controller has refused it, and no other has made it.
+    /// The change was definitely not applied, so it is rolled back.
     NotMade,
-    /// What this leader knows of the partition is old, or will be: newer metadata settle it.
+    /// The leader's partition state is stale. The change stays pending until newer metadata
+    /// arrives.
     Outdated,
-    /// It may have been made or not: it is proposed again.
+    /// The change may have been applied. It stays pending and is resent.
     Unknown,
 }
 
-/// The position of one follower.
 #[derive(Clone, Copy, Debug)]
 struct Follower {
-    /// It has everything below. −1 before its first Fetch.
+    /// The last fetch offset; -1 before the first Fetch.
     end: Offset,
     log_start: Offset,
     broker_epoch: i64,
-    /// Its last Fetch, and where the log of the leader ended then.
+    /// The time of the last Fetch, and the leader's log end offset at that time.
     fetched_at: Instant,
     leader_end: Offset,
-    /// When it last had all that the leader had; none if it never has.
+    /// When the follower last had the leader's whole log. Reset when it leaves the ISR.
     caught_up_at: Option<Instant>,
 }
 
@@ -90,7 +88,7 @@ impl Follower {
         Self {
             end: Offset(-1),
             log_start: Offset(-1),
-            broker_epoch: EPOCH_UNSAID,
+            broker_epoch: NO_BROKER_EPOCH,
             fetched_at: Instant::ZERO,
             leader_end: Offset(i64::MAX),
             caught_up_at,
@@ -103,7 +101,7 @@ impl Follower {
             && (self.log_start, self.broker_epoch) == (fetched.log_start, fetched.broker_epoch)
     }
 
-    /// Whether it has all that the leader has, or had a moment ago.
+    /// Whether the follower is at the log end, or was within `lag_max`.
     #[inline]
     fn is_caught_up(&self, now: Instant, leader_end: Offset, lag_max: Duration) -> bool {
         self.end == leader_end || self.caught_up_at.is_some_and(|at| now <= at + lag_max)
@@ -130,11 +128,10 @@ impl Followers {
     }
 }
 
-/// A change of the ISR that has no answer yet.
 #[derive(Clone, Debug)]
-struct Pending {
+struct PendingChange {
     change: Change,
-    /// Whether it is on its way; else it has to be proposed again.
+    /// False if the change must be resent.
     is_sent: bool,
 }
 
@@ -144,17 +141,16 @@ pub struct Leader {
     node: NodeId,
     leader_epoch: LeaderEpoch,
     partition_epoch: i32,
-    /// The end of the log when this epoch began.
     epoch_start: Offset,
     isr: Vec<NodeId>,
-    pending: Option<Pending>,
+    pending: Option<PendingChange>,
     followers: Followers,
     /// `replica.lag.time.max.ms`.
     lag_max: Duration,
 }
 
 impl Leader {
-    /// `node` begins to lead `partition`, with a log that ends at `epoch_start`.
+    /// Makes `node` the leader of `partition`. `epoch_start` is its log end offset.
     pub fn new(
         now: Instant,
         node: NodeId,
@@ -172,11 +168,11 @@ impl Leader {
             followers: Followers::default(),
             lag_max,
         };
-        leader.take(now, partition);
+        leader.apply_metadata(now, partition);
         leader
     }
 
-    /// The log was not open yet when this node began to lead, and ends here.
+    /// Sets the epoch's start offset, for a log that opened after the leader change.
     pub fn begins_at(&mut self, epoch_start: Offset) {
         self.epoch_start = epoch_start;
     }
@@ -186,18 +182,17 @@ impl Leader {
         self.epoch_start
     }
 
-    /// The metadata have a newer partition, in the same epoch of its leader. Whatever was proposed
-    /// is settled by it.
+    /// Applies metadata of the same leader epoch. A higher partition epoch ends a pending change.
     pub fn update(&mut self, now: Instant, partition: &Partition) {
         if partition.partition_epoch > self.partition_epoch {
-            self.take(now, partition);
+            self.apply_metadata(now, partition);
         }
     }
 
-    fn take(&mut self, now: Instant, partition: &Partition) {
+    fn apply_metadata(&mut self, now: Instant, partition: &Partition) {
         self.partition_epoch = partition.partition_epoch;
         for node in self.isr.iter().filter(|node| !partition.isr.contains(node)) {
-            // It must not hold back the high watermark when it returns far behind.
+            // A removed follower must not hold back the high watermark when it returns far behind.
             if let Some(follower) = self.followers.get_mut(node) {
                 (follower.caught_up_at, follower.leader_end) = (None, Offset(i64::MAX));
             }
@@ -213,7 +208,7 @@ impl Leader {
         }
     }
 
-    /// Whether the node has another replica.
+    /// Whether `node` is an assigned replica other than the leader.
     #[inline]
     pub fn has_follower(&self, node: NodeId) -> bool {
         self.followers.get(&node).is_some()
@@ -225,7 +220,6 @@ impl Leader {
         self.followers.get(&node).map(|follower| (follower.end, follower.log_start))
     }
 
-    /// The node that leads.
     pub(crate) fn node(&self) -> NodeId {
         self.node
     }
@@ -241,32 +235,31 @@ impl Leader {
         })
     }
 
-    /// The ISR as the metadata have it.
+    /// The committed ISR, without any pending change.
     pub fn isr(&self) -> &[NodeId] {
         &self.isr
     }
 
-    /// The epoch in which the partition is led.
+    /// The leader epoch.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
-    /// How many replicas have to be in the ISR before records are taken, where the topic demands
-    /// `wanted` (`effectiveMinIsr`).
-    fn isr_min(&self, wanted: usize) -> usize {
-        wanted.min(self.followers.0.len() + 1)
+    /// `min.insync.replicas`, capped at the replica count (`effectiveMinIsr`).
+    fn isr_min(&self, configured: usize) -> usize {
+        configured.min(self.followers.0.len() + 1)
     }
 
-    /// Whether the ISR is smaller than the topic demands with its `min.insync.replicas`.
-    pub fn is_under_min_isr(&self, wanted: usize) -> bool {
-        self.isr.len() < self.isr_min(wanted)
+    /// Whether the committed ISR is smaller than the effective `min.insync.replicas`.
+    pub fn is_under_min_isr(&self, configured: usize) -> bool {
+        self.isr.len() < self.isr_min(configured)
     }
 
-    /// Takes note of a Fetch, while the log of the leader ends at `leader_end`. The caller has seen
-    /// that its offset lies within that log, and that the epochs of both agree up to there.
+    /// Records a Fetch. The caller must have checked that its offset is within the leader's log,
+    /// which ends at `leader_end`, and that the logs do not diverge.
     ///
     /// # Errors
-    /// It counts for nothing.
+    /// If the node is not a follower or its broker epoch is stale.
     #[inline]
     pub fn fetched(
         &mut self,
@@ -275,7 +268,7 @@ impl Leader {
         leader_end: Offset,
     ) -> Result<(), NoReplica> {
         let follower = self.followers.get_mut(&fetched.node).ok_or(NoReplica::Unknown)?;
-        if fetched.broker_epoch != EPOCH_UNSAID && fetched.broker_epoch < follower.broker_epoch {
+        if fetched.broker_epoch != NO_BROKER_EPOCH && fetched.broker_epoch < follower.broker_epoch {
             return Err(NoReplica::Stale);
         }
         let caught_up_at = if fetched.offset >= leader_end {
@@ -297,7 +290,7 @@ impl Leader {
     }
 
     /// Whether repeating this Fetch at the log end can change nothing but the follower's times:
-    /// it is recorded, the whole ISR has reached its offset, and no change is under way.
+    /// it is recorded, the whole ISR has reached its offset, and no change is pending.
     pub fn is_settled(&self, fetched: Fetched) -> bool {
         let is_level = |node| self.followers.get(node).is_none_or(|it| it.end == fetched.offset);
         self.pending.is_none()
@@ -317,9 +310,10 @@ impl Leader {
         }
     }
 
-    /// How far the high watermark may go, if it may at all: up to what every member of the ISR has,
-    /// and every replica that is about to join. `leader_end` is the end of what the leader itself
-    /// acknowledges. It can be below an earlier answer, which stays (`maybeIncrementLeaderHW`).
+    /// The lowest log end offset of the leader, the maximal ISR, and the eligible followers that
+    /// are caught up (`maybeIncrementLeaderHW`). `None` below the minimum ISR size. `leader_end` is
+    /// the offset that the leader itself acknowledges. The result can decrease, so keep the
+    /// maximum.
     pub fn high_watermark(
         &self,
         now: Instant,
@@ -331,8 +325,8 @@ impl Leader {
             return None;
         }
         let counts = |node: &NodeId, follower: &Follower| {
-            let is_near = || follower.is_caught_up(now, leader_end, self.lag_max);
-            self.may_be_in_sync(*node) || (is_near() && may_join(*node, follower.broker_epoch))
+            let is_caught_up = || follower.is_caught_up(now, leader_end, self.lag_max);
+            self.may_be_in_sync(*node) || (is_caught_up() && may_join(*node, follower.broker_epoch))
         };
         let mut lowest = leader_end;
         for (node, follower) in self.followers.iter() {
@@ -349,10 +343,11 @@ impl Leader {
         self.followers.get(&node).is_some_and(|it| it.is_caught_up(now, leader_end, self.lag_max))
     }
 
-    /// Whether the controller may have the replica in the ISR.
+    /// Whether `node` is in the maximal ISR.
     #[inline]
     pub fn may_be_in_sync(&self, node: NodeId) -> bool {
-        let is_proposed = |it: &Pending| it.change.isr.iter().any(|(member, _)| *member == node);
+        let is_proposed =
+            |it: &PendingChange| it.change.isr.iter().any(|(member, _)| *member == node);
         self.isr.contains(&node) || self.pending.as_ref().is_some_and(is_proposed)
     }
 
@@ -430,15 +425,15 @@ impl Leader {
             partition_epoch: self.partition_epoch,
             isr: isr.iter().map(|node| (*node, epoch(node))).collect(),
         };
-        self.pending = Some(Pending { change: change.clone(), is_sent: true });
+        self.pending = Some(PendingChange { change: change.clone(), is_sent: true });
         change
     }
 
-    /// The controller has made the change: this is the partition now, if it isn't older than what
-    /// the metadata have said meanwhile.
+    /// Handles a successful AlterPartition response, unless newer metadata arrived first.
     ///
-    /// An ISR that has shrunk waits for the metadata. Who left it may lead next if the rest is
-    /// smaller than `min.insync.replicas`, and that may have been raised: an answer does not say.
+    /// A shrink waits for the metadata. If `min.insync.replicas` was raised meanwhile, which the
+    /// response does not show, the removed replica may be an eligible leader. The high watermark
+    /// must not pass it then.
     pub fn changed(&mut self, leader_epoch: LeaderEpoch, partition_epoch: i32, isr: &[NodeId]) {
         let is_newer = partition_epoch > self.partition_epoch && leader_epoch == self.leader_epoch;
         if self.pending.is_some() && is_newer && isr.len() > self.isr.len() {
@@ -448,13 +443,13 @@ impl Leader {
         }
     }
 
-    /// The controller has not made the change that was proposed for this state of the partition.
-    pub fn refused(&mut self, partition_epoch: i32, refusal: Refusal) {
+    /// Handles the failure of the change that was based on `partition_epoch`.
+    pub fn refused(&mut self, partition_epoch: i32, failure: Refusal) {
         let Some(pending) = &mut self.pending else { return };
         if pending.change.partition_epoch != partition_epoch {
             return;
         }
-        match refusal {
+        match failure {
             Refusal::NotMade => self.pending = None,
             Refusal::Outdated => {}
             Refusal::Unknown => pending.is_sent = false,
@@ -464,24 +459,17 @@ impl Leader {
 
 #[cfg(test)]
 mod tests {
+    use metadata::nodes_of as nodes;
+
     use super::*;
 
     const LAG_MAX: Duration = Duration::from_secs(30);
 
-    fn nodes(ids: &[i32]) -> Vec<NodeId> {
-        metadata::nodes_of(ids)
-    }
-
     fn partition(partition_epoch: i32, isr: &[i32]) -> Partition {
         let (leader, leader_epoch) = (NodeId(1), LeaderEpoch(5));
         let isr = nodes(isr);
-        Partition {
-            isr,
-            leader,
-            leader_epoch,
-            partition_epoch,
-            ..crate::tests::cluster::partition([1, 2, 3])
-        }
+        let base = crate::tests::cluster::partition([1, 2, 3]);
+        Partition { isr, leader, leader_epoch, partition_epoch, ..base }
     }
 
     fn at(seconds: u64) -> Instant {
@@ -497,7 +485,7 @@ mod tests {
         let node = NodeId(node);
         let (offset, log_start) = (Offset(offset), Offset(0));
         let fetched = Fetched { node, broker_epoch: 100, offset, log_start };
-        leader.fetched(at(seconds), fetched, Offset(end)).expect("it counts");
+        leader.fetched(at(seconds), fetched, Offset(end)).expect("valid fetch");
     }
 
     fn isr_of(change: Option<Change>) -> Option<Vec<i32>> {
@@ -505,8 +493,8 @@ mod tests {
     }
 
     #[test]
-    fn the_high_watermark_waits_for_the_isr_and_whoever_is_about_to_join() {
-        // The ISR, what 2 and 3 have, whether they may join, the watermark of a log up to 20.
+    fn high_watermark_waits_for_the_isr_and_caught_up_eligible_followers() {
+        // ISR, fetch offsets of 2 and 3, ISR eligibility, high watermark.
         let table = [
             (&[1, 2, 3][..], (20, 15), true, Some(15)),
             (&[1, 2, 3], (12, 15), false, Some(12)),
@@ -525,11 +513,11 @@ mod tests {
         fetch(&mut leader, 1, 2, 20, 20);
         fetch(&mut leader, 1, 3, 20, 20);
         let joins_soon = leader.high_watermark(at(2), Offset(25), 2, |_, _| true);
-        assert_eq!(joins_soon, Some(Offset(20)), "3 had everything a moment ago");
+        assert_eq!(joins_soon, Some(Offset(20)), "3 was caught up within the lag time");
     }
 
     #[test]
-    fn who_has_caught_up_joins_and_who_has_not_for_long_leaves() {
+    fn isr_expands_on_catch_up_and_shrinks_after_the_lag_time() {
         let any = |_, _| true;
         let (end, committed) = (Offset(20), Offset(15));
         let mut joining = leader(&[1, 2]);
@@ -539,7 +527,7 @@ mod tests {
             let found = isr_of(joining.clone().propose_expansion(at(1), NodeId(3), committed, any));
             assert_eq!(found.is_some(), joins, "from {offset}");
             let early = joining.clone().propose_expansion(at(1), NodeId(3), Offset(3), any);
-            assert!(early.is_some(), "it has all of the epochs before");
+            assert!(early.is_some(), "the follower has reached the epoch start offset");
             assert_eq!(
                 joining.clone().propose_expansion(at(1), NodeId(3), committed, |_, _| false),
                 None
@@ -558,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_ends_by_its_answer_or_by_newer_metadata() {
+    fn pending_change_ends_with_its_response_or_newer_metadata() {
         let any = |_, _| true;
         let proposed = || {
             let mut leader = leader(&[1, 2]);
@@ -571,13 +559,13 @@ mod tests {
             let expansion = leader.propose_expansion(at(2), NodeId(3), Offset(20), any);
             expansion.or_else(|| leader.propose(at(2), Offset(20))).is_some()
         };
-        for (refusal, is_maximal, is_again) in
+        for (failure, is_maximal, is_retried) in
             [(Refusal::NotMade, false, true), (Refusal::Outdated, true, false)]
         {
             let mut leader = proposed();
-            leader.refused(7, refusal);
-            assert_eq!(leader.may_be_in_sync(NodeId(3)), is_maximal, "{refusal:?}");
-            assert_eq!(again(&mut leader), is_again, "{refusal:?}");
+            leader.refused(7, failure);
+            assert_eq!(leader.may_be_in_sync(NodeId(3)), is_maximal, "{failure:?}");
+            assert_eq!(again(&mut leader), is_retried, "{failure:?}");
         }
         let mut unknown = proposed();
         unknown.refused(7, Refusal::Unknown);
@@ -585,22 +573,22 @@ mod tests {
         unknown.refused(7, Refusal::Outdated);
         unknown.update(at(3), &partition(8, &[1, 2, 3]));
         assert_eq!(unknown.isr(), nodes(&[1, 2, 3]));
-        let mut answered = proposed();
-        answered.changed(LeaderEpoch(5), 8, &nodes(&[1, 2, 3]));
-        answered.update(at(3), &partition(7, &[1, 2]));
-        assert_eq!(answered.isr(), nodes(&[1, 2, 3]), "old metadata change nothing");
+        let mut acknowledged = proposed();
+        acknowledged.changed(LeaderEpoch(5), 8, &nodes(&[1, 2, 3]));
+        acknowledged.update(at(3), &partition(7, &[1, 2]));
+        assert_eq!(acknowledged.isr(), nodes(&[1, 2, 3]), "stale metadata is ignored");
         let mut shrunk = leader(&[1, 2, 3]);
         fetch(&mut shrunk, 1, 2, 20, 20);
         let change = shrunk.propose(at(40), Offset(20));
         assert_eq!(isr_of(change), Some(vec![1, 2]));
         shrunk.changed(LeaderEpoch(5), 8, &nodes(&[1, 2]));
-        assert!(shrunk.may_be_in_sync(NodeId(3)), "what the topic demands by then is not known");
+        assert!(shrunk.may_be_in_sync(NodeId(3)), "a shrink waits for the metadata");
         shrunk.update(at(41), &partition(8, &[1, 2]));
         assert!(!shrunk.may_be_in_sync(NodeId(3)));
     }
 
     #[test]
-    fn a_fetch_counts_for_replicas_of_the_newest_start_of_their_broker() {
+    fn fetch_from_a_non_replica_or_a_stale_broker_epoch_is_rejected() {
         let mut leader = leader(&[1, 2, 3]);
         fetch(&mut leader, 1, 2, 15, 20);
         let mut again = |node, broker_epoch| {

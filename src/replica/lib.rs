@@ -1,12 +1,10 @@
-//! One partition's replicas: what its leader knows of the others and decides by it, and what a
-//! follower does with what its leader says.
+//! The replication rules of one partition.
 //!
-//! [`Leader`] keeps the position of every follower, changes the in-sync replicas (ISR) and says how
-//! far the high watermark may go. [`cut_by_epochs`] and [`restart_after`] say where a follower cuts
-//! its log. [`preferred_read_replica`] sends a consumer to a follower in its rack.
+//! [`Leader`] tracks the followers, proposes ISR changes and computes the high watermark.
+//! [`truncation_offset`] and [`out_of_range_action`] decide where a follower truncates.
+//! [`preferred_read_replica`] sends a consumer to a follower in its rack.
 //!
-//! Depends on: `base` and `metadata`. Deliberately absent: the log, the wire, and whoever waits for
-//! the high watermark.
+//! Depends on `base` and `metadata`. The log, wire types and delayed requests are in the broker.
 
 mod follower;
 mod leader;

@@ -1,6 +1,5 @@
-//! Three replicas, a controller and clients in one test: replicas die and come back, some without
-//! the end of their log; messages are late or lost, and metadata old. One seed is one run. Nothing
-//! that was acknowledged may be missing in the log of a later leader.
+//! A deterministic simulation of three replicas and a controller, with crashes, lost log suffixes,
+//! late or lost messages and stale metadata. Every leader must have all acknowledged records.
 
 use base::{Duration, Instant, LeaderEpoch, NodeId, Offset, Random, SortedMap};
 use metadata::Partition;
@@ -9,33 +8,31 @@ use crate::{Change, EpochEnd, Fetched, Leader, Refusal, cut_by_epochs};
 
 const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
 const LAG_MAX: Duration = Duration::from_millis(100);
-/// How long a process stands still.
 const FREEZE: Duration = Duration::from_millis(250);
-const STORM_STEPS: u32 = 3_000;
-const CALM_STEPS: u32 = 3_000;
-/// Entries of one answer.
+const FAULT_STEPS: u32 = 3_000;
+const RECOVERY_STEPS: u32 = 3_000;
+/// Entries per Fetch response.
 const FETCH_MAX: usize = 10;
 const SEEDS: u64 = 300;
 const PLANTED_SEEDS: u64 = 3_000;
 
-/// What is done wrong on purpose.
+/// Faults that the simulation must detect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Planted {
     #[default]
     Nothing,
-    /// A follower of a new leader cuts its log at its own high watermark.
-    CutsByWatermark,
-    /// A change without an answer is taken back.
-    TakesBackUnknown,
-    /// A replica joins the ISR whatever incarnation of it has fetched.
+    /// On a leader change, a follower truncates to its own high watermark.
+    TruncatesToHighWatermark,
+    /// An ISR change with an unknown outcome is rolled back.
+    RollsBackUnknown,
+    /// A replica can join the ISR with a stale broker epoch.
     IgnoresBrokerEpochs,
-    /// The leader takes a follower's offset without a look at its epoch.
+    /// The leader accepts a fetch offset without checking the last fetched epoch.
     IgnoresDivergence,
-    /// An ISR has shrunk as soon as the controller answers, whatever else the metadata will say.
-    TakesAnswersForMetadata,
+    /// A shrink takes effect on the response, before the metadata arrives.
+    ShrinksOnResponse,
 }
 
-/// A partition of these replicas that are all in sync, and led by the first.
 pub(crate) fn partition(replicas: [i32; 3]) -> Partition {
     let replicas = metadata::nodes_of(&replicas);
     Partition {
@@ -83,32 +80,31 @@ impl Metadata {
         if let Some(leader) = eligible.filter(|leader| !partition.isr.contains(leader)) {
             partition.isr.push(leader);
         }
-        self.settle();
+        self.commit_change();
     }
 
-    /// `min.insync.replicas` is altered. The partition changes only where somebody is not eligible
-    /// any more.
-    fn demand(&mut self, isr_min: usize) {
+    /// The partition epoch advances only if the new minimum clears the ELR.
+    fn set_min_isr(&mut self, isr_min: usize) {
         self.isr_min = isr_min;
         if !self.partition.elr.is_empty() && self.partition.isr.len() >= isr_min {
-            self.settle();
+            self.commit_change();
         }
     }
 
-    fn settle(&mut self) {
+    fn commit_change(&mut self) {
         let partition = &mut self.partition;
         partition.partition_epoch += 1;
         let (isr, isr_min) = (&partition.isr, self.isr_min);
         partition.elr.retain(|node| isr.len() < isr_min && !isr.contains(node));
     }
 
-    fn leave_isr(&mut self, node: NodeId, keeps_all: bool) {
+    fn leave_isr(&mut self, node: NodeId, is_log_intact: bool) {
         let partition = &mut self.partition;
         if partition.isr.contains(&node) {
             partition.isr.retain(|member| *member != node);
             partition.elr.push(node);
         }
-        if !keeps_all {
+        if !is_log_intact {
             partition.elr.retain(|member| *member != node);
         }
     }
@@ -118,18 +114,18 @@ impl Metadata {
 struct Node {
     log: Vec<Entry>,
     high_watermark: Offset,
-    seen: Metadata,
+    image: Metadata,
     leader: Option<Leader>,
     is_up: bool,
     broker_epoch: i64,
-    fetches: bool,
-    /// It asks its leader for nothing before this time.
+    is_fetching: bool,
+    /// The node does not fetch before this time.
     frozen_until: Instant,
 }
 
 impl Node {
     fn end(&self) -> Offset {
-        Offset(i64::try_from(self.log.len()).expect("it is short"))
+        Offset(i64::try_from(self.log.len()).expect("the length fits i64"))
     }
 
     fn epoch_end(&self, epoch: LeaderEpoch) -> EpochEnd {
@@ -147,7 +143,7 @@ enum Message {
     Nothing,
     Alter(NodeId, Change),
     Altered(Partition),
-    Refused(i32, Refusal),
+    AlterFailed(i32, Refusal),
 }
 
 struct Cluster {
@@ -167,22 +163,22 @@ struct Cluster {
 impl Cluster {
     fn new(seed: u64, planted: Planted) -> Self {
         let brokers = NODES.iter().map(|node| (*node, (1, false))).collect();
-        let mut seen = Metadata { partition: partition([0, 1, 2]), isr_min: 2, brokers };
+        let mut image = Metadata { partition: partition([0, 1, 2]), isr_min: 2, brokers };
         let node = |_| Node {
             log: Vec::new(),
             high_watermark: Offset(0),
-            seen: seen.clone(),
+            image: image.clone(),
             leader: None,
             is_up: true,
             broker_epoch: 1,
-            fetches: false,
+            is_fetching: false,
             frozen_until: Instant::ZERO,
         };
         let nodes = NODES.iter().map(node).collect();
-        seen.elect();
+        image.elect();
         let (random, now) = (Random::new(seed), Instant::ZERO);
         let (messages, acknowledged, next_value) = (Vec::new(), SortedMap::new(), 0);
-        let metadata = seen;
+        let metadata = image;
         Self {
             random,
             planted,
@@ -197,75 +193,75 @@ impl Cluster {
     }
 
     fn run(mut self) -> Result<(), String> {
-        for _ in 0..STORM_STEPS {
+        for _ in 0..FAULT_STEPS {
             self.step(true)?;
         }
-        for _ in 0..CALM_STEPS {
+        for _ in 0..RECOVERY_STEPS {
             self.step(false)?;
         }
-        let (written, mut was_whole) = (self.acknowledged.len(), false);
-        for _ in 0..CALM_STEPS {
+        let (written, mut had_full_isr) = (self.acknowledged.len(), false);
+        for _ in 0..RECOVERY_STEPS {
             self.step(false)?;
-            was_whole |= self.metadata.partition.isr.len() == NODES.len();
+            had_full_isr |= self.metadata.partition.isr.len() == NODES.len();
         }
-        if !was_whole || self.acknowledged.len() <= written {
-            return Err(format!("it does not get on: {:?}", self.metadata.partition));
+        if !had_full_isr || self.acknowledged.len() <= written {
+            return Err(format!("no progress after healing: {:?}", self.metadata.partition));
         }
         Ok(())
     }
 
-    fn step(&mut self, is_storm: bool) -> Result<(), String> {
+    fn step(&mut self, injects_faults: bool) -> Result<(), String> {
         self.now = self.now + Duration::from_millis(self.random.below(4));
         let node = NODES[self.random.below(3) as usize];
         match self.random.below(100) {
-            0 if is_storm => self.kill(node),
+            0 if injects_faults => self.kill(node),
             1..3 => self.start(node),
-            3..5 => self.learn(node)?,
-            5..8 if !is_storm => self.learn(node)?,
+            3..5 => self.refresh_metadata(node)?,
+            5..8 if !injects_faults => self.refresh_metadata(node)?,
             8..30 => self.produce(node),
             30..50 => self.fetch(node),
             50..55 => self.propose(node),
-            55 if is_storm => self.nodes[node.0 as usize].frozen_until = self.now + FREEZE,
-            56 if is_storm => self.metadata.demand(3 - self.metadata.isr_min),
-            57 if is_storm && self.random.chance(30) => {
+            55 if injects_faults => self.nodes[node.0 as usize].frozen_until = self.now + FREEZE,
+            56 if injects_faults => self.metadata.set_min_isr(3 - self.metadata.isr_min),
+            57 if injects_faults && self.random.chance(30) => {
                 self.controller_frozen_until = self.now + FREEZE
             }
             _ if self.messages.is_empty() => {}
             _ => {
                 let index = self.random.below(self.messages.len() as u64) as usize;
                 let (to, message) = self.messages.swap_remove(index);
-                let is_lost = is_storm && self.random.chance(50);
+                let is_lost = injects_faults && self.random.chance(50);
                 match (to, message) {
-                    // An answer of the controller is lost: its question is asked again.
+                    // The AlterPartition response is lost, so the leader resends the change.
                     (Some(to), Message::Altered(Partition { partition_epoch, .. })) if is_lost => {
-                        let unknown = Message::Refused(partition_epoch - 1, Refusal::Unknown);
+                        let unknown = Message::AlterFailed(partition_epoch - 1, Refusal::Unknown);
                         self.messages.push((Some(to), unknown));
                     }
                     (None, message) if self.now < self.controller_frozen_until => {
                         self.messages.push((None, message));
                     }
                     (Some(to), message) => self.deliver(to, message),
-                    (None, message) => self.control(message),
+                    (None, message) => self.alter_partition(message),
                 }
             }
         }
         Ok(())
     }
 
-    /// A process dies. Its disk loses the end of the log if the others have it.
+    /// Crashes a node. It may lose a log suffix, if enough other replicas are in sync.
     fn kill(&mut self, node: NodeId) {
         let others_down = self.nodes.iter().any(|other| !other.is_up);
-        let at = &mut self.nodes[node.0 as usize];
-        if !at.is_up || others_down {
+        let state = &mut self.nodes[node.0 as usize];
+        if !state.is_up || others_down {
             return;
         }
-        (at.is_up, at.leader, at.fetches) = (false, None, false);
+        (state.is_up, state.leader, state.is_fetching) = (false, None, false);
         let others = self.metadata.partition.isr.iter().filter(|member| **member != node).count();
         let is_clean = others < self.metadata.isr_min || self.random.chance(50);
         if !is_clean {
-            let keep = self.random.below(at.log.len() as u64 + 1) as usize;
-            at.log.truncate(keep);
-            at.high_watermark = at.high_watermark.min(at.end());
+            let keep = self.random.below(state.log.len() as u64 + 1) as usize;
+            state.log.truncate(keep);
+            state.high_watermark = state.high_watermark.min(state.end());
         }
         self.metadata.brokers.entry(node).and_modify(|it| it.1 = true);
         let before = self.metadata.partition.clone();
@@ -273,96 +269,96 @@ impl Cluster {
         if self.metadata.partition.leader == node {
             self.metadata.elect()
         } else if self.metadata.partition != before {
-            self.metadata.settle()
+            self.metadata.commit_change()
         }
     }
 
     fn start(&mut self, node: NodeId) {
-        let at = &mut self.nodes[node.0 as usize];
-        if std::mem::replace(&mut at.is_up, true) {
+        let state = &mut self.nodes[node.0 as usize];
+        if std::mem::replace(&mut state.is_up, true) {
             return;
         }
-        at.broker_epoch += 1;
-        self.metadata.brokers.insert(node, (at.broker_epoch, false));
+        state.broker_epoch += 1;
+        self.metadata.brokers.insert(node, (state.broker_epoch, false));
         if self.metadata.partition.leader == NodeId::NONE {
             self.metadata.elect();
         }
     }
 
-    /// Newer metadata arrive.
-    fn learn(&mut self, node: NodeId) -> Result<(), String> {
-        let at = &mut self.nodes[node.0 as usize];
-        if !at.is_up {
+    fn refresh_metadata(&mut self, node: NodeId) -> Result<(), String> {
+        let state = &mut self.nodes[node.0 as usize];
+        if !state.is_up {
             return Ok(());
         }
-        let before = at.seen.partition.leader_epoch;
-        at.seen = self.metadata.clone();
-        let partition = &at.seen.partition;
+        let before = state.image.partition.leader_epoch;
+        state.image = self.metadata.clone();
+        let partition = &state.image.partition;
         if partition.leader != node {
-            if self.planted == Planted::CutsByWatermark && before < partition.leader_epoch {
-                at.log.truncate(at.high_watermark.0 as usize);
+            if self.planted == Planted::TruncatesToHighWatermark && before < partition.leader_epoch
+            {
+                state.log.truncate(state.high_watermark.0 as usize);
             }
-            at.leader = None;
+            state.leader = None;
             return Ok(());
         }
-        if let Some(leader) = at.leader.as_mut()
+        if let Some(leader) = state.leader.as_mut()
             && leader.leader_epoch() == partition.leader_epoch
         {
             leader.update(self.now, partition);
             self.advance(node);
             return Ok(());
         }
-        at.leader = Some(Leader::new(self.now, node, partition, at.end(), LAG_MAX));
+        state.leader = Some(Leader::new(self.now, node, partition, state.end(), LAG_MAX));
         let lost =
-            self.acknowledged.iter().find(|(offset, entry)| at.log.get(**offset) != Some(entry));
+            self.acknowledged.iter().find(|(offset, entry)| state.log.get(**offset) != Some(entry));
         lost.map_or(Ok(()), |(offset, entry)| {
             Err(format!("{node} leads without {entry:?} at {offset}, which was acknowledged"))
         })
     }
 
     fn produce(&mut self, node: NodeId) {
-        let at = &mut self.nodes[node.0 as usize];
-        let isr_min = at.seen.isr_min;
-        let Some(leader) = at.leader.as_ref().filter(|it| !it.is_under_min_isr(isr_min)) else {
+        let state = &mut self.nodes[node.0 as usize];
+        let isr_min = state.image.isr_min;
+        let Some(leader) = state.leader.as_ref().filter(|it| !it.is_under_min_isr(isr_min)) else {
             return;
         };
-        at.log.push(Entry { epoch: leader.leader_epoch(), value: self.next_value });
+        state.log.push(Entry { epoch: leader.leader_epoch(), value: self.next_value });
         self.next_value += 1;
     }
 
     fn fetch(&mut self, node: NodeId) {
-        let at = &mut self.nodes[node.0 as usize];
-        let leader = at.seen.partition.leader;
-        if !at.is_up
+        let state = &mut self.nodes[node.0 as usize];
+        let leader = state.image.partition.leader;
+        if !state.is_up
             || leader == node
             || leader == NodeId::NONE
-            || at.fetches
-            || at.frozen_until > self.now
+            || state.is_fetching
+            || state.frozen_until > self.now
         {
             return;
         }
-        at.fetches = true;
-        let (offset, log_start) = (at.end(), Offset(0));
-        let from = Fetched { node, broker_epoch: at.broker_epoch, offset, log_start };
-        let last_epoch = at.log.last().map_or(LeaderEpoch::NONE, |entry| entry.epoch);
-        let leader_epoch = at.seen.partition.leader_epoch;
+        state.is_fetching = true;
+        let (offset, log_start) = (state.end(), Offset(0));
+        let from = Fetched { node, broker_epoch: state.broker_epoch, offset, log_start };
+        let last_epoch = state.log.last().map_or(LeaderEpoch::NONE, |entry| entry.epoch);
+        let leader_epoch = state.image.partition.leader_epoch;
         self.messages.push((Some(leader), Message::Fetch { from, leader_epoch, last_epoch }));
-        // The answer may be lost, and the connection with it: then the follower asks again.
+        // The follower may time out and fetch again.
         if self.random.chance(2) {
-            at.fetches = false;
+            state.is_fetching = false;
         }
     }
 
     fn propose(&mut self, node: NodeId) {
-        let at = &mut self.nodes[node.0 as usize];
-        let end = at.end();
-        let Some(leader) = at.leader.as_mut() else { return };
+        let state = &mut self.nodes[node.0 as usize];
+        let end = state.end();
+        let Some(leader) = state.leader.as_mut() else { return };
         if let Some(change) = leader.propose(self.now, end) {
             self.messages.push((None, Message::Alter(node, change)));
         }
     }
 
-    fn control(&mut self, message: Message) {
+    fn alter_partition(&mut self, message: Message) {
         let Message::Alter(from, change) = message else { unreachable!("{message:?}") };
         let partition = &self.metadata.partition;
         let is_eligible = |(node, epoch): &(NodeId, i64)| {
@@ -370,55 +366,56 @@ impl Cluster {
         };
         let is_current = partition.leader_epoch == change.leader_epoch
             && partition.partition_epoch == change.partition_epoch;
-        let answer = if !is_current {
-            Message::Refused(change.partition_epoch, Refusal::Outdated)
+        let response = if !is_current {
+            Message::AlterFailed(change.partition_epoch, Refusal::Outdated)
         } else if !change.isr.iter().all(is_eligible) {
-            Message::Refused(change.partition_epoch, Refusal::NotMade)
+            Message::AlterFailed(change.partition_epoch, Refusal::NotMade)
         } else {
             let isr: Vec<NodeId> = change.isr.iter().map(|(node, _)| *node).collect();
             for node in NODES.iter().filter(|node| !isr.contains(node)) {
                 self.metadata.leave_isr(*node, true);
             }
             self.metadata.partition.isr = isr;
-            self.metadata.settle();
+            self.metadata.commit_change();
             Message::Altered(self.metadata.partition.clone())
         };
-        self.messages.push((Some(from), answer));
+        self.messages.push((Some(from), response));
     }
 
     fn deliver(&mut self, to: NodeId, message: Message) {
-        let at = &mut self.nodes[to.0 as usize];
-        if !at.is_up {
+        let state = &mut self.nodes[to.0 as usize];
+        if !state.is_up {
             if let Message::Fetch { from, .. } = message {
                 self.messages.push((Some(from.node), Message::Nothing));
             }
             return;
         }
-        let is_current = |epoch| epoch == at.seen.partition.leader_epoch && at.leader.is_none();
+        let is_current =
+            |epoch| epoch == state.image.partition.leader_epoch && state.leader.is_none();
         match message {
             Message::Fetch { from, leader_epoch, last_epoch } => {
-                let answer = self.serve(to, from, leader_epoch, last_epoch);
-                self.messages.push((Some(from.node), answer));
+                let response = self.serve_fetch(to, from, leader_epoch, last_epoch);
+                self.messages.push((Some(from.node), response));
             }
             Message::Records { from, entries, high_watermark, epoch } => {
-                at.fetches = false;
-                if is_current(epoch) && from == at.end() {
-                    at.log.extend(entries);
-                    at.high_watermark = high_watermark.min(at.end());
+                state.is_fetching = false;
+                if is_current(epoch) && from == state.end() {
+                    state.log.extend(entries);
+                    state.high_watermark = high_watermark.min(state.end());
                 }
             }
             Message::Diverging { end, epoch } => {
-                at.fetches = false;
+                state.is_fetching = false;
                 if is_current(epoch) {
-                    let cut = cut_by_epochs(end, at.epoch_end(end.epoch), at.end());
-                    at.log.truncate(cut.0 as usize);
-                    at.high_watermark = at.high_watermark.min(cut);
+                    let offset = cut_by_epochs(end, state.epoch_end(end.epoch), state.end());
+                    state.log.truncate(offset.0 as usize);
+                    state.high_watermark = state.high_watermark.min(offset);
                 }
             }
-            Message::Nothing => at.fetches = false,
+            Message::Nothing => state.is_fetching = false,
             Message::Altered(partition) => {
-                let Some(leader) = at.leader.as_mut() else { return };
-                if self.planted == Planted::TakesAnswersForMetadata {
+                let Some(leader) = state.leader.as_mut() else { return };
+                if self.planted == Planted::ShrinksOnResponse {
                     leader.update(self.now, &partition);
                 } else {
                     leader.changed(
@@ -429,30 +426,32 @@ impl Cluster {
                 }
                 self.advance(to);
             }
-            Message::Refused(epoch, refusal) => {
-                let Some(leader) = at.leader.as_mut() else { return };
-                let takes_back = self.planted == Planted::TakesBackUnknown;
-                leader.refused(epoch, if takes_back { Refusal::NotMade } else { refusal });
+            Message::AlterFailed(epoch, failure) => {
+                let Some(leader) = state.leader.as_mut() else { return };
+                let rolls_back = self.planted == Planted::RollsBackUnknown;
+                leader.refused(epoch, if rolls_back { Refusal::NotMade } else { failure });
             }
-            Message::Alter(..) => unreachable!("it is for the controller"),
+            Message::Alter(..) => unreachable!("only the controller receives Alter"),
         }
     }
 
-    /// A leader acknowledges what it may by now.
+    /// Advances the leader's high watermark and acknowledges the records below it.
     fn advance(&mut self, node: NodeId) {
         let (now, planted) = (self.now, self.planted);
-        let at = &mut self.nodes[node.0 as usize];
-        let Some(leader) = &at.leader else { return };
-        let may_join = |node, epoch| at.seen.may_join(node, epoch, planted);
-        if let Some(reached) = leader.high_watermark(now, at.end(), at.seen.isr_min, may_join) {
-            let before = at.high_watermark.0 as usize;
-            at.high_watermark = at.high_watermark.max(reached);
-            let done = before..at.high_watermark.0 as usize;
-            self.acknowledged.extend(done.map(|offset| (offset, at.log[offset])));
+        let state = &mut self.nodes[node.0 as usize];
+        let Some(leader) = &state.leader else { return };
+        let may_join = |node, epoch| state.image.may_join(node, epoch, planted);
+        if let Some(reached) =
+            leader.high_watermark(now, state.end(), state.image.isr_min, may_join)
+        {
+            let before = state.high_watermark.0 as usize;
+            state.high_watermark = state.high_watermark.max(reached);
+            let done = before..state.high_watermark.0 as usize;
+            self.acknowledged.extend(done.map(|offset| (offset, state.log[offset])));
         }
     }
 
-    fn serve(
+    fn serve_fetch(
         &mut self,
         to: NodeId,
         from: Fetched,
@@ -460,9 +459,9 @@ impl Cluster {
         last_epoch: LeaderEpoch,
     ) -> Message {
         let now = self.now;
-        let at = &mut self.nodes[to.0 as usize];
-        let (log_end, end) = (at.end(), at.epoch_end(last_epoch));
-        let leader = at.leader.as_mut().filter(|leader| leader.leader_epoch() == leader_epoch);
+        let state = &mut self.nodes[to.0 as usize];
+        let (log_end, end) = (state.end(), state.epoch_end(last_epoch));
+        let leader = state.leader.as_mut().filter(|leader| leader.leader_epoch() == leader_epoch);
         let Some(leader) = leader else { return Message::Nothing };
         let epoch = leader_epoch;
         let diverges = end.epoch < last_epoch || end.end < from.offset;
@@ -472,15 +471,16 @@ impl Cluster {
         if from.offset > log_end || leader.fetched(now, from, log_end).is_err() {
             return Message::Nothing;
         }
-        let may_join = |node, epoch| at.seen.may_join(node, epoch, self.planted);
-        if let Some(change) = leader.propose_expansion(now, from.node, at.high_watermark, may_join)
+        let may_join = |node, epoch| state.image.may_join(node, epoch, self.planted);
+        if let Some(change) =
+            leader.propose_expansion(now, from.node, state.high_watermark, may_join)
         {
             self.messages.push((None, Message::Alter(to, change)));
         }
         self.advance(to);
-        let at = &self.nodes[to.0 as usize];
-        let entries = at.log[from.offset.0 as usize..].iter().take(FETCH_MAX).copied().collect();
-        Message::Records { from: from.offset, entries, high_watermark: at.high_watermark, epoch }
+        let state = &self.nodes[to.0 as usize];
+        let entries = state.log[from.offset.0 as usize..].iter().take(FETCH_MAX).copied().collect();
+        Message::Records { from: from.offset, entries, high_watermark: state.high_watermark, epoch }
     }
 }
 
@@ -498,14 +498,14 @@ fn nothing_acknowledged_is_lost_and_all_are_in_sync_again() {
 #[test]
 fn planted_faults_are_found() {
     for planted in [
-        Planted::CutsByWatermark,
-        Planted::TakesBackUnknown,
+        Planted::TruncatesToHighWatermark,
+        Planted::RollsBackUnknown,
         Planted::IgnoresBrokerEpochs,
         Planted::IgnoresDivergence,
-        Planted::TakesAnswersForMetadata,
+        Planted::ShrinksOnResponse,
     ] {
         let loss = |seed| run(seed, planted).err().filter(|found| found.contains("leads without"));
         let found = (0..PLANTED_SEEDS).find_map(loss);
-        println!("{planted:?}: {}", found.unwrap_or_else(|| panic!("nobody finds {planted:?}")));
+        println!("{planted:?}: {}", found.unwrap_or_else(|| panic!("undetected: {planted:?}")));
     }
 }
