@@ -254,7 +254,8 @@ impl Quorum {
 
     fn poll_listeners(&mut self, now: Now, effects: &mut Effects<Message>) {
         while let Some((id, frame)) = self.listeners.next_request(now, effects) {
-            if let Some(response) = self.handlers.refusal(now, self.listeners.context(id), &frame) {
+            if let Some(response) = self.handlers.rejection(now, self.listeners.context(id), &frame)
+            {
                 self.listeners.respond(now, id, response, effects);
                 continue;
             }

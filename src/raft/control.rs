@@ -1,4 +1,4 @@
-//! The quorum's own records in the log (`ControlRecord`).
+//! Encodes and decodes KRaft control records (`ControlRecord`).
 
 use base::wire::{DecodeError, Message, Reader};
 use base::{LeaderEpoch, NodeId, Offset};
@@ -12,75 +12,76 @@ use records::{Batch, BatchBuilder, BatchError, Compression, ControlKey, ControlT
 
 use crate::voters::VoterSet;
 
-/// The version in which control records are written.
 const VERSION: i16 = 0;
 
-/// One control record, as far as the quorum knows it.
+/// A decoded control record.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ControlRecord {
-    /// A leader begins its epoch.
+    /// The first record of a leader's epoch.
     LeaderChange(LeaderChangeMessage),
-    /// The version of the quorum's protocol.
+    /// The finalized `kraft.version`.
     KraftVersion(i16),
-    /// Who votes from here on.
+    /// The voter set from this record on.
     Voters(VoterSet),
-    /// A snapshot begins; it was taken of a log whose last record has this time.
+    /// Starts a snapshot. Holds the timestamp of the last log record that the snapshot covers.
     SnapshotHeader(i64),
     /// A snapshot ends.
     SnapshotFooter,
-    /// Something that a later version writes.
+    /// A control type that Raft ignores.
     Unknown(i16),
 }
 
-/// What a control record in the log cannot be.
+/// A control record that cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
-    /// The batch around it is broken.
+    /// The enclosing batch is corrupt.
     #[error("{0}")]
     Batch(#[from] BatchError),
-    /// It has no key that names its type.
+    /// The key is missing or malformed.
     #[error("a control record without a type")]
     NoType,
-    /// Its value does not decode.
+    /// The value is malformed.
     #[error("a control record of type {control_type:?} that cannot be decoded: {error}")]
     Value {
-        /// Its type.
+        /// The type in the key.
         control_type: ControlType,
-        /// Why.
+        /// The cause.
         error: DecodeError,
     },
 }
 
-/// The records of a control batch.
+/// Decodes the records of a control batch.
 ///
 /// # Errors
-/// If one cannot be read.
+/// If the batch or any record is malformed.
 pub fn control_records(batch: &Batch) -> Result<Vec<ControlRecord>, ControlError> {
     let mut reader = batch.records(usize::MAX)?;
-    let mut found = Vec::new();
+    let mut decoded = Vec::new();
     while let Some(record) = reader.next_record()? {
         let key = record.key.and_then(ControlKey::read).ok_or(ControlError::NoType)?;
         let control_type = key.control_type;
         let value = Bytes::copy_from_slice(record.value.unwrap_or_default());
-        let refuse = |error| ControlError::Value { control_type, error };
+        let invalid_value = |error| ControlError::Value { control_type, error };
         let mut reader = Reader::new(value);
-        found.push(match control_type {
+        decoded.push(match control_type {
             ControlType::LeaderChange => {
-                // The version stands in the message itself.
+                // The message's first field is its schema version.
                 let version = version_of(record.value.unwrap_or_default());
                 let message = LeaderChangeMessage::decode(&mut reader, version.clamp(0, 1));
-                ControlRecord::LeaderChange(message.map_err(refuse)?)
+                ControlRecord::LeaderChange(message.map_err(invalid_value)?)
             }
             ControlType::KraftVersion => {
-                let version = KRaftVersionRecord::decode(&mut reader, VERSION).map_err(refuse)?;
+                let version =
+                    KRaftVersionRecord::decode(&mut reader, VERSION).map_err(invalid_value)?;
                 ControlRecord::KraftVersion(version.k_raft_version)
             }
             ControlType::KraftVoters => {
-                let voters = VotersRecord::decode(&mut reader, VERSION).map_err(refuse)?;
+                let voters = VotersRecord::decode(&mut reader, VERSION).map_err(invalid_value)?;
                 ControlRecord::Voters(VoterSet::of_record(&voters))
             }
             ControlType::SnapshotHeader => {
-                let header = SnapshotHeaderRecord::decode(&mut reader, VERSION).map_err(refuse)?;
+                let header =
+                    SnapshotHeaderRecord::decode(&mut reader, VERSION).map_err(invalid_value)?;
                 ControlRecord::SnapshotHeader(header.last_contained_log_timestamp)
             }
             ControlType::SnapshotFooter => ControlRecord::SnapshotFooter,
@@ -88,50 +89,46 @@ pub fn control_records(batch: &Batch) -> Result<Vec<ControlRecord>, ControlError
             ControlType::Unknown(id) => ControlRecord::Unknown(id),
         });
     }
-    Ok(found)
+    Ok(decoded)
 }
 
 fn version_of(value: &[u8]) -> i16 {
     value.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes))
 }
 
-/// What the first batch of a leader says.
-pub(crate) struct EpochBegins<'a> {
+/// The contents of a LeaderChange record and its batch header.
+pub(crate) struct EpochStart<'a> {
     pub(crate) base_offset: Offset,
     pub(crate) epoch: LeaderEpoch,
-    /// Milliseconds since 1970.
     pub(crate) now_ms: i64,
     pub(crate) leader: NodeId,
     pub(crate) voters: &'a VoterSet,
-    /// Who has voted for it.
     pub(crate) granting: Vec<NodeId>,
 }
 
-/// The first batch of a leader: that it leads, and who votes, where there is something new to say.
-pub(crate) fn leader_change(begins: &EpochBegins, news: Option<(i16, &VoterSet)>) -> Batch {
+/// Builds the first batch of an epoch. `update` adds `kraft.version` and voter set records.
+pub(crate) fn leader_change(start: &EpochStart, update: Option<(i16, &VoterSet)>) -> Batch {
     let names = |ids: &[NodeId]| {
         let name = |id: &NodeId| VoterName { voter_id: id.0, ..VoterName::default() };
         ids.iter().map(name).collect()
     };
     let message = LeaderChangeMessage {
-        leader_id: begins.leader.0,
-        voters: names(&begins.voters.ids()),
-        granting_voters: names(&begins.granting),
+        leader_id: start.leader.0,
+        voters: names(&start.voters.ids()),
+        granting_voters: names(&start.granting),
         ..LeaderChangeMessage::default()
     };
-    let mut builder = BatchBuilder::new(begins.base_offset, Compression::None)
-        .leader_epoch(begins.epoch)
-        .control();
-    append(&mut builder, begins.now_ms, ControlType::LeaderChange, &message);
-    if let Some((kraft_version, voters)) = news {
-        append_kraft_version(&mut builder, begins.now_ms, kraft_version);
-        append(&mut builder, begins.now_ms, ControlType::KraftVoters, &voters.to_record());
+    let mut builder =
+        BatchBuilder::new(start.base_offset, Compression::None).leader_epoch(start.epoch).control();
+    append(&mut builder, start.now_ms, ControlType::LeaderChange, &message);
+    if let Some((kraft_version, voters)) = update {
+        append_kraft_version(&mut builder, start.now_ms, kraft_version);
+        append(&mut builder, start.now_ms, ControlType::KraftVoters, &voters.to_record());
     }
     builder.build()
 }
 
-/// A batch that says who votes from here on, and by which new version of the protocol if there is
-/// one.
+/// Builds a batch with a new voter set, preceded by `kraft_version` for an upgrade.
 pub(crate) fn voters_change(
     base_offset: Offset,
     epoch: LeaderEpoch,
@@ -148,7 +145,6 @@ pub(crate) fn voters_change(
     builder.build()
 }
 
-/// The first batch of a snapshot.
 pub(crate) fn snapshot_header(
     now_ms: i64,
     last_contained_ms: i64,
@@ -171,7 +167,6 @@ pub(crate) fn snapshot_header(
     builder.build()
 }
 
-/// The last batch of a snapshot.
 pub(crate) fn snapshot_footer(base_offset: Offset, epoch: LeaderEpoch, now_ms: i64) -> Batch {
     let mut builder =
         BatchBuilder::new(base_offset, Compression::None).leader_epoch(epoch).control();

@@ -1,32 +1,29 @@
-//! What a voter remembers of elections: the file `quorum-state` (`ElectionState`,
-//! `FileQuorumStateStore`).
+//! The `quorum-state` file (`ElectionState`, `FileQuorumStateStore`).
 
 use std::fmt::Write;
 
 use base::{LeaderEpoch, NodeId, Uuid};
 use serde_json::Value;
 
-/// The longest text that is read as a state, in bytes.
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
-/// A replica of the metadata log: a node, and the directory that holds it. A node whose disk was
-/// replaced is another replica (KIP-853).
+/// Identifies a replica. A node whose disk was replaced is a different replica (KIP-853).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplicaKey {
     /// The node.
     pub id: NodeId,
-    /// The id of its directory; zero where it is not known.
+    /// The metadata log directory's id; zero if unknown.
     pub directory: Uuid,
 }
 
-/// The newest epoch that is known, with its leader or the vote that was given in it.
+/// The persistent election state: the highest known epoch, its leader and this replica's vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ElectionState {
     /// The epoch.
     pub epoch: LeaderEpoch,
     /// Its leader, or [`NodeId::NONE`].
     pub leader: NodeId,
-    /// For whom this voter has voted in the epoch.
+    /// The candidate that this replica voted for in the epoch.
     pub voted: Option<ReplicaKey>,
 }
 
@@ -36,11 +33,11 @@ pub struct ElectionState {
 pub struct BadElectionState(String);
 
 impl ElectionState {
-    /// The state of a voter that has seen nothing yet.
+    /// The initial state.
     pub const NONE: ElectionState =
         ElectionState { epoch: LeaderEpoch(0), leader: NodeId::NONE, voted: None };
 
-    /// The content of the file. With `kraft.version` 0 it names the voters and no directories.
+    /// Serializes the state. With `kraft.version` 0 the format lists voters and omits directories.
     pub fn to_text(self, kraft_version: i16, voters: &[NodeId]) -> String {
         let (leader, epoch) = (self.leader, self.epoch);
         let voted_id = self.voted.map_or(NodeId::NONE, |voted| voted.id);
@@ -48,7 +45,7 @@ impl ElectionState {
             let mut names = String::new();
             for (index, voter) in voters.iter().enumerate() {
                 let comma = if index == 0 { "" } else { "," };
-                write!(names, "{comma}{{\"voterId\":{voter}}}").expect("a String takes all");
+                write!(names, "{comma}{{\"voterId\":{voter}}}").expect("String writes succeed");
             }
             return format!(
                 "{{\"clusterId\":\"\",\"leaderId\":{leader},\"leaderEpoch\":{epoch},\
@@ -63,10 +60,10 @@ impl ElectionState {
         )
     }
 
-    /// Reads the content of the file.
+    /// Parses a `quorum-state` file.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// If the file is too large, is not JSON, or has a missing or invalid field.
     pub fn of_text(text: &[u8]) -> Result<Self, BadElectionState> {
         let bad = |message: String| BadElectionState(message);
         if text.len() > TEXT_BYTES_MAX {
@@ -105,7 +102,7 @@ mod tests {
     #[test]
     fn states_are_written_as_kafka_writes_them() {
         let leads = ElectionState { epoch: LeaderEpoch(1), leader: NodeId(1), voted: None };
-        let directory: Uuid = "4rrYtq7BToiZRRu0fVVEog".parse().expect("is an id");
+        let directory: Uuid = "4rrYtq7BToiZRRu0fVVEog".parse().expect("valid UUID");
         let voted = Some(ReplicaKey { id: NodeId(2), directory });
         let votes = ElectionState { epoch: LeaderEpoch(7), leader: NodeId::NONE, voted };
         let cases = [
@@ -136,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_state_is_refused() {
+    fn malformed_state_is_rejected() {
         let cases = [
             "",
             "{",

@@ -1,17 +1,14 @@
-//! The quorum that keeps the metadata log: who leads it, and what of it is committed (KRaft).
+//! The KRaft consensus protocol: leader election and replication of the metadata log.
 //!
-//! [`Raft`] is told what was found, what others say ([`Request`], [`Reply`]), what became durable,
-//! that time has passed, and what is to be appended; it answers with what is to be sent and written
-//! and how far the log is committed ([`Output`]). One file below `replica` has each role, and
-//! `replica/transitions.rs` the ways between them. What must be durable before it counts is tied to
-//! that by type: whatever is to leave waits in the outbox for the state of the election that it
-//! rests on, and only [`ElectionWritten`], which only the notice of a write yields, lets it out.
+//! [`Raft`] is a state machine. Its inputs are messages ([`Request`], [`Reply`]), disk completions,
+//! timers and records to append; its [`Output`]s are messages, disk operations and the high
+//! watermark. Each role has a file in `replica`. Outputs that follow a change of `quorum-state` are
+//! held until the caller confirms the write with [`ElectionWritten`].
 //!
-//! Beside it stand the formats that belong to the quorum: its state ([`ElectionState`]), its voters
-//! ([`VoterSet`]), its control records, and snapshots ([`snapshot`]).
+//! The crate also defines the formats of `quorum-state`, control records and [`snapshot`]s.
 //!
-//! Depends on: `base`, `records`. Deliberately absent: the disk, the wire, what the records of the
-//! log mean.
+//! Depends on `base` and `records`. It does no I/O, uses no wire types, and treats metadata records
+//! as opaque bytes.
 
 mod control;
 mod election;
@@ -31,8 +28,8 @@ pub use control::{ControlError, ControlRecord, control_records};
 pub use election::{BadElectionState, ElectionState, ReplicaKey};
 pub use log::{BatchError, EpochOffset};
 pub use messages::{
-    FetchContent, FetchRequest, Known, Peer, Refusal, Reply, ReplyBody, Request, RequestBody,
-    RequestId, SnapshotContent, VoteRequest,
+    FetchContent, FetchRequest, LeaderInfo, Peer, Rejection, Reply, ReplyBody, Request,
+    RequestBody, RequestId, SnapshotContent, VoteRequest,
 };
 pub use outbox::{ElectionWritten, Output};
 pub use replica::{NotLeader, Params, Progress, Raft, RaftError, Timing};

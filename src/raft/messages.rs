@@ -1,6 +1,4 @@
-//! What replicas of the metadata log say to each other, free of the wire: one request for each of
-//! Kafka's (Vote, BeginQuorumEpoch, EndQuorumEpoch, Fetch, FetchSnapshot, AddRaftVoter,
-//! RemoveRaftVoter, UpdateRaftVoter, and the part of ApiVersions that a new voter is asked for).
+//! Raft requests and responses, independent of wire versions.
 
 use std::sync::Arc;
 
@@ -12,247 +10,245 @@ use crate::log::EpochOffset;
 use crate::snapshot::SnapshotId;
 use crate::voters::{Voter, VoterEndpoint};
 
-/// Whom a request goes to.
+/// The destination of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Peer {
-    /// A node that is known by its number; [`crate::Raft::endpoints_of`] says where it is.
+    /// A node id; see [`crate::Raft::endpoints_of`].
     Node(NodeId),
-    /// One of `controller.quorum.bootstrap.servers`, by its place in that list.
+    /// An index into `controller.quorum.bootstrap.servers`.
     Bootstrap(usize),
     /// A voter at its new address; see [`crate::Raft::new_endpoints_of`].
     NewAddress(NodeId),
 }
 
-/// Names a request: the replica names those that it sends, its caller those that come in.
+/// A correlation id. Raft assigns it to outbound requests, and the caller to inbound ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId(pub u64);
 
-/// A request, and the cluster that it is meant for where it says so.
+/// A Raft request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Request {
-    /// The id of the cluster; none in versions that have no such field.
+    /// The sender's cluster id, if the request carries one.
     pub cluster_id: Option<Arc<str>>,
-    /// What is asked.
+    /// The API-specific fields.
     pub body: RequestBody,
 }
 
-/// What is asked of a replica.
+/// The fields of each Raft API.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RequestBody {
     /// Vote.
     Vote(VoteRequest),
-    /// A leader has begun its epoch.
+    /// Announces a new leader.
     BeginQuorumEpoch {
         /// The epoch.
         epoch: LeaderEpoch,
         /// The leader.
         leader: NodeId,
-        /// Where it is reached; empty in version 0.
+        /// The leader's endpoints; empty in version 0.
         endpoints: Vec<VoterEndpoint>,
-        /// Who is meant; none in version 0.
+        /// The intended recipient; `None` in version 0.
         voter: Option<ReplicaKey>,
     },
-    /// A leader lets go of its epoch.
+    /// Announces that the leader has resigned.
     EndQuorumEpoch {
         /// The epoch.
         epoch: LeaderEpoch,
         /// The leader.
         leader: NodeId,
-        /// Where it is reached; empty in version 0.
+        /// The leader's endpoints; empty in version 0.
         endpoints: Vec<VoterEndpoint>,
-        /// Who should follow it, the best first.
+        /// The preferred successors, best first.
         successors: Vec<ReplicaKey>,
     },
     /// Fetch.
     Fetch(FetchRequest),
-    /// A part of a snapshot.
+    /// Fetches a chunk of a snapshot.
     FetchSnapshot {
-        /// The epoch that the replica knows.
+        /// The sender's current epoch.
         epoch: LeaderEpoch,
-        /// Who fetches.
+        /// The sender.
         replica: ReplicaKey,
-        /// Which snapshot.
+        /// The snapshot.
         id: SnapshotId,
-        /// From which byte on.
+        /// The chunk's byte position.
         position: i64,
-        /// How many bytes at most.
+        /// The chunk's maximum size.
         bytes_max: i32,
     },
-    /// A replica is to vote from now on.
+    /// AddRaftVoter.
     AddVoter {
-        /// Who.
+        /// The replica to add.
         voter: ReplicaKey,
-        /// Where it is reached.
+        /// The new voter's endpoints.
         endpoints: Vec<VoterEndpoint>,
-        /// Whether the answer waits for the commit (version 1); version 0 always waits.
+        /// Whether the response waits for the commit. Always true in version 0.
         ack_when_committed: bool,
     },
-    /// A replica is to vote no more.
+    /// RemoveRaftVoter.
     RemoveVoter {
-        /// Who.
+        /// The voter to remove.
         voter: ReplicaKey,
     },
-    /// A voter says where it is reached now and what it supports.
+    /// UpdateRaftVoter.
     UpdateVoter {
-        /// The epoch that it knows.
+        /// The sender's current epoch.
         epoch: LeaderEpoch,
-        /// What is true from now on.
+        /// The sender's current endpoints and supported versions.
         voter: Voter,
     },
-    /// What a replica supports, asked before it becomes a voter.
+    /// Queries a replica's `kraft.version` range before it is added as a voter.
     ApiVersions,
 }
 
-/// A candidate asks for a vote, or a replica asks whether it would get one.
+/// A Vote or PreVote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoteRequest {
-    /// The epoch of the election; for a PreVote the one that the replica is in.
+    /// The sender's current epoch. A PreVote does not increment it.
     pub epoch: LeaderEpoch,
-    /// Who asks.
+    /// The sender.
     pub candidate: ReplicaKey,
-    /// Who is asked; none in version 0.
+    /// The intended recipient; `None` in version 0.
     pub voter: Option<ReplicaKey>,
     /// The end of the candidate's log.
     pub log_end: EpochOffset,
-    /// Whether it only asks (KIP-996).
+    /// Whether this is a non-binding PreVote (KIP-996).
     pub pre_vote: bool,
 }
 
-/// A replica asks for what follows its log, and says by that what it has.
+/// A Fetch request, which also acknowledges that the sender's log is durable up to `log_end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchRequest {
-    /// The epoch that the replica knows.
+    /// The sender's current epoch.
     pub epoch: LeaderEpoch,
-    /// Who fetches; the number is −1 where it has none.
+    /// The sender; the id is -1 for an anonymous observer.
     pub replica: ReplicaKey,
-    /// The end of its log, and the epoch of its last record.
+    /// The fetch offset and last fetched epoch.
     pub log_end: EpochOffset,
-    /// How long an answer without records may wait, in milliseconds.
+    /// How long the leader may delay an empty response.
     pub max_wait_ms: i32,
-    /// What it knows to be committed (KIP-1166): `Some(None)` is nothing, none where the version
-    /// cannot say.
+    /// The sender's high watermark (KIP-1166): `Some(None)` if unknown, `None` in older versions.
     pub high_watermark: Option<Option<Offset>>,
 }
 
-/// Who leads, as far as the sender of an answer knows.
+/// The responder's view of the current leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Known {
-    /// Its epoch.
+pub struct LeaderInfo {
+    /// The responder's current epoch.
     pub epoch: LeaderEpoch,
     /// The leader of that epoch.
     pub leader: Option<NodeId>,
-    /// Where the leader is reached; empty where that is not known.
+    /// The leader's endpoints; empty if unknown.
     pub endpoints: Vec<VoterEndpoint>,
 }
 
-/// An answer.
+/// A Raft response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reply {
-    /// Who leads.
-    pub known: Known,
-    /// The answer itself.
-    pub body: Result<ReplyBody, Refusal>,
+    /// Present in error responses too.
+    pub leader_info: LeaderInfo,
+    /// The API-specific fields, or the error code.
+    pub body: Result<ReplyBody, Rejection>,
 }
 
-/// What is answered to a request that was not refused.
+/// The fields of a successful response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReplyBody {
-    /// To a Vote.
+    /// Vote.
     Vote {
         /// Whether the vote is granted.
         granted: bool,
     },
-    /// To a BeginQuorumEpoch.
+    /// BeginQuorumEpoch.
     BeginQuorumEpoch,
-    /// To an EndQuorumEpoch.
+    /// EndQuorumEpoch.
     EndQuorumEpoch,
-    /// To a Fetch.
+    /// Fetch.
     Fetch {
-        /// Everything below is committed, where the leader knows it for its epoch.
+        /// `None` until the leader has committed a record of its own epoch.
         high_watermark: Option<Offset>,
         /// The first offset of the leader's log.
         log_start: Offset,
-        /// What the replica gets.
+        /// Records, a diverging epoch or a snapshot id.
         content: FetchContent,
     },
-    /// To a FetchSnapshot.
+    /// FetchSnapshot.
     FetchSnapshot {
         /// The snapshot.
         id: SnapshotId,
         /// Its size in bytes.
         size: u64,
-        /// Where `content` begins in it.
+        /// The chunk's byte position.
         position: u64,
-        /// What the replica gets.
+        /// The chunk.
         content: SnapshotContent,
     },
-    /// To AddVoter, RemoveVoter or UpdateVoter.
+    /// AddRaftVoter, RemoveRaftVoter or UpdateRaftVoter.
     VotersChanged,
-    /// To ApiVersions.
+    /// ApiVersions.
     ApiVersions {
-        /// The versions of `kraft.version` that are supported; none where that is not said.
+        /// The supported `kraft.version` range, if reported.
         kraft_versions: Option<(i16, i16)>,
     },
 }
 
-/// What a Fetch brings.
+/// The payload of a Fetch response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FetchContent {
-    /// The log of the sender from one offset up to another, to be read by whoever sends the answer,
-    /// as much of it as the request allows, at least one batch. Only leaves.
+    /// Outbound only: a log range for the caller to read, up to the request's size limit but at
+    /// least one batch. The range may be empty.
     Range {
         /// The first offset.
         from: Offset,
-        /// The offset behind the last.
+        /// The end offset, exclusive.
         up_to: Offset,
     },
-    /// Batches, the last of them possibly cut off; none where there is nothing. Only comes in.
+    /// Inbound only: zero or more batches, of which the last may be partial.
     Records(Bytes),
-    /// The logs differ: the newest epoch of the leader's log that is not newer than the replica's,
-    /// and where it ends.
+    /// The leader's largest epoch at or below the last fetched epoch, and its end offset.
     Diverging(EpochOffset),
-    /// The log does not reach back so far: a snapshot is to be fetched.
+    /// The fetcher must load this snapshot first.
     Snapshot(SnapshotId),
 }
 
-/// What a FetchSnapshot brings.
+/// The payload of a FetchSnapshot response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SnapshotContent {
-    /// At most so many bytes from the position on, to be read by whoever sends the answer.
+    /// Outbound only: the maximum number of bytes for the caller to read.
     UpTo(u32),
-    /// The bytes. Only comes in.
+    /// Inbound only: the chunk.
     Bytes(Bytes),
 }
 
-/// Why a request is refused; the names are those of Kafka's error codes.
+/// Why a request was rejected. The variants are Kafka's error codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Refusal {
+pub enum Rejection {
     /// The request is for another cluster.
     InconsistentClusterId,
-    /// It contradicts itself, or what is known of its epoch.
+    /// The request is malformed, or conflicts with the known leader of its epoch.
     InvalidRequest,
-    /// Its epoch is over.
+    /// The request's epoch is older than the receiver's.
     FencedLeaderEpoch,
-    /// Its epoch is newer than the one known here.
+    /// The request's epoch is newer than the receiver's.
     UnknownLeaderEpoch,
-    /// This replica does not lead.
+    /// The receiver is not the leader.
     NotLeaderOrFollower,
-    /// It is meant for another directory of this node.
+    /// The receiver's node id or directory id is not the intended one.
     InvalidVoterKey,
-    /// This replica cannot answer now.
+    /// The receiver is not ready or is overloaded.
     BrokerNotAvailable,
     /// There is no such snapshot.
     SnapshotNotFound,
-    /// The snapshot has no such byte.
+    /// The position is outside the snapshot.
     PositionOutOfRange,
-    /// Another change of the voters is under way, or this one took too long.
+    /// The voter change cannot start yet, or has timed out. After a timeout it may still commit.
     RequestTimedOut,
-    /// The `kraft.version` does not know this change.
+    /// The receiver or the current `kraft.version` does not support the request.
     UnsupportedVersion,
-    /// The node votes already.
+    /// The node is already a voter.
     DuplicateVoter,
     /// There is no such voter.
     VoterNotFound,
-    /// The `kraft.version` cannot become that one.
+    /// `kraft.version` cannot be set to the requested level.
     InvalidUpdateVersion,
 }

@@ -1,5 +1,4 @@
-//! What a replica wants done, and the one rule about its order: nothing leaves before the state of
-//! the election that it rests on is durable.
+//! Raft's outputs, each held until all earlier changes of `quorum-state` are durable.
 
 use std::collections::VecDeque;
 
@@ -11,129 +10,121 @@ use crate::election::ElectionState;
 use crate::messages::{Peer, Reply, Request, RequestId};
 use crate::snapshot::SnapshotId;
 
-/// What is to be done. What concerns the log is to be done in the order in which it comes.
+/// An action for the caller. Log operations must be executed in order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// `quorum-state` is to be replaced and made durable; then
-    /// [`crate::Raft::on_election_written`] is told so with the token. One is under way at a time.
+    /// Replace and sync `quorum-state`, then pass the token to
+    /// [`crate::Raft::on_election_written`]. At most one write is in flight.
     WriteElection(ElectionState, ElectionWritten),
-    /// A batch is to be appended to the log and made durable; then [`crate::Raft::on_synced`] is
-    /// told so.
+    /// Append and sync a batch, then call [`crate::Raft::on_synced`].
     Append(Batch),
-    /// Everything from this offset on is to be cut off the log. [`crate::Raft::on_truncated`] is
-    /// told when it is done, and that the log is durable up to an offset means what came after.
+    /// Remove the records from this offset on, then call [`crate::Raft::on_truncated`]. Syncs
+    /// reported after that call must refer to the truncated log.
     Truncate(Offset),
-    /// A request is to be sent; [`crate::Raft::on_response`] is told of its answer, or that there
-    /// is none.
+    /// Send a request, and report its response or failure to [`crate::Raft::on_response`].
     Send {
-        /// To whom.
+        /// The destination.
         to: Peer,
-        /// Its name.
+        /// The correlation id.
         id: RequestId,
-        /// What is asked.
+        /// The request.
         request: Request,
     },
-    /// A request is answered.
+    /// Send a response.
     Reply {
-        /// The request.
+        /// The inbound request's id.
         id: RequestId,
-        /// The answer.
+        /// The response.
         reply: Reply,
     },
-    /// This replica leads from now on, in this epoch.
+    /// This replica became the leader of the epoch.
     Leading(LeaderEpoch),
-    /// This replica does not lead, and knows this epoch with this leader.
+    /// The election state changed, and this replica is not the leader.
     Following {
         /// The epoch.
         epoch: LeaderEpoch,
         /// Its leader, once it is known.
         leader: Option<NodeId>,
     },
-    /// Everything below is committed.
+    /// All records below this offset are committed.
     HighWatermark(Offset),
-    /// A part of a snapshot that is being fetched is to be kept outside; position 0 begins anew.
-    SnapshotPart {
+    /// Store a chunk of a snapshot download. Position 0 starts a new download.
+    SnapshotChunk {
         /// The snapshot.
         id: SnapshotId,
-        /// Where the bytes belong.
+        /// The chunk's byte position.
         position: u64,
         /// The bytes.
         bytes: Bytes,
     },
-    /// A fetched snapshot is whole: it is to be checked and made durable, and the log is to be
-    /// emptied and go on from its end; then [`crate::Raft::on_snapshot_installed`] is told so, or
-    /// [`crate::Raft::on_snapshot_refused`].
+    /// Validate and sync the downloaded snapshot, and empty the log so that it starts at the
+    /// snapshot's end. Then call [`crate::Raft::on_snapshot_installed`], or
+    /// [`crate::Raft::on_snapshot_rejected`] if the snapshot is invalid.
     InstallSnapshot(SnapshotId),
 }
 
-/// Proof that one state of the election was handed out to be written. It goes back when that is
-/// durable, and nothing else lets out what waits for it.
+/// Identifies a write of `quorum-state`. Returning it releases the outputs that wait for the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ElectionWritten(u64);
 
-/// Where everything waits for its turn.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox {
-    /// Each with the number of the write that must be durable before.
+    /// Each output with the sequence number of the write that it waits for.
     waiting: VecDeque<(u64, Output)>,
-    /// The state that is to be written next.
     unwritten: Option<ElectionState>,
-    /// The number of the newest write that is needed, of the newest that began, and of the newest
-    /// that is durable.
-    needed: u64,
-    begun: u64,
+    /// Write sequence numbers: `durable <= started <= requested`.
+    requested: u64,
+    started: u64,
     durable: u64,
-    /// A fault on purpose: nothing waits.
+    /// Planted fault: outputs do not wait.
     #[cfg(test)]
-    pub(crate) leaks: bool,
+    pub(crate) skips_sync: bool,
 }
 
 impl Outbox {
-    /// Whatever is pushed from here on waits until `state` is durable.
+    /// Holds all later outputs until `state`, or a newer state, is durable.
     pub(crate) fn write_election(&mut self, state: ElectionState) {
-        self.needed += 1;
+        self.requested += 1;
         self.unwritten = Some(state);
     }
 
     pub(crate) fn push(&mut self, output: Output) {
-        self.waiting.push_back((self.needed, output));
+        self.waiting.push_back((self.requested, output));
     }
 
-    /// Whether nothing is to be written or being written.
     pub(crate) fn is_durable(&self) -> bool {
-        self.durable == self.needed
+        self.durable == self.requested
     }
 
-    /// How much waits.
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }
 
     pub(crate) fn on_written(&mut self, written: ElectionWritten) {
-        assert!(written.0 == self.begun && self.durable < self.begun, "another state was written");
-        self.durable = self.begun;
+        assert!(written.0 == self.started && self.durable < self.started, "stale write token");
+        self.durable = self.started;
     }
 
-    /// Lets out what may leave. Of several states only the newest is written.
+    /// Releases the unblocked outputs and starts the next write. Only the newest state is written.
     pub(crate) fn drain(&mut self, out: &mut Vec<Output>) {
-        while self.waiting.front().is_some_and(|(number, _)| self.may_leave(*number)) {
-            let (_, output) = self.waiting.pop_front().expect("it was seen");
+        while self.waiting.front().is_some_and(|(sequence, _)| self.is_released(*sequence)) {
+            let (_, output) = self.waiting.pop_front().expect("the queue is not empty");
             out.push(output);
         }
-        if self.begun == self.durable
+        if self.started == self.durable
             && let Some(state) = self.unwritten.take()
         {
-            self.begun = self.needed;
-            out.push(Output::WriteElection(state, ElectionWritten(self.begun)));
+            self.started = self.requested;
+            out.push(Output::WriteElection(state, ElectionWritten(self.started)));
         }
     }
 
-    fn may_leave(&self, number: u64) -> bool {
+    fn is_released(&self, sequence: u64) -> bool {
         #[cfg(test)]
-        if self.leaks {
+        if self.skips_sync {
             return true;
         }
-        number <= self.durable
+        sequence <= self.durable
     }
 }
 
@@ -142,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_pushed_after_a_state_waits_for_it_and_states_are_merged() {
+    fn outputs_wait_for_the_election_write_and_writes_coalesce() {
         let state = |epoch| ElectionState { epoch: LeaderEpoch(epoch), ..ElectionState::NONE };
         let output = |offset| Output::HighWatermark(Offset(offset));
         let mut outbox = Outbox::default();
@@ -162,7 +153,7 @@ mod tests {
         outbox.push(output(4));
         out.clear();
         outbox.drain(&mut out);
-        assert_eq!(out, [], "one write is under way at a time");
+        assert_eq!(out, [], "only one write is in flight");
         outbox.on_written(written);
         outbox.drain(&mut out);
         let [Output::HighWatermark(Offset(2)), Output::WriteElection(third, written)] = out[..]

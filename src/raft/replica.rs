@@ -1,7 +1,6 @@
-//! One replica of the metadata log: its doors, and what all its roles share.
+//! One replica of the metadata log: its entry points and the state that all roles share.
 //!
-//! Every door takes what happened, lets the role do whatever is due ([`Raft::settle`]), and hands
-//! out what may leave. The roles stand in the files below, the ways between them in `transitions`.
+//! Each entry point applies an event and ends in [`Raft::poll`].
 
 mod addresses;
 mod ballots;
@@ -37,28 +36,25 @@ use crate::control::control_records;
 use crate::election::{ElectionState, ReplicaKey};
 use crate::history::VoterHistory;
 use crate::log::{BatchError, LogView};
-use crate::messages::{Known, Peer, Reply, Request, RequestBody, RequestId};
+use crate::messages::{LeaderInfo, Peer, Reply, Request, RequestBody, RequestId};
 use crate::outbox::{ElectionWritten, Outbox, Output};
 use crate::peers::Peers;
 use crate::snapshot::SnapshotId;
 use crate::voters::{Voter, VoterEndpoint, VoterSet};
 
-/// How often a role may lead to another one before something must come from outside.
-const ROLES_AT_ONCE_MAX: usize = 8;
+/// The most role transitions in one poll.
+const TRANSITIONS_PER_POLL_MAX: usize = 8;
 /// The most election timeouts that a slow disk adds to a role's timeout.
 const SLOW_DISK_TIMEOUTS_MAX: u32 = 5;
 
-/// The times of the quorum (`QuorumConfig`).
+/// The quorum's timeouts (`QuorumConfig`).
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// `controller.quorum.election.timeout.ms`: how long an election may take; up to as much again
-    /// is added by chance.
+    /// `controller.quorum.election.timeout.ms`. Jitter adds up to the same amount.
     pub election_timeout: Duration,
-    /// `controller.quorum.fetch.timeout.ms`: how long a follower does without its leader, and 1.5
-    /// times as long a leader without a majority.
+    /// `controller.quorum.fetch.timeout.ms`. The leader's check-quorum timeout is 1.5 times this.
     pub fetch_timeout: Duration,
-    /// `controller.quorum.election.backoff.max.ms`: how long the last of the successors that a
-    /// leader names lets the others go first.
+    /// `controller.quorum.election.backoff.max.ms`: the longest wait after EndQuorumEpoch.
     pub election_backoff_max: Duration,
     /// `controller.quorum.request.timeout.ms`.
     pub request_timeout: Duration,
@@ -82,36 +78,35 @@ impl Default for Timing {
     }
 }
 
-/// Who a replica is and what its configuration says.
+/// A replica's identity and configuration.
 #[derive(Clone, Debug)]
 pub struct Params {
-    /// The replica: its number and directory, where it is reached as a controller, and the versions
-    /// of `kraft.version` that it can do. A broker has no endpoints.
+    /// The local replica. A broker has no endpoints.
     pub own: Voter,
     /// The id of the cluster.
     pub cluster_id: Arc<str>,
-    /// The voters of `controller.quorum.voters`; none where the log names them.
+    /// `controller.quorum.voters`; empty in a dynamic quorum.
     pub configured_voters: VoterSet,
     /// How many `controller.quorum.bootstrap.servers` there are.
     pub bootstrap_servers: usize,
-    /// `controller.quorum.auto.join.enable`: whether it makes itself a voter (KIP-1186).
-    pub joins: bool,
-    /// Its times.
+    /// `controller.quorum.auto.join.enable` (KIP-1186).
+    pub auto_join: bool,
+    /// The timeouts.
     pub timing: Timing,
-    /// Where its chance comes from.
+    /// The source of timeout jitter and peer selection.
     pub random: Random,
 }
 
-/// Why a replica cannot take part in its quorum.
+/// Why a replica cannot start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RaftError {
-    /// Nobody has said who votes, nor whom to ask.
+    /// There are neither voters nor bootstrap servers.
     #[error(
         "the quorum has no voters: format the node with --standalone, or name it in \
          controller.quorum.voters"
     )]
     NoVoters,
-    /// The log is ahead of what this voter remembers of elections.
+    /// A voter's log has a higher epoch than its `quorum-state`.
     #[error(
         "the log has records of epoch {log}, but quorum-state is at epoch {state}: quorum-state \
          was lost or belongs to another log"
@@ -129,14 +124,14 @@ pub enum RaftError {
 #[error("this node does not lead the quorum")]
 pub struct NotLeader;
 
-/// A leader that is known, and where it is reached, if that is known too.
+/// A leader and its endpoints, which are empty if unknown.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct LeaderAt {
+pub(crate) struct LeaderAddress {
     pub(crate) id: NodeId,
     pub(crate) endpoints: Vec<VoterEndpoint>,
 }
 
-/// What a replica is; `transitions` says how it becomes something else.
+/// See `transitions` for the state diagram.
 #[derive(Clone, Debug)]
 pub(crate) enum Role {
     Unattached(Unattached),
@@ -147,16 +142,16 @@ pub(crate) enum Role {
     Resigned(Resigned),
 }
 
-/// Faults on purpose, which the checkers of the tests must find.
+/// Planted faults that the simulation's checkers must detect.
 #[cfg(test)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Faults {
-    /// What earlier leaders wrote counts as committed as soon as a majority has it.
+    /// The leader commits records of earlier epochs by counting replicas.
     pub(crate) commits_older_epochs: bool,
-    /// A diverging end of the log stays.
+    /// A follower keeps a diverging log suffix.
     pub(crate) loses_truncations: bool,
-    /// A Fetch claims what is not durable.
-    pub(crate) claims_unsynced: bool,
+    /// A follower acknowledges unsynced records.
+    pub(crate) acks_unsynced: bool,
 }
 
 /// One replica of the metadata log.
@@ -165,7 +160,7 @@ pub struct Raft {
     own: Voter,
     cluster_id: Arc<str>,
     bootstrap_servers: usize,
-    joins: bool,
+    auto_join: bool,
     timing: Timing,
     random: Random,
     epoch: LeaderEpoch,
@@ -173,13 +168,13 @@ pub struct Raft {
     log: LogView,
     voters: VoterHistory,
     outbox: Outbox,
-    /// When the write of `quorum-state` that is in progress began. The role pauses meanwhile,
-    /// because none of its requests could leave.
+    /// The start of the `quorum-state` write in flight. The role is not polled meanwhile, because
+    /// the outbox would hold its requests.
     writing_since: Option<Instant>,
     peers: Peers,
     high_watermark: Option<Offset>,
-    /// The fetched snapshot that takes the place of the log. Until it has, this replica does not
-    /// stand for election; it votes by the log that it had.
+    /// The downloaded snapshot that is replacing the log. Meanwhile the replica starts no election,
+    /// and compares candidates with its old log.
     installing: Option<SnapshotId>,
     is_started: bool,
     has_caught_up: bool,
@@ -187,18 +182,16 @@ pub struct Raft {
     pub(crate) faults: Faults,
 }
 
-// Life.
-
 impl Raft {
-    /// A replica that has not looked at its disk yet.
+    /// Creates a replica. Load the snapshot and the log before calling [`Raft::start`].
     pub fn new(params: Params) -> Self {
-        let (bootstrap_servers, joins) = (params.bootstrap_servers, params.joins);
+        let (bootstrap_servers, auto_join) = (params.bootstrap_servers, params.auto_join);
         let Params { own, cluster_id, configured_voters, timing, random, .. } = params;
         Self {
             own,
             cluster_id,
             bootstrap_servers,
-            joins,
+            auto_join,
             timing,
             random,
             epoch: LeaderEpoch(0),
@@ -217,7 +210,7 @@ impl Raft {
         }
     }
 
-    /// Learns the newest snapshot, behind which the log is read.
+    /// Loads the latest snapshot at startup, before the batches that follow it.
     pub fn on_snapshot(
         &mut self,
         id: SnapshotId,
@@ -227,24 +220,23 @@ impl Raft {
     ) {
         self.log.reset_to(id);
         self.voters.reset(id.end_offset, kraft_version, voters);
-        self.keep_snapshot(id, bytes);
+        self.add_snapshot(id, bytes);
     }
 
-    /// Learns a batch of the log, in their order.
+    /// Loads the next batch of the log at startup.
     ///
     /// # Errors
-    /// If it does not go on from the one before it, or is a control batch that cannot be read: the
-    /// disk is not as a replica left it.
+    /// If the stored log is corrupt.
     pub fn on_batch(&mut self, batch: &Batch) -> Result<(), BatchError> {
         assert!(!self.is_started, "the log is read before the start");
         self.append_to_view(batch)
     }
 
-    /// Begins, with the whole log seen and durable. `election` is the content of `quorum-state`,
-    /// where there is one.
+    /// Starts the replica. The whole log must be loaded and durable. `election` is the content of
+    /// `quorum-state`, if the file exists.
     ///
     /// # Errors
-    /// If this replica cannot take part in its quorum.
+    /// See [`RaftError`].
     pub fn start(
         &mut self,
         now: Now,
@@ -259,19 +251,19 @@ impl Raft {
         }
         if log_epoch > election.epoch {
             if self.is_voter() {
-                // A vote may be lost that was given in an epoch since.
+                // The voter may have forgotten a vote, and could vote twice in one epoch.
                 return Err(RaftError::ElectionLost { log: log_epoch, state: election.epoch });
             }
             election = ElectionState { epoch: log_epoch, ..ElectionState::NONE };
         }
         self.is_started = true;
-        self.log.loaded();
-        self.begin_as(now, election);
-        self.settle(now, out);
+        self.log.mark_all_synced();
+        self.restore_role(now, election);
+        self.poll(now, out);
         Ok(())
     }
 
-    /// The state of the election that came with `written` is durable.
+    /// Completes an [`Output::WriteElection`].
     pub fn on_election_written(
         &mut self,
         now: Now,
@@ -284,47 +276,45 @@ impl Raft {
         // fixed timeout, each election would time out and start the next.
         let for_peers = (elapsed * 2).min(self.timing.election_timeout * SLOW_DISK_TIMEOUTS_MAX);
         self.role.extend_timeout(elapsed + for_peers);
-        self.settle(now, out);
+        self.poll(now, out);
     }
 
-    /// Everything below `offset` is durable here.
+    /// Reports that the local log is durable below `offset`.
     pub fn on_synced(&mut self, now: Now, offset: Offset, out: &mut Vec<Output>) {
         self.log.on_synced(offset);
         self.update_leader_high_watermark(now);
-        self.settle(now, out);
+        self.poll(now, out);
     }
 
-    /// The log is cut off as it was asked for.
+    /// Completes an [`Output::Truncate`].
     pub fn on_truncated(&mut self, now: Now, out: &mut Vec<Output>) {
         self.log.on_truncated();
-        self.settle(now, out);
+        self.poll(now, out);
     }
 
-    /// A snapshot of this many bytes is durable here, and what it holds is committed.
-    pub fn keep_snapshot(&mut self, id: SnapshotId, bytes: u64) {
-        self.log.keep_snapshot(id, bytes);
-        self.voters.forget_before(id.end_offset);
+    /// Registers a durable snapshot of committed records, so that replicas can fetch it.
+    pub fn add_snapshot(&mut self, id: SnapshotId, bytes: u64) {
+        self.log.add_snapshot(id, bytes);
+        self.voters.trim_prefix(id.end_offset);
     }
 
-    /// A snapshot is removed; with the oldest one goes what of the log lies below the next.
+    /// Unregisters a snapshot. The log then starts at the end of the oldest remaining one.
     pub fn drop_snapshot(&mut self, id: SnapshotId) {
         self.log.drop_snapshot(id);
     }
 
-    /// Time has passed: [`Raft::next_timer`] says when that matters.
+    /// Runs the timers that are due; see [`Raft::next_timer`].
     pub fn on_tick(&mut self, now: Now, out: &mut Vec<Output>) {
-        self.settle(now, out);
+        self.poll(now, out);
     }
 
-    /// Appends records as one batch and returns the offset of the first. They are sent on at once;
-    /// whoever calls decides what waits for what (`controller.quorum.append.linger.ms` is an upper
-    /// limit that this keeps).
+    /// Appends `values` as one batch, without lingering, and returns its base offset.
     ///
     /// # Errors
-    /// If this replica does not lead.
+    /// If this replica is not the leader.
     ///
     /// # Panics
-    /// If there is no record.
+    /// If `values` is empty.
     pub fn append(
         &mut self,
         now: Now,
@@ -345,21 +335,21 @@ impl Raft {
                 ..NewRecord::default()
             });
         }
-        self.append_own(builder.build());
-        self.settle(now, out);
+        self.append_as_leader(builder.build());
+        self.poll(now, out);
         Ok(base_offset)
     }
 
-    /// Lets go of the leadership, if it has it, and names its successors to the others.
+    /// Resigns and sends EndQuorumEpoch, if this replica is the leader.
     pub fn resign(&mut self, now: Now, out: &mut Vec<Output>) {
         if let Role::Leader(leader) = &self.role {
             let successors = leader.successors(self.own.key);
             self.become_resigned(now, successors);
         }
-        self.settle(now, out);
+        self.poll(now, out);
     }
 
-    /// When [`Raft::on_tick`] is to be called.
+    /// The deadline for the next [`Raft::on_tick`].
     pub fn next_timer(&self, now: Instant) -> Instant {
         if self.writing_since.is_some() {
             return Instant::FAR_FUTURE;
@@ -376,21 +366,19 @@ impl Raft {
     }
 }
 
-// What is known.
-
 impl Raft {
-    /// Whether this replica leads, and its claim to that is durable.
+    /// Whether this replica is the leader and `quorum-state` durably records that.
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_)) && self.outbox.is_durable()
     }
 
-    /// Whether it leads in this epoch, and not in another one.
+    /// Like [`Raft::is_leader`], for a specific epoch.
     pub fn is_leader_in(&self, epoch: LeaderEpoch) -> bool {
         self.is_leader() && self.epoch == epoch
     }
 
-    /// Whether it leads, or follows a leader that has responded to a fetch. [`Raft::election`] also
-    /// names a leader that has died, until a majority begins another epoch.
+    /// Whether this replica leads, or follows a leader that responds to fetches. In contrast,
+    /// [`Raft::election`] names a dead leader until a new epoch begins.
     pub fn has_live_leader(&self) -> bool {
         match &self.role {
             Role::Leader(_) => true,
@@ -399,45 +387,45 @@ impl Raft {
         }
     }
 
-    /// Whether this replica votes.
+    /// Whether this replica is in the latest voter set.
     pub fn is_voter(&self) -> bool {
         self.voters.voters().contains(self.own.key)
     }
 
-    /// The newest epoch that is known, with its leader or the vote that was given in it.
+    /// The current election state, which may not be durable yet.
     pub fn election(&self) -> ElectionState {
         let leader = self.leader().map_or(NodeId::NONE, |leader| leader.id);
         ElectionState { epoch: self.epoch, leader, voted: self.voted() }
     }
 
-    /// The voters.
+    /// The latest voter set, which may be uncommitted.
     pub fn voters(&self) -> &VoterSet {
         self.voters.voters()
     }
 
-    /// The version of the quorum's protocol.
+    /// The latest `kraft.version`, which may be uncommitted.
     pub fn kraft_version(&self) -> i16 {
         self.voters.kraft_version()
     }
 
-    /// The times that it keeps.
+    /// The configured timeouts.
     pub fn timing(&self) -> &Timing {
         &self.timing
     }
 
-    /// Whether it has had everything that was committed since it started: until then it may be far
-    /// behind, and what it has says little of how things are.
+    /// Whether a fetch has reached a leader's high watermark since startup. Leading does not set
+    /// it.
     pub fn has_caught_up(&self) -> bool {
         self.has_caught_up
     }
 
-    /// What a snapshot that ends at `offset` says of the quorum: the version, and the voters where
-    /// the log names them. `offset` is not below the newest snapshot's.
+    /// The `kraft.version` and voter set for a snapshot that ends at `offset`, which must not be
+    /// below the latest snapshot's end. A static quorum stores no voter set.
     pub fn voters_before(&self, offset: Offset) -> (i16, Option<&VoterSet>) {
         self.voters.before(offset)
     }
 
-    /// The offset that the next record gets.
+    /// The log end offset.
     pub fn end_offset(&self) -> Offset {
         self.log.end().offset
     }
@@ -447,18 +435,18 @@ impl Raft {
         self.log.end().epoch
     }
 
-    /// Everything below it is committed; nothing where that is not known. What was appended below
-    /// it may still wait to be handed out: [`Output::HighWatermark`] says when it was.
+    /// The high watermark, if known. Appends below it may still be in the outbox, so read the log
+    /// only up to the last [`Output::HighWatermark`].
     pub fn high_watermark(&self) -> Option<Offset> {
         self.high_watermark
     }
 
-    /// The content of `quorum-state` for a state of the election.
+    /// Serializes `state` in the `quorum-state` format of the current `kraft.version`.
     pub fn election_text(&self, state: ElectionState) -> String {
         state.to_text(self.kraft_version(), &self.voters().ids())
     }
 
-    /// Where a node is reached that requests go to.
+    /// The endpoints of the leader, a voter or a joining voter; empty for any other node.
     pub fn endpoints_of(&self, id: NodeId) -> &[VoterEndpoint] {
         let leader = self.leader().filter(|leader| leader.id == id && !leader.endpoints.is_empty());
         if let Some(leader) = leader {
@@ -472,7 +460,7 @@ impl Raft {
         voter.or_else(joining).map_or(&[], |voter| &voter.endpoints)
     }
 
-    fn leader(&self) -> Option<&LeaderAt> {
+    fn leader(&self) -> Option<&LeaderAddress> {
         match &self.role {
             Role::Unattached(role) => role.leader.as_ref(),
             Role::Prospective(role) => role.leader.as_ref(),
@@ -494,10 +482,10 @@ impl Raft {
     }
 
     /// Another leader is named only with an endpoint: a Kafka node that has none for it exits.
-    fn known(&self) -> Known {
+    fn leader_info(&self) -> LeaderInfo {
         let can_be_named = |id: NodeId| id == self.own.key.id || !self.endpoints_of(id).is_empty();
         let leader = self.leader().filter(|leader| can_be_named(leader.id));
-        Known {
+        LeaderInfo {
             epoch: self.epoch,
             leader: leader.map(|leader| leader.id),
             endpoints: leader.map_or(&[][..], |leader| self.endpoints_of(leader.id)).to_vec(),
@@ -505,12 +493,11 @@ impl Raft {
     }
 
     #[cfg(test)]
-    pub(crate) fn leak_before_sync(&mut self, leaks: bool) {
-        self.outbox.leaks = leaks;
+    pub(crate) fn skip_election_sync(&mut self, skips_sync: bool) {
+        self.outbox.skips_sync = skips_sync;
     }
 
-    /// Whether this replica may ask for votes.
-    fn may_stand(&self) -> bool {
+    fn can_start_election(&self) -> bool {
         self.is_voter() && self.installing.is_none()
     }
 
@@ -521,20 +508,18 @@ impl Raft {
     }
 }
 
-// What roles do.
-
 impl Raft {
-    /// Does whatever is due or has become possible, and hands out what may leave.
-    fn settle(&mut self, now: Now, out: &mut Vec<Output>) {
-        let steps = if self.writing_since.is_some() { 0 } else { ROLES_AT_ONCE_MAX };
+    /// Runs the role's timers, transitions and sends, then drains the outbox.
+    fn poll(&mut self, now: Now, out: &mut Vec<Output>) {
+        let steps = if self.writing_since.is_some() { 0 } else { TRANSITIONS_PER_POLL_MAX };
         for _ in 0..steps {
             let has_changed = match self.role {
-                Role::Unattached(_) => self.act_unattached(now),
-                Role::Prospective(_) => self.act_prospective(now),
-                Role::Candidate(_) => self.act_candidate(now),
-                Role::Leader(_) => self.act_leader(now),
-                Role::Follower(_) => self.act_follower(now),
-                Role::Resigned(_) => self.act_resigned(now),
+                Role::Unattached(_) => self.poll_unattached(now),
+                Role::Prospective(_) => self.poll_prospective(now),
+                Role::Candidate(_) => self.poll_candidate(now),
+                Role::Leader(_) => self.poll_leader(now),
+                Role::Follower(_) => self.poll_follower(now),
+                Role::Resigned(_) => self.poll_resigned(now),
             };
             if !has_changed {
                 break;
@@ -553,14 +538,13 @@ impl Raft {
         id
     }
 
-    fn reply(&mut self, id: RequestId, body: Result<crate::ReplyBody, crate::Refusal>) {
-        let reply = Reply { known: self.known(), body };
+    fn reply(&mut self, id: RequestId, body: Result<crate::ReplyBody, crate::Rejection>) {
+        let reply = Reply { leader_info: self.leader_info(), body };
         self.outbox.push(Output::Reply { id, reply });
     }
 
-    /// Takes a batch of this leader into its log.
-    fn append_own(&mut self, batch: Batch) {
-        self.append_to_view(&batch).expect("what was built here goes on");
+    fn append_as_leader(&mut self, batch: Batch) {
+        self.append_to_view(&batch).expect("the leader's own batch is valid");
         self.outbox.push(Output::Append(batch));
     }
 
@@ -568,8 +552,8 @@ impl Raft {
         let header = batch.header();
         let records = if header.is_control() { control_records(batch)? } else { Vec::new() };
         self.log.append(header)?;
-        for (place, record) in (0i64..).zip(&records) {
-            self.voters.append(header.base_offset.plus(place), record);
+        for (delta, record) in (0i64..).zip(&records) {
+            self.voters.append(header.base_offset.plus(delta), record);
         }
         Ok(())
     }
@@ -581,29 +565,28 @@ impl Raft {
         }
     }
 
-    fn peer_of(leader: &LeaderAt) -> Peer {
+    fn peer_of(leader: &LeaderAddress) -> Peer {
         Peer::Node(leader.id)
     }
 
-    /// Someone who may know the leader and is free: a bootstrap server, or else a voter. One that
-    /// has not answered lately, such as a leader that stands still, is asked if there is no other.
-    fn any_free_peer(&mut self, now: Now) -> Option<Peer> {
+    /// Picks a random ready peer for leader discovery: a bootstrap server, or a voter if none is
+    /// configured. Peers whose last request timed out are the last resort.
+    fn random_ready_peer(&mut self, now: Now) -> Option<Peer> {
         let own = self.own.key.id;
         let peers: Vec<Peer> = match self.bootstrap_servers {
             0 => self.voters().ids().into_iter().filter(|id| *id != own).map(Peer::Node).collect(),
             count => (0..count).map(Peer::Bootstrap).collect(),
         };
-        let free = peers.into_iter().filter(|peer| self.peers.is_free(*peer, now.mono));
-        let (silent, free): (Vec<Peer>, Vec<Peer>) =
-            free.partition(|peer| self.peers.is_silent(*peer, now.mono));
-        let free = if free.is_empty() { silent } else { free };
-        let count = u64::try_from(free.len()).unwrap_or(0);
+        let ready = peers.into_iter().filter(|peer| self.peers.is_ready(*peer, now.mono));
+        let (unresponsive, ready): (Vec<Peer>, Vec<Peer>) =
+            ready.partition(|peer| self.peers.is_unresponsive(*peer, now.mono));
+        let ready = if ready.is_empty() { unresponsive } else { ready };
+        let count = u64::try_from(ready.len()).unwrap_or(0);
         let at = (count > 0).then(|| self.random.below(count))?;
-        free.get(usize::try_from(at).ok()?).copied()
+        ready.get(usize::try_from(at).ok()?).copied()
     }
 }
 
-/// Whether `at` has come.
 fn is_due(at: Instant, now: Now) -> bool {
     at <= now.mono
 }

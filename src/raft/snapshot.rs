@@ -7,31 +7,31 @@ use records::{Batch, BatchBuilder, BatchError, Batches, Compression, NewRecord};
 use crate::control::{self, ControlError, ControlRecord, control_records};
 use crate::voters::VoterSet;
 
-/// The most bytes that one batch of a snapshot has (`KafkaRaftClient.MAX_BATCH_SIZE_BYTES`).
+/// `KafkaRaftClient.MAX_BATCH_SIZE_BYTES`.
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Up to where a snapshot reaches.
+/// Identifies a snapshot by the log prefix that it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {
-    /// The offset behind the last record that it contains.
+    /// The offset after the last covered record.
     pub end_offset: Offset,
     /// The epoch of that record.
     pub epoch: LeaderEpoch,
 }
 
 impl SnapshotId {
-    /// The snapshot that formatting writes: it holds the records to begin with.
+    /// The snapshot that formatting writes, with the bootstrap records.
     pub const BOOTSTRAP: SnapshotId = SnapshotId { end_offset: Offset(0), epoch: LeaderEpoch(0) };
 
-    /// The end of a snapshot's file name.
+    /// The file name suffix.
     pub const SUFFIX: &str = ".checkpoint";
 
-    /// Its file name.
+    /// The snapshot's file name.
     pub fn file_name(self) -> String {
         format!("{:020}-{:010}{}", self.end_offset.0, self.epoch.0, Self::SUFFIX)
     }
 
-    /// The snapshot of a file name, if it is one.
+    /// Parses a snapshot's file name.
     pub fn of_file_name(name: &str) -> Option<Self> {
         let (offset, epoch) = name.strip_suffix(Self::SUFFIX)?.split_once('-')?;
         let digits =
@@ -46,37 +46,37 @@ impl SnapshotId {
     }
 }
 
-/// What a snapshot holds.
+/// A decoded snapshot.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Snapshot {
-    /// When the last record that it contains was written, in milliseconds since 1970.
+    /// The Unix timestamp of the last covered log record.
     pub last_contained_ms: i64,
-    /// The version of the quorum's protocol; 0 where it does not say.
+    /// The `kraft.version`; 0 if the record is absent.
     pub kraft_version: i16,
-    /// Who votes, where it says so.
+    /// The voter set; `None` in a static quorum.
     pub voters: Option<VoterSet>,
-    /// The values of its other records.
+    /// The values of the metadata records.
     pub values: Vec<Bytes>,
 }
 
 /// A snapshot that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// A batch is broken.
+    /// A batch is corrupt.
     #[error("{0}")]
     Batch(#[from] BatchError),
-    /// A control record is broken.
+    /// A control record is malformed.
     #[error("{0}")]
     Control(#[from] ControlError),
-    /// It does not begin as a snapshot does.
-    #[error("it has no header")]
+    /// The header record is missing.
+    #[error("the snapshot has no header")]
     NoHeader,
-    /// It does not end as a snapshot does.
-    #[error("it is cut off")]
+    /// The footer record is missing or is not in the last batch.
+    #[error("the snapshot is truncated")]
     NoFooter,
 }
 
-/// Writes the content of a snapshot's file piece by piece, so that nobody has to hold it whole.
+/// Encodes a snapshot batch by batch, so that the whole file is never in memory.
 #[derive(Clone, Debug)]
 pub struct SnapshotWriter {
     epoch: LeaderEpoch,
@@ -86,12 +86,12 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// For a leader of `epoch` who writes at `now_ms`, in milliseconds since 1970.
+    /// Stamps every batch with `epoch` and the Unix time `now_ms`.
     pub fn new(epoch: LeaderEpoch, now_ms: i64) -> Self {
         Self { epoch, now_ms, next: Offset(0) }
     }
 
-    /// The first piece. `head` has what it says; its values come afterwards.
+    /// Encodes the header batch. Ignores `head.values`.
     pub fn begin(&mut self, head: &Snapshot) -> Bytes {
         let header = control::snapshot_header(
             self.now_ms,
@@ -103,11 +103,10 @@ impl SnapshotWriter {
         self.push(&header)
     }
 
-    /// The next piece: as many of `values` as one batch holds; says how many those are, which is
-    /// at least one.
+    /// Encodes as many `values` as fit in one batch, at least one, and returns their count.
     ///
     /// # Panics
-    /// If there is no value.
+    /// If `values` is empty.
     pub fn batch(&mut self, values: &[Bytes]) -> (Bytes, usize) {
         let mut builder = BatchBuilder::new(self.next, Compression::None).leader_epoch(self.epoch);
         let mut count = 0;
@@ -125,7 +124,7 @@ impl SnapshotWriter {
         (self.push(&builder.build()), count)
     }
 
-    /// The last piece.
+    /// Encodes the footer batch.
     pub fn end(&mut self) -> Bytes {
         let footer = control::snapshot_footer(self.next, self.epoch, self.now_ms);
         self.push(&footer)
@@ -138,7 +137,7 @@ impl SnapshotWriter {
 }
 
 impl Snapshot {
-    /// The content of the file, written at `now_ms` by a leader of `epoch`.
+    /// Encodes the whole file; see [`SnapshotWriter::new`].
     pub fn to_bytes(&self, epoch: LeaderEpoch, now_ms: i64) -> Bytes {
         let mut writer = SnapshotWriter::new(epoch, now_ms);
         let mut out = BytesMut::from(&*writer.begin(self));
@@ -152,8 +151,7 @@ impl Snapshot {
         out.freeze()
     }
 
-    /// When the last record that a snapshot contains was written, from the first bytes of its
-    /// file; nothing where they do not say.
+    /// Reads `last_contained_ms` from a prefix of the file, if it has a valid header batch.
     pub fn last_contained_ms_of(head: Bytes) -> Option<i64> {
         let first = Batches::new(head).next()?.ok()?;
         first.check_crc().ok()?;
@@ -164,10 +162,10 @@ impl Snapshot {
         })
     }
 
-    /// Reads the content of the file.
+    /// Decodes a whole file.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// If the file is corrupt or incomplete.
     pub fn of_bytes(bytes: Bytes) -> Result<Self, SnapshotError> {
         let mut snapshot = Snapshot::default();
         let (mut has_header, mut has_footer) = (false, false);

@@ -1,4 +1,4 @@
-//! Who votes (`VoterSet`).
+//! The voter set (`VoterSet`).
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use records::files::voters_record::{Endpoint, KRaftVersionFeature, Voter as Vote
 
 use crate::ReplicaKey;
 
-/// Where a voter is reached, by a listener's name.
+/// A voter's address on one listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterEndpoint {
     /// The name of the listener.
@@ -22,28 +22,26 @@ pub struct VoterEndpoint {
 /// One voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// Who it is; no directory where the quorum has `kraft.version` 0.
+    /// The directory id is zero with `kraft.version` 0.
     pub key: ReplicaKey,
-    /// Where it is reached.
+    /// One endpoint per controller listener.
     pub endpoints: Vec<VoterEndpoint>,
-    /// The lowest and highest `kraft.version` that it can do.
+    /// The supported `kraft.version` range, inclusive.
     pub kraft_versions: (i16, i16),
 }
 
 impl Voter {
-    /// Whether `replica` is this voter. One without a directory is meant whatever that is.
-    pub(crate) fn is(&self, replica: ReplicaKey) -> bool {
+    pub(crate) fn matches(&self, replica: ReplicaKey) -> bool {
         let own = self.key;
         own.id == replica.id && (own.directory.is_zero() || own.directory == replica.directory)
     }
 
-    /// Whether it can do a version of `kraft.version`.
     pub(crate) fn supports(&self, kraft_version: i16) -> bool {
         (self.kraft_versions.0..=self.kraft_versions.1).contains(&kraft_version)
     }
 }
 
-/// The voters of a quorum, in order of their numbers.
+/// The voters of a quorum, sorted by node id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VoterSet(Vec<Voter>);
 
@@ -59,45 +57,45 @@ impl VoterSet {
         self.0.iter()
     }
 
-    /// How many there are.
+    /// The number of voters.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether `replica` votes. A voter without a directory is meant whatever its directory is.
+    /// Whether `replica` is a voter. A voter with a zero directory id matches any directory.
     pub fn contains(&self, replica: ReplicaKey) -> bool {
-        self.0.iter().any(|voter| voter.is(replica))
+        self.0.iter().any(|voter| voter.matches(replica))
     }
 
-    /// The voters' nodes.
+    /// The voters' node ids.
     pub fn ids(&self) -> Vec<NodeId> {
         self.0.iter().map(|voter| voter.key.id).collect()
     }
 
-    /// The voter of this number.
+    /// Looks up a voter by node id.
     pub fn get(&self, id: NodeId) -> Option<&Voter> {
         self.0.iter().find(|voter| voter.key.id == id)
     }
 
-    /// With one more voter.
     #[must_use]
     pub(crate) fn with(&self, voter: Voter) -> Self {
-        assert!(self.get(voter.key.id).is_none(), "{:?} votes already", voter.key);
+        assert!(self.get(voter.key.id).is_none(), "{:?} is already a voter", voter.key);
         Self::new(self.0.iter().cloned().chain([voter]).collect())
     }
 
-    /// Without a voter; none if it does not vote, or if nobody would be left.
+    /// `None` if `replica` is not a voter, or is the last one.
     pub(crate) fn without(&self, replica: ReplicaKey) -> Option<Self> {
-        let left: Vec<_> = self.0.iter().filter(|voter| voter.key != replica).cloned().collect();
-        (left.len() + 1 == self.0.len() && !left.is_empty()).then(|| Self::new(left))
+        let remaining: Vec<_> =
+            self.0.iter().filter(|voter| voter.key != replica).cloned().collect();
+        (remaining.len() + 1 == self.0.len() && !remaining.is_empty()).then(|| Self::new(remaining))
     }
 
-    /// With what the voter of this number says of itself, its directory too; none if there is none.
+    /// Replaces the voter with the same node id, including its directory id. `None` if absent.
     pub(crate) fn updated(&self, voter: &Voter) -> Option<Self> {
         let mut voters = self.0.clone();
         let own = voters.iter_mut().find(|own| own.key.id == voter.key.id)?;
@@ -105,7 +103,7 @@ impl VoterSet {
         Some(Self::new(voters))
     }
 
-    /// The voters that a control record names.
+    /// Converts from a VotersRecord.
     pub fn of_record(record: &VotersRecord) -> Self {
         let voters = record.voters.iter().map(|voter| Voter {
             key: ReplicaKey { id: NodeId(voter.voter_id), directory: voter.voter_directory_id },
@@ -126,7 +124,7 @@ impl VoterSet {
         Self::new(voters.collect())
     }
 
-    /// The control record that names these voters.
+    /// Converts to a VotersRecord.
     pub fn to_record(&self) -> VotersRecord {
         let voters = self.0.iter().map(|voter| VoterEntry {
             voter_id: voter.key.id.0,
@@ -151,7 +149,7 @@ impl VoterSet {
         VotersRecord { voters: voters.collect(), ..VotersRecord::default() }
     }
 
-    /// These voters as a quorum of `kraft.version` 0 knows them: without directories.
+    /// Clears the directory ids, as `kraft.version` 0 requires.
     #[must_use]
     pub fn without_directories(&self) -> Self {
         let mut voters = self.0.clone();

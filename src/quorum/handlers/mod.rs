@@ -91,7 +91,7 @@ impl Handlers {
     }
 
     /// The response to a request of a controller listener that must not reach its handler.
-    pub(crate) fn refusal(
+    pub(crate) fn rejection(
         &self,
         now: Now,
         context: &RequestContext,

@@ -196,7 +196,7 @@ impl Snapshots {
                 let InProgress { id, bytes, last_contained_ms, .. } = *snapshot;
                 self.in_progress = None;
                 self.retain(id, bytes, Some(last_contained_ms));
-                raft.keep_snapshot(id, bytes);
+                raft.add_snapshot(id, bytes);
                 tracing::info!(snapshot = id.file_name(), bytes, "wrote a metadata snapshot");
                 return self.apply_retention(now, raft, store, effects);
             }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use config::BrokerConfig;
 use intercom::Message;
 use protocol::{ErrorCode, RequestFrame};
-use raft::{FetchContent, Refusal, Reply, ReplyBody, RequestId, SnapshotContent};
+use raft::{FetchContent, Rejection, Reply, ReplyBody, RequestId, SnapshotContent};
 
 use super::wire::Codec;
 use crate::envelope;
@@ -130,7 +130,7 @@ impl InboundRequests {
             }
             Ok(ReplyBody::FetchSnapshot { content, .. }) => match bytes {
                 Ok(bytes) => *content = SnapshotContent::Bytes(bytes),
-                Err(_) => reply.body = Err(Refusal::SnapshotNotFound),
+                Err(_) => reply.body = Err(Rejection::SnapshotNotFound),
             },
             other => base::unexpected(&other),
         }
@@ -166,7 +166,7 @@ impl InboundRequests {
 mod tests {
     use base::NodeId;
     use protocol::{FetchRequest, RemoveRaftVoterRequest};
-    use raft::{Known, VoterEndpoint};
+    use raft::{LeaderInfo, VoterEndpoint};
 
     use super::*;
     use crate::raft_driver::wire;
@@ -187,9 +187,12 @@ mod tests {
         let mut inbound = InboundRequests::new(&config());
         let endpoints = [(Arc::clone(&inbound.listener), 1), ("SECOND".into(), 2)]
             .map(|(listener, port)| VoterEndpoint { listener, host: "leader".into(), port });
-        let known =
-            Known { leader: Some(NodeId(2)), endpoints: endpoints.into(), ..Known::default() };
-        let reply = Ok(Reply { known, body: Err(Refusal::NotLeaderOrFollower) });
+        let leader_info = LeaderInfo {
+            leader: Some(NodeId(2)),
+            endpoints: endpoints.into(),
+            ..LeaderInfo::default()
+        };
+        let reply = Ok(Reply { leader_info, body: Err(Rejection::NotLeaderOrFollower) });
         for (listener, port) in [(None, 1), (Some("SECOND".into()), 2)] {
             let frame = frame(&FetchRequest::default());
             let request = RaftRequest { codec: wire::FETCH, frame, envelope: None, listener };

@@ -215,7 +215,7 @@ impl RaftDriver {
         validate_only: bool,
     ) -> Result<(), ApiError> {
         let result = self.raft.upgrade_kraft_version(now, level, validate_only, &mut self.outputs);
-        result.map(drop).map_err(|refusal| wire::upgrade_error(level, refusal))
+        result.map(drop).map_err(|rejection| wire::upgrade_error(level, rejection))
     }
 
     /// Commits the timeline up to the high watermark and returns it, if the replica is running.
@@ -234,7 +234,7 @@ impl RaftDriver {
     /// Drops the requests of a client that has disconnected. Returns whether there were any.
     pub(crate) fn cancel(&mut self, from: Requester) -> bool {
         let cancelled = self.inbound.cancel(from);
-        cancelled.iter().for_each(|id| self.raft.forget(*id));
+        cancelled.iter().for_each(|id| self.raft.cancel_response(*id));
         !cancelled.is_empty()
     }
 
@@ -250,7 +250,7 @@ impl RaftDriver {
     }
 
     pub(crate) fn on_connection_refused(&mut self, now: Now, node: NodeId) {
-        self.raft.leader_gone(now, node, &mut self.outputs);
+        self.raft.on_leader_unreachable(now, node, &mut self.outputs);
     }
 
     pub(crate) fn on_file(
@@ -409,7 +409,7 @@ impl RaftDriver {
                 self.high_watermark = Some(offset);
                 return Some(RaftEvent::Committed);
             }
-            Output::SnapshotPart { id, position, bytes } => {
+            Output::SnapshotChunk { id, position, bytes } => {
                 self.store.write_snapshot_part((id, position), bytes, effects);
             }
             Output::InstallSnapshot(id) => {
@@ -443,7 +443,7 @@ impl RaftDriver {
             StoreEvent::SnapshotRejected(id, error) => {
                 tracing::warn!(snapshot = id.file_name(), error, "discarding a fetched snapshot");
                 self.is_log_paused = false;
-                self.raft.on_snapshot_refused(now, id, &mut self.outputs);
+                self.raft.on_snapshot_rejected(now, id, &mut self.outputs);
             }
             StoreEvent::Closed => {
                 if matches!(self.stage, Stage::Closing) {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use config::BrokerConfig;
 use intercom::Message;
 use network::{PeerError, PeerEvent, PeerResponse, PeerSettings, Peers};
-use raft::{Known, Peer, Raft, Refusal, Reply, RequestId};
+use raft::{LeaderInfo, Peer, Raft, Rejection, Reply, RequestId};
 
 use super::wire;
 use crate::params::controller_listener;
@@ -208,9 +208,10 @@ impl ControllerPeers {
             Ok(response) => wire::decode_response(&response, &self.listener)
                 .inspect_err(|error| tracing::warn!(?from, error, "invalid raft response"))
                 .ok(),
-            Err(PeerError::Unsupported | PeerError::NotCarried) => {
-                Some(Reply { known: Known::default(), body: Err(Refusal::UnsupportedVersion) })
-            }
+            Err(PeerError::Unsupported | PeerError::NotCarried) => Some(Reply {
+                leader_info: LeaderInfo::default(),
+                body: Err(Rejection::UnsupportedVersion),
+            }),
             Err(_) => None,
         };
         PeerUpdate::Raft { from, id, reply }

@@ -16,7 +16,7 @@ pub(super) fn raft_params(params: &QuorumParams) -> raft::Params {
         cluster_id: params.cluster_id.as_str().into(),
         configured_voters: static_voters(config),
         bootstrap_servers: config.quorum_bootstrap_servers.len(),
-        joins: config.simple.controller_quorum_auto_join_enable,
+        auto_join: config.simple.controller_quorum_auto_join_enable,
         timing: timing(&config.simple),
         random: params.random.fork("raft"),
     }

@@ -9,8 +9,8 @@
 
 use base::{NodeId, Now};
 
-use super::{LeaderAt, Raft, Role};
-use crate::messages::{Peer, Refusal, Reply, ReplyBody, RequestBody};
+use super::{LeaderAddress, Raft, Role};
+use crate::messages::{Peer, Rejection, Reply, ReplyBody, RequestBody};
 use crate::voters::{Voter, VoterEndpoint};
 
 /// A leader with a new address resigns after this many fetch timeouts. By then it has probed the
@@ -53,7 +53,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         if !has_moved {
             leader.probes.remove(&id);
-        } else if self.peers.is_free(Peer::NewAddress(id), now.mono) {
+        } else if self.peers.is_ready(Peer::NewAddress(id), now.mono) {
             let has_failed =
                 leader.probes.get(&id).is_some_and(|it| it.has_failed && it.voter == *voter);
             leader.probes.insert(id, AddressProbe { voter: voter.clone(), has_failed });
@@ -67,7 +67,7 @@ impl Raft {
         }
     }
 
-    /// Takes the result of a probe, and returns whether it has succeeded.
+    /// Handles the result of a probe, and returns whether it succeeded.
     pub(super) fn on_address_probed(&mut self, now: Now, id: NodeId, reply: Option<Reply>) -> bool {
         let Role::Leader(leader) = &mut self.role else { return false };
         let Some(probe) = leader.probes.get_mut(&id) else { return false };
@@ -79,7 +79,7 @@ impl Raft {
                 let _ = self.update_voter_record(now, self.epoch, &voter);
                 return true;
             }
-            Some(Err(Refusal::InvalidVoterKey | Refusal::InconsistentClusterId)) => {
+            Some(Err(Rejection::InvalidVoterKey | Rejection::InconsistentClusterId)) => {
                 "it leads to another node"
             }
             Some(_) => "the probe was rejected",
@@ -115,7 +115,7 @@ impl Raft {
     /// Whether the leader announces another address than its stored one. A follower then confirms
     /// it with an update that changes nothing, which it sends only to that address. A fetch proves
     /// nothing, because it falls back to the bootstrap servers.
-    pub(super) fn has_leader_moved(&self, leader: &LeaderAt) -> bool {
+    pub(super) fn has_leader_moved(&self, leader: &LeaderAddress) -> bool {
         let announced = |it: &Voter| Voter { endpoints: leader.endpoints.clone(), ..it.clone() };
         self.voters().get(leader.id).is_some_and(|it| self.has_moved(&announced(it)))
     }

@@ -1,21 +1,21 @@
-//! When votes are enough.
+//! Vote counting.
 
 use base::{NodeId, SortedMap};
 
 use crate::voters::VoterSet;
 
-/// What the voters have said in one election (`EpochElection`).
+/// Each voter's response in one election (`EpochElection`).
 #[derive(Clone, Debug)]
 pub(crate) struct Ballots(SortedMap<NodeId, Option<bool>>);
 
 impl Ballots {
-    /// An election that `own` takes part in and votes for itself.
+    /// Starts with the candidate's own vote.
     pub(super) fn new(voters: &VoterSet, own: NodeId) -> Self {
         let vote = |id: NodeId| (id, (id == own).then_some(true));
         Self(voters.ids().into_iter().map(vote).collect::<SortedMap<_, _>>())
     }
 
-    /// What others say counts once; who does not vote is not counted.
+    /// Counts only the first response of each voter, and ignores non-voters.
     pub(super) fn record(&mut self, voter: NodeId, granted: bool) {
         if let Some(vote @ None) = self.0.get_mut(&voter) {
             *vote = Some(granted);
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn a_majority_decides_either_way() {
-        // Voters beside the candidate that grant and refuse, of how many: granted, rejected.
+        // Voters, grants by others, rejections, won, lost.
         let cases = [
             (1, 0, 0, true, false),
             (2, 0, 0, false, false),
@@ -73,7 +73,7 @@ mod tests {
             (5, 2, 2, true, false),
             (5, 1, 3, false, true),
         ];
-        for (count, granting, refusing, granted, rejected) in cases {
+        for (count, granting, rejecting, granted, rejected) in cases {
             let voter = |id| Voter {
                 key: ReplicaKey { id: NodeId(id), directory: Uuid::ZERO },
                 endpoints: Vec::new(),
@@ -85,13 +85,13 @@ mod tests {
                 ballots.record(NodeId(id), true);
                 ballots.record(NodeId(id), false);
             }
-            for id in granting + 1..=granting + refusing {
+            for id in granting + 1..=granting + rejecting {
                 ballots.record(NodeId(id), false);
             }
             ballots.record(NodeId(77), true);
             let decided = (ballots.is_granted(), ballots.is_rejected());
-            assert_eq!(decided, (granted, rejected), "{granting} and {refusing} of {count}");
-            let missing = usize::try_from(count - 1 - granting - refusing).expect("small");
+            assert_eq!(decided, (granted, rejected), "{granting} and {rejecting} of {count}");
+            let missing = usize::try_from(count - 1 - granting - rejecting).expect("small");
             assert_eq!(ballots.missing().len(), missing);
         }
     }

@@ -1,5 +1,5 @@
-//! A voter that asks for votes in a new epoch, having voted for itself (`CandidateState`). One that
-//! cannot win any more waits for the end of its time, so that another one goes first.
+//! The candidate role: requests votes in a new epoch (`CandidateState`). A candidate that has lost
+//! waits out its election timeout, so that another voter can try first.
 
 use base::{Instant, Now};
 
@@ -19,14 +19,14 @@ impl Candidate {
 }
 
 impl Raft {
-    pub(super) fn act_candidate(&mut self, now: Now) -> bool {
+    pub(super) fn poll_candidate(&mut self, now: Now) -> bool {
         let Role::Candidate(role) = &self.role else { return false };
         if role.ballots.is_granted() {
             self.become_leader(now);
             return true;
         }
         if is_due(role.election_at, now) {
-            if self.may_stand() {
+            if self.can_start_election() {
                 self.become_prospective(now, false);
             } else {
                 self.become_unattached(now, self.epoch, None);
@@ -34,7 +34,7 @@ impl Raft {
             return true;
         }
         if !role.ballots.is_rejected() {
-            self.ask_for_votes(now, false);
+            self.request_votes(now, false);
         }
         false
     }

@@ -1,71 +1,68 @@
-//! The beginning and the end of an epoch, as others are told of it.
+//! Handlers of BeginQuorumEpoch and EndQuorumEpoch.
 
 use base::{LeaderEpoch, Now};
 
-use super::{LeaderAt, Raft, Role};
+use super::{LeaderAddress, Raft, Role};
 use crate::election::ReplicaKey;
-use crate::messages::{Refusal, ReplyBody, RequestId};
+use crate::messages::{Rejection, ReplyBody, RequestId};
 
 impl Raft {
-    /// A leader says that its epoch has begun.
     pub(super) fn on_begin_quorum_epoch(
         &mut self,
         now: Now,
         id: RequestId,
         epoch: LeaderEpoch,
-        leader: LeaderAt,
+        leader: LeaderAddress,
         voter: Option<ReplicaKey>,
     ) {
-        if let Err(refusal) = self.check_voter_request(leader.id, epoch) {
-            return self.reply(id, Err(refusal));
+        if let Err(rejection) = self.check_voter_request(leader.id, epoch) {
+            return self.reply(id, Err(rejection));
         }
-        if !self.learn(now, epoch, Some(leader.clone())) {
-            self.tell_of_contradiction(epoch, leader.id);
-            return self.reply(id, Err(Refusal::InvalidRequest));
+        if !self.maybe_transition(now, epoch, Some(leader.clone())) {
+            self.log_leader_conflict(epoch, leader.id);
+            return self.reply(id, Err(Rejection::InvalidRequest));
         }
-        if !self.is_meant(voter) {
-            return self.reply(id, Err(Refusal::InvalidVoterKey));
+        if !self.matches_local_key(voter) {
+            return self.reply(id, Err(Rejection::InvalidVoterKey));
         }
         self.reply(id, Ok(ReplyBody::BeginQuorumEpoch));
     }
 
-    /// A leader lets go: the first of its successors stands for election at once, the others later
-    /// and later. Until then they grant PreVotes to each other.
+    /// The first successor starts an election at once. The others back off and grant PreVotes.
     pub(super) fn on_end_quorum_epoch(
         &mut self,
         now: Now,
         id: RequestId,
         epoch: LeaderEpoch,
-        leader: LeaderAt,
+        leader: LeaderAddress,
         successors: &[ReplicaKey],
     ) {
-        if let Err(refusal) = self.check_voter_request(leader.id, epoch) {
-            return self.reply(id, Err(refusal));
+        if let Err(rejection) = self.check_voter_request(leader.id, epoch) {
+            return self.reply(id, Err(rejection));
         }
         let leader_id = leader.id;
-        if !self.learn(now, epoch, Some(leader.clone())) {
-            self.tell_of_contradiction(epoch, leader.id);
-            return self.reply(id, Err(Refusal::InvalidRequest));
+        if !self.maybe_transition(now, epoch, Some(leader.clone())) {
+            self.log_leader_conflict(epoch, leader.id);
+            return self.reply(id, Err(Rejection::InvalidRequest));
         }
         let wait = self.successor_backoff(successors);
         if let Role::Follower(role) = &mut self.role
             && role.leader.id == leader_id
         {
-            role.leave_at(now.mono + wait, false);
+            role.on_leader_lost(now.mono + wait, false);
         }
         self.reply(id, Ok(ReplyBody::EndQuorumEpoch));
     }
 
-    /// How long a successor lets those before it go first
-    /// (`KafkaRaftClient.strictExponentialElectionBackoffMs`).
+    /// Grows with the rank in `successors` (`KafkaRaftClient.strictExponentialElectionBackoffMs`).
     fn successor_backoff(&self, successors: &[ReplicaKey]) -> base::Duration {
         let max = self.timing.election_backoff_max;
-        let place = successors.iter().position(|successor| self.is_meant(Some(*successor)));
-        match place {
+        let rank = successors.iter().position(|successor| self.matches_local_key(Some(*successor)));
+        match rank {
             Some(0) => base::Duration::ZERO,
-            Some(place) => {
+            Some(rank) => {
                 let halvings = u32::try_from(successors.len() - 1).unwrap_or(u32::MAX).min(31);
-                let doublings = u32::try_from(place - 1).unwrap_or(u32::MAX).min(31);
+                let doublings = u32::try_from(rank - 1).unwrap_or(u32::MAX).min(31);
                 max.min((max / (1 << halvings)) * (1 << doublings))
             }
             None => max,

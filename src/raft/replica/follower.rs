@@ -1,19 +1,14 @@
-//! A replica that fetches from its leader (`FollowerState`).
+//! The follower role: replicates the leader's log (`FollowerState`).
 //!
-//! It claims only what is durable here: the next Fetch leaves when everything that the last one
-//! brought is. Where its log differs from the leader's it is cut off, never below what is known to
-//! be committed; where the leader's log begins later, a snapshot takes its place:
-//!
-//! | stage | it ends when |
-//! |---|---|
-//! | the snapshot is fetched part by part | its last byte is there |
-//! | it is checked, made durable and takes the place of the log (`installing`) | that is done |
+//! A Fetch acknowledges every record below its offset, so it is sent only when the whole log is
+//! durable. A diverging log is truncated, but never below the high watermark. If the leader
+//! responds with a snapshot id, the follower downloads that snapshot and replaces its log with it.
 
 use base::{Instant, Now, Offset};
 use bytes::Bytes;
 use records::Batches;
 
-use super::{LeaderAt, Raft, Role, is_due};
+use super::{LeaderAddress, Raft, Role, is_due};
 use crate::election::ReplicaKey;
 use crate::log::EpochOffset;
 use crate::messages::{FetchContent, FetchRequest, Peer, RequestBody, SnapshotContent};
@@ -21,36 +16,34 @@ use crate::outbox::Output;
 use crate::snapshot::SnapshotId;
 use crate::voters::VoterSet;
 
-/// The most bytes of one part of a snapshot (`KafkaRaftClient.MAX_FETCH_SIZE_BYTES`).
-const SNAPSHOT_PART_BYTES_MAX: i32 = 8 * 1024 * 1024;
-/// The largest snapshot that is fetched, in bytes.
+/// `KafkaRaftClient.MAX_FETCH_SIZE_BYTES`.
+const SNAPSHOT_CHUNK_BYTES_MAX: i32 = 8 * 1024 * 1024;
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 /// A voter warns after this many updates that the leader has not stored, and then at this interval.
 const UNSTORED_UPDATES_WARNING: (u32, u32) = (3, 30);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Follower {
-    pub(super) leader: LeaderAt,
+    pub(super) leader: LeaderAddress,
     pub(super) voted: Option<ReplicaKey>,
-    /// When it does without the leader, unless that answers before.
-    pub(super) fetch_until: Instant,
-    /// Whether the leader has answered a Fetch.
+    /// The fetch timeout's deadline. Each successful fetch resets it.
+    pub(super) fetch_deadline: Instant,
     has_fetched: bool,
-    /// The fetch timeout has passed on a replica that cannot stand for election.
+    /// The fetch timeout has passed on a replica that cannot start an election.
     has_timed_out: bool,
-    /// Whether the leader has let go, or cannot be reached.
-    has_left: bool,
-    /// Whether it is the latter: then it cannot vote either.
-    is_gone: bool,
-    /// Whether it has let another voter stand first.
+    /// The leader has resigned or is unreachable.
+    has_lost_leader: bool,
+    /// Unlike a resigned leader, an unreachable one cannot vote.
+    is_leader_unreachable: bool,
+    /// The election was already postponed for another voter.
     has_postponed: bool,
-    /// The snapshot that is being fetched, and how much of it is there.
-    fetching: Option<(SnapshotId, u64)>,
-    /// When it looks next whether the leader has to be told what is true of this voter.
+    /// The snapshot being downloaded, and the bytes received.
+    download: Option<(SnapshotId, u64)>,
+    /// When to check next whether to send UpdateRaftVoter or an auto-join request.
     update_at: Instant,
-    /// Whether that was due while the leader was asked something else.
-    is_late: bool,
-    /// Whether the leader knows what this voter can do (`kraft.version` 0).
+    /// Such a request was due while the leader was busy or in backoff.
+    is_update_overdue: bool,
+    /// The leader has acknowledged an update, or does not support updates.
     has_updated: bool,
     /// The updates that the leader has accepted.
     updates: u32,
@@ -58,120 +51,122 @@ pub(crate) struct Follower {
 
 impl Follower {
     pub(super) fn new(
-        leader: LeaderAt,
+        leader: LeaderAddress,
         voted: Option<ReplicaKey>,
-        fetch_until: Instant,
+        fetch_deadline: Instant,
         update_at: Instant,
     ) -> Self {
         Self {
             leader,
             voted,
-            fetch_until,
+            fetch_deadline,
             has_fetched: false,
             has_timed_out: false,
-            has_left: false,
-            is_gone: false,
+            has_lost_leader: false,
+            is_leader_unreachable: false,
             has_postponed: false,
-            fetching: None,
+            download: None,
             update_at,
-            is_late: false,
+            is_update_overdue: false,
             has_updated: false,
             updates: 0,
         }
     }
 
-    /// Whether it would rather have another leader.
-    pub(super) fn would_let_go(&self) -> bool {
-        !self.has_fetched || self.has_left
+    /// True before the first successful fetch, and after the leader resigns or becomes unreachable.
+    pub(super) fn grants_pre_votes(&self) -> bool {
+        !self.has_fetched || self.has_lost_leader
     }
 
     pub(super) fn has_live_leader(&self) -> bool {
-        !self.would_let_go() && !self.has_timed_out
+        !self.grants_pre_votes() && !self.has_timed_out
     }
 
-    /// The leader has let go, or has gone: it is waited for only until `at`.
-    pub(super) fn leave_at(&mut self, at: Instant, is_gone: bool) {
-        self.has_left = true;
-        self.is_gone |= is_gone;
-        self.fetch_until = self.fetch_until.min(at);
+    /// Brings the fetch deadline forward to `at`, unless it is earlier already.
+    pub(super) fn on_leader_lost(&mut self, at: Instant, is_leader_unreachable: bool) {
+        self.has_lost_leader = true;
+        self.is_leader_unreachable |= is_leader_unreachable;
+        self.fetch_deadline = self.fetch_deadline.min(at);
     }
 
     /// Only once, so that a voter that cannot win does not hold this one back.
     pub(super) fn postpone_once(&mut self, until: Instant) {
         if !std::mem::replace(&mut self.has_postponed, true) {
-            self.fetch_until = self.fetch_until.max(until);
+            self.fetch_deadline = self.fetch_deadline.max(until);
         }
     }
 
-    pub(super) fn is_gone(&self) -> bool {
-        self.is_gone
+    pub(super) fn is_leader_unreachable(&self) -> bool {
+        self.is_leader_unreachable
     }
 
-    pub(super) fn heard_from_leader(&mut self, fetch_until: Instant) {
+    pub(super) fn reset_fetch_timeout(&mut self, fetch_deadline: Instant) {
         self.has_fetched = true;
         self.has_timed_out = false;
-        self.has_left = false;
-        self.is_gone = false;
+        self.has_lost_leader = false;
+        self.is_leader_unreachable = false;
         self.has_postponed = false;
-        self.fetch_until = fetch_until;
+        self.fetch_deadline = fetch_deadline;
     }
 
-    pub(super) fn snapshot_is_gone(&mut self) {
-        self.fetching = None;
+    pub(super) fn abort_download(&mut self) {
+        self.download = None;
     }
 
     pub(super) fn next_timer(&self) -> Instant {
-        self.fetch_until.min(self.update_at)
+        self.fetch_deadline.min(self.update_at)
     }
 }
 
 impl Raft {
-    pub(super) fn act_follower(&mut self, now: Now) -> bool {
-        let may_stand = self.may_stand();
+    pub(super) fn poll_follower(&mut self, now: Now) -> bool {
+        let can_start_election = self.can_start_election();
         let Role::Follower(role) = &mut self.role else { return false };
-        if is_due(role.fetch_until, now) {
-            if may_stand {
-                let is_gone = role.is_gone;
-                self.become_prospective(now, is_gone);
+        if is_due(role.fetch_deadline, now) {
+            if can_start_election {
+                let is_leader_unreachable = role.is_leader_unreachable;
+                self.become_prospective(now, is_leader_unreachable);
                 return true;
             }
             role.has_timed_out = true;
-            // It goes on asking: whoever answers knows the leader.
-            role.fetch_until = now.mono + self.timing.fetch_timeout;
-            self.fetch_from_anyone(now);
+            // This replica cannot start an election, so it looks for the current leader.
+            role.fetch_deadline = now.mono + self.timing.fetch_timeout;
+            self.discover_leader(now);
             return false;
         }
         let leader = Self::peer_of(&role.leader);
-        if role.is_late || is_due(role.update_at, now) {
-            self.report_to_leader(now, leader);
+        if role.is_update_overdue || is_due(role.update_at, now) {
+            self.send_voter_request(now, leader);
         }
-        if self.peers.is_pausing(leader, now.mono) || self.peers.forget_late(leader, now.mono) {
-            self.fetch_from_anyone(now);
+        if self.peers.is_backing_off(leader, now.mono)
+            || self.peers.expire_request(leader, now.mono)
+        {
+            self.discover_leader(now);
         }
         self.fetch_from(now, leader);
         false
     }
 
-    /// Tells the leader what is true of this voter, if it does not know, or has itself made one.
-    fn report_to_leader(&mut self, now: Now, leader: Peer) {
-        let news = match self.voter_needs_update() {
+    /// Sends UpdateRaftVoter or the next auto-join request, if one is needed.
+    fn send_voter_request(&mut self, now: Now, leader: Peer) {
+        let update = match self.voter_needs_update() {
             true => Some(RequestBody::UpdateVoter { epoch: self.epoch, voter: self.own.clone() }),
-            false => self.way_to_vote(),
+            false => self.auto_join_request(),
         };
-        let can_send = self.peers.is_free(leader, now.mono);
-        let is_late = news.is_some() && !can_send;
-        if let Some(body) = news.filter(|_| can_send) {
+        let can_send = self.peers.is_ready(leader, now.mono);
+        let is_update_overdue = update.is_some() && !can_send;
+        if let Some(body) = update.filter(|_| can_send) {
             self.send(now, leader, body);
         }
         let Role::Follower(role) = &mut self.role else { return };
-        role.is_late = is_late;
+        role.is_update_overdue = is_update_overdue;
         role.update_at = now.mono + self.timing.fetch_timeout;
     }
 
-    /// The next step of an observer that is to vote: the voter that this node was with another
-    /// directory goes first (`KafkaRaftClient.pollFollowerAsObserver`).
-    fn way_to_vote(&self) -> Option<RequestBody> {
-        if !self.joins || self.is_voter() || self.kraft_version() == 0 {
+    /// Auto-join first removes a voter with this node's id and an old directory id, then adds this
+    /// replica (`KafkaRaftClient.pollFollowerAsObserver`).
+    fn auto_join_request(&self) -> Option<RequestBody> {
+        if !self.auto_join || self.is_voter() || self.kraft_version() == 0 {
             return None;
         }
         Some(match self.voters().get(self.own.key.id) {
@@ -179,14 +174,13 @@ impl Raft {
             None => RequestBody::AddVoter {
                 voter: self.own.key,
                 endpoints: self.own.endpoints.clone(),
-                // The leader would wait for the Fetch that waits for its answer.
+                // The commit may need this replica's next Fetch, which waits for this response.
                 ack_when_committed: false,
             },
         })
     }
 
-    /// Whether the leader has to be told what is true of this voter. With `kraft.version` 0 that
-    /// is told once: nothing in the log says it.
+    /// With `kraft.version` 0 the log has no voter set to compare with, so the update is sent once.
     fn voter_needs_update(&self) -> bool {
         let Role::Follower(role) = &self.role else { return false };
         let Some(known) = self.voters().get(self.own.key.id) else { return false };
@@ -199,7 +193,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn voter_update_is_known(&mut self) {
+    pub(super) fn on_voter_update_acked(&mut self) {
         let has_moved = self.is_voter() && self.has_moved(&self.own);
         let Role::Follower(role) = &mut self.role else { return };
         role.has_updated = true;
@@ -214,40 +208,39 @@ impl Raft {
         }
     }
 
-    pub(super) fn fetch_from_anyone(&mut self, now: Now) {
-        if !self.peers.is_any_under_way(now.mono)
-            && let Some(peer) = self.any_free_peer(now)
+    pub(super) fn discover_leader(&mut self, now: Now) {
+        if !self.peers.has_any_in_flight(now.mono)
+            && let Some(peer) = self.random_ready_peer(now)
         {
             self.fetch_from(now, peer);
         }
     }
 
-    /// Fetches on, if the peer is free and all that was fetched is durable.
+    /// Sends Fetch or FetchSnapshot, if the peer is ready and the whole log is durable.
     ///
-    /// A peer that says nothing does not keep a follower from its leader: a request to another one
-    /// is overtaken. Of several only the newest answer may change the log, since the others start
-    /// from where it ended before.
+    /// The request supersedes any in flight, so an unresponsive peer cannot block replication. Only
+    /// its response may change the log, because older requests may refer to an older log end.
     fn fetch_from(&mut self, now: Now, peer: Peer) {
         #[cfg(test)]
-        let is_settled = self.log.is_settled() || self.faults.claims_unsynced;
+        let is_fully_synced = self.log.is_fully_synced() || self.faults.acks_unsynced;
         #[cfg(not(test))]
-        let is_settled = self.log.is_settled();
-        if !is_settled || self.installing.is_some() || !self.peers.is_free(peer, now.mono) {
+        let is_fully_synced = self.log.is_fully_synced();
+        if !is_fully_synced || self.installing.is_some() || !self.peers.is_ready(peer, now.mono) {
             return;
         }
-        // With a short time-out an answer without records would else come after it.
+        // An empty response must arrive before the fetch timeout, even a short one.
         let fetch_wait = self.timing.fetch_wait.min(self.timing.fetch_timeout / 2);
-        let fetching = match &self.role {
-            Role::Follower(role) if Self::peer_of(&role.leader) == peer => role.fetching,
+        let download = match &self.role {
+            Role::Follower(role) if Self::peer_of(&role.leader) == peer => role.download,
             _ => None,
         };
-        let body = match fetching {
+        let body = match download {
             Some((id, position)) => RequestBody::FetchSnapshot {
                 epoch: self.epoch,
                 replica: self.own.key,
                 id,
                 position: i64::try_from(position).unwrap_or(i64::MAX),
-                bytes_max: SNAPSHOT_PART_BYTES_MAX,
+                bytes_max: SNAPSHOT_CHUNK_BYTES_MAX,
             },
             None => RequestBody::Fetch(FetchRequest {
                 epoch: self.epoch,
@@ -257,11 +250,11 @@ impl Raft {
                 high_watermark: Some(self.high_watermark),
             }),
         };
-        self.peers.overtake();
+        self.peers.supersede_all();
         self.send(now, peer, body);
     }
 
-    /// Says whether the answer was a good one.
+    /// Returns false if the response is invalid.
     pub(super) fn on_fetch_response(
         &mut self,
         now: Now,
@@ -271,29 +264,29 @@ impl Raft {
         if !matches!(self.role, Role::Follower(_)) {
             return true;
         }
-        let is_good = match content {
-            FetchContent::Diverging(diverging) => self.cut_off(diverging),
+        let is_success = match content {
+            FetchContent::Diverging(diverging) => self.truncate_diverging(diverging),
             FetchContent::Snapshot(id) => self.begin_snapshot(id),
             FetchContent::Records(bytes) => {
-                let is_good = self.append_fetched(bytes);
-                if let Some(high_watermark) = high_watermark.filter(|_| is_good) {
+                let is_success = self.append_fetched(bytes);
+                if let Some(high_watermark) = high_watermark.filter(|_| is_success) {
                     self.has_caught_up |= high_watermark <= self.log.end().offset;
                     self.raise_high_watermark(high_watermark.min(self.log.end().offset));
                 }
-                is_good
+                is_success
             }
-            FetchContent::Range { .. } => panic!("a range is what leaves, not what comes in"),
+            FetchContent::Range { .. } => panic!("FetchContent::Range is outbound only"),
         };
         if let Role::Follower(role) = &mut self.role
-            && is_good
+            && is_success
         {
-            role.heard_from_leader(now.mono + self.timing.fetch_timeout);
+            role.reset_fetch_timeout(now.mono + self.timing.fetch_timeout);
         }
-        is_good
+        is_success
     }
 
-    fn cut_off(&mut self, diverging: EpochOffset) -> bool {
-        let offset = self.log.agrees_up_to(diverging);
+    fn truncate_diverging(&mut self, diverging: EpochOffset) -> bool {
+        let offset = self.log.truncation_offset(diverging);
         let floor = self.high_watermark.unwrap_or(self.log.start().offset);
         if offset < floor.max(self.log.start().offset) {
             tracing::error!(
@@ -320,22 +313,22 @@ impl Raft {
         true
     }
 
-    /// Appends what goes on from the end of the log, up to the first batch that is not whole or
-    /// does not fit.
+    /// Returns false at the first invalid batch; earlier ones stay. A partial last batch is
+    /// ignored.
     fn append_fetched(&mut self, bytes: Bytes) -> bool {
         for batch in Batches::new(bytes) {
             let batch = match batch {
                 Ok(batch) => batch,
-                Err(error) => return refused(&error),
+                Err(error) => return reject_batch(&error),
             };
             if let Err(error) = batch.check_crc() {
-                return refused(&error);
+                return reject_batch(&error);
             }
             if batch.header().leader_epoch > self.epoch {
-                return refused(&"its epoch is newer than the leader's");
+                return reject_batch(&"its epoch is newer than the leader's");
             }
             if let Err(error) = self.append_to_view(&batch) {
-                return refused(&error);
+                return reject_batch(&error);
             }
             self.outbox.push(Output::Append(batch));
         }
@@ -344,18 +337,19 @@ impl Raft {
 
     fn begin_snapshot(&mut self, id: SnapshotId) -> bool {
         let is_later = EpochOffset::from(id) > self.log.end();
-        let is_committed_here = self.high_watermark.is_some_and(|offset| id.end_offset < offset);
+        let is_below_high_watermark =
+            self.high_watermark.is_some_and(|offset| id.end_offset < offset);
         let Role::Follower(role) = &mut self.role else { return true };
-        if id.epoch.0 < 0 || id.end_offset.0 <= 0 || !is_later || is_committed_here {
+        if id.epoch.0 < 0 || id.end_offset.0 <= 0 || !is_later || is_below_high_watermark {
             tracing::error!(?id, end = ?self.log.end(), "the leader offered a stale snapshot");
             return false;
         }
         tracing::info!(snapshot = id.file_name(), "fetching snapshot from the leader");
-        role.fetching = Some((id, 0));
+        role.download = Some((id, 0));
         true
     }
 
-    /// Says whether the answer was a good one.
+    /// Returns false if the chunk is not the expected one.
     pub(super) fn on_fetch_snapshot_response(
         &mut self,
         now: Now,
@@ -365,34 +359,33 @@ impl Raft {
         content: SnapshotContent,
     ) -> bool {
         let SnapshotContent::Bytes(bytes) = content else {
-            panic!("a length is what leaves, not what comes in")
+            panic!("SnapshotContent::UpTo is outbound only")
         };
         let Role::Follower(role) = &mut self.role else { return true };
-        let Some((fetching, there)) = &mut role.fetching else { return true };
+        let Some((download, received)) = &mut role.download else { return true };
         let end = position + bytes.len() as u64;
-        let fits = *fetching == id
-            && *there == position
+        let is_expected = *download == id
+            && *received == position
             && end <= size
             && size <= SNAPSHOT_BYTES_MAX
             && (!bytes.is_empty() || end == size);
-        if !fits {
+        if !is_expected {
             tracing::error!(?id, position, size, "unexpected snapshot chunk");
-            role.fetching = None;
+            role.download = None;
             return false;
         }
-        *there = end;
-        self.outbox.push(Output::SnapshotPart { id, position, bytes });
+        *received = end;
+        self.outbox.push(Output::SnapshotChunk { id, position, bytes });
         if end == size {
-            role.fetching = None;
+            role.download = None;
             self.installing = Some(id);
             self.outbox.push(Output::InstallSnapshot(id));
         }
-        role.heard_from_leader(now.mono + self.timing.fetch_timeout);
+        role.reset_fetch_timeout(now.mono + self.timing.fetch_timeout);
         true
     }
 
-    /// A fetched snapshot has taken the place of the log, and everything that it holds is
-    /// committed.
+    /// Completes an [`Output::InstallSnapshot`]: the snapshot has replaced the log.
     pub fn on_snapshot_installed(
         &mut self,
         now: Now,
@@ -404,23 +397,23 @@ impl Raft {
         assert_eq!(self.installing.take(), Some(id), "another snapshot was installed");
         self.log.reset_to(id);
         self.voters.reset(id.end_offset, kraft_version, voters);
-        self.keep_snapshot(id, bytes);
+        self.add_snapshot(id, bytes);
         self.raise_high_watermark(id.end_offset);
-        self.settle(now, out);
+        self.poll(now, out);
     }
 
-    /// A fetched snapshot cannot be used; the log is as it was.
-    pub fn on_snapshot_refused(&mut self, now: Now, id: SnapshotId, out: &mut Vec<Output>) {
-        assert_eq!(self.installing.take(), Some(id), "another snapshot was refused");
+    /// Fails an [`Output::InstallSnapshot`]: the snapshot is invalid and the log is unchanged.
+    pub fn on_snapshot_rejected(&mut self, now: Now, id: SnapshotId, out: &mut Vec<Output>) {
+        assert_eq!(self.installing.take(), Some(id), "another snapshot was rejected");
         if let Role::Follower(role) = &self.role {
             let leader = Self::peer_of(&role.leader);
-            self.peers.pause(leader, now.mono);
+            self.peers.back_off(leader, now.mono);
         }
-        self.settle(now, out);
+        self.poll(now, out);
     }
 }
 
-fn refused(why: &dyn std::fmt::Display) -> bool {
-    tracing::error!(reason = %why, "rejected a batch from the leader");
+fn reject_batch(reason: &dyn std::fmt::Display) -> bool {
+    tracing::error!(%reason, "rejected a batch from the leader");
     false
 }

@@ -1,17 +1,17 @@
-//! A voter that asks whether it would be elected (KIP-996; `ProspectiveState`). It stays in its
-//! epoch, and nothing of it is on disk: a voter that was cut off disturbs nobody when it is back.
+//! The prospective role: requests PreVotes (KIP-996, `ProspectiveState`). It keeps its epoch and
+//! persists nothing, so a partitioned voter does not disrupt the quorum when it reconnects.
 
 use base::{Instant, NodeId, Now};
 
 use super::ballots::Ballots;
-use super::{LeaderAt, Raft, Role, is_due};
+use super::{LeaderAddress, Raft, Role, is_due};
 use crate::election::ReplicaKey;
 use crate::messages::Peer;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Prospective {
-    /// The leader of the epoch, whom it goes back to if the others want to keep it.
-    pub(super) leader: Option<LeaderAt>,
+    /// The leader to follow again if the PreVote fails.
+    pub(super) leader: Option<LeaderAddress>,
     pub(super) voted: Option<ReplicaKey>,
     pub(super) ballots: Ballots,
     pub(super) election_at: Instant,
@@ -24,42 +24,43 @@ impl Prospective {
 }
 
 impl Raft {
-    pub(super) fn act_prospective(&mut self, now: Now) -> bool {
+    pub(super) fn poll_prospective(&mut self, now: Now) -> bool {
         let Role::Prospective(role) = &self.role else { return false };
-        if !self.may_stand() || role.ballots.is_rejected() || is_due(role.election_at, now) {
-            self.lose_prospect(now);
+        if !self.can_start_election() || role.ballots.is_rejected() || is_due(role.election_at, now)
+        {
+            self.abandon_pre_vote(now);
             return true;
         }
         if role.ballots.is_granted() {
             self.become_candidate(now);
             return true;
         }
-        self.ask_for_votes(now, true);
+        self.request_votes(now, true);
         false
     }
 
-    /// After granting a PreVote, lets that voter go first. Two that stand at once split the vote,
-    /// which costs an election timeout.
+    /// After granting a PreVote, lets that voter go first. Two simultaneous candidates split the
+    /// vote, which costs an election timeout.
     pub(super) fn yield_to(&mut self, now: Now, other: NodeId) {
         match &mut self.role {
-            Role::Follower(role) if role.is_gone() => {
+            Role::Follower(role) if role.is_leader_unreachable() => {
                 role.postpone_once(now.mono + self.timing.election_timeout / 5);
             }
             Role::Prospective(role) if role.leader.is_some() && other < self.own.key.id => {
-                self.lose_prospect(now);
+                self.abandon_pre_vote(now);
             }
             _ => {}
         }
     }
 
-    fn lose_prospect(&mut self, now: Now) {
+    fn abandon_pre_vote(&mut self, now: Now) {
         let leader = self.leader().cloned();
         match leader {
-            Some(leader) if self.peer_is_known(&leader) => {
-                // One that has just gone is not asked again at once.
+            Some(leader) if self.has_address_of(&leader) => {
+                // The leader has just failed, so back off before fetching from it.
                 let peer = Peer::Node(leader.id);
                 self.become_follower(now, self.epoch, leader);
-                self.peers.pause(peer, now.mono);
+                self.peers.back_off(peer, now.mono);
             }
             leader => self.become_unattached(now, self.epoch, leader),
         }

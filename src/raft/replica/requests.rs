@@ -1,24 +1,24 @@
-//! The doors for messages: what every request and every answer is checked for before its own rules
-//! are asked.
+//! Dispatch and common validation of requests and responses.
 
 use base::{LeaderEpoch, NodeId, Now};
 
-use super::{LeaderAt, Raft, Role};
+use super::{LeaderAddress, Raft, Role};
 use crate::election::ReplicaKey;
-use crate::messages::{Known, Peer, Refusal, Reply, ReplyBody, Request, RequestBody, RequestId};
+use crate::messages::{
+    LeaderInfo, Peer, Rejection, Reply, ReplyBody, Request, RequestBody, RequestId,
+};
 use crate::outbox::Output;
 
-/// By how much the epoch of a request may be ahead. Each election adds one, and who was away for
-/// more of them learns the epoch by its own questions: one bad request must not use all epochs up.
+/// How far a request may advance the epoch, so that one bad request cannot exhaust the epochs. A
+/// replica that is further behind learns the epoch from responses.
 const EPOCHS_AHEAD_MAX: i32 = 1 << 20;
-/// From this epoch on a request may be ahead by one, as an election is: however many bad ones come,
-/// there is room for elections.
+/// Above this epoch a request may advance it only by one, which leaves room for elections.
 const EPOCH_MAX: i32 = i32::MAX - EPOCHS_AHEAD_MAX;
-/// The most that waits for the disk at once; requests that come then are refused.
-const WAITING_MAX: usize = 4_096;
+/// Requests are rejected while this many outputs wait for `quorum-state`.
+const OUTBOX_LEN_MAX: usize = 4_096;
 
 impl Raft {
-    /// A request came in; its answer is an [`Output::Reply`] with its `id`, at once or later.
+    /// Handles a request. An [`Output::Reply`] with the same `id` follows, now or later.
     pub fn on_request(
         &mut self,
         now: Now,
@@ -26,30 +26,33 @@ impl Raft {
         request: &Request,
         out: &mut Vec<Output>,
     ) {
-        if self.outbox.len() >= WAITING_MAX {
-            // It says nothing of the election, so that it need not wait.
-            let body = Err(Refusal::BrokerNotAvailable);
-            out.push(Output::Reply { id, reply: Reply { known: Known::default(), body } });
+        if self.outbox.len() >= OUTBOX_LEN_MAX {
+            // This response carries no election state, so it can bypass the outbox.
+            let body = Err(Rejection::BrokerNotAvailable);
+            out.push(Output::Reply {
+                id,
+                reply: Reply { leader_info: LeaderInfo::default(), body },
+            });
             return;
         }
         if request.cluster_id.as_ref().is_some_and(|cluster_id| *cluster_id != self.cluster_id) {
-            self.reply(id, Err(Refusal::InconsistentClusterId));
-            return self.settle(now, out);
+            self.reply(id, Err(Rejection::InconsistentClusterId));
+            return self.poll(now, out);
         }
         match &request.body {
             RequestBody::Vote(vote) => self.on_vote_request(now, id, vote),
             RequestBody::BeginQuorumEpoch { epoch, leader, endpoints, voter } => {
-                let leader = LeaderAt { id: *leader, endpoints: endpoints.clone() };
+                let leader = LeaderAddress { id: *leader, endpoints: endpoints.clone() };
                 self.on_begin_quorum_epoch(now, id, *epoch, leader, *voter);
             }
             RequestBody::EndQuorumEpoch { epoch, leader, endpoints, successors } => {
-                let leader = LeaderAt { id: *leader, endpoints: endpoints.clone() };
+                let leader = LeaderAddress { id: *leader, endpoints: endpoints.clone() };
                 self.on_end_quorum_epoch(now, id, *epoch, leader, successors);
             }
             RequestBody::Fetch(fetch) => self.on_fetch_request(now, id, *fetch),
             RequestBody::FetchSnapshot { epoch, replica, id: snapshot, position, bytes_max } => {
-                let part = (*snapshot, *position, *bytes_max);
-                self.on_fetch_snapshot_request(now, id, *epoch, *replica, part);
+                let chunk = (*snapshot, *position, *bytes_max);
+                self.on_fetch_snapshot_request(now, id, *epoch, *replica, chunk);
             }
             RequestBody::AddVoter { voter, endpoints, ack_when_committed } => {
                 self.on_add_voter(now, id, *voter, endpoints, *ack_when_committed);
@@ -63,11 +66,10 @@ impl Raft {
                 self.reply(id, Ok(ReplyBody::ApiVersions { kraft_versions }));
             }
         }
-        self.settle(now, out);
+        self.poll(now, out);
     }
 
-    /// The request `id` to `from` was answered, or is known to get no answer. Answers that come too
-    /// late say nothing.
+    /// Handles a response, or a failed request if `reply` is `None`. Ignores stale ids.
     pub fn on_response(
         &mut self,
         now: Now,
@@ -79,61 +81,62 @@ impl Raft {
         if !self.peers.awaits(from, id) {
             return;
         }
-        let is_good = match (from, reply) {
+        let is_success = match (from, reply) {
             (Peer::NewAddress(voter), reply) => self.on_address_probed(now, voter, reply),
-            (_, Some(reply)) => self.take_reply(now, from, reply),
+            (_, Some(reply)) => self.handle_response(now, from, reply),
             (_, None) => {
-                self.joining_voter_is_silent(from);
-                self.leadership_is_unknown_to(from, now);
+                self.on_joining_voter_unreachable(from);
+                self.retry_begin_epoch(from, now);
                 false
             }
         };
-        // A change of the role has forgotten the request, and with it the pause.
+        // A role transition clears all requests, and no backoff applies then.
         if self.peers.awaits(from, id) {
-            if is_good {
+            if is_success {
                 self.peers.succeeded(from);
             } else {
-                self.peers.pause(from, now.mono);
+                self.peers.back_off(from, now.mono);
             }
         }
-        self.settle(now, out);
+        self.poll(now, out);
     }
 
-    /// Says whether the answer was a good one (`KafkaRaftClient.maybeHandleCommonResponse`).
-    fn take_reply(&mut self, now: Now, from: Peer, reply: Reply) -> bool {
-        let Reply { known, body } = reply;
+    /// Returns false to back off from the peer (`KafkaRaftClient.maybeHandleCommonResponse`).
+    fn handle_response(&mut self, now: Now, from: Peer, reply: Reply) -> bool {
+        let Reply { leader_info: reported, body } = reply;
         if let Ok(ReplyBody::ApiVersions { kraft_versions }) = body {
             self.on_api_versions(now, from, kraft_versions);
             return true;
         }
-        if body == Err(Refusal::UnsupportedVersion)
+        if body == Err(Rejection::UnsupportedVersion)
             && let (Role::Prospective(role), Peer::Node(id)) = (&mut self.role, from)
         {
-            // It knows no PreVote, and would be asked for a vote at once by one like itself.
+            // A voter without PreVote support counts as granting, so the real vote decides.
             role.ballots.record(id, true);
             return true;
         }
-        if let Err(refusal @ (Refusal::InconsistentClusterId | Refusal::BrokerNotAvailable)) = body
+        if let Err(rejection @ (Rejection::InconsistentClusterId | Rejection::BrokerNotAvailable)) =
+            body
         {
-            if self.peers.refuses(from, refusal) {
-                self.tell_of_refusal(from, refusal);
+            if self.peers.record_error(from, rejection) {
+                self.log_rejection(from, rejection);
             }
             return false;
         }
-        if known.epoch.0 < 0 && body == Ok(ReplyBody::VotersChanged) {
-            // These answers do not say who leads.
+        if reported.epoch.0 < 0 && body == Ok(ReplyBody::VotersChanged) {
+            // AddRaftVoter and RemoveRaftVoter responses carry no leader or epoch.
             return true;
         }
-        if known.epoch < self.epoch || body == Err(Refusal::UnknownLeaderEpoch) {
-            // It is behind, and learns that from this replica's next requests.
+        if reported.epoch < self.epoch || body == Err(Rejection::UnknownLeaderEpoch) {
+            // The peer's epoch is stale.
             return false;
         }
-        let leader = known.leader.map(|id| LeaderAt { id, endpoints: known.endpoints });
+        let leader = reported.leader.map(|id| LeaderAddress { id, endpoints: reported.endpoints });
         let before = self.election();
-        let is_overtaken = self.peers.is_overtaken(from);
-        if !self.learn(now, known.epoch, leader) {
-            if self.peers.refuses(from, Refusal::InvalidRequest) {
-                self.tell_of_contradiction(known.epoch, known.leader.unwrap_or(NodeId::NONE));
+        let is_superseded = self.peers.is_superseded(from);
+        if !self.maybe_transition(now, reported.epoch, leader) {
+            if self.peers.record_error(from, Rejection::InvalidRequest) {
+                self.log_leader_conflict(reported.epoch, reported.leader.unwrap_or(NodeId::NONE));
             }
             return false;
         }
@@ -141,21 +144,20 @@ impl Raft {
             return true;
         }
         match body {
-            Ok(_) if is_overtaken => true,
-            Ok(body) => self.take_answer(now, from, body),
-            // Who knows no more than this replica is not asked again at once.
-            Err(Refusal::FencedLeaderEpoch | Refusal::NotLeaderOrFollower) => {
+            Ok(_) if is_superseded => true,
+            Ok(body) => self.handle_success(now, from, body),
+            // Back off unless the response revealed the leader.
+            Err(Rejection::FencedLeaderEpoch | Rejection::NotLeaderOrFollower) => {
                 self.election() != before
             }
-            Err(refusal) => {
-                tracing::warn!(peer = ?from, error = ?refusal, "raft request rejected");
-                self.was_refused(now, from, refusal)
+            Err(rejection) => {
+                tracing::warn!(peer = ?from, error = ?rejection, "raft request rejected");
+                self.handle_rejection(now, from, rejection)
             }
         }
     }
 
-    /// Somebody says that `leader` leads `epoch`, which contradicts what is known here.
-    pub(super) fn tell_of_contradiction(&self, epoch: LeaderEpoch, leader: NodeId) {
+    pub(super) fn log_leader_conflict(&self, epoch: LeaderEpoch, leader: NodeId) {
         if leader == self.own.key.id {
             tracing::error!(
                 %epoch,
@@ -168,8 +170,8 @@ impl Raft {
         }
     }
 
-    fn tell_of_refusal(&self, from: Peer, refusal: Refusal) {
-        if refusal == Refusal::InconsistentClusterId {
+    fn log_rejection(&self, from: Peer, rejection: Rejection) {
+        if rejection == Rejection::InconsistentClusterId {
             let own = &self.cluster_id;
             tracing::warn!(
                 peer = ?from,
@@ -182,41 +184,41 @@ impl Raft {
         }
     }
 
-    fn take_answer(&mut self, now: Now, from: Peer, body: ReplyBody) -> bool {
+    fn handle_success(&mut self, now: Now, from: Peer, body: ReplyBody) -> bool {
         let node = match from {
             Peer::Node(id) => id,
             Peer::Bootstrap(_) | Peer::NewAddress(_) => NodeId::NONE,
         };
         match body {
             ReplyBody::Vote { granted } => self.on_vote_response(node, granted),
-            ReplyBody::BeginQuorumEpoch => self.leadership_is_known_to(node),
-            ReplyBody::EndQuorumEpoch => self.resignation_is_known_to(node),
+            ReplyBody::BeginQuorumEpoch => self.on_begin_epoch_acked(node),
+            ReplyBody::EndQuorumEpoch => self.on_end_epoch_acked(node),
             ReplyBody::Fetch { high_watermark, content, .. } => {
                 return self.on_fetch_response(now, high_watermark, content);
             }
             ReplyBody::FetchSnapshot { id, size, position, content } => {
                 return self.on_fetch_snapshot_response(now, id, size, position, content);
             }
-            ReplyBody::VotersChanged => self.voter_update_is_known(),
+            ReplyBody::VotersChanged => self.on_voter_update_acked(),
             ReplyBody::ApiVersions { .. } => {}
         }
         true
     }
 
-    fn was_refused(&mut self, now: Now, from: Peer, refusal: Refusal) -> bool {
-        match (&mut self.role, refusal) {
-            (Role::Follower(role), Refusal::SnapshotNotFound | Refusal::PositionOutOfRange) => {
-                role.snapshot_is_gone();
-                role.heard_from_leader(now.mono + self.timing.fetch_timeout);
+    fn handle_rejection(&mut self, now: Now, from: Peer, rejection: Rejection) -> bool {
+        match (&mut self.role, rejection) {
+            (Role::Follower(role), Rejection::SnapshotNotFound | Rejection::PositionOutOfRange) => {
+                role.abort_download();
+                role.reset_fetch_timeout(now.mono + self.timing.fetch_timeout);
                 true
             }
             // An older leader rejects UpdateRaftVoter in a static quorum. Repeating is useless.
-            (Role::Follower(_), Refusal::UnsupportedVersion) => {
-                self.voter_update_is_known();
+            (Role::Follower(_), Rejection::UnsupportedVersion) => {
+                self.on_voter_update_acked();
                 true
             }
-            // The node is another one than the voter that was meant.
-            (_, Refusal::InvalidVoterKey) => {
+            // The peer is not the intended voter, so count its vote as rejected.
+            (_, Rejection::InvalidVoterKey) => {
                 if let Peer::Node(id) = from {
                     self.on_vote_response(id, false);
                 }
@@ -226,39 +228,39 @@ impl Raft {
         }
     }
 
-    /// What is asked of a voter, or told to it (`validateVoterOnlyRequest`).
+    /// Validates Vote, BeginQuorumEpoch and EndQuorumEpoch (`validateVoterOnlyRequest`).
     pub(super) fn check_voter_request(
         &self,
         from: NodeId,
         epoch: LeaderEpoch,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         if epoch < self.epoch {
-            Err(Refusal::FencedLeaderEpoch)
+            Err(Rejection::FencedLeaderEpoch)
         } else if from.0 < 0
             || epoch.0 - self.epoch.0 > EPOCHS_AHEAD_MAX
             || epoch.0 > EPOCH_MAX.max(self.epoch.0.saturating_add(1))
         {
-            Err(Refusal::InvalidRequest)
+            Err(Rejection::InvalidRequest)
         } else {
             Ok(())
         }
     }
 
-    /// What only the leader of `epoch` may be asked (`validateLeaderOnlyRequest`).
-    pub(super) fn check_leader_request(&self, epoch: LeaderEpoch) -> Result<(), Refusal> {
+    /// Requires this replica to be the leader of `epoch` (`validateLeaderOnlyRequest`).
+    pub(super) fn check_leader_request(&self, epoch: LeaderEpoch) -> Result<(), Rejection> {
         if epoch < self.epoch {
-            Err(Refusal::FencedLeaderEpoch)
+            Err(Rejection::FencedLeaderEpoch)
         } else if epoch > self.epoch {
-            Err(Refusal::UnknownLeaderEpoch)
+            Err(Rejection::UnknownLeaderEpoch)
         } else if !matches!(self.role, Role::Leader(_)) {
-            Err(Refusal::NotLeaderOrFollower)
+            Err(Rejection::NotLeaderOrFollower)
         } else {
             Ok(())
         }
     }
 
-    /// Whether a request for a certain voter is for this one.
-    pub(super) fn is_meant(&self, voter: Option<ReplicaKey>) -> bool {
+    /// A missing key or a zero directory id is a wildcard.
+    pub(super) fn matches_local_key(&self, voter: Option<ReplicaKey>) -> bool {
         voter.is_none_or(|voter| {
             let own = self.own.key;
             voter.id == own.id && (voter.directory.is_zero() || voter.directory == own.directory)

@@ -1,5 +1,5 @@
-//! Each role against each message: what Kafka's rules say of one replica, number 1 of three voters
-//! whose log has ten records, the last of epoch 4.
+//! Tests each role against each message. The replica is voter 1 of three, and its log has ten
+//! records, the last in epoch 4.
 
 use base::{Duration, Instant, LeaderEpoch, NodeId, Now, Offset, Random, Uuid};
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use crate::snapshot::SnapshotId;
 use crate::tests::batch;
 use crate::*;
 
-/// With this one a follower whose leader has gone waits long enough to hear of it again.
+/// With this seed, the jitter after losing the leader exceeds the retry backoff.
 const SEED: u64 = 2;
 const EPOCH: LeaderEpoch = LeaderEpoch(5);
 
@@ -33,15 +33,15 @@ fn at(epoch: i32, offset: i64) -> EpochOffset {
     EpochOffset { epoch: LeaderEpoch(epoch), offset: Offset(offset) }
 }
 
-/// A replica, and what it said since it was last asked.
-struct One {
+/// A replica and its outputs so far.
+struct Fixture {
     raft: Raft,
     out: Vec<Output>,
     now_ms: u64,
     next_id: u64,
 }
 
-impl One {
+impl Fixture {
     fn new(kraft_version: i16, election: ElectionState) -> Self {
         Self::of(voter(1), SEED, kraft_version, election)
     }
@@ -54,72 +54,70 @@ impl One {
             cluster_id: "cluster".into(),
             configured_voters: if is_static { voters.clone() } else { VoterSet::default() },
             bootstrap_servers: 0,
-            joins: false,
+            auto_join: false,
             timing: Timing::default(),
             random: Random::new(seed),
         });
         let voters = (!is_static).then_some(voters);
         raft.on_snapshot(SnapshotId::BOOTSTRAP, 100, kraft_version, voters);
-        raft.on_batch(&batch(0, 5, 2)).expect("can be read");
-        raft.on_batch(&batch(5, 10, 4)).expect("can be read");
-        let mut one = Self { raft, out: Vec::new(), now_ms: 1_000, next_id: 100 };
-        let now = one.now();
-        one.raft.start(now, Some(election), &mut one.out).expect("it can start");
-        one
+        raft.on_batch(&batch(0, 5, 2)).expect("valid input");
+        raft.on_batch(&batch(5, 10, 4)).expect("valid input");
+        let mut node = Self { raft, out: Vec::new(), now_ms: 1_000, next_id: 100 };
+        let now = node.now();
+        node.raft.start(now, Some(election), &mut node.out).expect("the replica starts");
+        node
     }
 
     fn unattached() -> Self {
         Self::new(1, ElectionState { epoch: EPOCH, ..ElectionState::NONE })
     }
 
-    /// It has voted for number 2.
     fn voted() -> Self {
         Self::new(1, ElectionState { epoch: EPOCH, voted: Some(key(2)), ..ElectionState::NONE })
     }
 
-    /// Its leader is number 3, of which it has heard nothing.
+    /// Follows node 3, and has not completed a fetch.
     fn follower() -> Self {
         let leader = NodeId(3);
         Self::new(1, ElectionState { epoch: EPOCH, leader, ..ElectionState::NONE })
     }
 
     fn fetched() -> Self {
-        let mut one = Self::follower();
-        one.is_answered(3, fetched(None, FetchContent::Records(Bytes::new())));
-        one
+        let mut node = Self::follower();
+        node.respond_from(3, fetched(None, FetchContent::Records(Bytes::new())));
+        node
     }
 
-    /// Its leader has gone a moment ago.
-    fn left() -> Self {
-        let mut one = Self::fetched();
-        let now = one.now();
-        one.raft.leader_gone(now, NodeId(3), &mut one.out);
-        one
+    fn leader_lost() -> Self {
+        let mut node = Self::fetched();
+        let now = node.now();
+        node.raft.on_leader_unreachable(now, NodeId(3), &mut node.out);
+        node
     }
 
     fn prospective() -> Self {
-        let mut one = Self::unattached();
-        one.wait(2_000);
-        one
+        let mut node = Self::unattached();
+        node.advance_ms(2_000);
+        node
     }
 
     fn candidate() -> Self {
-        let mut one = Self::prospective();
-        one.is_answered(2, Ok(ReplyBody::Vote { granted: true }));
-        one
+        let mut node = Self::prospective();
+        node.respond_from(2, Ok(ReplyBody::Vote { granted: true }));
+        node
     }
 
     /// In epoch 6, whose first record has the offset 10.
     fn leader_with(kraft_version: i16) -> Self {
-        let mut one =
+        let mut node =
             Self::new(kraft_version, ElectionState { epoch: EPOCH, ..ElectionState::NONE });
-        one.wait(2_000);
+        node.advance_ms(2_000);
         for _ in 0..2 {
-            one.is_answered(2, Ok(ReplyBody::Vote { granted: true }));
-            one.written();
+            node.respond_from(2, Ok(ReplyBody::Vote { granted: true }));
+            node.complete_writes();
         }
-        assert!(one.raft.is_leader());
-        one
+        assert!(node.raft.is_leader());
+        node
     }
 
     fn leader() -> Self {
@@ -135,14 +133,14 @@ impl One {
         Now { mono, wall_ms: i64::try_from(self.now_ms).expect("small") }
     }
 
-    fn wait(&mut self, ms: u64) {
+    fn advance_ms(&mut self, ms: u64) {
         self.now_ms += ms;
         let now = self.now();
         self.raft.on_tick(now, &mut self.out);
     }
 
-    /// Whatever is written becomes durable.
-    fn written(&mut self) {
+    /// Completes all writes of `quorum-state`.
+    fn complete_writes(&mut self) {
         loop {
             let write = self.out.iter().position(|out| matches!(out, Output::WriteElection(..)));
             let Some(at) = write else { return };
@@ -157,14 +155,14 @@ impl One {
         self.raft.on_synced(now, Offset(offset), &mut self.out);
     }
 
-    /// Asks, with everything durable, and returns what is answered at once.
-    fn asked(&mut self, body: RequestBody) -> Option<Result<ReplyBody, Refusal>> {
-        self.asks("cluster", body);
-        self.written();
-        self.replied()
+    /// Delivers a request, completes the writes, and returns the response unless it is delayed.
+    fn exchange(&mut self, body: RequestBody) -> Option<Result<ReplyBody, Rejection>> {
+        self.deliver_request("cluster", body);
+        self.complete_writes();
+        self.last_response()
     }
 
-    fn asks(&mut self, cluster: &str, body: RequestBody) -> RequestId {
+    fn deliver_request(&mut self, cluster: &str, body: RequestBody) -> RequestId {
         self.next_id += 1;
         let id = RequestId(self.next_id);
         let request = Request { cluster_id: Some(cluster.into()), body };
@@ -173,8 +171,8 @@ impl One {
         id
     }
 
-    /// The last answer that left.
-    fn replied(&self) -> Option<Result<ReplyBody, Refusal>> {
+    /// The response to request `next_id`.
+    fn last_response(&self) -> Option<Result<ReplyBody, Rejection>> {
         self.out.iter().rev().find_map(|out| match out {
             Output::Reply { id, reply } if id.0 == self.next_id => Some(reply.body.clone()),
             _ => None,
@@ -191,34 +189,32 @@ impl One {
         })
     }
 
-    /// The last request.
     fn last_sent(&self) -> (RequestId, RequestBody) {
         let sent = self.out.iter().rev().find_map(|out| match out {
             Output::Send { id, request, .. } => Some((*id, request.body.clone())),
             _ => None,
         });
-        sent.expect("something was sent")
+        sent.expect("a request was sent")
     }
 
-    /// A node answers the last request, knowing what this replica knows.
-    fn is_answered(&mut self, from: i32, body: Result<ReplyBody, Refusal>) {
-        self.written();
+    /// Responds to the last request to `from`, with this replica's own leader and epoch.
+    fn respond_from(&mut self, from: i32, body: Result<ReplyBody, Rejection>) {
+        self.complete_writes();
         let election = self.raft.election();
         let leader = (election.leader.0 >= 0).then_some(election.leader);
-        let known = Known { epoch: election.epoch, leader, endpoints: Vec::new() };
-        self.hears(from, Some(Reply { known, body }));
+        let leader_info = LeaderInfo { epoch: election.epoch, leader, endpoints: Vec::new() };
+        self.deliver_response(from, Some(Reply { leader_info, body }));
     }
 
-    fn hears(&mut self, from: i32, reply: Option<Reply>) {
-        let (id, _) = self.sent(from).expect("it was asked");
+    fn deliver_response(&mut self, from: i32, reply: Option<Reply>) {
+        let (id, _) = self.sent(from).expect("a request was sent");
         let now = self.now();
         self.raft.on_response(now, Peer::Node(NodeId(from)), id, reply, &mut self.out);
     }
 
-    /// A voter has everything below an offset.
-    fn is_fetched(&mut self, by: i32, log_end: EpochOffset) -> Option<Result<ReplyBody, Refusal>> {
+    fn fetch_by(&mut self, by: i32, log_end: EpochOffset) -> Option<Result<ReplyBody, Rejection>> {
         let epoch = self.raft.election().epoch;
-        self.asked(RequestBody::Fetch(fetch(epoch, by, log_end)))
+        self.exchange(RequestBody::Fetch(fetch(epoch, by, log_end)))
     }
 
     fn role(&self) -> &'static str {
@@ -230,7 +226,7 @@ impl One {
     }
 }
 
-fn fetched(high_watermark: Option<i64>, content: FetchContent) -> Result<ReplyBody, Refusal> {
+fn fetched(high_watermark: Option<i64>, content: FetchContent) -> Result<ReplyBody, Rejection> {
     let high_watermark = high_watermark.map(Offset);
     Ok(ReplyBody::Fetch { high_watermark, log_start: Offset(0), content })
 }
@@ -254,22 +250,22 @@ fn begin(epoch: i32, leader: i32) -> RequestBody {
     }
 }
 
-type Make = fn() -> One;
+type Make = fn() -> Fixture;
 
 #[test]
-fn a_log_on_disk_that_no_replica_wrote_is_an_error() {
+fn loading_rejects_gaps_overlaps_and_epoch_regressions() {
     let voters = VoterSet::new(vec![voter(1)]);
     let mut raft = Raft::new(Params {
         own: voter(1),
         cluster_id: "cluster".into(),
         configured_voters: VoterSet::default(),
         bootstrap_servers: 0,
-        joins: false,
+        auto_join: false,
         timing: Timing::default(),
         random: Random::new(SEED),
     });
     raft.on_snapshot(SnapshotId::BOOTSTRAP, 100, 1, Some(voters));
-    raft.on_batch(&batch(0, 5, 3)).expect("goes on");
+    raft.on_batch(&batch(0, 5, 3)).expect("contiguous batch");
     let gap = |base, next| {
         Err(BatchError::Gap { base: Offset(base), next: Offset(next), end: Offset(5) })
     };
@@ -281,145 +277,149 @@ fn a_log_on_disk_that_no_replica_wrote_is_an_error() {
 }
 
 #[test]
-fn each_role_grants_what_kafka_grants() {
-    // PreVote of number 2 and of number 3, their votes; none is behind.
+fn each_role_grants_votes_like_kafka() {
+    // Granted: PreVote of 2, PreVote of 3, Vote of 2, Vote of 3, all with up-to-date logs.
     let cases: [(&str, Make, [bool; 4]); 9] = [
-        ("unattached", One::unattached, [true, true, true, true]),
-        ("unattached, has voted for 2", One::voted, [true, true, true, false]),
-        ("prospective", One::prospective, [true, true, true, true]),
-        ("candidate", One::candidate, [true, true, false, false]),
-        ("leader", One::leader, [false, false, false, false]),
-        ("follower", One::follower, [true, true, false, false]),
-        ("follower, has fetched", One::fetched, [false, false, false, false]),
-        ("follower, its leader has gone", One::left, [true, true, false, false]),
-        ("resigned", One::resigned, [true, true, false, false]),
+        ("unattached", Fixture::unattached, [true, true, true, true]),
+        ("unattached, has voted for 2", Fixture::voted, [true, true, true, false]),
+        ("prospective", Fixture::prospective, [true, true, true, true]),
+        ("candidate", Fixture::candidate, [true, true, false, false]),
+        ("leader", Fixture::leader, [false, false, false, false]),
+        ("follower", Fixture::follower, [true, true, false, false]),
+        ("follower, has fetched", Fixture::fetched, [false, false, false, false]),
+        ("follower, leader unreachable", Fixture::leader_lost, [true, true, false, false]),
+        ("resigned", Fixture::resigned, [true, true, false, false]),
     ];
     for (name, make, expected) in cases {
-        let asks = [(2, true), (3, true), (2, false), (3, false)];
-        for ((candidate, pre_vote), granted) in asks.into_iter().zip(expected) {
-            let what = format!("{name}: {candidate} asks, PreVote: {pre_vote}");
-            let mut one = make();
-            one.written();
-            let (epoch, end) = (one.raft.election().epoch.0, one.raft.log.end());
-            let role = one.role();
+        let requests = [(2, true), (3, true), (2, false), (3, false)];
+        for ((candidate, pre_vote), granted) in requests.into_iter().zip(expected) {
+            let case = format!("{name}: candidate {candidate}, PreVote: {pre_vote}");
+            let mut node = make();
+            node.complete_writes();
+            let (epoch, end) = (node.raft.election().epoch.0, node.raft.log.end());
+            let role = node.role();
             let up_to_date = EpochOffset { offset: end.offset, epoch: end.epoch };
-            // A vote of the leader's epoch would be for a log that has a record of it.
-            let asked = match end.epoch.0 >= epoch && !pre_vote {
+            // A Vote is invalid if the candidate's log already has a record of that epoch.
+            let response = match end.epoch.0 >= epoch && !pre_vote {
                 true => Some(Ok(ReplyBody::Vote { granted })),
-                false => one.asked(vote(epoch, candidate, up_to_date, pre_vote)),
+                false => node.exchange(vote(epoch, candidate, up_to_date, pre_vote)),
             };
-            assert_eq!(asked, Some(Ok(ReplyBody::Vote { granted })), "{what}");
-            assert_eq!(one.role(), role, "{what}");
-            let mut one = make();
-            one.written();
+            assert_eq!(response, Some(Ok(ReplyBody::Vote { granted })), "{case}");
+            assert_eq!(node.role(), role, "{case}");
+            let mut node = make();
+            node.complete_writes();
             let behind = at(end.epoch.0.min(epoch - 1), end.offset.0 - 1);
-            let asked = one.asked(vote(epoch, candidate, behind, pre_vote));
+            let response = node.exchange(vote(epoch, candidate, behind, pre_vote));
             let has_voted = name.contains("voted") && candidate == 2 && !pre_vote;
             let granted = has_voted;
-            assert_eq!(asked, Some(Ok(ReplyBody::Vote { granted })), "{what}, behind");
+            assert_eq!(response, Some(Ok(ReplyBody::Vote { granted })), "{case}, behind");
         }
     }
 }
 
 #[test]
 fn a_leader_is_live_only_while_it_responds() {
-    assert!(One::leader().raft.has_live_leader());
-    for rig in [One::unattached(), One::follower(), One::left(), One::resigned()] {
-        assert!(!rig.raft.has_live_leader(), "{}", rig.role());
+    assert!(Fixture::leader().raft.has_live_leader());
+    for node in
+        [Fixture::unattached(), Fixture::follower(), Fixture::leader_lost(), Fixture::resigned()]
+    {
+        assert!(!node.raft.has_live_leader(), "{}", node.role());
     }
-    let mut rig = One::fetched();
-    assert!(rig.raft.has_live_leader());
-    let leader = rig.raft.election().leader;
+    let mut node = Fixture::fetched();
+    assert!(node.raft.has_live_leader());
+    let leader = node.raft.election().leader;
     // Without a majority no new epoch begins, so the silent leader stays known.
     for _ in 0..10 {
-        rig.wait(3_000);
-        assert_eq!((rig.raft.election().leader, rig.raft.has_live_leader()), (leader, false));
+        node.advance_ms(3_000);
+        assert_eq!((node.raft.election().leader, node.raft.has_live_leader()), (leader, false));
     }
     let election = ElectionState { epoch: EPOCH, leader, ..ElectionState::NONE };
-    let mut observer = One::of(voter(4), SEED, 1, election);
-    observer.is_answered(3, fetched(None, FetchContent::Records(Bytes::new())));
+    let mut observer = Fixture::of(voter(4), SEED, 1, election);
+    observer.respond_from(3, fetched(None, FetchContent::Records(Bytes::new())));
     assert!(observer.raft.has_live_leader());
-    observer.wait(3_000);
+    observer.advance_ms(3_000);
     assert!(!observer.raft.has_live_leader());
 }
 
 #[test]
 fn a_larger_epoch_ends_every_role() {
     let roles: [Make; 8] = [
-        One::unattached,
-        One::voted,
-        One::prospective,
-        One::candidate,
-        One::leader,
-        One::fetched,
-        One::left,
-        One::resigned,
+        Fixture::unattached,
+        Fixture::voted,
+        Fixture::prospective,
+        Fixture::candidate,
+        Fixture::leader,
+        Fixture::fetched,
+        Fixture::leader_lost,
+        Fixture::resigned,
     ];
     for make in roles {
         for pre_vote in [false, true] {
-            let mut one = make();
-            let role = one.role();
-            let asked = one.asked(vote(9, 2, at(7, 12), pre_vote));
-            assert_eq!(asked, Some(Ok(ReplyBody::Vote { granted: true })), "{role}");
+            let mut node = make();
+            let role = node.role();
+            let response = node.exchange(vote(9, 2, at(7, 12), pre_vote));
+            assert_eq!(response, Some(Ok(ReplyBody::Vote { granted: true })), "{role}");
             let voted = (!pre_vote).then_some(key(2));
             let election = ElectionState { epoch: LeaderEpoch(9), leader: NodeId::NONE, voted };
-            assert_eq!((one.role(), one.raft.election()), ("unattached", election));
+            assert_eq!((node.role(), node.raft.election()), ("unattached", election));
         }
-        let mut one = make();
-        let role = one.role();
-        assert_eq!(one.asked(begin(9, 2)), Some(Ok(ReplyBody::BeginQuorumEpoch)), "{role}");
-        assert_eq!((one.role(), one.raft.election().leader), ("follower", NodeId(2)));
+        let mut node = make();
+        let role = node.role();
+        assert_eq!(node.exchange(begin(9, 2)), Some(Ok(ReplyBody::BeginQuorumEpoch)), "{role}");
+        assert_eq!((node.role(), node.raft.election().leader), ("follower", NodeId(2)));
     }
 }
 
 #[test]
-fn a_vote_leaves_when_it_is_durable_and_a_prevote_writes_nothing() {
-    let mut one = One::unattached();
-    one.asks("cluster", vote(5, 2, at(4, 10), false));
-    let [.., Output::WriteElection(state, written)] = one.out[..] else { panic!("{:?}", one.out) };
+fn vote_waits_for_the_sync_and_pre_vote_writes_nothing() {
+    let mut node = Fixture::unattached();
+    node.deliver_request("cluster", vote(5, 2, at(4, 10), false));
+    let [.., Output::WriteElection(state, written)] = node.out[..] else {
+        panic!("{:?}", node.out)
+    };
     assert_eq!((state.epoch, state.voted), (EPOCH, Some(key(2))));
-    assert_eq!(one.replied(), None);
-    let now = one.now();
-    one.raft.on_election_written(now, written, &mut one.out);
-    assert_eq!(one.replied(), Some(Ok(ReplyBody::Vote { granted: true })));
+    assert_eq!(node.last_response(), None);
+    let now = node.now();
+    node.raft.on_election_written(now, written, &mut node.out);
+    assert_eq!(node.last_response(), Some(Ok(ReplyBody::Vote { granted: true })));
 
-    let mut one = One::unattached();
-    one.asks("cluster", vote(5, 2, at(4, 10), true));
-    assert_eq!(one.replied(), Some(Ok(ReplyBody::Vote { granted: true })));
-    one.wait(2_000);
-    assert_eq!(one.role(), "prospective");
-    let (_, body) = one.sent(2).expect("it asks");
-    let asks = VoteRequest {
+    let mut node = Fixture::unattached();
+    node.deliver_request("cluster", vote(5, 2, at(4, 10), true));
+    assert_eq!(node.last_response(), Some(Ok(ReplyBody::Vote { granted: true })));
+    node.advance_ms(2_000);
+    assert_eq!(node.role(), "prospective");
+    let (_, body) = node.sent(2).expect("a request was sent");
+    let expected = VoteRequest {
         epoch: EPOCH,
         candidate: key(1),
         voter: Some(key(2)),
         log_end: at(4, 10),
         pre_vote: true,
     };
-    assert_eq!(body, RequestBody::Vote(asks));
-    assert!(!one.out.iter().any(|out| matches!(out, Output::WriteElection(..))));
-    // The candidate's own vote is one.
-    one.is_answered(2, Ok(ReplyBody::Vote { granted: true }));
-    assert_eq!((one.role(), one.raft.election().epoch.0), ("candidate", 6));
-    let before = one.sent(3);
-    one.written();
-    assert_ne!(one.sent(3), before, "it asks once its own vote is durable");
+    assert_eq!(body, RequestBody::Vote(expected));
+    assert!(!node.out.iter().any(|out| matches!(out, Output::WriteElection(..))));
+    // The candidate's own vote must be durable too.
+    node.respond_from(2, Ok(ReplyBody::Vote { granted: true }));
+    assert_eq!((node.role(), node.raft.election().epoch.0), ("candidate", 6));
+    let before = node.sent(3);
+    node.complete_writes();
+    assert_ne!(node.sent(3), before, "Vote is sent after the write");
 }
 
-/// Others have granted it their votes for a log whose end it may have lost since.
+/// Votes were granted for a log that the crash may have shortened.
 #[test]
-fn a_candidate_that_starts_again_wants_no_votes_of_that_epoch() {
+fn restarted_candidate_does_not_resume_its_election() {
     let own = ElectionState { epoch: EPOCH, voted: Some(key(1)), ..ElectionState::NONE };
-    let mut one = One::new(1, own);
-    one.wait(0);
-    assert_eq!((one.role(), one.sent(2)), ("unattached", None));
-    one.wait(2_000);
-    let (_, body) = one.sent(2).expect("it stands again");
+    let mut node = Fixture::new(1, own);
+    node.advance_ms(0);
+    assert_eq!((node.role(), node.sent(2)), ("unattached", None));
+    node.advance_ms(2_000);
+    let (_, body) = node.sent(2).expect("a new election starts");
     assert!(matches!(body, RequestBody::Vote(VoteRequest { pre_vote: true, .. })), "{body:?}");
 }
 
 #[test]
-fn requests_that_cannot_be_meant_are_refused() {
+fn invalid_requests_are_rejected() {
     let wrong_directory = ReplicaKey { id: NodeId(1), directory: Uuid([9; 16]) };
     let to_other = |voter| {
         let (epoch, candidate, log_end) = (EPOCH, key(2), at(4, 10));
@@ -446,92 +446,92 @@ fn requests_that_cannot_be_meant_are_refused() {
     };
     let fetching = |epoch, log_end| RequestBody::Fetch(fetch(LeaderEpoch(epoch), 2, log_end));
     let cases = [
-        (to_other(Some(wrong_directory)), Refusal::InvalidVoterKey),
-        (to_other(Some(key(2))), Refusal::InvalidVoterKey),
-        (vote(4, 2, at(3, 10), false), Refusal::FencedLeaderEpoch),
-        (vote(5, 2, at(5, 10), false), Refusal::InvalidRequest),
-        (vote(5, 2, at(6, 10), true), Refusal::InvalidRequest),
-        (vote(5, 2, at(4, -1), false), Refusal::InvalidRequest),
-        (vote(i32::MAX, 2, at(4, 10), false), Refusal::InvalidRequest),
-        (begin_to(Some(wrong_directory)), Refusal::InvalidVoterKey),
-        (begin(4, 3), Refusal::FencedLeaderEpoch),
-        (begin(5, 2), Refusal::InvalidRequest),
-        (begin(5, 1), Refusal::InvalidRequest),
-        (end(4), Refusal::FencedLeaderEpoch),
-        (fetching(4, at(4, 10)), Refusal::FencedLeaderEpoch),
-        (fetching(6, at(4, 10)), Refusal::UnknownLeaderEpoch),
-        (fetching(5, at(4, 10)), Refusal::NotLeaderOrFollower),
-        (fetching(5, at(6, 10)), Refusal::InvalidRequest),
-        (fetching(5, at(4, -1)), Refusal::InvalidRequest),
-        (snapshot(4), Refusal::FencedLeaderEpoch),
-        (snapshot(6), Refusal::UnknownLeaderEpoch),
-        (snapshot(5), Refusal::NotLeaderOrFollower),
-        (RequestBody::RemoveVoter { voter: key(2) }, Refusal::NotLeaderOrFollower),
+        (to_other(Some(wrong_directory)), Rejection::InvalidVoterKey),
+        (to_other(Some(key(2))), Rejection::InvalidVoterKey),
+        (vote(4, 2, at(3, 10), false), Rejection::FencedLeaderEpoch),
+        (vote(5, 2, at(5, 10), false), Rejection::InvalidRequest),
+        (vote(5, 2, at(6, 10), true), Rejection::InvalidRequest),
+        (vote(5, 2, at(4, -1), false), Rejection::InvalidRequest),
+        (vote(i32::MAX, 2, at(4, 10), false), Rejection::InvalidRequest),
+        (begin_to(Some(wrong_directory)), Rejection::InvalidVoterKey),
+        (begin(4, 3), Rejection::FencedLeaderEpoch),
+        (begin(5, 2), Rejection::InvalidRequest),
+        (begin(5, 1), Rejection::InvalidRequest),
+        (end(4), Rejection::FencedLeaderEpoch),
+        (fetching(4, at(4, 10)), Rejection::FencedLeaderEpoch),
+        (fetching(6, at(4, 10)), Rejection::UnknownLeaderEpoch),
+        (fetching(5, at(4, 10)), Rejection::NotLeaderOrFollower),
+        (fetching(5, at(6, 10)), Rejection::InvalidRequest),
+        (fetching(5, at(4, -1)), Rejection::InvalidRequest),
+        (snapshot(4), Rejection::FencedLeaderEpoch),
+        (snapshot(6), Rejection::UnknownLeaderEpoch),
+        (snapshot(5), Rejection::NotLeaderOrFollower),
+        (RequestBody::RemoveVoter { voter: key(2) }, Rejection::NotLeaderOrFollower),
     ];
-    for (body, refusal) in cases {
-        let mut one = One::follower();
-        assert_eq!(one.asked(body.clone()), Some(Err(refusal)), "{body:?}");
-        one.asks("another", body);
-        assert_eq!(one.replied(), Some(Err(Refusal::InconsistentClusterId)));
+    for (body, rejection) in cases {
+        let mut node = Fixture::follower();
+        assert_eq!(node.exchange(body.clone()), Some(Err(rejection)), "{body:?}");
+        node.deliver_request("another", body);
+        assert_eq!(node.last_response(), Some(Err(Rejection::InconsistentClusterId)));
     }
 }
 
 #[test]
-fn a_lost_election_leads_back_and_is_tried_again() {
-    let mut one = One::follower();
-    one.wait(2_000);
-    assert_eq!(one.role(), "prospective", "the fetch timeout is over");
-    one.is_answered(2, Ok(ReplyBody::Vote { granted: false }));
-    assert_eq!(one.role(), "prospective", "number 3 has not said anything");
-    one.is_answered(3, Ok(ReplyBody::Vote { granted: false }));
-    assert_eq!((one.role(), one.raft.election().leader), ("follower", NodeId(3)));
+fn lost_election_reverts_and_retries() {
+    let mut node = Fixture::follower();
+    node.advance_ms(2_000);
+    assert_eq!(node.role(), "prospective", "the fetch timeout is over");
+    node.respond_from(2, Ok(ReplyBody::Vote { granted: false }));
+    assert_eq!(node.role(), "prospective", "node 3 has not responded");
+    node.respond_from(3, Ok(ReplyBody::Vote { granted: false }));
+    assert_eq!((node.role(), node.raft.election().leader), ("follower", NodeId(3)));
 
-    let mut one = One::prospective();
-    one.is_answered(2, Err(Refusal::UnsupportedVersion));
-    assert_eq!(one.role(), "candidate", "number 2 knows no PreVote");
-    let mut one = One::prospective();
-    let before = one.sent(2);
-    one.wait(2_000);
-    assert_eq!(one.role(), "prospective", "nobody has answered");
-    assert_ne!(one.sent(2), before, "it asks again");
-    let mut one = One::candidate();
-    one.is_answered(2, Ok(ReplyBody::Vote { granted: false }));
-    one.is_answered(3, Ok(ReplyBody::Vote { granted: false }));
-    assert_eq!(one.role(), "candidate", "it lets others go first");
-    one.wait(2_000);
-    assert_eq!((one.role(), one.raft.election().epoch.0), ("prospective", 6));
+    let mut node = Fixture::prospective();
+    node.respond_from(2, Err(Rejection::UnsupportedVersion));
+    assert_eq!(node.role(), "candidate", "node 2 does not support PreVote");
+    let mut node = Fixture::prospective();
+    let before = node.sent(2);
+    node.advance_ms(2_000);
+    assert_eq!(node.role(), "prospective", "no voter has responded");
+    assert_ne!(node.sent(2), before, "the PreVote is retried");
+    let mut node = Fixture::candidate();
+    node.respond_from(2, Ok(ReplyBody::Vote { granted: false }));
+    node.respond_from(3, Ok(ReplyBody::Vote { granted: false }));
+    assert_eq!(node.role(), "candidate", "the loser waits for its timeout");
+    node.advance_ms(2_000);
+    assert_eq!((node.role(), node.raft.election().epoch.0), ("prospective", 6));
 }
 
 #[test]
-fn a_leader_begins_with_its_own_record_and_commits_nothing_without_it() {
-    let mut one = One::leader();
-    let first = one.out.iter().find_map(|out| match out {
+fn leader_commits_nothing_before_its_leader_change_record() {
+    let mut node = Fixture::leader();
+    let first = node.out.iter().find_map(|out| match out {
         Output::Append(batch) => Some(batch.clone()),
         _ => None,
     });
     let first = first.expect("its epoch begins with a batch");
     assert_eq!((first.header().base_offset, first.header().leader_epoch.0), (Offset(10), 6));
-    let records = control_records(&first).expect("can be read");
+    let records = control_records(&first).expect("valid input");
     let [ControlRecord::LeaderChange(change), ..] = &records[..] else { panic!("{first:?}") };
     let granting: Vec<_> = change.granting_voters.iter().map(|voter| voter.voter_id).collect();
     assert_eq!((change.leader_id, granting), (1, vec![1, 2]));
     let end = first.header().next_offset().0;
-    // A majority has what earlier leaders wrote: that commits nothing.
-    one.is_fetched(2, at(4, 10));
-    one.is_fetched(3, at(4, 10));
-    assert_eq!(one.high_watermark(), None);
-    one.is_fetched(2, at(6, end));
-    assert_eq!(one.high_watermark(), None, "its own record is not durable here");
-    one.synced(end);
-    assert_eq!(one.high_watermark(), Some(end));
-    one.is_fetched(2, at(4, 10));
-    assert_eq!(one.high_watermark(), Some(end), "it never falls");
+    // Records of earlier epochs do not commit, even on a majority.
+    node.fetch_by(2, at(4, 10));
+    node.fetch_by(3, at(4, 10));
+    assert_eq!(node.high_watermark(), None);
+    node.fetch_by(2, at(6, end));
+    assert_eq!(node.high_watermark(), None, "the leader has not synced its record");
+    node.synced(end);
+    assert_eq!(node.high_watermark(), Some(end));
+    node.fetch_by(2, at(4, 10));
+    assert_eq!(node.high_watermark(), Some(end), "the high watermark is monotonic");
 }
 
 #[test]
-fn a_fetch_is_answered_as_its_log_stands_to_the_leaders() {
-    let mut one = One::leader();
-    let end = one.raft.end_offset().0;
+fn fetch_returns_records_or_a_diverging_epoch_or_waits() {
+    let mut node = Fixture::leader();
+    let end = node.raft.end_offset().0;
     let range = |from, up_to| FetchContent::Range { from: Offset(from), up_to: Offset(up_to) };
     let cases = [
         (at(4, 10), range(10, end)),
@@ -544,79 +544,83 @@ fn a_fetch_is_answered_as_its_log_stands_to_the_leaders() {
     ];
     for (log_end, content) in cases {
         let expected = Some(fetched(None, content));
-        assert_eq!(one.is_fetched(2, log_end), expected, "{log_end:?}");
+        assert_eq!(node.fetch_by(2, log_end), expected, "{log_end:?}");
     }
-    // What has everything waits: for records, for the time to pass, for a higher high watermark.
-    assert_eq!(one.is_fetched(3, at(6, end)), None);
-    let now = one.now();
-    one.raft.append(now, &[Bytes::from_static(b"v")], &mut one.out).expect("it leads");
-    assert_eq!(one.replied(), Some(fetched(None, range(end, end + 1))));
-    assert_eq!(one.is_fetched(3, at(6, end + 1)), None);
-    one.wait(500);
-    assert_eq!(one.replied(), Some(fetched(None, range(end + 1, end + 1))));
-    let knows_nothing =
+    // A fetch at the log end waits for records, its timeout or a higher high watermark.
+    assert_eq!(node.fetch_by(3, at(6, end)), None);
+    let now = node.now();
+    node.raft
+        .append(now, &[Bytes::from_static(b"v")], &mut node.out)
+        .expect("the node is the leader");
+    assert_eq!(node.last_response(), Some(fetched(None, range(end, end + 1))));
+    assert_eq!(node.fetch_by(3, at(6, end + 1)), None);
+    node.advance_ms(500);
+    assert_eq!(node.last_response(), Some(fetched(None, range(end + 1, end + 1))));
+    let without_high_watermark =
         FetchRequest { high_watermark: Some(None), ..fetch(LeaderEpoch(6), 3, at(6, end + 1)) };
-    assert_eq!(one.asked(RequestBody::Fetch(knows_nothing)), None);
-    one.synced(end + 1);
-    assert_eq!(one.replied(), Some(fetched(Some(end + 1), range(end + 1, end + 1))));
-    // Whoever waits is told when it leads no more.
-    assert_eq!(one.is_fetched(3, at(6, end + 1)), None);
-    let waiting = one.next_id;
-    one.asked(begin(7, 2));
-    one.next_id = waiting;
-    assert_eq!(one.replied(), Some(Err(Refusal::NotLeaderOrFollower)));
+    assert_eq!(node.exchange(RequestBody::Fetch(without_high_watermark)), None);
+    node.synced(end + 1);
+    assert_eq!(node.last_response(), Some(fetched(Some(end + 1), range(end + 1, end + 1))));
+    // Losing leadership fails delayed fetches.
+    assert_eq!(node.fetch_by(3, at(6, end + 1)), None);
+    let waiting = node.next_id;
+    node.exchange(begin(7, 2));
+    node.next_id = waiting;
+    assert_eq!(node.last_response(), Some(Err(Rejection::NotLeaderOrFollower)));
 }
 
 #[test]
 fn a_fetch_waits_for_a_bounded_time_and_not_for_a_closed_connection() {
-    let mut one = One::leader();
-    let end = one.raft.end_offset().0;
+    let mut node = Fixture::leader();
+    let end = node.raft.end_offset().0;
     let long = FetchRequest { max_wait_ms: i32::MAX, ..fetch(LeaderEpoch(6), 3, at(6, end)) };
-    assert_eq!(one.asked(RequestBody::Fetch(long)), None);
-    one.wait(1_999);
-    assert_eq!(one.replied(), None);
-    one.wait(1);
-    assert!(one.replied().is_some(), "the fetch timeout is over");
-    // Of those that wait one is forgotten.
-    let gone = one.asks("cluster", RequestBody::Fetch(long));
-    let stays = one.asks("cluster", RequestBody::Fetch(long));
-    one.raft.forget(gone);
-    one.wait(2_000);
-    let is_answered =
-        |id| one.out.iter().any(|out| matches!(out, Output::Reply { id: of, .. } if *of == id));
-    assert_eq!((is_answered(gone), is_answered(stays)), (false, true));
-    // The removal of a voter goes on without who asked for it.
-    let (mut one, end) = established(1);
-    let gone = one.asks("cluster", RequestBody::RemoveVoter { voter: key(3) });
-    one.raft.forget(gone);
-    one.synced(end + 1);
-    one.is_fetched(2, at(6, end + 1));
-    assert_eq!((one.high_watermark(), one.raft.voters().len()), (Some(end + 1), 2));
-    assert!(!one.out.iter().any(|out| matches!(out, Output::Reply { id, .. } if *id == gone)));
+    assert_eq!(node.exchange(RequestBody::Fetch(long)), None);
+    node.advance_ms(1_999);
+    assert_eq!(node.last_response(), None);
+    node.advance_ms(1);
+    assert!(node.last_response().is_some(), "the fetch timeout is over");
+    // A cancelled fetch gets no response.
+    let cancelled = node.deliver_request("cluster", RequestBody::Fetch(long));
+    let kept = node.deliver_request("cluster", RequestBody::Fetch(long));
+    node.raft.cancel_response(cancelled);
+    node.advance_ms(2_000);
+    let has_response =
+        |id| node.out.iter().any(|out| matches!(out, Output::Reply { id: of, .. } if *of == id));
+    assert_eq!((has_response(cancelled), has_response(kept)), (false, true));
+    // A voter removal continues after its request is cancelled.
+    let (mut node, end) = established(1);
+    let cancelled = node.deliver_request("cluster", RequestBody::RemoveVoter { voter: key(3) });
+    node.raft.cancel_response(cancelled);
+    node.synced(end + 1);
+    node.fetch_by(2, at(6, end + 1));
+    assert_eq!((node.high_watermark(), node.raft.voters().len()), (Some(end + 1), 2));
+    assert!(
+        !node.out.iter().any(|out| matches!(out, Output::Reply { id, .. } if *id == cancelled))
+    );
 }
 
 #[test]
-fn a_leader_without_a_majority_resigns_and_one_with_it_stays() {
-    let mut one = One::leader();
+fn leader_resigns_when_check_quorum_fails() {
+    let mut node = Fixture::leader();
     for _ in 0..5 {
-        one.wait(2_900);
-        one.is_fetched(3, at(4, 10));
-        assert_eq!(one.role(), "leader");
+        node.advance_ms(2_900);
+        node.fetch_by(3, at(4, 10));
+        assert_eq!(node.role(), "leader");
     }
-    one.wait(2_999);
-    assert_eq!(one.role(), "leader");
-    one.wait(1);
-    assert_eq!(one.role(), "resigned");
-    let (_, body) = one.sent(2).expect("it says so");
+    node.advance_ms(2_999);
+    assert_eq!(node.role(), "leader");
+    node.advance_ms(1);
+    assert_eq!(node.role(), "resigned");
+    let (_, body) = node.sent(2).expect("EndQuorumEpoch was sent");
     let RequestBody::EndQuorumEpoch { successors, .. } = body else { panic!("{body:?}") };
     assert_eq!(successors, [key(3), key(2)], "the furthest first");
-    one.is_answered(2, Ok(ReplyBody::EndQuorumEpoch));
-    one.wait(2_000);
-    assert_eq!(one.raft.election().epoch.0, 7, "it goes on in the next epoch");
+    node.respond_from(2, Ok(ReplyBody::EndQuorumEpoch));
+    node.advance_ms(2_000);
+    assert_eq!(node.raft.election().epoch.0, 7, "the epoch advances");
 }
 
 #[test]
-fn successors_stand_one_after_the_other() {
+fn successors_back_off_by_rank() {
     for (successors, wait_ms) in [
         (vec![key(1), key(2)], 0),
         (vec![key(2), key(1)], 500),
@@ -625,71 +629,71 @@ fn successors_stand_one_after_the_other() {
         (vec![key(2), key(4), key(1), key(5)], 250),
         (vec![key(2)], 1_000),
     ] {
-        let mut one = One::fetched();
+        let mut node = Fixture::fetched();
         let end = RequestBody::EndQuorumEpoch {
             epoch: EPOCH,
             leader: NodeId(3),
             endpoints: endpoints(3),
             successors: successors.clone(),
         };
-        assert_eq!(one.asked(end), Some(Ok(ReplyBody::EndQuorumEpoch)));
+        assert_eq!(node.exchange(end), Some(Ok(ReplyBody::EndQuorumEpoch)));
         if wait_ms > 0 {
-            one.wait(wait_ms - 1);
-            assert_eq!(one.role(), "follower", "{successors:?}");
-            one.wait(1);
+            node.advance_ms(wait_ms - 1);
+            assert_eq!(node.role(), "follower", "{successors:?}");
+            node.advance_ms(1);
         }
-        assert_eq!(one.role(), "prospective", "{successors:?}");
-        // The leader that lets go votes too.
-        one.is_answered(3, Ok(ReplyBody::Vote { granted: true }));
-        assert_eq!(one.role(), "candidate", "{successors:?}");
+        assert_eq!(node.role(), "prospective", "{successors:?}");
+        // The resigned leader's vote counts.
+        node.respond_from(3, Ok(ReplyBody::Vote { granted: true }));
+        assert_eq!(node.role(), "candidate", "{successors:?}");
     }
 }
 
 #[test]
-fn a_leader_that_has_gone_is_not_waited_for() {
-    let mut one = One::left();
-    assert_eq!(one.role(), "follower", "not all stand at once");
-    one.wait(200);
-    assert_eq!((one.role(), one.raft.election().epoch), ("prospective", EPOCH));
-    // Number 2 still has the leader: nothing has happened.
-    one.is_answered(2, Ok(ReplyBody::Vote { granted: false }));
-    assert_eq!((one.role(), one.raft.election().leader), ("follower", NodeId(3)));
-    let before = one.sent(3);
-    let (_, body) = one.last_sent();
-    assert!(matches!(body, RequestBody::Fetch(_)), "it asks the other one, {body:?}");
-    one.wait(20);
-    one.is_answered(2, Err(Refusal::NotLeaderOrFollower));
-    assert_ne!(one.sent(3), before, "it asks its leader again, after a moment");
-    // A leader that answers after all is not left.
-    let mut one = One::left();
-    one.is_answered(2, Err(Refusal::NotLeaderOrFollower));
-    one.wait(20);
-    assert_eq!(one.role(), "follower", "by chance it waits longer");
-    one.is_answered(3, fetched(None, FetchContent::Records(Bytes::new())));
-    one.wait(1_000);
-    assert_eq!(one.role(), "follower");
-    // Of another than its own leader it knows nothing.
-    let mut one = One::fetched();
-    let now = one.now();
-    one.raft.leader_gone(now, NodeId(2), &mut one.out);
-    one.wait(1_000);
-    assert_eq!(one.role(), "follower");
+fn unreachable_leader_triggers_an_early_pre_vote() {
+    let mut node = Fixture::leader_lost();
+    assert_eq!(node.role(), "follower", "jitter delays the election");
+    node.advance_ms(200);
+    assert_eq!((node.role(), node.raft.election().epoch), ("prospective", EPOCH));
+    // Node 2 still reaches the leader, so the leader stays.
+    node.respond_from(2, Ok(ReplyBody::Vote { granted: false }));
+    assert_eq!((node.role(), node.raft.election().leader), ("follower", NodeId(3)));
+    let before = node.sent(3);
+    let (_, body) = node.last_sent();
+    assert!(matches!(body, RequestBody::Fetch(_)), "expected a discovery fetch: {body:?}");
+    node.advance_ms(20);
+    node.respond_from(2, Err(Rejection::NotLeaderOrFollower));
+    assert_ne!(node.sent(3), before, "the leader is retried after the backoff");
+    // A successful fetch cancels the election.
+    let mut node = Fixture::leader_lost();
+    node.respond_from(2, Err(Rejection::NotLeaderOrFollower));
+    node.advance_ms(20);
+    assert_eq!(node.role(), "follower", "the jitter exceeds the backoff");
+    node.respond_from(3, fetched(None, FetchContent::Records(Bytes::new())));
+    node.advance_ms(1_000);
+    assert_eq!(node.role(), "follower");
+    // A report about another node is ignored.
+    let mut node = Fixture::fetched();
+    let now = node.now();
+    node.raft.on_leader_unreachable(now, NodeId(2), &mut node.out);
+    node.advance_ms(1_000);
+    assert_eq!(node.role(), "follower");
 }
 
 #[test]
-fn a_follower_claims_what_is_durable_and_appends_what_goes_on() {
-    let mut one = One::follower();
+fn follower_acknowledges_only_synced_records_and_rejects_invalid_batches() {
+    let mut node = Fixture::follower();
     let bytes = |batches: &[Batch]| {
         let all: Vec<u8> = batches.iter().flat_map(|batch| batch.bytes().to_vec()).collect();
         FetchContent::Records(Bytes::from(all))
     };
-    one.is_answered(3, fetched(Some(7), bytes(&[batch(10, 12, 4), batch(12, 13, 5)])));
-    assert_eq!((one.raft.end_offset(), one.high_watermark()), (Offset(13), Some(7)));
-    let (before, _) = one.sent(3).expect("it fetches");
-    one.synced(12);
-    assert_eq!(one.sent(3).expect("it fetches").0, before, "not all of it is durable");
-    one.synced(13);
-    let (_, body) = one.sent(3).expect("it fetches on");
+    node.respond_from(3, fetched(Some(7), bytes(&[batch(10, 12, 4), batch(12, 13, 5)])));
+    assert_eq!((node.raft.end_offset(), node.high_watermark()), (Offset(13), Some(7)));
+    let (before, _) = node.sent(3).expect("a request was sent");
+    node.synced(12);
+    assert_eq!(node.sent(3).expect("a request was sent").0, before, "offset 12 is not synced");
+    node.synced(13);
+    let (_, body) = node.sent(3).expect("a request was sent");
     let RequestBody::Fetch(next) = body else { panic!("{body:?}") };
     assert_eq!((next.log_end, next.high_watermark), (at(5, 13), Some(Some(Offset(7)))));
 
@@ -703,133 +707,134 @@ fn a_follower_claims_what_is_durable_and_appends_what_goes_on() {
         bytes(&[batch(13, 14, 6)]),
     ];
     for content in bad {
-        one.is_answered(3, fetched(Some(14), content.clone()));
-        assert_eq!((one.raft.end_offset(), one.high_watermark()), (Offset(13), Some(7)));
-        one.wait(20);
+        node.respond_from(3, fetched(Some(14), content.clone()));
+        assert_eq!((node.raft.end_offset(), node.high_watermark()), (Offset(13), Some(7)));
+        node.advance_ms(20);
     }
 }
 
 #[test]
-fn a_peer_that_says_nothing_keeps_no_follower_from_its_leader() {
-    let mut one = One::follower();
-    let (first, _) = one.sent(3).expect("it fetches");
-    one.hears(3, None);
-    let (other, body) = one.sent(2).expect("another one may know of a new leader");
+fn unresponsive_peer_does_not_block_fetches_from_the_leader() {
+    let mut node = Fixture::follower();
+    let (first, _) = node.sent(3).expect("a request was sent");
+    node.deliver_response(3, None);
+    let (other, body) = node.sent(2).expect("a discovery fetch was sent");
     assert!(matches!(body, RequestBody::Fetch(_)), "{body:?}");
-    // Number 2 is silent, and the leader is back.
-    one.wait(20);
-    assert_ne!(one.sent(3).expect("it fetches").0, first);
+    // Node 2 does not respond, and the leader recovers.
+    node.advance_ms(20);
+    assert_ne!(node.sent(3).expect("a request was sent").0, first);
     let records = |batch: Batch| FetchContent::Records(batch.bytes().clone());
-    one.is_answered(3, fetched(Some(10), records(batch(10, 12, 5))));
-    one.synced(12);
+    node.respond_from(3, fetched(Some(10), records(batch(10, 12, 5))));
+    node.synced(12);
     for _ in 0..5 {
-        one.wait(400);
-        one.is_answered(3, fetched(Some(10), FetchContent::Records(Bytes::new())));
+        node.advance_ms(400);
+        node.respond_from(3, fetched(Some(10), FetchContent::Records(Bytes::new())));
     }
-    assert_eq!((one.role(), one.raft.log.end()), ("follower", at(5, 12)));
-    // What it was asked long ago is of another log than there is now.
+    assert_eq!((node.role(), node.raft.log.end()), ("follower", at(5, 12)));
+    // A response to a superseded fetch must not change the log.
     let id = SnapshotId { end_offset: Offset(40), epoch: LeaderEpoch(5) };
     let late =
         [FetchContent::Diverging(at(4, 10)), FetchContent::Snapshot(id), records(batch(12, 13, 5))];
     for content in late {
-        let mut one = One::follower();
-        one.hears(3, None);
-        one.wait(20);
-        one.is_answered(3, fetched(Some(10), records(batch(10, 12, 5))));
-        one.synced(12);
-        assert_eq!(one.sent(2).expect("it was asked").0, other);
-        one.is_answered(2, fetched(None, content));
-        assert_eq!(one.raft.log.end(), at(5, 12));
-        one.is_answered(3, fetched(None, FetchContent::Records(Bytes::new())));
-        assert!(matches!(one.last_sent().1, RequestBody::Fetch(_)), "{:?}", one.last_sent());
+        let mut node = Fixture::follower();
+        node.deliver_response(3, None);
+        node.advance_ms(20);
+        node.respond_from(3, fetched(Some(10), records(batch(10, 12, 5))));
+        node.synced(12);
+        assert_eq!(node.sent(2).expect("a request was sent").0, other);
+        node.respond_from(2, fetched(None, content));
+        assert_eq!(node.raft.log.end(), at(5, 12));
+        node.respond_from(3, fetched(None, FetchContent::Records(Bytes::new())));
+        assert!(matches!(node.last_sent().1, RequestBody::Fetch(_)), "{:?}", node.last_sent());
     }
-    // Yet it is heard when it knows of a new leader.
-    let mut one = One::follower();
-    one.hears(3, None);
-    one.wait(20);
-    let known = Known { epoch: LeaderEpoch(6), leader: Some(NodeId(2)), endpoints: Vec::new() };
-    one.hears(2, Some(Reply { known, body: Err(Refusal::FencedLeaderEpoch) }));
-    assert_eq!((one.role(), one.raft.election().leader), ("follower", NodeId(2)));
+    // Such a response can still announce a new leader.
+    let mut node = Fixture::follower();
+    node.deliver_response(3, None);
+    node.advance_ms(20);
+    let leader_info =
+        LeaderInfo { epoch: LeaderEpoch(6), leader: Some(NodeId(2)), endpoints: Vec::new() };
+    node.deliver_response(2, Some(Reply { leader_info, body: Err(Rejection::FencedLeaderEpoch) }));
+    assert_eq!((node.role(), node.raft.election().leader), ("follower", NodeId(2)));
 }
 
 #[test]
-fn a_diverging_log_is_cut_off_but_never_below_the_high_watermark() {
-    let mut one = One::follower();
-    one.is_answered(3, fetched(Some(6), FetchContent::Records(Bytes::new())));
-    one.is_answered(3, fetched(None, FetchContent::Diverging(at(4, 8))));
-    assert_eq!(one.out.last(), Some(&Output::Truncate(Offset(8))));
-    assert_eq!(one.raft.log.end(), at(4, 8));
-    let (before, _) = one.sent(3).expect("it fetched");
-    one.synced(10);
-    assert_eq!(one.sent(3).expect("it fetched").0, before, "the cut is not done");
-    let now = one.now();
-    one.raft.on_truncated(now, &mut one.out);
-    one.is_answered(3, fetched(None, FetchContent::Diverging(at(2, 5))));
-    assert_eq!((one.raft.log.end(), one.role()), (at(4, 8), "follower"));
-    assert_eq!(one.high_watermark(), Some(6));
+fn diverging_log_is_truncated_but_never_below_the_high_watermark() {
+    let mut node = Fixture::follower();
+    node.respond_from(3, fetched(Some(6), FetchContent::Records(Bytes::new())));
+    node.respond_from(3, fetched(None, FetchContent::Diverging(at(4, 8))));
+    assert_eq!(node.out.last(), Some(&Output::Truncate(Offset(8))));
+    assert_eq!(node.raft.log.end(), at(4, 8));
+    let (before, _) = node.sent(3).expect("a request was sent");
+    node.synced(10);
+    assert_eq!(node.sent(3).expect("a request was sent").0, before, "the truncation is in flight");
+    let now = node.now();
+    node.raft.on_truncated(now, &mut node.out);
+    node.respond_from(3, fetched(None, FetchContent::Diverging(at(2, 5))));
+    assert_eq!((node.raft.log.end(), node.role()), (at(4, 8), "follower"));
+    assert_eq!(node.high_watermark(), Some(6));
 }
 
 #[test]
-fn voters_hold_from_their_record_on_and_go_with_it() {
-    let mut one = One::follower();
+fn voter_set_applies_on_append_and_reverts_on_truncation() {
+    let mut node = Fixture::follower();
     let voters = VoterSet::new(vec![voter(1), voter(2), voter(3), voter(4)]);
     let change = control::voters_change(Offset(10), EPOCH, 0, None, &voters);
     let bytes = change.bytes().clone();
-    one.is_answered(3, fetched(None, FetchContent::Records(bytes)));
-    assert_eq!((one.raft.voters().len(), one.raft.end_offset()), (4, Offset(11)));
-    one.synced(11);
-    one.is_answered(3, fetched(None, FetchContent::Diverging(at(4, 10))));
-    assert_eq!((one.raft.voters().len(), one.raft.end_offset()), (3, Offset(10)));
+    node.respond_from(3, fetched(None, FetchContent::Records(bytes)));
+    assert_eq!((node.raft.voters().len(), node.raft.end_offset()), (4, Offset(11)));
+    node.synced(11);
+    node.respond_from(3, fetched(None, FetchContent::Diverging(at(4, 10))));
+    assert_eq!((node.raft.voters().len(), node.raft.end_offset()), (3, Offset(10)));
 }
 
 #[test]
-fn a_snapshot_takes_the_place_of_a_log_that_is_behind() {
-    let mut one = One::follower();
+fn snapshot_replaces_a_lagging_log() {
+    let mut node = Fixture::follower();
     let id = SnapshotId { end_offset: Offset(40), epoch: LeaderEpoch(5) };
-    one.is_answered(3, fetched(None, FetchContent::Snapshot(id)));
-    let part = |position, length| {
+    node.respond_from(3, fetched(None, FetchContent::Snapshot(id)));
+    let chunk = |position, length| {
         let content = SnapshotContent::Bytes(Bytes::from(vec![1; length]));
         Ok(ReplyBody::FetchSnapshot { id, size: 10, position, content })
     };
-    one.is_answered(3, part(0, 6));
-    let (_, body) = one.sent(3).expect("it fetches on");
+    node.respond_from(3, chunk(0, 6));
+    let (_, body) = node.sent(3).expect("a request was sent");
     assert!(matches!(body, RequestBody::FetchSnapshot { position: 6, .. }), "{body:?}");
-    one.is_answered(3, part(6, 4));
-    assert_eq!(one.out.last(), Some(&Output::InstallSnapshot(id)));
-    one.wait(10_000);
-    assert_eq!(one.role(), "follower", "it does not stand meanwhile");
-    // It votes, though, by the log that it had.
-    let mut voting = One { raft: one.raft.clone(), out: one.out.clone(), ..one };
+    node.respond_from(3, chunk(6, 4));
+    assert_eq!(node.out.last(), Some(&Output::InstallSnapshot(id)));
+    node.advance_ms(10_000);
+    assert_eq!(node.role(), "follower", "no election during the installation");
+    // The replica still votes, using its old log.
+    let mut voting = Fixture { raft: node.raft.clone(), out: node.out.clone(), ..node };
     for (log_end, granted) in [(at(4, 9), false), (at(4, 10), true)] {
-        let asked = voting.asked(vote(6, 2, log_end, false));
-        assert_eq!(asked, Some(Ok(ReplyBody::Vote { granted })), "{log_end:?}");
+        let response = voting.exchange(vote(6, 2, log_end, false));
+        assert_eq!(response, Some(Ok(ReplyBody::Vote { granted })), "{log_end:?}");
     }
-    let now = one.now();
+    let now = node.now();
     let voters = VoterSet::new(vec![voter(1), voter(2)]);
-    one.raft.on_snapshot_installed(now, (id, 10), 1, Some(voters), &mut one.out);
-    assert_eq!((one.raft.log.end(), one.high_watermark()), (at(5, 40), Some(40)));
-    assert_eq!(one.raft.voters().len(), 2);
+    node.raft.on_snapshot_installed(now, (id, 10), 1, Some(voters), &mut node.out);
+    assert_eq!((node.raft.log.end(), node.high_watermark()), (at(5, 40), Some(40)));
+    assert_eq!(node.raft.voters().len(), 2);
 
-    // One that is gone meanwhile is asked for anew, and so is one whose parts do not fit.
-    for answer in [Err(Refusal::SnapshotNotFound), part(3, 4), part(0, 11)] {
-        let mut one = One::follower();
-        one.is_answered(3, fetched(None, FetchContent::Snapshot(id)));
-        one.is_answered(3, answer);
-        one.wait(20);
-        let (_, body) = one.last_sent();
+    // A deleted snapshot or an unexpected chunk aborts the download.
+    for response in [Err(Rejection::SnapshotNotFound), chunk(3, 4), chunk(0, 11)] {
+        let mut node = Fixture::follower();
+        node.respond_from(3, fetched(None, FetchContent::Snapshot(id)));
+        node.respond_from(3, response);
+        node.advance_ms(20);
+        let (_, body) = node.last_sent();
         assert!(matches!(body, RequestBody::Fetch(_)), "{body:?}");
     }
-    // A snapshot of less than there is would lose records.
-    let mut one = One::follower();
+    // A snapshot older than the log end would lose records.
+    let mut node = Fixture::follower();
     let old = SnapshotId { end_offset: Offset(9), epoch: LeaderEpoch(4) };
-    one.is_answered(3, fetched(None, FetchContent::Snapshot(old)));
-    let (_, body) = one.last_sent();
+    node.respond_from(3, fetched(None, FetchContent::Snapshot(old)));
+    let (_, body) = node.last_sent();
     assert!(matches!(body, RequestBody::Fetch(_)), "{body:?}");
 }
 
 #[test]
-fn a_leader_gives_the_parts_of_snapshots_that_it_has() {
-    let mut one = One::leader();
+fn leader_serves_snapshot_chunks() {
+    let mut node = Fixture::leader();
     let id = SnapshotId { end_offset: Offset(7), epoch: LeaderEpoch(4) };
     let fetching = |id, position| RequestBody::FetchSnapshot {
         epoch: LeaderEpoch(6),
@@ -838,32 +843,35 @@ fn a_leader_gives_the_parts_of_snapshots_that_it_has() {
         position,
         bytes_max: 50,
     };
-    assert_eq!(one.asked(fetching(id, 0)), Some(Err(Refusal::SnapshotNotFound)));
-    one.raft.keep_snapshot(id, 80);
+    assert_eq!(node.exchange(fetching(id, 0)), Some(Err(Rejection::SnapshotNotFound)));
+    node.raft.add_snapshot(id, 80);
     let content = SnapshotContent::UpTo(50);
-    let part = ReplyBody::FetchSnapshot { id, size: 80, position: 50, content };
-    assert_eq!(one.asked(fetching(id, 50)), Some(Ok(part)));
+    let chunk = ReplyBody::FetchSnapshot { id, size: 80, position: 50, content };
+    assert_eq!(node.exchange(fetching(id, 50)), Some(Ok(chunk)));
     for position in [-1, 80] {
-        assert_eq!(one.asked(fetching(id, position)), Some(Err(Refusal::PositionOutOfRange)));
+        assert_eq!(node.exchange(fetching(id, position)), Some(Err(Rejection::PositionOutOfRange)));
     }
-    assert_eq!(one.asked(fetching(SnapshotId::BOOTSTRAP, 0)), Some(Err(Refusal::SnapshotNotFound)));
-    // Whoever has nothing gets the newest, and so does who is behind the log's start.
-    assert_eq!(one.is_fetched(2, at(0, 0)), Some(fetched(None, FetchContent::Snapshot(id))));
-    one.raft.drop_snapshot(SnapshotId::BOOTSTRAP);
-    assert_eq!(one.raft.log.start(), at(4, 7));
+    assert_eq!(
+        node.exchange(fetching(SnapshotId::BOOTSTRAP, 0)),
+        Some(Err(Rejection::SnapshotNotFound))
+    );
+    // A fetch at offset 0 or below the log start offset gets the latest snapshot.
+    assert_eq!(node.fetch_by(2, at(0, 0)), Some(fetched(None, FetchContent::Snapshot(id))));
+    node.raft.drop_snapshot(SnapshotId::BOOTSTRAP);
+    assert_eq!(node.raft.log.start(), at(4, 7));
     let (log_start, content) = (Offset(7), FetchContent::Snapshot(id));
     let sent_back = ReplyBody::Fetch { high_watermark: None, log_start, content };
-    assert_eq!(one.is_fetched(2, at(2, 5)), Some(Ok(sent_back)));
+    assert_eq!(node.fetch_by(2, at(2, 5)), Some(Ok(sent_back)));
 }
 
-/// A leader whose epoch is established; everybody has everything.
-fn established(kraft_version: i16) -> (One, i64) {
-    let mut one = One::leader_with(kraft_version);
-    let end = one.raft.end_offset().0;
-    one.synced(end);
-    one.is_fetched(2, at(6, end));
-    assert_eq!(one.high_watermark(), Some(end));
-    (one, end)
+/// A leader that has committed its whole log, and its log end offset.
+fn established(kraft_version: i16) -> (Fixture, i64) {
+    let mut node = Fixture::leader_with(kraft_version);
+    let end = node.raft.end_offset().0;
+    node.synced(end);
+    node.fetch_by(2, at(6, end));
+    assert_eq!(node.high_watermark(), Some(end));
+    (node, end)
 }
 
 fn add(id: i32) -> RequestBody {
@@ -875,63 +883,63 @@ fn add_at(id: i32, endpoints: Vec<VoterEndpoint>) -> RequestBody {
 }
 
 #[test]
-fn a_voter_is_added_when_it_has_caught_up_and_can_do_the_version() {
-    for (fetched_up_to, versions, refusal) in [
-        (None, Some((0, 1)), Some(Refusal::RequestTimedOut)),
-        (Some(5), Some((0, 1)), Some(Refusal::RequestTimedOut)),
-        (Some(-1), Some((0, 0)), Some(Refusal::InvalidRequest)),
-        (Some(-1), None, Some(Refusal::InvalidRequest)),
+fn new_voter_must_be_caught_up_and_support_the_kraft_version() {
+    for (fetched_up_to, versions, rejection) in [
+        (None, Some((0, 1)), Some(Rejection::RequestTimedOut)),
+        (Some(5), Some((0, 1)), Some(Rejection::RequestTimedOut)),
+        (Some(-1), Some((0, 0)), Some(Rejection::InvalidRequest)),
+        (Some(-1), None, Some(Rejection::InvalidRequest)),
         (Some(-1), Some((0, 1)), None),
     ] {
-        let (mut one, end) = established(1);
+        let (mut node, end) = established(1);
         match fetched_up_to {
             None => {}
-            Some(-1) => drop(one.is_fetched(4, at(6, end))),
-            Some(_) => drop(one.is_fetched(4, at(2, 5))),
+            Some(-1) => drop(node.fetch_by(4, at(6, end))),
+            Some(_) => drop(node.fetch_by(4, at(2, 5))),
         }
-        one.asks("cluster", add(4));
-        assert_eq!((one.replied(), one.raft.joining()), (None, Some(NodeId(4))));
-        assert_eq!(one.raft.endpoints_of(NodeId(4)), endpoints(4));
-        one.is_answered(4, Ok(ReplyBody::ApiVersions { kraft_versions: versions }));
-        let Some(refusal) = refusal else {
+        node.deliver_request("cluster", add(4));
+        assert_eq!((node.last_response(), node.raft.joining()), (None, Some(NodeId(4))));
+        assert_eq!(node.raft.endpoints_of(NodeId(4)), endpoints(4));
+        node.respond_from(4, Ok(ReplyBody::ApiVersions { kraft_versions: versions }));
+        let Some(rejection) = rejection else {
             // Three of four are a majority now.
-            assert_eq!((one.replied(), one.raft.voters().len()), (None, 4));
-            let adding = one.next_id;
-            one.synced(end + 1);
-            one.is_fetched(2, at(6, end + 1));
-            assert_eq!(one.high_watermark(), Some(end));
-            one.is_fetched(4, at(6, end + 1));
-            one.next_id = adding;
-            assert_eq!(one.high_watermark(), Some(end + 1));
-            assert_eq!(one.replied(), Some(Ok(ReplyBody::VotersChanged)));
+            assert_eq!((node.last_response(), node.raft.voters().len()), (None, 4));
+            let adding = node.next_id;
+            node.synced(end + 1);
+            node.fetch_by(2, at(6, end + 1));
+            assert_eq!(node.high_watermark(), Some(end));
+            node.fetch_by(4, at(6, end + 1));
+            node.next_id = adding;
+            assert_eq!(node.high_watermark(), Some(end + 1));
+            assert_eq!(node.last_response(), Some(Ok(ReplyBody::VotersChanged)));
             continue;
         };
-        assert_eq!(one.replied(), Some(Err(refusal)), "{fetched_up_to:?} {versions:?}");
-        assert_eq!(one.raft.voters().len(), 3);
+        assert_eq!(node.last_response(), Some(Err(rejection)), "{fetched_up_to:?} {versions:?}");
+        assert_eq!(node.raft.voters().len(), 3);
     }
 }
 
 #[test]
-fn a_leader_that_was_alone_gives_its_first_companion_time() {
-    let (mut one, mut end) = established(1);
+fn adding_a_second_voter_resets_check_quorum() {
+    let (mut node, mut end) = established(1);
     for removed in [3, 2] {
-        one.asks("cluster", RequestBody::RemoveVoter { voter: key(removed) });
+        node.deliver_request("cluster", RequestBody::RemoveVoter { voter: key(removed) });
         end += 1;
-        one.synced(end);
-        one.is_fetched(2, at(6, end));
+        node.synced(end);
+        node.fetch_by(2, at(6, end));
     }
-    assert_eq!((one.raft.voters().len(), one.high_watermark()), (1, Some(end)));
-    one.wait(60_000);
-    one.is_fetched(4, at(6, end));
-    one.asks("cluster", add(4));
-    one.is_answered(4, Ok(ReplyBody::ApiVersions { kraft_versions: Some((0, 1)) }));
-    assert_eq!((one.raft.voters().len(), one.role()), (2, "leader"));
-    one.wait(3_000);
-    assert_eq!(one.role(), "resigned", "it does not wait for ever");
+    assert_eq!((node.raft.voters().len(), node.high_watermark()), (1, Some(end)));
+    node.advance_ms(60_000);
+    node.fetch_by(4, at(6, end));
+    node.deliver_request("cluster", add(4));
+    node.respond_from(4, Ok(ReplyBody::ApiVersions { kraft_versions: Some((0, 1)) }));
+    assert_eq!((node.raft.voters().len(), node.role()), (2, "leader"));
+    node.advance_ms(3_000);
+    assert_eq!(node.role(), "resigned", "check-quorum now applies");
 }
 
 #[test]
-fn changes_of_the_voters_are_refused_as_kafka_refuses_them() {
+fn invalid_voter_changes_are_rejected_like_kafka() {
     let remove = |id| RequestBody::RemoveVoter { voter: key(id) };
     let no_directory = ReplicaKey { id: NodeId(2), directory: Uuid::ZERO };
     let update = |epoch, id, kraft_versions| RequestBody::UpdateVoter {
@@ -940,113 +948,117 @@ fn changes_of_the_voters_are_refused_as_kafka_refuses_them() {
     };
     let elsewhere =
         vec![VoterEndpoint { listener: "PLAINTEXT".into(), host: "localhost".into(), port: 4 }];
-    let mut early = One::leader();
-    assert_eq!(early.asked(remove(2)), Some(Err(Refusal::RequestTimedOut)), "no high watermark");
+    let mut early = Fixture::leader();
+    assert_eq!(
+        early.exchange(remove(2)),
+        Some(Err(Rejection::RequestTimedOut)),
+        "no high watermark"
+    );
     let (mut old, _) = established(0);
-    assert_eq!(old.asked(remove(2)), Some(Err(Refusal::UnsupportedVersion)));
+    assert_eq!(old.exchange(remove(2)), Some(Err(Rejection::UnsupportedVersion)));
     let cases = [
-        (add(2), Err(Refusal::DuplicateVoter)),
-        (add_at(4, Vec::new()), Err(Refusal::InvalidRequest)),
-        (add_at(4, elsewhere), Err(Refusal::InvalidRequest)),
-        (remove(4), Err(Refusal::VoterNotFound)),
-        (RequestBody::RemoveVoter { voter: no_directory }, Err(Refusal::InvalidRequest)),
-        (update(5, 2, (0, 1)), Err(Refusal::FencedLeaderEpoch)),
-        (update(7, 2, (0, 1)), Err(Refusal::UnknownLeaderEpoch)),
-        (update(6, 4, (0, 1)), Err(Refusal::VoterNotFound)),
-        (update(6, 2, (0, 0)), Err(Refusal::InvalidRequest)),
-        (update(6, 2, (1, 0)), Err(Refusal::InvalidRequest)),
+        (add(2), Err(Rejection::DuplicateVoter)),
+        (add_at(4, Vec::new()), Err(Rejection::InvalidRequest)),
+        (add_at(4, elsewhere), Err(Rejection::InvalidRequest)),
+        (remove(4), Err(Rejection::VoterNotFound)),
+        (RequestBody::RemoveVoter { voter: no_directory }, Err(Rejection::InvalidRequest)),
+        (update(5, 2, (0, 1)), Err(Rejection::FencedLeaderEpoch)),
+        (update(7, 2, (0, 1)), Err(Rejection::UnknownLeaderEpoch)),
+        (update(6, 4, (0, 1)), Err(Rejection::VoterNotFound)),
+        (update(6, 2, (0, 0)), Err(Rejection::InvalidRequest)),
+        (update(6, 2, (1, 0)), Err(Rejection::InvalidRequest)),
         (update(6, 2, (0, 1)), Ok(ReplyBody::VotersChanged)),
         (update(6, 2, (0, 2)), Ok(ReplyBody::VotersChanged)),
-        (update(6, 3, (0, 2)), Err(Refusal::RequestTimedOut)),
-        (remove(2), Err(Refusal::RequestTimedOut)),
+        (update(6, 3, (0, 2)), Err(Rejection::RequestTimedOut)),
+        (remove(2), Err(Rejection::RequestTimedOut)),
     ];
-    let (mut one, _) = established(1);
+    let (mut node, _) = established(1);
     for (body, expected) in cases {
-        assert_eq!(one.asked(body.clone()), Some(expected), "{body:?}");
+        assert_eq!(node.exchange(body.clone()), Some(expected), "{body:?}");
     }
 }
 
 #[test]
 fn a_leader_that_removes_itself_leads_until_that_is_committed() {
-    let (mut one, end) = established(1);
-    one.asks("cluster", RequestBody::RemoveVoter { voter: key(1) });
-    let removing = one.next_id;
-    assert_eq!((one.raft.is_voter(), one.role()), (false, "leader"));
+    let (mut node, end) = established(1);
+    node.deliver_request("cluster", RequestBody::RemoveVoter { voter: key(1) });
+    let removing = node.next_id;
+    assert_eq!((node.raft.is_voter(), node.role()), (false, "leader"));
     assert_eq!(
-        one.asked(RequestBody::RemoveVoter { voter: key(2) }),
-        Some(Err(Refusal::RequestTimedOut))
+        node.exchange(RequestBody::RemoveVoter { voter: key(2) }),
+        Some(Err(Rejection::RequestTimedOut))
     );
-    one.synced(end + 1);
-    one.is_fetched(2, at(6, end + 1));
-    assert_eq!(one.high_watermark(), Some(end), "the leader is no part of the majority");
-    one.is_fetched(3, at(6, end + 1));
-    one.next_id = removing;
-    assert_eq!(one.replied(), Some(Ok(ReplyBody::VotersChanged)));
-    assert_eq!((one.high_watermark(), one.role()), (Some(end + 1), "resigned"));
-    one.wait(2_000);
-    assert_eq!(one.role(), "unattached");
-    one.wait(5_000);
-    assert_eq!(one.role(), "unattached", "it does not vote");
+    node.synced(end + 1);
+    node.fetch_by(2, at(6, end + 1));
+    assert_eq!(node.high_watermark(), Some(end), "the leader is no part of the majority");
+    node.fetch_by(3, at(6, end + 1));
+    node.next_id = removing;
+    assert_eq!(node.last_response(), Some(Ok(ReplyBody::VotersChanged)));
+    assert_eq!((node.high_watermark(), node.role()), (Some(end + 1), "resigned"));
+    node.advance_ms(2_000);
+    assert_eq!(node.role(), "unattached");
+    node.advance_ms(5_000);
+    assert_eq!(node.role(), "unattached", "an observer starts no election");
 }
 
 #[test]
-fn a_controller_that_is_to_vote_sees_to_it_itself() {
+fn observer_auto_joins_the_voter_set() {
     let moved = ReplicaKey { id: NodeId(2), directory: Uuid([22; 16]) };
-    let asked = |own: Voter, joins| {
-        let mut one = One::follower();
-        (one.raft.own, one.raft.joins) = (own, joins);
+    let next_request = |own: Voter, auto_join| {
+        let mut node = Fixture::follower();
+        (node.raft.own, node.raft.auto_join) = (own, auto_join);
         for _ in 0..2 {
-            one.wait(1_000);
-            one.is_answered(3, fetched(None, FetchContent::Records(Bytes::new())));
+            node.advance_ms(1_000);
+            node.respond_from(3, fetched(None, FetchContent::Records(Bytes::new())));
         }
-        one.sent(3).expect("it fetches at least").1
+        node.sent(3).expect("a request was sent").1
     };
     let joining = |own: Voter| RequestBody::AddVoter {
         voter: own.key,
         endpoints: own.endpoints,
         ack_when_committed: false,
     };
-    assert_eq!(asked(voter(4), true), joining(voter(4)));
-    assert!(matches!(asked(voter(4), false), RequestBody::Fetch(_)), "only if it is set");
-    assert!(matches!(asked(voter(2), true), RequestBody::Fetch(_)), "it votes");
-    // Its directory was lost: the voter that it was can never come back.
+    assert_eq!(next_request(voter(4), true), joining(voter(4)));
+    assert!(matches!(next_request(voter(4), false), RequestBody::Fetch(_)), "auto-join is off");
+    assert!(matches!(next_request(voter(2), true), RequestBody::Fetch(_)), "already a voter");
+    // After a disk replacement, the old voter is removed first.
     let own = Voter { key: moved, ..voter(2) };
-    assert_eq!(asked(own, true), RequestBody::RemoveVoter { voter: key(2) });
+    assert_eq!(next_request(own, true), RequestBody::RemoveVoter { voter: key(2) });
 }
 
 #[test]
-fn a_fetch_is_answered_before_its_time_is_over() {
-    let mut one = One::follower();
-    one.raft.timing.fetch_timeout = Duration::from_millis(300);
-    one.is_answered(3, fetched(None, FetchContent::Records(Bytes::new())));
-    let Some((_, RequestBody::Fetch(fetch))) = one.sent(3) else { panic!("it fetches on") };
+fn fetch_max_wait_is_below_the_fetch_timeout() {
+    let mut node = Fixture::follower();
+    node.raft.timing.fetch_timeout = Duration::from_millis(300);
+    node.respond_from(3, fetched(None, FetchContent::Records(Bytes::new())));
+    let Some((_, RequestBody::Fetch(fetch))) = node.sent(3) else { panic!("expected a Fetch") };
     assert_eq!(fetch.max_wait_ms, 150);
 }
 
 #[test]
-fn the_version_is_raised_once_every_voter_has_said_what_it_can_do() {
-    let (mut one, end) = established(0);
-    let upgrade = |one: &mut One, validate_only| {
-        let now = one.now();
-        one.raft.upgrade_kraft_version(now, 1, validate_only, &mut one.out)
+fn kraft_version_upgrade_requires_an_update_from_every_voter() {
+    let (mut node, end) = established(0);
+    let upgrade = |node: &mut Fixture, validate_only| {
+        let now = node.now();
+        node.raft.upgrade_kraft_version(now, 1, validate_only, &mut node.out)
     };
-    assert_eq!(upgrade(&mut one, false), Err(Refusal::InvalidUpdateVersion));
-    // The disk of the second was replaced since it first said so.
+    assert_eq!(upgrade(&mut node, false), Err(Rejection::InvalidUpdateVersion));
+    // Voter 2 reports again after a disk replacement.
     let replaced = ReplicaKey { directory: Uuid([22; 16]), ..key(2) };
     for voter in [voter(2), voter(3), Voter { key: replaced, ..voter(2) }] {
         let body = RequestBody::UpdateVoter { epoch: LeaderEpoch(6), voter };
-        assert_eq!(one.asked(body), Some(Ok(ReplyBody::VotersChanged)));
+        assert_eq!(node.exchange(body), Some(Ok(ReplyBody::VotersChanged)));
     }
-    assert_eq!(upgrade(&mut one, true), Ok(false), "it is only asked");
-    assert_eq!(one.raft.kraft_version(), 0);
-    assert_eq!(upgrade(&mut one, false), Ok(true));
-    assert_eq!((one.raft.kraft_version(), one.raft.end_offset().0), (1, end + 2));
-    assert!(one.raft.voters().contains(replaced) && one.raft.is_voter());
-    assert!(!one.raft.voters().contains(key(2)));
-    assert_eq!(upgrade(&mut one, false), Ok(false));
-    one.synced(end + 2);
-    one.is_fetched(3, at(6, end + 2));
-    assert_eq!(one.high_watermark(), Some(end + 2));
+    assert_eq!(upgrade(&mut node, true), Ok(false), "validation appends nothing");
+    assert_eq!(node.raft.kraft_version(), 0);
+    assert_eq!(upgrade(&mut node, false), Ok(true));
+    assert_eq!((node.raft.kraft_version(), node.raft.end_offset().0), (1, end + 2));
+    assert!(node.raft.voters().contains(replaced) && node.raft.is_voter());
+    assert!(!node.raft.voters().contains(key(2)));
+    assert_eq!(upgrade(&mut node, false), Ok(false));
+    node.synced(end + 2);
+    node.fetch_by(3, at(6, end + 2));
+    assert_eq!(node.high_watermark(), Some(end + 2));
 }
 
 /// A voter at another port than the stored one.
@@ -1054,50 +1066,52 @@ fn moved(id: i32) -> Voter {
     Voter { endpoints: endpoints(id + 10), ..voter(id) }
 }
 
-/// A voter asks to have its new address stored, and the probe ends like this.
-fn probe(one: &mut One, id: i32, result: Option<Result<ReplyBody, Refusal>>) {
-    let (epoch, stored) = (one.raft.election().epoch, one.raft.endpoints_of(NodeId(id)).to_vec());
-    let accepted = one.asked(RequestBody::UpdateVoter { epoch, voter: moved(id) });
-    assert_eq!(accepted, Some(Ok(ReplyBody::VotersChanged)), "the voter must go on fetching");
-    assert_eq!(one.raft.endpoints_of(NodeId(id)), stored);
-    assert_eq!(one.raft.new_endpoints_of(NodeId(id)), moved(id).endpoints);
-    let (request, RequestBody::BeginQuorumEpoch { voter, .. }) = one.last_sent() else { panic!() };
+/// Delivers an update with a new address, and completes the probe with `result`.
+fn probe(node: &mut Fixture, id: i32, result: Option<Result<ReplyBody, Rejection>>) {
+    let (epoch, stored) = (node.raft.election().epoch, node.raft.endpoints_of(NodeId(id)).to_vec());
+    let accepted = node.exchange(RequestBody::UpdateVoter { epoch, voter: moved(id) });
+    assert_eq!(accepted, Some(Ok(ReplyBody::VotersChanged)), "the response is immediate");
+    assert_eq!(node.raft.endpoints_of(NodeId(id)), stored);
+    assert_eq!(node.raft.new_endpoints_of(NodeId(id)), moved(id).endpoints);
+    let (request, RequestBody::BeginQuorumEpoch { voter, .. }) = node.last_sent() else { panic!() };
     assert_eq!(voter, Some(key(id)));
-    let (now, reply) = (one.now(), result.map(|body| Reply { known: Known::default(), body }));
-    one.raft.on_response(now, Peer::NewAddress(NodeId(id)), request, reply, &mut one.out);
+    let (now, reply) =
+        (node.now(), result.map(|body| Reply { leader_info: LeaderInfo::default(), body }));
+    node.raft.on_response(now, Peer::NewAddress(NodeId(id)), request, reply, &mut node.out);
 }
 
 #[test]
 fn a_new_address_is_stored_only_after_the_voter_has_responded_there() {
-    let (mut one, end) = established(1);
-    for result in [None, Some(Refusal::InvalidVoterKey), Some(Refusal::InconsistentClusterId)] {
-        probe(&mut one, 2, result.map(Err));
-        assert_eq!(one.raft.end_offset().0, end, "{result:?}");
-        one.wait(20);
+    let (mut node, end) = established(1);
+    for result in [None, Some(Rejection::InvalidVoterKey), Some(Rejection::InconsistentClusterId)] {
+        probe(&mut node, 2, result.map(Err));
+        assert_eq!(node.raft.end_offset().0, end, "{result:?}");
+        node.advance_ms(20);
     }
-    probe(&mut one, 2, Some(Ok(ReplyBody::BeginQuorumEpoch)));
-    assert_eq!(one.raft.voters().get(NodeId(2)), Some(&moved(2)));
+    probe(&mut node, 2, Some(Ok(ReplyBody::BeginQuorumEpoch)));
+    assert_eq!(node.raft.voters().get(NodeId(2)), Some(&moved(2)));
 }
 
 #[test]
 fn an_upgrade_stores_only_addresses_that_were_reached() {
-    let (mut one, _) = established(0);
-    one.raft.own = moved(1);
-    probe(&mut one, 2, None);
-    probe(&mut one, 3, Some(Ok(ReplyBody::BeginQuorumEpoch)));
-    assert_eq!(one.raft.upgrade_kraft_version(one.now(), 1, false, &mut one.out), Ok(true));
-    assert_eq!(*one.raft.voters(), VoterSet::new(vec![voter(1), voter(2), moved(3)]));
+    let (mut node, _) = established(0);
+    node.raft.own = moved(1);
+    probe(&mut node, 2, None);
+    probe(&mut node, 3, Some(Ok(ReplyBody::BeginQuorumEpoch)));
+    assert_eq!(node.raft.upgrade_kraft_version(node.now(), 1, false, &mut node.out), Ok(true));
+    assert_eq!(*node.raft.voters(), VoterSet::new(vec![voter(1), voter(2), moved(3)]));
 }
 
 /// A leader that has moved, and the end of its log.
-fn moved_leader() -> (One, i64) {
-    let mut one = One::of(moved(1), SEED, 1, ElectionState { epoch: EPOCH, ..ElectionState::NONE });
-    one.wait(2_000);
-    (0..2).for_each(|_| one.is_answered(2, Ok(ReplyBody::Vote { granted: true })));
-    one.written();
-    let end = one.raft.end_offset().0;
-    one.synced(end);
-    (one, end)
+fn moved_leader() -> (Fixture, i64) {
+    let mut node =
+        Fixture::of(moved(1), SEED, 1, ElectionState { epoch: EPOCH, ..ElectionState::NONE });
+    node.advance_ms(2_000);
+    (0..2).for_each(|_| node.respond_from(2, Ok(ReplyBody::Vote { granted: true })));
+    node.complete_writes();
+    let end = node.raft.end_offset().0;
+    node.synced(end);
+    (node, end)
 }
 
 #[test]
@@ -1106,14 +1120,14 @@ fn a_leader_without_a_successor_stores_its_address_once_a_majority_has_confirmed
     for (epoch, update, stored) in
         [(6, voter(2), moved(1)), (5, voter(2), voter(1)), (6, moved(2), voter(1))]
     {
-        let (mut one, end) = moved_leader();
+        let (mut node, end) = moved_leader();
         for _ in 0..6 {
-            one.is_fetched(2, at(6, end));
+            node.fetch_by(2, at(6, end));
             let (epoch, voter) = (LeaderEpoch(epoch), update.clone());
-            one.asked(RequestBody::UpdateVoter { epoch, voter });
-            one.wait(1_000);
+            node.exchange(RequestBody::UpdateVoter { epoch, voter });
+            node.advance_ms(1_000);
         }
-        assert_eq!((one.role(), one.raft.voters().get(NodeId(1))), ("leader", Some(&stored)));
+        assert_eq!((node.role(), node.raft.voters().get(NodeId(1))), ("leader", Some(&stored)));
     }
 }
 
@@ -1127,15 +1141,15 @@ fn a_leader_that_has_moved_hands_over_if_the_others_can_elect_a_successor() {
         (&[2], &[], &[]),
     ];
     for (fetching, unreachable, expected) in cases {
-        let (mut one, end) = moved_leader();
+        let (mut node, end) = moved_leader();
         for second in 0..6 {
-            assert_eq!(one.role(), "leader");
-            fetching.iter().for_each(|id| drop(one.is_fetched(*id, at(6, end))));
-            unreachable.iter().filter(|_| second == 0).for_each(|id| probe(&mut one, *id, None));
-            one.wait(1_000);
+            assert_eq!(node.role(), "leader");
+            fetching.iter().for_each(|id| drop(node.fetch_by(*id, at(6, end))));
+            unreachable.iter().filter(|_| second == 0).for_each(|id| probe(&mut node, *id, None));
+            node.advance_ms(1_000);
         }
-        assert_eq!(one.raft.voters().get(NodeId(1)), Some(&voter(1)));
-        let successors = match one.last_sent().1 {
+        assert_eq!(node.raft.voters().get(NodeId(1)), Some(&voter(1)));
+        let successors = match node.last_sent().1 {
             RequestBody::EndQuorumEpoch { successors, .. } => successors,
             _ => Vec::new(),
         };
@@ -1145,27 +1159,27 @@ fn a_leader_that_has_moved_hands_over_if_the_others_can_elect_a_successor() {
 
 #[test]
 fn a_restarted_follower_prefers_the_leaders_advertised_address_to_the_stored_one() {
-    let mut one = One::follower();
+    let mut node = Fixture::follower();
     for endpoints in [moved(3).endpoints, endpoints(3)] {
         let (leader, voter) = (NodeId(3), Some(key(1)));
-        one.asked(RequestBody::BeginQuorumEpoch { epoch: EPOCH, leader, endpoints, voter });
-        assert_eq!(one.raft.endpoints_of(leader), moved(3).endpoints);
+        node.exchange(RequestBody::BeginQuorumEpoch { epoch: EPOCH, leader, endpoints, voter });
+        assert_eq!(node.raft.endpoints_of(leader), moved(3).endpoints);
     }
 }
 
 #[test]
 fn a_follower_confirms_only_an_address_of_the_leader_that_is_not_stored() {
     for (endpoints, expected) in [(endpoints(3), None), (moved(3).endpoints, Some(voter(1)))] {
-        let (mut one, mut update) = (One::follower(), None);
+        let (mut node, mut update) = (Fixture::follower(), None);
         let (leader, voter) = (NodeId(3), Some(key(1)));
-        one.asked(RequestBody::BeginQuorumEpoch { epoch: EPOCH, leader, endpoints, voter });
+        node.exchange(RequestBody::BeginQuorumEpoch { epoch: EPOCH, leader, endpoints, voter });
         for _ in 0..6 {
-            one.wait(500);
-            if let Some((_, RequestBody::UpdateVoter { voter, .. })) = one.sent(3) {
+            node.advance_ms(500);
+            if let Some((_, RequestBody::UpdateVoter { voter, .. })) = node.sent(3) {
                 update = Some(voter);
                 break;
             }
-            one.is_answered(3, fetched(None, FetchContent::Records(Bytes::new())));
+            node.respond_from(3, fetched(None, FetchContent::Records(Bytes::new())));
         }
         assert_eq!(update, expected);
     }
@@ -1174,11 +1188,11 @@ fn a_follower_confirms_only_an_address_of_the_leader_that_is_not_stored() {
 #[test]
 fn a_leader_without_an_endpoint_is_not_named() {
     for (leader, expected) in [(3, Some(NodeId(3))), (9, None)] {
-        let mut one =
-            One::new(1, ElectionState { epoch: EPOCH, leader: NodeId(leader), voted: None });
-        assert_eq!(one.is_fetched(4, at(0, 0)), Some(Err(Refusal::NotLeaderOrFollower)));
-        let named = one.out.iter().rev().find_map(|out| match out {
-            Output::Reply { reply, .. } => Some(reply.known.leader),
+        let mut node =
+            Fixture::new(1, ElectionState { epoch: EPOCH, leader: NodeId(leader), voted: None });
+        assert_eq!(node.fetch_by(4, at(0, 0)), Some(Err(Rejection::NotLeaderOrFollower)));
+        let named = node.out.iter().rev().find_map(|out| match out {
+            Output::Reply { reply, .. } => Some(reply.leader_info.leader),
             _ => None,
         });
         assert_eq!(named, Some(expected));
@@ -1187,50 +1201,51 @@ fn a_leader_without_an_endpoint_is_not_named() {
 
 #[test]
 fn an_unsupported_voter_update_is_sent_once() {
-    let mut one = One::new(0, ElectionState { epoch: EPOCH, leader: NodeId(3), voted: None });
+    let mut node = Fixture::new(0, ElectionState { epoch: EPOCH, leader: NodeId(3), voted: None });
     let mut updates = 0;
     for _ in 0..20 {
-        one.wait(500);
-        if matches!(one.sent(3), Some((_, RequestBody::UpdateVoter { .. }))) {
-            one.is_answered(3, Err(Refusal::UnsupportedVersion));
+        node.advance_ms(500);
+        if matches!(node.sent(3), Some((_, RequestBody::UpdateVoter { .. }))) {
+            node.respond_from(3, Err(Rejection::UnsupportedVersion));
             updates += 1;
         }
-        one.is_answered(3, fetched(None, FetchContent::Records(Bytes::new())));
+        node.respond_from(3, fetched(None, FetchContent::Records(Bytes::new())));
     }
-    assert_eq!((updates, one.role()), (1, "follower"));
+    assert_eq!((updates, node.role()), (1, "follower"));
 }
 
 #[test]
-fn answers_that_come_too_late_say_nothing() {
-    let mut one = One::prospective();
-    let (id, _) = one.sent(2).expect("it asks");
-    one.wait(2_000);
-    let known = Known { epoch: EPOCH, ..Known::default() };
-    let reply = Reply { known, body: Ok(ReplyBody::Vote { granted: true }) };
-    let now = one.now();
-    one.raft.on_response(now, Peer::Node(NodeId(2)), id, Some(reply), &mut one.out);
-    assert_eq!(one.role(), "prospective", "it is in the next round");
-    assert!(one.raft.next_timer(now.mono) > now.mono, "it rests until something happens");
-    assert!(one.raft.next_timer(now.mono) < now.mono + Duration::from_secs(10));
+fn stale_vote_response_is_ignored() {
+    let mut node = Fixture::prospective();
+    let (id, _) = node.sent(2).expect("a request was sent");
+    node.advance_ms(2_000);
+    let leader_info = LeaderInfo { epoch: EPOCH, ..LeaderInfo::default() };
+    let reply = Reply { leader_info, body: Ok(ReplyBody::Vote { granted: true }) };
+    let now = node.now();
+    node.raft.on_response(now, Peer::Node(NodeId(2)), id, Some(reply), &mut node.out);
+    assert_eq!(node.role(), "prospective", "a new round has started");
+    assert!(node.raft.next_timer(now.mono) > now.mono, "no timer is overdue");
+    assert!(node.raft.next_timer(now.mono) < now.mono + Duration::from_secs(10));
 }
 
 #[test]
-fn an_observer_whose_leader_stands_still_asks_the_others() {
+fn observer_fetches_from_other_voters_when_the_leader_hangs() {
     for seed in 0..20 {
         let leader = ElectionState { epoch: EPOCH, leader: NodeId(3), ..ElectionState::NONE };
-        let mut one = One::of(voter(9), seed, 1, leader);
-        assert!(one.sent(3).is_some(), "it fetches from its leader");
-        one.wait(2_001);
-        assert!(one.sent(1).is_some() || one.sent(2).is_some(), "seed {seed}: {:?}", one.out);
+        let mut node = Fixture::of(voter(9), seed, 1, leader);
+        assert!(node.sent(3).is_some(), "the first fetch goes to the leader");
+        node.advance_ms(2_001);
+        assert!(node.sent(1).is_some() || node.sent(2).is_some(), "seed {seed}: {:?}", node.out);
     }
 }
 
 #[test]
-fn however_many_epochs_are_used_up_there_is_room_for_elections() {
+fn requests_advance_the_epoch_by_one_near_its_maximum() {
     let last = i32::MAX - (1 << 20);
-    let mut one = One::new(1, ElectionState { epoch: LeaderEpoch(last), ..ElectionState::NONE });
-    let ahead = one.asked(vote(last + 2, 2, at(4, 10), false));
-    assert_eq!(ahead, Some(Err(Refusal::InvalidRequest)));
-    let next = one.asked(vote(last + 1, 2, at(4, 10), false));
+    let mut node =
+        Fixture::new(1, ElectionState { epoch: LeaderEpoch(last), ..ElectionState::NONE });
+    let ahead = node.exchange(vote(last + 2, 2, at(4, 10), false));
+    assert_eq!(ahead, Some(Err(Rejection::InvalidRequest)));
+    let next = node.exchange(vote(last + 1, 2, at(4, 10), false));
     assert_eq!(next, Some(Ok(ReplyBody::Vote { granted: true })));
 }

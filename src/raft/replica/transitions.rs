@@ -1,28 +1,27 @@
-//! The ways from role to role, all of them (`QuorumState`).
+//! All role transitions (`QuorumState`).
 //!
-//! | from | when | to |
+//! | From | Trigger | To |
 //! |---|---|---|
-//! | any | a larger epoch is heard of, without its leader | unattached, in that epoch |
-//! | any | a leader of a larger epoch is heard of | follower |
-//! | unattached, prospective, candidate | the leader of its epoch is heard of | follower |
-//! | unattached, prospective | it grants its vote | the same, having voted |
-//! | unattached | the election timeout is over, and it votes | prospective |
-//! | follower | the fetch timeout is over, or the leader has gone, and it votes | prospective |
-//! | prospective | a majority would vote for it | candidate, of the next epoch |
-//! | prospective | it gets no majority, in time or at all | as before: follower or unattached |
-//! | prospective | it has lost a leader and grants a PreVote to a lower id | as before |
-//! | candidate | a majority has voted for it | leader |
-//! | candidate | the election timeout is over | prospective |
-//! | leader | no majority has fetched in time, it is asked to, or it votes no more | resigned |
+//! | any | a higher epoch, with no known leader address | unattached |
+//! | any | the leader of a higher epoch is discovered | follower |
+//! | unattached, prospective, candidate | the current epoch's leader is discovered | follower |
+//! | unattached, prospective | grants a vote | same role |
+//! | unattached voter | election timeout | prospective |
+//! | follower voter | fetch timeout, or the leader resigned or is unreachable | prospective |
+//! | prospective | a majority of PreVotes | candidate, next epoch |
+//! | prospective | PreVote lost or timed out | follower or unattached |
+//! | prospective that had a leader | grants a PreVote to a lower id | follower or unattached |
+//! | candidate | a majority of votes | leader |
+//! | candidate | election timeout | prospective |
+//! | leader | check-quorum timeout, `resign`, or its own removal commits | resigned |
 //! | leader | its new address needs another leader's probe | resigned |
-//! | resigned | the election timeout is over | unattached, in the next epoch |
+//! | resigned | election timeout | unattached, next epoch |
 //!
-//! A voter that starts is resigned if it led, follower if it knows the leader, else unattached;
-//! the only voter is candidate of the next epoch at once. One that had voted for itself does not
-//! go on as a candidate, as it does in Kafka: others have granted their votes to the log that it
-//! had, of which the end may be lost, and would grant them again unseen.
-//! Whoever does not vote is unattached or follower. Everything but becoming prospective is written
-//! to `quorum-state` before anything else leaves.
+//! At startup a sole voter becomes a candidate, a former leader is resigned, and any other replica
+//! is a follower or unattached. Unlike in Kafka, a candidate does not resume: a crash may have
+//! shortened its log, and voters repeat a granted vote without comparing logs again.
+//!
+//! Every change of epoch, leader or vote is durable in `quorum-state` before any later output.
 
 use base::{Instant, LeaderEpoch, Now};
 
@@ -33,35 +32,34 @@ use super::leader::Leader;
 use super::prospective::Prospective;
 use super::resigned::Resigned;
 use super::unattached::Unattached;
-use super::{LeaderAt, Raft, Role};
+use super::{LeaderAddress, Raft, Role};
 use crate::control;
 use crate::election::{ElectionState, ReplicaKey};
-use crate::messages::{Peer, Refusal};
+use crate::messages::{Peer, Rejection};
 use crate::outbox::Output;
 
 impl Raft {
-    /// The role of a replica that starts.
-    pub(super) fn begin_as(&mut self, now: Now, election: ElectionState) {
+    pub(super) fn restore_role(&mut self, now: Now, election: ElectionState) {
         self.epoch = election.epoch;
         let election_at = now.mono + self.election_timeout();
-        let leader = (election.leader.0 >= 0).then(|| LeaderAt {
+        let leader = (election.leader.0 >= 0).then(|| LeaderAddress {
             id: election.leader,
             endpoints: self
                 .voters()
                 .get(election.leader)
                 .map_or(Vec::new(), |voter| voter.endpoints.clone()),
         });
-        let has_led = leader.as_ref().is_some_and(|leader| leader.id == self.own.key.id);
+        let was_leader = leader.as_ref().is_some_and(|leader| leader.id == self.own.key.id);
         let voted = election.voted;
         if self.is_voter() && self.voters().len() == 1 && self.installing.is_none() {
-            // The vote of the only voter is its own: the claim and the election are one write.
+            // A sole voter wins at once, so its vote and its leadership share one write.
             self.become_candidate(now);
-        } else if has_led {
+        } else if was_leader {
             self.role = self.resigned(Vec::new(), election_at);
         } else if let Some(leader) = leader {
-            if self.peer_is_known(&leader) {
-                let fetch_until = now.mono + self.timing.fetch_timeout;
-                let role = Follower::new(leader, voted, fetch_until, fetch_until);
+            if self.has_address_of(&leader) {
+                let fetch_deadline = now.mono + self.timing.fetch_timeout;
+                let role = Follower::new(leader, voted, fetch_deadline, fetch_deadline);
                 self.role = Role::Follower(role);
             } else {
                 self.role =
@@ -73,26 +71,26 @@ impl Raft {
         tracing::info!(epoch = self.epoch.0, role = self.role.name(), "starting raft replica");
     }
 
-    pub(super) fn peer_is_known(&self, leader: &LeaderAt) -> bool {
+    pub(super) fn has_address_of(&self, leader: &LeaderAddress) -> bool {
         !leader.endpoints.is_empty() || self.voters().get(leader.id).is_some()
     }
 
     fn resigned(&self, successors: Vec<ReplicaKey>, election_at: Instant) -> Role {
-        let own = self.own_leadership();
+        let own = self.own_address();
         let others = self.voters().ids().into_iter();
         let unacknowledged = others.filter(|id| *id != own.id).collect();
         Role::Resigned(Resigned { own, unacknowledged, successors, election_at })
     }
 
-    pub(super) fn own_leadership(&self) -> LeaderAt {
-        LeaderAt { id: self.own.key.id, endpoints: self.own.endpoints.clone() }
+    pub(super) fn own_address(&self) -> LeaderAddress {
+        LeaderAddress { id: self.own.key.id, endpoints: self.own.endpoints.clone() }
     }
 
     pub(super) fn become_unattached(
         &mut self,
         now: Now,
         epoch: LeaderEpoch,
-        leader: Option<LeaderAt>,
+        leader: Option<LeaderAddress>,
     ) {
         assert!(epoch >= self.epoch, "epoch {epoch} after {}", self.epoch);
         let election_at = match &self.role {
@@ -105,15 +103,14 @@ impl Raft {
         let voted = if epoch == self.epoch { self.voted() } else { None };
         let before = self.election();
         self.set_role(epoch, Role::Unattached(Unattached { leader, voted, election_at }));
-        self.tell_if_changed(before);
+        self.persist_if_changed(before);
     }
 
-    /// Gives its vote of this epoch to a candidate.
     pub(super) fn vote_for(&mut self, candidate: ReplicaKey) {
         let voted = match &mut self.role {
             Role::Unattached(role) => &mut role.voted,
             Role::Prospective(role) => &mut role.voted,
-            role => panic!("a vote is given as {}", role.name()),
+            role => panic!("cannot vote as {}", role.name()),
         };
         if *voted != Some(candidate) {
             *voted = Some(candidate);
@@ -121,9 +118,9 @@ impl Raft {
         }
     }
 
-    /// `without_leader` says that the leader is known to be gone: it need not be asked.
+    /// `without_leader` counts the unreachable leader's PreVote as rejected.
     pub(super) fn become_prospective(&mut self, now: Now, without_leader: bool) {
-        assert!(self.may_stand(), "only voters stand for election");
+        assert!(self.can_start_election(), "only voters start elections");
         let (leader, voted) = (self.leader().cloned(), self.voted());
         let mut ballots = Ballots::new(self.voters(), self.own.key.id);
         if let Some(leader) = leader.as_ref().filter(|_| without_leader) {
@@ -135,26 +132,25 @@ impl Raft {
     }
 
     pub(super) fn become_candidate(&mut self, now: Now) {
-        assert!(self.may_stand(), "only voters stand for election");
+        assert!(self.can_start_election(), "only voters start elections");
         let epoch = LeaderEpoch(self.epoch.0 + 1);
         let ballots = Ballots::new(self.voters(), self.own.key.id);
         let election_at = now.mono + self.election_timeout();
         self.set_role(epoch, Role::Candidate(Candidate { ballots, election_at }));
         self.write_election();
-        self.tell_leader();
+        self.notify_following();
     }
 
-    /// The epoch begins with a record of its own, since what earlier leaders wrote is committed
-    /// only together with one.
+    /// Appends a LeaderChange record, because earlier records commit only with one of this epoch.
     pub(super) fn become_leader(&mut self, now: Now) {
         let Role::Candidate(candidate) = &self.role else { panic!("only candidates are elected") };
         let granting = candidate.ballots.granting();
-        let own = self.own_leadership();
+        let own = self.own_address();
         let epoch_start = self.log.end().offset;
         let leader = Leader::new(now, own, epoch_start, self.voters(), &self.timing);
         self.set_role(self.epoch, Role::Leader(Box::new(leader)));
         self.write_election();
-        let begins = control::EpochBegins {
+        let start = control::EpochStart {
             base_offset: epoch_start,
             epoch: self.epoch,
             now_ms: now.wall_ms,
@@ -162,28 +158,28 @@ impl Raft {
             voters: self.voters(),
             granting,
         };
-        let news = self.voters_to_begin_with();
+        let update = self.voters_for_epoch_start();
         let batch =
-            control::leader_change(&begins, news.as_ref().map(|(version, set)| (*version, set)));
-        self.append_own(batch);
+            control::leader_change(&start, update.as_ref().map(|(version, set)| (*version, set)));
+        self.append_as_leader(batch);
         self.outbox.push(Output::Leading(self.epoch));
         self.update_progress();
     }
 
-    pub(super) fn become_follower(&mut self, now: Now, epoch: LeaderEpoch, leader: LeaderAt) {
-        assert!(epoch >= self.epoch && leader.id != self.own.key.id, "it cannot follow {leader:?}");
+    pub(super) fn become_follower(&mut self, now: Now, epoch: LeaderEpoch, leader: LeaderAddress) {
+        assert!(epoch >= self.epoch && leader.id != self.own.key.id, "cannot follow {leader:?}");
         let voted = if epoch == self.epoch { self.voted() } else { None };
-        let fetch_until = now.mono + self.timing.fetch_timeout;
+        let fetch_deadline = now.mono + self.timing.fetch_timeout;
         let before = self.election();
-        let role = Follower::new(leader, voted, fetch_until, fetch_until);
+        let role = Follower::new(leader, voted, fetch_deadline, fetch_deadline);
         self.set_role(epoch, Role::Follower(role));
-        self.tell_if_changed(before);
+        self.persist_if_changed(before);
     }
 
-    fn tell_if_changed(&mut self, before: ElectionState) {
+    fn persist_if_changed(&mut self, before: ElectionState) {
         if self.election() != before {
             self.write_election();
-            self.tell_leader();
+            self.notify_following();
         }
     }
 
@@ -193,8 +189,7 @@ impl Raft {
         self.outbox.push(Output::Following { epoch: self.epoch, leader: None });
     }
 
-    /// Whoever waits for this replica as a leader is told that it is none, and earlier requests
-    /// are forgotten.
+    /// Also drops all outbound requests, and fails the requests that a leader had delayed.
     fn set_role(&mut self, epoch: LeaderEpoch, role: Role) {
         tracing::info!(
             from = self.role.name(),
@@ -208,7 +203,7 @@ impl Raft {
         self.peers.reset();
         if let Role::Leader(leader) = before {
             for id in leader.waiting_requests() {
-                self.reply(id, Err(Refusal::NotLeaderOrFollower));
+                self.reply(id, Err(Rejection::NotLeaderOrFollower));
             }
         }
     }
@@ -218,14 +213,19 @@ impl Raft {
         self.outbox.write_election(election);
     }
 
-    fn tell_leader(&mut self) {
+    fn notify_following(&mut self) {
         let leader = self.leader().map(|leader| leader.id);
         self.outbox.push(Output::Following { epoch: self.epoch, leader });
     }
 
-    /// What a request or an answer says of the leader (`KafkaRaftClient.maybeTransition`). False if
-    /// it contradicts what is known of the epoch.
-    pub(super) fn learn(&mut self, now: Now, epoch: LeaderEpoch, leader: Option<LeaderAt>) -> bool {
+    /// Applies a message's epoch and leader (`KafkaRaftClient.maybeTransition`). Returns false if
+    /// the message names a second leader for this epoch, or wrongly names this replica.
+    pub(super) fn maybe_transition(
+        &mut self,
+        now: Now,
+        epoch: LeaderEpoch,
+        leader: Option<LeaderAddress>,
+    ) -> bool {
         let own = self.own.key.id;
         let is_consistent = match &leader {
             Some(leader) if leader.id == own => {
@@ -246,14 +246,14 @@ impl Raft {
         }
         let is_larger = epoch > self.epoch;
         match leader.filter(|leader| leader.id != own) {
-            Some(leader) if self.peer_is_known(&leader) => {
-                let is_outdated = |known: &LeaderAt| self.is_outdated(known, &leader);
-                let is_news = is_larger || self.leader().is_none_or(is_outdated);
-                if is_news || matches!(self.role, Role::Unattached(_)) {
+            Some(leader) if self.has_address_of(&leader) => {
+                let is_outdated = |known: &LeaderAddress| self.is_outdated(known, &leader);
+                let has_changed = is_larger || self.leader().is_none_or(is_outdated);
+                if has_changed || matches!(self.role, Role::Unattached(_)) {
                     self.become_follower(now, epoch, leader);
                 }
             }
-            // It is known by name only: who knows where it is must be asked.
+            // The leader's endpoints must still be discovered.
             Some(leader) if is_larger || self.leader().is_none() => {
                 self.become_unattached(now, epoch, Some(leader));
             }
@@ -265,9 +265,9 @@ impl Raft {
 
     /// Whether `reported` should replace the leader's known endpoints. After a restart only the
     /// stored ones are known, and a leader that has moved does not store its own at once.
-    fn is_outdated(&self, known: &LeaderAt, reported: &LeaderAt) -> bool {
+    fn is_outdated(&self, known: &LeaderAddress, reported: &LeaderAddress) -> bool {
         let stored = self.voters().get(known.id).map_or(&[][..], |voter| &voter.endpoints);
-        let is_stored = |at: &LeaderAt| at.endpoints.iter().all(|it| stored.contains(it));
+        let is_stored = |at: &LeaderAddress| at.endpoints.iter().all(|it| stored.contains(it));
         match (is_stored(known), is_stored(reported)) {
             (true, false) if self.kraft_version() > 0 => true,
             (false, true) if self.kraft_version() > 0 => false,
@@ -275,24 +275,23 @@ impl Raft {
         }
     }
 
-    /// A leader whose connection broke and cannot be made again has gone. A voter that follows it
-    /// stands for election after a short time by chance, so that not all do at once; until then, or
-    /// until the leader answers after all, it grants PreVotes to others. Nothing is unsafe about
-    /// that, since a PreVote only asks; a leader that a majority still reaches stays.
-    pub fn leader_gone(&mut self, now: Now, leader: base::NodeId, out: &mut Vec<Output>) {
-        let may_stand = self.may_stand();
-        let spread = self.timing.election_timeout / 5;
-        let spread = u64::try_from(spread.as_nanos()).unwrap_or(u64::MAX).max(1);
+    /// Reports that the connection to `leader` broke and cannot be reopened. A voter that follows
+    /// it grants PreVotes, and requests them after a short jitter, unless a fetch succeeds first. A
+    /// false report is safe, because a majority that still reaches the leader rejects the PreVote.
+    pub fn on_leader_unreachable(&mut self, now: Now, leader: base::NodeId, out: &mut Vec<Output>) {
+        let can_start_election = self.can_start_election();
+        let jitter = self.timing.election_timeout / 5;
+        let jitter = u64::try_from(jitter.as_nanos()).unwrap_or(u64::MAX).max(1);
         if let Role::Follower(role) = &mut self.role
             && role.leader.id == leader
         {
-            if may_stand && !role.is_gone() {
-                let wait = base::Duration::from_nanos(self.random.below(spread));
-                role.leave_at(now.mono + wait, true);
+            if can_start_election && !role.is_leader_unreachable() {
+                let wait = base::Duration::from_nanos(self.random.below(jitter));
+                role.on_leader_lost(now.mono + wait, true);
             }
-            self.peers.pause(Peer::Node(leader), now.mono);
+            self.peers.back_off(Peer::Node(leader), now.mono);
         }
-        self.settle(now, out);
+        self.poll(now, out);
     }
 }
 
@@ -304,7 +303,7 @@ impl Role {
             Role::Prospective(role) => &mut role.election_at,
             Role::Candidate(role) => &mut role.election_at,
             Role::Leader(role) => &mut role.check_quorum_at,
-            Role::Follower(role) => &mut role.fetch_until,
+            Role::Follower(role) => &mut role.fetch_deadline,
             Role::Resigned(role) => &mut role.election_at,
         };
         *at = *at + by;

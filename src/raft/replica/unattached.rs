@@ -1,14 +1,14 @@
-//! A replica that follows nobody: it knows no leader of its epoch, or not where that is
-//! (`UnattachedState`). It asks around, and a voter stands for election when nobody else does.
+//! The unattached role: the leader or its address is unknown (`UnattachedState`). The replica
+//! fetches from random peers to discover it. A voter becomes prospective on its election timeout.
 
 use base::{Instant, Now};
 
-use super::{LeaderAt, Raft, Role, is_due};
+use super::{LeaderAddress, Raft, Role, is_due};
 use crate::election::ReplicaKey;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Unattached {
-    pub(super) leader: Option<LeaderAt>,
+    pub(super) leader: Option<LeaderAddress>,
     pub(super) voted: Option<ReplicaKey>,
     pub(super) election_at: Instant,
 }
@@ -26,19 +26,19 @@ impl Unattached {
 }
 
 impl Raft {
-    pub(super) fn act_unattached(&mut self, now: Now) -> bool {
+    pub(super) fn poll_unattached(&mut self, now: Now) -> bool {
         let Role::Unattached(role) = &mut self.role else { return false };
         if is_due(role.election_at, now) {
-            if self.may_stand() {
+            if self.can_start_election() {
                 self.become_prospective(now, false);
                 return true;
             }
-            let again_at = now.mono + self.election_timeout();
+            let retry_at = now.mono + self.election_timeout();
             if let Role::Unattached(role) = &mut self.role {
-                role.election_at = again_at;
+                role.election_at = retry_at;
             }
         }
-        self.fetch_from_anyone(now);
+        self.discover_leader(now);
         false
     }
 }

@@ -1,6 +1,5 @@
-//! A whole quorum in one test: replicas on disks that lose what was not synced, over a network that
-//! delays, drops, repeats and cuts, with clocks that run unequally. One seed is one run. First a
-//! time in which anything breaks, then one in which all is well and the quorum must get on.
+//! A deterministic simulation of a quorum, with disks that lose unsynced writes, an unreliable
+//! network and clock drift. A fault phase checks safety; then the healed quorum must converge.
 
 mod checks;
 mod disk;
@@ -11,84 +10,82 @@ use base::{Duration, Instant, LeaderEpoch, NodeId, Now, Random, SortedMap, Uuid}
 use bytes::Bytes;
 
 use self::checks::Checks;
-use self::disk::{Disk, Snap};
+use self::disk::{Disk, SnapshotState};
 use crate::replica::Faults;
 use crate::snapshot::SnapshotId;
 use crate::*;
 
 const MS: u64 = 1_000_000;
-/// How long things break, and how long the quorum may take then.
-const STORM_MS: u64 = 12_000;
-const CALM_MS: u64 = 30_000;
-/// More than any run needs: a quorum that never rests is stopped.
+const FAULT_PHASE_MS: u64 = 12_000;
+const RECOVERY_PHASE_MS: u64 = 30_000;
+/// Stops a livelocked run.
 const STEPS_MAX: u64 = 400_000;
 
-type NodeAt = usize;
+type NodeIndex = usize;
 
-/// What the test does wrong on purpose.
 #[derive(Clone, Copy, Debug, Default)]
 struct Planted {
     faults: Faults,
-    /// What waits for `quorum-state` leaves at once.
+    /// Outputs do not wait for `quorum-state`.
     votes_before_sync: bool,
 }
 
-/// What happens at some time. `life` tells a replica's starts apart.
+/// `incarnation` counts a node's starts, so that events from before a crash are dropped.
 #[derive(Debug)]
 enum Event {
     Request {
-        to: NodeAt,
-        from: NodeAt,
-        life: u32,
+        to: NodeIndex,
+        from: NodeIndex,
+        incarnation: u32,
         peer: Peer,
         id: RequestId,
         request: Request,
     },
-    Answer {
-        to: NodeAt,
-        life: u32,
+    Response {
+        to: NodeIndex,
+        incarnation: u32,
         peer: Peer,
         id: RequestId,
         reply: Option<Reply>,
     },
     ElectionWritten {
-        node: NodeAt,
-        life: u32,
+        node: NodeIndex,
+        incarnation: u32,
         state: ElectionState,
         written: ElectionWritten,
     },
     Synced {
-        node: NodeAt,
-        life: u32,
+        node: NodeIndex,
+        incarnation: u32,
         operations: u64,
     },
     Truncated {
-        node: NodeAt,
-        life: u32,
+        node: NodeIndex,
+        incarnation: u32,
     },
     Installed {
-        node: NodeAt,
-        life: u32,
+        node: NodeIndex,
+        incarnation: u32,
         id: SnapshotId,
     },
     Tick {
-        node: NodeAt,
-        life: u32,
+        node: NodeIndex,
+        incarnation: u32,
     },
-    Gone {
-        node: NodeAt,
-        life: u32,
+    LeaderUnreachable {
+        node: NodeIndex,
+        incarnation: u32,
         leader: NodeId,
     },
     Start {
-        node: NodeAt,
+        node: NodeIndex,
     },
     Propose,
-    Trouble,
-    /// A new leader loses its power, and others with it.
-    Hunt {
-        node: NodeAt,
-        life: u32,
+    InjectFault,
+    /// Crashes a new leader and some other nodes.
+    CrashLeader {
+        node: NodeIndex,
+        incarnation: u32,
     },
 }
 
@@ -96,14 +93,14 @@ struct Node {
     key: ReplicaKey,
     raft: Option<Raft>,
     disk: Disk,
-    life: u32,
-    /// How fast its clock runs, in percent.
-    pace: u64,
-    /// A snapshot that is being fetched, and how much of it is there.
+    incarnation: u32,
+    /// The clock rate, in percent.
+    clock_rate: u64,
+    /// The snapshot being downloaded, and the bytes received.
     fetched: Option<(SnapshotId, u64)>,
     tick_at: u64,
-    /// Where requests came from that it has not answered.
-    inbound: SortedMap<RequestId, (NodeAt, u32, Peer, RequestId)>,
+    /// The senders of requests that await a response.
+    inbound: SortedMap<RequestId, (NodeIndex, u32, Peer, RequestId)>,
 }
 
 struct Cluster {
@@ -116,24 +113,23 @@ struct Cluster {
     planted: Planted,
     configured: VoterSet,
     net: net::Net,
-    is_storm: bool,
-    /// Whether the voters change.
+    injects_faults: bool,
     changes_voters: bool,
-    /// Whether leaders live short lives.
-    hunts: bool,
+    /// Whether leaders crash soon after their election.
+    crashes_leaders: bool,
     timing: Timing,
     /// Added to every write of `quorum-state`.
     write_delay_ms: u64,
     /// All snapshots that were ever taken: equal ids have equal contents.
-    snapshots: SortedMap<SnapshotId, Snap>,
+    snapshots: SortedMap<SnapshotId, SnapshotState>,
     next_value: u64,
-    /// The epochs of the votes that were asked for and are not answered.
-    votes_asked: SortedMap<RequestId, LeaderEpoch>,
-    /// A hash of everything that happened, where it is wanted.
+    /// The epoch of each Vote request that awaits a response.
+    pending_votes: SortedMap<RequestId, LeaderEpoch>,
+    /// A hash of all events, if enabled.
     trace: Option<u64>,
 }
 
-fn short_times() -> Timing {
+fn short_timeouts() -> Timing {
     let defaults = Timing::default();
     let tenth = |time: Duration| time / 10;
     Timing {
@@ -159,13 +155,13 @@ impl Cluster {
         let voter_count = [1, 3, 3, 3, 5][usize::try_from(shape.below(5)).expect("small")];
         let count = voter_count + usize::try_from(shape.below(3)).expect("small");
         let is_static = shape.chance(30);
-        let hunts = shape.chance(40);
+        let crashes_leaders = shape.chance(40);
         let key = |at: usize| ReplicaKey {
             id: NodeId(i32::try_from(at + 1).expect("small")),
             directory: Uuid([u8::try_from(at + 1).expect("small"); 16]),
         };
         let voters = VoterSet::new((0..voter_count).map(|at| own_voter(key(at))).collect());
-        let bootstrap = Snap {
+        let bootstrap = SnapshotState {
             id: SnapshotId::BOOTSTRAP,
             kraft_version: i16::from(!is_static),
             voters: (!is_static).then(|| voters.clone()),
@@ -174,8 +170,8 @@ impl Cluster {
             key: key(at),
             raft: None,
             disk: Disk::new(bootstrap.clone()),
-            life: 0,
-            pace: 80 + Random::new(seed ^ at as u64).below(40),
+            incarnation: 0,
+            clock_rate: 80 + Random::new(seed ^ at as u64).below(40),
             fetched: None,
             tick_at: 0,
             inbound: SortedMap::new(),
@@ -190,54 +186,55 @@ impl Cluster {
             planted,
             configured: if is_static { voters } else { VoterSet::default() },
             net: net::Net::new(shape.chance(70)),
-            is_storm: true,
+            injects_faults: true,
             changes_voters: shape.chance(50),
-            hunts,
-            timing: if hunts { short_times() } else { Timing::default() },
+            crashes_leaders,
+            timing: if crashes_leaders { short_timeouts() } else { Timing::default() },
             write_delay_ms: 0,
             snapshots: SortedMap::new(),
             next_value: 0,
-            votes_asked: SortedMap::new(),
+            pending_votes: SortedMap::new(),
             trace: None,
             nodes,
         };
         for node in 0..cluster.nodes.len() {
             cluster.start(node);
         }
-        cluster.later(50, Event::Propose);
-        cluster.later(100, Event::Trouble);
+        cluster.after_ms(50, Event::Propose);
+        cluster.after_ms(100, Event::InjectFault);
         cluster
     }
 
-    /// Runs to the end; the first thing that must not be is the error.
+    /// Returns the first violation.
     fn run(&mut self) -> Result<(), String> {
         let mut steps = 0;
         while let Some(((at, _), event)) = self.events.pop_first() {
             self.now = at;
             steps += 1;
-            if self.is_storm && self.now > STORM_MS * MS {
+            if self.injects_faults && self.now > FAULT_PHASE_MS * MS {
                 self.heal();
             }
-            if self.now > (STORM_MS + CALM_MS) * MS || (!self.is_storm && self.has_converged()) {
+            if self.now > (FAULT_PHASE_MS + RECOVERY_PHASE_MS) * MS
+                || (!self.injects_faults && self.has_converged())
+            {
                 break;
             }
             if steps > STEPS_MAX {
                 return Err(format!("{STEPS_MAX} steps took {} ms", self.now / MS));
             }
-            self.mix(&event);
-            self.take(event);
-            if let Some(found) = self.checks.found.take() {
-                return Err(format!("{} ms: {found}", self.now / MS));
+            self.trace_event(&event);
+            self.dispatch(event);
+            if let Some(violation) = self.checks.violation.take() {
+                return Err(format!("{} ms: {violation}", self.now / MS));
             }
         }
-        if self.has_converged() { Ok(()) } else { Err(self.stuck()) }
+        if self.has_converged() { Ok(()) } else { Err(self.liveness_failure()) }
     }
 
-    /// Kills whoever leads a quorum in which all is well, for good, and returns how many
-    /// milliseconds later another one leads; `is_refused` says that the others learn of it by their
-    /// connections. The disks slow down by `write_delay_ms`. Nothing where no leader comes.
-    fn succession_ms(&mut self, is_refused: bool, write_delay_ms: u64) -> Option<u64> {
-        self.is_storm = false;
+    /// Kills the leader of a healthy quorum and returns the time until the next one, if any. With
+    /// `is_refused`, the other nodes see refused connections instead of a timeout.
+    fn failover_ms(&mut self, is_refused: bool, write_delay_ms: u64) -> Option<u64> {
+        self.injects_faults = false;
         self.net.heal();
         let leads = |node: &Node| node.raft.as_ref().is_some_and(Raft::is_leader);
         self.run_until(5_000, |_| false);
@@ -246,27 +243,26 @@ impl Cluster {
         self.nodes[leader].raft = None;
         self.write_delay_ms = write_delay_ms;
         for node in (0..self.nodes.len()).filter(|_| is_refused) {
-            let (life, wait) = (self.nodes[node].life, self.between(200, 4_000));
-            self.after(wait, Event::Gone { node, life, leader: id });
+            let (incarnation, wait) = (self.nodes[node].incarnation, self.between(200, 4_000));
+            self.after(wait, Event::LeaderUnreachable { node, incarnation, leader: id });
         }
         let died_at = self.now;
         let has_leader = |cluster: &Self| cluster.nodes.iter().any(leads);
         self.run_until(25_000, has_leader).then(|| (self.now - died_at) / MS)
     }
 
-    /// Says whether it is done in time.
+    /// Returns whether `is_done` held in time.
     fn run_until(&mut self, until_ms: u64, is_done: impl Fn(&Self) -> bool) -> bool {
         while self.now < until_ms * MS && !is_done(self) {
-            let ((at, _), event) = self.events.pop_first().expect("a quorum never rests");
+            let ((at, _), event) = self.events.pop_first().expect("an event is scheduled");
             self.now = at;
-            self.take(event);
+            self.dispatch(event);
         }
         is_done(self)
     }
 
-    /// All is well from here on.
     fn heal(&mut self) {
-        self.is_storm = false;
+        self.injects_faults = false;
         self.net.heal();
         for node in 0..self.nodes.len() {
             if self.nodes[node].raft.is_none() {
@@ -276,21 +272,21 @@ impl Cluster {
         self.checks.healed_at = Some(self.checks.committed_end());
     }
 
-    /// Whether there is one leader, something was committed since, and everybody has everything.
+    /// Whether there is one leader, a commit since healing, and every replica has caught up.
     fn has_converged(&self) -> bool {
-        let ends: Vec<_> = self.nodes.iter().filter_map(|node| node.raft.as_ref()).collect();
-        let leaders = ends.iter().filter(|raft| raft.is_leader()).count();
-        let high_watermarks: Vec<_> = ends.iter().map(|raft| raft.high_watermark()).collect();
+        let replicas: Vec<_> = self.nodes.iter().filter_map(|node| node.raft.as_ref()).collect();
+        let leaders = replicas.iter().filter(|raft| raft.is_leader()).count();
+        let high_watermarks: Vec<_> = replicas.iter().map(|raft| raft.high_watermark()).collect();
         let progressed = self.checks.healed_at.is_some_and(|at| at < self.checks.committed_end());
         leaders == 1
             && progressed
-            && ends.len() == self.nodes.len()
-            && high_watermarks.iter().all(|offset| *offset == Some(ends[0].end_offset()))
-            && ends.iter().all(|raft| raft.end_offset() == ends[0].end_offset())
-            && ends.iter().all(|raft| raft.voters() == ends[0].voters())
+            && replicas.len() == self.nodes.len()
+            && high_watermarks.iter().all(|offset| *offset == Some(replicas[0].end_offset()))
+            && replicas.iter().all(|raft| raft.end_offset() == replicas[0].end_offset())
+            && replicas.iter().all(|raft| raft.voters() == replicas[0].voters())
     }
 
-    fn stuck(&self) -> String {
+    fn liveness_failure(&self) -> String {
         let state = |node: &Node| {
             let raft = node.raft.as_ref().expect("all are up");
             let (end, high_watermark) = (raft.end_offset(), raft.high_watermark());
@@ -307,10 +303,10 @@ impl Cluster {
             }
         }
         let states: String = self.nodes.iter().map(state).collect();
-        format!("the quorum does not get on: {states}")
+        format!("the quorum did not converge: {states}")
     }
 
-    fn later(&mut self, ms: u64, event: Event) {
+    fn after_ms(&mut self, ms: u64, event: Event) {
         self.after(ms * MS, event);
     }
 
@@ -323,29 +319,30 @@ impl Cluster {
         (from_us + self.random.below(to_us - from_us)) * 1_000
     }
 
-    /// What the clocks of a node show.
-    fn clock(&self, node: NodeAt) -> Now {
-        let mono = Instant::from_nanos(self.now / 100 * self.nodes[node].pace);
+    fn clock(&self, node: NodeIndex) -> Now {
+        let mono = Instant::from_nanos(self.now / 100 * self.nodes[node].clock_rate);
         Now { mono, wall_ms: i64::try_from(self.now / MS).expect("small") }
     }
 
-    fn mix(&mut self, event: &Event) {
+    fn trace_event(&mut self, event: &Event) {
         let Some(trace) = &mut self.trace else { return };
         for byte in format!("{} {event:?}", self.now).bytes() {
             *trace = (*trace ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }
     }
 
-    fn is_alive(&self, node: NodeAt, life: u32) -> bool {
-        self.nodes[node].life == life && self.nodes[node].raft.is_some()
+    fn is_alive(&self, node: NodeIndex, incarnation: u32) -> bool {
+        self.nodes[node].incarnation == incarnation && self.nodes[node].raft.is_some()
     }
 
-    fn take(&mut self, event: Event) {
+    fn dispatch(&mut self, event: Event) {
         match event {
             Event::Start { node } if self.nodes[node].raft.is_none() => self.start(node),
             Event::Propose => self.propose(),
-            Event::Trouble => self.trouble(),
-            Event::Hunt { node, life } if self.is_storm && self.is_alive(node, life) => {
+            Event::InjectFault => self.inject_fault(),
+            Event::CrashLeader { node, incarnation }
+                if self.injects_faults && self.is_alive(node, incarnation) =>
+            {
                 self.crash(node);
                 for other in 0..self.nodes.len() {
                     if self.nodes[other].raft.is_some() && self.random.chance(25) {
@@ -353,193 +350,200 @@ impl Cluster {
                     }
                 }
             }
-            Event::Request { to, from, life, peer, id, request } => {
-                self.request_arrives(to, (from, life, peer, id), &request);
+            Event::Request { to, from, incarnation, peer, id, request } => {
+                self.deliver_request(to, (from, incarnation, peer, id), &request);
             }
-            Event::Answer { to, life, peer, id, reply } if self.is_alive(to, life) => {
+            Event::Response { to, incarnation, peer, id, reply }
+                if self.is_alive(to, incarnation) =>
+            {
                 self.step(to, |raft, now, out| raft.on_response(now, peer, id, reply, out));
             }
-            Event::ElectionWritten { node, life, state, written } if self.is_alive(node, life) => {
+            Event::ElectionWritten { node, incarnation, state, written }
+                if self.is_alive(node, incarnation) =>
+            {
                 self.nodes[node].disk.election = Some(state);
                 self.step(node, |raft, now, out| raft.on_election_written(now, written, out));
             }
-            Event::Synced { node, life, operations } if self.is_alive(node, life) => {
+            Event::Synced { node, incarnation, operations } if self.is_alive(node, incarnation) => {
                 if let Some(offset) = self.nodes[node].disk.synced(operations) {
                     self.step(node, |raft, now, out| raft.on_synced(now, offset, out));
                 }
             }
-            Event::Truncated { node, life } if self.is_alive(node, life) => {
+            Event::Truncated { node, incarnation } if self.is_alive(node, incarnation) => {
                 self.step(node, |raft, now, out| raft.on_truncated(now, out));
             }
-            Event::Installed { node, life, id } if self.is_alive(node, life) => {
+            Event::Installed { node, incarnation, id } if self.is_alive(node, incarnation) => {
                 let snap = self.snapshots[&id].clone();
                 self.nodes[node].disk.install(snap.clone());
                 self.step(node, |raft, now, out| {
-                    let found = (id, net::SNAPSHOT_BYTES);
-                    raft.on_snapshot_installed(now, found, snap.kraft_version, snap.voters, out);
+                    let installed = (id, net::SNAPSHOT_BYTES);
+                    raft.on_snapshot_installed(
+                        now,
+                        installed,
+                        snap.kraft_version,
+                        snap.voters,
+                        out,
+                    );
                 });
             }
-            Event::Tick { node, life } if self.is_alive(node, life) => {
+            Event::Tick { node, incarnation } if self.is_alive(node, incarnation) => {
                 self.step(node, |raft, now, out| raft.on_tick(now, out));
             }
-            Event::Gone { node, life, leader } if self.is_alive(node, life) => {
-                self.step(node, |raft, now, out| raft.leader_gone(now, leader, out));
+            Event::LeaderUnreachable { node, incarnation, leader }
+                if self.is_alive(node, incarnation) =>
+            {
+                self.step(node, |raft, now, out| raft.on_leader_unreachable(now, leader, out));
             }
-            // Of an earlier life.
+            // A stale event.
             _ => {}
         }
     }
 
-    // The life of a replica.
-
-    fn start(&mut self, node: NodeAt) {
+    fn start(&mut self, node: NodeIndex) {
         let now = self.clock(node);
         let seed = self.random.next_u64();
         let timing = self.timing;
         let bootstrap_servers = if self.configured.is_empty() { self.nodes.len() } else { 0 };
-        let it = &mut self.nodes[node];
+        let replica = &mut self.nodes[node];
         let mut raft = Raft::new(Params {
-            own: own_voter(it.key),
+            own: own_voter(replica.key),
             cluster_id: "cluster".into(),
             configured_voters: self.configured.clone(),
             bootstrap_servers,
-            joins: false,
+            auto_join: false,
             timing,
             random: Random::new(seed),
         });
-        it.disk.load_into(&mut raft);
+        replica.disk.load_into(&mut raft);
         raft.faults = self.planted.faults;
-        raft.leak_before_sync(self.planted.votes_before_sync);
+        raft.skip_election_sync(self.planted.votes_before_sync);
         let mut out = Vec::new();
-        if let Err(error) = raft.start(now, it.disk.election, &mut out) {
+        if let Err(error) = raft.start(now, replica.disk.election, &mut out) {
             return self.checks.fail(format!("a replica cannot start: {error}"));
         }
-        it.life += 1;
-        it.raft = Some(raft);
-        it.fetched = None;
-        it.tick_at = 0;
-        it.inbound.clear();
-        self.checks.starts(it.key);
+        replica.incarnation += 1;
+        replica.raft = Some(raft);
+        replica.fetched = None;
+        replica.tick_at = 0;
+        replica.inbound.clear();
+        self.checks.on_start(replica.key);
         self.perform(node, out);
     }
 
-    fn crash(&mut self, node: NodeAt) {
-        let it = &mut self.nodes[node];
-        let leads = it.raft.as_ref().is_some_and(Raft::is_leader);
-        it.raft = None;
-        it.disk.crash(&mut self.random);
-        let leader = it.key.id;
-        let back = 50 + self.random.below(if self.hunts { 400 } else { 3_000 });
-        self.later(back, Event::Start { node });
-        // The others see at once that its sockets are closed; not where the machine is lost.
+    fn crash(&mut self, node: NodeIndex) {
+        let replica = &mut self.nodes[node];
+        let leads = replica.raft.as_ref().is_some_and(Raft::is_leader);
+        replica.raft = None;
+        replica.disk.crash(&mut self.random);
+        let leader = replica.key.id;
+        let downtime_ms = 50 + self.random.below(if self.crashes_leaders { 400 } else { 3_000 });
+        self.after_ms(downtime_ms, Event::Start { node });
+        // A process crash closes its sockets; a machine failure does not.
         if leads && self.random.chance(60) {
             for other in 0..self.nodes.len() {
-                let life = self.nodes[other].life;
+                let incarnation = self.nodes[other].incarnation;
                 let wait = self.between(200, 4_000);
-                self.after(wait, Event::Gone { node: other, life, leader });
+                self.after(wait, Event::LeaderUnreachable { node: other, incarnation, leader });
             }
         }
     }
 
-    fn step(&mut self, node: NodeAt, act: impl FnOnce(&mut Raft, Now, &mut Vec<Output>)) {
+    fn step(&mut self, node: NodeIndex, act: impl FnOnce(&mut Raft, Now, &mut Vec<Output>)) {
         let now = self.clock(node);
         let mut out = Vec::new();
-        let raft = self.nodes[node].raft.as_mut().expect("it is up");
+        let raft = self.nodes[node].raft.as_mut().expect("the node is running");
         act(raft, now, &mut out);
         self.perform(node, out);
     }
 
-    fn perform(&mut self, node: NodeAt, out: Vec<Output>) {
-        let life = self.nodes[node].life;
+    fn perform(&mut self, node: NodeIndex, out: Vec<Output>) {
+        let incarnation = self.nodes[node].incarnation;
         for output in out {
             match output {
                 Output::WriteElection(state, written) => {
                     let wait = self.between(300, 30_000) + self.write_delay_ms * MS;
-                    self.after(wait, Event::ElectionWritten { node, life, state, written });
+                    self.after(wait, Event::ElectionWritten { node, incarnation, state, written });
                 }
                 Output::Append(batch) => {
                     let operations = self.nodes[node].disk.append(batch);
                     let wait = self.between(300, 20_000);
-                    self.after(wait, Event::Synced { node, life, operations });
+                    self.after(wait, Event::Synced { node, incarnation, operations });
                 }
                 Output::Truncate(offset) => {
                     self.nodes[node].disk.truncate(offset);
                     let wait = self.between(100, 3_000);
-                    self.after(wait, Event::Truncated { node, life });
+                    self.after(wait, Event::Truncated { node, incarnation });
                 }
                 Output::Send { to, id, request } => self.send(node, to, id, request),
-                Output::Reply { id, reply } => self.answer(node, id, reply),
-                Output::Leading(epoch) => self.leads(node, epoch),
+                Output::Reply { id, reply } => self.respond(node, id, reply),
+                Output::Leading(epoch) => self.on_elected(node, epoch),
                 Output::Following { .. } => {}
                 Output::HighWatermark(offset) => {
-                    let it = &self.nodes[node];
-                    let raft = it.raft.as_ref().expect("it is up");
+                    let replica = &self.nodes[node];
+                    let raft = replica.raft.as_ref().expect("the node is running");
                     let epoch = raft.election().epoch;
-                    self.checks.high_watermark(it.key, &it.disk, epoch, offset);
+                    self.checks.high_watermark(replica.key, &replica.disk, epoch, offset);
                 }
-                Output::SnapshotPart { id, position, bytes } => {
-                    let there = position + bytes.len() as u64;
+                Output::SnapshotChunk { id, position, bytes } => {
+                    let received = position + bytes.len() as u64;
                     assert!(position == 0 || self.nodes[node].fetched == Some((id, position)));
-                    self.nodes[node].fetched = Some((id, there));
+                    self.nodes[node].fetched = Some((id, received));
                 }
                 Output::InstallSnapshot(id) => {
                     assert_eq!(self.nodes[node].fetched.take(), Some((id, net::SNAPSHOT_BYTES)));
                     let wait = self.between(300, 20_000);
-                    self.after(wait, Event::Installed { node, life, id });
+                    self.after(wait, Event::Installed { node, incarnation, id });
                 }
             }
         }
-        if let Some(wrong) = self.nodes[node].disk.wrong.take() {
-            self.checks.fail(wrong);
+        if let Some(violation) = self.nodes[node].disk.violation.take() {
+            self.checks.fail(violation);
         }
-        self.wind(node);
+        self.schedule_tick(node);
     }
 
-    fn leads(&mut self, node: NodeAt, epoch: LeaderEpoch) {
-        let it = &self.nodes[node];
-        self.checks.leads(it.key, &it.disk, epoch);
-        if self.hunts {
-            let (life, longest) =
-                (it.life, if self.random.chance(80) { 30_000 } else { 2_000_000 });
+    fn on_elected(&mut self, node: NodeIndex, epoch: LeaderEpoch) {
+        let replica = &self.nodes[node];
+        self.checks.on_elected(replica.key, &replica.disk, epoch);
+        if self.crashes_leaders {
+            let (incarnation, longest) =
+                (replica.incarnation, if self.random.chance(80) { 30_000 } else { 2_000_000 });
             let wait = self.between(100, longest);
-            self.after(wait, Event::Hunt { node, life });
+            self.after(wait, Event::CrashLeader { node, incarnation });
         }
     }
 
-    /// Sets when the replica wants to be woken.
-    fn wind(&mut self, node: NodeAt) {
+    fn schedule_tick(&mut self, node: NodeIndex) {
         let now = self.clock(node).mono;
-        let it = &self.nodes[node];
-        let Some(raft) = &it.raft else { return };
+        let replica = &self.nodes[node];
+        let Some(raft) = &replica.raft else { return };
         let timer = raft.next_timer(now);
         if timer == Instant::FAR_FUTURE {
             return;
         }
-        let at = (timer.as_nanos() / it.pace + 1) * 100;
-        let (life, wait) = (it.life, at.saturating_sub(self.now));
+        let at = (timer.as_nanos() / replica.clock_rate + 1) * 100;
+        let (incarnation, wait) = (replica.incarnation, at.saturating_sub(self.now));
         // An earlier tick is there already; a later one does no harm.
-        if it.tick_at > self.now && it.tick_at <= at {
+        if replica.tick_at > self.now && replica.tick_at <= at {
             return;
         }
         self.nodes[node].tick_at = at.max(self.now + 1);
-        self.after(wait.max(1), Event::Tick { node, life });
+        self.after(wait.max(1), Event::Tick { node, incarnation });
     }
 
-    // What happens to it.
-
     fn propose(&mut self) {
-        let wait = 10 + self.random.below(if self.is_storm { 150 } else { 400 });
-        self.later(wait, Event::Propose);
+        let wait = 10 + self.random.below(if self.injects_faults { 150 } else { 400 });
+        self.after_ms(wait, Event::Propose);
         let leads = |node: &Node| node.raft.as_ref().is_some_and(Raft::is_leader);
         for node in 0..self.nodes.len() {
-            if !leads(&self.nodes[node]) || (!self.is_storm && self.has_progressed()) {
+            if !leads(&self.nodes[node]) || (!self.injects_faults && self.has_progressed()) {
                 continue;
             }
             self.next_value += 1;
             let value = Bytes::copy_from_slice(&self.next_value.to_be_bytes());
             let values = vec![value; 1 + usize::try_from(self.random.below(3)).expect("small")];
             self.step(node, |raft, now, out| {
-                raft.append(now, &values, out).expect("it leads");
+                raft.append(now, &values, out).expect("the node is the leader");
             });
         }
     }
@@ -548,22 +552,22 @@ impl Cluster {
         self.checks.healed_at.is_some_and(|at| at < self.checks.committed_end())
     }
 
-    fn trouble(&mut self) {
-        if !self.is_storm {
+    fn inject_fault(&mut self) {
+        if !self.injects_faults {
             return;
         }
         let wait = 20 + self.random.below(500);
-        self.later(wait, Event::Trouble);
+        self.after_ms(wait, Event::InjectFault);
         let count = self.nodes.len() as u64;
         let node = usize::try_from(self.random.below(count)).expect("small");
         let other = usize::try_from(self.random.below(count)).expect("small");
         match self.random.below(100) {
             0..20 if self.nodes[node].raft.is_some() => self.crash(node),
-            20..40 => self.net.cut(node, other),
-            40..50 => self.net.heal_cuts(),
+            20..40 => self.net.partition(node, other),
+            40..50 => self.net.heal_partitions(),
             50..58 if self.nodes[node].raft.is_some() => {
                 let leader = self.nodes[other].key.id;
-                self.step(node, |raft, now, out| raft.leader_gone(now, leader, out));
+                self.step(node, |raft, now, out| raft.on_leader_unreachable(now, leader, out));
             }
             58..62 if self.nodes[node].raft.is_some() => {
                 self.step(node, |raft, now, out| raft.resign(now, out));
@@ -574,17 +578,17 @@ impl Cluster {
         }
     }
 
-    /// Keeps a snapshot of what is committed, and often drops what lies below it.
-    fn take_snapshot(&mut self, node: NodeAt) {
+    /// Snapshots the committed records, and sometimes deletes the covered log prefix.
+    fn take_snapshot(&mut self, node: NodeIndex) {
         let drops = self.random.chance(60);
-        let it = &mut self.nodes[node];
-        let raft = it.raft.as_mut().expect("it is up");
-        // What raft knows may still wait for the disk.
-        let Some(high_watermark) = self.checks.told_high_watermark(it.key) else { return };
-        let Some(snap) = it.disk.snapshot_at(high_watermark) else { return };
-        raft.keep_snapshot(snap.id, net::SNAPSHOT_BYTES);
+        let replica = &mut self.nodes[node];
+        let raft = replica.raft.as_mut().expect("the node is running");
+        // `Raft::high_watermark` may cover appends that are still in the outbox.
+        let Some(high_watermark) = self.checks.reported_high_watermark(replica.key) else { return };
+        let Some(snap) = replica.disk.snapshot_at(high_watermark) else { return };
+        raft.add_snapshot(snap.id, net::SNAPSHOT_BYTES);
         if drops {
-            for id in it.disk.drop_old_snapshots() {
+            for id in replica.disk.drop_old_snapshots() {
                 raft.drop_snapshot(id);
             }
         }
@@ -594,12 +598,12 @@ impl Cluster {
         }
     }
 
-    /// Asks whoever leads for a change.
-    fn change_voters(&mut self, node: NodeAt) {
+    /// Requests the addition or removal of `node`, or the upgrade of a static quorum.
+    fn change_voters(&mut self, node: NodeIndex) {
         let voter = self.nodes[node].key;
         let leads = |node: &Node| node.raft.as_ref().is_some_and(Raft::is_leader);
         let Some(leader) = self.nodes.iter().position(leads) else { return };
-        let raft = self.nodes[leader].raft.as_ref().expect("it leads");
+        let raft = self.nodes[leader].raft.as_ref().expect("the node is the leader");
         if raft.kraft_version() == 0 {
             return self.step(leader, |raft, now, out| {
                 let _ = raft.upgrade_kraft_version(now, 1, false, out);

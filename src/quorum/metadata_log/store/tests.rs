@@ -36,7 +36,7 @@ enum Operation {
     Range(i64, i64, u32),
     /// Reads from an offset to the end without waiting.
     RangeOnly(i64),
-    SnapshotPart(SnapshotId, u64, u32),
+    SnapshotChunk(SnapshotId, u64, u32),
     /// A snapshot with this content, in two parts.
     Install(SnapshotId, Bytes),
 }
@@ -159,7 +159,7 @@ impl Driver {
                 store.read_range(Token::NONE, (Offset(from), Offset(self.end)), 1 << 20, effects);
                 self.next(now, effects, observed);
             }
-            Some(Operation::SnapshotPart(id, position, bytes_max)) => {
+            Some(Operation::SnapshotChunk(id, position, bytes_max)) => {
                 store.read_snapshot_part(Token::NONE, (id, position), bytes_max, effects);
             }
             Some(Operation::Install(id, bytes)) => {
@@ -480,15 +480,15 @@ fn an_incomplete_snapshot_is_rejected_and_the_log_kept() {
     let script = [
         Operation::Append(1, 8),
         Operation::Install(FETCHED, bytes.slice(..bytes.len() - 10)),
-        Operation::SnapshotPart(FETCHED, 0, 10),
+        Operation::SnapshotChunk(FETCHED, 0, 10),
         Operation::Append(1, 9),
         Operation::Install(FETCHED, bytes.clone()),
-        Operation::SnapshotPart(FETCHED, 0, 10),
-        Operation::SnapshotPart(FETCHED, 10, 1 << 20),
+        Operation::SnapshotChunk(FETCHED, 0, 10),
+        Operation::SnapshotChunk(FETCHED, 10, 1 << 20),
     ];
     let observed = bench.run(&script);
     let observed = observed.borrow();
-    assert_eq!(observed.rejected.as_deref(), Some("it is cut off"));
+    assert_eq!(observed.rejected.as_deref(), Some("the snapshot is truncated"));
     assert!(observed.installed && observed.reads[0].is_err());
     let parts = [observed.reads[1].clone(), observed.reads[2].clone()];
     assert_eq!(parts, [Ok(bytes.slice(..10)), Ok(bytes.slice(10..))]);

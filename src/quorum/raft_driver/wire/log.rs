@@ -10,7 +10,8 @@ use protocol::{
 };
 use raft::snapshot::SnapshotId;
 use raft::{
-    EpochOffset, FetchContent, Refusal, ReplicaKey, Reply, ReplyBody, RequestBody, SnapshotContent,
+    EpochOffset, FetchContent, Rejection, ReplicaKey, Reply, ReplyBody, RequestBody,
+    SnapshotContent,
 };
 
 use super::{Decoded, Response, Status};
@@ -185,10 +186,10 @@ pub(super) fn fetch_reply(response: FetchResponse, listener: &Arc<str>) -> Reply
 }
 
 /// Validates a snapshot id from the leader.
-fn snapshot_id(end_offset: i64, epoch: i32) -> Result<SnapshotId, Refusal> {
+fn snapshot_id(end_offset: i64, epoch: i32) -> Result<SnapshotId, Rejection> {
     let is_whole = end_offset >= 0 && epoch >= 0;
     let id = SnapshotId { end_offset: Offset(end_offset), epoch: LeaderEpoch(epoch) };
-    is_whole.then_some(id).ok_or(Refusal::InvalidRequest)
+    is_whole.then_some(id).ok_or(Rejection::InvalidRequest)
 }
 
 fn bytes_of(records: Option<Records>) -> Bytes {
@@ -316,7 +317,7 @@ pub(super) fn snapshot_reply(response: FetchSnapshotResponse, listener: &Arc<str
     let status = Status::read(response.error_code, leader, host_port);
     status.into_reply(listener, || {
         let partition = partition.expect("it has a code");
-        let unsigned = |value: i64| u64::try_from(value).map_err(|_| Refusal::InvalidRequest);
+        let unsigned = |value: i64| u64::try_from(value).map_err(|_| Rejection::InvalidRequest);
         Ok(ReplyBody::FetchSnapshot {
             id: snapshot_id(partition.snapshot_id.end_offset, partition.snapshot_id.epoch)?,
             size: unsigned(partition.size)?,

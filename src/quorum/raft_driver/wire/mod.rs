@@ -19,7 +19,7 @@ use protocol::{
     EndQuorumEpochRequest, ErrorCode, FetchRequest, FetchSnapshotRequest, RemoveRaftVoterRequest,
     Request, RequestFrame, UpdateRaftVoterRequest, VoteRequest,
 };
-use raft::{Known, Refusal, Reply, VoterEndpoint};
+use raft::{LeaderInfo, Rejection, Reply, VoterEndpoint};
 
 use crate::request::{ResponseFrame, decode, encode};
 
@@ -142,44 +142,44 @@ fn convert<R: Request>(
 }
 
 /// Raft's errors and their error codes.
-const CODES: [(Refusal, ErrorCode); 14] = [
-    (Refusal::InconsistentClusterId, ErrorCode::INCONSISTENT_CLUSTER_ID),
-    (Refusal::InvalidRequest, ErrorCode::INVALID_REQUEST),
-    (Refusal::FencedLeaderEpoch, ErrorCode::FENCED_LEADER_EPOCH),
-    (Refusal::UnknownLeaderEpoch, ErrorCode::UNKNOWN_LEADER_EPOCH),
-    (Refusal::NotLeaderOrFollower, ErrorCode::NOT_LEADER_OR_FOLLOWER),
-    (Refusal::InvalidVoterKey, ErrorCode::INVALID_VOTER_KEY),
-    (Refusal::BrokerNotAvailable, ErrorCode::BROKER_NOT_AVAILABLE),
-    (Refusal::SnapshotNotFound, ErrorCode::SNAPSHOT_NOT_FOUND),
-    (Refusal::PositionOutOfRange, ErrorCode::POSITION_OUT_OF_RANGE),
-    (Refusal::RequestTimedOut, ErrorCode::REQUEST_TIMED_OUT),
-    (Refusal::UnsupportedVersion, ErrorCode::UNSUPPORTED_VERSION),
-    (Refusal::DuplicateVoter, ErrorCode::DUPLICATE_VOTER),
-    (Refusal::VoterNotFound, ErrorCode::VOTER_NOT_FOUND),
-    (Refusal::InvalidUpdateVersion, ErrorCode::INVALID_UPDATE_VERSION),
+const CODES: [(Rejection, ErrorCode); 14] = [
+    (Rejection::InconsistentClusterId, ErrorCode::INCONSISTENT_CLUSTER_ID),
+    (Rejection::InvalidRequest, ErrorCode::INVALID_REQUEST),
+    (Rejection::FencedLeaderEpoch, ErrorCode::FENCED_LEADER_EPOCH),
+    (Rejection::UnknownLeaderEpoch, ErrorCode::UNKNOWN_LEADER_EPOCH),
+    (Rejection::NotLeaderOrFollower, ErrorCode::NOT_LEADER_OR_FOLLOWER),
+    (Rejection::InvalidVoterKey, ErrorCode::INVALID_VOTER_KEY),
+    (Rejection::BrokerNotAvailable, ErrorCode::BROKER_NOT_AVAILABLE),
+    (Rejection::SnapshotNotFound, ErrorCode::SNAPSHOT_NOT_FOUND),
+    (Rejection::PositionOutOfRange, ErrorCode::POSITION_OUT_OF_RANGE),
+    (Rejection::RequestTimedOut, ErrorCode::REQUEST_TIMED_OUT),
+    (Rejection::UnsupportedVersion, ErrorCode::UNSUPPORTED_VERSION),
+    (Rejection::DuplicateVoter, ErrorCode::DUPLICATE_VOTER),
+    (Rejection::VoterNotFound, ErrorCode::VOTER_NOT_FOUND),
+    (Rejection::InvalidUpdateVersion, ErrorCode::INVALID_UPDATE_VERSION),
 ];
 
 /// The error for a rejected upgrade of `kraft.version` to `level`.
-pub(crate) fn upgrade_error(level: i16, refusal: Refusal) -> ApiError {
-    if refusal != Refusal::InvalidUpdateVersion {
-        return ApiError::plain(code_of(refusal));
+pub(crate) fn upgrade_error(level: i16, rejection: Rejection) -> ApiError {
+    if rejection != Rejection::InvalidUpdateVersion {
+        return ApiError::plain(code_of(rejection));
     }
     let message = format!("kraft.version {level} needs support from every voter.");
     ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message)
 }
 
-fn code_of(refusal: Refusal) -> ErrorCode {
-    let known = CODES.iter().find(|(known, _)| *known == refusal);
-    known.expect("every refusal has a code").1
+fn code_of(rejection: Rejection) -> ErrorCode {
+    let entry = CODES.iter().find(|(it, _)| *it == rejection);
+    entry.expect("every rejection has a code").1
 }
 
 /// Maps an error code to raft's error. An unexpected code means that the peer is unavailable.
-fn refusal_of(code: ErrorCode) -> Option<Refusal> {
+fn rejection_of(code: ErrorCode) -> Option<Rejection> {
     if code == ErrorCode::NONE {
         return None;
     }
-    let known = CODES.iter().find(|(_, known)| *known == code);
-    Some(known.map_or(Refusal::BrokerNotAvailable, |(refusal, _)| *refusal))
+    let entry = CODES.iter().find(|(_, it)| *it == code);
+    Some(entry.map_or(Rejection::BrokerNotAvailable, |(rejection, _)| *rejection))
 }
 
 /// The fields that most responses share: error codes, and the leader with its endpoint.
@@ -198,21 +198,21 @@ impl Status {
         let no_leader = NodeId::NONE.0;
         let top_level =
             |top| Self { top, partition: None, leader: no_leader, epoch: -1, host_port: None };
-        let Reply { known, body } = match reply {
+        let Reply { leader_info, body } = match reply {
             Ok(reply) => reply,
             Err(code) => return top_level(*code),
         };
-        let code = body.as_ref().map_or_else(|refusal| code_of(*refusal), |_| ErrorCode::NONE);
+        let code = body.as_ref().map_or_else(|rejection| code_of(*rejection), |_| ErrorCode::NONE);
         if code == ErrorCode::INCONSISTENT_CLUSTER_ID {
             return top_level(code);
         }
         let named = |endpoint: &&VoterEndpoint| Some(&*endpoint.listener) == listener;
-        let endpoint = known.endpoints.iter().find(named);
+        let endpoint = leader_info.endpoints.iter().find(named);
         Self {
             top: ErrorCode::NONE,
             partition: Some(code),
-            leader: known.leader.map_or(no_leader, |leader| leader.0),
-            epoch: known.epoch.0,
+            leader: leader_info.leader.map_or(no_leader, |leader| leader.0),
+            epoch: leader_info.epoch.0,
             host_port: endpoint.map(|endpoint| (Arc::clone(&endpoint.host), endpoint.port)),
         }
     }
@@ -232,7 +232,7 @@ impl Status {
     fn into_reply(
         self,
         listener: &Arc<str>,
-        body: impl FnOnce() -> Result<raft::ReplyBody, Refusal>,
+        body: impl FnOnce() -> Result<raft::ReplyBody, Rejection>,
     ) -> Reply {
         let endpoint = self.host_port.map(|(host, port)| VoterEndpoint {
             listener: Arc::clone(listener),
@@ -240,13 +240,13 @@ impl Status {
             port,
         });
         let leader = NodeId(self.leader);
-        let known = Known {
+        let leader_info = LeaderInfo {
             epoch: base::LeaderEpoch(self.epoch),
             leader: (leader != NodeId::NONE).then_some(leader),
             endpoints: endpoint.into_iter().collect(),
         };
         let code = if self.top == ErrorCode::NONE { self.partition } else { Some(self.top) };
-        let refusal = refusal_of(code.unwrap_or(ErrorCode::INVALID_REQUEST));
-        Reply { known, body: refusal.map_or_else(body, Err) }
+        let rejection = rejection_of(code.unwrap_or(ErrorCode::INVALID_REQUEST));
+        Reply { leader_info, body: rejection.map_or_else(body, Err) }
     }
 }

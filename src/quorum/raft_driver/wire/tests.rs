@@ -21,7 +21,7 @@ fn end(epoch: i32, offset: i64) -> EpochOffset {
     EpochOffset { epoch: LeaderEpoch(epoch), offset: Offset(offset) }
 }
 
-/// Every kind of request, each with something in every field.
+/// Every kind of request, with all fields set.
 fn requests() -> Vec<RequestBody> {
     let (epoch, leader) = (LeaderEpoch(7), NodeId(1));
     vec![
@@ -78,7 +78,7 @@ fn requests() -> Vec<RequestBody> {
     ]
 }
 
-/// The frame of a request in a version, as it comes in at another node.
+/// Encodes a request in `version`, by default the latest.
 fn frame_of(body: &RequestBody, version: Option<i16>) -> RequestFrame {
     let cluster = Some("cluster");
     match body {
@@ -107,7 +107,7 @@ fn frame_of(body: &RequestBody, version: Option<i16>) -> RequestFrame {
 
 fn frame<R: Request>(version: Option<i16>, request: &R) -> RequestFrame {
     let version = version.unwrap_or(*R::VERSIONS.end());
-    RequestFrame::of(3, None, version, request).expect("its version carries it")
+    RequestFrame::of(3, None, version, request).expect("encodable message")
 }
 
 fn codec(frame: &RequestFrame) -> Codec {
@@ -121,20 +121,19 @@ fn decode_request(frame: &RequestFrame) -> Result<Decoded, String> {
 
 /// Encodes a reply and decodes it again.
 fn round_trip(frame: &RequestFrame, reply: &Result<Reply, ErrorCode>) -> Reply {
-    let bytes =
-        (codec(frame).encode_response)(frame, LISTENER, reply).expect("its version carries it");
-    let (key, version) = (frame.api_key.expect("it is known"), frame.version);
+    let bytes = (codec(frame).encode_response)(frame, LISTENER, reply).expect("encodable message");
+    let (key, version) = (frame.api_key.expect("known API"), frame.version);
     let mut body = Reader::new(bytes.slice(4..));
     let header = ResponseHeader::decode(&mut body, key.response_header_version(version));
     assert_eq!(header.expect("it has a header").correlation_id, 3);
     decode_response(&PeerResponse::new(key, version, body), &LISTENER.into())
-        .expect("it can be read")
+        .expect("valid response")
 }
 
 #[test]
 fn requests_round_trip() {
     for body in requests() {
-        let decoded = decode_request(&frame_of(&body, None)).expect("it is a request");
+        let decoded = decode_request(&frame_of(&body, None)).expect("valid request");
         let cluster_id = Some("cluster".into());
         assert_eq!(decoded, Ok(raft::Request { cluster_id, body }));
     }
@@ -142,7 +141,8 @@ fn requests_round_trip() {
 
 #[test]
 fn replies_round_trip() {
-    let known = Known { epoch: LeaderEpoch(7), leader: Some(NodeId(1)), endpoints: endpoints() };
+    let leader_info =
+        LeaderInfo { epoch: LeaderEpoch(7), leader: Some(NodeId(1)), endpoints: endpoints() };
     let fetched = |content| ReplyBody::Fetch {
         high_watermark: Some(Offset(80)),
         log_start: Offset(3),
@@ -163,57 +163,61 @@ fn replies_round_trip() {
     ];
     let requests = requests();
     for (request, body) in cases {
-        let reply = Reply { known: known.clone(), body: Ok(body) };
+        let reply = Reply { leader_info: leader_info.clone(), body: Ok(body) };
         assert_eq!(round_trip(&frame_of(&requests[request], None), &Ok(reply.clone())), reply);
     }
 }
 
 #[test]
 fn errors_round_trip() {
-    let known = Known { epoch: LeaderEpoch(7), leader: Some(NodeId(1)), endpoints: endpoints() };
+    let leader_info =
+        LeaderInfo { epoch: LeaderEpoch(7), leader: Some(NodeId(1)), endpoints: endpoints() };
     for body in requests() {
-        for (refusal, _) in CODES {
-            let reply = Reply { known: known.clone(), body: Err(refusal) };
+        for (rejection, _) in CODES {
+            let reply = Reply { leader_info: leader_info.clone(), body: Err(rejection) };
             let got = round_trip(&frame_of(&body, None), &Ok(reply));
-            assert_eq!(got.body, Err(refusal), "{body:?}");
+            assert_eq!(got.body, Err(rejection), "{body:?}");
         }
         let whole = round_trip(&frame_of(&body, None), &Err(ErrorCode::INVALID_REQUEST));
-        assert_eq!(whole.body, Err(Refusal::InvalidRequest), "{body:?}");
+        assert_eq!(whole.body, Err(Rejection::InvalidRequest), "{body:?}");
     }
 }
 
 #[test]
 fn the_oldest_versions_omit_newer_fields() {
-    let (epoch, nobody) = (LeaderEpoch(7), Uuid::ZERO);
+    let (epoch, no_directory) = (LeaderEpoch(7), Uuid::ZERO);
     let vote = raft::VoteRequest {
         epoch,
-        candidate: ReplicaKey { id: NodeId(2), directory: nobody },
+        candidate: ReplicaKey { id: NodeId(2), directory: no_directory },
         voter: None,
         log_end: end(6, 90),
         pre_vote: false,
     };
-    let successors = vec![ReplicaKey { id: NodeId(3), directory: nobody }];
+    let successors = vec![ReplicaKey { id: NodeId(3), directory: no_directory }];
     let (leader, endpoints) = (NodeId(1), Vec::new());
     for body in [
         RequestBody::Vote(vote),
         RequestBody::BeginQuorumEpoch { epoch, leader, endpoints: endpoints.clone(), voter: None },
         RequestBody::EndQuorumEpoch { epoch, leader, endpoints, successors },
     ] {
-        let decoded = decode_request(&frame_of(&body, Some(0))).expect("it is a request");
-        assert_eq!(decoded.expect("it is about the log").body, body);
+        let decoded = decode_request(&frame_of(&body, Some(0))).expect("valid request");
+        assert_eq!(decoded.expect("the metadata partition").body, body);
     }
 }
 
 #[test]
 fn every_version_gets_a_response_while_the_leader_is_known() {
     fn check<R: Request + Default>(first_with_endpoint: i16, first: i16) {
-        let known =
-            Known { epoch: LeaderEpoch(7), leader: Some(NodeId(1)), endpoints: endpoints() };
-        let reply = Reply { known, body: Err(Refusal::FencedLeaderEpoch) };
+        let leader_info =
+            LeaderInfo { epoch: LeaderEpoch(7), leader: Some(NodeId(1)), endpoints: endpoints() };
+        let reply = Reply { leader_info, body: Err(Rejection::FencedLeaderEpoch) };
         for version in first..=*R::VERSIONS.end() {
             let got = round_trip(&frame(Some(version), &R::default()), &Ok(reply.clone()));
-            assert_eq!((&got.body, got.known.leader), (&reply.body, reply.known.leader));
-            assert_eq!(got.known.endpoints.is_empty(), version < first_with_endpoint);
+            assert_eq!(
+                (&got.body, got.leader_info.leader),
+                (&reply.body, reply.leader_info.leader)
+            );
+            assert_eq!(got.leader_info.endpoints.is_empty(), version < first_with_endpoint);
         }
     }
     check::<VoteRequest>(1, 0);

@@ -10,9 +10,9 @@ use protocol::{
     UpdateRaftVoterResponse, add_raft_voter_request, static_str, update_raft_voter_request,
     update_raft_voter_response,
 };
-use raft::{Known, ReplicaKey, Reply, ReplyBody, RequestBody, Voter, VoterEndpoint};
+use raft::{LeaderInfo, ReplicaKey, Reply, ReplyBody, RequestBody, Voter, VoterEndpoint};
 
-use super::{Decoded, Response, Status, refusal_of};
+use super::{Decoded, Response, Status, rejection_of};
 
 /// The feature that a new voter must support.
 const KRAFT_VERSION: &str = "kraft.version";
@@ -94,8 +94,8 @@ pub(super) fn add_response(
 
 /// A reply without leader information.
 fn reply_of(code: ErrorCode) -> Reply {
-    let known = Known { epoch: LeaderEpoch(-1), ..Known::default() };
-    Reply { known, body: refusal_of(code).map_or(Ok(ReplyBody::VotersChanged), Err) }
+    let leader_info = LeaderInfo { epoch: LeaderEpoch(-1), ..LeaderInfo::default() };
+    Reply { leader_info, body: rejection_of(code).map_or(Ok(ReplyBody::VotersChanged), Err) }
 }
 
 pub(super) fn add_reply(response: &AddRaftVoterResponse) -> Reply {

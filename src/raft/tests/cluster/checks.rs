@@ -1,11 +1,11 @@
-//! What must hold whatever happens.
+//! Raft's safety invariants.
 
 use base::{LeaderEpoch, Offset, SortedMap};
 
 use super::disk::Disk;
 use crate::*;
 
-/// A batch that was committed, as far as it can be told from others.
+/// The fingerprint of a committed batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Committed {
     next: Offset,
@@ -15,44 +15,43 @@ struct Committed {
 
 #[derive(Default)]
 pub(super) struct Checks {
-    pub(super) found: Option<String>,
+    pub(super) violation: Option<String>,
     leaders: SortedMap<LeaderEpoch, ReplicaKey>,
-    /// By their first offsets, with the epoch in which each was committed.
+    /// Keyed by base offset, with the epoch in which the commit was first observed.
     committed: SortedMap<Offset, (Committed, LeaderEpoch)>,
     high_watermarks: SortedMap<ReplicaKey, Offset>,
     votes: SortedMap<(ReplicaKey, LeaderEpoch), ReplicaKey>,
-    /// What was committed when all was well again.
+    /// The committed offset at the end of the fault phase.
     pub(super) healed_at: Option<Offset>,
 }
 
 impl Checks {
-    pub(super) fn fail(&mut self, what: String) {
-        self.found.get_or_insert(what);
+    pub(super) fn fail(&mut self, message: String) {
+        self.violation.get_or_insert(message);
     }
 
     pub(super) fn committed_end(&self) -> Offset {
         self.committed.last_key_value().map_or(Offset(0), |(_, (batch, _))| batch.next)
     }
 
-    /// Up to where a replica has said that all is committed.
-    pub(super) fn told_high_watermark(&self, key: ReplicaKey) -> Option<Offset> {
+    pub(super) fn reported_high_watermark(&self, key: ReplicaKey) -> Option<Offset> {
         self.high_watermarks.get(&key).copied()
     }
 
-    /// What a replica knew to be committed goes with its memory.
-    pub(super) fn starts(&mut self, key: ReplicaKey) {
+    /// The high watermark is not persistent.
+    pub(super) fn on_start(&mut self, key: ReplicaKey) {
         self.high_watermarks.remove(&key);
     }
 
-    /// An epoch has one leader, which has everything that was committed in earlier epochs.
-    pub(super) fn leads(&mut self, key: ReplicaKey, disk: &Disk, epoch: LeaderEpoch) {
+    /// Checks election safety and leader completeness.
+    pub(super) fn on_elected(&mut self, key: ReplicaKey, disk: &Disk, epoch: LeaderEpoch) {
         let leader = *self.leaders.entry(epoch).or_insert(key);
         if leader != key {
             self.fail(format!("{leader:?} and {key:?} lead in epoch {epoch}"));
         }
         let start = disk.start();
         let is_missing = |base: Offset, (batch, committed_in): &(Committed, LeaderEpoch)| {
-            *committed_in < epoch && !has(disk, base, batch)
+            *committed_in < epoch && !contains_batch(disk, base, batch)
         };
         let mut later = self.committed.range(start..);
         if let Some((base, (batch, _))) = later.find(|(base, batch)| is_missing(**base, batch)) {
@@ -61,12 +60,12 @@ impl Checks {
         }
     }
 
-    /// What is committed stays, and is the same everywhere.
+    /// Checks that the high watermark is monotonic and that replicas agree on committed batches.
     pub(super) fn high_watermark(
         &mut self,
         key: ReplicaKey,
         disk: &Disk,
-        now_in: LeaderEpoch,
+        current_epoch: LeaderEpoch,
         offset: Offset,
     ) {
         let before = self.high_watermarks.insert(key, offset).unwrap_or(Offset(0));
@@ -74,7 +73,7 @@ impl Checks {
             self.fail(format!("the high watermark of {key:?} fell from {before} to {offset}"));
         }
         if offset > disk.end().offset {
-            self.fail(format!("{key:?} has not what it says is committed up to {offset}"));
+            self.fail(format!("the high watermark {offset} of {key:?} exceeds its log end"));
         }
         for batch in &disk.log {
             let header = batch.header();
@@ -83,7 +82,8 @@ impl Checks {
             }
             let (next, epoch, crc) = (header.next_offset(), header.leader_epoch, header.crc);
             let own = Committed { next, epoch, crc };
-            let (known, _) = *self.committed.entry(header.base_offset).or_insert((own, now_in));
+            let (known, _) =
+                *self.committed.entry(header.base_offset).or_insert((own, current_epoch));
             if known != own {
                 let base = header.base_offset;
                 self.fail(format!("{key:?} has {own:?} at {base}, where {known:?} is committed"));
@@ -91,26 +91,26 @@ impl Checks {
         }
     }
 
-    /// Nobody votes twice in an epoch; a candidate has voted for itself.
-    pub(super) fn request_leaves(&mut self, from: ReplicaKey, request: &Request) {
+    /// A Vote request implies the candidate's own vote. A voter has one vote per epoch.
+    pub(super) fn on_request_sent(&mut self, from: ReplicaKey, request: &Request) {
         if let RequestBody::Vote(vote) = &request.body
             && !vote.pre_vote
         {
-            self.votes_for(from, vote.epoch, from);
+            self.on_vote(from, vote.epoch, from);
         }
     }
 
-    pub(super) fn votes_for(&mut self, voter: ReplicaKey, epoch: LeaderEpoch, whom: ReplicaKey) {
-        let voted = *self.votes.entry((voter, epoch)).or_insert(whom);
-        if voted != whom {
-            self.fail(format!("{voter:?} votes for {voted:?} and {whom:?} in epoch {epoch}"));
+    pub(super) fn on_vote(&mut self, voter: ReplicaKey, epoch: LeaderEpoch, candidate: ReplicaKey) {
+        let voted = *self.votes.entry((voter, epoch)).or_insert(candidate);
+        if voted != candidate {
+            self.fail(format!("{voter:?} votes for {voted:?} and {candidate:?} in epoch {epoch}"));
         }
     }
 }
 
-fn has(disk: &Disk, base: Offset, wanted: &Committed) -> bool {
-    let is_it = |batch: &records::Batch| batch.header().base_offset == base;
-    disk.log.iter().find(|batch| is_it(batch)).is_some_and(|batch| {
+fn contains_batch(disk: &Disk, base: Offset, wanted: &Committed) -> bool {
+    let starts_at_base = |batch: &records::Batch| batch.header().base_offset == base;
+    disk.log.iter().find(|batch| starts_at_base(batch)).is_some_and(|batch| {
         batch.header().crc == wanted.crc && batch.header().leader_epoch == wanted.epoch
     })
 }

@@ -1,4 +1,4 @@
-//! The disk of one replica: what was not synced is lost in a crash from some point on.
+//! A simulated disk. A crash loses a random suffix of the unsynced operations.
 
 use std::collections::VecDeque;
 
@@ -9,9 +9,9 @@ use crate::log::EpochOffset;
 use crate::snapshot::SnapshotId;
 use crate::*;
 
-/// A snapshot, as far as raft cares.
+/// The control state of a snapshot.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Snap {
+pub(super) struct SnapshotState {
     pub(super) id: SnapshotId,
     pub(super) kraft_version: i16,
     pub(super) voters: Option<VoterSet>,
@@ -25,23 +25,22 @@ enum Operation {
 
 pub(super) struct Disk {
     pub(super) election: Option<ElectionState>,
-    /// The oldest first; at least the one of the formatting, until another one takes its place.
-    snapshots: Vec<Snap>,
+    /// Oldest first; never empty.
+    snapshots: Vec<SnapshotState>,
     durable: Vec<Batch>,
-    /// What a reader sees.
+    /// `durable` with `unsynced` applied.
     pub(super) log: Vec<Batch>,
-    /// What was done since, in order.
     unsynced: VecDeque<Operation>,
     issued: u64,
     synced: u64,
-    /// The number of the last truncation.
+    /// The sequence number of the last truncation.
     truncated: u64,
-    /// What it was asked for and cannot do.
-    pub(super) wrong: Option<String>,
+    /// An invalid operation that Raft requested.
+    pub(super) violation: Option<String>,
 }
 
 impl Disk {
-    pub(super) fn new(snapshot: Snap) -> Self {
+    pub(super) fn new(snapshot: SnapshotState) -> Self {
         Self {
             election: None,
             snapshots: vec![snapshot],
@@ -51,29 +50,27 @@ impl Disk {
             issued: 0,
             synced: 0,
             truncated: 0,
-            wrong: None,
+            violation: None,
         }
     }
 
-    /// Gives a new replica what is there.
     pub(super) fn load_into(&self, raft: &mut Raft) {
         let newest = self.newest();
         let bytes = super::net::SNAPSHOT_BYTES;
         raft.on_snapshot(newest.id, bytes, newest.kraft_version, newest.voters.clone());
         for snapshot in &self.snapshots {
-            raft.keep_snapshot(snapshot.id, bytes);
+            raft.add_snapshot(snapshot.id, bytes);
         }
         let end = newest.id.end_offset;
         for batch in self.log.iter().filter(|batch| batch.header().base_offset >= end) {
-            raft.on_batch(batch).expect("it was written by a replica");
+            raft.on_batch(batch).expect("valid batch");
         }
     }
 
-    fn newest(&self) -> &Snap {
-        self.snapshots.last().expect("there is one")
+    fn newest(&self) -> &SnapshotState {
+        self.snapshots.last().expect("a snapshot exists")
     }
 
-    /// Where the log begins.
     pub(super) fn start(&self) -> Offset {
         self.log.first().map_or(self.newest().id.end_offset, |batch| batch.header().base_offset)
     }
@@ -85,21 +82,22 @@ impl Disk {
         })
     }
 
-    /// Returns the number of the operation, which a sync is to reach.
+    /// Returns the operation's sequence number.
     pub(super) fn append(&mut self, batch: Batch) -> u64 {
         let (base, end) = (batch.header().base_offset, self.end().offset);
         if base != end {
-            self.wrong = Some(format!("a batch at {base} is appended to a log that ends at {end}"));
+            self.violation =
+                Some(format!("a batch at {base} is appended to a log that ends at {end}"));
         }
         self.log.push(batch.clone());
         self.issue(Operation::Append(batch))
     }
 
     pub(super) fn truncate(&mut self, offset: Offset) {
-        cut(&mut self.log, offset);
+        truncate_to(&mut self.log, offset);
         let end = self.end().offset;
         if end != offset {
-            self.wrong = Some(format!("a log is cut at {offset}, within the batch from {end} on"));
+            self.violation = Some(format!("truncation to {offset} splits the batch at {end}"));
         }
         self.truncated = self.issue(Operation::Truncate(offset));
     }
@@ -110,11 +108,10 @@ impl Disk {
         self.issued
     }
 
-    /// Everything up to an operation is durable; says up to which offset, unless what was durable
-    /// then was cut off since.
+    /// Syncs up to a sequence number. Returns the durable offset, unless a truncation followed.
     pub(super) fn synced(&mut self, operations: u64) -> Option<Offset> {
         while self.synced < operations {
-            let operation = self.unsynced.pop_front().expect("it was issued");
+            let operation = self.unsynced.pop_front().expect("an unsynced operation");
             apply(&mut self.durable, operation);
             self.synced += 1;
         }
@@ -126,7 +123,7 @@ impl Disk {
     pub(super) fn crash(&mut self, random: &mut Random) {
         let kept = random.below(self.unsynced.len() as u64 + 1);
         for _ in 0..kept {
-            let operation = self.unsynced.pop_front().expect("it is there");
+            let operation = self.unsynced.pop_front().expect("an unsynced operation");
             apply(&mut self.durable, operation);
         }
         self.unsynced.clear();
@@ -134,7 +131,7 @@ impl Disk {
         self.log.clone_from(&self.durable);
     }
 
-    pub(super) fn install(&mut self, snapshot: Snap) {
+    pub(super) fn install(&mut self, snapshot: SnapshotState) {
         self.snapshots = vec![snapshot];
         self.log.clear();
         self.durable.clear();
@@ -142,8 +139,8 @@ impl Disk {
         self.synced = self.issued;
     }
 
-    /// Takes a snapshot of everything below `end`, if there is news in it.
-    pub(super) fn snapshot_at(&mut self, end: Offset) -> Option<Snap> {
+    /// Snapshots the log below `end`, unless the latest snapshot covers it.
+    pub(super) fn snapshot_at(&mut self, end: Offset) -> Option<SnapshotState> {
         let newest = self.newest();
         if end <= newest.id.end_offset {
             return None;
@@ -158,7 +155,7 @@ impl Disk {
             }
             epoch = header.leader_epoch;
             if header.is_control() {
-                for record in control_records(batch).expect("can be read") {
+                for record in control_records(batch).expect("valid input") {
                     match record {
                         ControlRecord::KraftVersion(version) => kraft_version = version,
                         ControlRecord::Voters(set) => voters = Some(set),
@@ -167,18 +164,19 @@ impl Disk {
                 }
             }
         }
-        let snapshot = Snap { id: SnapshotId { end_offset: end, epoch }, kraft_version, voters };
+        let snapshot =
+            SnapshotState { id: SnapshotId { end_offset: end, epoch }, kraft_version, voters };
         self.snapshots.push(snapshot.clone());
         Some(snapshot)
     }
 
-    /// Drops all snapshots but the newest, with what of the log lies below it.
+    /// Keeps only the latest snapshot and the log after it.
     pub(super) fn drop_old_snapshots(&mut self) -> Vec<SnapshotId> {
-        let newest = self.snapshots.pop().expect("there is one");
+        let newest = self.snapshots.pop().expect("a snapshot exists");
         let end = newest.id.end_offset;
         let dropped = self.snapshots.drain(..).map(|snapshot| snapshot.id).collect();
         self.snapshots.push(newest);
-        // What is not durable yet is committed nevertheless, and in the snapshot.
+        // Sync first, so that a crash cannot reapply batches that the snapshot covers.
         while let Some(operation) = self.unsynced.pop_front() {
             apply(&mut self.durable, operation);
             self.synced += 1;
@@ -192,10 +190,10 @@ impl Disk {
 fn apply(log: &mut Vec<Batch>, operation: Operation) {
     match operation {
         Operation::Append(batch) => log.push(batch),
-        Operation::Truncate(offset) => cut(log, offset),
+        Operation::Truncate(offset) => truncate_to(log, offset),
     }
 }
 
-fn cut(log: &mut Vec<Batch>, offset: Offset) {
+fn truncate_to(log: &mut Vec<Batch>, offset: Offset) {
     log.retain(|batch| batch.header().next_offset() <= offset);
 }

@@ -1,17 +1,17 @@
-//! The runs: many seeds that must be well, and planted faults that must be found.
+//! Seeded runs of the simulation, and planted faults that test its checkers.
 
 use super::{Cluster, Planted};
 use crate::replica::Faults;
 
 fn run(seed: u64, planted: Planted) -> Result<(), String> {
-    let _named = Named(seed);
+    let _guard = SeedGuard(seed);
     Cluster::new(seed, planted).run()
 }
 
-/// Says which seed it was that ran into an assertion.
-struct Named(u64);
+/// Prints the seed on a panic.
+struct SeedGuard(u64);
 
-impl Drop for Named {
+impl Drop for SeedGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             println!("an assertion fails with RAFT_SEEDS={}..{}", self.0, self.0 + 1);
@@ -19,7 +19,7 @@ impl Drop for Named {
     }
 }
 
-/// `RAFT_SEEDS=A..B` runs others than the usual ones.
+/// `RAFT_SEEDS=A..B` overrides the default range.
 fn seeds() -> std::ops::Range<u64> {
     let wanted = std::env::var("RAFT_SEEDS").unwrap_or_else(|_| "0..200".to_owned());
     let (from, to) = wanted.split_once("..").expect("RAFT_SEEDS is a range, like 0..200");
@@ -27,11 +27,11 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 #[test]
-fn whatever_breaks_nothing_committed_is_lost_and_the_quorum_gets_on() {
+fn random_faults_preserve_safety_and_liveness() {
     for seed in seeds() {
-        if let Err(found) = run(seed, Planted::default()) {
+        if let Err(violation) = run(seed, Planted::default()) {
             let next = seed + 1;
-            panic!("{found}\nRAFT_SEEDS={seed}..{next} cargo test -p raft whatever_breaks");
+            panic!("{violation}\nRAFT_SEEDS={seed}..{next} cargo test -p raft random_faults");
         }
     }
 }
@@ -40,7 +40,7 @@ fn whatever_breaks_nothing_committed_is_lost_and_the_quorum_gets_on() {
 fn plain_clusters() -> Vec<Cluster> {
     let is_plain = |cluster: &Cluster| {
         let voters = cluster.nodes[0].raft.as_ref().map_or(0, |raft| raft.voters().len());
-        (voters, cluster.nodes.len(), cluster.hunts) == (3, 3, false)
+        (voters, cluster.nodes.len(), cluster.crashes_leaders) == (3, 3, false)
     };
     let clusters = (0..400).map(|seed| Cluster::new(seed, Planted::default()));
     let plain: Vec<_> = clusters.filter(is_plain).take(31).collect();
@@ -50,9 +50,9 @@ fn plain_clusters() -> Vec<Cluster> {
 
 /// The failover time of each, sorted.
 fn failovers_ms(is_refused: bool, write_delay_ms: u64) -> Vec<u64> {
-    let took = |mut cluster: Cluster| cluster.succession_ms(is_refused, write_delay_ms);
+    let took = |mut cluster: Cluster| cluster.failover_ms(is_refused, write_delay_ms);
     let all: Option<Vec<u64>> = plain_clusters().into_iter().map(took).collect();
-    let mut all = all.expect("there is a leader");
+    let mut all = all.expect("a leader is elected");
     all.sort_unstable();
     println!("refused: {is_refused}, after {all:?} ms");
     all
@@ -61,7 +61,7 @@ fn failovers_ms(is_refused: bool, write_delay_ms: u64) -> Vec<u64> {
 /// With Kafka's defaults: the loss of a machine costs the fetch timeout and an election, the loss
 /// of a process a fraction of a second.
 #[test]
-fn a_leader_whose_connections_are_refused_is_followed_soon() {
+fn refused_connections_speed_up_failover() {
     let [refused, silent] = [true, false].map(|is_refused| failovers_ms(is_refused, 0)[15]);
     assert!(refused < 300 && (1_400..3_500).contains(&silent), "{refused} and {silent} ms");
 }
@@ -76,7 +76,7 @@ fn an_election_takes_three_writes_on_disks_slower_than_its_timeout() {
 }
 
 #[test]
-fn one_seed_is_one_run() {
+fn same_seed_gives_the_same_trace() {
     let trace = |seed: u64| {
         let mut cluster = Cluster::new(seed, Planted::default());
         cluster.trace = Some(0);
@@ -88,32 +88,32 @@ fn one_seed_is_one_run() {
     assert_ne!(trace(0), trace(1));
 }
 
-/// Some seed finds the fault.
-fn is_found(planted: Planted) {
-    let found = (0..400).find_map(|seed| run(seed, planted).err().map(|found| (seed, found)));
-    let (seed, found) = found.unwrap_or_else(|| panic!("nobody finds {planted:?}"));
-    println!("{planted:?} is found by seed {seed}: {found}");
+fn assert_detected(planted: Planted) {
+    let violation =
+        (0..400).find_map(|seed| run(seed, planted).err().map(|violation| (seed, violation)));
+    let (seed, violation) = violation.unwrap_or_else(|| panic!("undetected: {planted:?}"));
+    println!("{planted:?} is found by seed {seed}: {violation}");
 }
 
 #[test]
 fn a_vote_before_the_sync_is_found() {
-    is_found(Planted { votes_before_sync: true, ..Planted::default() });
+    assert_detected(Planted { votes_before_sync: true, ..Planted::default() });
 }
 
 #[test]
 fn a_commit_of_an_older_epoch_by_count_is_found() {
     let faults = Faults { commits_older_epochs: true, ..Faults::default() };
-    is_found(Planted { faults, ..Planted::default() });
+    assert_detected(Planted { faults, ..Planted::default() });
 }
 
 #[test]
 fn a_lost_truncation_is_found() {
     let faults = Faults { loses_truncations: true, ..Faults::default() };
-    is_found(Planted { faults, ..Planted::default() });
+    assert_detected(Planted { faults, ..Planted::default() });
 }
 
 #[test]
-fn a_fetch_that_claims_what_is_not_durable_is_found() {
-    let faults = Faults { claims_unsynced: true, ..Faults::default() };
-    is_found(Planted { faults, ..Planted::default() });
+fn an_unsynced_acknowledgement_is_found() {
+    let faults = Faults { acks_unsynced: true, ..Faults::default() };
+    assert_detected(Planted { faults, ..Planted::default() });
 }
