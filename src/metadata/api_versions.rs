@@ -1,5 +1,4 @@
-//! ApiVersions: what is spoken at a listener, and the features of the cluster
-//! (`ApiVersionManager`).
+//! The ApiVersions response: a listener's APIs and the cluster's features (`ApiVersionManager`).
 
 use base::NodeId;
 use protocol::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
@@ -10,37 +9,34 @@ use protocol::{
 
 use crate::{Image, supported_features};
 
-/// From this version on a name or version of the client software that is not a plain word is
-/// refused (`ApiVersionsRequest.isValid`).
+/// From this version, the client's software name and version are validated.
 const SOFTWARE_NAME_FIRST_VERSION: i16 = 3;
-/// From this version on a client can say which cluster and node it means to talk to (KIP-1242).
+/// From this version, a client can name the cluster and node that it expects (KIP-1242).
 const NODE_FIRST_VERSION: i16 = 5;
-/// Levels of supported features that begin at 0 are left out of answers below this version
-/// (KIP-1022: older clients refuse a range that begins at 0).
+/// Older clients reject a feature range that starts at 0, so it is omitted for them (KIP-1022).
 const ZERO_FEATURE_FIRST_VERSION: i16 = 4;
 
-/// Who answers.
+/// The responding node.
 #[derive(Clone, Copy, Debug)]
 pub struct Answerer<'a> {
     /// The cluster.
     pub cluster_id: &'a str,
     /// The node.
     pub node: NodeId,
-    /// What is known of the metadata, if anything is.
+    /// `None` until the metadata is loaded.
     pub image: Option<&'a Image>,
-    /// The version of the quorum's protocol.
+    /// The current `kraft.version`.
     pub kraft_version: i16,
 }
 
-/// The answer to ApiVersions, and the version in which it is written: a client that asks in one
-/// that is not known cannot know what is spoken here, and is told in the first one. `keys` are the
-/// APIs of the listener.
+/// Returns the response and the version to encode it in. An unsupported request version gets
+/// version 0, which every client can decode. `keys` are the listener's APIs.
 ///
 /// # Errors
-/// If the frame is no such request.
+/// If the request is malformed.
 pub fn api_versions(
     frame: &RequestFrame,
-    answerer: Answerer<'_>,
+    responder: Answerer<'_>,
     keys: impl Iterator<Item = ApiKey>,
 ) -> Result<(i16, ApiVersionsResponse), DecodeError> {
     let version = frame.version;
@@ -50,18 +46,19 @@ pub fn api_versions(
         return Ok((0, ApiVersionsResponse { error_code, api_keys, ..Default::default() }));
     }
     let request: ApiVersionsRequest = frame.body()?;
-    let refuse = |error_code| ApiVersionsResponse { error_code, ..Default::default() };
+    let reject = |error_code| ApiVersionsResponse { error_code, ..Default::default() };
     if version >= SOFTWARE_NAME_FIRST_VERSION
-        && !(is_plain(&request.client_software_name) && is_plain(&request.client_software_version))
+        && !(is_valid_software_name(&request.client_software_name)
+            && is_valid_software_name(&request.client_software_version))
     {
-        return Ok((version, refuse(ErrorCode::INVALID_REQUEST)));
+        return Ok((version, reject(ErrorCode::INVALID_REQUEST)));
     }
-    if version >= NODE_FIRST_VERSION && is_for_another(answerer, &request) {
-        return Ok((version, refuse(ErrorCode::REBOOTSTRAP_REQUIRED)));
+    if version >= NODE_FIRST_VERSION && is_misrouted(responder, &request) {
+        return Ok((version, reject(ErrorCode::REBOOTSTRAP_REQUIRED)));
     }
     let mut response = ApiVersionsResponse {
         api_keys: keys.filter_map(advertised).collect(),
-        ..refuse(ErrorCode::NONE)
+        ..reject(ErrorCode::NONE)
     };
     for (name, range) in supported_features() {
         if range.min > 0 || version >= ZERO_FEATURE_FIRST_VERSION {
@@ -82,10 +79,10 @@ pub fn api_versions(
             ..Default::default()
         });
     }
-    if let Some(image) = answerer.image {
+    if let Some(image) = responder.image {
         response.finalized_features_epoch = image.provenance().last_offset.0;
         let levels = image.features().iter().map(|(name, level)| (&**name, *level));
-        let kraft_version = answerer.kraft_version;
+        let kraft_version = responder.kraft_version;
         let kraft = (kraft_version > 0).then_some(("kraft.version", kraft_version));
         for (name, level) in levels.chain(kraft) {
             response.finalized_features.push(FinalizedFeatureKey {
@@ -104,16 +101,16 @@ fn advertised(key: ApiKey) -> Option<ApiVersion> {
     Some(ApiVersion { api_key: key.code(), min_version, max_version, ..Default::default() })
 }
 
-fn is_for_another(answerer: Answerer<'_>, request: &ApiVersionsRequest) -> bool {
+fn is_misrouted(responder: Answerer<'_>, request: &ApiVersionsRequest) -> bool {
     let cluster = request.cluster_id.as_ref();
-    let other_cluster = cluster.is_some_and(|cluster| **cluster != *answerer.cluster_id);
-    let other_node = request.node_id >= 0 && request.node_id != answerer.node.0;
+    let other_cluster = cluster.is_some_and(|cluster| **cluster != *responder.cluster_id);
+    let other_node = request.node_id >= 0 && request.node_id != responder.node.0;
     other_cluster || other_node
 }
 
 /// Letters, digits, dots and dashes, beginning and ending with a letter or digit
 /// (`ApiVersionsRequest.SOFTWARE_NAME_VERSION_PATTERN`).
-fn is_plain(word: &str) -> bool {
+fn is_valid_software_name(word: &str) -> bool {
     let bytes = word.as_bytes();
     let ends = bytes.first().zip(bytes.last());
     ends.is_some_and(|(first, last)| first.is_ascii_alphanumeric() && last.is_ascii_alphanumeric())
@@ -127,16 +124,16 @@ mod tests {
     #[test]
     fn software_names_are_plain_words() {
         for plain in ["apache-kafka-java", "4.4.0", "x"] {
-            assert!(is_plain(plain), "{plain}");
+            assert!(is_valid_software_name(plain), "{plain}");
         }
         for odd in ["", "-x", "x-", "a b", "ä", "a_b"] {
-            assert!(!is_plain(odd), "{odd}");
+            assert!(!is_valid_software_name(odd), "{odd}");
         }
     }
 
     #[test]
     fn the_versions_are_those_of_a_running_kafka() {
-        let produce = advertised(ApiKey::Produce).expect("it is advertised");
+        let produce = advertised(ApiKey::Produce).expect("Produce is advertised");
         assert_eq!((produce.min_version, produce.max_version), (0, 13));
     }
 }

@@ -1,4 +1,4 @@
-//! Brokers and controllers as the image holds them.
+//! Broker and controller registrations.
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use protocol::{RegisterBrokerRecord, RegisterControllerRecord};
 
 use crate::topic::{DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED};
 
-/// How clients talk at an endpoint, by its number in the protocol (`SecurityProtocol`).
+/// A security protocol id (`SecurityProtocol`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SecurityProtocol(pub i16);
 
 impl SecurityProtocol {
-    /// Plain, without authentication.
+    /// No encryption and no authentication.
     pub const PLAINTEXT: SecurityProtocol = SecurityProtocol(0);
 
     /// Whether it is SSL or SASL_SSL.
@@ -33,15 +33,15 @@ impl SecurityProtocol {
 pub struct Endpoint {
     /// The name of the listener.
     pub name: Arc<str>,
-    /// The host that clients are told.
+    /// The advertised host.
     pub host: Arc<str>,
-    /// The port that clients are told.
+    /// The advertised port.
     pub port: u16,
-    /// How they talk there.
+    /// The listener's security protocol.
     pub security_protocol: SecurityProtocol,
 }
 
-/// The versions of a feature that a node can do, both ends included.
+/// The supported levels of a feature, inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionRange {
     /// The lowest.
@@ -56,51 +56,49 @@ pub type FeatureRanges = SortedMap<Arc<str>, VersionRange>;
 /// A registered broker (`BrokerRegistration`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
-    /// Its number.
+    /// The node id.
     pub id: NodeId,
     /// The offset of the first record of the batch that registered it.
     pub epoch: i64,
-    /// Differs for every start of its process.
+    /// A random id for each start of the process.
     pub incarnation: Uuid,
-    /// Where it can be reached, in the order in which it gave them.
+    /// The advertised listeners, in registration order.
     pub endpoints: Vec<Endpoint>,
-    /// What it can do.
+    /// The supported feature levels.
     pub features: FeatureRanges,
-    /// The rack that it stands in.
+    /// `broker.rack`.
     pub rack: Option<Arc<str>>,
-    /// Whether it may not lead.
+    /// A fenced broker cannot lead or join an ISR, and is hidden from clients.
     pub fenced: bool,
-    /// Whether it is on its way down.
+    /// A broker in controlled shutdown cannot be elected or join an ISR.
     pub in_controlled_shutdown: bool,
-    /// Whether it came from ZooKeeper; such a broker is refused today.
+    /// Whether this is a ZooKeeper broker in migration. Only Kafka registers those.
     pub is_migrating: bool,
-    /// Its log directories that are online, sorted.
+    /// The ids of the online log directories, sorted.
     pub directories: Vec<Uuid>,
-    /// Those that take no new partition; none known before its first heartbeat.
+    /// The directories that accept no new partitions; `None` until a heartbeat reports them.
     pub cordoned_directories: Option<Vec<Uuid>>,
 }
 
 /// A registered controller (`ControllerRegistration`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Controller {
-    /// Its number.
+    /// The node id.
     pub id: NodeId,
-    /// Differs for every start of its process.
+    /// A random id for each start of the process.
     pub incarnation: Uuid,
     /// Whether it was set up for the migration from ZooKeeper.
     pub zk_migration_ready: bool,
-    /// Where it can be reached.
+    /// The controller listeners.
     pub endpoints: Vec<Endpoint>,
-    /// What it can do.
+    /// The supported feature levels.
     pub features: FeatureRanges,
 }
 
-/// A feature of a node.
 struct NamedRange<'a>(&'a str, &'a VersionRange);
 
-/// Endpoints and features have a record type of their own for each kind of node, with the same
-/// fields.
-macro_rules! of_node {
+/// Broker and controller records have distinct endpoint and feature types with the same fields.
+macro_rules! record_conversions {
     ($endpoint:ident, $feature:ident) => {
         impl From<&$endpoint> for Endpoint {
             fn from(endpoint: &$endpoint) -> Self {
@@ -145,8 +143,8 @@ macro_rules! of_node {
     };
 }
 
-of_node!(BrokerEndpoint, BrokerFeature);
-of_node!(ControllerEndpoint, ControllerFeature);
+record_conversions!(BrokerEndpoint, BrokerFeature);
+record_conversions!(ControllerEndpoint, ControllerFeature);
 
 impl Broker {
     /// The broker that a record registers.
@@ -161,7 +159,7 @@ impl Broker {
             features: record
                 .features
                 .iter()
-                .map(|one| (Arc::from(&*one.name), one.into()))
+                .map(|feature| (Arc::from(&*feature.name), feature.into()))
                 .collect::<SortedMap<_, _>>(),
             rack: record.rack.as_deref().map(Arc::from),
             fenced: record.fenced,
@@ -194,7 +192,7 @@ impl Broker {
         }
     }
 
-    /// Its endpoint of the listener `name`.
+    /// The endpoint of the listener `name`.
     pub fn endpoint(&self, name: &str) -> Option<&Endpoint> {
         self.endpoints.iter().find(|endpoint| &*endpoint.name == name)
     }
@@ -204,9 +202,8 @@ impl Broker {
         !self.fenced && !self.in_controlled_shutdown
     }
 
-    /// Whether a replica in this directory can be used (`DirectoryId.isOnline`). One that has no
-    /// directory yet can; and so can every one of a broker that registered without directories,
-    /// before they had ids: it would not run without one.
+    /// See `DirectoryId.isOnline`. Unassigned replicas count as online, and so do all directories
+    /// of a broker that registered before directories had ids.
     pub fn has_online_directory(&self, directory: Uuid) -> bool {
         match directory {
             DIRECTORY_UNASSIGNED | DIRECTORY_MIGRATING => true,
@@ -227,7 +224,7 @@ impl Controller {
             features: record
                 .features
                 .iter()
-                .map(|one| (Arc::from(&*one.name), one.into()))
+                .map(|feature| (Arc::from(&*feature.name), feature.into()))
                 .collect::<SortedMap<_, _>>(),
         }
     }

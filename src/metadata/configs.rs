@@ -1,15 +1,15 @@
-//! Dynamic configuration as the image holds it.
+//! Dynamic configs and their resources.
 
 use std::sync::Arc;
 
 use base::SortedMap;
 
-/// What a configuration belongs to.
+/// The type of a config resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ResourceType {
     /// A topic, by its name.
     Topic,
-    /// A broker, by its number; the empty name is the default of all brokers.
+    /// A broker, by node id; the empty name is the cluster default.
     Broker,
     /// Log levels of a broker; never written to the log.
     BrokerLogger,
@@ -20,7 +20,7 @@ pub enum ResourceType {
 }
 
 impl ResourceType {
-    /// Its number in the protocol (`ConfigResource.Type`).
+    /// The protocol code (`ConfigResource.Type`).
     pub fn code(self) -> i8 {
         match self {
             ResourceType::Topic => 2,
@@ -31,7 +31,7 @@ impl ResourceType {
         }
     }
 
-    /// The type of a number, if it is one.
+    /// Parses a protocol code.
     pub fn of_code(code: i8) -> Option<Self> {
         let all = [
             ResourceType::Topic,
@@ -44,12 +44,12 @@ impl ResourceType {
     }
 }
 
-/// One configured thing.
+/// A config resource (`ConfigResource`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Resource {
-    /// Its type.
+    /// The resource type.
     pub resource_type: ResourceType,
-    /// Its name.
+    /// The resource name.
     pub name: Arc<str>,
 }
 
@@ -64,7 +64,7 @@ impl Resource {
         Self::new(ResourceType::Topic, name)
     }
 
-    /// What holds for every broker (`ConfigurationControlManager.DEFAULT_NODE`).
+    /// The cluster-wide default for brokers (`ConfigurationControlManager.DEFAULT_NODE`).
     pub fn all_brokers() -> Self {
         Self::new(ResourceType::Broker, "")
     }

@@ -1,4 +1,4 @@
-//! Answers that consist of what the image holds, for whoever is asked.
+//! Read-only APIs that any node serves from its image.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ const MATCH_DEFAULT: i8 = 1;
 const MATCH_SPECIFIED: i8 = 2;
 
 impl Image {
-    /// The answer to DescribeClientQuotas (`ClientQuotasImage.describe`).
+    /// Handles DescribeClientQuotas (`ClientQuotasImage.describe`).
     pub fn describe_client_quotas(
         &self,
         request: &DescribeClientQuotasRequest,
@@ -60,21 +60,20 @@ impl Image {
             ..EntryData::default()
         });
         DescribeClientQuotasResponse {
-            // Kafka's success has an empty message here and no null; so below.
+            // On success, Kafka sends an empty message rather than null.
             error_message: Some("".into()),
             entries: Some(entries.collect()),
             ..DescribeClientQuotasResponse::default()
         }
     }
 
-    /// The answer to DescribeUserScramCredentials (`ScramImage.describe`).
+    /// Handles DescribeUserScramCredentials (`ScramImage.describe`).
     pub fn describe_scram_credentials(
         &self,
         request: &DescribeUserScramCredentialsRequest,
     ) -> DescribeUserScramCredentialsResponse {
         let named = request.users.iter().flatten().map(|user| &*user.name);
         let mut users: Vec<&str> = named.collect();
-        // No user is named: all are meant.
         let is_all = users.is_empty();
         if is_all {
             users.extend(self.credentials().keys().map(|user| &*user.name));
@@ -94,14 +93,14 @@ impl Image {
     }
 
     fn scram_of(&self, user: &str, is_repeated: bool) -> DescribeUserScramCredentialsResult {
-        let refuse = |code: ErrorCode, message: String| DescribeUserScramCredentialsResult {
+        let reject = |code: ErrorCode, message: String| DescribeUserScramCredentialsResult {
             user: user.into(),
             error_code: code,
             error_message: Some(message.into()),
             ..DescribeUserScramCredentialsResult::default()
         };
         if is_repeated {
-            return refuse(
+            return reject(
                 ErrorCode::DUPLICATE_RESOURCE,
                 format!("The request lists user '{user}' twice."),
             );
@@ -119,7 +118,7 @@ impl Image {
             })
             .collect();
         if infos.is_empty() {
-            return refuse(
+            return reject(
                 ErrorCode::RESOURCE_NOT_FOUND,
                 format!("User '{user}' has no SCRAM credential."),
             );
@@ -132,9 +131,7 @@ impl Image {
         }
     }
 
-    /// The answer to ListConfigResources, `version` being that of the request
-    /// (`KafkaApis.handleListConfigResources`, KIP-1142): topics, brokers, log levels of brokers,
-    /// and what has a configuration of groups and client metrics.
+    /// Handles ListConfigResources (KIP-1142). Lists only those groups that have dynamic configs.
     pub fn list_config_resources(
         &self,
         request: &ListConfigResourcesRequest,
@@ -150,16 +147,17 @@ impl Image {
                 ResourceType::Topic,
             ],
         };
-        let asked = &request.resource_types;
-        let is_supported = |code: &i8| supported.iter().any(|one| one.code() == *code);
-        if !asked.iter().all(is_supported) {
+        let requested = &request.resource_types;
+        let is_supported = |code: &i8| supported.iter().any(|kind| kind.code() == *code);
+        if !requested.iter().all(is_supported) {
             return ListConfigResourcesResponse {
                 error_code: ErrorCode::UNSUPPORTED_VERSION,
                 ..ListConfigResourcesResponse::default()
             };
         }
-        let is_asked = |one: &&ResourceType| asked.is_empty() || asked.contains(&one.code());
-        let types = supported.iter().copied().filter(|one| is_asked(&one));
+        let is_requested =
+            |kind: &&ResourceType| requested.is_empty() || requested.contains(&kind.code());
+        let types = supported.iter().copied().filter(|kind| is_requested(&kind));
         let named = types.flat_map(|resource_type| {
             let names = self.names_of(resource_type).into_iter();
             names.map(move |name| ConfigResource {
@@ -190,14 +188,14 @@ impl Image {
 }
 
 fn check_components(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {
-    let refuse = |message: &str| Err((ErrorCode::INVALID_REQUEST, message.to_owned()));
+    let reject = |message: &str| Err((ErrorCode::INVALID_REQUEST, message.to_owned()));
     for (index, component) in components.iter().enumerate() {
         let entity_type = &*component.entity_type;
         if entity_type.is_empty() {
-            return refuse("A filter component needs an entity type.");
+            return reject("A filter component needs an entity type.");
         }
         if components.iter().take(index).any(|other| *other.entity_type == *entity_type) {
-            return refuse(&format!("The filter lists {entity_type} twice."));
+            return reject(&format!("The filter lists {entity_type} twice."));
         }
         if !matches!(entity_type, "ip" | "user" | "client-id") {
             let message = format!("'{entity_type}' is not a quota entity type.");
@@ -206,20 +204,20 @@ fn check_components(components: &[ComponentData]) -> Result<(), (ErrorCode, Stri
         match (component.match_type, component.r#match.is_some()) {
             (MATCH_EXACT, true) | (MATCH_DEFAULT | MATCH_SPECIFIED, false) => {}
             (MATCH_EXACT, false) => {
-                return refuse("An exact match needs a name.");
+                return reject("An exact match needs a name.");
             }
             (MATCH_DEFAULT, true) => {
-                return refuse("A match on the default entity takes no name.");
+                return reject("A match on the default entity takes no name.");
             }
             (MATCH_SPECIFIED, true) => {
-                return refuse("A match on all named entities takes no name.");
+                return reject("A match on all named entities takes no name.");
             }
-            (other, _) => return refuse(&format!("Match type {other} is undefined.")),
+            (other, _) => return reject(&format!("Match type {other} is undefined.")),
         }
     }
     let has_ip = components.iter().any(|component| &*component.entity_type == "ip");
     if has_ip && components.len() > 1 {
-        return refuse("An ip filter cannot also name a user or client-id.");
+        return reject("An ip filter cannot also name a user or client-id.");
     }
     Ok(())
 }

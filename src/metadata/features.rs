@@ -1,4 +1,4 @@
-//! What a metadata.version allows, and the features that this software knows.
+//! The supported feature levels, and the capabilities of each metadata.version.
 
 use std::fmt;
 
@@ -13,8 +13,7 @@ pub const METADATA_VERSION: &str = "metadata.version";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MetadataVersion(i16);
 
-/// The names of the levels from [`MetadataVersion::MINIMUM`] on, with whether the records of the
-/// level differ from those of the one below.
+/// Each level's name, from [`MetadataVersion::MINIMUM`] on, and whether it changed a record format.
 const LEVELS: [(&str, bool); 27] = [
     ("3.3-IV3", true),
     ("3.4-IV0", true),
@@ -46,7 +45,7 @@ const LEVELS: [(&str, bool); 27] = [
 ];
 
 impl MetadataVersion {
-    /// 3.3-IV3, the first of KRaft.
+    /// 3.3-IV3, the lowest supported level.
     pub const MINIMUM: MetadataVersion = MetadataVersion(7);
     /// 4.0-IV0, the first that Apache Kafka 3.9 lacks.
     pub const KAFKA_4_0: MetadataVersion = MetadataVersion(22);
@@ -79,23 +78,23 @@ impl MetadataVersion {
         of_release.last().map(|(level, _)| Self(level))
     }
 
-    /// Its feature level.
+    /// The feature level.
     pub fn level(self) -> i16 {
         self.0
     }
 
-    /// The range of levels that this software can do.
+    /// The supported levels.
     pub fn range() -> VersionRange {
         VersionRange { min: Self::MINIMUM.0, max: Self::LATEST.0 }
     }
 
-    /// Its name: `4.4-IV2`.
+    /// The name, such as `4.4-IV2`.
     pub fn name(self) -> &'static str {
         LEVELS[usize::from((self.0 - Self::MINIMUM.0).unsigned_abs())].0
     }
 
-    /// Whether going to or coming from `other` changes what records can say: a downgrade across
-    /// such a level loses something (`MetadataVersion.checkIfMetadataChanged`).
+    /// Whether a record format changed between the two levels, so that a downgrade could lose
+    /// metadata (`MetadataVersion.checkIfMetadataChanged`).
     pub fn changes_metadata(self, other: MetadataVersion) -> bool {
         let (low, high) = (self.0.min(other.0), self.0.max(other.0));
         (low + 1..=high)
@@ -178,27 +177,28 @@ impl fmt::Display for MetadataVersion {
     }
 }
 
-/// One feature beside metadata.version (`Feature`).
+/// A feature other than metadata.version (`Feature`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
-    /// Its name.
+    /// The feature name.
     pub name: &'static str,
     /// For each level from 1 on, the metadata.version from which a new cluster has it.
-    since: &'static [i16],
+    default_since: &'static [i16],
     /// For each level from 1 on, the metadata.version that it needs; 0 for none.
-    needs: &'static [i16],
+    requires: &'static [i16],
 }
 
-/// The feature whose level stands in control records of the quorum, not in a FeatureLevelRecord.
-pub const KRAFT_VERSION: Feature = Feature { name: "kraft.version", since: &[21], needs: &[0] };
+/// Stored in Raft control records, not in a FeatureLevelRecord.
+pub const KRAFT_VERSION: Feature =
+    Feature { name: "kraft.version", default_since: &[21], requires: &[0] };
 
 /// The features beside metadata.version and kraft.version, in order of their names.
 pub const FEATURES: [Feature; 5] = [
-    Feature { name: "eligible.leader.replicas.version", since: &[26], needs: &[23] },
-    Feature { name: "group.version", since: &[22], needs: &[0] },
-    Feature { name: "share.version", since: &[28, 31], needs: &[0, 0] },
-    Feature { name: "streams.version", since: &[29], needs: &[0] },
-    Feature { name: "transaction.version", since: &[24, 24], needs: &[0, 0] },
+    Feature { name: "eligible.leader.replicas.version", default_since: &[26], requires: &[23] },
+    Feature { name: "group.version", default_since: &[22], requires: &[0] },
+    Feature { name: "share.version", default_since: &[28, 31], requires: &[0, 0] },
+    Feature { name: "streams.version", default_since: &[29], requires: &[0] },
+    Feature { name: "transaction.version", default_since: &[24, 24], requires: &[0, 0] },
 ];
 
 impl Feature {
@@ -210,7 +210,7 @@ impl Feature {
 
     /// The highest level that this software knows.
     pub fn latest(&self) -> i16 {
-        i16::try_from(self.since.len()).expect("a feature has few levels")
+        i16::try_from(self.default_since.len()).expect("a feature has few levels")
     }
 
     /// The levels that this software knows.
@@ -220,28 +220,30 @@ impl Feature {
 
     /// The level that a cluster formatted at `version` gets.
     pub fn default_level(&self, version: MetadataVersion) -> i16 {
-        let levels = self.since.iter().take_while(|since| **since <= version.level()).count();
+        let levels = self
+            .default_since
+            .iter()
+            .take_while(|default_since| **default_since <= version.level())
+            .count();
         i16::try_from(levels).expect("a feature has few levels")
     }
 
-    /// Why a cluster whose metadata.version has the level `version` cannot have a `level` of this
-    /// feature (`Feature.validateVersion`).
+    /// An error message if `level` needs a metadata.version above `version`.
     pub fn lacks(&self, level: i16, version: i16) -> Option<String> {
         let position = usize::try_from(level).ok()?.checked_sub(1)?;
-        let (needed, minimum) = (*self.needs.get(position)?, MetadataVersion::MINIMUM);
-        let what = if version < minimum.level() {
+        let (needed, minimum) = (*self.requires.get(position)?, MetadataVersion::MINIMUM);
+        let requirement = if version < minimum.level() {
             format!("metadata.version={} ({minimum})", minimum.level())
         } else if version < needed {
             format!("metadata.version level {needed}")
         } else {
             return None;
         };
-        Some(format!("{}={level} requires {what}", self.name))
+        Some(format!("{}={level} requires {requirement}", self.name))
     }
 }
 
-/// Every feature that this software knows, with its levels, in order of the names: what a broker
-/// or controller registers with and what ApiVersions lists.
+/// All supported features, sorted by name, for registrations and ApiVersions.
 pub fn supported_features() -> Vec<(&'static str, VersionRange)> {
     let mut all: Vec<_> = FEATURES
         .iter()
@@ -276,7 +278,7 @@ mod tests {
             assert_eq!(MetadataVersion::of_name(name).map(MetadataVersion::level), level, "{name}");
         }
         for level in 7..=33 {
-            let version = MetadataVersion::of_level(level).expect("is known");
+            let version = MetadataVersion::of_level(level).expect("supported level");
             assert_eq!(MetadataVersion::of_name(version.name()), Some(version));
         }
         assert_eq!(MetadataVersion::of_level(6), None);
@@ -295,7 +297,7 @@ mod tests {
 
     #[test]
     fn some_levels_change_the_records() {
-        let version = |level| MetadataVersion::of_level(level).expect("is known");
+        let version = |level| MetadataVersion::of_level(level).expect("supported level");
         assert!(version(33).changes_metadata(version(32)));
         assert!(!version(31).changes_metadata(version(30)));
         assert!(version(30).changes_metadata(version(22)));

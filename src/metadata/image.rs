@@ -11,14 +11,14 @@ use crate::{
     Broker, Change, Configs, Controller, MetadataVersion, Partition, Resource, SharedMap, Topic,
 };
 
-/// Which record an image was made up to (`MetadataProvenance`).
+/// The last record that an image includes (`MetadataProvenance`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Provenance {
-    /// The offset of the last record in it; −1 where there was none.
+    /// The record's offset; -1 for the empty image.
     pub last_offset: Offset,
-    /// The epoch of the leader that wrote it.
+    /// The record's leader epoch.
     pub last_epoch: i32,
-    /// When the batch with it was written, in milliseconds since 1970.
+    /// The Unix timestamp of the record's batch.
     pub last_timestamp_ms: i64,
 }
 
@@ -28,10 +28,8 @@ impl Default for Provenance {
     }
 }
 
-/// The cluster as all records up to an offset make it (`MetadataImage`).
-///
-/// A value: a clone costs some reference counts, and shares everything with its original until
-/// one of them changes. [`Image::replay`] is the only way to change one, the same on every node.
+/// The cluster metadata at one offset (`MetadataImage`). Clones are cheap and copy-on-write. Only
+/// [`Image::replay`] changes the contents.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Image {
     pub(crate) provenance: Provenance,
@@ -42,7 +40,7 @@ pub struct Image {
     pub(crate) controllers: SharedMap<NodeId, Arc<Controller>>,
     pub(crate) topics: SharedMap<TopicId, Arc<Topic>>,
     pub(crate) topic_ids: SharedMap<Arc<str>, TopicId>,
-    /// The names with a `.` or `_`, by what they become when each `.` is written as `_`.
+    /// Topic names with `.` or `_`, keyed by [`unified_name`], to detect collisions.
     pub(crate) unified_names: SharedMap<Arc<str>, Arc<SortedSet<Arc<str>>>>,
     pub(crate) configs: SharedMap<Resource, Arc<Configs>>,
     pub(crate) next_producer_id: ProducerId,
@@ -53,12 +51,10 @@ pub struct Image {
 }
 
 impl Image {
-    /// Up to which record it was made.
+    /// The last included record.
     pub fn provenance(&self) -> Provenance {
         self.provenance
     }
-
-    // Topics.
 
     /// A topic by its id.
     pub fn topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
@@ -95,14 +91,13 @@ impl Image {
         &self.topic_ids
     }
 
-    /// A topic whose name differs from `name` at most by `.` where the other has `_`, so that the
-    /// two would share their metrics. `name` itself counts, if there is a topic of that name.
+    /// A topic whose metric names would collide with those of `name`, because they treat `.` as
+    /// `_`. This can be `name` itself.
     pub fn colliding_topic(&self, name: &str) -> Option<&Arc<str>> {
         self.unified_names.get(&*unified_name(name)?)?.first()
     }
 
-    /// What happened to topics between `old` and this image, whatever number of images lies
-    /// between them. It costs what changed, not what is there.
+    /// The topic changes since any older image. Unchanged chunks are skipped.
     pub fn topics_changed_since(&self, old: &Image) -> Vec<TopicChange> {
         let changes = self.topics.changes_since(&old.topics).into_iter();
         let owned = changes.map(|change| match change {
@@ -115,38 +110,32 @@ impl Image {
         owned.collect()
     }
 
-    // Brokers and controllers.
-
     /// A registered broker.
     pub fn broker(&self, id: NodeId) -> Option<&Arc<Broker>> {
         self.brokers.get(&id)
     }
 
-    /// Every registered broker, in order of the numbers.
+    /// The registered brokers, by node id.
     pub fn brokers(&self) -> &SharedMap<NodeId, Arc<Broker>> {
         &self.brokers
     }
 
-    /// Every registered controller, in order of the numbers.
+    /// The registered controllers, by node id.
     pub fn controllers(&self) -> &SharedMap<NodeId, Arc<Controller>> {
         &self.controllers
     }
 
-    /// The brokers that clients can be told of: those that are not fenced.
+    /// The unfenced brokers.
     pub fn alive_brokers(&self) -> impl Iterator<Item = &Arc<Broker>> {
         self.brokers.values().filter(|broker| !broker.fenced)
     }
 
-    /// Who is named to clients as the controller: a broker that is alive, as in
-    /// `KRaftMetadataCache.controllerId`, since brokers pass on what is for the controller.
-    /// [`NodeId::NONE`] where none is alive.
+    /// The controller id for clients: an unfenced broker, which forwards, or [`NodeId::NONE`].
     pub fn controller_for_clients(&self) -> NodeId {
         self.alive_brokers().next().map_or(NodeId::NONE, |broker| broker.id)
     }
 
-    // Configuration.
-
-    /// What is set for a resource; nothing where it has no entry.
+    /// A resource's dynamic configs.
     pub fn configs(&self, resource: &Resource) -> Option<&Arc<Configs>> {
         self.configs_of(resource.resource_type, &resource.name)
     }
@@ -156,12 +145,12 @@ impl Image {
         self.configs.get_by(|it| (it.resource_type, &*it.name).cmp(&(kind, name)))
     }
 
-    /// One value that is set for a resource.
+    /// One dynamic config of a resource.
     pub fn config(&self, resource: &Resource, key: &str) -> Option<&Arc<str>> {
         self.configs.get(resource)?.get(key)
     }
 
-    /// Every resource for which something is set.
+    /// The dynamic configs of all resources.
     pub fn all_configs(&self) -> &SharedMap<Resource, Arc<Configs>> {
         &self.configs
     }
@@ -177,19 +166,17 @@ impl Image {
         resources.collect()
     }
 
-    // Features.
-
-    /// The level of a finalised feature; 0 where it has none.
+    /// A feature's finalized level; 0 if unset.
     pub fn feature_level(&self, name: &str) -> i16 {
         self.features.get(name).copied().unwrap_or(0)
     }
 
-    /// The finalised features by name, `metadata.version` among them.
+    /// The finalized features, including `metadata.version`.
     pub fn features(&self) -> &SortedMap<Arc<str>, i16> {
         &self.features
     }
 
-    /// The metadata.version; the lowest that there is where the log does not say.
+    /// The finalized metadata.version; the minimum if unset.
     pub fn metadata_version(&self) -> MetadataVersion {
         let level = self.features.get(METADATA_VERSION).copied();
         level.and_then(MetadataVersion::of_level).unwrap_or(MetadataVersion::MINIMUM)
@@ -199,8 +186,6 @@ impl Image {
     pub fn has_elr(&self) -> bool {
         self.feature_level("eligible.leader.replicas.version") >= 1
     }
-
-    // Everything else.
 
     /// The first producer id of the next block.
     pub fn next_producer_id(&self) -> ProducerId {
@@ -217,7 +202,7 @@ impl Image {
         &self.credentials
     }
 
-    /// The access rules by their ids.
+    /// The ACLs by id.
     pub fn acls(&self) -> &SharedMap<Uuid, Arc<Acl>> {
         &self.acls
     }
@@ -227,29 +212,29 @@ impl Image {
         &self.tokens
     }
 
-    /// Takes note of the record that was replayed last. The last step of a batch.
+    /// Records the last replayed record, at the end of a batch.
     pub fn set_provenance(&mut self, provenance: Provenance) {
         self.provenance = provenance;
     }
 }
 
-/// `name` with each `.` as `_`; nothing where it has neither.
+/// Replaces each `.` with `_`. `None` if the name has neither character.
 pub(crate) fn unified_name(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }
 
-/// What happened to a topic between two images.
+/// A topic's difference between two images.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TopicChange {
-    /// It is new.
+    /// The topic was created.
     Added(Arc<Topic>),
-    /// It was deleted; one that was created again under its name is another topic.
+    /// The topic was deleted. A recreated topic has a new id and also appears as `Added`.
     Removed(Arc<Topic>),
-    /// Some of its partitions are new or changed.
+    /// Partitions were added or changed.
     Changed {
-        /// As it was.
+        /// The topic in the older image.
         old: Arc<Topic>,
-        /// As it is: `new.partitions.changes_since(&old.partitions)` has the partitions.
+        /// The topic in the newer image.
         new: Arc<Topic>,
     },
 }

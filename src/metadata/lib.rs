@@ -1,15 +1,10 @@
-//! What the cluster is: the image that the records of the metadata log add up to.
+//! The cluster metadata image, built by replaying the metadata log.
 //!
-//! [`Image`] is the cluster at one offset: an immutable value
-//! whose versions share what did not change, so that one of them can be handed to every core, and
-//! a small change costs a small change. [`Image::replay`] is what a record does, the same on the
-//! active controller, a standby one and a broker; [`Timeline`] holds the versions between what is
-//! committed and what is applied. What changed between two images is found by comparing them
-//! ([`Image::topics_changed_since`]), whatever lies between, so that a reader may miss some.
-//! [`tree`] shows an image to people.
+//! [`Image`] is a copy-on-write value, so every core can hold one. Controllers and brokers share
+//! [`Image::replay`]. [`Timeline`] keeps the committed image and the uncommitted ones. Consumers
+//! compare two images, so they can skip versions. [`tree`] serves the metadata shell.
 //!
-//! Depends on: `base`, `protocol` (the records' schemas). Deliberately absent: which records a
-//! request leads to (`controller`), where the log is and who leads it (`raft`, `quorum`).
+//! Depends on `base` and `protocol`. `controller` generates the records and `raft` replicates them.
 
 mod api_versions;
 mod cluster;

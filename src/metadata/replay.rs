@@ -1,4 +1,4 @@
-//! How a record changes an image: the same on the leader, the standby and the broker.
+//! Applies metadata records to an image, identically on controllers and brokers.
 
 use std::sync::Arc;
 
@@ -18,11 +18,10 @@ use crate::{Resource, ResourceType, Topic};
 /// The type that Kafka 3.9 gives the configs of groups in its snapshots. Nothing can read those.
 const UNKNOWN_RESOURCE_TYPE: i8 = 0;
 
-/// A record that does not fit what was replayed before it: the log is broken, or was written by
-/// software of another time. A node that meets one must not go on.
+/// A record that conflicts with the image: the log is corrupt or from an incompatible release.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
-    /// A topic that is there already.
+    /// The topic's name or id exists already.
     #[error("a TopicRecord reuses the topic name {name} or the id {topic}")]
     DuplicateTopic {
         /// The name.
@@ -30,7 +29,7 @@ pub enum ReplayError {
         /// The id.
         topic: TopicId,
     },
-    /// A partition of a topic that is not there.
+    /// The topic does not exist.
     #[error("a {record} refers to the unknown topic {topic}")]
     UnknownTopic {
         /// The record's name.
@@ -38,7 +37,7 @@ pub enum ReplayError {
         /// The topic.
         topic: TopicId,
     },
-    /// A change of a partition that is not there.
+    /// The partition does not exist.
     #[error("a PartitionChangeRecord names partition {topic}-{partition}, which does not exist")]
     UnknownPartition {
         /// The topic.
@@ -46,7 +45,7 @@ pub enum ReplayError {
         /// The partition.
         partition: PartitionIndex,
     },
-    /// A change of a broker that is not registered.
+    /// The broker is not registered.
     #[error("a {record} names the broker {broker}, which is not registered")]
     UnknownBroker {
         /// The record's name.
@@ -54,7 +53,7 @@ pub enum ReplayError {
         /// The broker.
         broker: NodeId,
     },
-    /// A change of another registration of the broker.
+    /// The broker epoch differs from the registration's.
     #[error(
         "a {record} names epoch {epoch} of broker {broker}, which is registered at {registered}"
     )]
@@ -65,7 +64,7 @@ pub enum ReplayError {
         broker: NodeId,
         /// The record's epoch.
         epoch: i64,
-        /// The broker's.
+        /// The registered epoch.
         registered: i64,
     },
     /// A metadata.version that this software does not know.
@@ -85,26 +84,24 @@ pub enum ReplayError {
     /// A configuration of an unknown kind of resource.
     #[error("a ConfigRecord names the resource type {code}, which is unknown")]
     ResourceType {
-        /// The number.
+        /// The resource type code.
         code: i8,
     },
-    /// Producer ids that were given out before.
+    /// The next producer id would decrease.
     #[error("a ProducerIdsRecord goes back from {from} to {to}")]
     ProducerIds {
-        /// The next id before it.
+        /// The image's next id.
         from: ProducerId,
-        /// The next id that it says.
+        /// The record's next id.
         to: ProducerId,
     },
 }
 
 impl Image {
-    /// Changes the image by one record.
-    ///
-    /// What brackets a transaction changes nothing here: see [`crate::Timeline`].
+    /// Applies one record. Transaction markers are no-ops here; [`crate::Timeline`] handles them.
     ///
     /// # Errors
-    /// If the record cannot follow what was replayed before; the image is as it was then.
+    /// If the record conflicts with the image, which is then unchanged.
     pub fn replay(&mut self, record: &Record) -> Result<(), ReplayError> {
         match record {
             Record::RegisterBroker(record) => self.replay_register_broker(record),
@@ -164,8 +161,6 @@ impl Image {
             | Record::AbortTransaction(_) => Ok(()),
         }
     }
-
-    // Brokers.
 
     fn replay_register_broker(&mut self, record: &RegisterBrokerRecord) -> Result<(), ReplayError> {
         let broker = Broker::of_record(record);
@@ -231,12 +226,10 @@ impl Image {
     ) -> Result<(), ReplayError> {
         let id = NodeId(id);
         self.registered(record, id, epoch)?;
-        let broker = self.brokers.get_mut(&id).expect("it was found above");
+        let broker = self.brokers.get_mut(&id).expect("the broker is registered");
         change(Arc::make_mut(broker));
         Ok(())
     }
-
-    // Topics.
 
     fn replay_topic(&mut self, record: &TopicRecord) -> Result<(), ReplayError> {
         let name: Arc<str> = Arc::from(&*record.name);
@@ -285,11 +278,12 @@ impl Image {
         let (topic, partition) = (record.topic_id, PartitionIndex(record.partition_id));
         let unknown = ReplayError::UnknownPartition { topic, partition };
         let merged = self.partition(topic, partition).ok_or(unknown)?.merge(record);
-        let topic = self.topics.get_mut(&topic).expect("its partition was found above");
+        let topic = self.topics.get_mut(&topic).expect("the topic exists");
         Arc::make_mut(topic).partitions.insert(partition, Arc::new(merged));
         Ok(())
     }
 
+    /// Keeps the partition epochs, which Kafka increments (`TopicDelta.maybeClearElr`).
     fn replay_clear_elr(&mut self, record: &ClearElrRecord) -> Result<(), ReplayError> {
         let ids: Vec<TopicId> = if record.topic_name.is_empty() {
             self.topics.keys().copied().collect()
@@ -303,8 +297,8 @@ impl Image {
             });
             let indexes: Vec<PartitionIndex> = with_elr.map(|(index, _)| *index).collect();
             for index in indexes {
-                let topic = Arc::make_mut(self.topics.get_mut(&id).expect("it was found above"));
-                let partition = topic.partitions.get_mut(&index).expect("it was found above");
+                let topic = Arc::make_mut(self.topics.get_mut(&id).expect("the topic exists"));
+                let partition = topic.partitions.get_mut(&index).expect("the partition exists");
                 let partition = Arc::make_mut(partition);
                 partition.elr.clear();
                 partition.last_known_elr.clear();
@@ -312,8 +306,6 @@ impl Image {
         }
         Ok(())
     }
-
-    // Everything else.
 
     fn replay_config(&mut self, record: &ConfigRecord) -> Result<(), ReplayError> {
         let code = record.resource_type;
@@ -394,9 +386,9 @@ impl Image {
     ) -> Result<(), ReplayError> {
         let user = ScramUser { mechanism: record.mechanism, name: Arc::from(&*record.name) };
         let credential = ScramCredential {
-            salt: own(&record.salt),
-            stored_key: own(&record.stored_key),
-            server_key: own(&record.server_key),
+            salt: detach(&record.salt),
+            stored_key: detach(&record.stored_key),
+            server_key: detach(&record.server_key),
             iterations: record.iterations,
         };
         self.credentials.insert(user, Arc::new(credential));
@@ -436,7 +428,7 @@ impl Image {
     }
 }
 
-/// A copy that does not keep the batch in memory that `bytes` is a slice of.
-fn own(bytes: &[u8]) -> bytes::Bytes {
+/// Copies `bytes`, so that the image does not keep the whole batch in memory.
+fn detach(bytes: &[u8]) -> bytes::Bytes {
     bytes::Bytes::copy_from_slice(bytes)
 }

@@ -1,6 +1,4 @@
-//! Access rules, credentials, tokens and quotas as the image holds them.
-//!
-//! They are kept and survive; enforcing them is the business of the brokers.
+//! ACLs, SCRAM credentials, delegation tokens and client quotas. Other crates enforce them.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -8,10 +6,10 @@ use std::sync::Arc;
 use base::{SortedMap, Uuid};
 use bytes::Bytes;
 
-/// One access rule, in the numbers of the protocol (`StandardAcl`).
+/// An ACL, with protocol codes for its enums (`StandardAcl`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acl {
-    /// Its id.
+    /// The ACL's id.
     pub id: Uuid,
     /// `ResourceType`.
     pub resource_type: i8,
@@ -19,9 +17,9 @@ pub struct Acl {
     pub resource_name: Arc<str>,
     /// `PatternType`.
     pub pattern_type: i8,
-    /// To whom it applies: `User:name`.
+    /// The principal, such as `User:name`.
     pub principal: Arc<str>,
-    /// From where.
+    /// The client address, a subnet or `*`.
     pub host: Arc<str>,
     /// `AclOperation`.
     pub operation: i8,
@@ -29,7 +27,7 @@ pub struct Acl {
     pub permission_type: i8,
 }
 
-/// Whose SCRAM credential, and for which mechanism.
+/// The key of a SCRAM credential.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ScramUser {
     /// `ScramMechanism`: 1 is SCRAM-SHA-256, 2 is SCRAM-SHA-512.
@@ -38,40 +36,39 @@ pub struct ScramUser {
     pub name: Arc<str>,
 }
 
-/// What is kept of a password (RFC 5802).
+/// A SCRAM credential (RFC 5802).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScramCredential {
     /// The salt.
     pub salt: Bytes,
-    /// Proves the client.
+    /// Verifies the client's proof.
     pub stored_key: Bytes,
-    /// Proves the server.
+    /// Computes the server's signature.
     pub server_key: Bytes,
-    /// Rounds of the hash.
+    /// The PBKDF2 iteration count.
     pub iterations: i32,
 }
 
-/// A delegation token (KIP-48), without its secret, which follows from the id.
+/// A delegation token (KIP-48). Its HMAC is derived from the id and is not stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelegationToken {
-    /// Its id.
+    /// The token id.
     pub token_id: Arc<str>,
-    /// For whom it speaks.
+    /// The principal that the token authenticates as.
     pub owner: Arc<str>,
-    /// Who asked for it.
+    /// The principal that created the token.
     pub requester: Arc<str>,
-    /// Who else may renew it.
+    /// The principals that may renew the token, besides the owner.
     pub renewers: Vec<Arc<str>>,
-    /// When it was made, in milliseconds since 1970.
+    /// The creation time, in Unix milliseconds.
     pub issue_timestamp: i64,
-    /// Until when it can be renewed at most.
+    /// The latest expiry that a renewal can set.
     pub max_timestamp: i64,
-    /// Until when it is good now.
+    /// The current expiry.
     pub expiration_timestamp: i64,
 }
 
-/// Whom a quota binds: pairs of an entity's type (`user`, `client-id`, `ip`) and name, where no
-/// name is the default entity; sorted by type.
+/// Pairs of entity type (`user`, `client-id`, `ip`) and name, sorted. `None` is the default entity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaEntity(pub Vec<(Arc<str>, Option<Arc<str>>)>);
 
@@ -94,5 +91,5 @@ impl PartialOrd for QuotaEntity {
     }
 }
 
-/// The limits of one entity by their names.
+/// One entity's quota values by key.
 pub type Quotas = SortedMap<Arc<str>, f64>;

@@ -1,23 +1,20 @@
-//! An ordered map whose versions share what did not change.
+//! A copy-on-write ordered map.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
-/// The most entries of one chunk.
 const CHUNK_ENTRIES_MAX: usize = 128;
-/// Two neighbours that have no more than this many entries together become one.
-const CHUNK_ENTRIES_JOIN: usize = CHUNK_ENTRIES_MAX / 2;
+/// A removal merges adjacent chunks that have at most this many entries together.
+const CHUNK_ENTRIES_MERGE: usize = CHUNK_ENTRIES_MAX / 2;
 
 type Chunk<K, V> = Arc<Vec<(K, V)>>;
 
-/// An ordered map that is cheap to clone and cheap to change after a clone.
+/// An ordered map of sorted, reference-counted chunks.
 ///
-/// The entries stand in sorted chunks behind reference counts. A clone shares all of them; the
-/// first change after it copies one chunk and the list of chunks, so that at 100,000 entries a
-/// change costs some microseconds. [`SharedMap::changes_since`] compares two versions by their
-/// chunks, at the cost of what differs.
+/// A clone shares all chunks. The first change after it copies one chunk and the chunk list.
+/// [`SharedMap::changes_since`] skips the chunks that two versions share.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SharedMap<K, V> {
     /// Sorted, none of them empty.
@@ -28,11 +25,11 @@ pub struct SharedMap<K, V> {
 /// How one entry differs between two versions of a map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change<'a, K, V> {
-    /// It is only in the newer one.
+    /// Only in the newer version.
     Added(&'a K, &'a V),
-    /// It is only in the older one.
+    /// Only in the older version.
     Removed(&'a K, &'a V),
-    /// It is in both, with other values.
+    /// In both versions, with different values.
     Changed {
         /// The key.
         key: &'a K,
@@ -57,12 +54,12 @@ impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for SharedMap<K, V> {
 }
 
 impl<K, V> SharedMap<K, V> {
-    /// How many entries there are.
+    /// The number of entries.
     pub fn len(&self) -> usize {
         self.entries
     }
 
-    /// Whether there are none.
+    /// Whether the map is empty.
     pub fn is_empty(&self) -> bool {
         self.entries == 0
     }
@@ -103,7 +100,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         chunk.get(position).map(|(_, value)| value)
     }
 
-    /// The value of `key`, to be changed: what other versions share of it is copied first.
+    /// The mutable value of `key`. Copies its chunk if that is shared.
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -144,7 +141,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
             self.entries = 1;
             return None;
         }
-        // A key behind the last one goes to the end of the last chunk.
+        // A new largest key goes into the last chunk.
         let index = index.min(chunks.len() - 1);
         let chunk = Arc::make_mut(&mut chunks[index]);
         match position_in(chunk, &key) {
@@ -175,7 +172,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         let left = chunk.len();
         if left == 0 {
             chunks.remove(index);
-        } else if chunks.get(index + 1).is_some_and(|next| left + next.len() <= CHUNK_ENTRIES_JOIN)
+        } else if chunks.get(index + 1).is_some_and(|next| left + next.len() <= CHUNK_ENTRIES_MERGE)
         {
             let next = chunks.remove(index + 1);
             Arc::make_mut(&mut chunks[index]).extend(next.iter().cloned());
@@ -183,7 +180,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         Some(value)
     }
 
-    /// The chunk that holds `key`, or would hold it; one behind the last where `key` is behind all.
+    /// The index of the chunk for `key`; the chunk count if `key` is larger than all keys.
     fn chunk_of<Q: Ord + ?Sized>(&self, key: &Q) -> usize
     where
         K: Borrow<Q>,
@@ -194,44 +191,45 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 }
 
 impl<K: Ord, V: PartialEq> SharedMap<K, V> {
-    /// What differs between `old` and this version, in order of the keys.
+    /// The differences from `old`, in key order.
     pub fn changes_since<'a>(&'a self, old: &'a Self) -> Vec<Change<'a, K, V>> {
         let mut changes = Vec::new();
         if Arc::ptr_eq(&self.chunks, &old.chunks) {
             return changes;
         }
-        let (mut olds, mut news) = (Cursor::new(&old.chunks), Cursor::new(&self.chunks));
+        let (mut old_cursor, mut new_cursor) =
+            (Cursor::new(&old.chunks), Cursor::new(&self.chunks));
         loop {
-            if olds.at_same_chunk(&news) {
-                olds.skip_chunk();
-                news.skip_chunk();
+            if old_cursor.at_same_chunk(&new_cursor) {
+                old_cursor.skip_chunk();
+                new_cursor.skip_chunk();
                 continue;
             }
-            match (olds.entry(), news.entry()) {
+            match (old_cursor.entry(), new_cursor.entry()) {
                 (None, None) => return changes,
                 (Some((key, value)), None) => {
                     changes.push(Change::Removed(key, value));
-                    olds.step();
+                    old_cursor.step();
                 }
                 (None, Some((key, value))) => {
                     changes.push(Change::Added(key, value));
-                    news.step();
+                    new_cursor.step();
                 }
                 (Some((old_key, old)), Some((new_key, new))) => match old_key.cmp(new_key) {
                     Ordering::Less => {
                         changes.push(Change::Removed(old_key, old));
-                        olds.step();
+                        old_cursor.step();
                     }
                     Ordering::Greater => {
                         changes.push(Change::Added(new_key, new));
-                        news.step();
+                        new_cursor.step();
                     }
                     Ordering::Equal => {
                         if old != new {
                             changes.push(Change::Changed { key: new_key, old, new });
                         }
-                        olds.step();
-                        news.step();
+                        old_cursor.step();
+                        new_cursor.step();
                     }
                 },
             }
@@ -247,7 +245,6 @@ where
     chunk.binary_search_by(|(entry, _)| entry.borrow().cmp(key))
 }
 
-/// A place in a list of chunks.
 struct Cursor<'a, K, V> {
     chunks: &'a [Chunk<K, V>],
     position: usize,
@@ -258,7 +255,7 @@ impl<'a, K, V> Cursor<'a, K, V> {
         Self { chunks, position: 0 }
     }
 
-    /// Whether both stand at the beginning of one chunk that their maps share.
+    /// Whether both cursors are at the start of the same shared chunk.
     fn at_same_chunk(&self, other: &Self) -> bool {
         match (self.chunks.first(), other.chunks.first()) {
             (Some(mine), Some(theirs)) => {
@@ -314,7 +311,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_map_and_its_versions_stay(
+        fn matches_btreemap_and_clones_are_isolated(
             before: Vec<(u16, Option<u8>)>,
             after: Vec<(u16, Option<u8>)>,
             probe: u16,
@@ -322,7 +319,7 @@ mod tests {
             let (mut map, mut model) = (SharedMap::default(), BTreeMap::new());
             let mut apply = |steps: Vec<(u16, Option<u8>)>| {
                 for (key, value) in steps {
-                    // Few keys, so that they meet, over enough chunks to split and join them.
+                    // A small key range makes operations hit the same keys.
                     let key = key % 1_000;
                     match value {
                         Some(value) => {

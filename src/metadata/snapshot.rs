@@ -1,4 +1,4 @@
-//! The records that make an image anew: what a snapshot holds.
+//! Converts an image to the records of a snapshot.
 
 use std::sync::Arc;
 
@@ -15,23 +15,19 @@ use crate::{
     VersionedRecord,
 };
 
-/// About how many records one portion has: what is encoded within one turn of a core.
-const PORTION: usize = 1_000;
+/// The approximate number of records to encode per turn.
+const CHUNK_RECORDS: usize = 1_000;
 
-/// The records whose replay onto an empty image gives this one, provenance aside, in the order of
-/// Kafka's snapshots (`MetadataImage.write`); in portions, so that whoever writes those of many
-/// partitions can do other things in between.
-///
-/// A portion has about 1,000 records; a topic's stay together, and so do those of each kind that
-/// is not a topic or a configuration.
+/// Yields the records that rebuild an image, except its provenance, in Kafka's snapshot order
+/// (`MetadataImage.write`). Each chunk has about 1,000 records, so that the caller can yield
+/// between them. A chunk ends only after a whole topic, config resource or other section.
 #[derive(Clone, Debug)]
 pub struct ImageRecords {
     image: Arc<Image>,
     next: Section,
 }
 
-/// Where in the order the next portion begins; topics and configurations behind the last one that
-/// was written.
+/// The iterator's position. `Topics` and `Configs` hold the last key written.
 #[derive(Clone, Debug)]
 enum Section {
     Features,
@@ -43,7 +39,7 @@ enum Section {
 }
 
 impl ImageRecords {
-    /// From the first record on.
+    /// Starts at the first record.
     pub fn new(image: Arc<Image>) -> Self {
         Self { image, next: Section::Features }
     }
@@ -55,7 +51,7 @@ impl Iterator for ImageRecords {
     fn next(&mut self) -> Option<Self::Item> {
         let mut records = Vec::new();
         let image = &self.image;
-        while records.len() < PORTION {
+        while records.len() < CHUNK_RECORDS {
             self.next = match &self.next {
                 Section::Features => {
                     image.write_features(&mut records);
@@ -65,14 +61,14 @@ impl Iterator for ImageRecords {
                     image.write_cluster(&mut records);
                     Section::Topics(None)
                 }
-                Section::Topics(last) => match after(&image.topics, last.as_ref()) {
+                Section::Topics(last) => match next_entry(&image.topics, last.as_ref()) {
                     Some((id, topic)) => {
                         image.write_topic(topic, &mut records);
                         Section::Topics(Some(*id))
                     }
                     None => Section::Configs(None),
                 },
-                Section::Configs(last) => match after(&image.configs, last.as_ref()) {
+                Section::Configs(last) => match next_entry(&image.configs, last.as_ref()) {
                     Some((resource, configs)) => {
                         write_configs(resource, configs, &mut records);
                         Section::Configs(Some(resource.clone()))
@@ -92,8 +88,7 @@ impl Iterator for ImageRecords {
     }
 }
 
-/// The entry behind that of `last`, or the first one.
-fn after<'a, K: Ord + Clone, V: Clone>(
+fn next_entry<'a, K: Ord + Clone, V: Clone>(
     map: &'a SharedMap<K, V>,
     last: Option<&K>,
 ) -> Option<(&'a K, &'a V)> {
@@ -105,7 +100,7 @@ fn after<'a, K: Ord + Clone, V: Clone>(
 
 impl Image {
     fn write_features(&self, records: &mut Vec<VersionedRecord>) {
-        // The metadata.version stands first: it says how the rest is to be read.
+        // metadata.version comes first, because it determines how the other records are read.
         let (mut features, others): (Vec<_>, Vec<_>) =
             self.features.iter().partition(|(name, _)| &***name == METADATA_VERSION);
         features.extend(others);
@@ -229,7 +224,6 @@ fn write_configs(resource: &Resource, configs: &Configs, records: &mut Vec<Versi
     }
 }
 
-/// A record in the first version of its schema.
 fn v0(record: impl Into<Record>) -> VersionedRecord {
     versioned(record, 0)
 }

@@ -1,4 +1,4 @@
-//! The image against a log: replay, snapshots, versions.
+//! Tests of replay, snapshots, the timeline and the describe APIs.
 
 use std::sync::Arc;
 
@@ -83,12 +83,12 @@ fn broker(number: i32, epoch: i64) -> VersionedRecord {
 fn replayed(records: &[VersionedRecord]) -> Image {
     let mut image = Image::default();
     for record in records {
-        image.replay(&record.record).expect("the records fit each other");
+        image.replay(&record.record).expect("valid record");
     }
     image
 }
 
-/// Any record that makes sense somewhere; whether it fits is the image's to say.
+/// A well-formed record, which may conflict with the image.
 fn any_record() -> impl Strategy<Value = VersionedRecord> {
     let names = ["a.b", "a_b", "orders", "payments"];
     let name = proptest::sample::select(names.to_vec());
@@ -153,45 +153,42 @@ fn any_record() -> impl Strategy<Value = VersionedRecord> {
 }
 
 proptest! {
-    /// A snapshot is worth its log, through the bytes of both.
     #[test]
-    fn a_snapshot_of_an_image_gives_the_image(
+    fn image_round_trips_through_a_snapshot(
         records in proptest::collection::vec(any_record(), 0..80),
     ) {
         let mut image = Image::default();
         image.replay(&level(METADATA_VERSION, 33).record).expect("the first record");
         for record in &records {
             let before = image.clone();
-            let again = VersionedRecord::decode(&record.encode().expect("can be written"));
-            let again = again.expect("can be read");
+            let again = VersionedRecord::decode(&record.encode().expect("encodable record"));
+            let again = again.expect("decodable record");
             prop_assert_eq!(&again, record);
             if image.replay(&again.record).is_err() {
-                prop_assert_eq!(&image, &before, "a record that does not fit changes nothing");
+                prop_assert_eq!(&image, &before, "a rejected record changes nothing");
             }
         }
         let snapshot: Vec<VersionedRecord> = ImageRecords::new(Arc::new(image.clone()))
             .flatten()
-            .map(|record| record.encode().expect("can be written"))
-            .map(|value| VersionedRecord::decode(&value).expect("can be read"))
+            .map(|record| record.encode().expect("encodable record"))
+            .map(|value| VersionedRecord::decode(&value).expect("decodable record"))
             .collect();
         prop_assert_eq!(replayed(&snapshot), image);
     }
 
-    /// Whatever is applied, committed or taken back, the images are those of the log's prefix.
     #[test]
-    fn a_timeline_is_at_the_prefix_of_the_log(steps in any_steps()) {
-        follows_the_log(steps, Timeline::truncate)?;
+    fn timeline_images_match_the_log_prefixes(steps in any_steps()) {
+        check_timeline(steps, Timeline::truncate)?;
     }
 }
 
-/// Batches that are committed up to their end (0), cut off (1) or applied.
+/// Each step commits (0), truncates (1) or applies a batch.
 fn any_steps() -> impl Strategy<Value = Vec<(u8, Vec<VersionedRecord>)>> {
     let records = proptest::collection::vec(any_record(), 1..4);
     proptest::collection::vec((0_u8..4, records), 0..40)
 }
 
-/// Checks a timeline after each step, where `truncate` takes back what was cut off.
-fn follows_the_log(
+fn check_timeline(
     steps: Vec<(u8, Vec<VersionedRecord>)>,
     truncate: fn(&mut Timeline, Offset),
 ) -> Result<(), TestCaseError> {
@@ -227,20 +224,20 @@ fn follows_the_log(
     Ok(())
 }
 
-/// Planted on purpose: the log is cut off, and what was applied from it stays.
+/// Tests the checker with a truncation that keeps the applied records.
 #[test]
-fn what_is_not_rolled_back_is_found() {
+fn missing_rollback_is_detected() {
     let keeps = |timeline: &mut Timeline, offset| {
         *timeline = Timeline::at(timeline.applied().clone(), offset);
     };
     let mut runner = TestRunner::deterministic();
-    let found = runner.run(&any_steps(), |steps| follows_the_log(steps, keeps));
-    found.expect_err("an image holds what its log has not");
+    let found = runner.run(&any_steps(), |steps| check_timeline(steps, keeps));
+    found.expect_err("the image has truncated records");
 }
 
 /// A topic is created and another one deleted; the leadership is lost between the two commits.
 #[test]
-fn what_is_committed_stays_and_the_rest_is_taken_back() {
+fn truncation_rolls_back_only_uncommitted_batches() {
     let names = |image: &Image| {
         let known = ["orders", "payments"].into_iter();
         known.filter(|name| image.topic_by_name(name).is_some()).collect::<Vec<_>>()
@@ -249,17 +246,17 @@ fn what_is_committed_stays_and_the_rest_is_taken_back() {
     let mut timeline = Timeline::at(replayed(&[topic(1, "orders")]), Offset(11));
     assert_eq!(names(timeline.applied()), ["orders"]);
 
-    let created = batch(&timeline, &[topic(2, "payments")]).expect("fits");
-    timeline = batch(&created, &[record(delete)]).expect("fits");
+    let created = batch(&timeline, &[topic(2, "payments")]).expect("valid");
+    timeline = batch(&created, &[record(delete)]).expect("valid");
     assert_eq!(names(timeline.applied()), ["payments"], "the next decision sees both");
-    assert_eq!(names(timeline.stable()), ["orders"], "nobody is told of them");
+    assert_eq!(names(timeline.stable()), ["orders"], "neither is committed");
 
     assert!(timeline.commit(Offset(12)));
     assert_eq!(names(timeline.applied()), ["payments"]);
     assert_eq!(names(timeline.stable()), ["orders", "payments"]);
 
     timeline.truncate(Offset(12));
-    assert_eq!(names(timeline.applied()), ["orders", "payments"], "it was not deleted");
+    assert_eq!(names(timeline.applied()), ["orders", "payments"], "the deletion is undone");
     assert_eq!(timeline.end_offset(), Offset(12));
 }
 
@@ -271,20 +268,20 @@ fn batch(timeline: &Timeline, records: &[VersionedRecord]) -> Result<Timeline, R
 }
 
 #[test]
-fn nobody_sees_a_transaction_before_it_has_ended() {
+fn open_transaction_is_not_in_the_stable_image() {
     let begin = record(BeginTransactionRecord::default());
     let end = record(EndTransactionRecord::default());
     let abort = record(AbortTransactionRecord::default());
-    let mut timeline = batch(&Timeline::default(), &[topic(1, "before"), begin]).expect("fits");
+    let mut timeline = batch(&Timeline::default(), &[topic(1, "before"), begin]).expect("valid");
     assert_eq!(timeline.transaction_start(), Some(Offset(1)));
     assert!(!timeline.commit(Offset(2)), "an open transaction makes no stable image");
-    let open = batch(&timeline, &[topic(2, "inside")]).expect("fits");
+    let open = batch(&timeline, &[topic(2, "inside")]).expect("valid");
 
-    let mut ended = batch(&open, &[end]).expect("fits");
+    let mut ended = batch(&open, &[end]).expect("valid");
     assert!(ended.commit(Offset(4)));
     assert!(ended.stable().topic_by_name("inside").is_some());
 
-    let mut aborted = batch(&open, &[abort]).expect("fits");
+    let mut aborted = batch(&open, &[abort]).expect("valid");
     assert!(aborted.commit(Offset(4)));
     assert!(aborted.stable().topic_by_name("inside").is_none());
     assert!(aborted.stable().topic_by_name("before").is_some());
@@ -315,7 +312,7 @@ fn a_change_moves_the_epochs_of_a_partition() {
 }
 
 #[test]
-fn what_does_not_fit_is_named() {
+fn conflicting_records_report_their_offset_and_cause() {
     let records = [
         broker(1, 5),
         record(ProducerIdsRecord { next_producer_id: 2_000, ..ProducerIdsRecord::default() }),
@@ -350,9 +347,9 @@ fn what_does_not_fit_is_named() {
         ),
     ];
     for (wrong, message) in cases {
-        let timeline = batch(&Timeline::default(), &records).expect("fits");
+        let timeline = batch(&Timeline::default(), &records).expect("valid");
         let failure =
-            batch(&timeline, &[level("group.version", 1), wrong]).expect_err("does not fit");
+            batch(&timeline, &[level("group.version", 1), wrong]).expect_err("replay fails");
         assert_eq!(failure.offset, Offset(3));
         assert_eq!(failure.error.to_string(), message);
     }
@@ -363,12 +360,12 @@ fn collisions_are_found_and_forgotten() {
     let mut image = replayed(&[topic(1, "a.b"), topic(2, "plain")]);
     assert_eq!(image.colliding_topic("a_b").map(|name| &**name), Some("a.b"));
     assert_eq!(image.colliding_topic("plain"), None);
-    image.replay(&topic(3, "a_b").record).expect("fits");
+    image.replay(&topic(3, "a_b").record).expect("valid");
     let remove = RemoveTopicRecord { topic_id: id(1), ..RemoveTopicRecord::default() };
-    image.replay(&remove.into()).expect("fits");
+    image.replay(&remove.into()).expect("valid");
     assert_eq!(image.colliding_topic("a.b").map(|name| &**name), Some("a_b"));
     let remove = RemoveTopicRecord { topic_id: id(3), ..RemoveTopicRecord::default() };
-    image.replay(&remove.into()).expect("fits");
+    image.replay(&remove.into()).expect("valid");
     assert_eq!(image.colliding_topic("a.b"), None);
 }
 
@@ -380,7 +377,7 @@ fn changes_between_images_are_found_over_a_gap() {
     for record in
         [record(remove), topic(4, "new"), partition(2, 1), config(2, "kept", "a", Some("1"))]
     {
-        new.replay(&record.record).expect("fits");
+        new.replay(&record.record).expect("valid");
     }
     let names: Vec<String> = new
         .topics_changed_since(&old)
@@ -440,8 +437,8 @@ fn quotas_and_credentials_are_described() {
         (quotas("user", 0, None), (ErrorCode::INVALID_REQUEST, 0)),
         (quotas("planet", 2, None), (ErrorCode::UNSUPPORTED_VERSION, 0)),
     ];
-    for (answer, expected) in cases {
-        assert_eq!(answer, expected);
+    for (actual, expected) in cases {
+        assert_eq!(actual, expected);
     }
     let user = |name: &str| UserName { name: name.into(), ..UserName::default() };
     let request = DescribeUserScramCredentialsRequest {

@@ -1,4 +1,4 @@
-//! The images that lie between what is committed and what is applied.
+//! The committed image, and one image per uncommitted batch.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,30 +14,30 @@ pub struct Batch<'a> {
     pub base_offset: Offset,
     /// The epoch of the leader that wrote it.
     pub epoch: i32,
-    /// When it was written, in milliseconds since 1970.
+    /// The batch's Unix timestamp.
     pub timestamp_ms: i64,
-    /// Its records, never none.
+    /// At least one record.
     pub records: &'a [VersionedRecord],
 }
 
 impl Batch<'_> {
-    /// The offset behind its last record.
+    /// The offset after the last record.
     pub fn end_offset(&self) -> Offset {
         self.base_offset.plus(i64::try_from(self.records.len()).expect("a batch is in memory"))
     }
 }
 
-/// A record that could not be replayed, and where it stands.
+/// A replay error with its offset.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the metadata record at offset {offset} cannot be applied: {error}")]
 pub struct ReplayFailure {
     /// The offset of the record.
     pub offset: Offset,
-    /// What is wrong with it.
+    /// The cause.
     pub error: ReplayError,
 }
 
-/// The image behind one batch, and the transaction that is open there.
+/// The image and the open transaction after one batch.
 #[derive(Clone, Debug)]
 struct Version {
     end_offset: Offset,
@@ -48,7 +48,7 @@ struct Version {
 #[derive(Clone, Debug)]
 struct Transaction {
     start: Offset,
-    /// What an abort goes back to.
+    /// The image that an abort restores.
     before: Image,
 }
 
@@ -93,18 +93,15 @@ impl Draft {
     }
 }
 
-/// The state of a controller, or of a broker's loader, over time.
+/// The images from the high watermark to the last applied batch.
 ///
-/// A leader applies records before they are committed, so that the next request sees them; whoever
-/// loses the leadership takes back what was not committed. As an image is a value that shares its
-/// structure with the next one, every batch that is not committed yet simply keeps its own, and to
-/// roll back is to drop them (Kafka's `SnapshotRegistry` and timeline collections do the same by
-/// keeping the overwritten entries). A metadata transaction (KIP-868) is seen by nobody before it
-/// has ended.
+/// The active controller applies records before they commit, so that the next request sees them.
+/// Each uncommitted batch keeps its own copy-on-write image, and a rollback drops those. This
+/// replaces Kafka's `SnapshotRegistry`.
 #[derive(Clone, Debug)]
 pub struct Timeline {
     committed: Version,
-    /// In order of their offsets.
+    /// In offset order.
     uncommitted: VecDeque<Version>,
     stable: Arc<Image>,
 }
@@ -118,24 +115,24 @@ impl Default for Timeline {
 }
 
 impl Timeline {
-    /// A timeline that goes on from a snapshot, whose image ends below `end_offset`.
+    /// Starts from a snapshot's image, which covers the offsets below `end_offset`.
     pub fn at(image: Image, end_offset: Offset) -> Self {
         let stable = Arc::new(image.clone());
         let committed = Version { end_offset, image, transaction: None };
         Self { committed, uncommitted: VecDeque::new(), stable }
     }
 
-    /// Everything that was applied, committed or not: what decisions are based on.
+    /// The latest image, with uncommitted records and any open transaction. Handlers read this one.
     pub fn applied(&self) -> &Image {
         &self.latest().image
     }
 
-    /// What is committed and not inside of a transaction: what may be told to others.
+    /// The image to publish: committed, and never inside a metadata transaction (KIP-868).
     pub fn stable(&self) -> &Arc<Image> {
         &self.stable
     }
 
-    /// The offset behind everything that was applied.
+    /// The offset after the last applied record.
     pub fn end_offset(&self) -> Offset {
         self.latest().end_offset
     }
@@ -151,7 +148,7 @@ impl Timeline {
     /// If a record cannot be replayed; nothing is applied then.
     ///
     /// # Panics
-    /// If the batch does not follow what was applied before.
+    /// If the batch starts below [`Self::end_offset`].
     pub fn apply(&mut self, batch: &Batch<'_>) -> Result<(), ReplayFailure> {
         let mut draft = self.draft();
         for record in batch.records {
@@ -195,7 +192,7 @@ impl Timeline {
         self.uncommitted.push_back(Version { end_offset, image, transaction });
     }
 
-    /// Skips records that change no image: control records of the quorum.
+    /// Advances past Raft control records, which do not change the image.
     pub fn skip_to(&mut self, end_offset: Offset) {
         let mut version = self.latest().clone();
         assert!(end_offset >= version.end_offset, "cannot skip back to {end_offset}");
@@ -203,12 +200,11 @@ impl Timeline {
         self.uncommitted.push_back(version);
     }
 
-    /// Takes note that everything below `high_watermark` is committed. Says whether the stable
-    /// image is another one now.
+    /// Commits the batches below `high_watermark`. Returns whether the stable image changed.
     pub fn commit(&mut self, high_watermark: Offset) -> bool {
         let mut moved = false;
         while self.uncommitted.front().is_some_and(|next| next.end_offset <= high_watermark) {
-            self.committed = self.uncommitted.pop_front().expect("it was seen above");
+            self.committed = self.uncommitted.pop_front().expect("the queue is not empty");
             moved = true;
         }
         let moved = moved
@@ -220,12 +216,12 @@ impl Timeline {
         moved
     }
 
-    /// Takes back everything from `offset` on: the log was cut off there.
+    /// Rolls back every batch that has a record at or above `offset`.
     ///
     /// # Panics
-    /// If something of that is committed.
+    /// If such a batch is committed.
     pub fn truncate(&mut self, offset: Offset) {
-        assert!(offset >= self.committed.end_offset, "what lies behind {offset} is committed");
+        assert!(offset >= self.committed.end_offset, "cannot roll back committed offset {offset}");
         self.uncommitted.retain(|version| version.end_offset <= offset);
     }
 

@@ -1,4 +1,4 @@
-//! Topics and partitions as the image holds them.
+//! Topics and partition registrations.
 
 use std::sync::Arc;
 
@@ -7,23 +7,23 @@ use protocol::{PartitionChangeRecord, PartitionRecord};
 
 use crate::SharedMap;
 
-/// The directory of a replica that has none yet (`DirectoryId.UNASSIGNED`).
+/// The directory of a replica that has none yet. Kafka reads this value as MIGRATING.
 pub const DIRECTORY_UNASSIGNED: Uuid = Uuid([0; 16]);
-/// The directory of a replica from before directories had ids (`DirectoryId.MIGRATING`).
+/// The directory of a replica from before directories had ids. Kafka reads this value as LOST.
 pub const DIRECTORY_MIGRATING: Uuid = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
-/// The directory of a replica whose broker lost it (`DirectoryId.LOST`).
+/// The directory of a replica whose broker lost it. Kafka reads this value as UNASSIGNED.
 pub const DIRECTORY_LOST: Uuid = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
-/// `PartitionChangeRecord.leader` where the leader stays.
+/// The value of `PartitionChangeRecord.leader` that keeps the leader and its epoch.
 pub const LEADER_UNCHANGED: i32 = -2;
 
 /// One topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its id for life.
+    /// The topic id.
     pub id: TopicId,
-    /// Its name.
+    /// The topic name.
     pub name: Arc<str>,
-    /// Its partitions, from 0 without a gap.
+    /// The partitions, numbered from 0 without gaps.
     pub partitions: SharedMap<PartitionIndex, Arc<Partition>>,
 }
 
@@ -33,29 +33,29 @@ impl Topic {
         Self { id, name, partitions: SharedMap::default() }
     }
 
-    /// One of its partitions.
+    /// A partition by index.
     pub fn partition(&self, index: PartitionIndex) -> Option<&Arc<Partition>> {
         self.partitions.get(&index)
     }
 
-    /// How many replicas its first partition has; 0 where there is no partition.
+    /// The replica count of partition 0, including a reassignment's extra replicas; 0 if absent.
     pub fn replication_factor(&self) -> usize {
         self.partition(PartitionIndex(0)).map_or(0, |partition| partition.replicas.len())
     }
 }
 
-/// Whether what the leader has can be taken as it is (KIP-704).
+/// The leader recovery state (KIP-704).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LeaderRecovery {
-    /// The leader came from the in-sync replicas, or has recovered since.
+    /// The election was clean, or the leader has recovered since.
     #[default]
     Recovered,
-    /// The leader was elected outside of the in-sync replicas and has not recovered yet.
+    /// The election was unclean, and the leader has not reported its recovery.
     Recovering,
 }
 
 impl LeaderRecovery {
-    /// Its number in records and responses.
+    /// The protocol code.
     pub fn code(self) -> i8 {
         match self {
             LeaderRecovery::Recovered => 0,
@@ -63,7 +63,7 @@ impl LeaderRecovery {
         }
     }
 
-    /// The state that has this number, if one has.
+    /// Parses a protocol code.
     pub fn of_code(code: i8) -> Option<Self> {
         match code {
             0 => Some(LeaderRecovery::Recovered),
@@ -73,16 +73,16 @@ impl LeaderRecovery {
     }
 }
 
-/// One partition: who has it, who leads it (`PartitionRegistration`).
+/// A partition's replicas and leadership (`PartitionRegistration`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
     /// The replicas, the preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// The log directory of each replica, in their order.
+    /// The log directory of each replica, parallel to `replicas`.
     pub directories: Vec<Uuid>,
     /// The in-sync replicas.
     pub isr: Vec<NodeId>,
-    /// Replicas that a reassignment takes away.
+    /// Replicas that a reassignment removes.
     pub removing_replicas: Vec<NodeId>,
     /// Replicas that a reassignment adds.
     pub adding_replicas: Vec<NodeId>,
@@ -90,29 +90,28 @@ pub struct Partition {
     pub leader: NodeId,
     /// Whether the leader is recovering.
     pub leader_recovery: LeaderRecovery,
-    /// Grows whenever the leader is set.
+    /// Incremented whenever a record sets the leader, even to the same node.
     pub leader_epoch: LeaderEpoch,
-    /// Grows with every change.
+    /// Incremented by every PartitionChangeRecord.
     pub partition_epoch: i32,
-    /// Replicas that have everything committed though they left the ISR (KIP-966).
+    /// Eligible leader replicas: outside the ISR, but with all committed records (KIP-966).
     pub elr: Vec<NodeId>,
-    /// Where nobody leads: who led last (KIP-966).
+    /// The last known leader, while the partition has none (KIP-966).
     pub last_known_elr: Vec<NodeId>,
 }
 
-/// The numbers of nodes, as records write them.
+/// Converts node ids for records and responses.
 pub fn ids_of(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.0).collect()
 }
 
-/// The nodes of their numbers.
+/// The inverse of [`ids_of`].
 pub fn nodes_of(ids: &[i32]) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
 impl Partition {
-    /// The partition that a record creates. A record of before directories had ids (version 0)
-    /// leaves them [`DIRECTORY_MIGRATING`].
+    /// Converts a PartitionRecord. Version 0 has no directories and gets [`DIRECTORY_MIGRATING`].
     pub fn of_record(record: &PartitionRecord) -> Self {
         let replicas = nodes_of(&record.replicas);
         let directories = directories_for(&replicas, record.directories.clone());
@@ -199,13 +198,12 @@ impl Partition {
         self.replicas.contains(&node)
     }
 
-    /// Whether it is being moved to other replicas.
+    /// Whether a reassignment is in progress.
     pub fn is_reassigning(&self) -> bool {
         !self.removing_replicas.is_empty() || !self.adding_replicas.is_empty()
     }
 }
 
-/// `directories` if there is one for each replica.
 fn directories_for(replicas: &[NodeId], directories: Vec<Uuid>) -> Vec<Uuid> {
     if directories.len() == replicas.len() {
         directories

@@ -1,6 +1,6 @@
-//! Which names a topic can have (`org.apache.kafka.common.internals.Topic`).
+//! Topic name validation (`org.apache.kafka.common.internals.Topic`).
 
-/// The topic of the metadata log, which nobody can create.
+/// The reserved name of the metadata log.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 /// The most characters of a name, so that `name-partition` and a suffix fit a file name.
 pub const TOPIC_NAME_LENGTH_MAX: usize = 249;

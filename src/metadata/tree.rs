@@ -1,8 +1,5 @@
-//! An image as a tree of directories and files, as `kafka-metadata-shell` shows it
-//! (`org.apache.kafka.image.node`).
-//!
-//! A [`Directory`] is a place in the tree and a reference to the image: names, children and texts
-//! are made when they are asked for. Paths with patterns are looked up by [`Directory::look_up`].
+//! An image as the file tree of `kafka-metadata-shell` (`org.apache.kafka.image.node`). Nodes
+//! borrow the image and compute their contents on demand.
 
 mod glob;
 mod names;
@@ -21,26 +18,25 @@ use crate::features::METADATA_VERSION;
 use crate::security::ScramUser;
 use crate::{Configs, Image, KRAFT_VERSION, Quotas, Topic};
 
-/// What stands before the name of a finalised feature (`FeaturesImageNode`).
+/// The file name prefix of a finalized feature (`FeaturesImageNode`).
 const FINALIZED: &str = "finalized_";
-/// The mechanisms of SCRAM by their names, with their numbers (`ScramMechanism`).
 const SCRAM_MECHANISMS: [(&str, i8); 2] = [("SCRAM-SHA-256", 1), ("SCRAM-SHA-512", 2)];
 
-/// The program that shows the tree: what stands in `/local`.
+/// The build information in `/local`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Software<'a> {
-    /// Its version.
+    /// The release version.
     pub version: &'a str,
     /// The commit that it was built from, or `unknown`.
     pub commit: &'a str,
 }
 
-/// What a name stands for.
+/// A node of the tree.
 #[derive(Clone, Copy, Debug)]
 pub enum Node<'a> {
-    /// It has children.
+    /// A directory.
     Directory(Directory<'a>),
-    /// It has a text.
+    /// A file.
     File(File<'a>),
 }
 
@@ -49,7 +45,7 @@ pub enum Node<'a> {
 pub struct Directory<'a> {
     image: &'a Image,
     software: Software<'a>,
-    place: Place<'a>,
+    location: Location<'a>,
 }
 
 /// A file of the tree.
@@ -57,7 +53,7 @@ pub struct Directory<'a> {
 pub struct File<'a>(Content<'a>);
 
 #[derive(Clone, Copy, Debug)]
-enum Place<'a> {
+enum Location<'a> {
     Root,
     Local,
     Image,
@@ -81,28 +77,32 @@ enum Place<'a> {
     Tokens,
 }
 
-impl Place<'static> {
-    /// The directories that are in a directory whatever the image holds.
-    fn fixed(place: &Place<'_>) -> &'static [(&'static str, Place<'static>)] {
-        match place {
-            Place::Root => &[("image", Place::Image), ("local", Place::Local)],
-            Place::Image => &[
-                ("acls", Place::Acls),
-                ("clientQuotas", Place::Quotas),
-                ("cluster", Place::Cluster),
-                ("configs", Place::Configs),
-                ("delegationToken", Place::Tokens),
-                ("features", Place::Features),
-                ("producerIds", Place::ProducerIds),
-                ("scram", Place::Scram),
-                ("topics", Place::Topics),
+impl Location<'static> {
+    /// The subdirectories that exist in every image.
+    fn fixed(location: &Location<'_>) -> &'static [(&'static str, Location<'static>)] {
+        match location {
+            Location::Root => &[("image", Location::Image), ("local", Location::Local)],
+            Location::Image => &[
+                ("acls", Location::Acls),
+                ("clientQuotas", Location::Quotas),
+                ("cluster", Location::Cluster),
+                ("configs", Location::Configs),
+                ("delegationToken", Location::Tokens),
+                ("features", Location::Features),
+                ("producerIds", Location::ProducerIds),
+                ("scram", Location::Scram),
+                ("topics", Location::Topics),
             ],
-            Place::Cluster => &[("brokers", Place::Brokers), ("controllers", Place::Controllers)],
-            Place::Topics => &[("byId", Place::TopicsById), ("byName", Place::TopicsByName)],
-            Place::Acls => &[("byId", Place::AclsById)],
-            Place::Scram => &[
-                (SCRAM_MECHANISMS[0].0, Place::ScramUsers(SCRAM_MECHANISMS[0].1)),
-                (SCRAM_MECHANISMS[1].0, Place::ScramUsers(SCRAM_MECHANISMS[1].1)),
+            Location::Cluster => {
+                &[("brokers", Location::Brokers), ("controllers", Location::Controllers)]
+            }
+            Location::Topics => {
+                &[("byId", Location::TopicsById), ("byName", Location::TopicsByName)]
+            }
+            Location::Acls => &[("byId", Location::AclsById)],
+            Location::Scram => &[
+                (SCRAM_MECHANISMS[0].0, Location::ScramUsers(SCRAM_MECHANISMS[0].1)),
+                (SCRAM_MECHANISMS[1].0, Location::ScramUsers(SCRAM_MECHANISMS[1].1)),
             ],
             _ => &[],
         }
@@ -112,15 +112,13 @@ impl Place<'static> {
 impl<'a> Directory<'a> {
     /// The root of the tree.
     pub fn root(image: &'a Image, software: Software<'a>) -> Self {
-        Self { image, software, place: Place::Root }
+        Self { image, software, location: Location::Root }
     }
 
-    /// The names in it, in Java's order of strings.
-    ///
-    /// Of an entity of quotas that has a default in it Kafka shows only the other parts: a name
-    /// can be empty, or there twice, and [`Directory::child`] can have nothing under it.
+    /// The children's names, in Java's string order. As in Kafka, a quota entity's name omits
+    /// default parts, so it can be empty, repeated or unknown to [`Directory::child`].
     pub fn names(&self) -> Vec<String> {
-        let fixed = Place::fixed(&self.place).iter().map(|(name, _)| (*name).to_owned());
+        let fixed = Location::fixed(&self.location).iter().map(|(name, _)| (*name).to_owned());
         let mut names: Vec<String> = fixed.chain(self.names_of_image()).collect();
         names.compact_sort_by(|one, other| one.encode_utf16().cmp(other.encode_utf16()));
         names
@@ -129,120 +127,129 @@ impl<'a> Directory<'a> {
     fn names_of_image(&self) -> Vec<String> {
         let image = self.image;
         let own = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        match self.place {
-            Place::Local => own(&["commitId", "version"]),
-            Place::Image => own(&["provenance"]),
-            Place::ProducerIds => own(&["nextProducerId"]),
-            Place::Features => {
+        match self.location {
+            Location::Local => own(&["commitId", "version"]),
+            Location::Image => own(&["provenance"]),
+            Location::ProducerIds => own(&["nextProducerId"]),
+            Location::Features => {
                 let levels = image.features.keys().filter(|name| is_finalized(name));
                 let levels = levels.map(|name| format!("{FINALIZED}{name}"));
                 levels.chain(["metadataVersion".to_owned()]).collect()
             }
-            Place::Brokers => image.brokers.keys().map(NodeId::to_string).collect(),
-            Place::Controllers => image.controllers.keys().map(NodeId::to_string).collect(),
-            Place::TopicsByName => image.topic_ids.keys().map(|name| name.to_string()).collect(),
-            Place::TopicsById => image.topics.keys().map(Uuid::to_string).collect(),
-            Place::Topic(topic) => {
+            Location::Brokers => image.brokers.keys().map(NodeId::to_string).collect(),
+            Location::Controllers => image.controllers.keys().map(NodeId::to_string).collect(),
+            Location::TopicsByName => image.topic_ids.keys().map(|name| name.to_string()).collect(),
+            Location::TopicsById => image.topics.keys().map(Uuid::to_string).collect(),
+            Location::Topic(topic) => {
                 let partitions = topic.partitions.keys().map(PartitionIndex::to_string);
                 partitions.chain(["id".to_owned(), "name".to_owned()]).collect()
             }
-            Place::Configs => image.configs.keys().map(names::of_resource).collect(),
-            Place::ConfigsOf(configs) => configs.keys().map(|key| key.to_string()).collect(),
-            Place::Quotas => image.quotas.keys().map(names::of_entity).collect(),
-            Place::QuotasOf(quotas) => quotas.keys().map(|key| key.to_string()).collect(),
-            Place::AclsById => image.acls.keys().map(Uuid::to_string).collect(),
-            Place::ScramUsers(mechanism) => {
+            Location::Configs => image.configs.keys().map(names::of_resource).collect(),
+            Location::ConfigsOf(configs) => configs.keys().map(|key| key.to_string()).collect(),
+            Location::Quotas => image.quotas.keys().map(names::of_entity).collect(),
+            Location::QuotasOf(quotas) => quotas.keys().map(|key| key.to_string()).collect(),
+            Location::AclsById => image.acls.keys().map(Uuid::to_string).collect(),
+            Location::ScramUsers(mechanism) => {
                 let users = image.credentials.keys().filter(|user| user.mechanism == mechanism);
                 users.map(|user| user.name.to_string()).collect()
             }
-            Place::Tokens => image.tokens.keys().map(|id| id.to_string()).collect(),
-            Place::Root | Place::Cluster | Place::Topics | Place::Acls | Place::Scram => Vec::new(),
+            Location::Tokens => image.tokens.keys().map(|id| id.to_string()).collect(),
+            Location::Root
+            | Location::Cluster
+            | Location::Topics
+            | Location::Acls
+            | Location::Scram => Vec::new(),
         }
     }
 
-    /// What `name` stands for in it, if anything. As with Kafka, that can be something that
-    /// [`Directory::names`] doesn't list: a feature that is not finalised has level 0, and a number
-    /// can be written with a sign or zeros in front.
+    /// Looks up a child. As in Kafka, some unlisted names resolve too: an unset feature has level
+    /// 0, and numbers may have a sign or leading zeros.
     pub fn child(&self, name: &str) -> Option<Node<'a>> {
-        let fixed = Place::fixed(&self.place).iter().find(|(fixed, _)| *fixed == name);
-        if let Some((_, place)) = fixed {
-            return Some(self.directory(*place));
+        let fixed = Location::fixed(&self.location).iter().find(|(fixed, _)| *fixed == name);
+        if let Some((_, location)) = fixed {
+            return Some(self.directory(*location));
         }
         let image = self.image;
-        match self.place {
-            Place::Topics | Place::Acls | Place::Scram | Place::Cluster | Place::Root => None,
-            Place::TopicsByName => Some(self.directory(Place::Topic(image.topic_by_name(name)?))),
-            Place::TopicsById => {
-                Some(self.directory(Place::Topic(image.topic(name.parse().ok()?)?)))
+        match self.location {
+            Location::Topics
+            | Location::Acls
+            | Location::Scram
+            | Location::Cluster
+            | Location::Root => None,
+            Location::TopicsByName => {
+                Some(self.directory(Location::Topic(image.topic_by_name(name)?)))
             }
-            Place::Configs => {
+            Location::TopicsById => {
+                Some(self.directory(Location::Topic(image.topic(name.parse().ok()?)?)))
+            }
+            Location::Configs => {
                 let configs = image.configs.get(&names::resource_of(name)?)?;
-                Some(self.directory(Place::ConfigsOf(configs)))
+                Some(self.directory(Location::ConfigsOf(configs)))
             }
-            Place::Quotas => {
+            Location::Quotas => {
                 let quotas = image.quotas.get(&names::entity_of(name)?)?;
-                Some(self.directory(Place::QuotasOf(quotas)))
+                Some(self.directory(Location::QuotasOf(quotas)))
             }
             _ => self.content(name).map(|content| Node::File(File(content))),
         }
     }
 
-    fn directory(&self, place: Place<'a>) -> Node<'a> {
-        Node::Directory(Directory { place, ..*self })
+    fn directory(&self, location: Location<'a>) -> Node<'a> {
+        Node::Directory(Directory { location, ..*self })
     }
 
     fn content(&self, name: &str) -> Option<Content<'a>> {
         let image = self.image;
-        Some(match (self.place, name) {
-            (Place::Local, "version") => Content::Text(self.software.version),
-            (Place::Local, "commitId") => Content::Text(self.software.commit),
-            (Place::Image, "provenance") => Content::Provenance(image.provenance),
-            (Place::Features, "metadataVersion") => {
+        Some(match (self.location, name) {
+            (Location::Local, "version") => Content::Text(self.software.version),
+            (Location::Local, "commitId") => Content::Text(self.software.commit),
+            (Location::Image, "provenance") => Content::Provenance(image.provenance),
+            (Location::Features, "metadataVersion") => {
                 let is_known = image.features.contains_key(METADATA_VERSION);
                 Content::MetadataVersion(is_known.then(|| image.metadata_version()))
             }
-            (Place::Features, _) => {
+            (Location::Features, _) => {
                 let feature = name.strip_prefix(FINALIZED)?;
                 let level = if is_finalized(feature) { image.feature_level(feature) } else { 0 };
                 Content::Number(level.into())
             }
-            (Place::ProducerIds, "nextProducerId") => {
-                // Kafka says −1 as long as nobody was given one; every block begins above 0.
+            (Location::ProducerIds, "nextProducerId") => {
+                // Kafka shows -1 until the first block is allocated.
                 let next = image.next_producer_id.0;
                 Content::Number(if next == 0 { -1 } else { next })
             }
-            (Place::Brokers, _) => Content::Broker(image.brokers.get(&NodeId(name.parse().ok()?))?),
-            (Place::Controllers, _) => {
+            (Location::Brokers, _) => {
+                Content::Broker(image.brokers.get(&NodeId(name.parse().ok()?))?)
+            }
+            (Location::Controllers, _) => {
                 Content::Controller(image.controllers.get(&NodeId(name.parse().ok()?))?)
             }
-            (Place::Topic(topic), "name") => Content::Text(&topic.name),
-            (Place::Topic(topic), "id") => Content::Id(topic.id),
-            (Place::Topic(topic), _) => {
+            (Location::Topic(topic), "name") => Content::Text(&topic.name),
+            (Location::Topic(topic), "id") => Content::Id(topic.id),
+            (Location::Topic(topic), _) => {
                 Content::Partition(topic.partition(PartitionIndex(name.parse().ok()?))?)
             }
-            (Place::ConfigsOf(configs), _) => Content::Text(configs.get(name)?),
-            (Place::QuotasOf(quotas), _) => Content::Quota(*quotas.get(name)?),
-            (Place::AclsById, _) => Content::Acl(image.acls.get(&name.parse().ok()?)?),
-            (Place::ScramUsers(mechanism), _) => {
+            (Location::ConfigsOf(configs), _) => Content::Text(configs.get(name)?),
+            (Location::QuotasOf(quotas), _) => Content::Quota(*quotas.get(name)?),
+            (Location::AclsById, _) => Content::Acl(image.acls.get(&name.parse().ok()?)?),
+            (Location::ScramUsers(mechanism), _) => {
                 let user = ScramUser { mechanism, name: Arc::from(name) };
                 Content::Credential(image.credentials.get(&user)?)
             }
-            (Place::Tokens, _) => Content::Token(image.tokens.get(name)?),
+            (Location::Tokens, _) => Content::Token(image.tokens.get(name)?),
             _ => return None,
         })
     }
 }
 
 impl File<'_> {
-    /// What it holds: one line, but for a configuration with several in it. Nothing is left out:
-    /// secrets are shown as Kafka's shell shows them.
+    /// The file's contents. Like Kafka's shell, this does not redact secrets.
     pub fn text(&self) -> String {
         self.0.text()
     }
 }
 
-/// Whether a feature stands among the finalised ones: `metadata.version` has a file of its own,
-/// and the quorum's own version isn't part of the image.
+/// `metadata.version` has its own file, and `kraft.version` is not part of the image.
 fn is_finalized(name: &str) -> bool {
     name != METADATA_VERSION && name != KRAFT_VERSION.name
 }

@@ -1,44 +1,40 @@
-//! Paths with patterns in them (`GlobVisitor`, `GlobComponent`).
+//! Glob matching of paths (`GlobVisitor`, `GlobComponent`).
 
 use base::SortedSet;
 
 use super::{Directory, Node};
 
-/// A node that a path led to.
+/// A node that matches a path.
 #[derive(Clone, Debug)]
 pub struct Found<'a> {
-    /// The names on the way to it.
     path: Vec<String>,
-    /// What is there.
+    /// The node.
     pub node: Node<'a>,
 }
 
 impl Found<'_> {
-    /// Its path from the root.
+    /// The absolute path.
     pub fn path(&self) -> String {
         format!("/{}", self.path.join("/"))
     }
 
-    /// Its name; `/` for the root.
+    /// The last path component; `/` for the root.
     pub fn name(&self) -> &str {
         self.path.last().map_or("/", String::as_str)
     }
 }
 
-/// Whether a part of `path` is a pattern: then what it leads to has other names.
+/// Whether any component of `path` is a glob.
 pub fn has_pattern(path: &str) -> bool {
     path.split('/').any(|part| Pattern::parse(part).is_some())
 }
 
 impl<'a> Directory<'a> {
-    /// Everything that `path` leads to, from this root on; one that doesn't begin with `/` goes on
-    /// from `working`. `.` and `..` are taken for what they usually mean, without looking whether
-    /// what they leave is there.
+    /// Finds the nodes below this root that match `path`. A relative path starts at `working`, and
+    /// `.` and `..` are resolved lexically.
     ///
-    /// In a part of a path `*` stands for any characters, `?` for one of them, `{one,other}` for
-    /// one of several texts with `*` and `?` in them, and `\` takes the meaning from the character
-    /// behind it. A part without any of these three, or with a brace that does not fit, is a name
-    /// as it stands.
+    /// A component may use `*`, `?`, `{a,b}` and `\` escapes. One without wildcards, or with nested
+    /// or unclosed braces, is a literal name.
     pub fn look_up(&self, working: &str, path: &str) -> Vec<Found<'a>> {
         let working = if path.starts_with('/') { "" } else { working };
         let mut parts = Vec::new();
@@ -58,7 +54,7 @@ impl<'a> Directory<'a> {
 }
 
 impl<'a> Found<'a> {
-    /// What one part of a path leads to from here.
+    /// The children that match one path component.
     fn step(&self, part: &str) -> Vec<Found<'a>> {
         let Node::Directory(directory) = self.node else { return Vec::new() };
         let names = match Pattern::parse(part) {
@@ -77,7 +73,6 @@ impl<'a> Found<'a> {
     }
 }
 
-/// A part of a path that stands for several names.
 #[derive(Debug, PartialEq)]
 struct Pattern(Vec<Piece>);
 
@@ -89,14 +84,14 @@ enum Piece {
     /// `*`
     Any,
     /// `{…,…}`
-    Either(Vec<Vec<Piece>>),
+    Alternatives(Vec<Vec<Piece>>),
 }
 
 impl Pattern {
-    /// Nothing where it is a name.
+    /// `None` for a literal name.
     fn parse(text: &str) -> Option<Self> {
         let mut pieces = Vec::new();
-        // What was read of the braces that are open: the texts before, and the last one.
+        // Inside braces: the finished alternatives and the current one.
         let mut group: Option<(Vec<Vec<Piece>>, Vec<Piece>)> = None;
         let mut chars = text.chars();
         while let Some(char) = chars.next() {
@@ -112,7 +107,7 @@ impl Pattern {
                 }
                 ('}', Some((before, last))) => {
                     before.push(std::mem::take(last));
-                    let either = Piece::Either(std::mem::take(before));
+                    let either = Piece::Alternatives(std::mem::take(before));
                     group = None;
                     either
                 }
@@ -132,21 +127,21 @@ impl Pattern {
 
     fn matches(&self, name: &str) -> bool {
         let name: Vec<char> = name.chars().collect();
-        ends(&self.0, &name, SortedSet::from([0])).contains(&name.len())
+        match_ends(&self.0, &name, SortedSet::from([0])).contains(&name.len())
     }
 }
 
-/// Where in `name` the pieces can end if they begin at one of `begins`. All ways are followed at
-/// once, so that no pattern takes long.
-fn ends(pieces: &[Piece], name: &[char], begins: SortedSet<usize>) -> SortedSet<usize> {
-    pieces.iter().fold(begins, |at, piece| match piece {
+/// The positions in `name` where a match from one of `starts` can end. Tracking them as a set
+/// avoids exponential backtracking.
+fn match_ends(pieces: &[Piece], name: &[char], starts: SortedSet<usize>) -> SortedSet<usize> {
+    pieces.iter().fold(starts, |at, piece| match piece {
         Piece::Literal(char) => {
             at.into_iter().filter(|at| name.get(*at) == Some(char)).map(|at| at + 1).collect()
         }
         Piece::One => at.into_iter().filter(|at| *at < name.len()).map(|at| at + 1).collect(),
         Piece::Any => at.first().map_or_else(SortedSet::new, |at| (*at..=name.len()).collect()),
-        Piece::Either(texts) => {
-            texts.iter().flat_map(|text| ends(text, name, at.clone())).collect()
+        Piece::Alternatives(texts) => {
+            texts.iter().flat_map(|text| match_ends(text, name, at.clone())).collect()
         }
     })
 }
@@ -175,7 +170,7 @@ mod tests {
         check("x{a*,b}*", "xaaa", true);
         check("a.c*", "abc", false);
         check("a|b*", "a", false);
-        // What is no pattern is a name as it stands, `\` and all.
+        // A literal name keeps its backslashes.
         check("a\\*", "a\\*", true);
         check("a\\*", "a*", false);
         check("a,b", "a,b", true);
@@ -189,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_with_many_ways_is_matched_at_once() {
+    fn many_wildcards_do_not_backtrack() {
         let strict = Pattern::parse(&format!("{}b", "*a".repeat(50))).expect("a pattern");
         assert!(!strict.matches(&"a".repeat(2_000)));
         assert!(strict.matches(&("a".repeat(2_000) + "b")));

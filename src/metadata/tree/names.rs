@@ -1,4 +1,4 @@
-//! Names that are made of several things: configured resources and entities of quotas.
+//! Formats and parses the directory names of config resources and quota entities.
 
 use std::sync::Arc;
 
@@ -6,7 +6,6 @@ use base::SortedMap;
 
 use crate::{QuotaEntity, Resource, ResourceType};
 
-/// What a type of resource is called (`ConfigResource.Type`).
 const RESOURCE_TYPES: [(&str, ResourceType); 5] = [
     ("BROKER", ResourceType::Broker),
     ("BROKER_LOGGER", ResourceType::BrokerLogger),
@@ -14,11 +13,10 @@ const RESOURCE_TYPES: [(&str, ResourceType); 5] = [
     ("GROUP", ResourceType::Group),
     ("TOPIC", ResourceType::Topic),
 ];
-/// What a part of an entity is called in records and in names, in the order of the names
-/// (`ClientQuotasImageNode`).
+/// Each entity type and its display name, in display order (`ClientQuotasImageNode`).
 const ENTITY_PARTS: [(&str, &str); 3] = [("client-id", "clientId"), ("ip", "ip"), ("user", "user")];
 
-/// `TOPIC:orders`; `BROKER` alone for what holds for every broker.
+/// `TOPIC:orders`, or `BROKER` for the cluster default.
 pub(super) fn of_resource(resource: &Resource) -> String {
     let is_own = |(_, resource_type): &&(_, _)| *resource_type == resource.resource_type;
     let (name, _) = RESOURCE_TYPES.iter().find(is_own).expect("every type has a name");
@@ -34,7 +32,7 @@ pub(super) fn resource_of(name: &str) -> Option<Resource> {
     Some(Resource::new(*resource_type, own))
 }
 
-/// `clientId(one)_user(alice)`. A default has no part in it, as with Kafka.
+/// `clientId(one)_user(alice)`. As in Kafka, default parts are omitted.
 pub(super) fn of_entity(entity: &QuotaEntity) -> String {
     let mut parts = Vec::new();
     for (entity_type, shown) in ENTITY_PARTS {
@@ -54,16 +52,16 @@ pub(super) fn entity_of(name: &str) -> Option<QuotaEntity> {
         let (entity_type, value) = ENTITY_PARTS.iter().find_map(|(entity_type, shown)| {
             Some((*entity_type, rest.strip_prefix(shown)?.strip_prefix('(')?))
         })?;
-        let (value, behind) = unescaped(value)?;
+        let (value, tail) = unescaped(value)?;
         parts.insert(Arc::from(entity_type), Some(Arc::from(value)));
-        if behind.is_empty() {
+        if tail.is_empty() {
             return Some(QuotaEntity(parts.into_iter().collect()));
         }
-        rest = behind.strip_prefix('_')?;
+        rest = tail.strip_prefix('_')?;
     }
 }
 
-/// The text up to the parenthesis that closes it, and what stands behind that.
+/// Unescapes up to the closing parenthesis, and also returns the text after it.
 fn unescaped(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut rest = text.chars();

@@ -1,4 +1,4 @@
-//! What is hard to get from a running cluster; the black-box tests compare whole trees.
+//! Edge cases of the tree. The black-box tests compare whole trees with Kafka's.
 
 use bytes::Bytes;
 
@@ -14,7 +14,7 @@ fn names(image: &Image, path: &str) -> Vec<String> {
     let found = Directory::root(image, SOFTWARE).look_up("/", path);
     match found.first().map(|found| found.node) {
         Some(Node::Directory(directory)) => directory.names(),
-        other => panic!("{path} is no directory: {other:?}"),
+        other => panic!("{path} is not a directory: {other:?}"),
     }
 }
 
@@ -22,11 +22,11 @@ fn text(image: &Image, path: &str) -> String {
     let found = Directory::root(image, SOFTWARE).look_up("/", path);
     match found.first().map(|found| found.node) {
         Some(Node::File(file)) => file.text(),
-        other => panic!("{path} is no file: {other:?}"),
+        other => panic!("{path} is not a file: {other:?}"),
     }
 }
 
-fn is_nothing(image: &Image, path: &str) -> bool {
+fn is_absent(image: &Image, path: &str) -> bool {
     Directory::root(image, SOFTWARE).look_up("/", path).is_empty()
 }
 
@@ -67,7 +67,7 @@ fn times_are_as_short_as_java_prints_them() {
 }
 
 #[test]
-fn names_are_in_javas_order_and_dots_are_taken_away() {
+fn names_sort_like_java_and_paths_are_normalized() {
     let mut image = Image::default();
     for name in ["\u{ff5a}", "b", "\u{1f600}", "B", "a.b"] {
         let user = ScramUser { mechanism: 1, name: name.into() };
@@ -87,13 +87,13 @@ fn names_are_in_javas_order_and_dots_are_taken_away() {
         "ScramCredentialData(salt=00ab, storedKey=00ab, serverKey=00ab, iterations=4096)"
     );
     assert_eq!(names(&image, "/image/scram/SCRAM-SHA-512"), Vec::<String>::new());
-    assert!(is_nothing(&image, "/image/scram/SCRAM-SHA-1"));
-    assert!(is_nothing(&image, &format!("{path}/b/c")));
+    assert!(is_absent(&image, "/image/scram/SCRAM-SHA-1"));
+    assert!(is_absent(&image, &format!("{path}/b/c")));
     assert_eq!(names(&image, "/../../.."), ["image", "local"]);
 }
 
 #[test]
-fn of_a_default_entity_the_other_parts_are_shown() {
+fn quota_entity_names_omit_default_parts() {
     let mut image = Image::default();
     for (parts, value) in [
         (&[("user", None)][..], 1.0),
@@ -111,9 +111,9 @@ fn of_a_default_entity_the_other_parts_are_shown() {
     );
     assert_eq!(text(&image, &format!("/image/clientQuotas/{escaped}/rate")), "2.0E7");
     assert_eq!(text(&image, "/image/clientQuotas/ip*/rate"), "0.5");
-    let nothing = ["clientId(c)", "user()", "ip(10.0.0.1", "ip(10.0.0.1)_", "ip(1)user(2)", "x(1)"];
-    for name in nothing {
-        assert!(is_nothing(&image, &format!("/image/clientQuotas/{name}")), "{name}");
+    let absent = ["clientId(c)", "user()", "ip(10.0.0.1", "ip(10.0.0.1)_", "ip(1)user(2)", "x(1)"];
+    for name in absent {
+        assert!(is_absent(&image, &format!("/image/clientQuotas/{name}")), "{name}");
     }
 }
 
@@ -136,7 +136,7 @@ fn resources_have_their_type_in_their_name() {
         assert_eq!(text(&image, &format!("/image/configs/{name}/key")), "value");
     }
     for name in ["BROKER:2", "BROKER_LOGGER", "TOPIC", "nothing:t"] {
-        assert!(is_nothing(&image, &format!("/image/configs/{name}")), "{name}");
+        assert!(is_absent(&image, &format!("/image/configs/{name}")), "{name}");
     }
 }
 
@@ -193,8 +193,8 @@ fn registrations_are_shown_as_kafka_prints_them() {
     image.brokers.insert(broker.id, Arc::new(broker));
     let shown = text(&image, "/image/cluster/brokers/7");
     assert!(shown.ends_with("cordonedDirectories=[AAAAAAAAAAAAAAAAAAAAAg])"), "{shown}");
-    assert!(is_nothing(&image, "/image/cluster/brokers/8"));
-    assert!(is_nothing(&image, "/image/cluster/brokers/x"));
+    assert!(is_absent(&image, "/image/cluster/brokers/8"));
+    assert!(is_absent(&image, "/image/cluster/brokers/x"));
 }
 
 #[test]
@@ -226,12 +226,12 @@ fn partitions_are_found_by_name_and_by_id() {
              lastKnownElr=[], leader=1, leaderRecoveryState=RECOVERED, leaderEpoch=-1, \
              partitionEpoch=-1)"
         );
-        assert!(is_nothing(&image, &format!("{path}/1")));
+        assert!(is_absent(&image, &format!("{path}/1")));
     }
 }
 
 #[test]
-fn rules_and_tokens_are_shown_as_kafka_prints_them() {
+fn acls_and_tokens_are_shown_as_kafka_prints_them() {
     let mut image = Image::default();
     let mut acl = Acl {
         id: Uuid([1; 16]),

@@ -1,4 +1,4 @@
-//! What stands in the files of the tree, as Kafka's classes print themselves.
+//! The contents of the tree's files, in the `toString` formats of Kafka's classes.
 
 use std::fmt::{Display, Write};
 
@@ -10,7 +10,7 @@ use crate::{
     MetadataVersion, Partition, Provenance, ScramCredential, VersionRange,
 };
 
-/// The names of the protocol's numbers, each at its number; any other number is the first one.
+/// Names indexed by protocol code.
 const RESOURCE_TYPES: [&str; 8] =
     ["UNKNOWN", "ANY", "TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID", "DELEGATION_TOKEN", "USER"];
 const PATTERN_TYPES: [&str; 5] = ["UNKNOWN", "ANY", "MATCH", "LITERAL", "PREFIXED"];
@@ -33,10 +33,8 @@ const OPERATIONS: [&str; 16] = [
     "DESCRIBE_TOKENS",
     "TWO_PHASE_COMMIT",
 ];
-/// `SecurityProtocol`, where any other number is none.
 const SECURITY_PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
-/// What a file shows.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Content<'a> {
     Text(&'a str),
@@ -77,12 +75,11 @@ fn of_provenance(provenance: &Provenance) -> String {
     format!("offset {}, epoch {}, time {time}", provenance.last_offset, provenance.last_epoch)
 }
 
-/// `DateTimeFormatter.ISO_ZONED_DATE_TIME`, which leaves out zeros at the end of a second's
-/// fraction.
+/// `DateTimeFormatter.ISO_ZONED_DATE_TIME`, which omits the fraction's trailing zeros.
 fn date_and_time(milliseconds: i64) -> String {
     let nanoseconds = i128::from(milliseconds) * 1_000_000;
     let Ok(time) = OffsetDateTime::from_unix_timestamp_nanos(nanoseconds) else {
-        // No record that a clock was right for is from before the year −9999 or after 9999.
+        // The year is outside -9999 to 9999.
         return format!("{milliseconds} ms after 1970");
     };
     let (date, fraction) = (time.date(), format!(".{:03}", time.millisecond()));
@@ -129,7 +126,6 @@ fn of_controller(controller: &Controller) -> String {
     )
 }
 
-/// The endpoints, in order of their names.
 fn listeners(endpoints: &[Endpoint]) -> String {
     let mut sorted: Vec<&Endpoint> = endpoints.iter().collect();
     sorted.compact_sort_by(|one, other| one.name.cmp(&other.name));
@@ -206,7 +202,7 @@ fn of_credential(credential: &ScramCredential) -> String {
     )
 }
 
-/// The parentheses do not pair: they stand as Kafka prints them.
+/// The unbalanced parentheses match Kafka's output.
 fn of_token(token: &DelegationToken) -> String {
     format!(
         "DelegationTokenDatatokenId={}(owner={}(tokenRequester={}(renewers={}, issueTimestamp={}, \
@@ -240,7 +236,7 @@ fn name_of<'a>(names: &[&'a str], number: i8) -> &'a str {
 fn hexadecimal(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(2 * bytes.len());
     for byte in bytes {
-        write!(text, "{byte:02x}").expect("a text takes everything");
+        write!(text, "{byte:02x}").expect("String writes succeed");
     }
     text
 }
