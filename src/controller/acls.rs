@@ -253,7 +253,7 @@ fn validate(image: &Image, creation: &AclCreation) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
 }
 
-/// What makes two ACLs equal.
+/// The fields that identify an ACL (`AclBinding`).
 fn binding(it: &AclCreation) -> (Codes, [&str; 3]) {
     let codes = [it.resource_type, it.resource_pattern_type, it.operation, it.permission_type];
     (codes, [&it.resource_name, &it.principal, &it.host])

@@ -1,4 +1,4 @@
-//! What a controller writes when it becomes active (`ActivationRecordsGenerator`).
+//! The first records of a newly active controller (`ActivationRecordsGenerator`).
 
 use base::Offset;
 use metadata::{METADATA_VERSION, MetadataVersion, Record, ResourceType, VersionedRecord};
@@ -8,22 +8,20 @@ use protocol::{
 
 use crate::outcome::v0;
 
-/// What activation depends on.
+/// The inputs of [`activation_records`].
 #[derive(Clone, Copy, Debug)]
 pub struct Activation<'a> {
     /// Whether the log has no metadata record yet.
     pub log_is_empty: bool,
-    /// Where a transaction began that a controller before this one left open.
+    /// The start offset of a metadata transaction that a previous controller left open.
     pub open_transaction: Option<Offset>,
     /// The records of the bootstrap snapshot, for an empty log.
     pub bootstrap: &'a [VersionedRecord],
-    /// The metadata.version of the log, if it has records.
-    pub metadata_version: MetadataVersion,
-    /// `min.insync.replicas` of the node's file.
+    /// The node's static `min.insync.replicas`.
     pub min_insync_replicas: i32,
 }
 
-/// The records to write first, maybe none.
+/// Aborts an open transaction, and bootstraps an empty log. Returns no records if neither applies.
 pub fn activation_records(activation: &Activation<'_>) -> Vec<VersionedRecord> {
     let abort = || {
         v0(AbortTransactionRecord {
@@ -64,7 +62,6 @@ pub fn activation_records(activation: &Activation<'_>) -> Vec<VersionedRecord> {
     records
 }
 
-/// The level of a feature in the bootstrap records.
 fn bootstrap_level(records: &[VersionedRecord], feature: &str) -> Option<i16> {
     records.iter().find_map(|record| match &record.record {
         Record::FeatureLevel(level) if &*level.name == feature => Some(level.feature_level),

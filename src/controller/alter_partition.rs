@@ -1,5 +1,4 @@
-//! AlterPartition: a leader changes the in-sync replicas of what it leads
-//! (`ReplicationControlManager.alterPartition`, KIP-497, 841, 903).
+//! AlterPartition: a leader's ISR changes (`ReplicationControlManager`, KIP-497, 841, 903).
 //!
 //! With [`RESIGNATION_TAG`], any in-sync replica may instead remove itself (decision 0008).
 
@@ -7,7 +6,7 @@ use base::{NodeId, PartitionIndex, SortedSet};
 use metadata::{
     Image, LEADER_UNCHANGED, LeaderRecovery, Partition, Topic, VersionedRecord, ids_of,
 };
-use protocol::alter_partition_request::{BrokerState, PartitionData as Asked};
+use protocol::alter_partition_request::{BrokerState, PartitionData as PartitionRequest};
 use protocol::alter_partition_response::{PartitionData, TopicData};
 use protocol::{AlterPartitionRequest, AlterPartitionResponse, ErrorCode, RESIGNATION_TAG};
 
@@ -17,29 +16,31 @@ use crate::params::Params;
 use crate::partition_change::{Election, PartitionChange};
 use crate::{ApiError, Proposal};
 
-/// What AlterPartition leads to. Each partition has its own error; the others change all the same.
+/// Handles AlterPartition. Partitions succeed or fail independently.
 ///
 /// # Errors
-/// If the broker is not registered with the epoch that it names.
+/// If the broker epoch is stale.
 pub fn alter_partition(
     params: &Params,
     image: &Image,
     request: &AlterPartitionRequest,
 ) -> Result<Proposal<AlterPartitionResponse>, ApiError> {
-    let asker = NodeId(request.broker_id);
-    check_epoch(image, asker, request.broker_epoch)?;
+    let requester = NodeId(request.broker_id);
+    check_epoch(image, requester, request.broker_epoch)?;
     let mut records = Vec::new();
-    let topics = request.topics.iter().map(|asked_topic| {
-        let topic = image.topic(asked_topic.topic_id);
-        let partitions = asked_topic.partitions.iter().map(|asked| {
+    let topics = request.topics.iter().map(|requested_topic| {
+        let topic = image.topic(requested_topic.topic_id);
+        let partitions = requested_topic.partitions.iter().map(|requested| {
             let altered = match topic {
-                Some(topic) if asked.unknown_tags.0.iter().any(|it| it.0 == RESIGNATION_TAG) => {
-                    resign(params, image, asker, topic, asked, &mut records)
+                Some(topic)
+                    if requested.unknown_tags.0.iter().any(|it| it.0 == RESIGNATION_TAG) =>
+                {
+                    resign(params, image, requester, topic, requested, &mut records)
                 }
-                Some(topic) => alter(params, image, asker, topic, asked, &mut records),
+                Some(topic) => alter(params, image, requester, topic, requested, &mut records),
                 None => Err(ErrorCode::UNKNOWN_TOPIC_ID),
             };
-            let partition_index = asked.partition_index;
+            let partition_index = requested.partition_index;
             altered.unwrap_or_else(|error_code| PartitionData {
                 partition_index,
                 error_code,
@@ -47,7 +48,7 @@ pub fn alter_partition(
             })
         });
         TopicData {
-            topic_id: asked_topic.topic_id,
+            topic_id: requested_topic.topic_id,
             partitions: partitions.collect(),
             ..TopicData::default()
         }
@@ -60,38 +61,38 @@ pub fn alter_partition(
 fn alter(
     params: &Params,
     image: &Image,
-    asker: NodeId,
+    requester: NodeId,
     topic: &Topic,
-    asked: &Asked,
+    requested: &PartitionRequest,
     records: &mut Vec<VersionedRecord>,
 ) -> Result<PartitionData, ErrorCode> {
-    let index = PartitionIndex(asked.partition_index);
+    let index = PartitionIndex(requested.partition_index);
     let partition = topic.partition(index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    let wanted = wanted_isr(asked);
-    let recovery = LeaderRecovery::of_code(asked.leader_recovery_state);
+    let new_isr = proposed_isr(requested);
+    let recovery = LeaderRecovery::of_code(requested.leader_recovery_state);
     let recovery = recovery.ok_or(ErrorCode::INVALID_REQUEST)?;
-    if let Err(code) = check(image, asker, partition, asked, &wanted, recovery) {
+    if let Err(code) = validate(image, requester, partition, requested, &new_isr, recovery) {
         tracing::info!(
             partition = %format_args!("{}-{index}", topic.name),
-            broker = %asker,
+            broker = %requester,
             from = ?partition.isr,
-            to = ?wanted,
+            to = ?new_isr,
             error = %code,
             "rejected ISR change"
         );
         return Err(code);
     }
     let mut change = PartitionChange::new(params, image, topic, index, partition);
-    change.isr = wanted.iter().map(|(replica, _)| *replica).collect();
+    change.isr = new_isr.iter().map(|(replica, _)| *replica).collect();
     change.recovery = recovery;
     let mut altered = Partition::clone(partition);
     if let Some(record) = change.record() {
         altered = altered.merge(&record);
         let leader = record.leader;
         records.push(versioned(record, image.metadata_version().partition_change_record()));
-        // The change has ended a reassignment that takes the leader away: it has to look at the
-        // metadata before it asks again. An error, though the change is made.
-        if leader != LEADER_UNCHANGED && leader != asker.0 {
+        // The change completed a reassignment that removes this leader. The record is still
+        // written; the error makes the old leader wait for the new metadata.
+        if leader != LEADER_UNCHANGED && leader != requester.0 {
             return Err(ErrorCode::NEW_LEADER_ELECTED);
         }
     }
@@ -105,7 +106,7 @@ fn resign(
     image: &Image,
     broker: NodeId,
     topic: &Topic,
-    request: &Asked,
+    request: &PartitionRequest,
     records: &mut Vec<VersionedRecord>,
 ) -> Result<PartitionData, ErrorCode> {
     let index = PartitionIndex(request.partition_index);
@@ -113,7 +114,7 @@ fn resign(
     if request.partition_epoch > partition.partition_epoch {
         return Err(ErrorCode::NOT_CONTROLLER);
     }
-    // The broker has decided by the size of the ISR at that epoch.
+    // The broker based its decision on an ISR that may have shrunk since.
     if request.partition_epoch < partition.partition_epoch {
         return Err(ErrorCode::INVALID_UPDATE_VERSION);
     }
@@ -150,46 +151,45 @@ fn describe(index: PartitionIndex, partition: &Partition) -> PartitionData {
     }
 }
 
-/// The in-sync replicas that are wanted, each with the epoch that its broker had when it was in
-/// sync; −1 where it is not known, as in versions below 3.
-fn wanted_isr(asked: &Asked) -> Vec<(NodeId, i64)> {
-    let with_epochs = asked.new_isr_with_epochs.iter();
+/// The proposed ISR with broker epochs, which are -1 if unknown and before version 3.
+fn proposed_isr(requested: &PartitionRequest) -> Vec<(NodeId, i64)> {
+    let with_epochs = requested.new_isr_with_epochs.iter();
     let with_epochs = with_epochs
         .map(|BrokerState { broker_id, broker_epoch, .. }| (NodeId(*broker_id), *broker_epoch));
-    let without = asked.new_isr.iter().map(|replica| (NodeId(*replica), -1));
+    let without = requested.new_isr.iter().map(|replica| (NodeId(*replica), -1));
     with_epochs.chain(without).collect()
 }
 
-/// Whether the change may be made, in the order of Kafka's checks (`validateAlterPartitionData`).
-fn check(
+/// Checks in Kafka's order, which decides the error code (`validateAlterPartitionData`).
+fn validate(
     image: &Image,
-    asker: NodeId,
+    requester: NodeId,
     partition: &Partition,
-    asked: &Asked,
-    wanted: &[(NodeId, i64)],
+    requested: &PartitionRequest,
+    new_isr: &[(NodeId, i64)],
     recovery: LeaderRecovery,
 ) -> Result<(), ErrorCode> {
-    // The leader knows more than this controller: it is no longer the active one.
-    if asked.leader_epoch > partition.leader_epoch.0
-        || asked.partition_epoch > partition.partition_epoch
+    // The leader has newer metadata, so this controller is no longer the active one.
+    if requested.leader_epoch > partition.leader_epoch.0
+        || requested.partition_epoch > partition.partition_epoch
     {
         return Err(ErrorCode::NOT_CONTROLLER);
     }
-    if asked.leader_epoch < partition.leader_epoch.0 {
+    if requested.leader_epoch < partition.leader_epoch.0 {
         return Err(ErrorCode::FENCED_LEADER_EPOCH);
     }
-    if asker != partition.leader {
+    if requester != partition.leader {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    if asked.partition_epoch < partition.partition_epoch {
+    if requested.partition_epoch < partition.partition_epoch {
         return Err(ErrorCode::INVALID_UPDATE_VERSION);
     }
-    let distinct: SortedSet<NodeId> = wanted.iter().map(|(replica, _)| *replica).collect();
+    let distinct: SortedSet<NodeId> = new_isr.iter().map(|(replica, _)| *replica).collect();
     let is_recovering = recovery == LeaderRecovery::Recovering;
-    if distinct.len() != wanted.len()
+    if distinct.len() != new_isr.len()
         || distinct.iter().any(|replica| !partition.has_replica(*replica))
         || !distinct.contains(&partition.leader)
-        || (is_recovering && wanted.len() > 1)
+        || (is_recovering && new_isr.len() > 1)
         || (is_recovering && partition.leader_recovery == LeaderRecovery::Recovered)
     {
         return Err(ErrorCode::INVALID_REQUEST);
@@ -198,5 +198,5 @@ fn check(
         let broker = image.broker(*replica);
         broker.is_some_and(|it| it.is_active() && (*epoch == -1 || *epoch == it.epoch))
     };
-    if wanted.iter().all(is_eligible) { Ok(()) } else { Err(ErrorCode::INELIGIBLE_REPLICA) }
+    if new_isr.iter().all(is_eligible) { Ok(()) } else { Err(ErrorCode::INELIGIBLE_REPLICA) }
 }

@@ -1,4 +1,4 @@
-//! Assignments of replicas: those that a client gives, and those that are made here.
+//! Validates manual replica assignments and builds new partitions.
 
 use base::{CompactSort, LeaderEpoch, NodeId, Random, Uuid};
 use metadata::{
@@ -9,39 +9,37 @@ use protocol::ErrorCode;
 use crate::ApiError;
 use crate::placement::Placer;
 
-/// Checks the replicas that a client wants for one partition
-/// (`ReplicationControlManager.validateManualPartitionAssignment`).
-///
-/// `replication_factor` is that of the partitions before it, if there are any.
+/// Validates one partition's manual assignment (`validateManualPartitionAssignment`).
+/// `replication_factor` is that of the topic's other partitions, if it has any.
 pub(crate) fn check_manual(
     image: &Image,
     replicas: &[NodeId],
     replication_factor: Option<usize>,
 ) -> Result<(), ApiError> {
-    let refuse = |message: String| {
+    let reject = |message: String| {
         let message = format!("Invalid assignment: {message}");
         Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message))
     };
     if replicas.is_empty() {
-        return refuse("a partition has no replicas.".to_owned());
+        return reject("a partition has no replicas.".to_owned());
     }
     let mut sorted = replicas.to_vec();
     sorted.compact_sort();
     let mut previous = None;
     for id in sorted {
         let Some(broker) = image.broker(id) else {
-            return refuse(format!("broker {id} is unknown."));
+            return reject(format!("broker {id} is unknown."));
         };
         if !crate::placement::can_take_partitions(broker) {
-            return refuse(format!("broker {id} has only cordoned log directories."));
+            return reject(format!("broker {id} has only cordoned log directories."));
         }
         if previous == Some(id) {
-            return refuse(format!("broker {id} is listed twice."));
+            return reject(format!("broker {id} is listed twice."));
         }
         previous = Some(id);
     }
     match replication_factor {
-        Some(before) if before != replicas.len() => refuse(format!(
+        Some(before) if before != replicas.len() => reject(format!(
             "one partition has {} replica(s) and the others have {before}.",
             replicas.len()
         )),
@@ -49,7 +47,7 @@ pub(crate) fn check_manual(
     }
 }
 
-/// A new partition on `replicas`, led by the first of them that is active; nothing if none is.
+/// The active replicas form the ISR, and the first of them leads. `None` if no replica is active.
 pub(crate) fn new_partition(image: &Image, replicas: Vec<NodeId>) -> Option<Partition> {
     let is_active = |id: &NodeId| image.broker(*id).is_some_and(|broker| broker.is_active());
     let isr: Vec<NodeId> = replicas.iter().copied().filter(is_active).collect();
@@ -71,7 +69,6 @@ pub(crate) fn new_partition(image: &Image, replicas: Vec<NodeId>) -> Option<Part
     })
 }
 
-/// New partitions on brokers that are chosen here.
 pub(crate) fn place_partitions(
     image: &Image,
     random: &mut Random,
@@ -82,27 +79,25 @@ pub(crate) fn place_partitions(
     let mut partitions = Vec::with_capacity(count);
     for _ in 0..count {
         let replicas = placer.place(replication_factor).map_err(PlacementError::Impossible)?;
-        let partition = new_partition(image, replicas).ok_or(PlacementError::NobodyActive)?;
+        let partition = new_partition(image, replicas).ok_or(PlacementError::NoActiveBroker)?;
         partitions.push(partition);
     }
     Ok(partitions)
 }
 
-/// Why new partitions have no place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PlacementError {
     /// INVALID_REPLICATION_FACTOR, with the reason.
     Impossible(String),
-    /// The brokers that are not fenced are all on their way down.
-    NobodyActive,
+    /// Every chosen broker is fenced or in controlled shutdown.
+    NoActiveBroker,
 }
 
 impl PlacementError {
-    /// What CreateTopics answers.
-    pub(crate) fn of_replication(&self, replication_factor: i16) -> ApiError {
+    pub(crate) fn to_api_error(&self, replication_factor: i16) -> ApiError {
         let reason = match self {
             PlacementError::Impossible(reason) => reason,
-            PlacementError::NobodyActive => "no broker is active.",
+            PlacementError::NoActiveBroker => "no broker is active.",
         };
         ApiError::new(
             ErrorCode::INVALID_REPLICATION_FACTOR,
@@ -111,7 +106,7 @@ impl PlacementError {
     }
 }
 
-/// The directory of a new replica: the broker's only one, or none yet, when the broker chooses
+/// A broker with several directories assigns the replica later
 /// (`ClusterControlManager.defaultDir`).
 pub(crate) fn new_directory(broker: &Broker) -> Uuid {
     match broker.directories[..] {

@@ -1,4 +1,4 @@
-//! Brokers: how they register, come and go (`ClusterControlManager`, `BrokerHeartbeatManager`).
+//! Broker registration, heartbeats and fencing (`ClusterControlManager`, `BrokerHeartbeatManager`).
 
 use std::fmt;
 
@@ -15,18 +15,17 @@ use protocol::{
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
 
-use crate::leaders::{Move, needs, partition_changes};
+use crate::leaders::{BrokerTransition, needs_broker, partition_changes};
 use crate::outcome::{v0, versioned};
 use crate::params::Params;
 use crate::sessions::Sessions;
 use crate::{ApiError, Proposal};
 
-/// What a registration leads to; the answer is the broker's epoch. `new_epoch` is the offset that
-/// the first record of the proposal will have, and `has_session` whether another process with the
-/// broker's number was heard of lately.
+/// Handles BrokerRegistration, and responds with the broker epoch. `new_epoch` is the offset of the
+/// proposal's first record. With `has_session`, only the registered incarnation may use the id.
 ///
 /// # Errors
-/// Why the broker may not register.
+/// If the id is in use, or the cluster id, directories or features are invalid.
 pub fn register_broker(
     params: &Params,
     image: &Image,
@@ -59,15 +58,15 @@ pub fn register_broker(
             record.broker_epoch = broker.epoch;
         }
         _ => {
-            // Only who says which epoch it went down with has everything that it had then.
+            // The shutdown was clean only if the broker reports its previous epoch (KIP-966).
             let was_clean =
                 existing.is_some_and(|broker| broker.epoch == request.previous_broker_epoch);
-            let clean_up = match (image.has_elr(), was_clean) {
-                (true, true) => Move::ComesBack(id, &request.log_dirs),
-                (true, false) => Move::Died(id, &request.log_dirs),
-                (false, _) => Move::Leaves(id),
+            let transition = match (image.has_elr(), was_clean) {
+                (true, true) => BrokerTransition::CleanRestart(id, &request.log_dirs),
+                (true, false) => BrokerTransition::UncleanRestart(id, &request.log_dirs),
+                (false, _) => BrokerTransition::Fenced(id),
             };
-            partition_changes(params, image, clean_up, &mut records);
+            partition_changes(params, image, transition, &mut records);
         }
     }
     let epoch = record.broker_epoch;
@@ -102,27 +101,27 @@ fn check_registration(
     if !image.metadata_version().has_directories() {
         return Ok(());
     }
-    let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_REGISTRATION, message));
+    let reject = |message: String| Err(ApiError::new(ErrorCode::INVALID_REGISTRATION, message));
     if request.log_dirs.is_empty() {
-        return refuse("The registration lists no log directory.".to_owned());
+        return reject("The registration lists no log directory.".to_owned());
     }
     let reserved = [DIRECTORY_UNASSIGNED, DIRECTORY_MIGRATING, DIRECTORY_LOST];
     if request.log_dirs.iter().any(|directory| reserved.contains(directory)) {
-        return refuse("A log directory has a reserved id.".to_owned());
+        return reject("A log directory has a reserved id.".to_owned());
     }
     let distinct: SortedSet<_> = request.log_dirs.iter().collect();
     if distinct.len() != request.log_dirs.len() {
-        return refuse("Two log directories have the same id.".to_owned());
+        return reject("Two log directories have the same id.".to_owned());
     }
     for broker in image.brokers().values().filter(|broker| broker.id.0 != request.broker_id) {
         if let Some(taken) = broker.directories.iter().find(|taken| distinct.contains(taken)) {
-            return refuse(format!("Log directory {taken} belongs to broker {}.", broker.id));
+            return reject(format!("Log directory {taken} belongs to broker {}.", broker.id));
         }
     }
     Ok(())
 }
 
-/// The features that the broker can do, which must include every finalised level.
+/// The broker's feature ranges, which must include every finalized level.
 fn supported_features(
     image: &Image,
     request: &BrokerRegistrationRequest,
@@ -161,25 +160,22 @@ fn endpoint(listener: &protocol::broker_registration_request::Listener) -> Broke
     }
 }
 
-/// The states of a broker, as the controller sees them.
+/// A broker's state (`BrokerControlState`). `ShutdownNow` is stored as fenced.
 ///
-/// | is | wants | becomes |
+/// | From | Heartbeat | To |
 /// |---|---|---|
-/// | fenced | to shut down | fenced, may go |
-/// | fenced | to be unfenced, and has seen its registration | unfenced |
-/// | unfenced | to be fenced and to shut down | fenced, may go |
-/// | unfenced | to be fenced | fenced |
-/// | unfenced | to shut down, and leads | on its way down |
-/// | unfenced | to shut down, and leads nothing | fenced, may go |
-/// | on its way down | whatever, and leads nothing, and all others know | fenced, may go |
-///
-/// Everything else stays as it is.
+/// | `Fenced` | wants shutdown | `ShutdownNow` |
+/// | `Fenced` | wants unfencing, and has caught up | `Unfenced` |
+/// | `Unfenced` | wants fencing only | `Fenced` |
+/// | `Unfenced` | wants shutdown only, and leads a partition | `ControlledShutdown` |
+/// | `Unfenced` | wants shutdown otherwise | `ShutdownNow` |
+/// | `ControlledShutdown` | leads nothing, and all active brokers have seen that | `ShutdownNow` |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Fenced,
     Unfenced,
-    GoingDown,
-    MayGo,
+    ControlledShutdown,
+    ShutdownNow,
 }
 
 impl fmt::Display for State {
@@ -187,17 +183,17 @@ impl fmt::Display for State {
         formatter.write_str(match self {
             State::Fenced => "fenced",
             State::Unfenced => "unfenced",
-            State::GoingDown => "controlled-shutdown",
-            State::MayGo => "shutdown-approved",
+            State::ControlledShutdown => "controlled-shutdown",
+            State::ShutdownNow => "shutdown-approved",
         })
     }
 }
 
-/// What a heartbeat leads to. Where the broker is on its way down afterwards, `sessions` is to hear
-/// the offset of the last record ([`Sessions::goes_down`]).
+/// Handles BrokerHeartbeat. If the broker is then in controlled shutdown, the caller passes the
+/// last record's offset to [`Sessions::set_shutdown_offset`].
 ///
 /// # Errors
-/// If the broker is not registered with the epoch that it names.
+/// If the broker epoch is stale.
 pub fn heartbeat(
     params: &Params,
     image: &Image,
@@ -206,27 +202,30 @@ pub fn heartbeat(
 ) -> Result<Proposal<BrokerHeartbeatResponse>, ApiError> {
     let id = NodeId(request.broker_id);
     let broker = check_epoch(image, id, request.broker_epoch)?;
-    // The record of the registration is the last of the batch that its epoch begins.
+    // The broker epoch is the base offset of the batch that contains the registration.
     let is_caught_up = request.current_metadata_offset >= broker.epoch;
     let current = match (broker.fenced, broker.in_controlled_shutdown) {
         (true, _) => State::Fenced,
-        (false, true) => State::GoingDown,
+        (false, true) => State::ControlledShutdown,
         (false, false) => State::Unfenced,
     };
     let leads = || {
         let mut partitions = image.topics().values().flat_map(|topic| topic.partitions.values());
         partitions.any(|partition| partition.leader == id)
     };
-    let lost = lost_directories(image, broker, request);
+    let offline = newly_offline_directories(image, broker, request);
     let next = match (current, request.want_shut_down, request.want_fence) {
-        // Nobody chooses it for what it has just lost: the next heartbeat finds that in the image.
-        _ if !lost.is_empty() => current,
-        (State::Fenced, true, _) | (State::Unfenced, true, true) => State::MayGo,
+        // The image still has these directories online, so an election could pick a replica in one.
+        // The transition waits for the next heartbeat.
+        _ if !offline.is_empty() => current,
+        (State::Fenced, true, _) | (State::Unfenced, true, true) => State::ShutdownNow,
         (State::Fenced, false, false) if is_caught_up => State::Unfenced,
         (State::Unfenced, false, true) => State::Fenced,
-        (State::Unfenced, true, false) if leads() => State::GoingDown,
-        (State::Unfenced, true, false) => State::MayGo,
-        (State::GoingDown, _, _) if !leads() && sessions.may_go(image, id) => State::MayGo,
+        (State::Unfenced, true, false) if leads() => State::ControlledShutdown,
+        (State::Unfenced, true, false) => State::ShutdownNow,
+        (State::ControlledShutdown, _, _) if !leads() && sessions.may_shut_down(image, id) => {
+            State::ShutdownNow
+        }
         _ => current,
     };
     let mut records = Vec::new();
@@ -238,7 +237,7 @@ pub fn heartbeat(
             broker = %id, from = %current, to = %next, "broker state changed"
         );
     }
-    lose_directories(params, image, broker, &lost, &mut records);
+    mark_directories_offline(params, image, broker, &offline, &mut records);
     let cordoned = request.cordoned_log_dirs.as_ref();
     if let Some(cordoned) = cordoned
         && image.metadata_version().has_cordoned_directories()
@@ -248,8 +247,8 @@ pub fn heartbeat(
         change.cordoned_log_dirs = Some(cordoned.clone());
         records.push(versioned(change, 3));
     }
-    let is_fenced = matches!(next, State::Fenced | State::MayGo);
-    let should_shut_down = next == State::MayGo;
+    let is_fenced = matches!(next, State::Fenced | State::ShutdownNow);
+    let should_shut_down = next == State::ShutdownNow;
     let response = BrokerHeartbeatResponse {
         is_caught_up,
         is_fenced,
@@ -259,9 +258,8 @@ pub fn heartbeat(
     Ok(Proposal::new(records, response))
 }
 
-/// Fences one broker that was not heard of for too long (`maybeFenceOneStaleBroker`): one at a
-/// time, so that whoever is fenced next leaves its partitions to brokers that are still there.
-/// Returns none once no session is over.
+/// Fences one broker whose session has expired, if any (`maybeFenceOneStaleBroker`). Apply the
+/// records before the next call, so that its elections do not pick this broker.
 pub fn fence_stale_broker(
     params: &Params,
     image: &Image,
@@ -277,8 +275,8 @@ pub fn fence_stale_broker(
     None
 }
 
-/// Fences a broker whose process appears to have exited. Its session goes on, so that an unrelated
-/// process cannot take its id if it is still running.
+/// Fences a broker whose process appears to have exited. Its session continues, so that an
+/// unrelated process cannot take its id if it is still running.
 ///
 /// The evidence can be wrong, so it never makes a partition unavailable. If one needs the broker,
 /// the broker only leaves the other ISRs, and is fenced when its session expires.
@@ -290,11 +288,11 @@ pub fn fence_exited_broker(
 ) -> Vec<VersionedRecord> {
     sessions.mark_exited(id, epoch);
     let is_needed = image.topics().values().any(|topic| {
-        topic.partitions.values().any(|partition| needs(params, image, topic, partition, id))
+        topic.partitions.values().any(|partition| needs_broker(params, image, topic, partition, id))
     });
     if is_needed && check_epoch(image, id, epoch).is_ok() {
         let mut records = Vec::new();
-        partition_changes(params, image, Move::Exited(id), &mut records);
+        partition_changes(params, image, BrokerTransition::Exited(id), &mut records);
         tracing::warn!(
             epoch, partitions = records.len(), broker = %id,
             "broker process exited; it stays unfenced for partitions that cannot spare it"
@@ -315,33 +313,42 @@ fn fence(params: &Params, image: &Image, id: NodeId, epoch: i64) -> Option<Vec<V
     Some(records)
 }
 
-/// The log directories of a broker that have failed, as its heartbeat is the first to say.
-fn lost_directories(image: &Image, broker: &Broker, request: &BrokerHeartbeatRequest) -> Vec<Uuid> {
+/// The offline directories in the heartbeat that the registration still lists.
+fn newly_offline_directories(
+    image: &Image,
+    broker: &Broker,
+    request: &BrokerHeartbeatRequest,
+) -> Vec<Uuid> {
     if !image.metadata_version().has_directories() {
         return Vec::new();
     }
-    let is_lost = |directory: &&Uuid| request.offline_log_dirs.contains(directory);
-    broker.directories.iter().filter(is_lost).copied().collect()
+    let is_offline = |directory: &&Uuid| request.offline_log_dirs.contains(directory);
+    broker.directories.iter().filter(is_offline).copied().collect()
 }
 
-/// Log directories of a broker have failed: it leaves the partitions that it has there.
-fn lose_directories(
+/// Removes the directories from the registration, and their replicas from the ISRs.
+fn mark_directories_offline(
     params: &Params,
     image: &Image,
     broker: &Broker,
-    lost: &[Uuid],
+    offline: &[Uuid],
     records: &mut Vec<VersionedRecord>,
 ) {
-    if lost.is_empty() {
+    if offline.is_empty() {
         return;
     }
-    for directory in lost {
+    for directory in offline {
         tracing::warn!(broker = %broker.id, %directory, "log directory reported offline");
-        partition_changes(params, image, Move::LosesDirectory(broker.id, *directory), records);
+        partition_changes(
+            params,
+            image,
+            BrokerTransition::DirectoryOffline(broker.id, *directory),
+            records,
+        );
     }
     let mut change = change_of(broker);
     change.log_dirs = broker.directories.clone();
-    change.log_dirs.retain(|directory| !lost.contains(directory));
+    change.log_dirs.retain(|directory| !offline.contains(directory));
     records.push(versioned(change, 2));
 }
 
@@ -357,19 +364,24 @@ fn write_transition(
         State::Unfenced => {
             change.fenced = -1;
             records.push(v0(change));
-            partition_changes(params, image, Move::Returns(broker.id), records);
+            partition_changes(params, image, BrokerTransition::Unfenced(broker.id), records);
         }
-        State::GoingDown => {
+        State::ControlledShutdown => {
             change.in_controlled_shutdown = 1;
             records.push(versioned(change, 1));
-            partition_changes(params, image, Move::GoesDown(broker.id), records);
+            partition_changes(
+                params,
+                image,
+                BrokerTransition::ControlledShutdown(broker.id),
+                records,
+            );
         }
-        State::Fenced | State::MayGo if !broker.fenced => {
-            partition_changes(params, image, Move::Leaves(broker.id), records);
+        State::Fenced | State::ShutdownNow if !broker.fenced => {
+            partition_changes(params, image, BrokerTransition::Fenced(broker.id), records);
             change.fenced = 1;
             records.push(v0(change));
         }
-        State::Fenced | State::MayGo => {}
+        State::Fenced | State::ShutdownNow => {}
     }
 }
 
@@ -381,7 +393,7 @@ fn change_of(broker: &Broker) -> BrokerRegistrationChangeRecord {
     }
 }
 
-/// What UnregisterBroker leads to.
+/// Handles UnregisterBroker.
 pub fn unregister_broker(
     params: &Params,
     image: &Image,
@@ -390,14 +402,14 @@ pub fn unregister_broker(
     let id = NodeId(request.broker_id);
     let Some(broker) = image.broker(id) else {
         let message = format!("Broker {id} has no registration.");
-        return Proposal::nothing(UnregisterBrokerResponse {
+        return Proposal::no_records(UnregisterBrokerResponse {
             error_code: ErrorCode::BROKER_ID_NOT_REGISTERED,
             error_message: Some(message.into()),
             ..UnregisterBrokerResponse::default()
         });
     };
     let mut records = Vec::new();
-    partition_changes(params, image, Move::Leaves(id), &mut records);
+    partition_changes(params, image, BrokerTransition::Fenced(id), &mut records);
     tracing::info!(
         epoch = broker.epoch,
         partitions = records.len(),

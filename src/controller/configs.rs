@@ -18,9 +18,9 @@ use crate::outcome::{code_and_message, too_many_records, v0};
 use crate::params::{Params, RECORDS_PER_REQUEST_MAX, pairs_of};
 use crate::{ApiError, Proposal, loggers, older_nodes};
 
-/// The key that decides who is eligible to lead (KIP-966).
+/// Changing this config invalidates the ELR (KIP-966).
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
-/// The longest value that a configuration can have (`Short.MAX_VALUE`), in UTF-16 units.
+/// `Short.MAX_VALUE`, in both bytes and UTF-16 units.
 const VALUE_LENGTH_MAX: usize = 32_767;
 
 /// How a request reached the controller.
@@ -32,8 +32,7 @@ pub enum Route {
     Direct,
 }
 
-/// What IncrementalAlterConfigs leads to. The levels of the log are no part of the metadata: each
-/// node has its own, and they are altered at once.
+/// Handles IncrementalAlterConfigs. Log levels are local to a node, so they change at once.
 pub fn incremental_alter_configs(
     params: &Params,
     image: &Image,
@@ -42,9 +41,10 @@ pub fn incremental_alter_configs(
     request: &IncrementalAlterConfigsRequest,
 ) -> Proposal<IncrementalAlterConfigsResponse> {
     let resources = request.resources.iter();
-    let named = resources.map(|asked| (asked.resource_type, &asked.resource_name, &asked.configs));
+    let named = resources
+        .map(|resource| (resource.resource_type, &resource.resource_name, &resource.configs));
     let (mut new_levels, mut last) = (Arc::clone(log_levels), LastValidation::default());
-    let (records, results) = decide(named, |code, name, configs| {
+    let (records, results) = alter_each(named, |code, name, configs| {
         let keys = configs.iter().map(|config| {
             let is_null = config.config_operation != DELETE && config.value.is_none();
             (&*config.name, is_null)
@@ -59,21 +59,21 @@ pub fn incremental_alter_configs(
         if let Kind::Broker = target.kind {
             let altered = alter_broker(None, image, name, configs)?;
             check_cordon_route(image, &target.resource, route, &altered)
-                .map_err(Refusal::ByController)?;
-            return records_of(image, &target.resource, altered).map_err(Refusal::ByController);
+                .map_err(Rejection::ByController)?;
+            return records_of(image, &target.resource, altered).map_err(Rejection::ByController);
         }
         let old = pairs_of(image, &target.resource);
-        let changes = changes_of(configs).map_err(|_| Refusal::OfAll)?;
+        let changes = changes_of(configs).map_err(|_| Rejection::WholeRequest)?;
         let new = match target.kind {
             Kind::Topic => config::apply_to_topic(&old, &changes),
             Kind::Group | Kind::ClientMetrics => config::apply_to_values(&old, &changes),
-            Kind::Broker | Kind::Loggers => unreachable!("they were altered above"),
+            Kind::Broker | Kind::Loggers => unreachable!("handled above"),
         };
-        let new = new.map_err(|error| Refusal::ByController(refused(error)))?;
+        let new = new.map_err(|error| Rejection::ByController(to_api_error(error)))?;
         replace(params, image, &target, &old, &new, &mut last)
     });
-    let is_of_loggers = |code: i8| code == ResourceType::BrokerLogger.code();
-    if results.iter().any(|(code, _, result)| is_of_loggers(*code) && result.is_ok()) {
+    let is_logger = |code: i8| code == ResourceType::BrokerLogger.code();
+    if results.iter().any(|(code, _, result)| is_logger(*code) && result.is_ok()) {
         *log_levels = new_levels;
     }
     let responses = results.into_iter().map(|(resource_type, resource_name, result)| {
@@ -91,7 +91,7 @@ pub fn incremental_alter_configs(
     propose(request.validate_only, records, response)
 }
 
-/// What AlterConfigs leads to: what a resource has set and the request does not name is removed.
+/// Handles AlterConfigs, which deletes a resource's configs that the request omits.
 pub fn alter_configs(
     params: &Params,
     image: &Image,
@@ -99,20 +99,21 @@ pub fn alter_configs(
     request: &AlterConfigsRequest,
 ) -> Proposal<AlterConfigsResponse> {
     let resources = request.resources.iter();
-    let named = resources.map(|asked| (asked.resource_type, &asked.resource_name, &asked.configs));
+    let named = resources
+        .map(|resource| (resource.resource_type, &resource.resource_name, &resource.configs));
     let mut last = LastValidation::default();
-    let (records, results) = decide(named, |code, name, configs| {
+    let (records, results) = alter_each(named, |code, name, configs| {
         check_config_keys(configs.iter().map(|config| (&*config.name, config.value.is_none())))?;
         // Kafka alters log levels with the other API only.
         if code == ResourceType::BrokerLogger.code() {
-            return Err(Refusal::ByBroker(unknown_type(code)));
+            return Err(Rejection::ByBroker(unknown_type(code)));
         }
         let target = Target::of(image, code, name)?;
         if let Kind::Broker = target.kind {
             let altered = replace_broker(None, image, name, configs)?;
             check_cordon_route(image, &target.resource, route, &altered)
-                .map_err(Refusal::ByController)?;
-            return records_of(image, &target.resource, altered).map_err(Refusal::ByController);
+                .map_err(Rejection::ByController)?;
+            return records_of(image, &target.resource, altered).map_err(Rejection::ByController);
         }
         let old = pairs_of(image, &target.resource);
         replace(params, image, &target, &old, &values_of(configs), &mut last)
@@ -132,12 +133,12 @@ pub fn alter_configs(
     propose(request.validate_only, records, response)
 }
 
-/// What a request makes of the configuration of a broker, or of all for the empty name. `layers`
-/// are those of the broker that was asked, which finds fault before it passes the request on: who
-/// decides does not know its file, and looks at each value alone.
+/// Validates incremental changes of a broker's configs, or of the cluster default if `name` is
+/// empty. A forwarding broker passes its `layers`. The controller does not know that broker's
+/// static configs, so it validates each value in isolation.
 ///
 /// # Errors
-/// Kafka's, in its words.
+/// If an operation, key or value is invalid.
 pub fn alter_broker(
     layers: Option<&Layers>,
     image: &Image,
@@ -148,31 +149,30 @@ pub fn alter_broker(
         let message = format!("Config operation {unknown} is undefined.");
         ApiError::new(ErrorCode::INVALID_REQUEST, message)
     })?;
-    let (scope, old) = altered_before(image, name);
-    config::alter_broker(layers, scope, &old, &changes).map_err(refused)
+    let (scope, old) = dynamic_broker_configs(image, name);
+    config::alter_broker(layers, scope, &old, &changes).map_err(to_api_error)
 }
 
-/// The same for AlterConfigs.
+/// Like [`alter_broker`], for AlterConfigs.
 ///
 /// # Errors
-/// Kafka's, in its words.
+/// If a key or value is invalid.
 pub fn replace_broker(
     layers: Option<&Layers>,
     image: &Image,
     name: &str,
     configs: &[ReplacedConfig],
 ) -> Result<Altered, ApiError> {
-    let (scope, old) = altered_before(image, name);
-    config::replace_broker(layers, scope, &old, &values_of(configs)).map_err(refused)
+    let (scope, old) = dynamic_broker_configs(image, name);
+    config::replace_broker(layers, scope, &old, &values_of(configs)).map_err(to_api_error)
 }
 
-/// For whom the configuration of this name counts, and what it has.
-fn altered_before(image: &Image, name: &str) -> (Scope, Pairs) {
+fn dynamic_broker_configs(image: &Image, name: &str) -> (Scope, Pairs) {
     let scope = if name.is_empty() { Scope::AllBrokers } else { Scope::ThisBroker };
     (scope, pairs_of(image, &Resource::new(ResourceType::Broker, name)))
 }
 
-/// The changes that a request names; the error is the number of an operation that there is not.
+/// The error is an unknown operation code.
 fn changes_of(configs: &[AlteredConfig]) -> Result<Vec<Change<'_>>, i8> {
     let changes = configs.iter().map(|config| {
         let (name, value) = (&*config.name, config.value.as_deref());
@@ -193,39 +193,36 @@ fn values_of(configs: &[ReplacedConfig]) -> Pairs {
 /// The operation that needs no value.
 const DELETE: i8 = 1;
 
-/// Why a resource stays as it is.
-enum Refusal {
-    /// Found by the broker, which passes the others on to its controller.
+/// Where Kafka detects an error, which decides whether a request-wide error overrides it.
+enum Rejection {
+    /// Before forwarding; never overridden.
     ByBroker(ApiError),
-    /// Found by the controller.
     ByController(ApiError),
-    /// What Kafka's controller cannot read: it answers nothing of what was passed on to it.
-    OfAll,
+    /// An unknown operation fails all resources that reach the controller.
+    WholeRequest,
 }
 
-/// What is checked first is the broker's.
-impl From<ApiError> for Refusal {
+impl From<ApiError> for Rejection {
     fn from(error: ApiError) -> Self {
         Self::ByBroker(error)
     }
 }
 
-/// What becomes of each resource, in the order of the request.
+/// Each resource's type, name and result, in request order.
 type Results = Vec<(i8, Str, Result<(), ApiError>)>;
 
-/// Decides about the resources of a request, each by itself. One that the request names several
-/// times is refused each time; where there would be too many records, all are refused.
-fn decide<'a, C: Copy>(
+/// Alters each resource independently. Duplicates fail, and too many records fail all resources.
+fn alter_each<'a, C: Copy>(
     resources: impl Iterator<Item = (i8, &'a Str, C)> + Clone,
-    mut change: impl FnMut(i8, &str, C) -> Result<Vec<VersionedRecord>, Refusal>,
+    mut change: impl FnMut(i8, &str, C) -> Result<Vec<VersionedRecord>, Rejection>,
 ) -> (Vec<VersionedRecord>, Results) {
-    let mut times_named: SortedMap<(i8, &str), usize> = SortedMap::new();
+    let mut occurrences: SortedMap<(i8, &str), usize> = SortedMap::new();
     for (code, name, _) in resources.clone() {
-        *times_named.entry((code, &**name)).or_default() += 1;
+        *occurrences.entry((code, &**name)).or_default() += 1;
     }
     let (mut records, mut results) = (Vec::new(), Vec::new());
     for (code, name, configs) in resources {
-        let result = if times_named.get(&(code, &**name)).is_some_and(|times| *times > 1) {
+        let result = if occurrences.get(&(code, &**name)).is_some_and(|times| *times > 1) {
             let message = "The request lists this resource twice.";
             Err(ApiError::new(ErrorCode::INVALID_REQUEST, message).into())
         } else {
@@ -233,24 +230,25 @@ fn decide<'a, C: Copy>(
         };
         results.push((code, name.clone(), result));
     }
-    let is_of_all = |(_, _, result): &(i8, Str, _)| matches!(result, Err(Refusal::OfAll));
-    let for_all = if results.iter().any(is_of_all) {
+    let fails_request =
+        |(_, _, result): &(i8, Str, _)| matches!(result, Err(Rejection::WholeRequest));
+    let request_error = if results.iter().any(fails_request) {
         Some(ApiError::silent(ErrorCode::UNKNOWN_SERVER_ERROR))
     } else if records.len() > RECORDS_PER_REQUEST_MAX {
         Some(too_many_records())
     } else {
         None
     };
-    if for_all.is_some() {
+    if request_error.is_some() {
         records.clear();
     }
     let results = results.into_iter().map(|(code, name, result)| {
-        let result = match (result, &for_all) {
-            (Err(Refusal::ByBroker(error)), _) => Err(error),
+        let result = match (result, &request_error) {
+            (Err(Rejection::ByBroker(error)), _) => Err(error),
             (_, Some(error)) => Err(error.clone()),
-            (Err(Refusal::ByController(error)), None) => Err(error),
+            (Err(Rejection::ByController(error)), None) => Err(error),
             (Ok(()), None) => Ok(()),
-            (Err(Refusal::OfAll), None) => unreachable!("there is an error for all"),
+            (Err(Rejection::WholeRequest), None) => unreachable!("the request-wide error is set"),
         };
         (code, name, result)
     });
@@ -258,36 +256,33 @@ fn decide<'a, C: Copy>(
 }
 
 fn propose<R>(validate_only: bool, records: Vec<VersionedRecord>, response: R) -> Proposal<R> {
-    if validate_only { Proposal::nothing(response) } else { Proposal::new(records, response) }
+    if validate_only { Proposal::no_records(response) } else { Proposal::new(records, response) }
 }
 
-/// What makes a resource's part of a request wrong, whatever the resource: keys, each with whether
-/// it lacks a value.
+/// Rejects duplicate keys and missing values. Each item is a key and whether its value is missing.
 ///
 /// # Errors
-/// The error. As in Kafka, it takes precedence over a wrong node id.
+/// INVALID_REQUEST. As in Kafka, it takes precedence over a wrong node id.
 pub fn check_config_keys<'a>(
     keys: impl Iterator<Item = (&'a str, bool)> + Clone,
 ) -> Result<(), ApiError> {
-    let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+    let reject = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     let mut seen = SortedSet::new();
     if !keys.clone().all(|(name, _)| seen.insert(name)) {
-        return refuse("The request lists a config twice.".to_owned());
+        return reject("The request lists a config twice.".to_owned());
     }
     let nulls: Vec<&str> = keys.filter(|(_, is_null)| *is_null).map(|(name, _)| name).collect();
     if nulls.is_empty() {
         return Ok(());
     }
-    refuse(format!("These configs need a value: {}", nulls.join(", ")))
+    reject(format!("These configs need a value: {}", nulls.join(", ")))
 }
 
-/// What is altered.
 struct Target {
     resource: Resource,
     kind: Kind,
 }
 
-/// By whose rules.
 #[derive(Clone, Copy)]
 enum Kind {
     Topic,
@@ -319,7 +314,7 @@ impl Target {
     }
 }
 
-/// Gives a resource what stands in `new` and nothing else.
+/// The records that replace a resource's configs with `new`.
 fn replace(
     params: &Params,
     image: &Image,
@@ -327,29 +322,29 @@ fn replace(
     old: &Pairs,
     new: &Pairs,
     last: &mut LastValidation,
-) -> Result<Vec<VersionedRecord>, Refusal> {
+) -> Result<Vec<VersionedRecord>, Rejection> {
     let name = &*target.resource.name;
     let no_default = |what: &str| {
         let message = format!("A {what} name is required.");
         let error = ApiError::new(ErrorCode::INVALID_REQUEST, message);
-        Err(Refusal::ByController(error))
+        Err(Rejection::ByController(error))
     };
     let altered = match target.kind {
         Kind::Topic if name.is_empty() => return no_default("topic"),
         Kind::Topic => {
             if let Some(message) = topic_name_error(name) {
                 let error = ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message);
-                return Err(Refusal::ByController(error));
+                return Err(Rejection::ByController(error));
             }
             last.or_else(old, new, || config::replace_topic(&params.config, old, new))
         }
         Kind::Group if name.is_empty() => return no_default("group"),
         Kind::Group => config::replace_group(&params.config, old, new),
         Kind::ClientMetrics => config::replace_client_metrics(name, old, new),
-        Kind::Broker | Kind::Loggers => unreachable!("they are altered elsewhere"),
+        Kind::Broker | Kind::Loggers => unreachable!("handled by the caller"),
     };
-    let altered = altered.map_err(|error| Refusal::ByController(refused(error)))?;
-    records_of(image, &target.resource, altered).map_err(Refusal::ByController)
+    let altered = altered.map_err(|error| Rejection::ByController(to_api_error(error)))?;
+    records_of(image, &target.resource, altered).map_err(Rejection::ByController)
 }
 
 /// The last valid change of a topic's configs. The topics of one request tend to have the same.
@@ -429,7 +424,6 @@ fn records_of(
     Ok(records)
 }
 
-/// A topic whose configuration is altered must exist.
 fn check_topic(image: &Image, name: &str) -> Result<(), ApiError> {
     if image.topic_id(name).is_none() {
         let message = format!("There is no topic '{name}'.");
@@ -438,7 +432,7 @@ fn check_topic(image: &Image, name: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Who is eligible to lead depends on the minimum, so that it cannot change at one broker only.
+/// The ELR is safe only if all brokers and the controller use the same `min.insync.replicas`.
 fn check_min_isr(
     image: &Image,
     resource: &Resource,
@@ -458,7 +452,7 @@ fn check_min_isr(
     Err(ApiError::new(ErrorCode::INVALID_CONFIG, message))
 }
 
-/// The metadata must have room for what heartbeats say of it.
+/// Older registration records have no field for cordoned directories.
 fn check_cordon(image: &Image, resource: &Resource, key: &str) -> Result<(), ApiError> {
     let is_cordon = key == CORDONED_LOG_DIRS && resource.resource_type == ResourceType::Broker;
     if !is_cordon || image.metadata_version().has_cordoned_directories() {
@@ -500,13 +494,13 @@ pub(crate) fn check_sizes<'a>(values: impl Iterator<Item = &'a String>) -> Resul
     Ok(())
 }
 
-/// Forgets who was eligible by an older minimum; an empty name is every topic.
+/// Clears ELRs that were computed for another `min.insync.replicas`. An empty name means all
+/// topics.
 pub(crate) fn clear_elr(topic: &Str) -> VersionedRecord {
     v0(ClearElrRecord { topic_name: topic.clone(), ..ClearElrRecord::default() })
 }
 
-/// The error of a change that crate `config` refuses.
-pub(crate) fn refused(error: AlterError) -> ApiError {
+pub(crate) fn to_api_error(error: AlterError) -> ApiError {
     match error {
         AlterError::InvalidConfig(message) => ApiError::new(ErrorCode::INVALID_CONFIG, message),
         AlterError::InvalidRequest(message) => ApiError::new(ErrorCode::INVALID_REQUEST, message),

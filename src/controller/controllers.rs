@@ -1,4 +1,4 @@
-//! Controllers: how they register (KIP-919), and are forgotten (`ClusterControlManager`).
+//! Controller registration (KIP-919, `ClusterControlManager`).
 
 use base::NodeId;
 use metadata::Image;
@@ -12,15 +12,14 @@ use protocol::{
 use crate::outcome::v0;
 use crate::{Params, Proposal};
 
-/// What the registration of a controller leads to; refused where the metadata.version does not
-/// have it.
+/// Handles ControllerRegistration.
 pub fn register_controller(
     image: &Image,
     request: &ControllerRegistrationRequest,
 ) -> Proposal<ControllerRegistrationResponse> {
     if !image.metadata_version().has_controller_registration() {
         let message = "Registering a controller needs a newer metadata.version.";
-        return Proposal::nothing(ControllerRegistrationResponse {
+        return Proposal::no_records(ControllerRegistrationResponse {
             error_code: ErrorCode::UNSUPPORTED_VERSION,
             error_message: Some(message.into()),
             ..ControllerRegistrationResponse::default()
@@ -49,15 +48,15 @@ pub fn register_controller(
     Proposal::new(vec![v0(record)], ControllerRegistrationResponse::default())
 }
 
-/// What UnregisterController leads to. The active controller cannot forget itself.
+/// Handles UnregisterController. The active controller cannot be unregistered.
 pub fn unregister_controller(
     params: &Params,
     image: &Image,
     request: &UnregisterControllerRequest,
 ) -> Proposal<UnregisterControllerResponse> {
     let id = NodeId(request.controller_id);
-    let refuse = |error_code, message: String| {
-        Proposal::nothing(UnregisterControllerResponse {
+    let reject = |error_code, message: String| {
+        Proposal::no_records(UnregisterControllerResponse {
             error_code,
             error_message: Some(message.into()),
             ..UnregisterControllerResponse::default()
@@ -65,15 +64,15 @@ pub fn unregister_controller(
     };
     if id == params.node {
         let message = "The active controller cannot be unregistered.";
-        return refuse(ErrorCode::INVALID_REQUEST, message.to_owned());
+        return reject(ErrorCode::INVALID_REQUEST, message.to_owned());
     }
     if !image.metadata_version().has_controller_unregistration() {
         let message = "Unregistering a controller needs a newer metadata.version.";
-        return refuse(ErrorCode::UNSUPPORTED_VERSION, message.to_owned());
+        return reject(ErrorCode::UNSUPPORTED_VERSION, message.to_owned());
     }
     if !image.controllers().contains_key(&id) {
         let message = format!("Controller {id} has no registration.");
-        return refuse(ErrorCode::CONTROLLER_ID_NOT_REGISTERED, message);
+        return reject(ErrorCode::CONTROLLER_ID_NOT_REGISTERED, message);
     }
     tracing::info!(controller = %id, "unregistering controller");
     let record =

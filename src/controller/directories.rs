@@ -1,4 +1,4 @@
-//! Which log directory a replica is in, as its broker says (AssignReplicasToDirs, KIP-858).
+//! Assignment of replicas to log directories (KIP-858).
 
 use base::{NodeId, PartitionIndex, Uuid};
 use metadata::{Broker, Image, Topic, VersionedRecord};
@@ -6,15 +6,13 @@ use protocol::assign_replicas_to_dirs_response::{DirectoryData, PartitionData, T
 use protocol::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, ErrorCode};
 
 use crate::brokers::check_epoch;
-use crate::leaders::{Move, change};
+use crate::leaders::{BrokerTransition, change};
 use crate::{ApiError, Params, Proposal};
 
-/// What it leads to that a broker has put replicas into its directories
-/// (`ReplicationControlManager.handleAssignReplicasToDirs`). Each partition has its own error.
+/// Handles AssignReplicasToDirs. Partitions succeed or fail independently.
 ///
 /// # Errors
-/// If the broker is not registered with the epoch that it names, or the metadata.version knows no
-/// directories.
+/// If the broker epoch is stale, or the metadata.version has no directory ids.
 pub fn assign_replicas(
     params: &Params,
     image: &Image,
@@ -27,18 +25,18 @@ pub fn assign_replicas(
     let broker = check_epoch(image, NodeId(request.broker_id), request.broker_epoch)?;
     let mut records = Vec::new();
     let directories = request.directories.iter().map(|directory| {
-        let topics = directory.topics.iter().map(|asked| {
-            let topic = image.topic(asked.topic_id);
-            let partitions = asked.partitions.iter().map(|partition| {
+        let topics = directory.topics.iter().map(|requested| {
+            let topic = image.topic(requested.topic_id);
+            let partitions = requested.partitions.iter().map(|partition| {
                 let partition_index = partition.partition_index;
                 let assigned = topic.ok_or(ErrorCode::UNKNOWN_TOPIC_ID).and_then(|topic| {
-                    let place = (PartitionIndex(partition_index), directory.id);
-                    assign(params, image, broker, topic, place, &mut records)
+                    let assignment = (PartitionIndex(partition_index), directory.id);
+                    assign(params, image, broker, topic, assignment, &mut records)
                 });
                 let error_code = assigned.err().unwrap_or(ErrorCode::NONE);
                 PartitionData { partition_index, error_code, ..PartitionData::default() }
             });
-            let (topic_id, partitions) = (asked.topic_id, partitions.collect());
+            let (topic_id, partitions) = (requested.topic_id, partitions.collect());
             TopicData { topic_id, partitions, ..TopicData::default() }
         });
         DirectoryData { id: directory.id, topics: topics.collect(), ..DirectoryData::default() }
@@ -57,17 +55,17 @@ fn assign(
     records: &mut Vec<VersionedRecord>,
 ) -> Result<(), ErrorCode> {
     let partition = topic.partition(index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    let known = partition.directory_of(broker.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-    if known == directory {
+    let current = partition.directory_of(broker.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    if current == directory {
         return Ok(());
     }
-    // A broker can have lost the directory before it could say what is in it.
-    let follows = if broker.has_online_directory(directory) {
-        Move::Stays
+    // The directory may have failed before the broker could report this assignment.
+    let transition = if broker.has_online_directory(directory) {
+        BrokerTransition::Unchanged
     } else {
-        Move::LosesDirectory(broker.id, directory)
+        BrokerTransition::DirectoryOffline(broker.id, directory)
     };
-    let mut change = change(params, image, follows, topic, index, partition);
+    let mut change = change(params, image, transition, topic, index, partition);
     change.directory = Some((broker.id, directory));
     records.extend(change.versioned());
     Ok(())
@@ -120,12 +118,12 @@ mod tests {
     }
 
     fn topic_of(image: &Image) -> TopicId {
-        image.topic_id("orders").expect("it was made")
+        image.topic_id("orders").expect("the topic exists")
     }
 
     fn partition(image: &Image, index: i32) -> Partition {
-        let topic = image.topic_by_name("orders").expect("it was made");
-        Partition::clone(topic.partition(PartitionIndex(index)).expect("it has two"))
+        let topic = image.topic_by_name("orders").expect("the topic exists");
+        Partition::clone(topic.partition(PartitionIndex(index)).expect("the partition exists"))
     }
 
     fn request(
@@ -154,8 +152,8 @@ mod tests {
         after(image, &proposal.expect("the broker is registered").records)
     }
 
-    fn lose(image: &Image, directory: Uuid) -> Image {
-        let beat = BrokerHeartbeatRequest {
+    fn fail_directory(image: &Image, directory: Uuid) -> Image {
+        let heartbeat = BrokerHeartbeatRequest {
             broker_id: NODE.0,
             broker_epoch: EPOCH,
             current_metadata_offset: EPOCH,
@@ -163,30 +161,30 @@ mod tests {
             ..BrokerHeartbeatRequest::default()
         };
         let sessions = crate::Sessions::new(base::Duration::from_secs(9));
-        let proposal =
-            crate::heartbeat(&params(), image, &sessions, &beat).expect("it is registered");
+        let proposal = crate::heartbeat(&params(), image, &sessions, &heartbeat)
+            .expect("the broker is registered");
         after(image, &proposal.records)
     }
 
     #[test]
-    fn a_lost_directory_takes_the_leaders_that_are_in_it() {
+    fn offline_directory_loses_its_leaders() {
         let image = two_directories();
         assert_eq!(partition(&image, 0).directories, [metadata::DIRECTORY_UNASSIGNED]);
         let image = assign(&assign(&image, 0, directory(1)), 1, SECOND);
         assert_eq!(partition(&image, 0).directories, [directory(1)]);
         assert_eq!(partition(&image, 1).directories, [SECOND]);
-        let image = lose(&image, SECOND);
+        let image = fail_directory(&image, SECOND);
         assert_eq!(
             (partition(&image, 0).leader, partition(&image, 1).leader),
             (NODE, NodeId::NONE)
         );
         assert_eq!(image.broker(NODE).expect("registered").directories, [directory(1)]);
-        // Once is enough.
-        assert_eq!(lose(&image, SECOND), image);
+        // A repeated report changes nothing.
+        assert_eq!(fail_directory(&image, SECOND), image);
     }
 
     #[test]
-    fn a_broker_that_comes_back_does_not_lead_what_it_has_just_lost() {
+    fn unfenced_broker_does_not_lead_a_replica_in_a_newly_offline_directory() {
         let image = assign(&two_directories(), 1, SECOND);
         let fence = |fenced| BrokerRegistrationChangeRecord {
             broker_id: NODE.0,
@@ -195,46 +193,47 @@ mod tests {
             ..BrokerRegistrationChangeRecord::default()
         };
         let mut fenced = Vec::new();
-        let leaves = crate::leaders::Move::Leaves(NODE);
-        crate::leaders::partition_changes(&params(), &image, leaves, &mut fenced);
+        let transition = crate::leaders::BrokerTransition::Fenced(NODE);
+        crate::leaders::partition_changes(&params(), &image, transition, &mut fenced);
         fenced.push(versioned(fence(1), 2));
         let image = after(&image, &fenced);
         assert_eq!(partition(&image, 1).leader, NodeId::NONE);
-        let image = lose(&image, SECOND);
-        assert!(image.broker(NODE).expect("registered").fenced, "one thing after the other");
-        let image = lose(&image, SECOND);
+        let image = fail_directory(&image, SECOND);
+        assert!(image.broker(NODE).expect("registered").fenced, "unfencing is deferred");
+        let image = fail_directory(&image, SECOND);
         let leaders = [0, 1].map(|index| partition(&image, index).leader);
         assert_eq!(leaders, [NODE, NodeId::NONE]);
     }
 
     #[test]
-    fn a_directory_can_be_lost_before_it_is_known_what_is_in_it() {
-        let image = lose(&two_directories(), SECOND);
+    fn assignment_to_an_offline_directory_removes_the_leader() {
+        let image = fail_directory(&two_directories(), SECOND);
         assert_eq!(partition(&image, 1).leader, NODE);
         let image = assign(&image, 1, SECOND);
         assert_eq!(partition(&image, 1).directories, [SECOND]);
         assert_eq!(partition(&image, 1).leader, NodeId::NONE);
-        // Its log was put into the other directory by hand.
+        // An operator moved the log to the other directory.
         let image = assign(&image, 1, directory(1));
         assert_eq!(partition(&image, 1).leader, NODE);
     }
 
     #[test]
-    fn what_is_gone_or_known_changes_nothing_and_an_old_epoch_is_refused() {
+    fn repeated_unknown_and_stale_assignments_write_nothing() {
         let image = assign(&two_directories(), 0, SECOND);
         assert_eq!(assign(&image, 0, SECOND), image);
-        let (topic, gone) = (topic_of(&image), Uuid([1; 16]));
+        let (topic, unknown) = (topic_of(&image), Uuid([1; 16]));
         let cases = [
             (topic, 0, ErrorCode::NONE),
             (topic, 9, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-            (gone, 0, ErrorCode::UNKNOWN_TOPIC_ID),
+            (unknown, 0, ErrorCode::UNKNOWN_TOPIC_ID),
         ];
         for (topic, index, code) in cases {
             let request = request(EPOCH, topic, index, SECOND);
-            let proposal = assign_replicas(&params(), &image, &request).expect("it is registered");
+            let proposal =
+                assign_replicas(&params(), &image, &request).expect("the broker is registered");
             assert_eq!((error_of(&proposal), &proposal.records[..]), (code, &[][..]));
         }
-        let stale = assign_replicas(&params(), &image, &request(EPOCH - 1, gone, 0, SECOND));
+        let stale = assign_replicas(&params(), &image, &request(EPOCH - 1, unknown, 0, SECOND));
         assert_eq!(stale.expect_err("the epoch is old").code, ErrorCode::STALE_BROKER_EPOCH);
     }
 }

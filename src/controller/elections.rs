@@ -10,10 +10,9 @@ use crate::params::{Params, RECORDS_PER_REQUEST_MAX};
 use crate::partition_change::{Election, PartitionChange};
 use crate::{ApiError, Proposal};
 
-/// The answer to a request of which nothing is done.
-fn refused(request: &ElectLeadersRequest, error: ApiError) -> ElectLeadersResponse {
+fn error_response(request: &ElectLeadersRequest, error: ApiError) -> ElectLeadersResponse {
     let (error_code, error_message) = code_and_message(Err(error));
-    let refused = |partition_id: &i32| PartitionResult {
+    let failed = |partition_id: &i32| PartitionResult {
         partition_id: *partition_id,
         error_code,
         error_message: error_message.clone(),
@@ -22,7 +21,7 @@ fn refused(request: &ElectLeadersRequest, error: ApiError) -> ElectLeadersRespon
     let topics = request.topic_partitions.iter().flatten();
     let results = topics.map(|topic| ReplicaElectionResult {
         topic: topic.topic.clone(),
-        partition_result: topic.partitions.iter().map(refused).collect(),
+        partition_result: topic.partitions.iter().map(failed).collect(),
         ..ReplicaElectionResult::default()
     });
     ElectLeadersResponse {
@@ -32,7 +31,7 @@ fn refused(request: &ElectLeadersRequest, error: ApiError) -> ElectLeadersRespon
     }
 }
 
-/// What ElectLeaders leads to.
+/// Handles ElectLeaders.
 pub fn elect_leaders(
     params: &Params,
     image: &Image,
@@ -44,12 +43,12 @@ pub fn elect_leaders(
         unknown => {
             let message = format!("Election type {unknown} is undefined.");
             let error = ApiError::new(ErrorCode::INVALID_REQUEST, message);
-            return Proposal::nothing(refused(request, error));
+            return Proposal::no_records(error_response(request, error));
         }
     };
     let mut records = Vec::new();
     let all = request.topic_partitions.is_none();
-    let asked: Vec<(String, Vec<i32>)> = match &request.topic_partitions {
+    let requested: Vec<(String, Vec<i32>)> = match &request.topic_partitions {
         Some(topics) => {
             let named = topics.iter();
             named.map(|topic| (topic.topic.to_string(), topic.partitions.clone())).collect()
@@ -63,12 +62,12 @@ pub fn elect_leaders(
             every.collect()
         }
     };
-    let results = asked.into_iter().map(|(topic, partitions)| {
+    let results = requested.into_iter().map(|(topic, partitions)| {
         let mut results = Vec::new();
         for partition_id in partitions {
             let result = elect(params, image, &topic, partition_id, election, &mut records);
             let (error_code, error_message) = code_and_message(result);
-            // Asked for all, nobody wants to hear of those that are as they should be.
+            // A request for all partitions omits those that need no election.
             if all && error_code == ErrorCode::ELECTION_NOT_NEEDED {
                 continue;
             }
@@ -87,19 +86,17 @@ pub fn elect_leaders(
     });
     let replica_election_results = results.collect();
     if records.len() > RECORDS_PER_REQUEST_MAX {
-        return Proposal::nothing(refused(request, too_many_records()));
+        return Proposal::no_records(error_response(request, too_many_records()));
     }
     let response =
         ElectLeadersResponse { replica_election_results, ..ElectLeadersResponse::default() };
     Proposal::new(records, response)
 }
 
-/// The most elections that are held at once without having been asked for
-/// (`ReplicationControlManager.MAX_ELECTIONS_PER_IMBALANCE`).
-const ELECTIONS_AT_ONCE_MAX: usize = 1_000;
+/// `ReplicationControlManager.MAX_ELECTIONS_PER_IMBALANCE`.
+const ELECTIONS_PER_BATCH_MAX: usize = 1_000;
 
-/// Gives partitions back to their preferred leaders (`auto.leader.rebalance.enable`,
-/// `maybeBalancePartitionLeaders`). The answer is whether there may be more to do at once.
+/// Elects preferred leaders (`auto.leader.rebalance.enable`). Responds whether more may remain.
 pub fn balance_leaders(params: &Params, image: &Image) -> Proposal<bool> {
     elect_where(image, |topic, index, partition| {
         if partition.replicas.first() == Some(&partition.leader) {
@@ -111,9 +108,8 @@ pub fn balance_leaders(params: &Params, image: &Image) -> Proposal<bool> {
     })
 }
 
-/// Finds leaders outside of the ISR for partitions that have none, of topics that allow it
-/// (`unclean.leader.election.enable`, `maybeElectUncleanLeaders`). The answer is whether there may
-/// be more to do at once.
+/// Elects leaders for offline partitions with `unclean.leader.election.enable`, outside the ISR if
+/// necessary. Responds whether more may remain.
 pub fn elect_unclean_leaders(params: &Params, image: &Image) -> Proposal<bool> {
     elect_where(image, |topic, index, partition| {
         if partition.leader != NodeId::NONE
@@ -133,8 +129,8 @@ fn elect_where(
         topic.partitions.iter().map(move |(index, partition)| (topic, *index, partition))
     });
     let elected = partitions.filter_map(|(topic, index, partition)| elect(topic, index, partition));
-    let records: Vec<_> = elected.take(ELECTIONS_AT_ONCE_MAX).collect();
-    let is_full = records.len() == ELECTIONS_AT_ONCE_MAX;
+    let records: Vec<_> = elected.take(ELECTIONS_PER_BATCH_MAX).collect();
+    let is_full = records.len() == ELECTIONS_PER_BATCH_MAX;
     Proposal::new(records, is_full)
 }
 
@@ -153,14 +149,14 @@ fn elect(
     let partition = topic
         .partition(index)
         .ok_or_else(|| unknown(format!("There is no partition {name}-{index}.")))?;
-    let (is_good, failure) = match election {
+    let (is_unnecessary, failure) = match election {
         Election::Preferred => (
             partition.replicas.first() == Some(&partition.leader),
             ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
         ),
         _ => (partition.leader != NodeId::NONE, ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE),
     };
-    if is_good {
+    if is_unnecessary {
         return Err(ApiError::plain(ErrorCode::ELECTION_NOT_NEEDED));
     }
     let mut change = PartitionChange::new(params, image, topic, index, partition);

@@ -18,22 +18,21 @@ use crate::outcome::v0;
 use crate::params::Params;
 use crate::{ApiError, Proposal};
 
-/// The feature of eligible leader replicas.
 const ELR: &str = "eligible.leader.replicas.version";
 
-/// How a level may move (`FeatureUpdate.UpgradeType`).
+/// `FeatureUpdate.UpgradeType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Direction {
+enum UpgradeType {
     Upgrade,
     SafeDowngrade,
     UnsafeDowngrade,
 }
 
-/// `kraft.version`, which the quorum keeps and raises itself.
+/// Access to `kraft.version`, which Raft stores in control records.
 pub struct QuorumVersion<'a> {
-    /// Its level.
+    /// The current level.
     pub level: i16,
-    /// Raises it to a level or, with `true`, only says whether it could.
+    /// Upgrades to a level, or only validates the upgrade if the flag is true.
     pub raise: &'a mut dyn FnMut(i16, bool) -> Result<(), ApiError>,
 }
 
@@ -43,7 +42,7 @@ impl fmt::Debug for QuorumVersion<'_> {
     }
 }
 
-/// What UpdateFeatures leads to: all updates or none.
+/// Handles UpdateFeatures. One invalid update fails all of them.
 pub fn update_features(
     params: &Params,
     image: &Image,
@@ -59,7 +58,7 @@ pub fn update_features(
         proposed.insert(update.feature.to_string(), update.max_version_level);
     }
     let mut records = elr_safety_records(params, image, request);
-    // A feature that is named twice gets what is said last.
+    // The last update of a repeated feature wins.
     let numbered = request.feature_updates.iter().enumerate();
     let last = numbered
         .clone()
@@ -68,18 +67,18 @@ pub fn update_features(
     for (_, update) in numbered.filter(|(index, update)| last[&*update.feature] == *index) {
         match update_one(params, image, &mut quorum, update, &proposed) {
             Ok(record) => records.extend(record),
-            Err(error) => return Proposal::nothing(failed(error)),
+            Err(error) => return Proposal::no_records(failed(error)),
         }
     }
     let raised = proposed.get(KRAFT_VERSION.name).filter(|level| **level > quorum.level);
     if let Some(level) = raised.filter(|_| !request.validate_only)
         && let Err(error) = (quorum.raise)(*level, false)
     {
-        return Proposal::nothing(failed(error));
+        return Proposal::no_records(failed(error));
     }
     let results = request.feature_updates.iter().map(|update| UpdatableFeatureResult {
         feature: update.feature.clone(),
-        // What Kafka has in the place of a message.
+        // Kafka sends the error code's name on success.
         error_message: Some("NONE".into()),
         ..UpdatableFeatureResult::default()
     });
@@ -89,7 +88,7 @@ pub fn update_features(
         ..UpdateFeaturesResponse::default()
     };
     if request.validate_only {
-        Proposal::nothing(response)
+        Proposal::no_records(response)
     } else {
         Proposal::new(records, response)
     }
@@ -112,16 +111,16 @@ fn update_one(
     proposed: &SortedMap<String, i16>,
 ) -> Result<Option<VersionedRecord>, ApiError> {
     let (name, level) = (&*update.feature, update.max_version_level);
-    let refuse = |message: String| {
+    let reject = |message: String| {
         let message = format!("Cannot set {name} to {level}: {message}");
         Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message))
     };
-    let direction = match (update.allow_downgrade, update.upgrade_type) {
-        (true, _) | (_, 2) => Direction::SafeDowngrade,
-        (_, 1) => Direction::Upgrade,
-        (_, 3) => Direction::UnsafeDowngrade,
+    let upgrade_type = match (update.allow_downgrade, update.upgrade_type) {
+        (true, _) | (_, 2) => UpgradeType::SafeDowngrade,
+        (_, 1) => UpgradeType::Upgrade,
+        (_, 3) => UpgradeType::UnsafeDowngrade,
         _ => {
-            return refuse("the upgrade type is undefined.".to_owned());
+            return reject("the upgrade type is undefined.".to_owned());
         }
     };
     let current = match name {
@@ -130,48 +129,48 @@ fn update_one(
         _ => image.feature_level(name),
     };
     if level < 0 {
-        return refuse("the level is negative.".to_owned());
+        return reject("the level is negative.".to_owned());
     }
     if let Some(reason) = not_supported(params, image, name, level) {
-        return refuse(reason);
+        return reject(reason);
     }
-    if level < current && direction == Direction::Upgrade {
-        return refuse("that is a downgrade, and an upgrade was requested.".to_owned());
+    if level < current && upgrade_type == UpgradeType::Upgrade {
+        return reject("that is a downgrade, and an upgrade was requested.".to_owned());
     }
-    if level > current && direction != Direction::Upgrade {
-        return refuse("that is an upgrade, and a downgrade was requested.".to_owned());
+    if level > current && upgrade_type != UpgradeType::Upgrade {
+        return reject("that is an upgrade, and a downgrade was requested.".to_owned());
     }
     if name == METADATA_VERSION {
-        return update_metadata_version(image, level, direction).map(Some);
+        return update_metadata_version(image, level, upgrade_type).map(Some);
     }
     if name == KRAFT_VERSION.name {
-        // The record brings the new version to the brokers, with the next image.
-        let news = || Some(v0(NoOpRecord::default()));
+        // The NoOpRecord causes a new image, with which brokers publish the new level.
+        let no_op = || Some(v0(NoOpRecord::default()));
         return match level {
-            level if level < current => refuse("it can only be upgraded.".to_owned()),
-            level if level > current => (quorum.raise)(level, true).map(|()| news()),
-            _ => Ok(news().filter(|_| direction == Direction::Upgrade)),
+            level if level < current => reject("it can only be upgraded.".to_owned()),
+            level if level > current => (quorum.raise)(level, true).map(|()| no_op()),
+            _ => Ok(no_op().filter(|_| upgrade_type == UpgradeType::Upgrade)),
         };
     }
     let Some(feature) = Feature::named(name) else {
-        return refuse(format!("there is no feature {name}."));
+        return reject(format!("there is no feature {name}."));
     };
     let version = proposed.get(METADATA_VERSION).copied().unwrap_or_default();
     if let Some(reason) = feature.lacks(level, version) {
-        return refuse(reason);
+        return reject(reason);
     }
     Ok(Some(level_record(name, level)))
 }
 
-/// Why a node of the cluster cannot do a level of a feature, if one cannot.
+/// An error message if a registered node does not support the level.
 fn not_supported(params: &Params, image: &Image, name: &str, level: i16) -> Option<String> {
-    let check = |who: String, range: Option<VersionRange>| match range {
+    let check = |node: String, range: Option<VersionRange>| match range {
         None | Some(VersionRange { min: 0, max: 0 }) => {
-            (level != 0).then(|| format!("{who} lacks the feature."))
+            (level != 0).then(|| format!("{node} lacks the feature."))
         }
         Some(range) if level != 0 && !(range.min..=range.max).contains(&level) => {
             let VersionRange { min, max } = range;
-            Some(format!("{who} supports levels {min} to {max}."))
+            Some(format!("{node} supports levels {min} to {max}."))
         }
         Some(_) => None,
     };
@@ -196,21 +195,21 @@ fn not_supported(params: &Params, image: &Image, name: &str, level: i16) -> Opti
 fn update_metadata_version(
     image: &Image,
     level: i16,
-    direction: Direction,
+    upgrade_type: UpgradeType,
 ) -> Result<VersionedRecord, ApiError> {
-    let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message));
+    let reject = |message: String| Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message));
     let current = image.metadata_version();
     let Some(new) = MetadataVersion::of_level(level) else {
         let VersionRange { min, max } = MetadataVersion::range();
-        return refuse(format!("metadata.version {level} is outside {min} to {max}."));
+        return reject(format!("metadata.version {level} is outside {min} to {max}."));
     };
     if new < current && new.changes_metadata(current) {
-        let reason = if direction == Direction::UnsafeDowngrade {
+        let reason = if upgrade_type == UpgradeType::UnsafeDowngrade {
             "unsafe downgrades are not implemented."
         } else {
             "metadata could be lost."
         };
-        return refuse(format!(
+        return reject(format!(
             "Cannot lower metadata.version from {} to {}: {reason}",
             current.level(),
             new.level()
@@ -219,7 +218,7 @@ fn update_metadata_version(
     Ok(level_record(METADATA_VERSION, level))
 }
 
-/// Before replicas can be eligible, the minimum of in-sync replicas must be one for all brokers.
+/// Enabling ELR requires a cluster-wide `min.insync.replicas` without per-broker overrides.
 fn elr_safety_records(
     params: &Params,
     image: &Image,
@@ -241,8 +240,9 @@ fn elr_safety_records(
     };
     let mut records = Vec::new();
     if image.config(&Resource::all_brokers(), crate::configs::MIN_ISR).is_none() {
-        let of_file = params.config.settings().get(crate::configs::MIN_ISR);
-        records.push(set("", Some(of_file.and_then(config::Value::to_text).unwrap_or_default())));
+        let static_value = params.config.settings().get(crate::configs::MIN_ISR);
+        records
+            .push(set("", Some(static_value.and_then(config::Value::to_text).unwrap_or_default())));
     }
     for (resource, configs) in image.all_configs().iter() {
         let is_broker = resource.resource_type == ResourceType::Broker && !resource.name.is_empty();

@@ -1,5 +1,4 @@
-//! What happens to partitions when a broker comes or goes
-//! (`ReplicationControlManager.generateLeaderAndIsrUpdates`).
+//! Leader and ISR changes after a broker's state changes (`generateLeaderAndIsrUpdates`).
 
 use base::{NodeId, PartitionIndex, Uuid};
 use metadata::{
@@ -10,68 +9,72 @@ use crate::outcome::versioned;
 use crate::params::Params;
 use crate::partition_change::PartitionChange;
 
-/// How many of the partitions that lose their leader have their name in the log.
-const NAMED_MAX: usize = 10;
+/// How many newly offline partitions are logged by name.
+const LOGGED_PARTITIONS_MAX: usize = 10;
 
-/// A broker whose state changes, while the image still has its old state.
+/// A change of a broker's state that the image does not reflect yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Move<'a> {
-    /// It is fenced or unregistered: it leaves the ISR.
-    Leaves(NodeId),
-    /// It appears to have exited, but stays unfenced: it leaves the ISRs that do not need it.
+pub(crate) enum BrokerTransition<'a> {
+    /// Fenced, unregistered, or restarted with ELR disabled: leaves the ISRs.
+    Fenced(NodeId),
+    /// Appears to have exited, but stays unfenced: leaves the ISRs that do not need it.
     Exited(NodeId),
-    /// It is in controlled shutdown: it leaves every ISR.
-    GoesDown(NodeId),
-    /// It comes back with these log directories, without having gone down in order: nobody knows
-    /// what it still has.
-    Died(NodeId, &'a [Uuid]),
-    /// The same after it has gone down in order. What it had in another directory it may have lost.
-    ComesBack(NodeId, &'a [Uuid]),
-    /// It may lead again.
-    Returns(NodeId),
-    /// One of its log directories failed: it leaves the ISR of what it has there.
-    LosesDirectory(NodeId, Uuid),
-    /// It is as it was.
-    Stays,
+    /// Leaves the ISRs.
+    ControlledShutdown(NodeId),
+    /// Registers with these directories, and may have lost unsynced records: leaves ISRs and ELRs.
+    UncleanRestart(NodeId, &'a [Uuid]),
+    /// Leaves the ISRs, but stays eligible unless the replica's directory is missing from these.
+    CleanRestart(NodeId, &'a [Uuid]),
+    /// Can be elected for partitions without a leader.
+    Unfenced(NodeId),
+    /// The replicas in this directory leave their ISRs.
+    DirectoryOffline(NodeId, Uuid),
+    Unchanged,
 }
 
-/// The changes of partitions that follow from a move. Those that are left without a leader are
-/// named to the operator.
+/// Appends the partition changes for a transition, and logs the partitions that go offline.
 pub(crate) fn partition_changes(
     params: &Params,
     image: &Image,
-    broker_move: Move<'_>,
+    transition: BrokerTransition<'_>,
     records: &mut Vec<VersionedRecord>,
 ) {
-    let concerns = |topic: &Topic, partition: &Partition| match broker_move {
-        Move::Exited(broker) => {
-            partition.isr.contains(&broker) && !needs(params, image, topic, partition, broker)
-        }
-        Move::Leaves(broker) | Move::GoesDown(broker) => partition.isr.contains(&broker),
-        Move::Died(broker, directories) => {
-            let was_good = partition.isr.contains(&broker) || partition.elr.contains(&broker);
-            was_good || led_last(partition, broker) && is_lost(partition, broker, directories)
-        }
-        Move::ComesBack(broker, directories) => {
-            let is_hoped_for = partition.elr.contains(&broker) || led_last(partition, broker);
+    let is_affected = |topic: &Topic, partition: &Partition| match transition {
+        BrokerTransition::Exited(broker) => {
             partition.isr.contains(&broker)
-                || is_hoped_for && is_lost(partition, broker, directories)
+                && !needs_broker(params, image, topic, partition, broker)
         }
-        Move::Returns(_) => partition.leader == NodeId::NONE,
-        Move::Stays => false,
-        Move::LosesDirectory(broker, lost) => {
+        BrokerTransition::Fenced(broker) | BrokerTransition::ControlledShutdown(broker) => {
+            partition.isr.contains(&broker)
+        }
+        BrokerTransition::UncleanRestart(broker, directories) => {
+            let was_eligible = partition.isr.contains(&broker) || partition.elr.contains(&broker);
+            was_eligible
+                || is_last_known_leader(partition, broker)
+                    && is_directory_missing(partition, broker, directories)
+        }
+        BrokerTransition::CleanRestart(broker, directories) => {
+            let is_candidate =
+                partition.elr.contains(&broker) || is_last_known_leader(partition, broker);
+            partition.isr.contains(&broker)
+                || is_candidate && is_directory_missing(partition, broker, directories)
+        }
+        BrokerTransition::Unfenced(_) => partition.leader == NodeId::NONE,
+        BrokerTransition::Unchanged => false,
+        BrokerTransition::DirectoryOffline(broker, lost) => {
             partition.isr.contains(&broker) && partition.directory_of(broker) == Some(lost)
         }
     };
     let version = image.metadata_version().partition_change_record();
     let (mut leaderless, mut named) = (0, Vec::new());
     for topic in image.topics().values() {
-        for (index, partition) in topic.partitions.iter().filter(|(_, one)| concerns(topic, one)) {
-            let change = change(params, image, broker_move, topic, *index, partition);
+        for (index, partition) in topic.partitions.iter().filter(|(_, one)| is_affected(topic, one))
+        {
+            let change = change(params, image, transition, topic, *index, partition);
             let Some(record) = change.record() else { continue };
             if record.leader == NodeId::NONE.0 {
                 leaderless += 1;
-                if named.len() < NAMED_MAX {
+                if named.len() < LOGGED_PARTITIONS_MAX {
                     named.push(format!("{}-{index}", topic.name));
                 }
             }
@@ -81,15 +84,17 @@ pub(crate) fn partition_changes(
     if leaderless > 0 {
         let first = named.join(",");
         let message = "partitions are offline until an in-sync replica returns";
-        match broker_move {
-            Move::GoesDown(_) => tracing::info!(count = leaderless, %first, "{message}"),
+        match transition {
+            BrokerTransition::ControlledShutdown(_) => {
+                tracing::info!(count = leaderless, %first, "{message}")
+            }
             _ => tracing::warn!(count = leaderless, %first, "{message}"),
         }
     }
 }
 
 /// Whether a partition would lose its leader or fall below `min.insync.replicas` without `broker`.
-pub(crate) fn needs(
+pub(crate) fn needs_broker(
     params: &Params,
     image: &Image,
     topic: &Topic,
@@ -101,53 +106,53 @@ pub(crate) fn needs(
         && partition.isr.len() <= params.topic_settings(image, topic).min_isr().max(1)
 }
 
-/// Whether a broker comes back with a directory that it did not have. One whose disk only does not
-/// answer has none, and may have everything again once that does.
+/// A new directory id indicates a replaced disk. One that is only offline may return with its data.
 fn has_new_directory(image: &Image, broker: NodeId, directories: &[Uuid]) -> bool {
     let known = image.broker(broker);
     known.is_none_or(|known| directories.iter().any(|it| !known.directories.contains(it)))
 }
 
-/// Whether a partition without a leader waits for this one, which led it last.
-fn led_last(partition: &Partition, broker: NodeId) -> bool {
+fn is_last_known_leader(partition: &Partition, broker: NodeId) -> bool {
     partition.last_known_elr == [broker]
 }
 
-/// Whether the replica of a broker was in none of these directories. One that the broker has not
-/// placed yet, or had before there were ids, may be in any.
-fn is_lost(partition: &Partition, broker: NodeId, directories: &[Uuid]) -> bool {
-    let anywhere = [DIRECTORY_UNASSIGNED, DIRECTORY_MIGRATING];
-    let directory = partition.directory_of(broker).filter(|it| !anywhere.contains(it));
+/// Whether the replica's directory is known and is not in `directories`.
+fn is_directory_missing(partition: &Partition, broker: NodeId, directories: &[Uuid]) -> bool {
+    let unknown = [DIRECTORY_UNASSIGNED, DIRECTORY_MIGRATING];
+    let directory = partition.directory_of(broker).filter(|it| !unknown.contains(it));
     directory.is_some_and(|directory| !directories.contains(&directory))
 }
 
-/// The change of one partition that follows from a move.
 pub(crate) fn change<'a>(
     params: &Params,
     image: &'a Image,
-    broker_move: Move<'_>,
+    transition: BrokerTransition<'_>,
     topic: &'a Topic,
     index: PartitionIndex,
     partition: &'a Partition,
 ) -> PartitionChange<'a> {
     let mut change = PartitionChange::new(params, image, topic, index, partition);
-    match broker_move {
-        Move::Leaves(broker)
-        | Move::Exited(broker)
-        | Move::GoesDown(broker)
-        | Move::Died(broker, _)
-        | Move::ComesBack(broker, _)
-        | Move::LosesDirectory(broker, _) => {
-            change.leaving = Some(broker);
-            if let Move::Died(_, directories) | Move::ComesBack(_, directories) = broker_move {
-                let is_lost = is_lost(partition, broker, directories);
-                change.has_died = is_lost || matches!(broker_move, Move::Died(..));
-                change.has_lost_its_log = is_lost && has_new_directory(image, broker, directories);
+    match transition {
+        BrokerTransition::Fenced(broker)
+        | BrokerTransition::Exited(broker)
+        | BrokerTransition::ControlledShutdown(broker)
+        | BrokerTransition::UncleanRestart(broker, _)
+        | BrokerTransition::CleanRestart(broker, _)
+        | BrokerTransition::DirectoryOffline(broker, _) => {
+            change.excluded = Some(broker);
+            if let BrokerTransition::UncleanRestart(_, directories)
+            | BrokerTransition::CleanRestart(_, directories) = transition
+            {
+                let is_missing = is_directory_missing(partition, broker, directories);
+                change.may_have_lost_records =
+                    is_missing || matches!(transition, BrokerTransition::UncleanRestart(..));
+                change.has_replaced_disk =
+                    is_missing && has_new_directory(image, broker, directories);
             }
             change.isr.retain(|replica| *replica != broker);
         }
-        Move::Returns(broker) => change.returning = Some(broker),
-        Move::Stays => {}
+        BrokerTransition::Unfenced(broker) => change.unfenced = Some(broker),
+        BrokerTransition::Unchanged => {}
     }
     change
 }

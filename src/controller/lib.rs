@@ -1,12 +1,11 @@
-//! What a request does to the cluster: the rules of the active controller.
+//! The active controller's request handlers, with Kafka's rules and error codes.
 //!
-//! Every function here is a `handle`: it takes the image of everything that was decided before, and
-//! a request, and returns a [`Proposal`]: the records to write and what to answer once they are
-//! committed. It changes nothing. What the records do is [`metadata::Image::replay`], the same on
-//! every node. Each concern has one file, with Kafka's rules and error codes.
+//! A handler reads the latest image, including uncommitted changes, and returns a [`Proposal`]:
+//! metadata records, and the response to send once they commit. Only [`metadata::Image::replay`]
+//! changes the image.
 //!
-//! Depends on: `base`, `acl`, `config`, `metadata`, `protocol`. Deliberately absent: the log, its
-//! offsets and its leader (`raft`), and waiting for a commit (`quorum`).
+//! Depends on `base`, `acl`, `config`, `metadata`, `protocol`, `quota` and `sasl`. Replication is
+//! in `raft`, and waiting for commits in `quorum`.
 
 mod acls;
 mod activation;
@@ -16,7 +15,7 @@ mod authorization;
 mod brokers;
 mod configs;
 mod controllers;
-mod describing;
+mod describe_configs;
 mod directories;
 mod elections;
 mod features;
@@ -52,7 +51,7 @@ pub use configs::{
     replace_broker,
 };
 pub use controllers::{register_controller, unregister_controller};
-pub use describing::{DescribedSoFar, OwnConfig, describe_configs};
+pub use describe_configs::{DescribedSoFar, OwnConfig, describe_configs};
 pub use directories::assign_replicas;
 pub use elections::{balance_leaders, elect_leaders, elect_unclean_leaders};
 pub use features::{QuorumVersion, update_features};

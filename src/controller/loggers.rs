@@ -1,4 +1,4 @@
-//! Levels of a node's log, as Kafka alters those of its loggers (`RuntimeLoggerManager`, KIP-412).
+//! Dynamic log levels (`RuntimeLoggerManager`, KIP-412).
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use protocol::incremental_alter_configs_request::AlterableConfig;
 
 use crate::ApiError;
 
-/// Alters levels: all that are named, or none.
+/// Applies all changes or none.
 pub(crate) fn alter(
     levels: &mut Arc<LogLevels>,
     configs: &[AlterableConfig],
@@ -31,13 +31,13 @@ pub(crate) fn alter(
     Ok(())
 }
 
-/// The level that a logger is to have, or that it is to have none.
+/// The logger's new level; `None` resets it.
 fn change(levels: &LogLevels, config: &AlterableConfig) -> Result<Option<LogLevel>, ApiError> {
     let logger = &*config.name;
-    let refuse = |code: ErrorCode, message: String| Err(ApiError::new(code, message));
+    let reject = |code: ErrorCode, message: String| Err(ApiError::new(code, message));
     let not_allowed = |what: String| {
         let message = format!("Loggers support SET and DELETE, not {what}.");
-        refuse(ErrorCode::INVALID_REQUEST, message)
+        reject(ErrorCode::INVALID_REQUEST, message)
     };
     let operation = match Operation::from_protocol_number(config.config_operation) {
         Some(operation @ (Operation::Set | Operation::Delete)) => operation,
@@ -48,24 +48,24 @@ fn change(levels: &LogLevels, config: &AlterableConfig) -> Result<Option<LogLeve
         }
     };
     if !levels.contains(logger) {
-        return refuse(ErrorCode::INVALID_CONFIG, format!("There is no logger '{logger}'."));
+        return reject(ErrorCode::INVALID_CONFIG, format!("There is no logger '{logger}'."));
     }
     if operation == Operation::Delete {
         if logger == LogLevels::ROOT {
             let message = "The root logger always needs a level.".to_owned();
-            return refuse(ErrorCode::INVALID_REQUEST, message);
+            return reject(ErrorCode::INVALID_REQUEST, message);
         }
         return Ok(None);
     }
     let wanted = config.value.as_deref().unwrap_or_default();
-    // A logger can be silent from the start, and cannot be made so.
+    // As in Kafka, OFF cannot be set dynamically.
     if let Some(level) = LogLevel::of_name(wanted).filter(|level| *level != LogLevel::Off) {
         return Ok(Some(level));
     }
     let message = format!(
         "Invalid level '{wanted}' for {logger}: expected TRACE, DEBUG, INFO, WARN, ERROR or FATAL."
     );
-    refuse(ErrorCode::INVALID_CONFIG, message)
+    reject(ErrorCode::INVALID_CONFIG, message)
 }
 
 #[cfg(test)]

@@ -1,41 +1,40 @@
-//! What a request leads to.
+//! The results of handlers: proposals and API errors.
 
 use metadata::{Record, VersionedRecord};
 use protocol::{ErrorCode, Str};
 
-/// What a handler proposes: records to write, and what to answer once they are committed
-/// (`ControllerResult`). The records of one proposal are one batch: all of them or none.
+/// Records and the response that waits for their commit (`ControllerResult`).
 #[derive(Clone, Debug, PartialEq)]
 pub struct Proposal<R> {
-    /// To be appended, applied and committed before the response leaves; may be none.
+    /// Appended atomically, as one batch; may be empty.
     pub records: Vec<VersionedRecord>,
-    /// The answer.
+    /// The response.
     pub response: R,
 }
 
 impl<R> Proposal<R> {
-    /// A proposal of `records` with its answer.
+    /// Creates a proposal.
     pub fn new(records: Vec<VersionedRecord>, response: R) -> Self {
         Self { records, response }
     }
 
-    /// An answer that changes nothing.
-    pub fn nothing(response: R) -> Self {
+    /// A proposal without records.
+    pub fn no_records(response: R) -> Self {
         Self::new(Vec::new(), response)
     }
 
-    /// The same records with another answer.
+    /// Maps the response and keeps the records.
     pub fn map<S>(self, change: impl FnOnce(R) -> S) -> Proposal<S> {
         Proposal { records: self.records, response: change(self.response) }
     }
 }
 
-/// Why a client does not get what it asked for (`ApiError`).
+/// A Kafka error code with an optional message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiError {
     /// The code.
     pub code: ErrorCode,
-    /// A message, where there is more to say than the code does.
+    /// The details for the client.
     pub message: Option<String>,
 }
 
@@ -50,13 +49,12 @@ impl ApiError {
         Self { code, message: Some(code.message().to_owned()) }
     }
 
-    /// An error without a message (one of Kafka's exceptions that carried none).
+    /// An error with a null message.
     pub fn silent(code: ErrorCode) -> Self {
         Self { code, message: None }
     }
 }
 
-/// The code and the message of a result, as responses have them.
 pub(crate) fn code_and_message(result: Result<(), ApiError>) -> (ErrorCode, Option<Str>) {
     match result {
         Ok(()) => (ErrorCode::NONE, None),
@@ -64,18 +62,15 @@ pub(crate) fn code_and_message(result: Result<(), ApiError>) -> (ErrorCode, Opti
     }
 }
 
-/// The answer where a request would lead to more records than one batch may have.
 pub(crate) fn too_many_records() -> ApiError {
     let message = "The request needs too many metadata records; split it.";
     ApiError::new(ErrorCode::POLICY_VIOLATION, message)
 }
 
-/// A record in the first version of its schema.
 pub(crate) fn v0(record: impl Into<Record>) -> VersionedRecord {
     versioned(record, 0)
 }
 
-/// A record to be written in `version`.
 pub(crate) fn versioned(record: impl Into<Record>, version: i16) -> VersionedRecord {
     VersionedRecord { record: record.into(), version }
 }

@@ -1,5 +1,4 @@
-//! How the replicas, the leader and the in-sync replicas of a partition change
-//! (`PartitionChangeBuilder`).
+//! Builds a PartitionChangeRecord: leader, ISR, ELR and reassignment (`PartitionChangeBuilder`).
 
 use base::{CompactSort, NodeId, PartitionIndex, Uuid};
 use metadata::{
@@ -12,26 +11,22 @@ use crate::assignment::new_directory;
 use crate::outcome::versioned;
 use crate::params::Params;
 
-/// Whom an election may choose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Election {
-    /// The leader stays if it can; else the first replica that can.
+    /// Keeps a valid leader; otherwise elects from the ISR, the ELR, or the last known leader.
     Online,
-    /// The first replica if it can; else as `Online`.
+    /// Elects the first replica if it is a clean candidate; otherwise like `Online`.
     Preferred,
-    /// As `Online`; where none can, any replica that is alive, at the risk of losing records.
+    /// Like `Online`, but falls back to any active replica, which can lose committed records.
     Unclean,
 }
 
-/// Replicas of a partition, and those that are on their way in or out
-/// (`PartitionReassignmentReplicas`).
+/// A replica set during a reassignment (`PartitionReassignmentReplicas`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Assignment {
-    /// All of them, the preferred leader first.
+    /// Includes `removing` and `adding`. The preferred leader is first.
     pub(crate) replicas: Vec<NodeId>,
-    /// Those of them that are to go.
     pub(crate) removing: Vec<NodeId>,
-    /// Those of them that come.
     pub(crate) adding: Vec<NodeId>,
 }
 
@@ -44,10 +39,9 @@ impl Assignment {
         }
     }
 
-    /// Begins to move to other replicas, which come first; those that are to go stay behind them.
-    /// A reassignment that is under way already keeps who comes and who goes, unless somebody new
-    /// does, as in Kafka.
-    pub(crate) fn move_to(&mut self, target: &[NodeId]) {
+    /// Starts a reassignment: `target` comes first, then the replicas to remove. As in Kafka, an
+    /// ongoing reassignment's `adding` and `removing` are each replaced only by a non-empty list.
+    pub(crate) fn reassign_to(&mut self, target: &[NodeId]) {
         let without = |nodes: &[NodeId], others: &[NodeId]| {
             let mut left: Vec<NodeId> =
                 nodes.iter().copied().filter(|node| !others.contains(node)).collect();
@@ -65,9 +59,8 @@ impl Assignment {
         }
     }
 
-    /// What is left once the reassignment is over, and its in-sync replicas; none while it is not.
-    /// It is over when everyone who came is in sync; where more go than come, everyone who stays
-    /// must be.
+    /// The final assignment and ISR, if the reassignment can complete. All adding replicas must be
+    /// in sync, and if the replication factor decreases, all remaining replicas.
     fn completed(&self, isr: &[NodeId]) -> Option<(Self, Vec<NodeId>)> {
         if self.removing.is_empty() && self.adding.is_empty() {
             return None;
@@ -77,15 +70,15 @@ impl Assignment {
         };
         let (replicas, isr) = (staying(&self.replicas), staying(isr));
         let are_in_sync = |nodes: &[NodeId]| nodes.iter().all(|node| isr.contains(node));
-        let is_over = are_in_sync(&self.adding)
+        let is_complete = are_in_sync(&self.adding)
             && (self.adding.len() >= self.removing.len() || are_in_sync(&replicas));
-        let nobody_left = !self.removing.is_empty() && (isr.is_empty() || replicas.is_empty());
-        (is_over && !nobody_left)
+        let would_be_empty = !self.removing.is_empty() && (isr.is_empty() || replicas.is_empty());
+        (is_complete && !would_be_empty)
             .then(|| (Self { replicas, removing: Vec::new(), adding: Vec::new() }, isr))
     }
 }
 
-/// What the features and a topic's configs mean for the changes of its partitions.
+/// The features and topic configs that affect a partition change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ElectionRules {
     may_be_unclean: bool,
@@ -106,39 +99,35 @@ impl ElectionRules {
     }
 }
 
-/// One change of one partition.
 #[derive(Clone, Debug)]
 pub(crate) struct PartitionChange<'a> {
     /// The cluster before the change.
     image: &'a Image,
     topic: &'a Topic,
     index: PartitionIndex,
-    /// The partition as it is.
     partition: &'a Partition,
-    /// The replicas that it gets, unless the change ends their reassignment.
+    /// The target assignment, before a completed reassignment is applied.
     pub(crate) assignment: Assignment,
-    /// The in-sync replicas that it gets; others may follow from an election.
+    /// The target ISR. An unclean or ELR election replaces it with the new leader.
     pub(crate) isr: Vec<NodeId>,
-    /// Whether the leader is recovering afterwards, unless an election says otherwise.
+    /// The target recovery state. An unclean election sets `Recovering`.
     pub(crate) recovery: LeaderRecovery,
-    /// Who may not lead, whatever the image says.
-    pub(crate) leaving: Option<NodeId>,
-    /// Who may lead, though the image says that it is fenced.
-    pub(crate) returning: Option<NodeId>,
-    /// Whether the one that leaves may have lost what it had: it is not eligible any more.
-    pub(crate) has_died: bool,
-    /// Whether the one that leaves has another directory than the one that its log was in.
-    pub(crate) has_lost_its_log: bool,
-    /// The directory that a replica is in now.
+    /// A broker that must not lead, although the image may show it as active.
+    pub(crate) excluded: Option<NodeId>,
+    /// A broker that may lead, although the image shows it as fenced.
+    pub(crate) unfenced: Option<NodeId>,
+    /// The excluded broker may have lost records, so it also leaves the ELR.
+    pub(crate) may_have_lost_records: bool,
+    /// The disk that held the excluded broker's replica was replaced.
+    pub(crate) has_replaced_disk: bool,
+    /// A replica's new log directory.
     pub(crate) directory: Option<(NodeId, Uuid)>,
-    /// How a leader is chosen.
     pub(crate) election: Election,
     rules: ElectionRules,
 }
 
 impl<'a> PartitionChange<'a> {
-    /// No change yet but for what the state of the brokers asks for. An unclean election is
-    /// allowed where the topic allows it.
+    /// Starts from the current state. The election is unclean if the topic allows that.
     pub(crate) fn new(
         params: &Params,
         image: &'a Image,
@@ -149,7 +138,7 @@ impl<'a> PartitionChange<'a> {
         Self::with_rules(ElectionRules::of(params, image, topic), image, topic, index, partition)
     }
 
-    /// The same for a caller that changes many partitions of one topic.
+    /// Like [`Self::new`], with rules that were looked up once for the topic.
     pub(crate) fn with_rules(
         rules: ElectionRules,
         image: &'a Image,
@@ -165,10 +154,10 @@ impl<'a> PartitionChange<'a> {
             assignment: Assignment::of(partition),
             isr: partition.isr.clone(),
             recovery: partition.leader_recovery,
-            leaving: None,
-            returning: None,
-            has_died: false,
-            has_lost_its_log: false,
+            excluded: None,
+            unfenced: None,
+            may_have_lost_records: false,
+            has_replaced_disk: false,
             directory: None,
             election: if rules.may_be_unclean { Election::Unclean } else { Election::Online },
             rules,
@@ -181,7 +170,7 @@ impl<'a> PartitionChange<'a> {
         if let Some((assignment, isr)) = self.assignment.completed(&self.isr) {
             (self.assignment, self.isr) = (assignment, isr);
         }
-        let mut elr = self.eligible();
+        let mut elr = self.target_elr();
         let mut record = PartitionChangeRecord {
             partition_id: self.index.0,
             topic_id: self.topic.id,
@@ -202,30 +191,30 @@ impl<'a> PartitionChange<'a> {
                 self.isr = vec![leader];
             }
         }
-        // Who is no replica any more must hear of it: the leader gets a new epoch.
+        // Removing a replica bumps the leader epoch, so that its broker stops replicating.
         let replicas = &self.assignment.replicas;
-        let takes_away = partition.replicas.iter().any(|replica| !replicas.contains(replica));
+        let removes_replica = partition.replicas.iter().any(|replica| !replicas.contains(replica));
         if elr != partition.elr {
             record.eligible_leader_replicas = Some(ids_of(&elr));
         }
-        // Without eligible replicas the last member of the ISR stays in it, so that it is known.
+        // With ELR disabled, the ISR is never emptied: its last member is the only clean candidate.
         if self.isr != partition.isr && (!self.isr.is_empty() || rules.has_elr) {
             record.isr = Some(ids_of(&self.isr));
         }
         let shrinks = record.isr.is_some()
             && rules.version.bumps_epoch_on_isr_shrink()
             && partition.isr.iter().any(|replica| !self.isr.contains(replica));
-        if record.leader == LEADER_UNCHANGED && (takes_away || shrinks) {
+        if record.leader == LEADER_UNCHANGED && (removes_replica || shrinks) {
             record.leader = partition.leader.0;
         }
         if rules.has_elr {
             let before = &partition.last_known_elr;
             let after = match record.leader {
-                LEADER_UNCHANGED => self.known_copy(before),
+                LEADER_UNCHANGED => self.last_known_leader(before),
                 leader if leader == NodeId::NONE.0 && before.is_empty() => {
-                    self.known_copy(&[partition.leader])
+                    self.last_known_leader(&[partition.leader])
                 }
-                leader if leader == NodeId::NONE.0 => self.known_copy(before),
+                leader if leader == NodeId::NONE.0 => self.last_known_leader(before),
                 _ => Vec::new(),
             };
             if after != *before {
@@ -236,16 +225,16 @@ impl<'a> PartitionChange<'a> {
         if self.recovery != partition.leader_recovery {
             record.leader_recovery_state = self.recovery.code();
         }
-        let nothing = PartitionChangeRecord {
+        let no_op = PartitionChangeRecord {
             partition_id: self.index.0,
             topic_id: self.topic.id,
             leader: LEADER_UNCHANGED,
             ..PartitionChangeRecord::default()
         };
-        (record != nothing).then_some(record)
+        (record != no_op).then_some(record)
     }
 
-    /// The same in the version that the log has.
+    /// Like [`Self::record`], in the record version of the current metadata.version.
     pub(crate) fn versioned(self) -> Option<VersionedRecord> {
         let version = self.rules.version.partition_change_record();
         self.record().map(|record| versioned(record, version))
@@ -270,10 +259,10 @@ impl<'a> PartitionChange<'a> {
         record.adding_replicas = changed(adding, &partition.adding_replicas);
     }
 
-    /// Replicas outside of the ISR that have everything committed: those that leave it while it is
-    /// smaller than the minimum, and those that were eligible before. Who is no replica any more
-    /// deletes its log, and has nothing when it is one again.
-    fn eligible(&self) -> Vec<NodeId> {
+    /// The new ELR (KIP-966). Below the minimum ISR size the high watermark cannot advance, so
+    /// replicas that leave the ISR then keep all committed records. That does not hold for one that
+    /// may have lost records, or that is no longer assigned and deletes its log.
+    fn target_elr(&self) -> Vec<NodeId> {
         let partition = self.partition;
         if !self.rules.has_elr || self.isr.len() >= self.rules.min_isr {
             return Vec::new();
@@ -282,26 +271,27 @@ impl<'a> PartitionChange<'a> {
             partition.elr.iter().chain(&partition.isr).copied().collect();
         eligible.compact_sort();
         eligible.dedup();
-        let is_lost = |replica: NodeId| self.has_died && self.leaving == Some(replica);
+        let is_lost =
+            |replica: NodeId| self.may_have_lost_records && self.excluded == Some(replica);
         eligible.retain(|replica| {
             self.assignment.replicas.contains(replica)
                 && !self.isr.contains(replica)
                 && !is_lost(*replica)
         });
-        // In the order that they had, where the members are the same.
+        // Keep the order of an unchanged set, to avoid a needless record.
         let same = eligible.len() == partition.elr.len()
             && eligible.iter().all(|replica| partition.elr.contains(replica));
         if same { partition.elr.clone() } else { eligible }
     }
 
-    /// Who led last, or was taken for that. Where it comes back with an empty log, another replica
-    /// whose directory is still there takes its place, if there is one: whatever that has is more
-    /// than nothing.
-    fn known_copy(&self, last: &[NodeId]) -> Vec<NodeId> {
-        let Some(lost) = self.leaving.filter(|it| self.has_lost_its_log && last == [*it]) else {
+    /// Returns `last`, unless that broker's disk was replaced. Electing its empty log would
+    /// truncate all replicas, so a replica that still has its directory is substituted, if there is
+    /// one.
+    fn last_known_leader(&self, last: &[NodeId]) -> Vec<NodeId> {
+        let Some(lost) = self.excluded.filter(|it| self.has_replaced_disk && last == [*it]) else {
             return last.to_vec();
         };
-        let copy_of = |replica: &NodeId| {
+        let surviving_broker = |replica: &NodeId| {
             let directory = self.partition.directory_of(*replica)?;
             let is_new = directory == DIRECTORY_UNASSIGNED
                 || *replica == lost
@@ -309,52 +299,51 @@ impl<'a> PartitionChange<'a> {
             let broker = self.image.broker(*replica).filter(|_| !is_new)?;
             broker.has_online_directory(directory).then_some(broker)
         };
-        let mut eligible = self.partition.elr.iter().filter_map(copy_of);
-        let mut others = self.assignment.replicas.iter().filter_map(copy_of);
-        // Whoever is here will not be waited for in vain.
+        let mut eligible = self.partition.elr.iter().filter_map(surviving_broker);
+        let mut others = self.assignment.replicas.iter().filter_map(surviving_broker);
+        // Prefer an ELR member, then an active broker.
         let next = eligible
             .next()
             .or_else(|| others.clone().find(|broker| broker.is_active()).or_else(|| others.next()));
         vec![next.map_or(lost, |broker| broker.id)]
     }
 
-    /// Whether a replica may lead: its broker is active, or comes back just now, and has the
-    /// replica's directory (`LeaderAcceptor`).
+    /// Whether the replica's broker is active and its directory is online (`LeaderAcceptor`).
     fn can_lead(&self, replica: NodeId) -> bool {
         let Some(broker) = self.image.broker(replica) else { return false };
         let directory = match self.directory {
             Some((node, directory)) if node == replica => directory,
             _ => self.partition.directory_of(replica).unwrap_or(DIRECTORY_UNASSIGNED),
         };
-        self.leaving != Some(replica)
-            && (broker.is_active() || self.returning == Some(replica))
+        self.excluded != Some(replica)
+            && (broker.is_active() || self.unfenced == Some(replica))
             && broker.has_online_directory(directory)
     }
 
-    /// The leader, and whether it may lack committed records.
+    /// Returns the leader, and whether the election is unclean.
     fn elect(&self, elr: &[NodeId]) -> (NodeId, bool) {
         let partition = self.partition;
-        let is_good = |replica: NodeId| {
+        let is_clean_candidate = |replica: NodeId| {
             (self.isr.contains(&replica) || (self.isr.is_empty() && elr.contains(&replica)))
                 && self.can_lead(replica)
         };
         let mut replicas = self.assignment.replicas.iter().copied();
-        let preferred = replicas.clone().next().filter(|replica| is_good(*replica));
+        let preferred = replicas.clone().next().filter(|replica| is_clean_candidate(*replica));
         if let (Election::Preferred, Some(preferred)) = (self.election, preferred) {
             return (preferred, false);
         }
-        if is_good(partition.leader) {
+        if is_clean_candidate(partition.leader) {
             return (partition.leader, false);
         }
-        if let Some(leader) = replicas.clone().find(|replica| is_good(*replica)) {
+        if let Some(leader) = replicas.clone().find(|replica| is_clean_candidate(*replica)) {
             return (leader, false);
         }
-        // Everyone who has everything is gone, and who led last is known: better than anyone else.
+        // With an empty ISR and ELR, elect the last known leader, even with unclean elections off.
         if let (true, true, true, [last]) = (
             self.rules.has_elr,
             self.isr.is_empty(),
             elr.is_empty(),
-            &self.known_copy(&partition.last_known_elr)[..],
+            &self.last_known_leader(&partition.last_known_elr)[..],
         ) && self.can_lead(*last)
         {
             return (*last, true);
@@ -397,8 +386,8 @@ mod tests {
         }
     }
 
-    /// What a record says: leader, ISR, ELR, last known leader, recovery.
-    type Said = (i32, Option<Vec<i32>>, Option<Vec<i32>>, Option<Vec<i32>>, i8);
+    /// Leader, ISR, ELR, last known ELR and recovery state.
+    type RecordFields = (i32, Option<Vec<i32>>, Option<Vec<i32>>, Option<Vec<i32>>, i8);
 
     struct Case {
         name: &'static str,
@@ -406,7 +395,7 @@ mod tests {
         target_isr: &'static [i32],
         unclean: Option<i32>,
         alive: &'static [i32],
-        said: Option<Said>,
+        expected: Option<RecordFields>,
     }
 
     fn check(cases: &[Case], election: Election, has_elr: bool) {
@@ -422,83 +411,83 @@ mod tests {
             let mut change =
                 PartitionChange::new(&params(), &image, &topic, PartitionIndex(0), &case.before);
             change.isr = nodes(case.target_isr);
-            change.leaving = case.unclean.map(NodeId);
-            change.has_died = case.unclean.is_some();
+            change.excluded = case.unclean.map(NodeId);
+            change.may_have_lost_records = case.unclean.is_some();
             change.election = election;
             change.rules.min_isr = 2;
             let record = change.record();
-            let said = record.map(|record| {
+            let actual = record.map(|record| {
                 let elr = record.eligible_leader_replicas;
                 let last = record.last_known_elr;
                 (record.leader, record.isr, elr, last, record.leader_recovery_state)
             });
-            assert_eq!(said, case.said, "{}", case.name);
+            assert_eq!(actual, case.expected, "{}", case.name);
         }
     }
 
     #[rustfmt::skip] // A table.
     #[test]
-    fn leaders_and_replicas_move_as_in_kafka() {
+    fn leader_isr_and_elr_change_as_in_kafka() {
         let kept = LEADER_UNCHANGED;
         let full = || partition(1, &[1, 2, 3], &[], &[]);
         check(&[
             Case { name: "nothing changes", before: full(),
-                target_isr: &[1, 2, 3], unclean: None, alive: &[1, 2, 3], said: None },
+                target_isr: &[1, 2, 3], unclean: None, alive: &[1, 2, 3], expected: None },
             Case { name: "a follower is fenced", before: full(),
                 target_isr: &[1, 2], unclean: None, alive: &[1, 2],
-                said: Some((kept, Some(vec![1, 2]), None, None, -1)) },
+                expected: Some((kept, Some(vec![1, 2]), None, None, -1)) },
             Case { name: "the leader is fenced", before: full(),
                 target_isr: &[2, 3], unclean: None, alive: &[2, 3],
-                said: Some((2, Some(vec![2, 3]), None, None, -1)) },
-            Case { name: "below the minimum who leaves is eligible",
+                expected: Some((2, Some(vec![2, 3]), None, None, -1)) },
+            Case { name: "a replica that leaves below the minimum ISR joins the ELR",
                 before: partition(1, &[1, 2], &[], &[]),
                 target_isr: &[1], unclean: None, alive: &[1],
-                said: Some((kept, Some(vec![1]), Some(vec![2]), None, -1)) },
-            Case { name: "the last one leaves in order", before: partition(1, &[1], &[2], &[]),
+                expected: Some((kept, Some(vec![1]), Some(vec![2]), None, -1)) },
+            Case { name: "clean stop of the last", before: partition(1, &[1], &[2], &[]),
                 target_isr: &[], unclean: None, alive: &[],
-                said: Some((-1, Some(vec![]), Some(vec![1, 2]), Some(vec![1]), -1)) },
-            Case { name: "the last one dies", before: partition(1, &[1], &[], &[]),
+                expected: Some((-1, Some(vec![]), Some(vec![1, 2]), Some(vec![1]), -1)) },
+            Case { name: "crash of the last", before: partition(1, &[1], &[], &[]),
                 target_isr: &[], unclean: Some(1), alive: &[],
-                said: Some((-1, Some(vec![]), None, Some(vec![1]), -1)) },
-            Case { name: "an eligible one comes back", before: partition(-1, &[], &[1, 2], &[1]),
+                expected: Some((-1, Some(vec![]), None, Some(vec![1]), -1)) },
+            Case { name: "an ELR member returns", before: partition(-1, &[], &[1, 2], &[1]),
                 target_isr: &[], unclean: None, alive: &[2],
-                said: Some((2, Some(vec![2]), Some(vec![1]), Some(vec![]), -1)) },
-            Case { name: "who was eligible and is no replica any more cannot lead",
+                expected: Some((2, Some(vec![2]), Some(vec![1]), Some(vec![]), -1)) },
+            Case { name: "an ELR member that is no longer assigned cannot lead",
                 before: partition(-1, &[], &[4], &[1]),
                 target_isr: &[], unclean: None, alive: &[1],
-                said: Some((1, Some(vec![1]), Some(vec![]), Some(vec![]), 1)) },
-            Case { name: "nobody is eligible, who led last comes back",
+                expected: Some((1, Some(vec![1]), Some(vec![]), Some(vec![]), 1)) },
+            Case { name: "the last known leader returns to an empty ELR",
                 before: partition(-1, &[], &[], &[1]),
                 target_isr: &[], unclean: None, alive: &[1, 2],
-                said: Some((1, Some(vec![1]), None, Some(vec![]), 1)) },
+                expected: Some((1, Some(vec![1]), None, Some(vec![]), 1)) },
         ], Election::Online, true);
     }
 
     #[rustfmt::skip] // A table.
     #[test]
-    fn without_eligible_replicas_the_last_member_stays() {
+    fn without_elr_the_last_isr_member_stays() {
         let alone = || partition(1, &[1], &[], &[]);
         check(&[
             Case { name: "the ISR keeps its last", before: alone(),
                 target_isr: &[], unclean: None, alive: &[2],
-                said: Some((-1, None, None, None, -1)) },
+                expected: Some((-1, None, None, None, -1)) },
         ], Election::Online, false);
         check(&[
             Case { name: "an unclean election", before: alone(),
                 target_isr: &[], unclean: None, alive: &[2],
-                said: Some((2, Some(vec![2]), None, None, 1)) },
+                expected: Some((2, Some(vec![2]), None, None, 1)) },
         ], Election::Unclean, false);
         check(&[
             Case { name: "the preferred leader is back", before: partition(2, &[2, 1], &[], &[]),
                 target_isr: &[2, 1], unclean: None, alive: &[1, 2],
-                said: Some((1, None, None, None, -1)) },
+                expected: Some((1, None, None, None, -1)) },
         ], Election::Preferred, false);
     }
 
     #[rustfmt::skip] // A table.
     #[test]
     fn a_reassignment_is_over_when_enough_replicas_are_in_sync() {
-        // Replicas, who goes, who comes, the ISR; the replicas and the ISR that are left.
+        // Replicas, removing, adding, ISR; final replicas and ISR.
         type Case = (&'static [i32], &'static [i32], &'static [i32], &'static [i32],
             Option<(&'static [i32], &'static [i32])>);
         let cases: [Case; 9] = [
@@ -507,7 +496,7 @@ mod tests {
             (&[3, 1, 2], &[2], &[3], &[1, 2, 3], Some((&[3, 1], &[1, 3]))),
             (&[1, 2, 3], &[], &[3], &[1, 2], None),
             (&[1, 2, 3], &[], &[3], &[3], Some((&[1, 2, 3], &[3]))),
-            // Fewer than before: everybody who stays has to be there.
+            // A lower replication factor requires all remaining replicas in the ISR.
             (&[1, 2, 3], &[3], &[], &[1, 3], None),
             (&[1, 2, 3], &[3], &[], &[1, 2, 3], Some((&[1, 2], &[1, 2]))),
             (&[1, 2], &[2], &[], &[2], None),

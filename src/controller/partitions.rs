@@ -9,11 +9,11 @@ use protocol::{CreatePartitionsRequest, CreatePartitionsResponse, ErrorCode};
 use crate::assignment::{PlacementError, check_manual, new_partition, place_partitions};
 use crate::outcome::{code_and_message, too_many_records, versioned};
 use crate::params::{PARTITIONS_PER_REQUEST_MAX, RECORDS_PER_REQUEST_MAX};
-use crate::topics::nobody_active;
+use crate::topics::no_active_broker_message;
 use crate::topics::repeated;
 use crate::{ApiError, MutationQuota, Proposal};
 
-/// What CreatePartitions leads to.
+/// Handles CreatePartitions.
 pub fn create_partitions(
     image: &Image,
     random: &mut Random,
@@ -53,7 +53,7 @@ pub fn create_partitions(
         ..CreatePartitionsResponse::default()
     };
     if request.validate_only {
-        Proposal::nothing(response)
+        Proposal::no_records(response)
     } else {
         Proposal::new(records, response)
     }
@@ -82,22 +82,22 @@ fn create(
     request: &CreatePartitionsTopic,
     records: &mut Vec<VersionedRecord>,
 ) -> Result<(), ApiError> {
-    let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_PARTITIONS, message));
+    let reject = |message: String| Err(ApiError::new(ErrorCode::INVALID_PARTITIONS, message));
     let Some(topic) = image.topic_by_name(&request.name) else {
         return Err(ApiError::silent(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
     };
     let existing = i32::try_from(topic.partitions.len()).expect("a partition's index is an i32");
     if request.count == existing {
-        return refuse(format!("The partition count is already {existing}."));
+        return reject(format!("The partition count is already {existing}."));
     }
     if request.count < existing {
-        return refuse(format!(
+        return reject(format!(
             "Topic {} cannot shrink from {existing} to {} partition(s).",
             request.name, request.count
         ));
     }
     check_not_internal(&request.name)?;
-    let additional = usize::try_from(request.count - existing).expect("it is positive");
+    let additional = usize::try_from(request.count - existing).expect("the count increases");
     let replication_factor = topic.replication_factor();
     if let Some(assignments) = &request.assignments
         && assignments.len() != additional
@@ -115,7 +115,7 @@ fn create(
                 let replicas = nodes_of(assignment);
                 check_manual(image, &replicas, Some(replication_factor))?;
                 new_partition(image, replicas).ok_or_else(|| {
-                    let message = nobody_active(index);
+                    let message = no_active_broker_message(index);
                     ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)
                 })
             };
@@ -129,7 +129,7 @@ fn create(
                 PlacementError::Impossible(message) => {
                     ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message)
                 }
-                PlacementError::NobodyActive => error.of_replication(factor),
+                PlacementError::NoActiveBroker => error.to_api_error(factor),
             })?
         }
     };

@@ -1,13 +1,12 @@
-//! Which brokers get the replicas of a new partition (`StripedReplicaPlacer`).
+//! Replica placement for new partitions (`StripedReplicaPlacer`).
 //!
-//! Replicas are striped over the racks, so that the loss of one rack takes as few of a partition's
-//! replicas as possible, and over the brokers of a rack in turn. Brokers that are fenced come last,
-//! and never first, since the first replica is to lead.
+//! Replicas are striped across racks, to limit the impact of a rack failure, and round-robin within
+//! a rack. A rack's fenced brokers are used last, and never as the preferred leader.
 
 use base::{NodeId, Random, SortedMap};
 use metadata::{Broker, Image};
 
-/// A list of brokers from which each round takes in turn, beginning one further on.
+/// A round-robin list of brokers. Each round starts one position later.
 #[derive(Clone, Debug, Default)]
 struct Ring {
     brokers: Vec<NodeId>,
@@ -17,7 +16,7 @@ struct Ring {
 }
 
 impl Ring {
-    fn begin(&mut self, random: &mut Random) {
+    fn randomize_start(&mut self, random: &mut Random) {
         if !self.brokers.is_empty() {
             self.start = draw(random, self.brokers.len());
         }
@@ -52,11 +51,10 @@ impl Rack {
     }
 }
 
-/// Places the replicas of new partitions.
 #[derive(Debug)]
 pub(crate) struct Placer<'a> {
     random: &'a mut Random,
-    /// Racks by name, in an order that changes when every broker has had its turn.
+    /// Shuffled after as many partitions as there are unfenced brokers.
     racks: Vec<Rack>,
     brokers: usize,
     unfenced_brokers: usize,
@@ -78,8 +76,8 @@ impl<'a> Placer<'a> {
         }
         let mut racks: Vec<Rack> = racks.into_values().collect();
         for rack in &mut racks {
-            rack.unfenced.begin(random);
-            rack.fenced.begin(random);
+            rack.unfenced.randomize_start(random);
+            rack.fenced.randomize_start(random);
         }
         let first_rack = if racks.is_empty() { 0 } else { draw(random, racks.len()) };
         let unfenced_brokers = usable.clone().filter(|broker| !broker.fenced).count();
@@ -87,10 +85,7 @@ impl<'a> Placer<'a> {
         Self { random, racks, brokers, unfenced_brokers, round: 0, placed: 0, first_rack }
     }
 
-    /// The replicas of the next partition.
-    ///
-    /// # Errors
-    /// Why there can be none; the code is INVALID_REPLICATION_FACTOR.
+    /// The replicas of the next partition, or the message for INVALID_REPLICATION_FACTOR.
     pub(crate) fn place(&mut self, replication_factor: i16) -> Result<Vec<NodeId>, String> {
         let Some(replicas) = usize::try_from(replication_factor).ok().filter(|count| *count > 0)
         else {
@@ -119,23 +114,23 @@ impl<'a> Placer<'a> {
     fn stripe(&mut self, replicas: usize) -> Vec<NodeId> {
         let (count, round) = (self.racks.len(), self.round);
         let mut placed = Vec::with_capacity(replicas);
-        // The leader: of the first rack with an unfenced broker, from the one whose turn it is.
-        let mut leading = None;
+        // The leader comes from the first rack that has an unfenced broker.
+        let mut leader_rack = None;
         for step in 0..count {
             let index = (self.first_rack + step) % count;
             if let Some(leader) =
                 self.racks.get_mut(index).and_then(|rack| rack.unfenced.next(round))
             {
                 placed.push(leader);
-                leading = Some(index);
+                leader_rack = Some(index);
                 break;
             }
         }
-        // The others: rack by rack; the leader's rack is left out once.
+        // The followers come from each rack in turn. The first pass skips the leader's rack.
         let mut index = self.first_rack;
         while placed.len() < replicas {
-            if leading == Some(index) {
-                leading = None;
+            if leader_rack == Some(index) {
+                leader_rack = None;
             } else if let Some(broker) = self.racks.get_mut(index).and_then(|rack| rack.next(round))
             {
                 placed.push(broker);
@@ -145,7 +140,7 @@ impl<'a> Placer<'a> {
         placed
     }
 
-    /// Every broker has led once: another order, so that the same sets do not come again.
+    /// Varies the replica sets, so that the same brokers are not always paired.
     fn shuffle(&mut self) {
         self.placed = 0;
         shuffle(&mut self.racks, self.random);
@@ -156,7 +151,7 @@ impl<'a> Placer<'a> {
     }
 }
 
-/// Whether a broker has a log directory that takes new partitions.
+/// Whether the broker has an uncordoned log directory.
 pub(crate) fn can_take_partitions(broker: &Broker) -> bool {
     let cordoned = broker.cordoned_directories.as_deref().unwrap_or_default();
     broker.directories.is_empty()
@@ -165,7 +160,7 @@ pub(crate) fn can_take_partitions(broker: &Broker) -> bool {
 
 fn draw(random: &mut Random, bound: usize) -> usize {
     let bound = u64::try_from(bound).expect("a length fits a u64");
-    usize::try_from(random.below(bound)).expect("it is below a length")
+    usize::try_from(random.below(bound)).expect("the value is below a usize")
 }
 
 fn shuffle<T>(items: &mut [T], random: &mut Random) {
@@ -207,12 +202,12 @@ mod tests {
                 let Ok(placed) = placed else { return Ok(()) };
                 let distinct: SortedSet<_> = placed.iter().collect();
                 prop_assert_eq!(distinct.len(), placed.len());
-                prop_assert!(!image.broker(placed[0]).expect("is registered").fenced);
-                // One rack has two only where every other rack with a broker left has one.
+                prop_assert!(!image.broker(placed[0]).expect("registered broker").fenced);
+                // A rack is reused only after all racks have a replica.
                 let racks_all: SortedSet<_> = brokers.iter().map(|(_, rack, _)| rack).collect();
                 let racks_used: SortedSet<_> = placed
                     .iter()
-                    .map(|id| image.broker(*id).expect("is registered").rack.clone())
+                    .map(|id| image.broker(*id).expect("registered broker").rack.clone())
                     .collect();
                 prop_assert_eq!(racks_used.len(), racks_all.len().min(placed.len()));
             }

@@ -5,8 +5,8 @@ use std::net::Ipv6Addr;
 
 use base::{CompactSort, Map};
 use metadata::{Image, QuotaEntity, Quotas, VersionedRecord};
-use protocol::alter_client_quotas_request::{EntryData as Asked, OpData};
-use protocol::alter_client_quotas_response::{EntityData, EntryData as Answered};
+use protocol::alter_client_quotas_request::{EntryData as EntryRequest, OpData};
+use protocol::alter_client_quotas_response::{EntityData, EntryData as EntryResult};
 use protocol::client_quota_record::EntityData as RecordedEntity;
 use protocol::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, ClientQuotaRecord, ErrorCode, Str,
@@ -21,38 +21,35 @@ use crate::{ApiError, Proposal};
 const ENTITY_TYPES: [&str; 3] = ["client-id", "user", IP];
 const IP: &str = "ip";
 
-/// What a quota's value may be.
 #[derive(Clone, Copy)]
-enum Limit {
+enum ValueType {
     Int,
     Long,
     Double,
 }
 
-/// The quotas of users and clients, and those of addresses (`QuotaConfig`).
-const OF_CLIENTS: &[(&str, Limit)] = &[
-    ("producer_byte_rate", Limit::Long),
-    ("consumer_byte_rate", Limit::Long),
-    ("request_percentage", Limit::Double),
-    (MUTATION_RATE, Limit::Double),
+/// The quota keys of users and clients, and of IP addresses (`QuotaConfig`).
+const CLIENT_QUOTAS: &[(&str, ValueType)] = &[
+    ("producer_byte_rate", ValueType::Long),
+    ("consumer_byte_rate", ValueType::Long),
+    ("request_percentage", ValueType::Double),
+    (MUTATION_RATE, ValueType::Double),
 ];
-const OF_ADDRESSES: &[(&str, Limit)] = &[("connection_creation_rate", Limit::Int)];
-/// What is left of a number that counts as whole.
+const IP_QUOTAS: &[(&str, ValueType)] = &[("connection_creation_rate", ValueType::Int)];
+/// The tolerance for integer quotas, which arrive as doubles.
 const FRACTION_MAX: f64 = 1e-6;
-/// Two to the power of 63, the first that is too much.
+/// `Long.MAX_VALUE` as a double.
 const LONG_END: f64 = 9_223_372_036_854_775_808.0;
 
-/// The decision on one AlterClientQuotas. An entity that the request names twice is refused, though
-/// what its first mention asks for is done, as by Kafka.
-///
-/// The names of hosts are not looked up: an `ip` must be an address.
+/// The state of one AlterClientQuotas. As in Kafka, a repeated entity gets an error, although its
+/// first entry is applied. Host names are not resolved, so an `ip` must be an address.
 #[derive(Debug, Default)]
 pub struct QuotaChanges {
     decided: usize,
     records: Vec<VersionedRecord>,
-    results: Vec<Answered>,
+    results: Vec<EntryResult>,
     /// The index of each entity's result.
-    places: Map<Entity, usize>,
+    result_indexes: Map<Entity, usize>,
 }
 
 impl QuotaChanges {
@@ -64,9 +61,9 @@ impl QuotaChanges {
         request: &AlterClientQuotasRequest,
         count: usize,
     ) -> Option<Proposal<AlterClientQuotasResponse>> {
-        self.places.reserve(request.entries.len() - self.decided);
-        for asked in request.entries.iter().skip(self.decided).take(count) {
-            self.decide(image, asked);
+        self.result_indexes.reserve(request.entries.len() - self.decided);
+        for requested in request.entries.iter().skip(self.decided).take(count) {
+            self.decide(image, requested);
         }
         if self.decided < request.entries.len() {
             return None;
@@ -79,41 +76,42 @@ impl QuotaChanges {
         }
         let response = AlterClientQuotasResponse { entries, ..Default::default() };
         if request.validate_only {
-            return Some(Proposal::nothing(response));
+            return Some(Proposal::no_records(response));
         }
         tracing::debug!(changes = records.len(), "altering client quotas");
         Some(Proposal::new(records, response))
     }
 
-    fn decide(&mut self, image: &Image, asked: &Asked) {
-        let (entity, records_before) = (Entity::of(asked), self.records.len());
-        let place = self.places.get(&entity).copied();
-        let result = if place.is_some() || names_key_twice(&asked.ops) {
-            refuse(format!("The request repeats {entity} or one of its quotas."))
+    fn decide(&mut self, image: &Image, requested: &EntryRequest) {
+        let (entity, records_before) = (Entity::of(requested), self.records.len());
+        let index = self.result_indexes.get(&entity).copied();
+        let result = if index.is_some() || has_duplicate_key(&requested.ops) {
+            reject(format!("The request repeats {entity} or one of its quotas."))
         } else {
-            alter(image, &entity, &asked.ops, &mut self.records)
+            alter(image, &entity, &requested.ops, &mut self.records)
         };
         if result.is_err() {
             self.records.truncate(records_before);
         }
-        match place {
-            Some(first) => self.results[first] = entity.answered(result),
+        match index {
+            Some(first) => self.results[first] = entity.to_result(result),
             None => {
-                self.results.push(entity.answered(result));
-                self.places.insert(entity, self.results.len() - 1);
+                self.results.push(entity.to_result(result));
+                self.result_indexes.insert(entity, self.results.len() - 1);
             }
         }
         self.decided += 1;
     }
 }
 
-/// Whom an entry names: each type once, the last mention counting.
+/// A normalized quota entity. The last name for each type wins.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Entity(Vec<(Str, Option<Str>)>);
 
 impl Entity {
-    fn of(asked: &Asked) -> Self {
-        let parts = asked.entity.iter().rev().map(|part| (&part.entity_type, &part.entity_name));
+    fn of(requested: &EntryRequest) -> Self {
+        let parts =
+            requested.entity.iter().rev().map(|part| (&part.entity_type, &part.entity_name));
         let mut parts: Vec<_> = parts.collect();
         parts.compact_sort_by_key(|&(entity_type, _)| {
             (ENTITY_TYPES.iter().position(|known| **known == **entity_type), entity_type)
@@ -127,28 +125,28 @@ impl Entity {
         found.map(|(_, name)| name.as_deref())
     }
 
-    /// The quotas that it can have.
-    fn limits(&self) -> Result<&'static [(&'static str, Limit)], ApiError> {
+    /// Validates the entity and returns its quota keys.
+    fn quota_keys(&self) -> Result<&'static [(&'static str, ValueType)], ApiError> {
         if self.0.is_empty() {
-            return refuse("A quota needs an entity.".to_owned());
+            return reject("A quota needs an entity.".to_owned());
         }
         for (entity_type, name) in &self.0 {
             if !ENTITY_TYPES.contains(&&**entity_type) {
-                return refuse(format!("'{entity_type}' is not a quota entity type."));
+                return reject(format!("'{entity_type}' is not a quota entity type."));
             }
             if name.as_deref() == Some("") {
-                return refuse(format!("The {entity_type} name is empty."));
+                return reject(format!("The {entity_type} name is empty."));
             }
         }
         match self.name_of(IP) {
-            None => Ok(OF_CLIENTS),
+            None => Ok(CLIENT_QUOTAS),
             Some(_) if self.0.len() > 1 => {
-                refuse("An ip quota cannot also name a user or client-id.".to_owned())
+                reject("An ip quota cannot also name a user or client-id.".to_owned())
             }
             Some(Some(name)) if !is_address(name) => {
-                refuse(format!("'{name}' is not an IP address."))
+                reject(format!("'{name}' is not an IP address."))
             }
-            Some(_) => Ok(OF_ADDRESSES),
+            Some(_) => Ok(IP_QUOTAS),
         }
     }
 
@@ -161,14 +159,19 @@ impl Entity {
         QuotaEntity(parts)
     }
 
-    fn answered(&self, result: Result<(), ApiError>) -> Answered {
+    fn to_result(&self, result: Result<(), ApiError>) -> EntryResult {
         let (error_code, error_message) = code_and_message(result);
         let entity = self.0.iter().map(|(entity_type, entity_name)| EntityData {
             entity_type: entity_type.clone(),
             entity_name: entity_name.clone(),
             ..EntityData::default()
         });
-        Answered { error_code, error_message, entity: entity.collect(), ..Answered::default() }
+        EntryResult {
+            error_code,
+            error_message,
+            entity: entity.collect(),
+            ..EntryResult::default()
+        }
     }
 }
 
@@ -188,7 +191,7 @@ fn alter(
     operations: &[OpData],
     records: &mut Vec<VersionedRecord>,
 ) -> Result<(), ApiError> {
-    let limits = entity.limits()?;
+    let quota_keys = entity.quota_keys()?;
     let none = Quotas::new();
     let current = image.quotas().get(&entity.in_image()).map_or(&none, |quotas| &**quotas);
     for operation in operations {
@@ -196,7 +199,7 @@ fn alter(
         let changes = if operation.remove {
             set.is_some()
         } else {
-            check(limits, key, operation.value)?;
+            check(quota_keys, key, operation.value)?;
             set.is_none_or(|set| set.to_bits() != operation.value.to_bits())
         };
         if changes {
@@ -220,29 +223,29 @@ fn recorded((entity_type, entity_name): &(Str, Option<Str>)) -> RecordedEntity {
     }
 }
 
-fn check(limits: &[(&str, Limit)], key: &str, value: f64) -> Result<(), ApiError> {
-    let Some((_, limit)) = limits.iter().find(|(name, _)| *name == key) else {
-        return refuse(format!("This entity has no quota '{key}'."));
+fn check(quota_keys: &[(&str, ValueType)], key: &str, value: f64) -> Result<(), ApiError> {
+    let Some((_, value_type)) = quota_keys.iter().find(|(name, _)| *name == key) else {
+        return reject(format!("This entity has no quota '{key}'."));
     };
     if !value.is_finite() {
-        return refuse(format!("{key} must be finite."));
+        return reject(format!("{key} must be finite."));
     }
     if value <= 0.0 {
-        return refuse(format!("{key} must be positive."));
+        return reject(format!("{key} must be positive."));
     }
-    let too_large = |what: &str| refuse(format!("{key} overflows {what}."));
-    match limit {
-        Limit::Double => Ok(()),
-        Limit::Int if value > f64::from(i32::MAX) => too_large("an INT"),
-        Limit::Long if value > LONG_END => too_large("a LONG"),
-        Limit::Int | Limit::Long if value - (value as u64) as f64 > FRACTION_MAX => {
-            refuse(format!("{key} takes whole numbers."))
+    let too_large = |what: &str| reject(format!("{key} overflows {what}."));
+    match value_type {
+        ValueType::Double => Ok(()),
+        ValueType::Int if value > f64::from(i32::MAX) => too_large("an INT"),
+        ValueType::Long if value > LONG_END => too_large("a LONG"),
+        ValueType::Int | ValueType::Long if value - (value as u64) as f64 > FRACTION_MAX => {
+            reject(format!("{key} takes whole numbers."))
         }
-        Limit::Int | Limit::Long => Ok(()),
+        ValueType::Int | ValueType::Long => Ok(()),
     }
 }
 
-fn names_key_twice(operations: &[OpData]) -> bool {
+fn has_duplicate_key(operations: &[OpData]) -> bool {
     if operations.len() < 2 {
         return false;
     }
@@ -251,12 +254,12 @@ fn names_key_twice(operations: &[OpData]) -> bool {
     !keys.is_sorted_by(|left, right| left < right)
 }
 
-fn refuse<T>(message: String) -> Result<T, ApiError> {
+fn reject<T>(message: String) -> Result<T, ApiError> {
     Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
 }
 
-/// Whether a text is an address as Java reads it (`InetAddress.getByName`): of IPv4 with one to
-/// four numbers, of IPv6 also in brackets or with a zone; or this machine by its usual name.
+/// Accepts `localhost` and the literals of `InetAddress.getByName`: IPv4 with one to four parts,
+/// and IPv6 with optional brackets and zone.
 fn is_address(text: &str) -> bool {
     if text == "localhost" {
         return true;
@@ -266,7 +269,7 @@ fn is_address(text: &str) -> bool {
     is_ipv4(text) || without_zone.parse::<Ipv6Addr>().is_ok()
 }
 
-/// The last of fewer than four numbers stands for all the bytes that are left.
+/// With fewer than four parts, the last one covers the remaining bytes.
 fn is_ipv4(text: &str) -> bool {
     let parts: Vec<&str> = text.split('.').collect();
     let Some((last, first)) = parts.split_last() else { return false };
@@ -289,13 +292,13 @@ fn is_ipv4(text: &str) -> bool {
 mod tests {
     use super::*;
     use crate::tests::harness::{after, image_with_brokers};
-    use protocol::alter_client_quotas_request::EntityData as AskedEntity;
+    use protocol::alter_client_quotas_request::EntityData as RequestEntity;
 
-    fn entry(entity: &[(&str, Option<&str>)], operations: &[(&str, Option<f64>)]) -> Asked {
-        let entity = entity.iter().map(|(entity_type, name)| AskedEntity {
+    fn entry(entity: &[(&str, Option<&str>)], operations: &[(&str, Option<f64>)]) -> EntryRequest {
+        let entity = entity.iter().map(|(entity_type, name)| RequestEntity {
             entity_type: (*entity_type).into(),
             entity_name: name.map(Into::into),
-            ..AskedEntity::default()
+            ..RequestEntity::default()
         });
         let ops = operations.iter().map(|(key, value)| OpData {
             key: (*key).into(),
@@ -303,19 +306,22 @@ mod tests {
             remove: value.is_none(),
             ..OpData::default()
         });
-        Asked { entity: entity.collect(), ops: ops.collect(), ..Asked::default() }
+        EntryRequest { entity: entity.collect(), ops: ops.collect(), ..EntryRequest::default() }
     }
 
-    fn ask(image: &Image, entries: Vec<Asked>) -> Proposal<AlterClientQuotasResponse> {
+    fn alter_quotas(
+        image: &Image,
+        entries: Vec<EntryRequest>,
+    ) -> Proposal<AlterClientQuotasResponse> {
         let request = AlterClientQuotasRequest { entries, ..Default::default() };
         let mut changes = QuotaChanges::default();
         let slices = request.entries.iter().map(|_| changes.advance(image, &request, 1));
         slices.last().flatten().expect("the last slice completes it")
     }
 
-    /// What Kafka 4.4.0 said in each of these cases.
+    /// The error codes are those of Kafka 4.4.0.
     #[test]
-    fn what_is_refused() {
+    fn entities_and_values_are_validated() {
         let (alice, any) = (Some("alice"), None);
         let bytes = "producer_byte_rate";
         type Parts<'a> = &'a [(&'a str, Option<&'a str>)];
@@ -356,24 +362,24 @@ mod tests {
         ];
         let image = image_with_brokers(&[]);
         for (entity, key, value, message) in cases {
-            let proposal = ask(&image, vec![entry(entity, &[(key, Some(*value))])]);
-            let [answer] = &proposal.response.entries[..] else { panic!("one answer") };
-            assert_eq!(answer.error_message.as_deref().unwrap_or_default(), *message);
+            let proposal = alter_quotas(&image, vec![entry(entity, &[(key, Some(*value))])]);
+            let [result] = &proposal.response.entries[..] else { panic!("one result") };
+            assert_eq!(result.error_message.as_deref().unwrap_or_default(), *message);
             let code =
                 if message.is_empty() { ErrorCode::NONE } else { ErrorCode::INVALID_REQUEST };
-            assert_eq!(answer.error_code, code, "{message}");
+            assert_eq!(result.error_code, code, "{message}");
             assert_eq!(proposal.records.len(), usize::from(message.is_empty()), "{message}");
         }
     }
 
     #[test]
-    fn only_what_changes_is_written() {
+    fn unchanged_quotas_write_no_records() {
         let (entity, key) = ([("user", Some("alice"))], "producer_byte_rate");
         let mut image = image_with_brokers(&[]);
         let cases =
             [(None, 0), (Some(5.0), 1), (Some(5.0), 0), (Some(6.0), 1), (None, 1), (None, 0)];
         for (value, written) in cases {
-            let proposal = ask(&image, vec![entry(&entity, &[(key, value)])]);
+            let proposal = alter_quotas(&image, vec![entry(&entity, &[(key, value)])]);
             assert_eq!(proposal.records.len(), written, "{value:?}");
             image = after(&image, &proposal.records);
         }
@@ -381,34 +387,34 @@ mod tests {
     }
 
     #[test]
-    fn an_entity_is_named_once() {
+    fn repeated_entity_or_key_is_rejected() {
         let image = image_with_brokers(&[]);
         let entity = [("user", Some("alice")), ("client-id", None)];
         let of = |value| entry(&entity, &[("consumer_byte_rate", Some(value))]);
-        let proposal = ask(&image, vec![of(1.0), of(2.0)]);
-        let [answer] = &proposal.response.entries[..] else { panic!("one answer") };
+        let proposal = alter_quotas(&image, vec![of(1.0), of(2.0)]);
+        let [result] = &proposal.response.entries[..] else { panic!("one result") };
         assert_eq!(
-            answer.error_message.as_deref(),
+            result.error_message.as_deref(),
             Some("The request repeats (client-id=<default>, user=alice) or one of its quotas.")
         );
-        // What the first mention asks for is done all the same.
+        // The first entry is still applied.
         assert_eq!(proposal.records.len(), 1);
         let twice = [("consumer_byte_rate", Some(1.0)), ("consumer_byte_rate", None)];
-        let proposal = ask(&image, vec![entry(&entity, &twice)]);
+        let proposal = alter_quotas(&image, vec![entry(&entity, &twice)]);
         assert_eq!(proposal.response.entries.len(), 1);
         assert_eq!(proposal.response.entries[0].error_code, ErrorCode::INVALID_REQUEST);
         assert!(proposal.records.is_empty());
     }
 
     #[test]
-    fn too_many_changes_are_none() {
+    fn too_many_changes_fail_the_whole_request() {
         let many = (0..=RECORDS_PER_REQUEST_MAX).map(|number| {
             entry(&[("user", Some(&number.to_string()))], &[("consumer_byte_rate", Some(1.0))])
         });
-        let proposal = ask(&image_with_brokers(&[]), many.collect());
+        let proposal = alter_quotas(&image_with_brokers(&[]), many.collect());
         assert!(proposal.records.is_empty());
-        let mut answers = proposal.response.entries.iter();
-        assert!(answers.all(|answer| answer.error_code == ErrorCode::POLICY_VIOLATION));
+        let mut results = proposal.response.entries.iter();
+        assert!(results.all(|result| result.error_code == ErrorCode::POLICY_VIOLATION));
     }
 
     #[test]

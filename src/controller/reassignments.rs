@@ -1,8 +1,7 @@
-//! AlterPartitionReassignments (`ReplicationControlManager.alterPartitionReassignments`, KIP-455).
+//! AlterPartitionReassignments and ListPartitionReassignments (KIP-455).
 //!
-//! A partition gets the new replicas beside the old ones, and keeps both until the new ones are in
-//! sync. The change of its in-sync replicas that brings them in takes the old ones away, too; what
-//! needs nobody new is over at once.
+//! A partition keeps its old replicas until the new ones are in sync. The change that satisfies
+//! this, usually an ISR expansion, also removes the old replicas.
 
 use base::{NodeId, PartitionIndex, SortedSet};
 use metadata::{Image, Partition, Topic, VersionedRecord, ids_of, nodes_of};
@@ -34,7 +33,7 @@ pub fn alter_partition_reassignments(
     Proposal { records, response }: &mut Proposal<AlterPartitionReassignmentsResponse>,
     partitions_max: usize,
 ) -> bool {
-    let (may_resize, mut room) = (request.allow_replication_factor_change, partitions_max);
+    let (may_resize, mut budget) = (request.allow_replication_factor_change, partitions_max);
     (response.allow_replication_factor_change, response.error_message) = (may_resize, None);
     let first = response.responses.len().saturating_sub(1);
     for (index, topic) in request.topics.iter().enumerate().skip(first) {
@@ -46,30 +45,29 @@ pub fn alter_partition_reassignments(
         let results = &mut response.responses[index].partitions;
         let rest = &topic.partitions[results.len()..];
         let found = image.topic_by_name(name).map(|it| (it, ElectionRules::of(params, image, it)));
-        results.extend(rest.iter().take(room).map(|asked| {
+        results.extend(rest.iter().take(budget).map(|requested| {
             let result = match found {
-                Some((topic, rules)) => alter(rules, image, topic, asked, may_resize, records),
+                Some((topic, rules)) => alter(rules, image, topic, requested, may_resize, records),
                 None => Err(unknown(format!("There is no topic '{name}'."))),
             };
             let (error_code, error_message) = code_and_message(result);
             ReassignablePartitionResponse {
-                partition_index: asked.partition_index,
+                partition_index: requested.partition_index,
                 error_code,
                 error_message,
                 ..ReassignablePartitionResponse::default()
             }
         }));
         // A topic without partitions counts too.
-        let Some(left) = room.checked_sub(rest.len().max(usize::from(index > first))) else {
+        let Some(left) = budget.checked_sub(rest.len().max(usize::from(index > first))) else {
             return false;
         };
-        room = left;
+        budget = left;
     }
     true
 }
 
-/// What ListPartitionReassignments answers: the partitions that are being moved, of some topics or
-/// of all.
+/// Handles ListPartitionReassignments.
 pub fn list_partition_reassignments(
     image: &Image,
     request: &ListPartitionReassignmentsRequest,
@@ -98,15 +96,15 @@ pub fn list_partition_reassignments(
     };
     let topics = match &request.topics {
         None => image.topics().values().filter_map(|topic| of_topic(topic, None)).collect(),
-        Some(asked) => asked
+        Some(requested) => requested
             .iter()
-            .filter_map(|asked| {
-                let topic = image.topic_by_name(&asked.name)?;
-                of_topic(topic, Some(&asked.partition_indexes))
+            .filter_map(|requested| {
+                let topic = image.topic_by_name(&requested.name)?;
+                of_topic(topic, Some(&requested.partition_indexes))
             })
             .collect(),
     };
-    // The message is none where there is no error, as in Kafka.
+    // Kafka sends a null message on success.
     ListPartitionReassignmentsResponse {
         error_message: None,
         topics,
@@ -122,24 +120,24 @@ fn alter(
     rules: ElectionRules,
     image: &Image,
     topic: &Topic,
-    asked: &ReassignablePartition,
+    requested: &ReassignablePartition,
     may_resize: bool,
     records: &mut Vec<VersionedRecord>,
 ) -> Result<(), ApiError> {
-    let (name, index) = (&topic.name, PartitionIndex(asked.partition_index));
+    let (name, index) = (&topic.name, PartitionIndex(requested.partition_index));
     let partition = topic
         .partition(index)
         .ok_or_else(|| unknown(format!("There is no partition {name}-{index}.")))?;
     if records.len() >= RECORDS_PER_REQUEST_MAX {
         return Err(ApiError::silent(ErrorCode::UNKNOWN_SERVER_ERROR));
     }
-    let Some(replicas) = &asked.replicas else {
+    let Some(replicas) = &requested.replicas else {
         records.extend(cancel(rules, image, topic, index, partition)?.versioned());
         return Ok(());
     };
     let replicas = nodes_of(replicas);
     check_manual(image, &replicas, None)?;
-    // While replicas move, those count that are meant to stay.
+    // During a reassignment, the replication factor is that of its target.
     let current = partition.replicas.len() - partition.removing_replicas.len();
     if !may_resize && replicas.len() != current {
         let message =
@@ -148,12 +146,12 @@ fn alter(
     }
     let mut change = PartitionChange::with_rules(rules, image, topic, index, partition);
     change.election = Election::Online;
-    change.assignment.move_to(&replicas);
+    change.assignment.reassign_to(&replicas);
     records.extend(change.versioned());
     Ok(())
 }
 
-/// Goes back to the replicas of before a reassignment (`PartitionReassignmentRevert`).
+/// Restores the original replicas (`PartitionReassignmentRevert`).
 fn cancel<'a>(
     rules: ElectionRules,
     image: &'a Image,
@@ -164,7 +162,7 @@ fn cancel<'a>(
     if !partition.is_reassigning() {
         return Err(ApiError::silent(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS));
     }
-    let refuse =
+    let reject =
         |message: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
     let mut change = PartitionChange::with_rules(rules, image, topic, index, partition);
     let stays = |node: &NodeId| !partition.adding_replicas.contains(node);
@@ -175,10 +173,10 @@ fn cancel<'a>(
     if change.isr.is_empty() {
         let Some(first) = change.assignment.replicas.first() else {
             let message = "Cancelling would leave the partition without replicas.";
-            return refuse(message.to_owned());
+            return reject(message.to_owned());
         };
         if change.election != Election::Unclean {
-            return refuse(format!(
+            return reject(format!(
                 "Cannot cancel the reassignment of {}-{index}: no original replica is in sync.",
                 topic.name
             ));

@@ -16,119 +16,120 @@ use crate::outcome::{code_and_message, v0};
 use crate::params::RECORDS_PER_REQUEST_MAX;
 use crate::{ApiError, Proposal};
 
-/// What becomes of a user whom a request names.
-enum Outcome<'a> {
+enum Alteration<'a> {
     Deletion(&'a ScramCredentialDeletion),
     Upsertion(&'a ScramCredentialUpsertion),
-    Refused(ApiError),
+    Rejected(ApiError),
 }
 
-/// What AlterUserScramCredentials leads to: one answer for each user.
+/// Handles AlterUserScramCredentials, with one result per user.
 pub fn alter_scram_credentials(
     image: &Image,
     request: &AlterUserScramCredentialsRequest,
 ) -> Proposal<AlterUserScramCredentialsResponse> {
-    let deletions = request.deletions.iter().map(|one| (&one.name, Outcome::Deletion(one)));
-    let upsertions = request.upsertions.iter().map(|one| (&one.name, Outcome::Upsertion(one)));
-    let mut outcomes: Vec<(&Str, Outcome<'_>)> = Vec::new();
-    let mut places: Map<&Str, usize> = Map::default();
-    for (user, asked) in deletions.chain(upsertions) {
-        let Some(place) = places.get(user) else {
-            places.insert(user, outcomes.len());
-            let checked = check(image, user, &asked);
-            outcomes.push((user, checked.map_or_else(Outcome::Refused, |()| asked)));
+    let deletions = request.deletions.iter().map(|one| (&one.name, Alteration::Deletion(one)));
+    let upsertions = request.upsertions.iter().map(|one| (&one.name, Alteration::Upsertion(one)));
+    let mut alterations: Vec<(&Str, Alteration<'_>)> = Vec::new();
+    let mut indexes: Map<&Str, usize> = Map::default();
+    for (user, requested) in deletions.chain(upsertions) {
+        let Some(index) = indexes.get(user) else {
+            indexes.insert(user, alterations.len());
+            let checked = check(image, user, &requested);
+            alterations.push((user, checked.map_or_else(Alteration::Rejected, |()| requested)));
             continue;
         };
-        let (_, before) = &mut outcomes[*place];
+        let (_, before) = &mut alterations[*index];
         // The first error counts.
-        if !matches!(before, Outcome::Refused(_)) {
+        if !matches!(before, Alteration::Rejected(_)) {
             let message = "The request lists this user twice.";
-            *before = Outcome::Refused(ApiError::new(ErrorCode::DUPLICATE_RESOURCE, message));
+            *before = Alteration::Rejected(ApiError::new(ErrorCode::DUPLICATE_RESOURCE, message));
         }
     }
-    if outcomes.len() > RECORDS_PER_REQUEST_MAX {
-        let refused = || Err(ApiError::plain(ErrorCode::POLICY_VIOLATION));
-        let results = outcomes.iter().map(|(user, _)| answer(user, refused())).collect();
-        return Proposal::nothing(AlterUserScramCredentialsResponse {
+    if alterations.len() > RECORDS_PER_REQUEST_MAX {
+        let error = || Err(ApiError::plain(ErrorCode::POLICY_VIOLATION));
+        let results = alterations.iter().map(|(user, _)| user_result(user, error())).collect();
+        return Proposal::no_records(AlterUserScramCredentialsResponse {
             results,
             ..Default::default()
         });
     }
     let (mut records, mut results) = (Vec::new(), Vec::new());
-    for (user, outcome) in outcomes {
-        let result = match outcome {
-            Outcome::Refused(error) => Err(error),
-            Outcome::Deletion(asked) => {
+    for (user, alteration) in alterations {
+        let result = match alteration {
+            Alteration::Rejected(error) => Err(error),
+            Alteration::Deletion(requested) => {
                 records.push(v0(RemoveUserScramCredentialRecord {
                     name: user.clone(),
-                    mechanism: asked.mechanism,
+                    mechanism: requested.mechanism,
                     ..RemoveUserScramCredentialRecord::default()
                 }));
                 Ok(())
             }
-            Outcome::Upsertion(asked) => credential(asked).map(|record| records.push(v0(record))),
+            Alteration::Upsertion(requested) => {
+                credential(requested).map(|record| records.push(v0(record)))
+            }
         };
-        results.push(answer(user, result));
+        results.push(user_result(user, result));
     }
     Proposal::new(records, AlterUserScramCredentialsResponse { results, ..Default::default() })
 }
 
-fn answer(user: &Str, result: Result<(), ApiError>) -> AlterUserScramCredentialsResult {
+fn user_result(user: &Str, result: Result<(), ApiError>) -> AlterUserScramCredentialsResult {
     let (error_code, error_message) = code_and_message(result);
     let user = user.clone();
     AlterUserScramCredentialsResult { user, error_code, error_message, ..Default::default() }
 }
 
-fn check(image: &Image, user: &Str, asked: &Outcome<'_>) -> Result<(), ApiError> {
-    let refuse = |code: ErrorCode, message: &str| Err(ApiError::new(code, message));
+fn check(image: &Image, user: &Str, requested: &Alteration<'_>) -> Result<(), ApiError> {
+    let reject = |code: ErrorCode, message: &str| Err(ApiError::new(code, message));
     if !image.metadata_version().has_scram() {
         let message = "SCRAM needs metadata.version 3.5-IV2 or later.";
-        return refuse(ErrorCode::UNSUPPORTED_VERSION, message);
+        return reject(ErrorCode::UNSUPPORTED_VERSION, message);
     }
     if user.is_empty() {
-        return refuse(ErrorCode::UNACCEPTABLE_CREDENTIAL, "A user name is required.");
+        return reject(ErrorCode::UNACCEPTABLE_CREDENTIAL, "A user name is required.");
     }
-    let mechanism = match asked {
-        Outcome::Deletion(asked) => asked.mechanism,
-        Outcome::Upsertion(asked) => asked.mechanism,
-        Outcome::Refused(_) => return Ok(()),
+    let mechanism = match requested {
+        Alteration::Deletion(requested) => requested.mechanism,
+        Alteration::Upsertion(requested) => requested.mechanism,
+        Alteration::Rejected(_) => return Ok(()),
     };
     if ScramMechanism::of_code(mechanism).is_none() {
-        return refuse(ErrorCode::UNSUPPORTED_SASL_MECHANISM, "The mechanism is undefined.");
+        return reject(ErrorCode::UNSUPPORTED_SASL_MECHANISM, "The mechanism is undefined.");
     }
-    match asked {
-        Outcome::Upsertion(asked) if asked.iterations < SCRAM_ITERATIONS_MIN => {
-            refuse(ErrorCode::UNACCEPTABLE_CREDENTIAL, "The iteration count is below the minimum.")
+    match requested {
+        Alteration::Upsertion(requested) if requested.iterations < SCRAM_ITERATIONS_MIN => {
+            reject(ErrorCode::UNACCEPTABLE_CREDENTIAL, "The iteration count is below the minimum.")
         }
-        Outcome::Upsertion(asked) if asked.iterations > SCRAM_ITERATIONS_MAX => {
-            refuse(ErrorCode::UNACCEPTABLE_CREDENTIAL, "The iteration count is above the maximum.")
+        Alteration::Upsertion(requested) if requested.iterations > SCRAM_ITERATIONS_MAX => {
+            reject(ErrorCode::UNACCEPTABLE_CREDENTIAL, "The iteration count is above the maximum.")
         }
-        Outcome::Deletion(_)
+        Alteration::Deletion(_)
             if !image
                 .credentials()
                 .contains_key(&ScramUser { mechanism, name: (&**user).into() }) =>
         {
             let message = "The user has no such credential.";
-            refuse(ErrorCode::RESOURCE_NOT_FOUND, message)
+            reject(ErrorCode::RESOURCE_NOT_FOUND, message)
         }
         _ => Ok(()),
     }
 }
 
-fn credential(asked: &ScramCredentialUpsertion) -> Result<UserScramCredentialRecord, ApiError> {
-    let mechanism = ScramMechanism::of_code(asked.mechanism);
-    let Some(mechanism) = mechanism.filter(|_| !asked.salted_password.is_empty()) else {
-        // Java's keyed hash takes no empty key.
+fn credential(requested: &ScramCredentialUpsertion) -> Result<UserScramCredentialRecord, ApiError> {
+    let mechanism = ScramMechanism::of_code(requested.mechanism);
+    let Some(mechanism) = mechanism.filter(|_| !requested.salted_password.is_empty()) else {
+        // Kafka fails this way, because Java's HMAC rejects an empty key.
         return Err(ApiError::silent(ErrorCode::UNKNOWN_SERVER_ERROR));
     };
-    let (stored_key, server_key) = mechanism.keys(&asked.salted_password);
+    let (stored_key, server_key) = mechanism.keys(&requested.salted_password);
     Ok(UserScramCredentialRecord {
-        name: asked.name.clone(),
-        mechanism: asked.mechanism,
-        salt: asked.salt.clone(),
+        name: requested.name.clone(),
+        mechanism: requested.mechanism,
+        salt: requested.salt.clone(),
         stored_key,
         server_key,
-        iterations: asked.iterations,
+        iterations: requested.iterations,
         ..UserScramCredentialRecord::default()
     })
 }
@@ -157,8 +158,7 @@ mod tests {
         }
     }
 
-    /// Who is named in which way, and what Kafka 4.4.0 said of it: a deletion of a user and
-    /// mechanism, then upsertions with their iterations.
+    /// A deletion (user, mechanism), upsertions (with iterations), Kafka 4.4.0's code, the message.
     type Case =
         (Option<(&'static str, i8)>, &'static [(&'static str, i8, i32)], ErrorCode, &'static str);
 
@@ -186,7 +186,7 @@ mod tests {
     };
 
     #[test]
-    fn what_is_refused() {
+    fn alterations_are_validated() {
         let empty = image_with_brokers(&[]);
         let request = AlterUserScramCredentialsRequest {
             upsertions: vec![upsertion("known", 1, 4_096)],
@@ -203,7 +203,7 @@ mod tests {
                 ..Default::default()
             };
             let proposal = alter_scram_credentials(&image, &request);
-            let [result] = &proposal.response.results[..] else { panic!("one answer: {message}") };
+            let [result] = &proposal.response.results[..] else { panic!("one result: {message}") };
             assert_eq!(result.error_message.as_deref().unwrap_or_default(), message);
             assert_eq!(result.error_code, code, "{message}");
             assert_eq!(proposal.records.len(), usize::from(message.is_empty()), "{message}");

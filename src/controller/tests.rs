@@ -1,4 +1,4 @@
-//! Requests, what they are answered, and the records that they lead to.
+//! Tests of the handlers' responses and records.
 
 pub(crate) mod harness;
 
@@ -97,7 +97,7 @@ fn names(records: &[VersionedRecord]) -> Vec<(&'static str, i16)> {
 }
 
 #[test]
-fn one_topic_is_one_run_of_records() {
+fn create_topics_writes_topic_config_and_partition_records() {
     let image = one_broker();
     let orders = with_config(topic("orders", 3, 1), "retention.ms", Some("10000"));
     let proposal = create(&image, vec![orders]);
@@ -177,7 +177,7 @@ fn create_topics_is_rejected_with_kafkas_codes() {
             "invalid retention.ms 'x': expected an integer (LONG)",
         ),
     ];
-    check_refused(&image, cases);
+    check_rejected(&image, cases);
 }
 
 #[test]
@@ -219,16 +219,16 @@ fn assignments_are_rejected_with_kafkas_codes() {
             "The name __cluster_metadata is reserved.",
         ),
     ];
-    check_refused(&one_broker(), cases);
+    check_rejected(&one_broker(), cases);
 }
 
-fn check_refused(image: &Image, cases: Vec<(CreatableTopic, ErrorCode, &str)>) {
-    for (asked, code, message) in cases {
-        let proposal = create(image, vec![asked.clone()]);
-        assert_eq!(proposal.records, [], "{}", asked.name);
-        let [result] = &proposal.response.topics[..] else { panic!("one result of {asked:?}") };
-        let answer = (result.error_code, result.error_message.as_deref());
-        assert_eq!(answer, (code, Some(message)), "{}", asked.name);
+fn check_rejected(image: &Image, cases: Vec<(CreatableTopic, ErrorCode, &str)>) {
+    for (requested, code, message) in cases {
+        let proposal = create(image, vec![requested.clone()]);
+        assert_eq!(proposal.records, [], "{}", requested.name);
+        let [result] = &proposal.response.topics[..] else { panic!("one result of {requested:?}") };
+        let actual = (result.error_code, result.error_message.as_deref());
+        assert_eq!(actual, (code, Some(message)), "{}", requested.name);
     }
 }
 
@@ -272,9 +272,9 @@ fn one_topic_of_many_fails_alone() {
 }
 
 #[test]
-fn partitions_are_added_or_refused() {
+fn create_partitions_validates_counts_and_assignments() {
     let image = with_topics(&one_broker(), vec![topic("t", 3, 1)]);
-    let ask = |name: &str, count, assignments: Option<&[&[i32]]>| {
+    let send = |name: &str, count, assignments: Option<&[&[i32]]>| {
         let assignments = assignments.map(|lists| {
             let list = |ids: &&[i32]| CreatePartitionsAssignment {
                 broker_ids: ids.to_vec(),
@@ -283,49 +283,51 @@ fn partitions_are_added_or_refused() {
             lists.iter().map(list).collect()
         });
         let name = name.into();
-        let asked =
+        let requested =
             CreatePartitionsTopic { name, count, assignments, ..CreatePartitionsTopic::default() };
-        let request =
-            CreatePartitionsRequest { topics: vec![asked], ..CreatePartitionsRequest::default() };
+        let request = CreatePartitionsRequest {
+            topics: vec![requested],
+            ..CreatePartitionsRequest::default()
+        };
         create_partitions(&image, &mut Random::new(1), &mut MutationQuota::default(), &request)
     };
-    let refused = |proposal: Proposal<protocol::CreatePartitionsResponse>| {
+    let rejected = |proposal: Proposal<protocol::CreatePartitionsResponse>| {
         assert_eq!(proposal.records, []);
         let result = &proposal.response.results[0];
         (result.error_code, result.error_message.as_deref().map(str::to_owned))
     };
     let cases = [
-        (ask("gone", 4, None), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None),
+        (send("gone", 4, None), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None),
         (
-            ask("t", 3, None),
+            send("t", 3, None),
             ErrorCode::INVALID_PARTITIONS,
             Some("The partition count is already 3."),
         ),
         (
-            ask("t", 2, None),
+            send("t", 2, None),
             ErrorCode::INVALID_PARTITIONS,
             Some("Topic t cannot shrink from 3 to 2 partition(s)."),
         ),
         (
-            ask("t", 5, Some(&[&[1]])),
+            send("t", 5, Some(&[&[1]])),
             ErrorCode::INVALID_REPLICA_ASSIGNMENT,
             Some("2 new partition(s) need as many assignments, not 1."),
         ),
         (
-            ask("t", 4, Some(&[&[1, 2]])),
+            send("t", 4, Some(&[&[1, 2]])),
             ErrorCode::INVALID_REPLICA_ASSIGNMENT,
             Some("Invalid assignment: broker 2 is unknown."),
         ),
         (
-            ask("t", 20_000, None),
+            send("t", 20_000, None),
             ErrorCode::POLICY_VIOLATION,
             Some("The request adds too many partitions; split it."),
         ),
     ];
     for (proposal, code, message) in cases {
-        assert_eq!(refused(proposal), (code, message.map(str::to_owned)));
+        assert_eq!(rejected(proposal), (code, message.map(str::to_owned)));
     }
-    let image = after(&image, &ask("t", 5, Some(&[&[1], &[1]])).records);
+    let image = after(&image, &send("t", 5, Some(&[&[1], &[1]])).records);
     assert_eq!(image.topic_by_name("t").map(|topic| topic.partitions.len()), Some(5));
 }
 
@@ -352,7 +354,7 @@ fn topics_are_deleted_by_name_or_id() {
             .collect();
         (results, proposal.records.len())
     };
-    let told = |code, message: &str| vec![(code, Some(message.to_owned()))];
+    let error = |code, message: &str| vec![(code, Some(message.to_owned()))];
     let unknown = "Unknown topic or partition.";
     let unknown_id = "Unknown topic id.";
     let cases = [
@@ -360,28 +362,28 @@ fn topics_are_deleted_by_name_or_id() {
         (vec![state(None, id("b"))], vec![(ErrorCode::NONE, None)], 1),
         (
             vec![state(Some("x"), Uuid::ZERO)],
-            told(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, unknown),
+            error(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, unknown),
             0,
         ),
-        (vec![state(None, Uuid([9; 16]))], told(ErrorCode::UNKNOWN_TOPIC_ID, unknown_id), 0),
+        (vec![state(None, Uuid([9; 16]))], error(ErrorCode::UNKNOWN_TOPIC_ID, unknown_id), 0),
         (
             vec![state(None, Uuid::ZERO)],
-            told(ErrorCode::INVALID_REQUEST, "A topic name or id is required."),
+            error(ErrorCode::INVALID_REQUEST, "A topic name or id is required."),
             0,
         ),
         (
             vec![state(Some("a"), id("a"))],
-            told(ErrorCode::INVALID_REQUEST, "Give a topic name or an id, not both."),
+            error(ErrorCode::INVALID_REQUEST, "Give a topic name or an id, not both."),
             0,
         ),
         (
             vec![state(Some("a"), Uuid::ZERO), state(Some("a"), Uuid::ZERO)],
-            told(ErrorCode::INVALID_REQUEST, "The request lists this topic twice."),
+            error(ErrorCode::INVALID_REQUEST, "The request lists this topic twice."),
             0,
         ),
         (
             vec![state(None, id("a")), state(Some("a"), Uuid::ZERO)],
-            told(ErrorCode::INVALID_REQUEST, "The request lists this topic by both name and id."),
+            error(ErrorCode::INVALID_REQUEST, "The request lists this topic by both name and id."),
             0,
         ),
     ];
@@ -402,14 +404,14 @@ fn alter(
         value: value.map(Into::into),
         ..AlterableConfig::default()
     });
-    let asked = AlterConfigsResource {
+    let requested = AlterConfigsResource {
         resource_type,
         resource_name: resource.into(),
         configs: configs.collect(),
         ..AlterConfigsResource::default()
     };
     let request = IncrementalAlterConfigsRequest {
-        resources: vec![asked],
+        resources: vec![requested],
         ..IncrementalAlterConfigsRequest::default()
     };
     let proposal = incremental_alter_configs(
@@ -425,13 +427,13 @@ fn alter(
 }
 
 #[test]
-fn configurations_are_altered_or_refused() {
+fn config_changes_are_validated() {
     let image = with_topics(&one_broker(), vec![topic("t", 1, 1)]);
     let set = |name, value| (name, 0_i8, Some(value));
     let written = |records: &[(&'static str, i16)]| (ErrorCode::NONE, None, records.to_vec());
-    let refused = |code, message: &str| (code, Some(message.to_owned()), vec![]);
+    let rejected = |code, message: &str| (code, Some(message.to_owned()), vec![]);
     let invalid = ErrorCode::INVALID_CONFIG;
-    let wrong = ErrorCode::INVALID_REQUEST;
+    let bad_request = ErrorCode::INVALID_REQUEST;
     let cases = [
         (alter(&image, 2, "t", &[set("retention.ms", "5")]), written(&[("config", 0)])),
         (
@@ -440,53 +442,53 @@ fn configurations_are_altered_or_refused() {
         ),
         (
             alter(&image, 2, "x", &[set("retention.ms", "5")]),
-            refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "There is no topic 'x'."),
+            rejected(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "There is no topic 'x'."),
         ),
         (
             alter(&image, 2, "t", &[("retention.ms", 2, Some("5"))]),
-            refused(invalid, "cannot append: retention.ms is not a list"),
+            rejected(invalid, "cannot append: retention.ms is not a list"),
         ),
         (alter(&image, 4, "", &[set("log.retention.ms", "5")]), written(&[("config", 0)])),
         (
             alter(&image, 4, "1", &[set("min.insync.replicas", "2")]),
-            refused(
+            rejected(
                 invalid,
                 "With ELR, set min.insync.replicas for the cluster or a topic, not for one broker.",
             ),
         ),
         (
             alter(&image, 4, "2", &[set("log.retention.ms", "5")]),
-            refused(ErrorCode::BROKER_ID_NOT_REGISTERED, "Node 2 has no registration."),
+            rejected(ErrorCode::BROKER_ID_NOT_REGISTERED, "Node 2 has no registration."),
         ),
         (
             alter(&image, 4, "one", &[set("log.retention.ms", "5")]),
-            refused(wrong, "'one' is not a node id."),
+            rejected(bad_request, "'one' is not a node id."),
         ),
-        (alter(&image, 99, "t", &[]), refused(wrong, "Resource type 99 is undefined.")),
+        (alter(&image, 99, "t", &[]), rejected(bad_request, "Resource type 99 is undefined.")),
     ];
-    for (answer, expected) in cases {
-        assert_eq!(answer, expected);
+    for (actual, expected) in cases {
+        assert_eq!(actual, expected);
     }
 }
 
 #[test]
-fn what_is_wrong_with_a_request_counts_before_what_it_names() {
+fn malformed_config_request_fails_before_resource_validation() {
     let image = with_topics(&one_broker(), vec![topic("t", 1, 1)]);
     let set = |name, value| (name, 0_i8, Some(value));
-    let refused = |code, message: &str| (code, Some(message.to_owned()), vec![]);
-    let (invalid, wrong) = (ErrorCode::INVALID_CONFIG, ErrorCode::INVALID_REQUEST);
+    let rejected = |code, message: &str| (code, Some(message.to_owned()), vec![]);
+    let (invalid, bad_request) = (ErrorCode::INVALID_CONFIG, ErrorCode::INVALID_REQUEST);
     let cases = [
         (
             alter(&image, 99, "t", &[set("a", "1"), set("a", "2")]),
-            refused(wrong, "The request lists a config twice."),
+            rejected(bad_request, "The request lists a config twice."),
         ),
         (
             alter(&image, 2, "t", &[("a", 0, None), ("b", 1, None), ("c", 2, None)]),
-            refused(wrong, "These configs need a value: a, c"),
+            rejected(bad_request, "These configs need a value: a, c"),
         ),
         (
             alter(&image, 4, "1", &[("log.retention.ms", 9, Some("5"))]),
-            refused(wrong, "Config operation 9 is undefined."),
+            rejected(bad_request, "Config operation 9 is undefined."),
         ),
         (
             alter(&image, 2, "t", &[("retention.ms", 9, Some("5"))]),
@@ -494,30 +496,28 @@ fn what_is_wrong_with_a_request_counts_before_what_it_names() {
         ),
         (
             alter(&image, 2, "", &[set("retention.ms", "5")]),
-            refused(wrong, "A topic name is required."),
+            rejected(bad_request, "A topic name is required."),
         ),
         (
             alter(&image, 8, "2", &[set("root", "INFO")]),
-            refused(wrong, "Node 1 received a request for node 2."),
+            rejected(bad_request, "Node 1 received a request for node 2."),
         ),
         (
             alter(&image, 8, "1", &[set("no.such.logger", "INFO")]),
-            refused(invalid, "There is no logger 'no.such.logger'."),
+            rejected(invalid, "There is no logger 'no.such.logger'."),
         ),
         (
             alter(&image, 4, "1", &[set("ssl.cipher.suites", "a, a")]),
-            refused(wrong, "ssl.cipher.suites has duplicate entries"),
+            rejected(bad_request, "ssl.cipher.suites has duplicate entries"),
         ),
     ];
-    for (answer, expected) in cases {
-        assert_eq!(answer, expected);
+    for (actual, expected) in cases {
+        assert_eq!(actual, expected);
     }
 }
 
-/// Only the broker that has the file can say what goes with the rest. The controller looks at each
-/// value alone, whatever stands in its own.
 #[test]
-fn a_broker_judges_its_configuration_by_its_own_file() {
+fn only_the_broker_validates_against_its_static_config() {
     let image = image_with_brokers(&[(1, None, false), (2, None, false)]);
     let threads = |number| ("num.io.threads", 0_i8, Some(number));
     assert_eq!(alter(&image, 4, "2", &[threads("32")]).0, ErrorCode::NONE);
@@ -528,14 +528,14 @@ fn a_broker_judges_its_configuration_by_its_own_file() {
         b"process.roles=broker\nnode.id=2\nlisteners=PLAINTEXT://:9092\nnum.io.threads=20\n\
           controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@localhost:9093\n",
     );
-    let layers = Layers::new(file.expect("the file is right"));
-    let asked = |name, value: &str| {
+    let layers = Layers::new(file.expect("valid properties"));
+    let validate = |name, value: &str| {
         let config = AlterableConfig { name, value: Some(value.into()), ..Default::default() };
         alter_broker(Some(&layers), &image, "2", &[config]).map(drop).map_err(|error| error.code)
     };
-    assert_eq!(asked("num.io.threads".into(), "32"), Ok(()));
-    assert_eq!(asked("num.io.threads".into(), "9"), Err(ErrorCode::INVALID_REQUEST));
-    assert_eq!(asked("cordoned.log.dirs".into(), "/gone"), Err(ErrorCode::INVALID_REQUEST));
+    assert_eq!(validate("num.io.threads".into(), "32"), Ok(()));
+    assert_eq!(validate("num.io.threads".into(), "9"), Err(ErrorCode::INVALID_REQUEST));
+    assert_eq!(validate("cordoned.log.dirs".into(), "/gone"), Err(ErrorCode::INVALID_REQUEST));
 }
 
 #[test]
@@ -546,9 +546,11 @@ fn the_last_update_of_a_repeated_feature_counts() {
         upgrade_type,
         ..FeatureUpdateKey::default()
     };
-    let asked = [("group.version", 9, 1), ("share.version", 1, 2), ("group.version", 0, 2)];
-    let request =
-        UpdateFeaturesRequest { feature_updates: asked.map(update).into(), ..Default::default() };
+    let requested = [("group.version", 9, 1), ("share.version", 1, 2), ("group.version", 0, 2)];
+    let request = UpdateFeaturesRequest {
+        feature_updates: requested.map(update).into(),
+        ..Default::default()
+    };
     let quorum = QuorumVersion { level: 1, raise: &mut |_, _| Ok(()) };
     let proposal = update_features(&params(), &one_broker(), quorum, &request);
     let image = after(&one_broker(), &proposal.records);
@@ -557,17 +559,17 @@ fn the_last_update_of_a_repeated_feature_counts() {
 }
 
 #[test]
-fn features_move_by_the_rules() {
+fn feature_updates_are_validated() {
     let image = one_broker();
     let update = |name: &str, max_version_level, upgrade_type| {
-        let asked = FeatureUpdateKey {
+        let requested = FeatureUpdateKey {
             feature: name.into(),
             max_version_level,
             upgrade_type,
             ..FeatureUpdateKey::default()
         };
         let request = UpdateFeaturesRequest {
-            feature_updates: vec![asked],
+            feature_updates: vec![requested],
             ..UpdateFeaturesRequest::default()
         };
         let quorum = QuorumVersion { level: 1, raise: &mut |_, _| Ok(()) };
@@ -575,7 +577,7 @@ fn features_move_by_the_rules() {
         let message = proposal.response.error_message.filter(|message| !message.is_empty());
         (message.map(|message| message.to_string()), names(&proposal.records))
     };
-    let refused = |message: &str| {
+    let rejected = |message: &str| {
         let prefix = "No feature was updated. ";
         (Some(format!("{prefix}{message}")), vec![])
     };
@@ -583,27 +585,27 @@ fn features_move_by_the_rules() {
         (update("group.version", 0, 2), (None, vec![("feature", 0)])),
         (
             update("group.version", 0, 1),
-            refused(
+            rejected(
                 "Cannot set group.version to 0: that is a downgrade, and an upgrade was requested.",
             ),
         ),
         (
             update("group.version", 9, 1),
-            refused("Cannot set group.version to 9: controller 1 supports levels 0 to 1."),
+            rejected("Cannot set group.version to 9: controller 1 supports levels 0 to 1."),
         ),
-        (update("nope", 1, 1), refused("Cannot set nope to 1: controller 1 lacks the feature.")),
-        (update("nope", 0, 2), refused("Cannot set nope to 0: there is no feature nope.")),
+        (update("nope", 1, 1), rejected("Cannot set nope to 1: controller 1 lacks the feature.")),
+        (update("nope", 0, 2), rejected("Cannot set nope to 0: there is no feature nope.")),
         (
             update("metadata.version", 22, 2),
-            refused("Cannot lower metadata.version from 33 to 22: metadata could be lost."),
+            rejected("Cannot lower metadata.version from 33 to 22: metadata could be lost."),
         ),
         (
             update("kraft.version", 0, 2),
-            refused("Cannot set kraft.version to 0: it can only be upgraded."),
+            rejected("Cannot set kraft.version to 0: it can only be upgraded."),
         ),
     ];
-    for (answer, expected) in cases {
-        assert_eq!(answer, expected);
+    for (actual, expected) in cases {
+        assert_eq!(actual, expected);
     }
 }
 
@@ -627,7 +629,7 @@ fn registration(incarnation: u8, previous_broker_epoch: i64) -> BrokerRegistrati
     }
 }
 
-fn beat(image: &Image, epoch: i64, want_fence: bool, want_shut_down: bool) -> Image {
+fn after_heartbeat(image: &Image, epoch: i64, want_fence: bool, want_shut_down: bool) -> Image {
     let request = BrokerHeartbeatRequest {
         broker_id: 1,
         broker_epoch: epoch,
@@ -638,17 +640,17 @@ fn beat(image: &Image, epoch: i64, want_fence: bool, want_shut_down: bool) -> Im
     };
     let mut sessions = Sessions::new(Duration::from_secs(9));
     sessions.begin(Instant::ZERO, image);
-    sessions.goes_down(NodeId(1), -1);
+    sessions.set_shutdown_offset(NodeId(1), -1);
     let proposal = heartbeat(&params(), image, &sessions, &request);
-    after(image, &proposal.expect("it is registered").records)
+    after(image, &proposal.expect("the broker is registered").records)
 }
 
-/// The life of a broker, as a node of Apache Kafka 4.4.0 writes it.
+/// The expected records are those that Apache Kafka 4.4.0 writes.
 #[test]
-fn a_broker_comes_goes_and_dies() {
+fn only_a_clean_restart_keeps_a_broker_in_the_elr() {
     let image = with_topics(&one_broker(), vec![topic("t", 1, 1)]);
     let state = |image: &Image| {
-        let broker = image.broker(NodeId(1)).expect("is registered");
+        let broker = image.broker(NodeId(1)).expect("registered broker");
         let topic = image.topic_by_name("t").expect("exists");
         let partition = topic.partitions.values().next().expect("exists").clone();
         let (isr, elr) = (partition.isr.len(), partition.elr.len());
@@ -657,42 +659,43 @@ fn a_broker_comes_goes_and_dies() {
     };
     assert_eq!(state(&image), (false, 1, 1, 0, 0, 0));
 
-    let going = beat(&image, 101, false, true);
-    assert_eq!(state(&going), (false, -1, 0, 1, 1, 0));
-    let gone = beat(&going, 101, false, true);
-    assert_eq!(state(&gone), (true, -1, 0, 1, 1, 0));
+    let stopping = after_heartbeat(&image, 101, false, true);
+    assert_eq!(state(&stopping), (false, -1, 0, 1, 1, 0));
+    let stopped = after_heartbeat(&stopping, 101, false, true);
+    assert_eq!(state(&stopped), (true, -1, 0, 1, 1, 0));
 
     let register = |image: &Image, previous| {
         let request = registration(9, previous);
-        let proposal = register_broker(&params(), image, &request, 500, false).expect("may");
+        let proposal =
+            register_broker(&params(), image, &request, 500, false).expect("valid registration");
         (after(image, &proposal.records), names(&proposal.records))
     };
-    let (back, records) = register(&gone, 101);
+    let (restarted, records) = register(&stopped, 101);
     assert_eq!(records, [("broker", 4)]);
-    assert_eq!(state(&beat(&back, 500, false, false)), (false, 1, 1, 0, 0, 0));
+    assert_eq!(state(&after_heartbeat(&restarted, 500, false, false)), (false, 1, 1, 0, 0, 0));
 
-    // It is in order, but what it had is in a directory that it does not have any more.
+    // The shutdown was clean, but the replica's directory is missing.
     let request =
         BrokerRegistrationRequest { log_dirs: vec![directory(7)], ..registration(9, 101) };
-    let moved = register_broker(&params(), &gone, &request, 500, false).expect("may");
+    let moved =
+        register_broker(&params(), &stopped, &request, 500, false).expect("valid registration");
     assert_eq!(names(&moved.records), [("partition change", 2), ("broker", 4)]);
-    assert_eq!(state(&after(&gone, &moved.records)), (true, -1, 0, 0, 1, 0));
+    assert_eq!(state(&after(&stopped, &moved.records)), (true, -1, 0, 0, 1, 0));
 
-    let (back, records) = register(&gone, -1);
+    let (restarted, records) = register(&stopped, -1);
     assert_eq!(records, [("partition change", 2), ("broker", 4)]);
-    assert_eq!(state(&back), (true, -1, 0, 0, 1, 0));
-    assert_eq!(state(&beat(&back, 500, false, false)), (false, 1, 1, 0, 0, 1));
+    assert_eq!(state(&restarted), (true, -1, 0, 0, 1, 0));
+    assert_eq!(state(&after_heartbeat(&restarted, 500, false, false)), (false, 1, 1, 0, 0, 1));
 
-    let (back, records) = register(&image, -1);
+    let (restarted, records) = register(&image, -1);
     assert_eq!(records, [("partition change", 2), ("broker", 4)]);
-    assert_eq!(state(&back), (true, -1, 0, 0, 1, 0));
-    assert_eq!(state(&beat(&back, 500, false, false)), (false, 1, 1, 0, 0, 1));
+    assert_eq!(state(&restarted), (true, -1, 0, 0, 1, 0));
+    assert_eq!(state(&after_heartbeat(&restarted, 500, false, false)), (false, 1, 1, 0, 0, 1));
 }
 
-/// All brokers died, and nobody is known to have everything. The one that led last comes back with
-/// an empty disk, and would have the others cut their logs to nothing.
+/// The ISR and ELR are empty. Electing an empty log would make the other replicas truncate theirs.
 #[test]
-fn an_empty_log_leads_nobody_who_has_one() {
+fn last_known_leader_with_a_replaced_disk_is_not_elected() {
     let image = image_with_brokers(&[(1, None, false), (2, None, true), (3, None, true)]);
     let topic = TopicRecord { name: "t".into(), topic_id: Uuid([9; 16]), ..TopicRecord::default() };
     let partition = PartitionRecord {
@@ -706,7 +709,8 @@ fn an_empty_log_leads_nobody_who_has_one() {
     let image = after(&image, &[v0(topic), versioned(partition, 2)]);
     let leader_with = |image: &Image, log_dirs: Vec<Uuid>| {
         let request = BrokerRegistrationRequest { broker_id: 3, log_dirs, ..registration(9, -1) };
-        let proposal = register_broker(&params(), image, &request, 500, false).expect("may");
+        let proposal =
+            register_broker(&params(), image, &request, 500, false).expect("valid registration");
         let image = after(image, &proposal.records);
         let topic = image.topic_by_name("t").expect("exists");
         let partition = topic.partitions.values().next().expect("exists").clone();
@@ -714,7 +718,7 @@ fn an_empty_log_leads_nobody_who_has_one() {
     };
     assert_eq!(leader_with(&image, vec![directory(3)]), (-1, vec![], vec![NodeId(3)]));
     assert_eq!(leader_with(&image, vec![directory(7)]), (1, vec![NodeId(1)], vec![]));
-    // A disk that only does not answer may do so again.
+    // An offline disk may return with its data.
     let broker = BrokerRegistrationChangeRecord {
         broker_id: 3,
         broker_epoch: 103,
@@ -767,31 +771,31 @@ fn registrations_are_rejected_with_kafkas_codes() {
         ),
     ];
     for (request, has_session, code, message) in cases {
-        let refused = register_broker(&params(), &image, &request, 500, has_session);
-        assert_eq!(refused, Err(ApiError::new(code, message)));
+        let rejected = register_broker(&params(), &image, &request, 500, has_session);
+        assert_eq!(rejected, Err(ApiError::new(code, message)));
     }
 }
 
 #[test]
 fn producer_ids_come_in_blocks() {
     let mut image = one_broker();
-    let ask = |image: &Image, broker_epoch| {
+    let send = |image: &Image, broker_epoch| {
         let request =
             AllocateProducerIdsRequest { broker_id: 1, broker_epoch, ..Default::default() };
         allocate_producer_ids(image, &request)
     };
     for first in [0, 1_000, 2_000] {
-        let proposal = ask(&image, 101).expect("ids are left");
+        let proposal = send(&image, 101).expect("ids are left");
         let response = &proposal.response;
         assert_eq!((response.producer_id_start, response.producer_id_len), (first, 1_000));
         image = after(&image, &proposal.records);
     }
-    let stale = ask(&image, 100).expect_err("the epoch is old");
+    let stale = send(&image, 100).expect_err("the epoch is old");
     assert_eq!(stale.code, ErrorCode::STALE_BROKER_EPOCH);
 }
 
 #[test]
-fn an_empty_log_begins_as_in_kafka() {
+fn activation_bootstraps_an_empty_log_and_aborts_an_open_transaction() {
     let level = |name: &str, feature_level| {
         let record = FeatureLevelRecord {
             name: name.into(),
@@ -805,7 +809,6 @@ fn an_empty_log_begins_as_in_kafka() {
         log_is_empty: true,
         open_transaction: None,
         bootstrap: &bootstrap,
-        metadata_version: metadata::MetadataVersion::LATEST,
         min_insync_replicas: 1,
     };
     let records = names(&activation_records(&activation));
@@ -819,7 +822,6 @@ fn an_empty_log_begins_as_in_kafka() {
     assert_eq!(names(&activation_records(&open)), [("abort", 0)]);
 }
 
-/// What AlterPartitionReassignments answers for one partition, and its records.
 fn reassign(
     image: &Image,
     name: &str,
@@ -855,39 +857,43 @@ fn on_two_of_three() -> Image {
 #[test]
 fn reassignments_are_rejected_with_kafkas_codes() {
     let image = on_two_of_three();
-    let ask = |name: &str, index, replicas: Option<&[i32]>| reassign(&image, name, index, replicas);
-    let refused = |answer: (ErrorCode, Option<String>, Vec<VersionedRecord>)| {
-        assert_eq!(answer.2, []);
-        (answer.0, answer.1)
+    let send =
+        |name: &str, index, replicas: Option<&[i32]>| reassign(&image, name, index, replicas);
+    let rejected = |actual: (ErrorCode, Option<String>, Vec<VersionedRecord>)| {
+        assert_eq!(actual.2, []);
+        (actual.0, actual.1)
     };
-    let said = |code, message: &str| (code, Some(message.to_owned()));
+    let error = |code, message: &str| (code, Some(message.to_owned()));
     let cases = [
-        (ask("t", 0, None), (ErrorCode::NO_REASSIGNMENT_IN_PROGRESS, None)),
-        (ask("t", 0, Some(&[1, 2])), (ErrorCode::NONE, None)),
-        (ask("x", 0, None), said(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "There is no topic 'x'.")),
+        (send("t", 0, None), (ErrorCode::NO_REASSIGNMENT_IN_PROGRESS, None)),
+        (send("t", 0, Some(&[1, 2])), (ErrorCode::NONE, None)),
         (
-            ask("t", 9, None),
-            said(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "There is no partition t-9."),
+            send("x", 0, None),
+            error(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "There is no topic 'x'."),
         ),
         (
-            ask("t", 0, Some(&[1])),
-            said(
+            send("t", 9, None),
+            error(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "There is no partition t-9."),
+        ),
+        (
+            send("t", 0, Some(&[1])),
+            error(
                 ErrorCode::INVALID_REPLICATION_FACTOR,
                 "The request forbids going from 2 to 1 replica(s).",
             ),
         ),
     ];
-    for (answer, expected) in cases {
-        assert_eq!(refused(answer), expected);
+    for (actual, expected) in cases {
+        assert_eq!(rejected(actual), expected);
     }
 }
 
 #[test]
-fn one_request_changes_so_many_partitions_and_no_more() {
+fn records_per_request_are_limited() {
     let image = on_two_of_three();
     let leader = only_partition(&image).leader.0;
     let other = only_partition(&image).replicas.iter().map(|it| it.0).find(|it| *it != leader);
-    let replicas = vec![other.expect("there are two"), leader];
+    let replicas = vec![other.expect("two replicas"), leader];
     let many = RECORDS_PER_REQUEST_MAX + 1;
     let partition = ReassignablePartition { replicas: Some(replicas), ..Default::default() };
     let topic = ReassignableTopic {
@@ -898,7 +904,7 @@ fn one_request_changes_so_many_partitions_and_no_more() {
     let request = AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() };
     let proposal = decide_reassignments(&image, &request);
     assert_eq!(proposal.records.len(), RECORDS_PER_REQUEST_MAX);
-    let last = proposal.response.responses[0].partitions.last().expect("each has an answer");
+    let last = proposal.response.responses[0].partitions.last().expect("a result per partition");
     assert_eq!(last.error_code, ErrorCode::UNKNOWN_SERVER_ERROR);
 
     let image = after(&image, &proposal.records[..1]);
@@ -943,7 +949,7 @@ fn partitions_move_to_other_replicas() {
     let (code, records) = alter_isr(&moving, leader, &[1, 2, 3]);
     let moved = only_partition(&after(&moving, &records));
     assert_eq!((&moved.replicas, moved.is_reassigning()), (&vec![NodeId(3), NodeId(1)], false));
-    // Whoever asked leads no more where it was the one to go.
+    // The requester is no longer the leader if the reassignment removed it.
     let expected = if leader == 2 { ErrorCode::NEW_LEADER_ELECTED } else { ErrorCode::NONE };
     assert_eq!(code, expected);
 }
@@ -978,13 +984,13 @@ fn isr_request(image: &Image, broker: i32, isr: &[i32]) -> AlterPartitionRequest
 
 fn alter_isr(image: &Image, broker: i32, isr: &[i32]) -> (ErrorCode, Vec<VersionedRecord>) {
     let request = isr_request(image, broker, isr);
-    let proposal = alter_partition(&params(), image, &request).expect("it is registered");
+    let proposal = alter_partition(&params(), image, &request).expect("the broker is registered");
     (proposal.response.topics[0].partitions[0].error_code, proposal.records)
 }
 
 /// The order and the codes of `validateAlterPartitionData`.
 #[test]
-fn the_isr_is_changed_by_its_leader_only_and_to_who_is_there() {
+fn alter_partition_requires_the_current_leader_and_eligible_replicas() {
     type Change = fn(&mut PartitionData);
     let brokers = [(1, None, false), (2, None, false), (3, None, false), (4, None, true)];
     let image = with_topics(&image_with_brokers(&brokers), vec![assigned("t", &[(0, &[1, 2, 4])])]);
@@ -1012,19 +1018,20 @@ fn the_isr_is_changed_by_its_leader_only_and_to_who_is_there() {
     for (index, (broker, isr, change, code)) in cases.into_iter().enumerate() {
         let mut request = isr_request(&image, broker, isr);
         change(&mut request.topics[0].partitions[0]);
-        let proposal = alter_partition(&params(), &image, &request).expect("it is registered");
-        let answer = &proposal.response.topics[0].partitions[0];
-        assert_eq!(answer.error_code, code, "case {index}");
+        let proposal =
+            alter_partition(&params(), &image, &request).expect("the broker is registered");
+        let actual = &proposal.response.topics[0].partitions[0];
+        assert_eq!(actual.error_code, code, "case {index}");
         if code == ErrorCode::NONE {
-            assert_eq!(answer.isr, isr, "case {index}");
+            assert_eq!(actual.isr, isr, "case {index}");
         } else {
             assert_eq!(proposal.records, [], "case {index}");
         }
     }
     let mut stale = isr_request(&image, 1, &[1]);
     stale.broker_epoch = 1;
-    let refused = alter_partition(&params(), &image, &stale).expect_err("the epoch is old");
-    assert_eq!(refused.code, ErrorCode::STALE_BROKER_EPOCH);
+    let rejected = alter_partition(&params(), &image, &stale).expect_err("the epoch is old");
+    assert_eq!(rejected.code, ErrorCode::STALE_BROKER_EPOCH);
 }
 
 #[test]
@@ -1046,7 +1053,8 @@ fn a_replica_resigns_from_the_isr_unless_it_is_the_last() {
         let row = &mut request.topics[0].partitions[0];
         row.unknown_tags.0.push((protocol::RESIGNATION_TAG, Default::default()));
         row.partition_epoch += skew;
-        let proposal = alter_partition(&params(), &image, &request).expect("it is registered");
+        let proposal =
+            alter_partition(&params(), &image, &request).expect("the broker is registered");
         assert_eq!(proposal.response.topics[0].partitions[0].error_code, code, "step {index}");
         image = after(&image, &proposal.records);
         let partition = only_partition(&image);
@@ -1085,37 +1093,36 @@ fn an_exited_broker_stays_in_the_isrs_that_cannot_spare_it() {
     }
 }
 
-/// Example: three brokers, two of which fall silent at once.
 #[test]
-fn silent_brokers_are_fenced_one_by_one_and_leave_the_isr_first() {
+fn expired_brokers_are_fenced_one_by_one_and_leave_the_isr_first() {
     let brokers = [(1, None, false), (2, None, false), (3, None, false)];
     let image = with_topics(&image_with_brokers(&brokers), vec![assigned("t", &[(0, &[3, 2, 1])])]);
     let mut sessions = Sessions::new(Duration::from_millis(9_000));
     assert_eq!(sessions.check_interval(), Duration::from_millis(1_125));
     let at = |ms| Instant::ZERO + Duration::from_millis(ms);
     sessions.begin(at(0), &image);
-    sessions.hear(at(5_000), NodeId(1), 101, 1);
+    sessions.renew(at(5_000), NodeId(1), 101, 1);
     assert_eq!(fence_stale_broker(&params(), &image, &mut sessions, at(9_000)), None);
     assert!(sessions.is_alive(at(9_000), NodeId(2), 102));
     let records = fence_stale_broker(&params(), &image, &mut sessions, at(9_001));
-    let records = records.expect("two are silent");
+    let records = records.expect("two sessions expired");
     assert_eq!(names(&records), [("partition change", 2), ("broker change", 0)]);
     let image = after(&image, &records);
     assert_eq!(only_partition(&image).isr, [NodeId(3), NodeId(1)]);
     let records = fence_stale_broker(&params(), &image, &mut sessions, at(9_001));
-    let image = after(&image, &records.expect("one is silent still"));
+    let image = after(&image, &records.expect("one expired session remains"));
     let partition = only_partition(&image);
     assert_eq!((partition.leader, &partition.isr[..]), (NodeId(1), &[NodeId(1)][..]));
     assert_eq!(fence_stale_broker(&params(), &image, &mut sessions, at(9_001)), None);
 
-    // The preferred leader comes back, and leads again once it is in sync and somebody looks.
-    let back = BrokerRegistrationChangeRecord {
+    // Rebalancing restores the preferred leader only after it has rejoined the ISR.
+    let restarted = BrokerRegistrationChangeRecord {
         broker_id: 3,
         broker_epoch: 103,
         fenced: -1,
         ..BrokerRegistrationChangeRecord::default()
     };
-    let image = after(&image, &[VersionedRecord { record: back.into(), version: 0 }]);
+    let image = after(&image, &[VersionedRecord { record: restarted.into(), version: 0 }]);
     assert_eq!(balance_leaders(&params(), &image).records, []);
     let image = after(&image, &alter_isr(&image, 1, &[1, 3]).1);
     let image = after(&image, &balance_leaders(&params(), &image).records);
@@ -1123,7 +1130,7 @@ fn silent_brokers_are_fenced_one_by_one_and_leave_the_isr_first() {
 }
 
 #[test]
-fn a_broker_goes_down_when_everyone_knows_who_leads_instead() {
+fn controlled_shutdown_waits_until_active_brokers_see_the_new_leaders() {
     let image = image_with_brokers(&[(1, None, false), (2, None, false)]);
     let mut image = with_topics(&image, vec![assigned("t", &[(0, &[1, 2])])]);
     let mut sessions = Sessions::new(Duration::from_millis(9_000));
@@ -1135,20 +1142,21 @@ fn a_broker_goes_down_when_everyone_knows_who_leads_instead() {
         want_shut_down: true,
         ..BrokerHeartbeatRequest::default()
     };
-    let may_go = |image: &mut Image, sessions: &Sessions| {
-        let proposal = heartbeat(&params(), image, sessions, &request).expect("it is registered");
+    let may_shut_down = |image: &mut Image, sessions: &Sessions| {
+        let proposal =
+            heartbeat(&params(), image, sessions, &request).expect("the broker is registered");
         *image = after(image, &proposal.records);
         proposal.response.should_shut_down
     };
-    assert!(!may_go(&mut image, &sessions), "it leads");
+    assert!(!may_shut_down(&mut image, &sessions), "broker 1 still leads");
     assert_eq!(only_partition(&image).leader, NodeId(2));
-    sessions.goes_down(NodeId(1), 200);
-    assert!(!may_go(&mut image, &sessions), "the other has not said what it has read");
-    sessions.hear(Instant::ZERO, NodeId(2), 102, 199);
-    assert!(!may_go(&mut image, &sessions), "the other does not know that it leads");
-    sessions.hear(Instant::ZERO, NodeId(2), 102, 200);
-    assert!(may_go(&mut image, &sessions));
-    assert!(image.broker(NodeId(1)).expect("it is registered").fenced);
+    sessions.set_shutdown_offset(NodeId(1), 200);
+    assert!(!may_shut_down(&mut image, &sessions), "broker 2 has reported no offset");
+    sessions.renew(Instant::ZERO, NodeId(2), 102, 199);
+    assert!(!may_shut_down(&mut image, &sessions), "broker 2 is below the shutdown offset");
+    sessions.renew(Instant::ZERO, NodeId(2), 102, 200);
+    assert!(may_shut_down(&mut image, &sessions));
+    assert!(image.broker(NodeId(1)).expect("the broker is registered").fenced);
 }
 
 #[rustfmt::skip] // A table.
@@ -1156,7 +1164,7 @@ fn a_broker_goes_down_when_everyone_knows_who_leads_instead() {
 fn groups_and_client_metrics_are_configured_by_the_rules_of_kafka() {
     let image = one_broker();
     let invalid = ErrorCode::INVALID_CONFIG;
-    let wrong = ErrorCode::INVALID_REQUEST;
+    let bad_request = ErrorCode::INVALID_REQUEST;
     let cases = [
         (32, "g", "consumer.session.timeout.ms", "46000", None),
         (32, "g", "consumer.session.timeout.ms", "1",
@@ -1164,7 +1172,7 @@ fn groups_and_client_metrics_are_configured_by_the_rules_of_kafka() {
         (32, "g", "consumer.session.timeout.ms", "x",
             Some((invalid, "invalid consumer.session.timeout.ms 'x': expected an integer (INT)"))),
         (32, "g", "nope", "1", Some((invalid, "'nope' is not a group config"))),
-        (32, "", "nope", "1", Some((wrong, "A group name is required."))),
+        (32, "", "nope", "1", Some((bad_request, "A group name is required."))),
         (32, "g", "streams.num.standby.replicas", "9",
             Some((invalid, "invalid streams.num.standby.replicas '9': the maximum is 2"))),
         (32, "g", "streams.rack.aware.assignment.tags", "a,a",
@@ -1177,22 +1185,22 @@ fn groups_and_client_metrics_are_configured_by_the_rules_of_kafka() {
             Some((invalid, "streams.task.offset.interval.ms is below the minimum of 15000"))),
         (16, "c", "interval.ms", "1000", None),
         (16, "c", "interval.ms", "99",
-            Some((wrong, "invalid interval.ms '99': expected 100 to 3600000"))),
-        (16, "c", "nope", "1", Some((wrong, "'nope' is not a client metrics config"))),
-        (16, "", "interval.ms", "1000", Some((wrong, "a subscription needs a name"))),
+            Some((bad_request, "invalid interval.ms '99': expected 100 to 3600000"))),
+        (16, "c", "nope", "1", Some((bad_request, "'nope' is not a client metrics config"))),
+        (16, "", "interval.ms", "1000", Some((bad_request, "a subscription needs a name"))),
         (16, "c", "match", "client_id=x", None),
         (16, "c", "match", "foo=x",
             Some((invalid, "invalid match 'foo=x': expected SELECTOR=REGEX"))),
         (16, "c", "match", "client_id=[",
             Some((invalid, "invalid match 'client_id=[': expected SELECTOR=REGEX"))),
     ];
-    for (code, resource, name, value, refused) in cases {
-        let answer = alter(&image, code, resource, &[(name, 0, Some(value))]);
-        let expected = match refused {
+    for (code, resource, name, value, rejected) in cases {
+        let actual = alter(&image, code, resource, &[(name, 0, Some(value))]);
+        let expected = match rejected {
             None => (ErrorCode::NONE, None, vec![("config", 0)]),
             Some((code, message)) => (code, Some(message.to_owned()), vec![]),
         };
-        assert_eq!(answer, expected, "{name}={value}");
+        assert_eq!(actual, expected, "{name}={value}");
     }
     let (code, message, _) = alter(&image, 16, "c", &[("metrics", 2, Some("a.b"))]);
     let expected = "cannot append: metrics is not a list";
@@ -1204,7 +1212,7 @@ fn decide_reassignments(
     image: &Image,
     request: &protocol::AlterPartitionReassignmentsRequest,
 ) -> Proposal<protocol::AlterPartitionReassignmentsResponse> {
-    let [mut whole, mut sliced] = [(); 2].map(|()| Proposal::nothing(Default::default()));
+    let [mut whole, mut sliced] = [(); 2].map(|()| Proposal::no_records(Default::default()));
     assert!(alter_partition_reassignments(&params(), image, request, &mut whole, usize::MAX));
     let mut slices = 1;
     while !alter_partition_reassignments(&params(), image, request, &mut sliced, 1) {

@@ -47,7 +47,7 @@ pub fn may_manage_tokens(principal: &Principal) -> bool {
     !principal.is_token_authenticated && *principal != Principal::anonymous()
 }
 
-/// Removes expired tokens. The response tells whether more may be left.
+/// Removes expired tokens. Responds whether more may remain.
 pub fn remove_expired_tokens(image: &Image, now_ms: i64) -> Proposal<bool> {
     let expired = image.tokens().values().filter(|token| has_expired(token, now_ms));
     let records: Vec<_> = expired.take(REMOVALS_MAX).map(|token| removal(token)).collect();
@@ -81,7 +81,10 @@ impl Tokens<'_> {
         let (key, token) = match self.issue(id, &owner, request) {
             Ok(issued) => issued,
             Err(error_code) => {
-                return Proposal::nothing(CreateDelegationTokenResponse { error_code, ..response });
+                return Proposal::no_records(CreateDelegationTokenResponse {
+                    error_code,
+                    ..response
+                });
             }
         };
         response.issue_timestamp_ms = token.issue_timestamp;
@@ -206,7 +209,7 @@ impl Tokens<'_> {
                 return Proposal::new(vec![record(token, expiry)], (ErrorCode::NONE, expiry));
             }
         };
-        Proposal::nothing((error, -1))
+        Proposal::no_records((error, -1))
     }
 
     fn key(&self) -> Result<TokenKey, ErrorCode> {

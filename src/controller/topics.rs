@@ -18,8 +18,7 @@ use crate::outcome::{too_many_records, v0, versioned};
 use crate::params::{PARTITIONS_PER_REQUEST_MAX, Params, RECORDS_PER_REQUEST_MAX};
 use crate::{ApiError, MutationQuota, Proposal};
 
-/// What CreateTopics leads to. The results list only the configs that the request sets, until
-/// [`describe_created`] completes them.
+/// Handles CreateTopics. Results lack inherited configs until [`describe_created`] adds them.
 pub fn create_topics(
     params: &Params,
     image: &Image,
@@ -29,29 +28,31 @@ pub fn create_topics(
 ) -> Proposal<CreateTopicsResponse> {
     let names = request.topics.iter().map(|topic| &topic.name);
     let duplicates = repeated(names);
-    let is_wanted = |topic: &&CreatableTopic| {
+    let is_candidate = |topic: &&CreatableTopic| {
         !duplicates.contains(&&topic.name) && &*topic.name != METADATA_TOPIC
     };
-    let wanted: Vec<&CreatableTopic> = request.topics.iter().filter(is_wanted).collect();
+    let candidates: Vec<&CreatableTopic> = request.topics.iter().filter(is_candidate).collect();
     let mut records = Vec::new();
-    let mut results = match check_partition_count(params, &wanted) {
-        Ok(()) => create_each(params, image, random, quota, &wanted, &mut records),
-        Err(error) => wanted.iter().map(|topic| refused(&topic.name, error.clone())).collect(),
+    let mut results = match check_partition_count(params, &candidates) {
+        Ok(()) => create_each(params, image, random, quota, &candidates, &mut records),
+        Err(error) => {
+            candidates.iter().map(|topic| error_result(&topic.name, error.clone())).collect()
+        }
     };
     if records.len() > RECORDS_PER_REQUEST_MAX {
         records.clear();
         let error = too_many_records();
-        results = wanted.iter().map(|topic| refused(&topic.name, error.clone())).collect();
+        results = candidates.iter().map(|topic| error_result(&topic.name, error.clone())).collect();
     }
     for name in duplicates {
         let error =
             ApiError::new(ErrorCode::INVALID_REQUEST, "The request lists this topic twice.");
-        results.push(refused(name, error));
+        results.push(error_result(name, error));
     }
     if request.topics.iter().filter(|topic| &*topic.name == METADATA_TOPIC).count() == 1 {
         let message = format!("The name {METADATA_TOPIC} is reserved.");
         let error = ApiError::new(ErrorCode::INVALID_REQUEST, message);
-        results.push(refused(&METADATA_TOPIC.into(), error));
+        results.push(error_result(&METADATA_TOPIC.into(), error));
     }
     let response = CreateTopicsResponse {
         throttle_time_ms: quota.throttle_time_ms(),
@@ -59,7 +60,7 @@ pub fn create_topics(
         ..CreateTopicsResponse::default()
     };
     if request.validate_only {
-        Proposal::nothing(response)
+        Proposal::no_records(response)
     } else {
         Proposal::new(records, response)
     }
@@ -114,16 +115,16 @@ fn create_each(
                 write_topic(image, id, &topic.name, &configs, &partitions, records);
                 accepted(id, topic, configs, &partitions)
             }
-            Err(error) => refused(&topic.name, error),
+            Err(error) => error_result(&topic.name, error),
         }
     };
     topics.iter().map(create).collect()
 }
 
-/// Checks everything of a new topic but its partitions, and returns its configuration.
+/// Validates a new topic's name and configs, and returns the configs.
 fn check_new(params: &Params, image: &Image, topic: &CreatableTopic) -> Result<Pairs, ApiError> {
     let name = &*topic.name;
-    // Of several errors Kafka keeps the one that it finds last.
+    // Kafka reports the last error that it finds, so these checks run in reverse order.
     if image.topic_id(name).is_some() {
         let message = format!("A topic named '{name}' already exists.");
         return Err(ApiError::new(ErrorCode::TOPIC_ALREADY_EXISTS, message));
@@ -152,7 +153,7 @@ fn check_new(params: &Params, image: &Image, topic: &CreatableTopic) -> Result<P
     let configs: Pairs = set.collect::<SortedMap<_, _>>();
     if !configs.is_empty() {
         crate::configs::check_sizes(configs.values())?;
-        config::check_new_topic(&params.config, &configs).map_err(crate::configs::refused)?;
+        config::check_new_topic(&params.config, &configs).map_err(crate::configs::to_api_error)?;
     }
     for name in configs.keys() {
         crate::older_nodes::check_config(image, metadata::ResourceType::Topic, name)?;
@@ -186,9 +187,9 @@ fn new_partitions(
         -1 => i16::try_from(settings.default_replication_factor).unwrap_or(i16::MAX),
         factor => factor,
     };
-    let count = usize::try_from(count).expect("it was checked to be positive");
+    let count = usize::try_from(count).expect("the count is positive");
     let placed = place_partitions(image, random, count, replication_factor);
-    placed.map_err(|error| error.of_replication(replication_factor))
+    placed.map_err(|error| error.to_api_error(replication_factor))
 }
 
 fn assigned_partitions(image: &Image, topic: &CreatableTopic) -> Result<Vec<Partition>, ApiError> {
@@ -202,35 +203,33 @@ fn assigned_partitions(image: &Image, topic: &CreatableTopic) -> Result<Vec<Part
     if topic.num_partitions != -1 {
         return other("numPartitions");
     }
-    let refuse =
+    let reject =
         |message: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
     let mut partitions: SortedMap<i32, Partition> = SortedMap::new();
     let mut replication_factor = None;
     for assignment in &topic.assignments {
         let index = assignment.partition_index;
         if partitions.contains_key(&index) {
-            return refuse(format!("Partition {index} is assigned twice."));
+            return reject(format!("Partition {index} is assigned twice."));
         }
         let replicas: Vec<NodeId> = nodes_of(&assignment.broker_ids);
         check_manual(image, &replicas, replication_factor)?;
         replication_factor = Some(replicas.len());
         let Some(partition) = new_partition(image, replicas) else {
-            return refuse(nobody_active(index));
+            return reject(no_active_broker_message(index));
         };
         partitions.insert(index, partition);
     }
     if !partitions.keys().zip(0..).all(|(index, expected)| *index == expected) {
-        return refuse("Assigned partitions must be numbered from 0 without gaps.".to_owned());
+        return reject("Assigned partitions must be numbered from 0 without gaps.".to_owned());
     }
     Ok(partitions.into_values().collect())
 }
 
-/// The message about a manual assignment that names only brokers which cannot lead.
-pub(crate) fn nobody_active(index: i32) -> String {
+pub(crate) fn no_active_broker_message(index: i32) -> String {
     format!("Partition {index} is assigned to no active broker.")
 }
 
-/// One topic is one run of records: the topic, its configuration, its partitions.
 fn write_topic(
     image: &Image,
     id: TopicId,
@@ -290,7 +289,7 @@ fn accepted(
     CreatableTopicResult {
         name: topic.name.clone(),
         topic_id: id,
-        num_partitions: i32::try_from(partitions.len()).expect("it is limited"),
+        num_partitions: i32::try_from(partitions.len()).expect("the partition count is limited"),
         replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
         error_message: None,
         configs: Some(configs.collect()),
@@ -298,7 +297,7 @@ fn accepted(
     }
 }
 
-fn refused(name: &Str, error: ApiError) -> CreatableTopicResult {
+fn error_result(name: &Str, error: ApiError) -> CreatableTopicResult {
     CreatableTopicResult {
         name: name.clone(),
         error_code: error.code,
@@ -307,7 +306,7 @@ fn refused(name: &Str, error: ApiError) -> CreatableTopicResult {
     }
 }
 
-/// What DeleteTopics leads to; `version` is that of the request.
+/// Handles DeleteTopics at request version `version`.
 pub fn delete_topics(
     params: &Params,
     image: &Image,
@@ -315,8 +314,8 @@ pub fn delete_topics(
     request: &DeleteTopicsRequest,
     version: i16,
 ) -> Proposal<DeleteTopicsResponse> {
-    let asked = Asked::of(request);
-    let mut results = asked.refused;
+    let targets = DeletionTargets::of(request);
+    let mut results = targets.rejected;
     if !params.config.simple.delete_topic_enable {
         let error = if version < 3 {
             ApiError::new(ErrorCode::INVALID_REQUEST, "delete.topic.enable is false.")
@@ -327,38 +326,38 @@ pub fn delete_topics(
         let topics = request.topics.iter().map(|topic| (topic.name.as_ref(), topic.topic_id));
         let all = names.chain(topics).map(|(name, id)| deleted(name, id, Err(error.clone())));
         let responses = all.collect();
-        return Proposal::nothing(DeleteTopicsResponse {
+        return Proposal::no_records(DeleteTopicsResponse {
             responses,
             ..DeleteTopicsResponse::default()
         });
     }
     let mut records = Vec::new();
-    let mut doomed: SortedMap<TopicId, &Topic> = SortedMap::new();
-    for id in asked.ids {
+    let mut to_delete: SortedMap<TopicId, &Topic> = SortedMap::new();
+    for id in targets.ids {
         match image.topic(id) {
-            Some(topic) => drop(doomed.insert(id, topic)),
+            Some(topic) => drop(to_delete.insert(id, topic)),
             None => {
                 let error = ApiError::plain(ErrorCode::UNKNOWN_TOPIC_ID);
                 results.push(deleted(None, id, Err(error)));
             }
         }
     }
-    for name in asked.names {
+    for name in targets.names {
         let Some(topic) = image.topic_by_name(&name) else {
             let error = ApiError::plain(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
             results.push(deleted(Some(&name), Uuid::ZERO, Err(error)));
             continue;
         };
-        if asked.repeated_ids.contains(&topic.id) || doomed.contains_key(&topic.id) {
-            doomed.remove(&topic.id);
+        if targets.repeated_ids.contains(&topic.id) || to_delete.contains_key(&topic.id) {
+            to_delete.remove(&topic.id);
             let message = "The request lists this topic by both name and id.";
             let error = ApiError::new(ErrorCode::INVALID_REQUEST, message);
             results.push(deleted(Some(&name), topic.id, Err(error)));
         } else {
-            doomed.insert(topic.id, topic);
+            to_delete.insert(topic.id, topic);
         }
     }
-    for (id, topic) in doomed {
+    for (id, topic) in to_delete {
         let taken = quota.take(topic.partitions.len());
         if taken.is_ok() {
             records.push(v0(RemoveTopicRecord { topic_id: id, ..RemoveTopicRecord::default() }));
@@ -373,20 +372,20 @@ pub fn delete_topics(
     Proposal::new(records, response)
 }
 
-/// The topics that a DeleteTopics names, each once.
-struct Asked {
+/// The topics of a DeleteTopics request, with duplicates and malformed entries separated.
+struct DeletionTargets {
     names: SortedSet<Str>,
     ids: SortedSet<TopicId>,
     repeated_ids: SortedSet<TopicId>,
-    refused: Vec<DeletableTopicResult>,
+    rejected: Vec<DeletableTopicResult>,
 }
 
-impl Asked {
+impl DeletionTargets {
     fn of(request: &DeleteTopicsRequest) -> Self {
-        let refuse = |name: Option<&Str>, id, message: &str| {
+        let reject = |name: Option<&Str>, id, message: &str| {
             deleted(name, id, Err(ApiError::new(ErrorCode::INVALID_REQUEST, message)))
         };
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         let (mut names, mut repeated_names) = (SortedSet::new(), SortedSet::new());
         let (mut ids, mut repeated_ids) = (SortedSet::new(), SortedSet::new());
         let mut add_name = |name: &Str| {
@@ -399,7 +398,7 @@ impl Asked {
             match (&topic.name, topic.topic_id) {
                 (None, Uuid::ZERO) => {
                     let message = "A topic name or id is required.";
-                    refused.push(refuse(None, Uuid::ZERO, message));
+                    rejected.push(reject(None, Uuid::ZERO, message));
                 }
                 (None, id) => {
                     if !ids.insert(id) {
@@ -409,19 +408,19 @@ impl Asked {
                 (Some(name), Uuid::ZERO) => add_name(name),
                 (Some(name), id) => {
                     let message = "Give a topic name or an id, not both.";
-                    refused.push(refuse(Some(name), id, message));
+                    rejected.push(reject(Some(name), id, message));
                 }
             }
         }
         for name in repeated_names {
             names.remove(&name);
-            refused.push(refuse(Some(&name), Uuid::ZERO, "The request lists this topic twice."));
+            rejected.push(reject(Some(&name), Uuid::ZERO, "The request lists this topic twice."));
         }
         for id in &repeated_ids {
             ids.remove(id);
-            refused.push(refuse(None, *id, "The request lists this topic id twice."));
+            rejected.push(reject(None, *id, "The request lists this topic id twice."));
         }
-        Self { names, ids, repeated_ids, refused }
+        Self { names, ids, repeated_ids, rejected }
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) fn params() -> Params {
     }
 }
 
-/// An empty cluster of some brokers: number, rack, whether it is fenced.
+/// A cluster without topics. Each broker is an id, a rack and whether it is fenced.
 pub(crate) fn image_with_brokers(brokers: &[(i32, Option<String>, bool)]) -> Image {
     let mut image = Image::default();
     let levels = [
@@ -81,7 +81,7 @@ pub(crate) fn directory(broker: i32) -> Uuid {
 pub(crate) fn after(image: &Image, records: &[VersionedRecord]) -> Image {
     let mut image = image.clone();
     for record in records {
-        image.replay(&record.record).expect("what the controller writes can be replayed");
+        image.replay(&record.record).expect("valid record");
     }
     image
 }

@@ -110,7 +110,8 @@ fn only_its_parties_and_authorized_users_see_a_token() {
         ("ann", Some(Vec::new()), 0),
     ] {
         let request = DescribeDelegationTokenRequest { owners, ..Default::default() };
-        let response = cluster.run(user, 0, |tokens| Proposal::nothing(tokens.describe(&request)));
+        let response =
+            cluster.run(user, 0, |tokens| Proposal::no_records(tokens.describe(&request)));
         assert_eq!(response.tokens.len(), count, "{user}");
     }
 }

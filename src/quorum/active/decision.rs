@@ -19,7 +19,7 @@ pub(crate) enum Decision {
 impl Decision {
     /// One that has its response and no records.
     pub(crate) fn respond(response: Bytes) -> Self {
-        Self::Done(Ok(Proposal::nothing(response)))
+        Self::Done(Ok(Proposal::no_records(response)))
     }
 
     /// Runs `slice` in each step, until it returns the next decision or an error.

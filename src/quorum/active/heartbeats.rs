@@ -69,7 +69,10 @@ impl Heartbeats {
                     let reason = error.message.as_deref().unwrap_or(error_code.message());
                     tracing::warn!(broker = %id, ?reason, "rejected broker registration");
                 }
-                Proposal::nothing(BrokerRegistrationResponse { error_code, ..Default::default() })
+                Proposal::no_records(BrokerRegistrationResponse {
+                    error_code,
+                    ..Default::default()
+                })
             }
         }
     }
@@ -88,7 +91,7 @@ impl Heartbeats {
             Err(error) => {
                 let response =
                     BrokerHeartbeatResponse { error_code: error.code, ..Default::default() };
-                return Proposal::nothing(response);
+                return Proposal::no_records(response);
             }
         };
         let id = NodeId(request.broker_id);
@@ -97,10 +100,10 @@ impl Heartbeats {
             return proposal;
         }
         self.contact = Some(Contact::Heartbeat(id, request.broker_epoch));
-        sessions.hear(now, id, request.broker_epoch, request.current_metadata_offset);
+        sessions.renew(now, id, request.broker_epoch, request.current_metadata_offset);
         if request.want_shut_down {
             let records = i64::try_from(proposal.records.len()).expect("a batch fits in memory");
-            sessions.goes_down(id, log_end.0 + records - 1);
+            sessions.set_shutdown_offset(id, log_end.0 + records - 1);
         }
         proposal
     }
@@ -131,7 +134,7 @@ impl Heartbeats {
         image: &Image,
     ) -> Proposal<bool> {
         let records = controller::fence_stale_broker(params, image, &mut self.sessions, now);
-        records.map_or(Proposal::nothing(false), |records| Proposal::new(records, true))
+        records.map_or(Proposal::no_records(false), |records| Proposal::new(records, true))
     }
 }
 

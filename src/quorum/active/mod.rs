@@ -93,7 +93,6 @@ impl ActiveController {
             log_is_empty: image.provenance().last_offset < Offset(0),
             open_transaction: driver.timeline().transaction_start(),
             bootstrap: &bootstrap,
-            metadata_version: image.metadata_version(),
             min_insync_replicas: match config.settings().get("min.insync.replicas") {
                 Some(config::Value::Integer(value)) => i32::try_from(*value).unwrap_or(1),
                 _ => 1,

@@ -264,7 +264,7 @@ fn dispatch_envelope(cx: &mut WriteContext<'_>, outer: &RequestFrame) -> Result<
         // The fault is the client's, so the broker keeps its connection.
         Err(error) => {
             tracing::warn!(error, "invalid forwarded request");
-            envelope::error_response(&outer, ErrorCode::INVALID_REQUEST).map(Proposal::nothing)
+            envelope::error_response(&outer, ErrorCode::INVALID_REQUEST).map(Proposal::no_records)
         }
     })))
 }

@@ -333,7 +333,7 @@ fn incremental_alter_configs(cx: &mut WriteContext<'_>, frame: &RequestFrame) ->
 }
 
 fn alter_reassignments(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
-    let mut proposal = Some(Proposal::nothing(Default::default()));
+    let mut proposal = Some(Proposal::no_records(Default::default()));
     write_in_slices(cx, frame, move |params, image, request| {
         proposal.take_if(|it| {
             controller::alter_partition_reassignments(params, image, request, it, RECORDS_PER_TURN)

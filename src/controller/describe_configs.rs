@@ -1,5 +1,4 @@
-//! DescribeConfigs, which brokers and controllers answer alike: every key of a topic or node, with
-//! where its value comes from (`ConfigHelper`).
+//! DescribeConfigs, for both brokers and controllers (`ConfigHelper`).
 
 use base::wire::STRING_BYTES_MAX;
 use base::{LogLevel, LogLevels, NodeId, SortedSet, TopicId};
@@ -13,7 +12,7 @@ use protocol::{DescribeConfigsRequest, DescribeConfigsResponse, ErrorCode, Str};
 
 use crate::params::pairs_of;
 
-/// Where the level of a logger comes from (`ConfigSource.DYNAMIC_BROKER_LOGGER_CONFIG`).
+/// `ConfigSource.DYNAMIC_BROKER_LOGGER_CONFIG`.
 const SOURCE_OF_LOG_LEVELS: i8 = 6;
 /// Config entries that one request may have computed, besides those of each existing topic once.
 /// Eight bytes of a request name a broker, which has hundreds of entries.
@@ -21,18 +20,18 @@ const ENTRIES_PER_REQUEST_MAX: usize = 20_000;
 /// A long value counts as one more entry for each this many bytes.
 const ENTRY_BYTES: usize = 256;
 
-/// What a node knows of itself.
+/// The local node's configuration.
 #[derive(Debug)]
 pub struct OwnConfig<'a> {
-    /// Which one it is.
+    /// The node id.
     pub node: NodeId,
-    /// Its configuration, with what was altered.
+    /// The static and dynamic configs.
     pub layers: &'a Layers,
-    /// From which level on it writes log lines.
+    /// The current log levels.
     pub log_levels: &'a LogLevels,
 }
 
-/// What one request has had described so far.
+/// A request's usage of its entry limit, across slices.
 ///
 /// Every existing topic is described once, since tools request all topics together. Other resources
 /// and repeats share a limit of 20,000 entries, past which they get INVALID_REQUEST.
@@ -42,8 +41,7 @@ pub struct DescribedSoFar {
     entries: usize,
 }
 
-/// Describes a request or its next slice, as a node sees it: by its own configuration and by the
-/// metadata. Of nodes it knows only itself.
+/// Handles a request or its next slice. A node describes no other node's configs.
 pub fn describe_configs(
     own: &OwnConfig<'_>,
     image: &Image,
@@ -142,19 +140,17 @@ fn describe_broker(node: NodeId, layers: &Layers, name: &str) -> Described {
     }
 }
 
-/// What is said of a broker whose name is no number.
 fn not_a_number(name: &str) -> (ErrorCode, String) {
     (ErrorCode::INVALID_REQUEST, format!("'{name}' is not a node id."))
 }
 
-/// Every logger of `node` with the level that counts.
 fn describe_loggers(node: NodeId, levels: &LogLevels, name: &str) -> Described {
-    let refuse = |message: String| Err((ErrorCode::INVALID_REQUEST, message));
+    let reject = |message: String| Err((ErrorCode::INVALID_REQUEST, message));
     if name.is_empty() {
-        return refuse("A node id is required.".to_owned());
+        return reject("A node id is required.".to_owned());
     }
     if name.parse::<i32>().map_err(|_| not_a_number(name))? != node.0 {
-        return refuse(format!("Node {node} received a request for node {name}."));
+        return reject(format!("Node {node} received a request for node {name}."));
     }
     let entry = |(logger, level): (&str, LogLevel)| DescribeConfigsResourceResult {
         name: logger.into(),
@@ -192,7 +188,7 @@ fn result(
     error_message: Str,
     mut configs: Vec<DescribeConfigsResourceResult>,
 ) -> DescribeConfigsResult {
-    // No keys at all stand for every key.
+    // An empty list requests all keys.
     let wanted = resource.configuration_keys.as_ref().filter(|wanted| !wanted.is_empty());
     if let Some(wanted) = wanted {
         let mut unwanted: SortedSet<Str> = configs.iter().map(|one| one.name.clone()).collect();
@@ -251,7 +247,7 @@ mod tests {
         for number in 1..=count {
             let (name, topic_id) = (number.to_string().into(), Uuid(number.to_be_bytes()));
             let record = TopicRecord { name, topic_id, ..Default::default() };
-            image.replay(&record.into()).expect("is valid");
+            image.replay(&record.into()).expect("valid record");
         }
         image
     }
@@ -279,9 +275,9 @@ mod tests {
         let entries: usize = results[..100].iter().map(|result| result.configs.len()).sum();
         assert!((19_000..21_000).contains(&entries), "{entries}");
         assert!(results[100..700].iter().all(|result| result.configs.len() == 37));
-        for refused in [&results[99], &results[700]] {
+        for rejected in [&results[99], &results[700]] {
             assert_eq!(
-                (refused.error_code, refused.configs.len()),
+                (rejected.error_code, rejected.configs.len()),
                 (ErrorCode::INVALID_REQUEST, 0)
             );
         }
@@ -297,7 +293,7 @@ mod tests {
             value: Some(format!("{}:1", "0".repeat(30_000)).into()),
             ..Default::default()
         };
-        image.replay(&record.into()).expect("is valid");
+        image.replay(&record.into()).expect("valid record");
         let mut topic = resource(ResourceType::Topic, 1);
         topic.configuration_keys = Some(["flush.ms", "other", "flush.ms"].map(Str::from).into());
         let results = results(&image, vec![topic; 100]);
