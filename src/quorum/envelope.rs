@@ -64,7 +64,7 @@ pub(crate) fn error_response(envelope: &RequestFrame, error_code: ErrorCode) -> 
 /// Restores the length prefix of the response in an Envelope.
 pub(crate) fn unwrap_response(response_data: &Bytes) -> Bytes {
     let mut frame = BytesMut::with_capacity(4 + response_data.len());
-    frame.put_u32(u32::try_from(response_data.len()).expect("it arrived in a frame"));
+    frame.put_u32(u32::try_from(response_data.len()).expect("a frame's length fits u32"));
     frame.put_slice(response_data);
     frame.freeze()
 }

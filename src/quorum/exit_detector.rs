@@ -48,7 +48,7 @@ pub(crate) enum Contact {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// This controller is a standby, or the broker has not sent a heartbeat yet.
-    Unwatched,
+    Unmonitored,
     /// The last heartbeat arrived on this connection.
     Connected(SocketId),
     Suspect {
@@ -60,9 +60,9 @@ enum State {
     },
 }
 
-/// One broker epoch.
+/// The detector's state for one broker epoch.
 #[derive(Debug)]
-struct Watch {
+struct Monitor {
     broker: Arc<Broker>,
     state: State,
     /// The index of the endpoint to probe.
@@ -74,7 +74,7 @@ struct Watch {
     probe_at: Instant,
     backoff: Duration,
     /// Whether a probe is needed because another broker's listener has refused a connection.
-    is_witness: bool,
+    needs_cross_check: bool,
     /// Whether its listener has refused a connection since the last heartbeat.
     was_refused: bool,
     /// Whether another broker has appeared dead at the same time, since the last heartbeat.
@@ -91,7 +91,7 @@ pub(crate) struct ExitDetector {
     /// The listener that is tried first.
     listener: String,
     previous_leader: Option<NodeId>,
-    watches: SortedMap<NodeId, Watch>,
+    monitors: SortedMap<NodeId, Monitor>,
     next_token: u64,
 }
 
@@ -103,7 +103,7 @@ impl ExitDetector {
             session_timeout: millis(config.simple.broker_session_timeout_ms),
             listener: config.inter_broker_listener.0.clone(),
             previous_leader: None,
-            watches: SortedMap::new(),
+            monitors: SortedMap::new(),
             next_token: FIRST_PROBE_TOKEN,
         }
     }
@@ -113,42 +113,44 @@ impl ExitDetector {
         if !self.is_enabled {
             return;
         }
-        self.watches
-            .retain(|id, watch| image.broker(*id).is_some_and(|it| it.epoch == watch.broker.epoch));
+        self.monitors.retain(|id, monitor| {
+            image.broker(*id).is_some_and(|it| it.epoch == monitor.broker.epoch)
+        });
         for broker in image.brokers().values().filter(|broker| broker.id != self.node) {
-            let new = || Watch::new(broker, &self.listener);
-            self.watches.entry(broker.id).or_insert_with(new).broker = Arc::clone(broker);
+            let new = || Monitor::new(broker, &self.listener);
+            self.monitors.entry(broker.id).or_insert_with(new).broker = Arc::clone(broker);
         }
     }
 
     pub(crate) fn on_active(&mut self, now: Instant, image: &Image) {
         self.update(image);
         let previous_leader = self.previous_leader.take();
-        for (id, watch) in &mut self.watches {
-            watch.suspect(now, previous_leader == Some(*id));
+        for (id, monitor) in &mut self.monitors {
+            monitor.suspect(now, previous_leader == Some(*id));
         }
     }
 
     pub(crate) fn on_standby(&mut self, leader: Option<NodeId>) {
         self.previous_leader = leader.or(self.previous_leader);
-        self.watches.values_mut().for_each(|watch| watch.reset(State::Unwatched));
+        self.monitors.values_mut().for_each(|monitor| monitor.reset(State::Unmonitored));
     }
 
     /// `socket` is the request's connection, unless that has closed.
     pub(crate) fn on_contact(&mut self, now: Instant, contact: Contact, socket: Option<SocketId>) {
         let (Contact::Heartbeat(id, epoch) | Contact::Successor(id, epoch)) = contact;
-        let Some(watch) = self.watches.get_mut(&id).filter(|it| it.broker.epoch == epoch) else {
+        let Some(monitor) = self.monitors.get_mut(&id).filter(|it| it.broker.epoch == epoch) else {
             return;
         };
         match contact {
-            Contact::Successor(..) => watch.has_successor = true,
-            Contact::Heartbeat(..) => watch.on_heartbeat(now, socket),
+            Contact::Successor(..) => monitor.has_successor = true,
+            Contact::Heartbeat(..) => monitor.on_heartbeat(now, socket),
         }
     }
 
     pub(crate) fn on_closed(&mut self, now: Instant, socket: SocketId) {
-        for watch in self.watches.values_mut().filter(|it| it.state == State::Connected(socket)) {
-            watch.suspect(now, true);
+        for monitor in self.monitors.values_mut().filter(|it| it.state == State::Connected(socket))
+        {
+            monitor.suspect(now, true);
         }
         self.correlate(now);
     }
@@ -167,26 +169,27 @@ impl ExitDetector {
         if let Ok(socket) = result {
             effects.socket(SocketEffect::Close { socket, flush: false });
         }
-        let Some(watch) = self.watches.values_mut().find(|it| it.probe == Some(token)) else {
+        let Some(monitor) = self.monitors.values_mut().find(|it| it.probe == Some(token)) else {
             return;
         };
-        watch.on_probed(now, result.err().map(|error| error.kind));
-        let (broker, is_evidence) = (watch.broker.id, watch.is_suspect() && watch.was_refused);
+        monitor.on_probed(now, result.err().map(|error| error.kind));
+        let (broker, is_evidence) =
+            (monitor.broker.id, monitor.is_suspect() && monitor.was_refused);
         self.correlate(now);
-        if is_evidence && !self.watches[&broker].is_correlated {
-            self.watches.values_mut().for_each(|watch| watch.call_as_witness(now));
-        } else if self.watches[&broker].was_refused && self.watches[&broker].is_correlated {
+        if is_evidence && !self.monitors[&broker].is_correlated {
+            self.monitors.values_mut().for_each(|monitor| monitor.request_cross_check(now));
+        } else if self.monitors[&broker].was_refused && self.monitors[&broker].is_correlated {
             tracing::warn!(%broker, "skipping fast fencing: several brokers appear to have exited");
         }
     }
 
     /// Starts the probes that are due.
     pub(crate) fn probe(&mut self, now: Instant, effects: &mut Effects<Message>) {
-        for watch in self.watches.values_mut() {
-            if watch.next_probe().is_some_and(|at| at <= now) {
-                let endpoint = &watch.broker.endpoints[watch.endpoint];
+        for monitor in self.monitors.values_mut() {
+            if monitor.next_probe().is_some_and(|at| at <= now) {
+                let endpoint = &monitor.broker.endpoints[monitor.endpoint];
                 let to = HostPort::new(Arc::clone(&endpoint.host), endpoint.port);
-                let token = *watch.probe.insert(Token::from_bits(self.next_token));
+                let token = *monitor.probe.insert(Token::from_bits(self.next_token));
                 self.next_token += 1;
                 effects.socket(SocketEffect::Connect { token, to, tls: None });
             }
@@ -195,47 +198,48 @@ impl ExitDetector {
 
     /// The id and epoch of a broker that has exited. Each is returned once.
     pub(crate) fn pop_exited(&mut self, now: Instant) -> Option<(NodeId, i64)> {
-        let awaits_witness = self.awaits_witness();
-        let is_confirmed = |it: &Watch| it.confirmed_at(awaits_witness).is_some_and(|at| at <= now);
-        let watch = self.watches.values_mut().find(|watch| is_confirmed(watch))?;
-        watch.state = State::Exited { at: now };
-        Some((watch.broker.id, watch.broker.epoch))
+        let awaits_cross_check = self.awaits_cross_check();
+        let is_confirmed =
+            |it: &Monitor| it.confirmed_at(awaits_cross_check).is_some_and(|at| at <= now);
+        let monitor = self.monitors.values_mut().find(|monitor| is_confirmed(monitor))?;
+        monitor.state = State::Exited { at: now };
+        Some((monitor.broker.id, monitor.broker.epoch))
     }
 
     /// `can_fence` says whether the caller would call [`Self::pop_exited`].
     pub(crate) fn next_timer(&self, can_fence: bool) -> Option<Instant> {
-        let awaits_witness = self.awaits_witness();
-        let confirmed_at = |it: &Watch| it.confirmed_at(awaits_witness).filter(|_| can_fence);
-        self.watches.values().flat_map(|it| [it.next_probe(), confirmed_at(it)]).flatten().min()
+        let awaits_cross_check = self.awaits_cross_check();
+        let confirmed_at = |it: &Monitor| it.confirmed_at(awaits_cross_check).filter(|_| can_fence);
+        self.monitors.values().flat_map(|it| [it.next_probe(), confirmed_at(it)]).flatten().min()
     }
 
-    fn awaits_witness(&self) -> bool {
-        self.watches.values().any(|watch| watch.is_witness && !watch.broker.fenced)
+    fn awaits_cross_check(&self) -> bool {
+        self.monitors.values().any(|monitor| monitor.needs_cross_check && !monitor.broker.fenced)
     }
 
     /// Marks the brokers that appear dead at the same time. The mark outlasts the return of the
     /// others, because brokers reconnect one by one when a network recovers.
     fn correlate(&mut self, now: Instant) {
         let timeout = self.session_timeout;
-        if self.watches.values().filter(|it| it.appears_dead(now, timeout)).count() > 1 {
-            for watch in self.watches.values_mut() {
-                watch.is_correlated |= watch.appears_dead(now, timeout);
+        if self.monitors.values().filter(|it| it.appears_dead(now, timeout)).count() > 1 {
+            for monitor in self.monitors.values_mut() {
+                monitor.is_correlated |= monitor.appears_dead(now, timeout);
             }
         }
     }
 }
 
-impl Watch {
+impl Monitor {
     fn new(broker: &Arc<Broker>, listener: &str) -> Self {
         Self {
             broker: Arc::clone(broker),
-            state: State::Unwatched,
+            state: State::Unmonitored,
             endpoint: broker.endpoints.iter().position(|it| *it.name == *listener).unwrap_or(0),
             is_verified: false,
             probe: None,
             probe_at: Instant::ZERO,
             backoff: PROBE_BACKOFF_MIN,
-            is_witness: false,
+            needs_cross_check: false,
             was_refused: false,
             is_correlated: false,
             has_successor: false,
@@ -245,7 +249,7 @@ impl Watch {
 
     fn reset(&mut self, state: State) {
         (self.state, self.was_refused, self.has_successor) = (state, false, false);
-        (self.is_witness, self.is_correlated) = (false, false);
+        (self.needs_cross_check, self.is_correlated) = (false, false);
     }
 
     fn suspect(&mut self, now: Instant, is_disconnected: bool) {
@@ -257,9 +261,9 @@ impl Watch {
         }
     }
 
-    fn call_as_witness(&mut self, now: Instant) {
+    fn request_cross_check(&mut self, now: Instant) {
         if self.is_verified && !self.was_refused && !self.broker.fenced {
-            self.is_witness = true;
+            self.needs_cross_check = true;
             self.probe_again(now);
         }
     }
@@ -288,7 +292,7 @@ impl Watch {
     }
 
     fn on_probed(&mut self, now: Instant, error: Option<IoErrorKind>) {
-        let was_witness = std::mem::take(&mut self.is_witness);
+        let was_cross_check = std::mem::take(&mut self.needs_cross_check);
         self.probe = None;
         self.probe_at = now + self.backoff;
         self.backoff = PROBE_BACKOFF_MAX.min(self.backoff * 2);
@@ -297,7 +301,7 @@ impl Watch {
             Some(_) if !self.is_verified => {
                 self.endpoint = (self.endpoint + 1) % self.broker.endpoints.len().max(1);
             }
-            Some(IoErrorKind::Refused) => self.was_refused |= self.is_suspect() || was_witness,
+            Some(IoErrorKind::Refused) => self.was_refused |= self.is_suspect() || was_cross_check,
             Some(_) => {}
         }
     }
@@ -318,14 +322,14 @@ impl Watch {
 
     fn next_probe(&self) -> Option<Instant> {
         let is_needed =
-            !self.is_verified || self.is_witness || (self.is_suspect() && !self.was_refused);
+            !self.is_verified || self.needs_cross_check || (self.is_suspect() && !self.was_refused);
         let is_possible = self.probe.is_none() && self.endpoint < self.broker.endpoints.len();
         (is_needed && is_possible && !self.broker.fenced).then_some(self.probe_at)
     }
 
-    fn confirmed_at(&self, awaits_witness: bool) -> Option<Instant> {
+    fn confirmed_at(&self, awaits_cross_check: bool) -> Option<Instant> {
         // No network fault produces a successor.
-        let counts_refusal = self.has_successor || !(self.is_correlated || awaits_witness);
+        let counts_refusal = self.has_successor || !(self.is_correlated || awaits_cross_check);
         match self.state {
             State::Suspect { since, .. } if since < self.distrusted_until => None,
             State::Suspect { since, .. } if self.was_refused && counts_refusal => {

@@ -277,7 +277,6 @@ impl Listeners {
         }
     }
 
-    /// When [`Listeners::on_time`] is to be called.
     pub(crate) fn next_timer(&self, now: Now) -> Option<Instant> {
         Instant::earliest([
             self.server.next_timer(now.mono),

@@ -28,7 +28,7 @@ pub struct QuorumParams {
     pub listeners: Arc<[ListenerSetup]>,
     /// The initial log levels.
     pub log_levels: Arc<LogLevels>,
-    /// How often it publishes its report. None if nobody reads reports.
+    /// How often the shard publishes its report; `None` disables reports.
     pub report_interval: Option<Duration>,
     /// The source of ids, replica placements and jitter.
     pub random: Random,

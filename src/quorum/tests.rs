@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use crate::{Quorum, QuorumParams};
 
 const QUORUM: ShardId = ShardId(1);
 
-/// What the data shard has received, in order.
+/// The messages that the data shard has received, in order.
 #[derive(Debug, Default)]
 struct Received {
     published: Vec<Published>,
@@ -40,7 +40,7 @@ struct ScriptedShard {
     script: VecDeque<QuorumRequest>,
     received: Rc<RefCell<Received>>,
     is_waiting: bool,
-    stops: bool,
+    is_stopping: bool,
 }
 
 impl ScriptedShard {
@@ -50,7 +50,7 @@ impl ScriptedShard {
         }
         let next = match self.script.pop_front() {
             Some(next) => next,
-            None if std::mem::take(&mut self.stops) => QuorumRequest::BrokerStopping,
+            None if std::mem::take(&mut self.is_stopping) => QuorumRequest::BrokerStopping,
             None => return,
         };
         self.is_waiting = true;
@@ -76,7 +76,7 @@ impl Machine for ScriptedShard {
                     return effects.push(Effect::Stopped);
                 }
             }
-            Event::Stop => self.stops = true,
+            Event::Stop => self.is_stopping = true,
             Event::Started => {}
             other => panic!("{other:?}"),
         }
@@ -110,13 +110,13 @@ impl Cluster {
         let node = world.add_node();
         let config = Arc::new(config);
         let request = format_request(&config, Controllers::Standalone);
-        let plan = format::plan(&request, &mut Random::new(seed)).expect("can be formatted");
+        let plan = format::plan(&request, &mut Random::new(seed)).expect("valid options");
         let mut directory_id = None;
         for file in &plan.files {
             world.disk(node).install(&file.path, &file.contents);
             if file.path.ends_with("meta.properties") {
-                let text = String::from_utf8(file.contents.to_vec()).expect("is text");
-                let properties = commitlog::MetaProperties::parse(&text).expect("can be read");
+                let text = String::from_utf8(file.contents.to_vec()).expect("valid UTF-8");
+                let properties = commitlog::MetaProperties::parse(&text).expect("valid input");
                 directory_id = properties.directory_id;
             }
         }
@@ -136,20 +136,14 @@ impl Cluster {
             script: script.into(),
             received: Rc::clone(&received),
             is_waiting: false,
-            stops: false,
+            is_stopping: false,
         };
         let quorum = Quorum::new(QuorumParams {
             report_interval: self.report_interval,
-            sasl: Default::default(),
-            listeners: Arc::new([]),
-            cluster_id: CLUSTER.to_owned(),
             config: Arc::clone(&self.config),
-            directory: PathBuf::from("/data"),
             directory_id: self.directory_id,
-            data_shards: 1,
-            memory_bytes: 32 << 20,
-            log_levels: Arc::default(),
             random: Random::new(self.starts),
+            ..crate::testing::params()
         });
         let seats = vec![
             Seat { core: 0, machine: Box::new(shard) },
@@ -173,8 +167,8 @@ impl Cluster {
         panic!("only {:?} came", received.borrow().replies);
     }
 
-    fn run_for(&mut self, how_long: Duration) {
-        let until = self.world.now() + how_long;
+    fn run_for(&mut self, duration: Duration) {
+        let until = self.world.now() + duration;
         if let Some(event) = self.world.next_event(until) {
             panic!("{event:?}");
         }
@@ -192,6 +186,12 @@ impl Cluster {
         assert_eq!(self.exit(), Exit::Stopped);
     }
 
+    fn stop_within_a_second(&mut self) {
+        let deadline = self.world.now() + Duration::from_secs(1);
+        self.stop();
+        assert!(self.world.now() < deadline, "{:?}", self.world.now());
+    }
+
     /// The metadata records of the log as batches of names, control batches as `control`.
     fn log(&mut self) -> Vec<Vec<String>> {
         let path = Path::new("/data/__cluster_metadata-0/00000000000000000000.log");
@@ -202,15 +202,15 @@ impl Cluster {
 }
 
 fn names(batch: &records::Batch) -> Vec<String> {
-    let count = usize::try_from(batch.header().record_count).expect("is positive");
+    let count = usize::try_from(batch.header().record_count).expect("positive count");
     if batch.header().is_control() {
         return vec!["control".to_owned(); count];
     }
-    let mut reader = batch.records(usize::MAX).expect("can be read");
+    let mut reader = batch.records(usize::MAX).expect("valid input");
     let mut names = Vec::new();
-    while let Some(record) = reader.next_record().expect("can be read") {
+    while let Some(record) = reader.next_record().expect("valid input") {
         let value = Bytes::copy_from_slice(record.value.expect("has a value"));
-        let decoded = VersionedRecord::decode(&value).expect("is a record");
+        let decoded = VersionedRecord::decode(&value).expect("valid record");
         names.push(match decoded.record {
             Record::NoOp(_) => "no-op".to_owned(),
             Record::Topic(topic) => format!("topic {}", topic.name),
@@ -260,7 +260,7 @@ fn create(name: &str, num_partitions: i32) -> QuorumRequest {
 
 /// A request as a client sends it.
 fn api<R: protocol::Request>(request: &R, version: i16) -> QuorumRequest {
-    let frame = RequestFrame::of(1, None, version, request).expect("it is carried");
+    let frame = RequestFrame::of(1, None, version, request).expect("encodable request");
     QuorumRequest::Api(frame, acl::Caller::default())
 }
 
@@ -268,8 +268,8 @@ fn response_of<R: protocol::Request>(reply: &QuorumReply, version: i16) -> R::Re
     let QuorumReply::Api(Ok(frame)) = reply else { panic!("{reply:?}") };
     let mut reader = Reader::new(frame.slice(4..));
     let header_version = R::API_KEY.response_header_version(version);
-    ResponseHeader::decode(&mut reader, header_version).expect("it has a header");
-    R::Response::decode(&mut reader, version).expect("it is a response")
+    ResponseHeader::decode(&mut reader, header_version).expect("valid header");
+    R::Response::decode(&mut reader, version).expect("valid response")
 }
 
 fn code(reply: &QuorumReply) -> ErrorCode {
@@ -312,11 +312,11 @@ fn a_new_log_matches_kafkas() {
         let received = received.borrow();
         let first = &received.published[0].image;
         assert!(first.brokers().is_empty() && first.metadata_version().level() == 33);
-        // A reply and an image travel apart: either can be first.
-        let published = received.published.last().expect("there are some");
+        // Replies and images are not ordered relative to each other.
+        let published = received.published.last().expect("a published image");
         assert_eq!(published.image.alive_brokers().count(), 1);
         assert_eq!(published.image.next_producer_id().0, 1_000);
-        let topic = published.image.topic_by_name("orders").expect("was created");
+        let topic = published.image.topic_by_name("orders").expect("the topic exists");
         assert_eq!(topic.partitions.len(), 3);
         assert_eq!(published.kraft_version, 1);
         for partition in topic.partitions.keys() {
@@ -329,7 +329,7 @@ fn a_new_log_matches_kafkas() {
     let log = cluster.log();
     assert_eq!(log.iter().filter(|batch| batch[..] == ["no-op"]).count(), 2, "one each 500 ms");
     let path = Path::new("/data/__cluster_metadata-0/quorum-state");
-    let state = cluster.world.disk(cluster.node).peek(path).expect("is written");
+    let state = cluster.world.disk(cluster.node).peek(path).expect("the file exists");
     assert_eq!(
         std::str::from_utf8(state),
         Ok("{\"leaderId\":1,\"leaderEpoch\":1,\"votedId\":-1,\
@@ -380,12 +380,12 @@ fn a_restart_continues_in_the_next_epoch() {
     let received = received.borrow();
     assert_eq!(code(&received.replies[1]), ErrorCode::TOPIC_ALREADY_EXISTS);
     assert_eq!(code(&received.replies[2]), ErrorCode::NONE);
-    let last = received.published.last().expect("was published");
+    let last = received.published.last().expect("a published image");
     assert_eq!(last.leader_epoch.0, 2);
-    let topic = last.image.topic_by_name("orders").expect("was kept");
+    let topic = last.image.topic_by_name("orders").expect("the topic exists");
     for partition in topic.partitions.values() {
         assert_eq!((partition.leader, partition.isr.len()), (NodeId(1), 1));
-        assert_eq!(partition.leader_recovery.code(), 0, "it was closed in order");
+        assert_eq!(partition.leader_recovery.code(), 0, "the shutdown was clean");
     }
 }
 
@@ -400,9 +400,7 @@ fn heartbeats_complete_on_an_idle_log() {
     let received = cluster.start(vec![ready()]);
     cluster.run_until(&received, 1);
     cluster.run_for(Duration::from_secs(60));
-    let asked_at = cluster.world.now();
-    cluster.stop();
-    assert!(cluster.world.now() < asked_at + Duration::from_secs(1), "{:?}", cluster.world.now());
+    cluster.stop_within_a_second();
     let log = cluster.log();
     let changes = log.iter().flatten().filter(|name| name.starts_with("broker change"));
     // Unfencing, the report of cordoned directories, and shutdown.
@@ -419,9 +417,7 @@ fn without_controlled_shutdown_a_broker_stops_unannounced_and_restarts() {
     let mut cluster = Cluster::with(2, FaultPlan::calm(), node_config(&settings));
     let received = cluster.start(vec![ready(), create("orders", 1)]);
     cluster.run_until(&received, 2);
-    let asked_at = cluster.world.now();
-    cluster.stop();
-    assert!(cluster.world.now() < asked_at + Duration::from_secs(1), "{:?}", cluster.world.now());
+    cluster.stop_within_a_second();
     let last = cluster.log().into_iter().rfind(|batch| batch[..] != ["no-op"]);
     assert_eq!(last.expect("the log has records"), ["topic orders", "partition 0"]);
 
@@ -446,29 +442,26 @@ fn new_replicas_are_placed_in_usable_directories() {
     let received = cluster.start(vec![ready, changed, create("orders", 2)]);
     cluster.run_until(&received, 3);
     cluster.run_for(Duration::from_millis(50));
-    let published = received.borrow_mut().published.pop().expect("was published");
-    let topic = published.image.topic_id("orders").expect("was created");
+    let published = received.borrow_mut().published.pop().expect("a published image");
+    let topic = published.image.topic_id("orders").expect("the topic exists");
     let key = |index| intercom::PartitionKey { topic, partition: base::PartitionIndex(index) };
     let chosen = [0, 1].map(|index| published.placement.directory(key(index)));
     assert_eq!(chosen, [Some(usable), Some(cluster.directory_id)]);
 }
 
 #[test]
-fn a_broker_that_was_unregistered_stays_out() {
+fn an_unregistered_broker_does_not_register_again() {
     let mut cluster = Cluster::new(2, FaultPlan::calm());
     let unregister = UnregisterBrokerRequest { broker_id: 1, ..Default::default() };
     let received = cluster.start(vec![ready(), api(&unregister, 0)]);
     cluster.run_until(&received, 2);
     cluster.run_for(Duration::from_secs(60));
-    let image = Arc::clone(&received.borrow().published.last().expect("was published").image);
+    let image = Arc::clone(&received.borrow().published.last().expect("a published image").image);
     assert!(image.broker(NodeId(1)).is_none());
-    let asked_at = cluster.world.now();
-    cluster.stop();
-    assert!(cluster.world.now() < asked_at + Duration::from_secs(1), "{:?}", cluster.world.now());
+    cluster.stop_within_a_second();
     assert_eq!(cluster.log().iter().flatten().filter(|name| *name == "broker").count(), 1);
 }
 
-/// Acknowledged writes survive any crash, and the node always restarts.
 #[test]
 fn acknowledged_writes_survive_crashes() {
     for seed in 0..20 {
@@ -563,19 +556,18 @@ fn snapshots_replace_the_log_prefix() {
             }
         }
         let snapshots = files(&mut cluster, ".checkpoint");
-        let oldest = snapshots.first().expect("one stays");
+        let oldest = snapshots.first().expect("a snapshot is retained");
         assert!(!oldest.starts_with("00000000000000000000"), "seed {seed}: {snapshots:?}");
         assert!(snapshots.len() < 8, "seed {seed}: {snapshots:?}");
         let first = files(&mut cluster, ".log").remove(0);
         assert_ne!(first, "00000000000000000000.log", "seed {seed}");
-        assert!(first[..20] <= oldest[..20], "seed {seed}: {first} begins behind {oldest}");
+        assert!(first[..20] <= oldest[..20], "seed {seed}: {first} starts after {oldest}");
         assert_eq!(files(&mut cluster, ".part"), Vec::<String>::new(), "seed {seed}");
     }
 }
 
-/// A missing segment is harmless if the latest snapshot covers it.
 #[test]
-fn a_gap_below_the_newest_snapshot_is_no_loss() {
+fn a_missing_segment_below_the_latest_snapshot_is_harmless() {
     let config = || {
         node_config(&[
             ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
@@ -596,22 +588,25 @@ fn a_gap_below_the_newest_snapshot_is_no_loss() {
         } else {
             cluster.stop();
         }
-        let newest = files(&mut cluster, ".checkpoint").pop().expect("there is one");
+        let newest = files(&mut cluster, ".checkpoint").pop().expect("a snapshot");
         let logs = files(&mut cluster, ".log");
         assert!(logs.len() > 2 && logs[2][..20] < newest[..20], "{logs:?}, {newest}");
-        let gone = format!("/data/__cluster_metadata-0/{}", logs[1]);
+        let missing = format!("/data/__cluster_metadata-0/{}", logs[1]);
 
-        let mut again = Cluster::with(1, FaultPlan::calm(), config());
+        let mut restarted = Cluster::with(1, FaultPlan::calm(), config());
         let disk = cluster.world.disk(cluster.node);
-        for path in disk.files().into_iter().filter(|path| *path != Path::new(&gone)) {
-            again.world.disk(again.node).install(&path, disk.peek(&path).expect("it was listed"));
+        for path in disk.files().into_iter().filter(|path| *path != Path::new(&missing)) {
+            restarted
+                .world
+                .disk(restarted.node)
+                .install(&path, disk.peek(&path).expect("the file exists"));
         }
         // Do not repeat the random ids of the first run.
-        again.starts = cluster.starts;
-        let received = again.start(vec![ready(), create("last", 1)]);
-        again.run_until(&received, 2);
+        restarted.starts = cluster.starts;
+        let received = restarted.start(vec![ready(), create("last", 1)]);
+        restarted.run_until(&received, 2);
         let received = received.borrow();
-        let last = received.published.last().expect("was published");
+        let last = received.published.last().expect("a published image");
         for name in &created {
             let topic = last.image.topic_by_name(name);
             assert!(topic.is_some_and(|topic| topic.partitions.len() == 2), "{name} is lost");
@@ -619,9 +614,8 @@ fn a_gap_below_the_newest_snapshot_is_no_loss() {
     }
 }
 
-/// The interval alone triggers a snapshot, and a failed one is harmless.
 #[test]
-fn a_snapshot_is_made_when_the_last_is_old() {
+fn snapshots_are_taken_by_interval_and_expire_by_age() {
     let config = node_config(&[
         ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
         ("metadata.log.max.snapshot.interval.ms", "60000"),
@@ -633,17 +627,16 @@ fn a_snapshot_is_made_when_the_last_is_old() {
     let received = cluster.start(vec![ready(), create("orders", 1)]);
     cluster.run_until(&received, 2);
     cluster.run_for(Duration::from_secs(55));
-    assert_eq!(files(&mut cluster, ".checkpoint").len(), 1, "that of formatting");
+    assert_eq!(files(&mut cluster, ".checkpoint").len(), 1, "the bootstrap snapshot");
     cluster.run_for(Duration::from_secs(10));
     let snapshots = files(&mut cluster, ".checkpoint");
-    assert_eq!(snapshots.len(), 1, "the first is of long ago: {snapshots:?}");
+    assert_eq!(snapshots.len(), 1, "the bootstrap snapshot has expired: {snapshots:?}");
     assert!(!snapshots[0].starts_with("00000000000000000000"), "{snapshots:?}");
     cluster.run_for(Duration::from_secs(3_600));
     let snapshots = files(&mut cluster, ".checkpoint");
-    assert_eq!(snapshots.len(), 3, "what is older than 150 s goes: {snapshots:?}");
+    assert_eq!(snapshots.len(), 3, "retention is 150 s: {snapshots:?}");
 }
 
-/// Requests wait on a full disk and complete when there is space.
 #[test]
 fn requests_wait_for_disk_space() {
     for seed in 0..20 {
@@ -661,19 +654,19 @@ fn requests_wait_for_disk_space() {
         cluster.world.set_trouble(cluster.node, data, Some(Trouble::Full));
         cluster.run_for(Duration::from_secs(3));
         // Shutdown does not wait for space.
-        let asked = cluster.world.now();
+        let stop_at = cluster.world.now();
         cluster.stop();
-        assert!(cluster.world.now().since(asked) < Duration::from_secs(10), "seed {seed}");
+        assert!(cluster.world.now().since(stop_at) < Duration::from_secs(10), "seed {seed}");
         // Startup waits instead of failing.
-        let again = cluster.start(vec![ready(), create("orders", 1), create("last", 1)]);
+        let restarted = cluster.start(vec![ready(), create("orders", 1), create("last", 1)]);
         cluster.run_for(Duration::from_secs(3));
-        assert!(again.borrow().replies.is_empty(), "seed {seed}");
+        assert!(restarted.borrow().replies.is_empty(), "seed {seed}");
         cluster.world.set_trouble(cluster.node, data, None);
-        cluster.run_until(&again, 3);
-        let again = again.borrow();
-        assert_eq!(code(&again.replies[1]), ErrorCode::TOPIC_ALREADY_EXISTS);
-        assert_eq!(code(&again.replies[2]), ErrorCode::NONE);
-        let last = again.published.last().expect("was published");
+        cluster.run_until(&restarted, 3);
+        let restarted = restarted.borrow();
+        assert_eq!(code(&restarted.replies[1]), ErrorCode::TOPIC_ALREADY_EXISTS);
+        assert_eq!(code(&restarted.replies[2]), ErrorCode::NONE);
+        let last = restarted.published.last().expect("a published image");
         assert!(last.image.topic_by_name("more").is_some_and(|topic| topic.partitions.len() == 2));
     }
 }
@@ -717,17 +710,17 @@ fn voters_can_be_changed_through_a_broker() {
         voter_directory_id: Uuid([9; 16]),
         ..RemoveRaftVoterRequest::default()
     };
-    let asked = api(&remove, 0);
-    let QuorumRequest::Api(frame, _) = &asked else { unreachable!("it is one") };
+    let request = api(&remove, 0);
+    let QuorumRequest::Api(frame, _) = &request else { unreachable!("not an API request") };
     let envelope = crate::envelope::wrap_request(frame, &acl::Caller::default());
     let envelope = api(&envelope, 0);
-    let received = cluster.start(vec![ready(), asked, envelope]);
+    let received = cluster.start(vec![ready(), request, envelope]);
     cluster.run_until(&received, 3);
     let replies = &received.borrow().replies;
     let response = response_of::<RemoveRaftVoterRequest>(&replies[1], 0);
     assert_eq!(response.error_code, ErrorCode::VOTER_NOT_FOUND);
     let envelope = response_of::<EnvelopeRequest>(&replies[2], 0);
-    let QuorumReply::Api(Ok(direct)) = &replies[1] else { unreachable!("it was read") };
+    let QuorumReply::Api(Ok(direct)) = &replies[1] else { unreachable!("not a response") };
     assert_eq!(envelope.response_data, Some(direct.slice(4..)));
 }
 
@@ -745,7 +738,7 @@ fn a_corrupt_committed_log_is_left_untouched() {
     disk.flip_bit(path, bytes.len() - 3);
     let damaged = disk.peek(path).expect("exists").to_vec();
     cluster.start(vec![]);
-    let Exit::Failed(message) = cluster.exit() else { panic!("what was committed is damaged") };
+    let Exit::Failed(message) = cluster.exit() else { panic!("corruption must stop the node") };
     assert!(message.contains(&format!("{log} cannot be read at offset")), "{message}");
     assert_eq!(cluster.world.disk(cluster.node).peek(path).expect("exists"), damaged, "untouched");
 }
@@ -782,15 +775,15 @@ fn a_directory_that_cannot_be_used_stops_the_node() {
     let message = fails(&|cluster| {
         let disk = cluster.world.disk(cluster.node);
         let mut bytes = disk.peek(Path::new(&log)).expect("exists").to_vec();
-        // The name of a record's feature, with the checksum of its batch made good again.
-        let at = bytes.windows(16).position(|part| part == b"metadata.version").expect("is there");
+        // Corrupt a record's type, and recompute the batch's CRC.
+        let at = bytes.windows(16).position(|part| part == b"metadata.version").expect("a feature");
         bytes[at - 3] = 99;
         let crc = records::crc_of(&bytes[174 + 21..504]);
         bytes[174 + 17..174 + 21].copy_from_slice(&crc.to_be_bytes());
         disk.install(Path::new(&log), &bytes);
     });
     assert!(message.contains("cannot be used at offset 4"), "{message}");
-    // Neither the offset nor the epoch of a batch is under its checksum.
+    // The CRC covers neither a batch's base offset nor its epoch.
     let second = |at: usize, change: fn(&mut u8)| {
         fails(&|cluster| {
             let disk = cluster.world.disk(cluster.node);
@@ -807,7 +800,7 @@ fn a_directory_that_cannot_be_used_stops_the_node() {
     let mut cluster = Cluster::new(5, FaultPlan::calm());
     cluster.directory_id = Uuid([9; 16]);
     cluster.start(vec![]);
-    let Exit::Failed(message) = cluster.exit() else { panic!("another directory is no voter") };
+    let Exit::Failed(message) = cluster.exit() else { panic!("a wrong directory id must fail") };
     assert!(message.contains("is not a voter"), "{message}");
 }
 
@@ -830,20 +823,20 @@ fn a_directory_written_by_kafka_is_loaded() {
         let path = Path::new("/data/__cluster_metadata-0").join(name);
         cluster.world.disk(cluster.node).install(&path, bytes);
     }
-    cluster.directory_id = "4rrYtq7BToiZRRu0fVVEog".parse().expect("is an id");
+    cluster.directory_id = "4rrYtq7BToiZRRu0fVVEog".parse().expect("valid UUID");
     let all = cluster.start(vec![ready(), create("orders", 1), create("more", 1)]);
     cluster.run_until(&all, 3);
     cluster.run_for(Duration::from_millis(50));
     let received = all.borrow();
     assert_eq!(code(&received.replies[1]), ErrorCode::TOPIC_ALREADY_EXISTS);
     assert_eq!(code(&received.replies[2]), ErrorCode::NONE);
-    let last = received.published.last().expect("was published");
+    let last = received.published.last().expect("a published image");
     assert_eq!((last.leader_epoch.0, last.kraft_version), (4, 1));
-    let topic = last.image.topic_by_name("orders").expect("Kafka made it");
+    let topic = last.image.topic_by_name("orders").expect("Kafka's topic is loaded");
     assert_eq!(topic.id.to_string(), "7xqL672TRf6DFgXSB5MSng");
     assert!(topic.partitions.values().all(|partition| partition.leader == NodeId(1)));
     drop(received);
-    // Its controller listens elsewhere now, and the log says so.
+    // The controller's endpoint has changed, so the new epoch appends a VotersRecord.
     let log = cluster.log();
     let batches_of = |controls: usize| {
         log.iter().filter(|batch| batch[..] == vec!["control"; controls][..]).count()
@@ -851,7 +844,7 @@ fn a_directory_written_by_kafka_is_loaded() {
     assert_eq!(batches_of(1), 2, "the later epochs of Kafka");
     assert_eq!(batches_of(3), 2, "its first epoch with the voters, and ours with new endpoints");
     let received = all.borrow();
-    let last = received.published.last().expect("was published");
+    let last = received.published.last().expect("a published image");
     let resource = metadata::Resource::topic("orders");
     assert_eq!(last.image.config(&resource, "retention.ms").map(|value| &**value), Some("10000"));
 }
@@ -867,7 +860,7 @@ fn a_controller_needs_no_snapshot_if_its_log_is_complete() {
         for (name, bytes) in files {
             disk.install(&directory.join(name), bytes);
         }
-        cluster.directory_id = "4rrYtq7BToiZRRu0fVVEog".parse().expect("is an id");
+        cluster.directory_id = "4rrYtq7BToiZRRu0fVVEog".parse().expect("valid UUID");
         let received = cluster.start(vec![ready(), create("orders", 1)]);
         (cluster, received)
     };
@@ -878,12 +871,14 @@ fn a_controller_needs_no_snapshot_if_its_log_is_complete() {
     ]);
     cluster.run_until(&received, 2);
     assert_eq!(code(&received.borrow().replies[1]), ErrorCode::TOPIC_ALREADY_EXISTS);
-    let Exit::Failed(message) = start(&[(segment, &[])]).0.exit() else { panic!("it is empty") };
+    let Exit::Failed(message) = start(&[(segment, &[])]).0.exit() else {
+        panic!("expected a failure")
+    };
     assert!(message.contains("holds no snapshot"), "{message}");
 }
 
 #[test]
-fn a_node_without_a_snapshot_writes_none_before_it_knows_what_is_committed() {
+fn no_snapshot_is_written_before_the_high_watermark_is_known() {
     let mut cluster = Cluster::new(6, FaultPlan::calm());
     cluster.config = Arc::new(node_config(&[
         ("process.roles", "broker"),
@@ -910,7 +905,7 @@ fn the_report_follows_the_node_from_loading_to_leading() {
     cluster.report_interval = Some(telemetry::REPORT_INTERVAL);
     let received = cluster.start(vec![ready(), create("orders", 3)]);
     let report = |cluster: &Cluster| {
-        telemetry::NodeReport::new(cluster.world.reports(cluster.node)).quorum.expect("it reports")
+        telemetry::NodeReport::new(cluster.world.reports(cluster.node)).quorum.expect("a report")
     };
     cluster.run_for(Duration::from_micros(100));
     let loading = report(&cluster);

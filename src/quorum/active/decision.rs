@@ -17,7 +17,7 @@ pub(crate) enum Decision {
 }
 
 impl Decision {
-    /// One that has its response and no records.
+    /// A finished decision without records.
     pub(crate) fn respond(response: Bytes) -> Self {
         Self::Done(Ok(Proposal::no_records(response)))
     }

@@ -108,7 +108,7 @@ impl Heartbeats {
         proposal
     }
 
-    /// What the request that was just handled has revealed.
+    /// The exit detector's input from the request that was just handled.
     pub(crate) fn take_contact(&mut self) -> Option<Contact> {
         self.contact.take()
     }
@@ -126,7 +126,7 @@ impl Heartbeats {
         self.sessions.check_interval()
     }
 
-    /// Fences at most one broker. The response says whether there was one.
+    /// Fences at most one broker, and responds whether it did.
     pub(super) fn fence_stale_broker(
         &mut self,
         now: Instant,

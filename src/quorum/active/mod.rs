@@ -22,7 +22,7 @@ use periodic::{Schedule, Task};
 /// An admin request with more records or elements is staged. One turn prepares this many records.
 pub(crate) const RECORDS_PER_TURN: usize = 1024;
 
-/// What is left to do for a staged request.
+/// The remaining work of a staged request.
 #[derive(Debug)]
 enum Stage {
     /// The draft has the image that the decision is based on.
@@ -150,7 +150,7 @@ impl ActiveController {
         decision: Decision,
     ) {
         assert!(self.staged.is_none(), "the request was decided without the staged records");
-        assert!(matches!(decision, Decision::Pending(..)), "it has no step left");
+        assert!(matches!(decision, Decision::Pending(..)), "a staged decision has a step left");
         let stage = Stage::Decide(decision, driver.timeline().draft());
         (self.staged, self.has_paused) = (Some((request, stage)), false);
     }
@@ -239,7 +239,7 @@ impl ActiveController {
     fn advance_staged(&mut self) -> bool {
         match &mut self.staged {
             None => true,
-            // This turn serves what has arrived during the previous stage.
+            // Skip a turn, to serve the requests that arrived during the previous stage.
             Some(_) if !std::mem::replace(&mut self.has_paused, true) => false,
             Some((_, Stage::Prepare(batch, _))) => batch.advance(RECORDS_PER_TURN),
             Some((_, Stage::Decide(..))) => {

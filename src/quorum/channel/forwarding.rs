@@ -250,7 +250,7 @@ mod tests {
         let Purpose::Forwarded(traffic, slot) = purpose else { panic!("{purpose:?}") };
         let denied = result(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         assert!(finish(&mut queue, at_ms(0), traffic, slot, denied).is_none());
-        let second = queue.pop(at_ms(0)).expect("it is queued again").body;
+        let second = queue.pop(at_ms(0)).expect("the request is requeued").body;
         assert!(matches!(*second, QuorumRequest::Api(_, caller) if caller == Caller::node()));
     }
 }

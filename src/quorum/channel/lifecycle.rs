@@ -48,7 +48,7 @@ const UNREGISTERED_NODE_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) enum LifecycleEvent {
     Reply(Requester, QuorumReply),
-    /// What the data shards are told may have changed: the epoch, or whether metadata is obsolete.
+    /// The broker's epoch or its obsolete-metadata flag may have changed, and must be republished.
     Changed,
     /// The node must exit with this error message.
     Failed(String),
@@ -462,7 +462,7 @@ impl BrokerLifecycle {
         }
     }
 
-    /// The node was told to stop. Its broker goes first.
+    /// Starts the node's shutdown, which waits for the broker's.
     pub(crate) fn on_node_stopping(&mut self, now: Instant) {
         if self.node_stop == NodeStop::NotRequested {
             let timeout = self.epoch.map_or(UNREGISTERED_NODE_STOP_TIMEOUT, |_| NODE_STOP_TIMEOUT);

@@ -70,10 +70,10 @@ impl RequestQueue {
     /// The next request to handle. There is room to forward it.
     pub(crate) fn pop(&mut self, now: Instant) -> Option<PendingRequest> {
         [&mut self.cluster, &mut self.clients].into_iter().find_map(|queue| {
-            let may_go = queue.in_flight < PEER_REQUESTS_MAX
+            let is_ready = queue.in_flight < PEER_REQUESTS_MAX
                 && queue.handled_in_turn < HANDLED_PER_TURN_MAX
                 && queue.retry_at <= now;
-            let request = queue.waiting.pop_front_if(|_| may_go)?;
+            let request = queue.waiting.pop_front_if(|_| is_ready)?;
             queue.handled_in_turn += 1;
             Some(request)
         })
@@ -123,7 +123,7 @@ impl RequestQueue {
         Some((sweep, ended))
     }
 
-    /// How many requests of clients it has.
+    /// The number of waiting and forwarded client requests.
     pub(crate) fn client_requests(&self) -> usize {
         self.clients.waiting.len() + self.clients.in_flight
     }
@@ -178,7 +178,7 @@ mod tests {
         PendingRequest::internal(START, from, Box::new(request))
     }
 
-    /// A queue with so many client requests, of which as many as possible are forwarded.
+    /// A queue with `count` client requests, of which as many as possible are forwarded.
     fn backlog(count: u64) -> (RequestQueue, Vec<Purpose>) {
         let mut queue = RequestQueue::default();
         (0..count).for_each(|id| queue.push(request(id, QuorumRequest::AllocateProducerIds)));
@@ -192,10 +192,10 @@ mod tests {
         let (mut queue, forwarded) = backlog(5_000);
         assert_eq!(forwarded.len(), PEER_REQUESTS_MAX);
         queue.push(request(0, QuorumRequest::AlterPartition(Default::default())));
-        let change = queue.pop(START).expect("it has its own limit");
+        let change = queue.pop(START).expect("cluster traffic has its own limit");
         assert_eq!(queue.forward(change).traffic(), Traffic::Cluster);
         let Purpose::Forwarded(traffic, token) = forwarded[0] else { panic!("{forwarded:?}") };
-        let failed = queue.complete(traffic, token).expect("it has not expired");
+        let failed = queue.complete(traffic, token).expect("the request has not expired");
         let from = failed.from;
         queue.retry(START, failed);
         assert!(queue.pop(START).is_none());
@@ -212,7 +212,7 @@ mod tests {
         let (mut now, mut ended) = (START, Vec::new());
         while now < START + REQUEST_TIMEOUT {
             now = queue.end_of_turn(now, false).expect("requests wait");
-            let (_, requests) = queue.sweep(now).expect("it is due");
+            let (_, requests) = queue.sweep(now).expect("a sweep is due");
             ended.extend((!requests.is_empty()).then(|| (now.since(START), requests.len())));
         }
         assert_eq!(ended, [(SWEEP_INTERVAL, 2), (REQUEST_TIMEOUT, 98)]);

@@ -150,7 +150,7 @@ mod tests {
         let mut random = Random::new(1);
         let mut salt = || {
             let record = credential("SCRAM-SHA-512=[name=a,password=\"b c\"]", &mut random);
-            record.expect("it is right").salt
+            record.expect("valid argument").salt
         };
         let first = salt();
         assert!(first.len() == SALT_BYTES && first != salt());

@@ -8,7 +8,7 @@ fn invalid_options_are_rejected() {
         (dynamic_config(), node_config(&[("controller.quorum.voters", "1@127.0.0.1:9093")]));
     let level = |name: &str, level| [(name.to_owned(), level)];
     let rejected = |request: FormatRequest<'_>| {
-        format::plan(&request, &mut Random::new(1)).expect_err("is rejected").0
+        format::plan(&request, &mut Random::new(1)).expect_err("formatting fails").0
     };
     let standalone = || format_request(&dynamic, Controllers::Standalone);
     assert!(
@@ -49,12 +49,12 @@ fn invalid_options_are_rejected() {
         rejected(again.clone()),
         "/data is already formatted. Pass --ignore-formatted to skip it."
     );
-    let words = format!(
+    let prefix = format!(
         "/data/meta.properties has cluster.id {CLUSTER}, not AAAAAAAAAAAAAAAAAAAAAw: the \
          directory is already formatted"
     );
     let other = FormatRequest { cluster_id: "AAAAAAAAAAAAAAAAAAAAAw", ..again.clone() };
-    assert!(rejected(other).starts_with(&words));
+    assert!(rejected(other).starts_with(&prefix));
     let ignored = FormatRequest { ignore_formatted: true, ..again };
     let plan = format::plan(&ignored, &mut Random::new(1)).expect("there is nothing to do");
     assert_eq!(plan.messages, ["Nothing to do: every directory is already formatted."]);
@@ -68,7 +68,7 @@ fn the_plan_has_kafkas_files_and_output() {
         release_version: Some("4.0"),
         ..format_request(&dynamic, Controllers::Standalone)
     };
-    let plan = format::plan(&of_4_0, &mut Random::new(1)).expect("can be formatted");
+    let plan = format::plan(&of_4_0, &mut Random::new(1)).expect("valid options");
     assert_eq!(
         plan.messages,
         [
@@ -86,8 +86,8 @@ fn the_plan_has_kafkas_files_and_output() {
     let voters =
         format::parse_initial_controllers("1@127.0.0.1:29493:4rrYtq7BToiZRRu0fVVEog").expect("one");
     let initial = format_request(&dynamic, Controllers::Initial(voters));
-    let plan = format::plan(&initial, &mut Random::new(1)).expect("can be formatted");
-    let properties = String::from_utf8(plan.files[1].contents.to_vec()).expect("is text");
+    let plan = format::plan(&initial, &mut Random::new(1)).expect("valid options");
+    let properties = String::from_utf8(plan.files[1].contents.to_vec()).expect("valid UTF-8");
     assert!(properties.contains("directory.id=4rrYtq7BToiZRRu0fVVEog\n"), "{properties}");
     for wrong in
         ["", "1", "1@:1:4rrYtq7BToiZRRu0fVVEog", "x@h:1:4rrYtq7BToiZRRu0fVVEog", "1@h:1:no"]

@@ -165,7 +165,7 @@ impl Handlers {
             now,
             principal: caller.principal.clone(),
             address: caller.address,
-            api: frame.api_key.expect("the server accepted it"),
+            api: frame.api_key.expect("the server validated the API key"),
             authorizer: &self.authorizer,
             audit: &self.audit,
             // This node's own broker forwards without an Envelope.

@@ -381,7 +381,7 @@ fn write_later<R: Request + 'static>(
     write_in_slices(cx, frame, move |params, image, it| Some(handle(params, image, it)))
 }
 
-/// The same with a handler that is called once per turn until it has a result.
+/// Like [`write_later`], but calls the handler once per turn until it has a result.
 fn write_in_slices<R: Request + 'static>(
     cx: &WriteContext<'_>,
     frame: &RequestFrame,
@@ -463,7 +463,7 @@ fn authorized<R: PerResource>(
     Ok(proposal)
 }
 
-/// The same for one that is charged to the client's mutation quota (KIP-599).
+/// Like [`authorized`], and charges the client's mutation quota (KIP-599).
 fn metered<R: PerResource>(
     cx: &mut WriteContext<'_>,
     frame: &RequestFrame,

@@ -144,7 +144,7 @@ impl OfflineLog {
         Ok(OfflineRead { bytes: consumed, broken: None })
     }
 
-    /// The image of what was read.
+    /// The image of the records read so far.
     pub fn image(&self) -> &Arc<Image> {
         self.timeline.stable()
     }

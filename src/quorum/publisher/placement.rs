@@ -111,15 +111,15 @@ mod tests {
     fn created(image: &mut Image, number: u8) -> Arc<Topic> {
         let topic_id = id(number);
         let record = TopicRecord { name: "orders".into(), topic_id, ..Default::default() };
-        image.replay(&record.into()).expect("fits");
+        image.replay(&record.into()).expect("valid record");
         let record = PartitionRecord { topic_id, replicas: vec![1], ..Default::default() };
-        image.replay(&record.into()).expect("fits");
+        image.replay(&record.into()).expect("valid record");
         Arc::clone(image.topic(topic_id).expect("just created"))
     }
 
     fn removed(image: &mut Image, number: u8) {
         let record = RemoveTopicRecord { topic_id: id(number), ..Default::default() };
-        image.replay(&record.into()).expect("fits");
+        image.replay(&record.into()).expect("valid record");
     }
 
     #[test]

@@ -109,7 +109,7 @@ impl InboundRequests {
                     unreachable!("raft does not read snapshots")
                 };
                 let bytes_max = self.snapshot_bytes_max.min(*requested);
-                store.read_snapshot_part(token, (*id, *position), bytes_max, effects);
+                store.read_snapshot_chunk(token, (*id, *position), bytes_max, effects);
                 entry.reply = Some(reply);
             }
             _ => {

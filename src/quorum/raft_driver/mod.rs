@@ -410,7 +410,7 @@ impl RaftDriver {
                 return Some(RaftEvent::Committed);
             }
             Output::SnapshotChunk { id, position, bytes } => {
-                self.store.write_snapshot_part((id, position), bytes, effects);
+                self.store.write_snapshot_chunk((id, position), bytes, effects);
             }
             Output::InstallSnapshot(id) => {
                 self.is_log_paused = true;
@@ -436,7 +436,7 @@ impl RaftDriver {
                 self.is_log_paused = false;
                 self.raft.on_truncated(now, &mut self.outputs);
             }
-            StoreEvent::RangeRead(id, bytes) | StoreEvent::SnapshotPartRead(id, bytes) => {
+            StoreEvent::RangeRead(id, bytes) | StoreEvent::SnapshotChunkRead(id, bytes) => {
                 self.inbound.on_read(id, bytes);
             }
             StoreEvent::SnapshotInstalled(installed) => self.on_installed(now, *installed, effects),

@@ -1,6 +1,6 @@
 //! Stores a snapshot that is fetched from the leader (KIP-630).
 //!
-//! Its parts go to a `.part` file, which is read back, validated, synced and renamed. From then on
+//! Chunks go to a `.part` file, which is read back, validated, synced and renamed. From then on
 //! it survives a crash: the next start finds the log behind its latest snapshot and resets it.
 
 use std::path::PathBuf;
@@ -32,7 +32,7 @@ struct Download {
     writes_in_flight: u32,
     /// The first write that failed for lack of space.
     error: Option<IoError>,
-    has_all_parts: bool,
+    has_all_chunks: bool,
     validated: Option<Box<Installed>>,
 }
 
@@ -69,19 +69,19 @@ impl SnapshotDownloader {
             self.restart(id, io, effects);
         }
         let download = self.current();
-        let expected = (download.id, download.bytes, download.has_all_parts);
-        assert_eq!(expected, (id, position, false), "snapshot parts arrive in order");
+        let expected = (download.id, download.bytes, download.has_all_chunks);
+        assert_eq!(expected, (id, position, false), "snapshot chunks arrive in order");
         download.bytes += bytes.len() as u64;
         download.writes_in_flight += 1;
         let (token, file) = (Step::Download(DownloadStep::Written), download.file.clone());
         io.submit(FileEffect::Write { token, file, position, parts: vec![bytes] }, effects);
     }
 
-    /// The last part has arrived.
+    /// The last chunk has arrived.
     pub(super) fn finish(&mut self, id: SnapshotId, io: &mut Io, effects: &mut Effects<Message>) {
         let download = self.current();
-        assert_eq!((download.id, download.has_all_parts), (id, false), "unexpected snapshot");
-        download.has_all_parts = true;
+        assert_eq!((download.id, download.has_all_chunks), (id, false), "unexpected snapshot");
+        download.has_all_chunks = true;
         self.read_back_if_written(io, effects);
     }
 
@@ -133,7 +133,7 @@ impl SnapshotDownloader {
             bytes: 0,
             writes_in_flight: writes_in_flight + 1,
             error: None,
-            has_all_parts: false,
+            has_all_chunks: false,
             validated: None,
         });
         let token = Step::Download(DownloadStep::Written);
@@ -154,7 +154,7 @@ impl SnapshotDownloader {
 
     fn read_back_if_written(&mut self, io: &mut Io, effects: &mut Effects<Message>) {
         let download = self.current();
-        if !download.has_all_parts || download.writes_in_flight > 0 {
+        if !download.has_all_chunks || download.writes_in_flight > 0 {
             return;
         }
         if let Some(error) = download.error.take() {

@@ -66,8 +66,8 @@ pub(crate) enum StoreEvent {
     Truncated,
     /// The outcome of [`Store::read_range`].
     RangeRead(Token, Result<Bytes, String>),
-    /// The outcome of [`Store::read_snapshot_part`].
-    SnapshotPartRead(Token, Result<Bytes, String>),
+    /// The outcome of [`Store::read_snapshot_chunk`].
+    SnapshotChunkRead(Token, Result<Bytes, String>),
     /// A fetched snapshot is durable, and the log is empty and starts at its end offset.
     SnapshotInstalled(Box<Installed>),
     /// A fetched snapshot is invalid or did not fit. The log is unchanged.
@@ -88,7 +88,7 @@ pub(crate) enum SnapshotStep {
     Removed,
 }
 
-/// A time in which the replica has had something to store, and has stored nothing.
+/// A period in which writes are pending and the log has completed no sync.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DiskWait {
     pub(crate) since: Instant,
@@ -119,7 +119,7 @@ enum Step {
     WriteCommitted,
     ReadSnapshot,
     ReadSnapshotHead(SnapshotId),
-    ReadSnapshotPart(Token),
+    ReadSnapshotChunk(Token),
     /// A range read and the index of its part.
     ReadRange(Token, usize),
     Snapshots(SnapshotStep),
@@ -397,14 +397,14 @@ impl Store {
     // Snapshots.
 
     /// Reads `length` bytes, or fewer at the end of the file. Fails if the snapshot was deleted.
-    pub(crate) fn read_snapshot_part(
+    pub(crate) fn read_snapshot_chunk(
         &mut self,
         id: Token,
         (snapshot, position): (SnapshotId, u64),
         length: u32,
         effects: &mut Effects<Message>,
     ) {
-        let (token, file) = (Step::ReadSnapshotPart(id), self.file(&snapshot.file_name()));
+        let (token, file) = (Step::ReadSnapshotChunk(id), self.file(&snapshot.file_name()));
         self.io.submit(FileEffect::Read { token, file, position, length }, effects);
     }
 
@@ -420,9 +420,9 @@ impl Store {
         self.io.remove_snapshot(file, effects);
     }
 
-    /// Stores the next part of a fetched snapshot. Position 0 abandons the previous download. Lack
+    /// Stores the next chunk of a fetched snapshot. Position 0 abandons the previous download. Lack
     /// of space is reported at installation.
-    pub(crate) fn write_snapshot_part(
+    pub(crate) fn write_snapshot_chunk(
         &mut self,
         part: (SnapshotId, u64),
         bytes: Bytes,
@@ -686,12 +686,12 @@ impl Store {
             Step::ReadSnapshotHead(id) => {
                 io.emit(StoreEvent::SnapshotHeadRead(id, outcome.read().unwrap_or_default()));
             }
-            Step::ReadSnapshotPart(id) => {
+            Step::ReadSnapshotChunk(id) => {
                 let part = match outcome.read() {
                     Err(error) if error.kind == IoErrorKind::NotFound => Err(error.to_string()),
                     result => Ok(result?),
                 };
-                io.emit(StoreEvent::SnapshotPartRead(id, part));
+                io.emit(StoreEvent::SnapshotChunkRead(id, part));
             }
             Step::ReadRange(id, index) => self.reads.on_part(id, index, outcome.read()?, io),
             Step::Snapshots(step) => io.emit(StoreEvent::Snapshots(step, outcome.done())),

@@ -32,7 +32,7 @@ enum Operation {
     /// Appends without waiting.
     AppendOnly(i32, i64),
     Truncate(i64),
-    /// From, up to, and how many bytes.
+    /// Reads a range: start offset, end offset and size limit.
     Range(i64, i64, u32),
     /// Reads from an offset to the end without waiting.
     RangeOnly(i64),
@@ -45,7 +45,7 @@ enum Operation {
 #[derive(Debug, Default)]
 struct Observed {
     /// The log when it was opened: each batch by its offset and epoch.
-    found: Option<(i64, Vec<(i64, i32)>)>,
+    recovered: Option<(i64, Vec<(i64, i32)>)>,
     truncated: bool,
     installed: bool,
     /// The last synced offset.
@@ -61,7 +61,7 @@ struct Driver {
     store: Store,
     script: VecDeque<Operation>,
     observed: Rc<RefCell<Observed>>,
-    found: Vec<(i64, i32)>,
+    recovered: Vec<(i64, i32)>,
     end: i64,
     /// The high watermark to close with.
     committed: Offset,
@@ -70,7 +70,7 @@ struct Driver {
 }
 
 impl Driver {
-    fn take(&mut self, now: Now, event: StoreEvent, effects: &mut Effects<Message>) {
+    fn on_event(&mut self, now: Now, event: StoreEvent, effects: &mut Effects<Message>) {
         let observed = Rc::clone(&self.observed);
         let mut observed = observed.borrow_mut();
         match event {
@@ -87,13 +87,13 @@ impl Driver {
             }
             StoreEvent::Loaded(bytes) if bytes.is_empty() => {
                 let (start, end) = self.store.offsets();
-                observed.found = Some((start.0, std::mem::take(&mut self.found)));
+                observed.recovered = Some((start.0, std::mem::take(&mut self.recovered)));
                 (self.end, observed.synced) = (end.0, end.0);
                 self.next(now, effects, &mut observed);
             }
             StoreEvent::Loaded(bytes) => {
-                self.found.extend(batches(&bytes));
-                let (last, _) = self.found.last().expect("a part has a batch");
+                self.recovered.extend(batches(&bytes));
+                let (last, _) = self.recovered.last().expect("a chunk has a batch");
                 self.store.load_from(Offset(last + 1), effects);
             }
             StoreEvent::Synced(offset) => {
@@ -120,7 +120,7 @@ impl Driver {
                 observed.rejected = Some(message);
                 self.next(now, effects, &mut observed);
             }
-            StoreEvent::RangeRead(id, result) | StoreEvent::SnapshotPartRead(id, result) => {
+            StoreEvent::RangeRead(id, result) | StoreEvent::SnapshotChunkRead(id, result) => {
                 assert_eq!(id, Token::NONE);
                 observed.reads.push(result);
                 self.next(now, effects, &mut observed);
@@ -160,16 +160,16 @@ impl Driver {
                 self.next(now, effects, observed);
             }
             Some(Operation::SnapshotChunk(id, position, bytes_max)) => {
-                store.read_snapshot_part(Token::NONE, (id, position), bytes_max, effects);
+                store.read_snapshot_chunk(Token::NONE, (id, position), bytes_max, effects);
             }
             Some(Operation::Install(id, bytes)) => {
                 let half = bytes.len() / 2;
                 // An abandoned download, then a restarted one.
                 let other = SnapshotId { end_offset: Offset(4), ..id };
-                store.write_snapshot_part((other, 0), bytes.clone(), effects);
-                store.write_snapshot_part((id, 0), bytes.clone(), effects);
-                store.write_snapshot_part((id, 0), bytes.slice(..half), effects);
-                store.write_snapshot_part((id, half as u64), bytes.slice(half..), effects);
+                store.write_snapshot_chunk((other, 0), bytes.clone(), effects);
+                store.write_snapshot_chunk((id, 0), bytes.clone(), effects);
+                store.write_snapshot_chunk((id, 0), bytes.slice(..half), effects);
+                store.write_snapshot_chunk((id, half as u64), bytes.slice(half..), effects);
                 store.install_snapshot(id, effects);
             }
         }
@@ -194,25 +194,25 @@ impl Machine for Driver {
             Event::Stop => self.store.close(now, self.committed, effects),
             other => panic!("{other:?}"),
         }
-        self.take_all(now, effects);
+        self.drain_events(now, effects);
     }
 
     fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
         self.store.end_of_turn(now, effects);
-        self.take_all(now, effects);
+        self.drain_events(now, effects);
         effects.push(Effect::WakeAt(self.store.next_timer().unwrap_or(Instant::FAR_FUTURE)));
     }
 }
 
 impl Driver {
-    fn take_all(&mut self, now: Now, effects: &mut Effects<Message>) {
+    fn drain_events(&mut self, now: Now, effects: &mut Effects<Message>) {
         loop {
             let events = self.store.take_events();
             if events.is_empty() {
                 return;
             }
             for event in events {
-                self.take(now, event, effects);
+                self.on_event(now, event, effects);
             }
         }
     }
@@ -234,7 +234,7 @@ fn batch(offset: i64, epoch: i32) -> Batch {
 
 /// The offsets and epochs of batches, all of them whole.
 fn batches(bytes: &Bytes) -> Vec<(i64, i32)> {
-    let batches = Batches::new(bytes.clone()).map(|batch| batch.expect("is a batch"));
+    let batches = Batches::new(bytes.clone()).map(|batch| batch.expect("valid batch"));
     let header = |batch: Batch| (batch.header().base_offset.0, batch.header().leader_epoch.0);
     batches.map(header).collect()
 }
@@ -242,17 +242,17 @@ fn batches(bytes: &Bytes) -> Vec<(i64, i32)> {
 fn snapshot() -> Bytes {
     let record = protocol::NoOpRecord::default();
     let record = VersionedRecord { record: record.into(), version: 0 };
-    let values = vec![record.encode().expect("can be written")];
+    let values = vec![record.encode().expect("encodable record")];
     Snapshot { values, ..Snapshot::default() }.to_bytes(FETCHED.epoch, 7)
 }
 
-struct Bench {
+struct Fixture {
     world: World<Message>,
     node: usize,
     committed: Offset,
 }
 
-impl Bench {
+impl Fixture {
     fn new(seed: u64) -> Self {
         let mut world = World::new(WorldOptions {
             seed,
@@ -271,7 +271,7 @@ impl Bench {
     /// Runs a script on the disk as it is, to its end or to a crash.
     fn run(&mut self, script: &[Operation]) -> Rc<RefCell<Observed>> {
         let observed = self.start(script);
-        self.run_on(&observed);
+        self.run_to_end(&observed);
         observed
     }
 
@@ -283,7 +283,7 @@ impl Bench {
             store: Store::new(PathBuf::from(DIRECTORY), config),
             script: script.to_vec().into(),
             observed: Rc::clone(&observed),
-            found: Vec::new(),
+            recovered: Vec::new(),
             end: 0,
             committed: self.committed,
             awaits: None,
@@ -292,7 +292,7 @@ impl Bench {
         observed
     }
 
-    fn run_on(&mut self, observed: &RefCell<Observed>) {
+    fn run_to_end(&mut self, observed: &RefCell<Observed>) {
         for _ in 0..10_000 {
             let until = self.world.now() + Duration::from_millis(1);
             match self.world.next_event(until) {
@@ -302,12 +302,12 @@ impl Bench {
                 Some(other) => panic!("{other:?} after {observed:?}"),
             }
         }
-        panic!("it does not end: {observed:?}");
+        panic!("the script did not finish: {observed:?}");
     }
 
-    fn run_for(&mut self, how_long: Duration) {
-        let until = self.world.now() + how_long;
-        assert!(self.world.next_event(until).is_none(), "it has ended");
+    fn run_for(&mut self, duration: Duration) {
+        let until = self.world.now() + duration;
+        assert!(self.world.next_event(until).is_none(), "the node exited");
     }
 
     fn stop(&mut self) {
@@ -319,14 +319,14 @@ impl Bench {
 
 /// Crashes a script at every disk change and reopens the store. `check` gets the events before the
 /// crash and the recovered log.
-fn crash_everywhere(script: &[Operation], check: impl Fn(&Observed, i64, &[(i64, i32)])) {
+fn crash_at_every_write(script: &[Operation], check: impl Fn(&Observed, i64, &[(i64, i32)])) {
     let before = [Operation::Append(1, 8)];
-    let mut calm = Bench::new(1);
-    calm.run(&before);
-    calm.stop();
-    calm.world.watch_changes(calm.node, None);
-    calm.run(script);
-    let changes: Vec<Change> = calm.world.watched_changes(calm.node);
+    let mut baseline = Fixture::new(1);
+    baseline.run(&before);
+    baseline.stop();
+    baseline.world.watch_changes(baseline.node, None);
+    baseline.run(script);
+    let changes: Vec<Change> = baseline.world.watched_changes(baseline.node);
     assert!(changes.len() > 10, "{changes:?}");
     for (change, kind) in (0..).zip(changes) {
         for (crash, rest) in [
@@ -341,18 +341,18 @@ fn crash_everywhere(script: &[Operation], check: impl Fn(&Observed, i64, &[(i64,
             };
             for &moment in moments {
                 let point = CrashPoint { change, moment, crash, rest };
-                let mut bench = Bench::new(1);
-                bench.run(&before);
-                bench.stop();
-                bench.world.watch_changes(bench.node, Some(point));
-                let observed = bench.run(script);
-                bench.world.watched_changes(bench.node);
-                if bench.world.is_running(bench.node) {
-                    bench.stop();
+                let mut fixture = Fixture::new(1);
+                fixture.run(&before);
+                fixture.stop();
+                fixture.world.watch_changes(fixture.node, Some(point));
+                let observed = fixture.run(script);
+                fixture.world.watched_changes(fixture.node);
+                if fixture.world.is_running(fixture.node) {
+                    fixture.stop();
                 }
-                let found = bench.run(&[]);
-                let found = found.borrow();
-                let (start, log) = found.found.as_ref().expect("it was opened");
+                let recovered = fixture.run(&[]);
+                let recovered = recovered.borrow();
+                let (start, log) = recovered.recovered.as_ref().expect("the log was opened");
                 let ordered =
                     log.windows(2).all(|two| two[0].0 + 1 == two[1].0 && two[0].1 <= two[1].1);
                 assert!(ordered, "{point:?} leaves {log:?}");
@@ -369,7 +369,7 @@ fn of_epoch(epoch: i32, offsets: std::ops::Range<i64>) -> Vec<(i64, i32)> {
 #[test]
 fn appends_around_a_truncation_keep_their_order() {
     for from in 0..=8 {
-        let mut bench = Bench::new(from as u64);
+        let mut fixture = Fixture::new(from as u64);
         let script = [
             Operation::Append(1, 6),
             Operation::AppendOnly(1, 8),
@@ -378,13 +378,13 @@ fn appends_around_a_truncation_keep_their_order() {
             Operation::Append(2, 10),
             Operation::Range(0, 10, 1 << 20),
         ];
-        let observed = bench.run(&script);
+        let observed = fixture.run(&script);
         let log = [of_epoch(1, 0..from), of_epoch(2, from..10)].concat();
-        let first = batches(observed.borrow().reads[0].as_ref().expect("can be read"));
+        let first = batches(observed.borrow().reads[0].as_ref().expect("valid input"));
         assert_eq!(first, log[..first.len()], "from {from}");
         assert!(!first.is_empty());
-        bench.stop();
-        assert_eq!(bench.run(&[]).borrow().found, Some((0, log)), "from {from}");
+        fixture.stop();
+        assert_eq!(fixture.run(&[]).borrow().recovered, Some((0, log)), "from {from}");
     }
 }
 
@@ -392,13 +392,13 @@ fn appends_around_a_truncation_keep_their_order() {
 fn a_completed_truncation_survives_a_crash() {
     let script = [Operation::Truncate(3), Operation::AppendOnly(2, 4), Operation::Append(2, 6)];
     let (old, new) = (of_epoch(1, 0..8), [of_epoch(1, 0..3), of_epoch(2, 3..6)].concat());
-    crash_everywhere(&script, |observed, start, log| {
+    crash_at_every_write(&script, |observed, start, log| {
         assert_eq!(start, 0);
         let is_new = new.starts_with(log) && log.len() >= 3;
         assert!(is_new || (old.starts_with(log) && log.len() >= 3), "{log:?} after {observed:?}");
         let durable = if observed.truncated { observed.synced as usize } else { 3 };
         assert!(log.len() >= durable, "{log:?} after {observed:?}");
-        assert!(is_new || !observed.truncated, "{log:?} is back after {observed:?}");
+        assert!(is_new || !observed.truncated, "undone truncation: {log:?}, {observed:?}");
     });
 }
 
@@ -406,7 +406,7 @@ fn a_completed_truncation_survives_a_crash() {
 fn snapshot_installation_is_atomic() {
     let script = [Operation::Install(FETCHED, snapshot()), Operation::Append(3, 7)];
     let start_of_fetched = FETCHED.end_offset.0;
-    crash_everywhere(&script, |observed, start, log| {
+    crash_at_every_write(&script, |observed, start, log| {
         if start == 0 {
             assert!(!observed.installed, "the snapshot is gone after {observed:?}");
             assert_eq!(log, of_epoch(1, 0..8));
@@ -434,25 +434,25 @@ fn operations_resume_after_a_full_disk() {
     ];
     let mut rejected = 0;
     for step in 0..250 {
-        let mut bench = Bench::new(step);
-        bench.run(&[Operation::Append(1, 8)]);
-        bench.stop();
-        let observed = bench.start(&script);
-        bench.run_for(Duration::from_micros(200 * step));
-        let folder = Path::new("/data");
-        bench.world.set_trouble(bench.node, folder, Some(Trouble::Full));
-        bench.run_for(Duration::from_secs(3));
-        bench.world.set_trouble(bench.node, folder, None);
-        bench.run_on(&observed);
-        bench.stop();
-        let found = bench.run(&[]).borrow().found.clone();
+        let mut fixture = Fixture::new(step);
+        fixture.run(&[Operation::Append(1, 8)]);
+        fixture.stop();
+        let observed = fixture.start(&script);
+        fixture.run_for(Duration::from_micros(200 * step));
+        let log_dir = Path::new("/data");
+        fixture.world.set_trouble(fixture.node, log_dir, Some(Trouble::Full));
+        fixture.run_for(Duration::from_secs(3));
+        fixture.world.set_trouble(fixture.node, log_dir, None);
+        fixture.run_to_end(&observed);
+        fixture.stop();
+        let recovered = fixture.run(&[]).borrow().recovered.clone();
         // A snapshot that did not fit is fetched again by the caller.
         if observed.borrow().rejected.is_some() {
             rejected += 1;
             let log = [of_epoch(1, 0..3), of_epoch(3, 3..6), of_epoch(4, 6..9)].concat();
-            assert_eq!(found, Some((0, log)), "step {step}");
+            assert_eq!(recovered, Some((0, log)), "step {step}");
         } else {
-            assert_eq!(found, Some((5, of_epoch(4, 5..9))), "step {step}");
+            assert_eq!(recovered, Some((5, of_epoch(4, 5..9))), "step {step}");
         }
     }
     assert!(rejected > 0, "no snapshot met the full disk");
@@ -460,23 +460,23 @@ fn operations_resume_after_a_full_disk() {
 
 #[test]
 fn unwritten_records_are_not_required_after_a_restart() {
-    let mut bench = Bench::new(1);
-    bench.run(&[Operation::Append(1, 8)]);
-    bench.stop();
-    bench.committed = Offset(12);
-    let folder = Path::new("/data");
-    bench.world.set_trouble(bench.node, folder, Some(Trouble::Full));
-    bench.start(&[Operation::AppendOnly(1, 12)]);
-    bench.run_for(Duration::from_secs(1));
-    bench.stop();
-    bench.world.set_trouble(bench.node, folder, None);
-    assert_eq!(bench.run(&[]).borrow().found, Some((0, of_epoch(1, 0..8))));
+    let mut fixture = Fixture::new(1);
+    fixture.run(&[Operation::Append(1, 8)]);
+    fixture.stop();
+    fixture.committed = Offset(12);
+    let log_dir = Path::new("/data");
+    fixture.world.set_trouble(fixture.node, log_dir, Some(Trouble::Full));
+    fixture.start(&[Operation::AppendOnly(1, 12)]);
+    fixture.run_for(Duration::from_secs(1));
+    fixture.stop();
+    fixture.world.set_trouble(fixture.node, log_dir, None);
+    assert_eq!(fixture.run(&[]).borrow().recovered, Some((0, of_epoch(1, 0..8))));
 }
 
 #[test]
 fn an_incomplete_snapshot_is_rejected_and_the_log_kept() {
     let bytes = snapshot();
-    let mut bench = Bench::new(3);
+    let mut fixture = Fixture::new(3);
     let script = [
         Operation::Append(1, 8),
         Operation::Install(FETCHED, bytes.slice(..bytes.len() - 10)),
@@ -486,53 +486,57 @@ fn an_incomplete_snapshot_is_rejected_and_the_log_kept() {
         Operation::SnapshotChunk(FETCHED, 0, 10),
         Operation::SnapshotChunk(FETCHED, 10, 1 << 20),
     ];
-    let observed = bench.run(&script);
+    let observed = fixture.run(&script);
     let observed = observed.borrow();
     assert_eq!(observed.rejected.as_deref(), Some("the snapshot is truncated"));
     assert!(observed.installed && observed.reads[0].is_err());
     let parts = [observed.reads[1].clone(), observed.reads[2].clone()];
     assert_eq!(parts, [Ok(bytes.slice(..10)), Ok(bytes.slice(10..))]);
-    let files = bench.world.disk(bench.node).files();
+    let files = fixture.world.disk(fixture.node).files();
     assert!(files.iter().all(|path| path.extension() != Some("part".as_ref())), "{files:?}");
 }
 
 #[test]
 fn ranges_of_the_log_are_whole_batches() {
     let bytes = batch(0, 1).bytes().len() as u32;
-    let mut bench = Bench::new(4);
-    bench.run(&[Operation::Append(1, 8)]);
-    bench.stop();
+    let mut fixture = Fixture::new(4);
+    fixture.run(&[Operation::Append(1, 8)]);
+    fixture.stop();
     // From the file, then from memory, then before it is written at all.
     let written = [None, Some(Operation::Append(1, 16)), Some(Operation::AppendOnly(1, 24))];
     for (script, first) in written.into_iter().zip([0, 8, 16]) {
         let reads = [(first, first + 2, 1 << 20), (first, first + 2, 1), (first, first + 2, bytes)];
         let more =
             [(first, first + 1, 1 << 20), (first, first, 1 << 20), (first, 99, 2 * bytes - 1)];
-        let asks = reads.into_iter().chain(more);
-        let asks = asks.map(|(from, up_to, most)| Operation::Range(from, up_to, most));
-        let observed = bench.run(&script.into_iter().chain(asks).collect::<Vec<_>>());
+        let ranges = reads.into_iter().chain(more);
+        let ranges =
+            ranges.map(|(from, up_to, bytes_max)| Operation::Range(from, up_to, bytes_max));
+        let observed = fixture.run(&script.into_iter().chain(ranges).collect::<Vec<_>>());
         let observed = observed.borrow();
         let counts = observed.reads.iter().map(|read| {
-            let read = batches(read.as_ref().expect("can be read"));
+            let read = batches(read.as_ref().expect("valid input"));
             assert_eq!(read, of_epoch(1, first..first + read.len() as i64));
             read.len()
         });
         assert_eq!(counts.collect::<Vec<_>>(), [2, 1, 1, 1, 0, 1], "from {first}");
         drop(observed);
-        bench.stop();
+        fixture.stop();
     }
-    let observed = bench.run(&[Operation::Range(99, 100, 1)]);
+    let observed = fixture.run(&[Operation::Range(99, 100, 1)]);
     assert!(observed.borrow().reads[0].is_err());
 }
 
 #[test]
 fn a_read_that_waits_for_its_position_does_not_outlive_a_truncation() {
-    let mut bench = Bench::new(1);
-    bench.run(&[Operation::Append(1, 12)]);
-    bench.stop();
-    let observed =
-        bench.run(&[Operation::RangeOnly(5), Operation::Truncate(4), Operation::AppendOnly(2, 12)]);
-    bench.run_for(Duration::from_secs(1));
+    let mut fixture = Fixture::new(1);
+    fixture.run(&[Operation::Append(1, 12)]);
+    fixture.stop();
+    let observed = fixture.run(&[
+        Operation::RangeOnly(5),
+        Operation::Truncate(4),
+        Operation::AppendOnly(2, 12),
+    ]);
+    fixture.run_for(Duration::from_secs(1));
     assert!(observed.borrow().truncated);
     assert_eq!(observed.borrow().reads, [Err("the metadata log was truncated".to_owned())]);
 }

@@ -1,4 +1,4 @@
-//! Vote, BeginQuorumEpoch and EndQuorumEpoch: their messages are built alike (`RaftUtil`).
+//! Vote, BeginQuorumEpoch and EndQuorumEpoch, whose messages share a layout (`RaftUtil`).
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ macro_rules! topics_of {
     };
 }
 
-/// Builds a response from the shared fields. `$more` are further fields of its partition.
+/// Builds a response from the shared fields, and any further fields of its partition.
 macro_rules! response_of {
     ($response:ident, $module:ident, $status:expr $(, $field:ident: $value:expr)*) => {{
         let status: Status = $status;

@@ -23,7 +23,7 @@ const FETCH_BY_ID_FIRST_VERSION: i16 = 13;
 /// The first version of Fetch with the replica's high watermark (KIP-1166).
 const FETCH_HIGH_WATERMARK_FIRST_VERSION: i16 = 18;
 /// The high watermark of a Fetch that does not report one.
-const HIGH_WATERMARK_UNSAID: i64 = i64::MAX;
+const HIGH_WATERMARK_ABSENT: i64 = i64::MAX;
 /// The size limit that a replica requests (`KafkaRaftClient.MAX_FETCH_SIZE_BYTES`).
 const FETCH_BYTES_MAX: i32 = 8 << 20;
 
@@ -31,12 +31,12 @@ pub(super) fn decode_fetch(request: &FetchRequest, version: i16) -> Decoded {
     if version < FETCH_FIRST_VERSION {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
-    let is_ours = |topic: &fetch_request::FetchTopic| match version {
+    let is_metadata_topic = |topic: &fetch_request::FetchTopic| match version {
         FETCH_BY_ID_FIRST_VERSION.. => topic.topic_id == Uuid::METADATA_TOPIC,
         _ => &*topic.topic == controller::METADATA_TOPIC,
     };
     let partition = match &request.topics[..] {
-        [topic] if is_ours(topic) => match &topic.partitions[..] {
+        [topic] if is_metadata_topic(topic) => match &topic.partitions[..] {
             [partition] if partition.partition == 0 => partition,
             _ => return Err(ErrorCode::INVALID_REQUEST),
         },
@@ -46,7 +46,7 @@ pub(super) fn decode_fetch(request: &FetchRequest, version: i16) -> Decoded {
     let replica = request.replica_id.max(request.replica_state.replica_id);
     let committed = partition.high_watermark;
     let high_watermark = match version {
-        FETCH_HIGH_WATERMARK_FIRST_VERSION.. if committed != HIGH_WATERMARK_UNSAID => {
+        FETCH_HIGH_WATERMARK_FIRST_VERSION.. if committed != HIGH_WATERMARK_ABSENT => {
             Some((committed >= 0).then_some(Offset(committed)))
         }
         _ => None,
@@ -75,7 +75,7 @@ pub(super) fn fetch(cluster_id: Option<&str>, fetch: &raft::FetchRequest) -> Fet
         // The size is limited by the whole request.
         partition_max_bytes: 0,
         replica_directory_id: fetch.replica.directory,
-        high_watermark: fetch.high_watermark.map_or(HIGH_WATERMARK_UNSAID, committed),
+        high_watermark: fetch.high_watermark.map_or(HIGH_WATERMARK_ABSENT, committed),
         ..fetch_request::FetchPartition::default()
     };
     let topic = fetch_request::FetchTopic {
@@ -166,7 +166,7 @@ pub(super) fn fetch_reply(response: FetchResponse, listener: &Arc<str>) -> Reply
     });
     let status = Status::read(response.error_code, leader, host_port);
     status.into_reply(listener, || {
-        let partition = partition.expect("it has a code");
+        let partition = partition.expect("a successful response has a partition");
         let (diverging, snapshot) = (&partition.diverging_epoch, &partition.snapshot_id);
         let content = if snapshot.end_offset >= 0 || snapshot.epoch >= 0 {
             FetchContent::Snapshot(snapshot_id(snapshot.end_offset, snapshot.epoch)?)
@@ -187,9 +187,9 @@ pub(super) fn fetch_reply(response: FetchResponse, listener: &Arc<str>) -> Reply
 
 /// Validates a snapshot id from the leader.
 fn snapshot_id(end_offset: i64, epoch: i32) -> Result<SnapshotId, Rejection> {
-    let is_whole = end_offset >= 0 && epoch >= 0;
+    let is_valid = end_offset >= 0 && epoch >= 0;
     let id = SnapshotId { end_offset: Offset(end_offset), epoch: LeaderEpoch(epoch) };
-    is_whole.then_some(id).ok_or(Rejection::InvalidRequest)
+    is_valid.then_some(id).ok_or(Rejection::InvalidRequest)
 }
 
 fn bytes_of(records: Option<Records>) -> Bytes {
@@ -316,7 +316,7 @@ pub(super) fn snapshot_reply(response: FetchSnapshotResponse, listener: &Arc<str
     });
     let status = Status::read(response.error_code, leader, host_port);
     status.into_reply(listener, || {
-        let partition = partition.expect("it has a code");
+        let partition = partition.expect("a successful response has a partition");
         let unsigned = |value: i64| u64::try_from(value).map_err(|_| Rejection::InvalidRequest);
         Ok(ReplyBody::FetchSnapshot {
             id: snapshot_id(partition.snapshot_id.end_offset, partition.snapshot_id.epoch)?,

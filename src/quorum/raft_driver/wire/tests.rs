@@ -125,7 +125,7 @@ fn round_trip(frame: &RequestFrame, reply: &Result<Reply, ErrorCode>) -> Reply {
     let (key, version) = (frame.api_key.expect("known API"), frame.version);
     let mut body = Reader::new(bytes.slice(4..));
     let header = ResponseHeader::decode(&mut body, key.response_header_version(version));
-    assert_eq!(header.expect("it has a header").correlation_id, 3);
+    assert_eq!(header.expect("valid header").correlation_id, 3);
     decode_response(&PeerResponse::new(key, version, body), &LISTENER.into())
         .expect("valid response")
 }
