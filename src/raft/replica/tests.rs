@@ -298,13 +298,13 @@ fn each_role_grants_votes_like_kafka() {
             node.complete_writes();
             let (epoch, end) = (node.raft.election().epoch.0, node.raft.log.end());
             let role = node.role();
-            let up_to_date = EpochOffset { offset: end.offset, epoch: end.epoch };
             // A Vote is invalid if the candidate's log already has a record of that epoch.
-            let response = match end.epoch.0 >= epoch && !pre_vote {
-                true => Some(Ok(ReplyBody::Vote { granted })),
-                false => node.exchange(vote(epoch, candidate, up_to_date, pre_vote)),
+            let expected = match end.epoch.0 >= epoch && !pre_vote {
+                true => Err(Rejection::InvalidRequest),
+                false => Ok(ReplyBody::Vote { granted }),
             };
-            assert_eq!(response, Some(Ok(ReplyBody::Vote { granted })), "{case}");
+            let response = node.exchange(vote(epoch, candidate, end, pre_vote));
+            assert_eq!(response, Some(expected), "{case}");
             assert_eq!(node.role(), role, "{case}");
             let mut node = make();
             node.complete_writes();
