@@ -28,7 +28,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use metadata_log::replay::{OfflineLog, OfflineRead};
+pub use metadata_log::replay::{InvalidMetadata, OfflineLog, OfflineRead, OfflineReadError};
 pub use params::QuorumParams;
 pub use raft::snapshot::SnapshotId;
 pub use shard::Quorum;

@@ -18,7 +18,7 @@ use raft::snapshot::{Snapshot, SnapshotId};
 use raft::{ElectionState, Output, Raft, RaftError};
 use records::Batches;
 
-use super::replay;
+use super::replay::{self, InvalidMetadata};
 use super::snapshots::Snapshots;
 use super::store::{COMMITTED_FILE, ELECTION_FILE, Store, StoreEvent};
 use crate::params::QuorumParams;
@@ -199,16 +199,16 @@ impl Loader {
         bytes: Bytes,
         raft: &mut Raft,
         timeline: &mut Timeline,
-    ) -> Result<i64, String> {
-        let snapshot = Snapshot::of_bytes(bytes).map_err(|error| error.to_string())?;
-        let records = replay::records_of(&snapshot).map_err(|error| error.to_string())?;
+    ) -> Result<i64, InvalidMetadata> {
+        let snapshot = Snapshot::of_bytes(bytes)?;
+        let records = replay::records_of(&snapshot)?;
         raft.on_snapshot(id, size, snapshot.kraft_version, snapshot.voters);
         if id == SnapshotId::BOOTSTRAP {
             // These take effect when the first leader appends them.
             self.bootstrap_records = records;
         } else {
-            let image = replay::image_of(id, snapshot.last_contained_ms, &records);
-            *timeline = Timeline::at(image.map_err(|error| error.to_string())?, id.end_offset);
+            let image = replay::image_of(id, snapshot.last_contained_ms, &records)?;
+            *timeline = Timeline::at(image, id.end_offset);
         }
         Ok(snapshot.last_contained_ms)
     }

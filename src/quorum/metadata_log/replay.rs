@@ -6,14 +6,41 @@ use base::Offset;
 use base::wire::DecodeError;
 use bytes::Bytes;
 use metadata::{Batch, Image, Provenance, ReplayError, Timeline, VersionedRecord};
-use raft::snapshot::{Snapshot, SnapshotId};
-use records::Batches;
+use raft::snapshot::{Snapshot, SnapshotError, SnapshotId};
+use records::{BatchError, Batches};
 
-/// Why a batch of the log cannot be applied.
+/// Why a snapshot or a batch cannot be applied to an image.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidMetadata {
+    /// The snapshot file is corrupt or incomplete.
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    /// The batch's records are corrupt.
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    /// A record is malformed, or has an unknown type or version.
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    /// A record conflicts with the earlier ones.
+    #[error(transparent)]
+    Replay(#[from] ReplayError),
+}
+
+/// Why [`OfflineLog::read`] cannot apply a batch whose CRC is valid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OfflineReadError {
+    /// The batch at the first offset spans the second, which is the end of the applied records.
+    #[error("the batch at offset {0} lies across offset {1}")]
+    Overlap(Offset, Offset),
+    /// The batch or record at this offset is invalid.
+    #[error("it cannot be used at offset {0}: {1}")]
+    Invalid(Offset, InvalidMetadata),
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct InvalidBatch {
     pub(crate) offset: Offset,
-    pub(crate) error: String,
+    pub(crate) error: InvalidMetadata,
 }
 
 /// The records of a snapshot.
@@ -40,34 +67,31 @@ pub(crate) fn image_of(
 }
 
 /// Parses a complete snapshot and builds its image.
-///
-/// # Errors
-/// An error message if the snapshot is invalid.
-pub(crate) fn read_snapshot(id: SnapshotId, bytes: Bytes) -> Result<(Snapshot, Image), String> {
-    let snapshot = Snapshot::of_bytes(bytes).map_err(|error| error.to_string())?;
-    let records = records_of(&snapshot).map_err(|error| error.to_string())?;
-    let image = image_of(id, snapshot.last_contained_ms, &records);
-    Ok((snapshot, image.map_err(|error| error.to_string())?))
+pub(crate) fn read_snapshot(
+    id: SnapshotId,
+    bytes: Bytes,
+) -> Result<(Snapshot, Image), InvalidMetadata> {
+    let snapshot = Snapshot::of_bytes(bytes)?;
+    let records = records_of(&snapshot)?;
+    let image = image_of(id, snapshot.last_contained_ms, &records)?;
+    Ok((snapshot, image))
 }
 
 /// Applies the next validated batch. Control batches only advance the offset.
 pub(crate) fn apply(timeline: &mut Timeline, batch: &records::Batch) -> Result<(), InvalidBatch> {
     let header = *batch.header();
-    let invalid = |offset: Offset, error: &dyn std::fmt::Display| InvalidBatch {
-        offset,
-        error: error.to_string(),
-    };
-    let at_batch = |error: &dyn std::fmt::Display| invalid(header.base_offset, error);
+    let invalid = |offset, error| InvalidBatch { offset, error };
+    let at_batch = |error: BatchError| invalid(header.base_offset, error.into());
     if header.is_control() {
         timeline.skip_to(header.next_offset());
         return Ok(());
     }
-    let mut reader = batch.records(usize::MAX).map_err(|error| at_batch(&error))?;
+    let mut reader = batch.records(usize::MAX).map_err(at_batch)?;
     let mut records = Vec::new();
-    while let Some(record) = reader.next_record().map_err(|error| at_batch(&error))? {
+    while let Some(record) = reader.next_record().map_err(at_batch)? {
         let value = Bytes::copy_from_slice(record.value.unwrap_or_default());
         let decoded = VersionedRecord::decode(&value);
-        records.push(decoded.map_err(|error| invalid(record.offset, &error))?);
+        records.push(decoded.map_err(|error| invalid(record.offset, error.into()))?);
     }
     let batch = Batch {
         base_offset: header.base_offset,
@@ -75,7 +99,7 @@ pub(crate) fn apply(timeline: &mut Timeline, batch: &records::Batch) -> Result<(
         timestamp_ms: header.max_timestamp,
         records: &records,
     };
-    timeline.apply(&batch).map_err(|failure| invalid(failure.offset, &failure.error))
+    timeline.apply(&batch).map_err(|failure| invalid(failure.offset, failure.error.into()))
 }
 
 /// Replays the files of a metadata log without running a node.
@@ -93,15 +117,15 @@ pub struct OfflineRead {
     /// The number of bytes consumed.
     pub bytes: usize,
     /// Why the remaining bytes are corrupt. Without it, they are an incomplete batch.
-    pub broken: Option<String>,
+    pub broken: Option<BatchError>,
 }
 
 impl OfflineLog {
     /// Starts from a complete snapshot.
     ///
     /// # Errors
-    /// An error message if the snapshot is invalid.
-    pub fn of_snapshot(id: SnapshotId, bytes: Bytes) -> Result<Self, String> {
+    /// If the snapshot is invalid.
+    pub fn of_snapshot(id: SnapshotId, bytes: Bytes) -> Result<Self, InvalidMetadata> {
         let (_, image) = read_snapshot(id, bytes)?;
         Ok(Self { timeline: Timeline::at(image, id.end_offset) })
     }
@@ -115,7 +139,7 @@ impl OfflineLog {
     ///
     /// # Errors
     /// If an intact batch is inconsistent with the earlier ones.
-    pub fn read(&mut self, bytes: Bytes) -> Result<OfflineRead, String> {
+    pub fn read(&mut self, bytes: Bytes) -> Result<OfflineRead, OfflineReadError> {
         let length = bytes.len();
         let mut batches = Batches::new(bytes);
         let mut consumed = 0;
@@ -123,9 +147,7 @@ impl OfflineLog {
             let checked = batch.and_then(|batch| batch.check_crc().map(|()| batch));
             let batch = match checked {
                 Ok(batch) => batch,
-                Err(error) => {
-                    return Ok(OfflineRead { bytes: consumed, broken: Some(error.to_string()) });
-                }
+                Err(error) => return Ok(OfflineRead { bytes: consumed, broken: Some(error) }),
             };
             consumed = length - batches.rest().len();
             let (begin, end) = (batch.header().base_offset, self.end_offset());
@@ -133,12 +155,10 @@ impl OfflineLog {
                 continue;
             }
             if begin < end {
-                return Err(format!("the batch at offset {begin} lies across offset {end}"));
+                return Err(OfflineReadError::Overlap(begin, end));
             }
             let applied = apply(&mut self.timeline, &batch);
-            applied.map_err(|InvalidBatch { offset, error }| {
-                format!("it cannot be used at offset {offset}: {error}")
-            })?;
+            applied.map_err(|it| OfflineReadError::Invalid(it.offset, it.error))?;
             self.timeline.commit(batch.header().next_offset());
         }
         Ok(OfflineRead { bytes: consumed, broken: None })

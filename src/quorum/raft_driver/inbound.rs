@@ -13,7 +13,7 @@ use raft::{FetchContent, Rejection, Reply, ReplyBody, RequestId, SnapshotContent
 
 use super::wire::Codec;
 use crate::envelope;
-use crate::metadata_log::store::Store;
+use crate::metadata_log::store::{Store, StoreReadError};
 use crate::params::controller_listener;
 use crate::request::{Requester, ResponseFrame};
 
@@ -120,7 +120,7 @@ impl InboundRequests {
     }
 
     /// Completes a response with its payload. An error means that the data no longer exists.
-    pub(super) fn on_read(&mut self, token: Token, bytes: Result<Bytes, String>) {
+    pub(super) fn on_read(&mut self, token: Token, bytes: Result<Bytes, StoreReadError>) {
         let Some(mut entry) = self.in_progress.remove(token) else { return };
         let mut reply = entry.reply.take().expect("the reply started the read");
         match &mut reply.body {

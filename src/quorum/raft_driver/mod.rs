@@ -441,6 +441,7 @@ impl RaftDriver {
             }
             StoreEvent::SnapshotInstalled(installed) => self.on_installed(now, *installed, effects),
             StoreEvent::SnapshotRejected(id, error) => {
+                let error = error.to_string();
                 tracing::warn!(snapshot = id.file_name(), error, "discarding a fetched snapshot");
                 self.is_log_paused = false;
                 self.raft.on_snapshot_rejected(now, id, &mut self.outputs);

@@ -12,7 +12,15 @@ use raft::snapshot::SnapshotId;
 
 use super::io::Io;
 use super::{Installed, PARTIAL_SUFFIX, Step, StoreEvent};
-use crate::metadata_log::replay;
+use crate::metadata_log::replay::{self, InvalidMetadata};
+
+/// Why a fetched snapshot was discarded. The replica fetches it again.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(transparent)]
+pub(crate) enum DownloadError {
+    NoSpace(IoError),
+    Invalid(InvalidMetadata),
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DownloadStep {
@@ -158,7 +166,7 @@ impl SnapshotDownloader {
             return;
         }
         if let Some(error) = download.error.take() {
-            return self.reject(error.to_string(), io, effects);
+            return self.reject(DownloadError::NoSpace(error), io, effects);
         }
         io.read(Step::Download(DownloadStep::Read), download.file.clone(), download.bytes, effects);
     }
@@ -172,7 +180,7 @@ impl SnapshotDownloader {
                 let token = Step::Download(DownloadStep::Synced);
                 io.submit(FileEffect::Sync { token, file: download.file.clone() }, effects);
             }
-            Err(message) => self.reject(message, io, effects),
+            Err(error) => self.reject(DownloadError::Invalid(error), io, effects),
         }
     }
 
@@ -185,18 +193,18 @@ impl SnapshotDownloader {
     ) -> Option<()> {
         match result {
             Err(error) if error.kind == IoErrorKind::NoSpace => {
-                self.reject(error.to_string(), io, effects);
+                self.reject(DownloadError::NoSpace(error), io, effects);
                 None
             }
             result => io.check(result),
         }
     }
 
-    fn reject(&mut self, message: String, io: &mut Io, effects: &mut Effects<Message>) {
+    fn reject(&mut self, error: DownloadError, io: &mut Io, effects: &mut Effects<Message>) {
         let Download { id, file, .. } = self.current.take().expect("a download is in progress");
         io.remove_snapshot(file, effects);
         self.has_failed = true;
-        io.emit(StoreEvent::SnapshotRejected(id, message));
+        io.emit(StoreEvent::SnapshotRejected(id, error));
     }
 
     fn current(&mut self) -> &mut Download {

@@ -27,10 +27,11 @@ use metadata::Image;
 use raft::snapshot::{Snapshot, SnapshotId};
 use records::Batch;
 
-use download::{DownloadStep, SnapshotDownloader};
+use download::{DownloadError, DownloadStep, SnapshotDownloader};
 use election::ElectionWrite;
 use io::Io;
 use reads::RangeReads;
+pub(crate) use reads::StoreReadError;
 
 pub(super) const ELECTION_FILE: &str = "quorum-state";
 /// Holds the high watermark at the last clean shutdown. A log that ends below it is corrupt, not
@@ -65,13 +66,13 @@ pub(crate) enum StoreEvent {
     /// The truncation is durable.
     Truncated,
     /// The outcome of [`Store::read_range`].
-    RangeRead(Token, Result<Bytes, String>),
+    RangeRead(Token, Result<Bytes, StoreReadError>),
     /// The outcome of [`Store::read_snapshot_chunk`].
-    SnapshotChunkRead(Token, Result<Bytes, String>),
+    SnapshotChunkRead(Token, Result<Bytes, StoreReadError>),
     /// A fetched snapshot is durable, and the log is empty and starts at its end offset.
     SnapshotInstalled(Box<Installed>),
     /// A fetched snapshot is invalid or did not fit. The log is unchanged.
-    SnapshotRejected(SnapshotId, String),
+    SnapshotRejected(SnapshotId, DownloadError),
     Closed,
     /// A fatal I/O error or corruption.
     Failed(String),
@@ -688,7 +689,9 @@ impl Store {
             }
             Step::ReadSnapshotChunk(id) => {
                 let part = match outcome.read() {
-                    Err(error) if error.kind == IoErrorKind::NotFound => Err(error.to_string()),
+                    Err(error) if error.kind == IoErrorKind::NotFound => {
+                        Err(StoreReadError::SnapshotDeleted(error))
+                    }
                     result => Ok(result?),
                 };
                 io.emit(StoreEvent::SnapshotChunkRead(id, part));

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use api::{Effects, FileEffect, Part};
-use base::{Slab, Token};
+use api::{Effects, FileEffect, IoError, Part};
+use base::{Offset, Slab, Token};
 use bytes::Bytes;
 use commitlog::{Log, Read, ReadError, ReadRequest};
 use intercom::Message;
@@ -14,6 +14,19 @@ use super::{Step, StoreEvent};
 
 /// The limit on concurrent reads, far above that on inbound raft requests.
 const READS_MAX: usize = 1 << 16;
+
+/// Why the requested part of the log or of a snapshot is unavailable.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum StoreReadError {
+    #[error("the metadata log was truncated")]
+    Truncated,
+    #[error("the metadata log has no batch at that offset")]
+    NoBatch,
+    #[error("{} cannot be read at offset {offset}: {error}", directory.display())]
+    Log { directory: PathBuf, offset: Offset, error: ReadError },
+    #[error(transparent)]
+    SnapshotDeleted(IoError),
+}
 
 #[derive(Debug)]
 struct RangeRead {
@@ -50,7 +63,7 @@ impl RangeReads {
     pub(super) fn fail_waiting_fetches(&mut self, io: &mut Io) {
         for id in self.waiting() {
             if self.reads.get(id).is_some_and(|read| read.fetch.is_some()) {
-                self.finish(id, Err("the metadata log was truncated".to_owned()), io);
+                self.finish(id, Err(StoreReadError::Truncated), io);
             }
         }
     }
@@ -73,9 +86,8 @@ impl RangeReads {
             Ok(Read::Locating(_) | Read::Busy) => return,
             Err(ReadError::NotOpen) if is_truncating => return,
             Err(error) => {
-                let (directory, offset) = (self.directory.display(), read.request.offset);
-                let message = format!("{directory} cannot be read at offset {offset}: {error}");
-                return self.finish(id, Err(message), io);
+                let (directory, offset) = (self.directory.clone(), read.request.offset);
+                return self.finish(id, Err(StoreReadError::Log { directory, offset, error }), io);
             }
         };
         if plan.parts.is_empty() {
@@ -110,24 +122,24 @@ impl RangeReads {
         self.finish(id, Ok(bytes), io);
     }
 
-    fn finish(&mut self, id: Token, result: Result<Bytes, String>, io: &mut Io) {
+    fn finish(&mut self, id: Token, result: Result<Bytes, StoreReadError>, io: &mut Io) {
         let read = self.reads.remove(id).expect("the read is registered");
         io.emit(match (read.fetch, result) {
             (Some(fetch), result) => {
                 StoreEvent::RangeRead(fetch, result.and_then(|bytes| complete_batches(&bytes)))
             }
             (None, Ok(bytes)) => StoreEvent::Loaded(bytes),
-            (None, Err(message)) => StoreEvent::Failed(message),
+            (None, Err(error)) => StoreEvent::Failed(error.to_string()),
         });
     }
 }
 
 /// Drops a partial batch at the end of `bytes`.
-fn complete_batches(bytes: &Bytes) -> Result<Bytes, String> {
+fn complete_batches(bytes: &Bytes) -> Result<Bytes, StoreReadError> {
     let batches = Batches::new(bytes.clone()).map_while(Result::ok);
     let length: usize = batches.map(|batch| batch.size()).sum();
     if length == 0 && !bytes.is_empty() {
-        return Err("the metadata log has no batch at that offset".to_owned());
+        return Err(StoreReadError::NoBatch);
     }
     Ok(bytes.slice(..length))
 }

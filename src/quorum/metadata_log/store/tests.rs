@@ -15,10 +15,10 @@ use fakeworld::{
 };
 use intercom::Message;
 use metadata::VersionedRecord;
-use raft::snapshot::{Snapshot, SnapshotId};
+use raft::snapshot::{Snapshot, SnapshotError, SnapshotId};
 use records::{Batch, BatchBuilder, Batches, Compression, NewRecord};
 
-use super::{COMMITTED_FILE, Installed, Store, StoreEvent};
+use super::{COMMITTED_FILE, DownloadError, Installed, Store, StoreEvent, StoreReadError};
 
 const DIRECTORY: &str = "/data/__cluster_metadata-0";
 /// The snapshot that is fetched, of a later epoch than the log.
@@ -50,8 +50,8 @@ struct Observed {
     installed: bool,
     /// The last synced offset.
     synced: i64,
-    reads: Vec<Result<Bytes, String>>,
-    rejected: Option<String>,
+    reads: Vec<Result<Bytes, StoreReadError>>,
+    rejected: Option<DownloadError>,
     is_done: bool,
 }
 
@@ -115,9 +115,9 @@ impl Driver {
                 assert_eq!(self.store.offsets(), (id.end_offset, id.end_offset));
                 self.next(now, effects, &mut observed);
             }
-            StoreEvent::SnapshotRejected(id, message) => {
+            StoreEvent::SnapshotRejected(id, error) => {
                 assert_eq!(id, FETCHED);
-                observed.rejected = Some(message);
+                observed.rejected = Some(error);
                 self.next(now, effects, &mut observed);
             }
             StoreEvent::RangeRead(id, result) | StoreEvent::SnapshotChunkRead(id, result) => {
@@ -447,7 +447,7 @@ fn operations_resume_after_a_full_disk() {
         fixture.stop();
         let recovered = fixture.run(&[]).borrow().recovered.clone();
         // A snapshot that did not fit is fetched again by the caller.
-        if observed.borrow().rejected.is_some() {
+        if matches!(observed.borrow().rejected, Some(DownloadError::NoSpace(_))) {
             rejected += 1;
             let log = [of_epoch(1, 0..3), of_epoch(3, 3..6), of_epoch(4, 6..9)].concat();
             assert_eq!(recovered, Some((0, log)), "step {step}");
@@ -488,7 +488,7 @@ fn an_incomplete_snapshot_is_rejected_and_the_log_kept() {
     ];
     let observed = fixture.run(&script);
     let observed = observed.borrow();
-    assert_eq!(observed.rejected.as_deref(), Some("the snapshot is truncated"));
+    assert_eq!(observed.rejected, Some(DownloadError::Invalid(SnapshotError::NoFooter.into())));
     assert!(observed.installed && observed.reads[0].is_err());
     let parts = [observed.reads[1].clone(), observed.reads[2].clone()];
     assert_eq!(parts, [Ok(bytes.slice(..10)), Ok(bytes.slice(10..))]);
@@ -538,5 +538,5 @@ fn a_read_that_waits_for_its_position_does_not_outlive_a_truncation() {
     ]);
     fixture.run_for(Duration::from_secs(1));
     assert!(observed.borrow().truncated);
-    assert_eq!(observed.borrow().reads, [Err("the metadata log was truncated".to_owned())]);
+    assert_eq!(observed.borrow().reads, [Err(StoreReadError::Truncated)]);
 }
