@@ -16,8 +16,8 @@ use metadata::{Record, SecurityProtocol, VersionedRecord};
 use protocol::create_topics_request::CreatableTopic;
 use protocol::describe_quorum_request::{PartitionData, TopicData};
 use protocol::{
-    CreateTopicsRequest, DescribeQuorumRequest, EnvelopeRequest, ErrorCode, Message as _, Reader,
-    RemoveRaftVoterRequest, RequestFrame, ResponseHeader, UnregisterBrokerRequest,
+    CreateTopicsRequest, DescribeQuorumRequest, EnvelopeRequest, ErrorCode, RemoveRaftVoterRequest,
+    RequestFrame, UnregisterBrokerRequest,
 };
 use records::Batches;
 
@@ -100,13 +100,8 @@ impl Cluster {
     }
 
     fn with(seed: u64, faults: FaultPlan, config: BrokerConfig) -> Self {
-        let mut world = World::new(WorldOptions {
-            seed,
-            faults,
-            planted: None,
-            lane_slots: 64,
-            trace_lines: 0,
-        });
+        let options = WorldOptions { seed, faults, planted: None, lane_slots: 64, trace_lines: 0 };
+        let mut world = World::new(options);
         let node = world.add_node();
         let config = Arc::new(config);
         let request = format_request(&config, Controllers::Standalone);
@@ -266,10 +261,7 @@ fn api<R: protocol::Request>(request: &R, version: i16) -> QuorumRequest {
 
 fn response_of<R: protocol::Request>(reply: &QuorumReply, version: i16) -> R::Response {
     let QuorumReply::Api(Ok(frame)) = reply else { panic!("{reply:?}") };
-    let mut reader = Reader::new(frame.slice(4..));
-    let header_version = R::API_KEY.response_header_version(version);
-    ResponseHeader::decode(&mut reader, header_version).expect("valid header");
-    R::Response::decode(&mut reader, version).expect("valid response")
+    network::PeerResponse::of_frame(R::API_KEY, version, frame).unwrap().decode::<R>().unwrap()
 }
 
 fn code(reply: &QuorumReply) -> ErrorCode {
@@ -462,6 +454,20 @@ fn an_unregistered_broker_does_not_register_again() {
     assert_eq!(cluster.log().iter().flatten().filter(|name| *name == "broker").count(), 1);
 }
 
+/// Checks that the topics in `created` have survived, and adds the acknowledged ones of `names`.
+fn check_acknowledged(seed: u64, run: &Received, names: Vec<String>, created: &mut Vec<String>) {
+    if let Some(last) = run.published.last() {
+        for name in created.iter() {
+            let partitions = last.image.topic_by_name(name).map(|topic| topic.partitions.len());
+            assert_eq!(partitions, Some(2), "seed {seed}: {name} was acknowledged and is lost");
+        }
+    }
+    for (reply, name) in run.replies.iter().skip(1).zip(names) {
+        assert_eq!(code(reply), ErrorCode::NONE);
+        created.push(name);
+    }
+}
+
 #[test]
 fn acknowledged_writes_survive_crashes() {
     for seed in 0..20 {
@@ -483,19 +489,7 @@ fn acknowledged_writes_survive_crashes() {
                 Some(WorldEvent::Exited(_, Exit::Crashed(_))) => {}
                 other => panic!("seed {seed}, round {round}: {other:?}"),
             }
-            let received = received.borrow();
-            if let Some(last) = received.published.last() {
-                for name in &created {
-                    assert!(
-                        last.image.topic_id(name).is_some(),
-                        "seed {seed}: {name} was acknowledged and is lost"
-                    );
-                }
-            }
-            for (reply, name) in received.replies.iter().skip(1).zip(&names) {
-                assert_eq!(code(reply), ErrorCode::NONE);
-                created.push(name.clone());
-            }
+            check_acknowledged(seed, &received.borrow(), names, &mut created);
         }
     }
 }
@@ -540,20 +534,7 @@ fn snapshots_replace_the_log_prefix() {
                     other => panic!("seed {seed}, round {round}: {other:?}"),
                 }
             }
-            let received = received.borrow();
-            if let Some(last) = received.published.last() {
-                for name in &created {
-                    let topic = last.image.topic_by_name(name);
-                    assert!(
-                        topic.is_some_and(|topic| topic.partitions.len() == 2),
-                        "seed {seed}: {name} was acknowledged and is lost"
-                    );
-                }
-            }
-            for (reply, name) in received.replies.iter().skip(1).zip(&names) {
-                assert_eq!(code(reply), ErrorCode::NONE);
-                created.push(name.clone());
-            }
+            check_acknowledged(seed, &received.borrow(), names, &mut created);
         }
         let snapshots = files(&mut cluster, ".checkpoint");
         let oldest = snapshots.first().expect("a snapshot is retained");

@@ -43,13 +43,6 @@ pub(super) struct WriteContext<'a> {
     pub(super) log_levels: &'a mut Arc<LogLevels>,
 }
 
-impl<'a> LocalContext<'a> {
-    /// The client's permissions.
-    pub(super) fn access(&self) -> Access<'a> {
-        self.access
-    }
-}
-
 impl WriteContext<'_> {
     /// The original client's permissions, by the committed ACLs.
     pub(super) fn access(&self) -> Access<'_> {

@@ -52,7 +52,7 @@ pub(super) fn cluster(
         cluster_id: cx.params.cluster_id.as_str().into(),
         endpoint_type: CONTROLLERS,
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
-            true => cx.access().cluster_operations(),
+            true => cx.access.cluster_operations(),
             false => i32::MIN,
         },
         controller_id: cx.raft.election().leader.0,

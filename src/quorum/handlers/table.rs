@@ -246,13 +246,13 @@ fn api_versions(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFram
 fn describe_configs(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFrame {
     let layers = &cx.params.layers(cx.image);
     let own = OwnConfig { node: cx.params.node, layers, log_levels: cx.log_levels };
-    read_authorized(cx.access(), cx.image, frame, |request| {
+    read_authorized(cx.access, cx.image, frame, |request| {
         controller::describe_configs(&own, cx.image, request, &mut Default::default())
     })
 }
 
 fn describe_acls(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFrame {
-    if !cx.access().is_enforced() {
+    if !cx.access.is_enforced() {
         return no_authorizer::<DescribeAclsRequest>(cx, frame);
     }
     let acls = controller::find_acls(cx.image, &decode_acls(frame)?);
@@ -312,7 +312,7 @@ fn names_only_loggers(frame: &RequestFrame) -> bool {
 }
 
 fn alter_log_levels(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFrame {
-    read_authorized(cx.access(), cx.image, frame, |request| {
+    read_authorized(cx.access, cx.image, frame, |request| {
         let Proposal { records, response } = controller::incremental_alter_configs(
             cx.params,
             cx.image,

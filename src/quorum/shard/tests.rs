@@ -5,8 +5,8 @@ use super::*;
 use crate::raft_driver::tests::{elected, elected_for_appends, sync_withholding_output};
 use crate::testing::{NOW, api, at_ms, params, response_body};
 
-fn describe_quorum() -> Event<Message> {
-    let body = Request::Quorum(Box::new(api(&DescribeQuorumRequest::default())));
+fn request_event(request: &impl protocol::Request) -> Event<Message> {
+    let body = Request::Quorum(Box::new(api(request)));
     Event::Mesh { from: ShardId(0), message: Message::Request { id: Token::NONE, body } }
 }
 
@@ -25,7 +25,7 @@ fn a_response_waits_until_raft_outputs_the_high_watermark() {
     let mut quorum = Quorum { driver: elected(), ..Quorum::new(params()) };
     let release = sync_withholding_output(&mut quorum.driver);
     let mut effects = Effects::new();
-    quorum.step(NOW, describe_quorum(), &mut effects);
+    quorum.step(NOW, request_event(&DescribeQuorumRequest::default()), &mut effects);
     assert_eq!(response_code(&mut effects), None);
     release(&mut quorum.driver);
     quorum.poll_driver(NOW, &mut effects);
@@ -36,7 +36,7 @@ fn a_response_waits_until_raft_outputs_the_high_watermark() {
 fn describe_quorum_times_out_while_nothing_is_committed() {
     let mut quorum = Quorum { driver: elected(), ..Quorum::new(params()) };
     let (mut now, mut effects) = (NOW, Effects::new());
-    quorum.step(now, describe_quorum(), &mut effects);
+    quorum.step(now, request_event(&DescribeQuorumRequest::default()), &mut effects);
     assert_eq!(response_code(&mut effects), None);
     while effects.is_empty() {
         now.mono = quorum.queue.end_of_turn(now.mono, quorum.awaits_commit()).unwrap();
@@ -50,7 +50,7 @@ fn describe_quorum_times_out_while_nothing_is_committed() {
 fn an_uncommitted_request_is_queued_again_when_leadership_ends() {
     let mut quorum = Quorum { driver: elected(), ..Quorum::new(params()) };
     let mut effects = Effects::new();
-    quorum.step(NOW, describe_quorum(), &mut effects);
+    quorum.step(NOW, request_event(&DescribeQuorumRequest::default()), &mut effects);
     assert!(quorum.awaits_commit());
     quorum.deactivate(NOW, &mut effects);
     assert_eq!((response_code(&mut effects), quorum.queue.client_requests()), (None, 1));
@@ -65,9 +65,7 @@ fn set_quotas(users: usize) -> Event<Message> {
         EntryData { entity, ops: vec![op], ..Default::default() }
     };
     let entries = (0..users).map(entry).collect();
-    let request = protocol::AlterClientQuotasRequest { entries, ..Default::default() };
-    let body = Request::Quorum(Box::new(api(&request)));
-    Event::Mesh { from: ShardId(0), message: Message::Request { id: Token::NONE, body } }
+    request_event(&protocol::AlterClientQuotasRequest { entries, ..Default::default() })
 }
 
 #[test]
@@ -113,10 +111,8 @@ fn many_reassignments_are_decided_in_slices() {
     let mut quorum = Quorum { driver: elected_for_appends(), ..Quorum::new(params()) };
     let mut request = protocol::AlterPartitionReassignmentsRequest::default();
     request.topics.push_mut(Default::default()).partitions = vec![Default::default(); 3_000];
-    let body = Request::Quorum(Box::new(api(&request)));
-    let message = Message::Request { id: Token::NONE, body };
     let (mut effects, mut turns) = (Effects::new(), 0);
-    quorum.step(NOW, Event::Mesh { from: ShardId(0), message }, &mut effects);
+    quorum.step(NOW, request_event(&request), &mut effects);
     while quorum.active.as_ref().is_some_and(ActiveController::has_staged) {
         quorum.step(NOW, Event::WakeUp, &mut effects);
         turns += 1;

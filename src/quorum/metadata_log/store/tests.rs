@@ -254,13 +254,9 @@ struct Fixture {
 
 impl Fixture {
     fn new(seed: u64) -> Self {
-        let mut world = World::new(WorldOptions {
-            seed,
-            faults: FaultPlan::calm(),
-            planted: None,
-            lane_slots: 64,
-            trace_lines: 0,
-        });
+        let faults = FaultPlan::calm();
+        let options = WorldOptions { seed, faults, planted: None, lane_slots: 64, trace_lines: 0 };
+        let mut world = World::new(options);
         let node = world.add_node();
         let path = Path::new(DIRECTORY).join(SnapshotId::BOOTSTRAP.file_name());
         world.disk(node).install(&path, b"is not read");

@@ -77,36 +77,6 @@ macro_rules! status_in {
     }};
 }
 
-/// Converts endpoints for a request.
-macro_rules! endpoints_of {
-    ($module:ident, $endpoints:expr) => {
-        $endpoints
-            .iter()
-            .map(|endpoint| $module::LeaderEndpoint {
-                name: (&*endpoint.listener).into(),
-                host: (&*endpoint.host).into(),
-                port: endpoint.port,
-                ..$module::LeaderEndpoint::default()
-            })
-            .collect()
-    };
-}
-
-/// Extracts a request's endpoints.
-macro_rules! endpoints_in {
-    ($request:expr) => {
-        $request
-            .leader_endpoints
-            .iter()
-            .map(|endpoint| VoterEndpoint {
-                listener: (&*endpoint.name).into(),
-                host: (&*endpoint.host).into(),
-                port: endpoint.port,
-            })
-            .collect()
-    };
-}
-
 fn raft_request(cluster_id: Option<&str>, body: RequestBody) -> Decoded {
     Ok(raft::Request { cluster_id: cluster_id.map(Into::into), body })
 }
@@ -175,7 +145,7 @@ pub(super) fn decode_begin(request: &BeginQuorumEpochRequest, _version: i16) -> 
     let body = RequestBody::BeginQuorumEpoch {
         epoch: LeaderEpoch(partition.leader_epoch),
         leader: NodeId(partition.leader_id),
-        endpoints: endpoints_in!(request),
+        endpoints: listeners_in!(request.leader_endpoints),
         voter: recipient(request.voter_id, partition.voter_directory_id),
     };
     raft_request(request.cluster_id.as_deref(), body)
@@ -199,7 +169,7 @@ pub(super) fn begin(
         cluster_id: cluster_id.map(Into::into),
         voter_id: voter.map_or(NodeId::NONE.0, |voter| voter.id.0),
         topics: topics_of!(begin_quorum_epoch_request, partition),
-        leader_endpoints: endpoints_of!(begin_quorum_epoch_request, endpoints),
+        leader_endpoints: listeners_of!(begin_quorum_epoch_request::LeaderEndpoint, endpoints),
         ..BeginQuorumEpochRequest::default()
     }
 }
@@ -232,7 +202,7 @@ pub(super) fn decode_end(request: &EndQuorumEpochRequest, version: i16) -> Decod
     let body = RequestBody::EndQuorumEpoch {
         epoch: LeaderEpoch(partition.leader_epoch),
         leader: NodeId(partition.leader_id),
-        endpoints: endpoints_in!(request),
+        endpoints: listeners_in!(request.leader_endpoints),
         successors,
     };
     raft_request(request.cluster_id.as_deref(), body)
@@ -262,7 +232,7 @@ pub(super) fn end(
     EndQuorumEpochRequest {
         cluster_id: cluster_id.map(Into::into),
         topics: topics_of!(end_quorum_epoch_request, partition),
-        leader_endpoints: endpoints_of!(end_quorum_epoch_request, endpoints),
+        leader_endpoints: listeners_of!(end_quorum_epoch_request::LeaderEndpoint, endpoints),
         ..EndQuorumEpochRequest::default()
     }
 }

@@ -3,6 +3,35 @@
 //! A [`Codec`] serves inbound requests; [`encode_request`] and [`decode_response`] serve outbound
 //! ones.
 
+/// Converts endpoints to a request's listeners.
+macro_rules! listeners_of {
+    ($module:ident::$type:ident, $endpoints:expr) => {
+        $endpoints
+            .iter()
+            .map(|endpoint| $module::$type {
+                name: (&*endpoint.listener).into(),
+                host: (&*endpoint.host).into(),
+                port: endpoint.port,
+                ..$module::$type::default()
+            })
+            .collect()
+    };
+}
+
+/// Converts a request's listeners to endpoints.
+macro_rules! listeners_in {
+    ($listeners:expr) => {
+        $listeners
+            .iter()
+            .map(|listener| VoterEndpoint {
+                listener: (&*listener.name).into(),
+                host: (&*listener.host).into(),
+                port: listener.port,
+            })
+            .collect()
+    };
+}
+
 mod election;
 mod log;
 #[cfg(test)]

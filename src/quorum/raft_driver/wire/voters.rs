@@ -17,36 +17,6 @@ use super::{Decoded, Response, Status, rejection_of};
 /// The feature that a new voter must support.
 const KRAFT_VERSION: &str = "kraft.version";
 
-/// Converts endpoints to a request's listeners.
-macro_rules! listeners_of {
-    ($module:ident, $endpoints:expr) => {
-        $endpoints
-            .iter()
-            .map(|endpoint| $module::Listener {
-                name: (&*endpoint.listener).into(),
-                host: (&*endpoint.host).into(),
-                port: endpoint.port,
-                ..$module::Listener::default()
-            })
-            .collect()
-    };
-}
-
-/// Converts a request's listeners to endpoints.
-macro_rules! listeners_in {
-    ($request:expr) => {
-        $request
-            .listeners
-            .iter()
-            .map(|listener| VoterEndpoint {
-                listener: (&*listener.name).into(),
-                host: (&*listener.host).into(),
-                port: listener.port,
-            })
-            .collect()
-    };
-}
-
 fn raft_request(cluster_id: Option<&Str>, body: RequestBody) -> Decoded {
     Ok(raft::Request { cluster_id: cluster_id.map(|id| (&**id).into()), body })
 }
@@ -55,7 +25,7 @@ pub(super) fn decode_add(request: &AddRaftVoterRequest, version: i16) -> Decoded
     let voter = ReplicaKey { id: NodeId(request.voter_id), directory: request.voter_directory_id };
     let body = RequestBody::AddVoter {
         voter,
-        endpoints: listeners_in!(request),
+        endpoints: listeners_in!(request.listeners),
         ack_when_committed: version == 0 || request.ack_when_committed,
     };
     raft_request(request.cluster_id.as_ref(), body)
@@ -71,7 +41,7 @@ pub(super) fn add(
         cluster_id: cluster_id.map(Into::into),
         voter_id: voter.id.0,
         voter_directory_id: voter.directory,
-        listeners: listeners_of!(add_raft_voter_request, endpoints),
+        listeners: listeners_of!(add_raft_voter_request::Listener, endpoints),
         ack_when_committed,
         ..AddRaftVoterRequest::default()
     }
@@ -132,7 +102,7 @@ pub(super) fn decode_update(request: &UpdateRaftVoterRequest, _version: i16) -> 
     let versions = &request.k_raft_version_feature;
     let voter = Voter {
         key: ReplicaKey { id: NodeId(request.voter_id), directory: request.voter_directory_id },
-        endpoints: listeners_in!(request),
+        endpoints: listeners_in!(request.listeners),
         kraft_versions: (versions.min_supported_version, versions.max_supported_version),
     };
     let epoch = LeaderEpoch(request.current_leader_epoch);
@@ -150,7 +120,7 @@ pub(super) fn update(
         current_leader_epoch: epoch.0,
         voter_id: voter.key.id.0,
         voter_directory_id: voter.key.directory,
-        listeners: listeners_of!(update_raft_voter_request, voter.endpoints),
+        listeners: listeners_of!(update_raft_voter_request::Listener, voter.endpoints),
         k_raft_version_feature: update_raft_voter_request::KRaftVersionFeature {
             min_supported_version,
             max_supported_version,
