@@ -1,4 +1,4 @@
-//! Java commands for tests, tuned for the least CPU in a short life. Not for measurements.
+//! Java commands for tests, tuned for the CPU cost of short-lived JVMs. Not for measurements.
 //!
 //! A class data archive holds the classes and lambdas that a Kafka node and the common tools load
 //! in a training run. It is built on first use, and again when the JDK or the jars change.
@@ -55,7 +55,7 @@ const TRAINING_SETTINGS: &[(&str, &str)] = &[
     ("offsets.topic.num.partitions", "1"),
     ("group.initial.rebalance.delay.ms", "0"),
 ];
-/// For each step of building the archive.
+/// The timeout of each step that builds the archive.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The command for a tool of a Kafka release. Only [`kafka::VERSION`] has an archive.
@@ -90,7 +90,7 @@ fn options<'a>(name: &str, extra: Option<&'a str>) -> Vec<&'a str> {
     [COMMON_OPTIONS, specific, extra.as_slice()].concat()
 }
 
-/// All that the archive depends on. A JVM silently ignores an archive that does not match.
+/// The archive's cache key. A JVM silently ignores an archive that does not match.
 fn archive_key() -> Result<String, String> {
     let mut files = cache::files(&kafka::jar_folder()?, "jar")?;
     files.push(java_binary()?);

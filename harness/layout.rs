@@ -83,7 +83,7 @@ impl Layout {
         Self { members, quorum: Quorum::Static, listener_name: "PLAINTEXT" }
     }
 
-    /// The same for nodes with these ids and roles, on newly reserved ports.
+    /// As [`Layout::new`], for nodes with these ids and roles on newly reserved ports.
     ///
     /// # Errors
     /// All ports are taken.

@@ -24,13 +24,12 @@ const LOG_TAIL_LINES: usize = 60;
 pub struct Node {
     /// Its id, roles and ports.
     pub member: Member,
-    /// What the next launch runs. It may change between launches.
+    /// The program of the next launch.
     pub program: Program,
     /// A command that runs the node's commands as its further arguments, such as `env` or
     /// `unshare`. It must `exec` them. Empty for none.
     pub wrapper: Vec<OsString>,
-    /// Take it to stop or kill the node. It is declared before `directory` so that it is dropped
-    /// first: a running process would create files while they are being removed.
+    /// Take it to stop or kill the node. It drops before `directory`, in which it creates files.
     pub process: Option<Process>,
     jvm: Jvm,
     directory: TempDir,
@@ -168,7 +167,7 @@ impl Node {
         self.process.as_mut().and_then(Process::exit_status).is_some()
     }
 
-    /// All that it has logged.
+    /// The node's whole log.
     pub fn log_text(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.log_file()).unwrap_or_default()).into_owned()
     }

@@ -91,7 +91,7 @@ impl Process {
 
     /// Sends SIGKILL without waiting, for a process that may be blocked in a file system.
     pub fn begin_kill(&mut self) {
-        // It may have exited already.
+        // The process may have exited already.
         let _ = self.child.kill();
     }
 

@@ -24,7 +24,6 @@ pub enum Jvm {
 }
 
 impl Program {
-    /// The `format` command, without options.
     pub(crate) fn format_command(&self, jvm: Jvm) -> Result<Command, String> {
         let mut command = match (self, jvm) {
             (Self::Corelane(binary), _) => Command::new(binary),

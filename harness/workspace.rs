@@ -1,4 +1,4 @@
-//! The workspace that this crate was compiled in, and what Cargo builds there.
+//! Paths and Cargo builds of this workspace.
 
 use std::env;
 use std::path::{Path, PathBuf};

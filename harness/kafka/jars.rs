@@ -17,7 +17,7 @@ pub const OLD_CLIENT_VERSION: &str = "3.9.1";
 
 const MAVEN_TIMEOUT: Duration = Duration::from_secs(1_800);
 
-const LOG_CONFIGURATION: &str = "\
+const LOG4J2_CONFIG: &str = "\
 status = warn
 appender.console.type = Console
 appender.console.name = console
@@ -28,8 +28,8 @@ rootLogger.level = ${sys:corelane.log.level:-warn}
 rootLogger.appenderRef.console.ref = console
 ";
 
-/// The same for Kafka 3, which logs with Log4j 1.
-const LOG_CONFIGURATION_OF_3: &str = "\
+/// Kafka 3 logs with Log4j 1.
+const LOG4J1_CONFIG: &str = "\
 log4j.appender.console = org.apache.log4j.ConsoleAppender
 log4j.appender.console.Target = System.err
 log4j.appender.console.layout = org.apache.log4j.PatternLayout
@@ -38,12 +38,12 @@ corelane.log.level = warn
 log4j.rootLogger = ${corelane.log.level}, console
 ";
 
-/// The directory of [`VERSION`]'s jars and of what is built from them.
+/// The directory of [`VERSION`]'s jars and class data archive.
 pub fn folder() -> PathBuf {
     release_directory(VERSION)
 }
 
-/// Whether [`jar_folder`] needs no download.
+/// Whether the jars of [`VERSION`] are already downloaded.
 pub fn is_fetched() -> bool {
     folder().join("libs").is_dir()
 }
@@ -130,8 +130,8 @@ fn maven(directory: &Path, arguments: &[&str]) -> Result<(), String> {
 /// The start of the JVM option that names the log configuration, its file name and its content.
 fn logging(version: &str) -> (&'static str, &'static str, &'static str) {
     match version.starts_with("3.") {
-        true => ("log4j.configuration=file:", "log4j.properties", LOG_CONFIGURATION_OF_3),
-        false => ("log4j2.configurationFile=", "log4j2.properties", LOG_CONFIGURATION),
+        true => ("log4j.configuration=file:", "log4j.properties", LOG4J1_CONFIG),
+        false => ("log4j2.configurationFile=", "log4j2.properties", LOG4J2_CONFIG),
     }
 }
 
