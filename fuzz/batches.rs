@@ -18,55 +18,51 @@ const RULES: ProduceRules = ProduceRules {
     now_ms: 0,
 };
 
-/// Reads `data` as the records of a Produce request and checks that what is accepted can be read,
-/// stamped and rebuilt. Says whether it was accepted.
-///
-/// If the first byte is odd, length and checksum of the batch are made right before, so that
-/// changes reach what lies behind them. The rest is the batch.
+/// Validates `data[1..]` as the records of a Produce request. Returns whether they were accepted.
+/// If `data[0]` is odd, the length and CRC are fixed first, so that mutations reach later checks.
 ///
 /// # Panics
-/// If the check accepts what cannot be read, or anything else is wrong.
+/// If an accepted batch cannot be read, stamped and rebuilt.
 pub fn record_batch(data: &[u8]) -> bool {
     let Some((&first, bytes)) = data.split_first() else { return false };
     let mut bytes = bytes.to_vec();
     if first & 1 == 1 {
-        make_whole(&mut bytes);
+        fix_length_and_crc(&mut bytes);
     }
     let bytes = Bytes::from(bytes);
     for batch in Batches::new(bytes.clone()).flatten() {
-        // Whatever stands there, reading it ends, in records or in an error.
+        // Reading an unvalidated batch may fail, but must terminate without a panic.
         let _ = read(&batch);
     }
-    match check(&bytes) {
+    match validate(&bytes) {
         Ok(batch) => {
-            follow(&batch);
+            assert_usable(&batch);
             true
         }
         Err(error) => {
-            assert_ne!(error.code(), 0, "no error is a success");
+            assert_ne!(error.code(), 0, "a rejection needs an error code");
             false
         }
     }
 }
 
-fn check(bytes: &Bytes) -> Result<Batch, BatchError> {
+fn validate(bytes: &Bytes) -> Result<Batch, BatchError> {
     let batch = single_batch(bytes, true)?;
     batch.check_produced(&RULES)?;
-    let whole = batch.check_records(&RULES)?.finish();
-    let mut portions = batch.check_records(&RULES)?;
-    let in_portions = loop {
-        match portions.advance(5) {
+    let at_once = batch.check_records(&RULES)?.finish();
+    let mut validator = batch.check_records(&RULES)?;
+    let incremental = loop {
+        match validator.advance(5) {
             Ok(None) => {}
             Ok(Some(checked)) => break Ok(checked),
             Err(error) => break Err(error),
         }
     };
-    assert_eq!(whole, in_portions, "where the check pauses changes nothing");
-    whole.map(|_| batch)
+    assert_eq!(at_once, incremental, "incremental validation differs");
+    at_once.map(|_| batch)
 }
 
-/// What must be possible with a batch that was accepted.
-fn follow(batch: &Batch) {
+fn assert_usable(batch: &Batch) {
     let records = read(batch).expect("an accepted batch can be read");
     assert_eq!(records.len(), batch.header().record_count as usize);
     let stamp = Stamp {
@@ -75,19 +71,19 @@ fn follow(batch: &Batch) {
         max_timestamp: MaxTimestamp::LogAppendTime(9),
     };
     let stamped = [&batch.stamp(&stamp)[..], &batch.record_bytes()].concat();
-    let stamped = Batch::read(&stamped.into()).expect("well formed").expect("whole");
-    stamped.check_crc().expect("a stamp carries its checksum");
+    let stamped = Batch::read(&stamped.into()).expect("well formed").expect("complete");
+    stamped.check_crc().expect("stamping updates the CRC");
     assert_eq!(read(&stamped).expect("the same records").len(), records.len());
     for codec in [Codec::None, Codec::Lz4] {
         let rebuilt =
             rebuild(batch, codec.into(), usize::MAX).expect("an accepted batch can be rebuilt");
-        let again = read(&rebuilt).expect("what we build can be read");
-        assert_eq!(again, records, "rebuilding keeps the records");
+        let reread = read(&rebuilt).expect("a rebuilt batch can be read");
+        assert_eq!(reread, records, "rebuilding keeps the records");
         assert_eq!(rebuilt.header().producer_id, batch.header().producer_id);
     }
 }
 
-/// One line for each record but for its offset, which rebuilding can change.
+/// One line per record, without its offset, which rebuilding can change.
 fn read(batch: &Batch) -> Result<Vec<String>, BatchError> {
     let mut reader = batch.records(RECORD_BYTES_MAX)?;
     let mut lines = Vec::new();
@@ -98,7 +94,7 @@ fn read(batch: &Batch) -> Result<Vec<String>, BatchError> {
     Ok(lines)
 }
 
-fn make_whole(bytes: &mut [u8]) {
+fn fix_length_and_crc(bytes: &mut [u8]) {
     if bytes.len() < HEADER_BYTES {
         return;
     }
@@ -109,7 +105,7 @@ fn make_whole(bytes: &mut [u8]) {
 }
 
 /// A valid batch of a few records, with any codec.
-fn some_batch(random: &mut Random) -> Vec<u8> {
+fn random_batch(random: &mut Random) -> Vec<u8> {
     let codec = Codec::from_id(random.below(5) as u8).expect("five codecs");
     let mut builder = BatchBuilder::new(Offset(0), codec.into());
     for _ in 0..=random.below(6) {
@@ -127,14 +123,13 @@ fn some_batch(random: &mut Random) -> Vec<u8> {
     builder.build().bytes().to_vec()
 }
 
-/// A batch of a few records that was changed in a place or three; its length and checksum are
-/// mostly right, so that the change has to be found otherwise.
-pub fn broken_batch(random: &mut Random) -> Vec<u8> {
-    let mut bytes = some_batch(random);
+/// A batch with one to three mutations. Its length and CRC are usually valid.
+pub fn mutated_batch(random: &mut Random) -> Vec<u8> {
+    let mut bytes = random_batch(random);
     for _ in 0..=random.below(3) {
-        // Most of what can be wrong stands in the header.
-        let reach = if random.below(2) == 0 { 2 * HEADER_BYTES } else { bytes.len() };
-        let at = random.below(reach.min(bytes.len()) as u64) as usize;
+        // Most validated fields are in the header.
+        let limit = if random.below(2) == 0 { 2 * HEADER_BYTES } else { bytes.len() };
+        let at = random.below(limit.min(bytes.len()) as u64) as usize;
         match random.below(6) {
             0 => bytes.truncate(at.max(1)),
             1 => bytes.insert(at, random.below(256) as u8),
@@ -143,7 +138,7 @@ pub fn broken_batch(random: &mut Random) -> Vec<u8> {
         }
     }
     if random.below(8) != 0 {
-        make_whole(&mut bytes);
+        fix_length_and_crc(&mut bytes);
     }
     bytes
 }
@@ -153,15 +148,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_batch_makes_the_check_panic_or_lie() {
+    fn mutated_batches_are_rejected_or_usable() {
         let mut random = Random::new(13);
-        let (mut accepted, mut refused) = (0, 0);
+        let (mut accepted, mut rejected) = (0, 0);
         for _ in 0..3_000 {
-            assert!(record_batch(&[&[0], &some_batch(&mut random)[..]].concat()));
-            let broken = [&[0], &broken_batch(&mut random)[..]].concat();
-            if record_batch(&broken) { accepted += 1 } else { refused += 1 }
+            assert!(record_batch(&[&[0], &random_batch(&mut random)[..]].concat()));
+            let mutated = [&[0], &mutated_batch(&mut random)[..]].concat();
+            if record_batch(&mutated) { accepted += 1 } else { rejected += 1 }
         }
-        // Both sides are reached, or the test shows nothing.
-        assert!(accepted > 100 && refused > 1_000, "{accepted} accepted, {refused} refused");
+        assert!(accepted > 100 && rejected > 1_000, "{accepted} accepted, {rejected} rejected");
     }
 }

@@ -12,7 +12,7 @@ use schema::Schema;
 use crate::mutate;
 use crate::sample::{Shape, sample, schemas};
 
-pub(crate) fn damaged_message(random: &mut Random) -> bool {
+pub(crate) fn fuzz_message(random: &mut Random) -> bool {
     match random.below(3) {
         0 => {
             let (frame, mut flat) = (request(random, ApiKey::Produce), Produce::default());
@@ -43,12 +43,12 @@ fn request(random: &mut Random, key: ApiKey) -> RequestFrame {
         request_api_version: version,
         ..Default::default()
     };
-    let header = header.to_bytes(key.request_header_version(version)).expect("it has few fields");
+    let header = header.to_bytes(key.request_header_version(version)).expect("a valid header");
     RequestFrame::decode([&header[..], &body].concat().into()).expect("the header is intact")
 }
 
 fn body(random: &mut Random, key: ApiKey, suffix: &str) -> (i16, Vec<u8>) {
-    static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| schemas().expect("they are valid"));
+    static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| schemas().expect("valid schemas"));
     let name = format!("{key}{suffix}");
     let schema = SCHEMAS.iter().find(|it| it.name() == name).expect("every API has schemas");
     let (first, last) = key.versions().expect("the API exists");

@@ -1,31 +1,28 @@
-//! Fuzz targets as plain functions: bytes in, a panic if something is wrong. A fuzzer calls them
-//! without end; the tests here call them a bounded number of times with seeded input.
+//! Seeded fuzz targets for the code that parses network input and files. A target panics when it
+//! finds a bug. The tests run each of [`TARGETS`] briefly, and `cargo xtask campaign fuzz` for
+//! minutes.
 //!
-//! [`decode_any`] is the target of every decoder that is generated from a schema. [`sample()`]
-//! makes valid messages from the schemas alone, without the generated code, so that it can witness
-//! against it; the proof against Kafka's own classes uses it too. [`record_batch`] is the target of
-//! record batches, [`producer_snapshot`] that of the snapshots of producers, [`damaged_file`] that
-//! of the small files of a node, and [`damaged_log`] opens a folder of segments in the fake world.
-//! [`TARGETS`] has them all, as `cargo xtask campaign fuzz` calls them.
+//! [`sample()`] encodes valid messages from the schemas alone, as an oracle for the generated
+//! codecs.
 //!
-//! Depends on the crates whose input comes from outside. Deliberately absent: a fuzzing engine.
+//! Depends on the crates under test. Deliberately absent: coverage guidance.
 
 mod batches;
 mod flat;
-mod kinds;
+mod log_driver;
 mod logins;
-mod logs;
+mod message_types;
 mod recovery;
 mod sample;
+mod small_files;
 mod snapshots;
-mod texts;
 
-pub use batches::{broken_batch, record_batch};
-pub use kinds::{Kind, Recoded};
-pub use recovery::damaged_log;
+pub use batches::{mutated_batch, record_batch};
+pub use message_types::{MessageType, Reencoded};
+pub use recovery::fuzz_log_recovery;
 pub use sample::{Shape, sample, schemas};
-pub use snapshots::{broken_snapshot, producer_snapshot};
-pub use texts::damaged_file;
+pub use small_files::fuzz_small_file;
+pub use snapshots::{mutated_snapshot, producer_snapshot};
 
 use std::sync::LazyLock;
 
@@ -34,32 +31,31 @@ use base::wire::EncodeError;
 use bytes::Bytes;
 use schema::Schema;
 
-/// What is called without end, each time with other random input.
+/// A fuzz target.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
     /// Its name on the command line.
     pub name: &'static str,
-    /// Makes an input and reads it; says whether it was accepted. Panics if something is wrong.
-    pub call: fn(&mut Random) -> bool,
+    /// Generates and parses one input. Returns whether it was accepted.
+    pub run: fn(&mut Random) -> bool,
 }
 
 /// Every target.
 pub const TARGETS: &[Target] = &[
-    Target { name: "messages", call: damaged_message },
-    Target { name: "flat-messages", call: flat::damaged_message },
-    Target { name: "batches", call: damaged_batch },
-    Target { name: "producers", call: |random| producer_snapshot(&broken_snapshot(random)) },
-    Target { name: "files", call: damaged_file },
-    Target { name: "logins", call: logins::damaged_login },
-    Target { name: "sasl-texts", call: logins::damaged_text },
-    Target { name: "logs", call: damaged_log },
+    Target { name: "messages", run: fuzz_message },
+    Target { name: "flat-messages", run: flat::fuzz_message },
+    Target { name: "batches", run: fuzz_batch },
+    Target { name: "producers", run: |random| producer_snapshot(&mutated_snapshot(random)) },
+    Target { name: "files", run: fuzz_small_file },
+    Target { name: "logins", run: logins::fuzz_login },
+    Target { name: "sasl-texts", run: logins::fuzz_text },
+    Target { name: "logs", run: fuzz_log_recovery },
 ];
 
-fn damaged_message(random: &mut Random) -> bool {
-    static SCHEMAS: LazyLock<Vec<Schema>> =
-        LazyLock::new(|| schemas().expect("the texts are well formed"));
+fn fuzz_message(random: &mut Random) -> bool {
+    static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| schemas().expect("valid schemas"));
     let schema = &SCHEMAS[random.below(SCHEMAS.len() as u64) as usize];
-    let kind = Kind::named(schema.name()).expect("every schema became a message");
+    let kind = MessageType::named(schema.name()).expect("every schema has a generated type");
     let span = (kind.last - kind.first + 1) as u64;
     let version = kind.first + random.below(span) as i16;
     let mut bytes = sample(random, schema, version, Shape::Mixed);
@@ -67,46 +63,41 @@ fn damaged_message(random: &mut Random) -> bool {
     decode(kind, version, &bytes)
 }
 
-fn damaged_batch(random: &mut Random) -> bool {
-    record_batch(&[&[0], &broken_batch(random)[..]].concat())
+fn fuzz_batch(random: &mut Random) -> bool {
+    record_batch(&[&[0], &mutated_batch(random)[..]].concat())
 }
 
-/// Reads `data` as a message and checks that what was read survives writing and reading again.
-///
-/// The first two bytes choose the message, the third its version, the rest is its bytes.
-///
-/// # Panics
-/// If a decoder or encoder is wrong.
+/// Runs [`decode`] on `data[3..]`. The first two bytes select the type, the third the version.
 pub fn decode_any(data: &[u8]) {
     let &[high, low, pick, ref bytes @ ..] = data else { return };
-    let index = usize::from(u16::from_be_bytes([high, low])) % Kind::all().count();
-    let Some(kind) = Kind::all().nth(index) else { return };
+    let index = usize::from(u16::from_be_bytes([high, low])) % MessageType::all().count();
+    let Some(kind) = MessageType::all().nth(index) else { return };
     let span = i16::from(pick) % (kind.last - kind.first + 1);
     decode(kind, kind.first + span, bytes);
 }
 
-/// The same for a message and version that are known. Says whether the bytes were such a message.
+/// Returns whether `bytes` decode as this message type and version.
 ///
 /// # Panics
-/// If a decoder or encoder is wrong.
-pub fn decode(kind: &Kind, version: i16, bytes: &[u8]) -> bool {
+/// If the decoded message does not round-trip.
+pub fn decode(kind: &MessageType, version: i16, bytes: &[u8]) -> bool {
     let input = Bytes::copy_from_slice(bytes);
-    let Ok(first) = (kind.recode)(input, version, version) else { return false };
+    let Ok(first) = (kind.reencode)(input, version, version) else { return false };
     let written = match first.written {
         Ok(written) => written,
-        // Kafka reads these, too, and cannot write them either: tags out of order, and a string
-        // that grew when what is no UTF-8 in it was replaced.
+        // Kafka also decodes but cannot encode these: tags out of order, and a string that grew too
+        // long when invalid UTF-8 was replaced.
         Err(EncodeError::TagOutOfOrder(_) | EncodeError::TooLong { .. }) => return true,
-        Err(error) => panic!("{} {version} was read and not written: {error}", kind.name),
+        Err(error) => panic!("{} {version} cannot be re-encoded: {error}", kind.name),
     };
-    let second = (kind.recode)(written.clone(), version, version)
-        .unwrap_or_else(|error| panic!("{} {version} does not read itself: {error}", kind.name));
-    assert_eq!(second.left, 0, "{} {version} does not read all that it wrote", kind.name);
-    assert_eq!(second.written, Ok(written), "{} {version} changes when read", kind.name);
+    let second = (kind.reencode)(written.clone(), version, version)
+        .unwrap_or_else(|error| panic!("{} {version} does not round-trip: {error}", kind.name));
+    assert_eq!(second.trailing_bytes, 0, "{} {version} has trailing bytes", kind.name);
+    assert_eq!(second.written, Ok(written), "{} {version} does not round-trip", kind.name);
     true
 }
 
-/// Changes some bytes in one place to four.
+/// Applies one to three random mutations.
 fn mutate(random: &mut Random, bytes: &mut Vec<u8>) {
     for _ in 0..=random.below(3) {
         let at = usize::try_from(random.below(bytes.len() as u64 + 1)).expect("small");

@@ -30,8 +30,8 @@ static CLIENTS: LazyLock<[[Arc<dyn ClientMechanism>; 2]; 2]> = LazyLock::new(|| 
     })
 });
 
-/// Runs a login with some damaged frames. Returns whether it succeeded.
-pub(crate) fn damaged_login(random: &mut Random) -> bool {
+/// Runs a login with some mutated frames. Returns whether it succeeded.
+pub(crate) fn fuzz_login(random: &mut Random) -> bool {
     let is_guessing = random.chance(30);
     let client = &CLIENTS[usize::from(is_guessing)][random.below(2) as usize];
     let mut login = ClientLogin::new(&**client, "host", "fuzz".into());
@@ -60,25 +60,25 @@ pub(crate) fn damaged_login(random: &mut Random) -> bool {
     false
 }
 
-/// Parses a damaged JAAS file, Kerberos rule or OAUTHBEARER message. Returns whether it was valid.
-pub(crate) fn damaged_text(random: &mut Random) -> bool {
+/// Parses a mutated JAAS file, Kerberos rule or OAUTHBEARER message. Returns whether it was valid.
+pub(crate) fn fuzz_text(random: &mut Random) -> bool {
     let choice = random.below(100);
-    let mut damaged = |text: &str| {
+    let mut mutated = |text: &str| {
         let mut bytes = text.as_bytes().to_vec();
         mutate(random, &mut bytes);
         String::from_utf8_lossy(&bytes).into_owned()
     };
     match choice {
         // Compiling a rule is slow.
-        0 => KerberosRules::parse([&*damaged("RULE:[2:$1@$0](.*@R)s/(.*)@.*/$1/g/L")])
-            .is_ok_and(|rules| rules.user(&damaged("Kafka/host@R"), "R").is_some()),
+        0 => KerberosRules::parse([&*mutated("RULE:[2:$1@$0](.*@R)s/(.*)@.*/$1/g/L")])
+            .is_ok_and(|rules| rules.user(&mutated("Kafka/host@R"), "R").is_some()),
         1..50 => {
-            bearer::parse(damaged("n,a=x=2Cy,\x01auth=Bearer a.b.c\x01k=v\x01\x01").as_bytes())
+            bearer::parse(mutated("n,a=x=2Cy,\x01auth=Bearer a.b.c\x01k=v\x01\x01").as_bytes())
                 .is_some()
         }
         _ => {
             let text = format!("S {{ /* c */ a.B required x=\"{PASSWORD}\\101\" // d\n y=z; }};");
-            let parsed = jaas::parse_file(&damaged(&text));
+            let parsed = jaas::parse_file(&mutated(&text));
             parsed.inspect_err(|error| assert!(!error.contains(PASSWORD), "{error}")).is_ok()
         }
     }
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn damaged_input_is_accepted_or_rejected_without_a_panic() {
-        for target in [damaged_login, damaged_text] {
+        for target in [fuzz_login, fuzz_text] {
             let random = &mut Random::new(1);
             let accepted = (0..2_000).filter(|_| target(random)).count();
             assert!((100..1_900).contains(&accepted), "{accepted} were accepted");

@@ -1,6 +1,6 @@
-//! `cargo xtask campaign fuzz`: calls every target, or one, with seeded input for some minutes.
-#![allow(clippy::print_stdout, reason = "it talks to a person")]
-#![allow(clippy::disallowed_methods, reason = "it ends when its time is over")]
+//! `cargo xtask campaign fuzz`: runs the fuzz targets for a fixed time.
+#![allow(clippy::print_stdout, reason = "a command-line tool")]
+#![allow(clippy::disallowed_methods, reason = "runs are limited by wall-clock time")]
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -9,16 +9,16 @@ use base::Random;
 use clap::Parser;
 use fuzz::{TARGETS, Target};
 
-/// Calls fuzz targets: one seed after the other, each a call that can be repeated.
+/// Runs fuzz targets on consecutive seeds.
 #[derive(Debug, Parser)]
 #[command(name = "fuzz")]
 struct Arguments {
-    /// Which target; all of them unless it is given, as many at once as there are cores.
+    /// The target to run. By default all run, one per core at a time.
     target: Option<String>,
-    /// How long each target is called.
+    /// How long each target runs.
     #[arg(long, default_value_t = 10)]
     minutes: u64,
-    /// Call the target with this seed only.
+    /// Run only this seed.
     #[arg(long, requires = "target")]
     seed: Option<u64>,
 }
@@ -29,51 +29,51 @@ fn main() -> ExitCode {
     let targets: Vec<&Target> = TARGETS.iter().filter(wanted).collect();
     if targets.is_empty() {
         let names: Vec<&str> = TARGETS.iter().map(|target| target.name).collect();
-        println!("there is no such target, but {}", names.join(", "));
+        println!("unknown target; choose from {}", names.join(", "));
         return ExitCode::FAILURE;
     }
     if let Some(seed) = arguments.seed {
-        let accepted = (targets[0].call)(&mut Random::new(seed));
-        println!("{}: seed {seed}: nothing found, {}", targets[0].name, word(accepted));
+        let accepted = (targets[0].run)(&mut Random::new(seed));
+        println!("{}: seed {seed}: nothing found, {}", targets[0].name, verdict(accepted));
         return ExitCode::SUCCESS;
     }
-    let how_long = Duration::from_secs(60 * arguments.minutes);
+    let duration = Duration::from_secs(60 * arguments.minutes);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let work = &|worker: usize| -> bool {
         let own: Vec<&&Target> = targets.iter().skip(worker).step_by(threads).collect();
-        own.into_iter().map(|target| fuzz_for(target, how_long)).fold(true, |all, one| all & one)
+        own.into_iter().map(|target| fuzz_for(target, duration)).fold(true, |all, one| all & one)
     };
-    let found_nothing = std::thread::scope(|scope| {
+    let passed = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|it| scope.spawn(move || work(it))).collect();
-        let ended = workers.into_iter().map(|worker| worker.join().expect("panics are caught"));
-        ended.fold(true, |all, one| all & one)
+        let results = workers.into_iter().map(|worker| worker.join().expect("panics are caught"));
+        results.fold(true, |all, one| all & one)
     });
-    if found_nothing { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Says whether nothing was found.
-fn fuzz_for(target: &Target, how_long: Duration) -> bool {
-    let end = Instant::now() + how_long;
-    let (mut accepted, mut refused) = (0_u64, 0_u64);
+/// Returns false if a seed panics.
+fn fuzz_for(target: &Target, duration: Duration) -> bool {
+    let end = Instant::now() + duration;
+    let (mut accepted, mut rejected) = (0_u64, 0_u64);
     for seed in 0.. {
         if Instant::now() >= end {
             break;
         }
-        match std::panic::catch_unwind(|| (target.call)(&mut Random::new(seed))) {
+        match std::panic::catch_unwind(|| (target.run)(&mut Random::new(seed))) {
             Ok(true) => accepted += 1,
-            Ok(false) => refused += 1,
+            Ok(false) => rejected += 1,
             Err(_) => {
-                println!("{}: seed {seed} found something: see above", target.name);
-                println!("again: cargo run --profile sim -p fuzz -- {} --seed {seed}", target.name);
+                println!("{}: seed {seed} panicked", target.name);
+                println!("rerun: cargo run --profile sim -p fuzz -- {} --seed {seed}", target.name);
                 return false;
             }
         }
     }
     let name = target.name;
-    println!("{name}: nothing found; {accepted} inputs were accepted, {refused} refused");
+    println!("{name}: nothing found; {accepted} inputs were accepted, {rejected} rejected");
     true
 }
 
-fn word(accepted: bool) -> &'static str {
-    if accepted { "accepted" } else { "refused" }
+fn verdict(accepted: bool) -> &'static str {
+    if accepted { "accepted" } else { "rejected" }
 }

@@ -3,32 +3,32 @@ use std::path::Path;
 use base::Random;
 use schema::{Field, Schema, Structure, Type, Versions};
 
-/// What a sample is like.
+/// The distribution of a sample's field values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
-    /// Every field that may be null is.
+    /// Every nullable field is null.
     Null,
     /// Every array and string is empty, tagged fields have their defaults.
     Empty,
     /// Extremes of numbers, the longest strings, all tagged fields.
     Maximal,
-    /// Anything, with unknown tagged fields.
+    /// Random values, with unknown tagged fields.
     Mixed,
 }
 
 impl Shape {
-    /// All of them.
+    /// Every shape.
     pub const ALL: [Shape; 4] = [Shape::Null, Shape::Empty, Shape::Maximal, Shape::Mixed];
 }
 
-/// About how many bytes long strings and byte fields of one sample may take together.
+/// The approximate budget of one sample for maximum-length strings and byte fields.
 const LONG_BYTES_MAX: usize = 100_000;
 const STRING_BYTES_MAX: usize = 32_767;
 
-/// Every schema that has a version.
+/// Every schema that has a valid version.
 ///
 /// # Errors
-/// If a text is not well formed.
+/// A schema file cannot be read or parsed.
 pub fn schemas() -> Result<Vec<Schema>, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut schemas = Vec::new();
@@ -126,11 +126,11 @@ impl Sampler<'_> {
                 Shape::Mixed => self.random.chance(25),
             };
         if null {
-            return null_of(out, field, flexible);
+            return write_null(out, field, flexible);
         }
         match &field.of {
             Type::Structure(name) => {
-                present(out, field, self.version);
+                write_presence_marker(out, field, self.version);
                 self.structure(out, name, depth + 1);
             }
             Type::Array(of) => {
@@ -145,13 +145,13 @@ impl Sampler<'_> {
     }
 
     fn count(&mut self, depth: u32) -> usize {
-        let most = match self.shape {
+        let max = match self.shape {
             Shape::Empty => 0,
             _ if depth > 2 => 1,
             Shape::Null => 1,
             Shape::Maximal | Shape::Mixed => 3,
         };
-        usize::try_from(self.random.below(most + 1)).unwrap_or(0)
+        usize::try_from(self.random.below(max + 1)).unwrap_or(0)
     }
 
     fn scalar(&mut self, out: &mut Vec<u8>, of: &Type, flexible: bool, depth: u32) {
@@ -173,7 +173,7 @@ impl Sampler<'_> {
                 out.extend(text.as_bytes());
             }
             Type::Bytes | Type::Records => {
-                let mut bytes = vec![0; self.long()];
+                let mut bytes = vec![0; self.payload_length()];
                 self.random.fill(&mut bytes);
                 length(out, bytes.len(), flexible, 4);
                 out.extend(bytes);
@@ -198,7 +198,7 @@ impl Sampler<'_> {
     }
 
     fn text(&mut self) -> String {
-        let bytes = self.long();
+        let bytes = self.payload_length();
         if bytes == STRING_BYTES_MAX {
             return "語".repeat(bytes / 3) + &"x".repeat(bytes % 3);
         }
@@ -215,8 +215,8 @@ impl Sampler<'_> {
         text
     }
 
-    fn long(&mut self) -> usize {
-        let most = match self.shape {
+    fn payload_length(&mut self) -> usize {
+        let max = match self.shape {
             Shape::Empty => 0,
             Shape::Maximal if self.long_bytes_left > 2 * STRING_BYTES_MAX => {
                 self.long_bytes_left -= STRING_BYTES_MAX;
@@ -225,14 +225,14 @@ impl Sampler<'_> {
             _ if self.random.chance(5) => 300,
             _ => 12,
         };
-        usize::try_from(self.random.below(most + 1)).unwrap_or(0)
+        usize::try_from(self.random.below(max + 1)).unwrap_or(0)
     }
 
-    /// The content that a tagged field has by default, so that it is not written.
+    /// Encodes a field's default. A tagged field with this encoding is omitted.
     fn default_content(&self, out: &mut Vec<u8>, field: &Field) {
         let flexible = self.flexible && !field.inflexible;
         if field.default.as_deref() == Some("null") {
-            return null_of(out, field, flexible);
+            return write_null(out, field, flexible);
         }
         let number: i64 = field.default.as_deref().and_then(|text| text.parse().ok()).unwrap_or(0);
         let number = number.to_be_bytes();
@@ -247,7 +247,7 @@ impl Sampler<'_> {
             Type::String => length(out, 0, flexible, 2),
             Type::Bytes | Type::Records | Type::Array(_) => length(out, 0, flexible, 4),
             Type::Structure(name) => {
-                present(out, field, self.version);
+                write_presence_marker(out, field, self.version);
                 let fields = self.fields_of(name);
                 for inner in fields.iter().filter(|inner| inner.tag.is_none()) {
                     self.default_content(out, inner);
@@ -260,14 +260,13 @@ impl Sampler<'_> {
     }
 }
 
-/// A structure that may be null begins with a mark that it is there.
-fn present(out: &mut Vec<u8>, field: &Field, version: i16) {
+fn write_presence_marker(out: &mut Vec<u8>, field: &Field, version: i16) {
     if field.nullable != Versions::NONE && field.nullable.contains(version) {
         out.push(1);
     }
 }
 
-fn null_of(out: &mut Vec<u8>, field: &Field, flexible: bool) {
+fn write_null(out: &mut Vec<u8>, field: &Field, flexible: bool) {
     match &field.of {
         Type::Structure(_) if field.tag.is_some() => out.push(0),
         Type::Structure(_) => out.push(0xff),

@@ -1,8 +1,8 @@
 use super::*;
 
-fn each_version(mut check: impl FnMut(&Schema, &Kind, i16)) {
-    for schema in schemas().expect("the texts are well formed") {
-        let kind = Kind::named(schema.name()).expect("every schema became a message");
+fn each_version(mut check: impl FnMut(&Schema, &MessageType, i16)) {
+    for schema in schemas().expect("valid schemas") {
+        let kind = MessageType::named(schema.name()).expect("every schema has a generated type");
         assert_eq!((kind.first, kind.last), (schema.versions.first, schema.versions.last));
         for version in kind.first..=kind.last {
             check(&schema, kind, version);
@@ -11,17 +11,17 @@ fn each_version(mut check: impl FnMut(&Schema, &Kind, i16)) {
 }
 
 #[test]
-fn every_sample_is_read_and_written_unchanged() {
+fn every_sample_round_trips() {
     let mut random = Random::new(11);
     let mut samples = 0;
     each_version(|schema, kind, version| {
         for shape in Shape::ALL {
             for _ in 0..3 {
                 let bytes = sample(&mut random, schema, version, shape);
-                let recoded = (kind.recode)(Bytes::copy_from_slice(&bytes), version, version)
+                let reencoded = (kind.reencode)(Bytes::copy_from_slice(&bytes), version, version)
                     .unwrap_or_else(|error| panic!("{} {version} {shape:?}: {error}", kind.name));
-                assert_eq!(recoded.left, 0, "{} {version} {shape:?}", kind.name);
-                let written = recoded.written.expect("its own version carries it");
+                assert_eq!(reencoded.trailing_bytes, 0, "{} {version} {shape:?}", kind.name);
+                let written = reencoded.written.expect("encoding in the same version");
                 assert_eq!(written.as_ref(), bytes, "{} {version} {shape:?}", kind.name);
                 samples += 1;
             }
@@ -31,9 +31,9 @@ fn every_sample_is_read_and_written_unchanged() {
 }
 
 #[test]
-fn no_bytes_make_a_decoder_panic() {
+fn mutated_messages_are_rejected_or_round_trip() {
     let mut random = Random::new(12);
-    let (mut read, mut refused) = (0, 0);
+    let (mut read, mut rejected) = (0, 0);
     each_version(|schema, kind, version| {
         for round in 0..40 {
             let shape = Shape::ALL[usize::try_from(random.below(4)).expect("small")];
@@ -47,15 +47,15 @@ fn no_bytes_make_a_decoder_panic() {
             if decode(kind, version, &bytes) {
                 read += 1;
             } else {
-                refused += 1;
+                rejected += 1;
             }
         }
     });
-    assert!(read > 1_000 && refused > 1_000, "{read} were read and {refused} refused");
+    assert!(read > 1_000 && rejected > 1_000, "{read} accepted, {rejected} rejected");
 }
 
 #[test]
-fn the_target_takes_any_bytes() {
+fn decode_any_does_not_panic_on_random_bytes() {
     let mut random = Random::new(13);
     for _ in 0..20_000 {
         let mut data = vec![0; usize::try_from(random.below(80)).expect("small")];

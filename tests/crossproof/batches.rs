@@ -1,6 +1,5 @@
-//! Record batches go both ways between our code and Apache Kafka's, and both must answer alike to
-//! batches that are broken at random.
-#![allow(clippy::disallowed_methods, reason = "it exchanges files with a Java program")]
+//! Compares the encoding and validation of record batches with Apache Kafka's classes.
+#![allow(clippy::disallowed_methods, reason = "the test exchanges files with a Java program")]
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,26 +12,26 @@ use records::{
     RecordHeader, Stamp, TimestampType, code, single_batch,
 };
 
-const BROKEN_BATCHES: usize = 1_000;
+const MUTATED_BATCHES: usize = 1_000;
 
 fn java(arguments: &[&str], files: &[PathBuf]) -> String {
     let source = harness::workspace_root().join("tests/crossproof/RecordBatches.java");
     let classes = harness::kafka::compile_java(&source).unwrap_or_else(|error| panic!("{error}"));
     let mut java = harness::kafka::java(&["-Xmx512M"], Some(&classes), "RecordBatches")
         .unwrap_or_else(|error| panic!("{error}"));
-    let output = java.args(arguments).args(files).output().expect("java was just compiled with");
+    let output = java.args(arguments).args(files).output().expect("starting java");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{errors}");
-    String::from_utf8(output.stdout).expect("it prints ASCII")
+    String::from_utf8(output.stdout).expect("ASCII output")
 }
 
 #[test]
 fn kafka_still_writes_the_fixtures() {
-    let folder = tempfile::tempdir().unwrap();
-    java(&["write", folder.path().to_str().unwrap()], &[]);
+    let dir = tempfile::tempdir().unwrap();
+    java(&["write", dir.path().to_str().unwrap()], &[]);
     let fixtures = harness::workspace_root().join("src/records/fixtures");
     let mut compared = 0;
-    for entry in fs::read_dir(folder.path()).unwrap() {
+    for entry in fs::read_dir(dir.path()).unwrap() {
         let path = entry.unwrap().path();
         let fixture = fixtures.join(path.file_name().unwrap());
         assert!(fs::read(&path).unwrap() == fs::read(&fixture).unwrap(), "{}", fixture.display());
@@ -42,8 +41,8 @@ fn kafka_still_writes_the_fixtures() {
 }
 
 #[test]
-fn kafka_reads_what_we_build() {
-    let folder = tempfile::tempdir().unwrap();
+fn kafka_decodes_built_batches_of_every_codec() {
+    let dir = tempfile::tempdir().unwrap();
     let mut files = Vec::new();
     let mut expected = String::new();
     for codec in (0..=4).filter_map(Codec::from_id) {
@@ -59,7 +58,7 @@ fn kafka_reads_what_we_build() {
             }
             expected.push('\n');
         }
-        files.push(folder.path().join(codec.name()));
+        files.push(dir.path().join(codec.name()));
         fs::write(files.last().unwrap(), batch.bytes()).unwrap();
     }
     let read = java(&["read"], &files);
@@ -68,7 +67,7 @@ fn kafka_reads_what_we_build() {
     assert!(read == expected.lines().collect::<Vec<_>>(), "Kafka reads other records");
 }
 
-/// Sixty records in several blocks of each codec, half of them noise.
+/// Sixty records that span several compression blocks. Half of each value is random.
 fn large_batch(codec: Codec) -> Batch {
     let mut random = Random::new(21);
     let mut builder = BatchBuilder::new(Offset(70), codec.into());
@@ -88,44 +87,44 @@ fn large_batch(codec: Codec) -> Batch {
 }
 
 #[test]
-fn kafka_gives_the_same_answer_to_broken_batches() {
-    let folder = tempfile::tempdir().unwrap();
+fn mutated_batches_get_kafkas_error_codes() {
+    let dir = tempfile::tempdir().unwrap();
     let mut random = Random::new(22);
     let mut batches = Vec::new();
     let mut files = Vec::new();
-    for n in 0..BROKEN_BATCHES {
-        let bytes = Bytes::from(fuzz::broken_batch(&mut random));
-        files.push(folder.path().join(n.to_string()));
+    for n in 0..MUTATED_BATCHES {
+        let bytes = Bytes::from(fuzz::mutated_batch(&mut random));
+        files.push(dir.path().join(n.to_string()));
         fs::write(files.last().unwrap(), &bytes).unwrap();
         batches.push(bytes);
     }
-    let answers = java(&["judge"], &files);
-    let mut lines = answers.lines().peekable();
-    let (mut accepted, mut refused, mut faults) = (0, 0, Vec::new());
+    let verdicts = java(&["judge"], &files);
+    let mut lines = verdicts.lines().peekable();
+    let (mut accepted, mut rejected, mut mismatches) = (0, 0, Vec::new());
     for (n, bytes) in batches.into_iter().enumerate() {
-        let line = lines.next().expect("an answer for each batch");
+        let line = lines.next().expect("a verdict for each batch");
         let header = lines.next_if(|line| line.starts_with("  ")).map(str::trim);
-        let theirs = line.strip_prefix(&format!("{n} ")).expect("answers in order");
-        let ours = answer(&bytes);
+        let kafka = line.strip_prefix(&format!("{n} ")).expect("verdicts in order");
+        let ours = validate(&bytes);
         if ours.is_ok() {
             accepted += 1
         } else {
-            refused += 1
+            rejected += 1
         }
-        if !agree(theirs, header, &ours) {
-            faults.push(format!("{n}: Kafka {theirs} {header:?}, here {ours:?}"));
+        if !agree(kafka, header, &ours) {
+            mismatches.push(format!("{n}: Kafka {kafka} {header:?}, here {ours:?}"));
         }
     }
     assert!(
-        faults.is_empty(),
+        mismatches.is_empty(),
         "{} differences:\n{}",
-        faults.len(),
-        faults[..faults.len().min(20)].join("\n")
+        mismatches.len(),
+        mismatches[..mismatches.len().min(20)].join("\n")
     );
-    assert!(accepted > 50 && refused > 200, "{accepted} accepted, {refused} refused");
+    assert!(accepted > 50 && rejected > 200, "{accepted} accepted, {rejected} rejected");
 }
 
-/// What we make of a batch: whether its offsets were contiguous, and its stamped header in hex.
+/// A batch that passed validation. `header` is the stamped header in hex.
 struct Accepted {
     offsets_contiguous: bool,
     header: String,
@@ -137,14 +136,14 @@ impl std::fmt::Debug for Accepted {
     }
 }
 
-fn answer(bytes: &Bytes) -> Result<Accepted, (bool, BatchError)> {
+fn validate(bytes: &Bytes) -> Result<Accepted, (bool, BatchError)> {
     let batch = single_batch(bytes, true).map_err(|error| (false, error))?;
     let compressed = batch.header().is_compressed();
     check(&batch).map_err(|error| (compressed, error))
 }
 
 fn check(batch: &Batch) -> Result<Accepted, BatchError> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970");
     let rules = ProduceRules {
         batch_bytes_max: usize::MAX,
         decompressed_record_bytes_max: 1 << 20,
@@ -165,8 +164,8 @@ fn check(batch: &Batch) -> Result<Accepted, BatchError> {
     Ok(Accepted { offsets_contiguous, header: hex(Some(&header))[1..].to_owned() })
 }
 
-fn agree(theirs: &str, header: Option<&str>, ours: &Result<Accepted, (bool, BatchError)>) -> bool {
-    let name = theirs.split(' ').next().unwrap_or_default();
+fn agree(kafka: &str, header: Option<&str>, ours: &Result<Accepted, (bool, BatchError)>) -> bool {
+    let name = kafka.split(' ').next().unwrap_or_default();
     match ours {
         // Kafka keeps wrong offsets, or fails in rebuilding the batch.
         Ok(accepted) if !accepted.offsets_contiguous => {
@@ -177,12 +176,12 @@ fn agree(theirs: &str, header: Option<&str>, ours: &Result<Accepted, (bool, Batc
         Err((true, BatchError::Record { fault, .. })) if name == "OK" => {
             matches!(fault, RecordFault::SizeMismatch(_) | RecordFault::HeaderCount(_))
         }
-        // Which of several faults of a broken stream is met first depends on the decompressor.
+        // The decompressor determines which error of a corrupt stream is found first.
         Err((
             true,
             BatchError::Record { .. } | BatchError::Compression(_) | BatchError::BytesAfterRecords,
         )) => name != "OK",
-        // A batch shorter than a header has no base offset that could be wrong, but Kafka looks.
+        // Kafka validates the base offset even of a batch that is shorter than a header.
         Err((_, BatchError::LengthTooSmall { .. })) => name != "OK",
         Err((_, error)) => name == code_name(error.code()),
     }

@@ -1,13 +1,11 @@
-//! The proof that messages are encoded exactly as Apache Kafka's own classes encode them.
+//! Differential test of the generated message codecs against Apache Kafka's classes.
 //!
-//! Random messages of every schema and version go both ways: made here from the schemas, decoded
-//! and encoded by the generated code, and again by Kafka's classes; and made by Kafka's classes,
-//! decoded and encoded by the generated code, in the same version and in another one, where both
-//! must agree about what is lost, what is refused, and every byte of the rest.
+//! Each side generates random messages of every schema and version, and the other must re-encode
+//! them byte for byte. Kafka's messages are also converted to another version, where both sides
+//! must produce the same bytes or both fail.
 //!
-//! Depends on `fuzz` for samples and the table of messages, and on `harness` for Java and Kafka's
-//! jars. Deliberately absent: anything about the meaning of a message.
-#![allow(clippy::disallowed_methods, reason = "it exchanges files with a Java program")]
+//! Depends on `fuzz` for samples and on `harness` for Java. Deliberately absent: message semantics.
+#![allow(clippy::disallowed_methods, reason = "the test exchanges files with a Java program")]
 
 use std::path::Path;
 use std::process::Command;
@@ -15,47 +13,47 @@ use std::process::Command;
 use base::Random;
 use base::wire::Reader;
 use bytes::Bytes;
-use fuzz::{Kind, Shape};
+use fuzz::{MessageType, Shape};
 
-/// How many messages of each shape are made for each schema and version, on each side.
+/// Messages per shape, schema and version, on each side.
 pub const ROUNDS: u32 = 3;
 
-/// What one run of the proof found.
+/// The result of a comparison.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Messages that were made here.
+    /// The number of messages that `fuzz` generated.
     pub ours: usize,
-    /// Messages that Kafka's classes made.
+    /// The number of messages that Kafka's classes generated.
     pub theirs: usize,
-    /// Of these, how many another version refused to carry, on both sides.
-    pub refused: usize,
-    /// What differs, in words; the first of each side only.
-    pub faults: Vec<String>,
+    /// How many of Kafka's messages the other version cannot represent.
+    pub rejected: usize,
+    /// Descriptions of the differences.
+    pub mismatches: Vec<String>,
 }
 
-/// Runs the proof with messages that follow from `seed`.
+/// Compares the codecs on messages generated from `seed`.
 ///
 /// # Errors
-/// If Java does not run, or does not understand what it gets.
-pub fn prove(seed: u64) -> Result<Report, String> {
-    let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-    let (ours, theirs) = (folder.path().join("ours"), folder.path().join("theirs"));
+/// The Java program fails, or a sample cannot be re-encoded.
+pub fn compare_codecs(seed: u64) -> Result<Report, String> {
+    let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
+    let (ours, theirs) = (dir.path().join("ours"), dir.path().join("theirs"));
     let mut report = Report::default();
-    let bytes = make_ours(seed, &mut report)?;
+    let bytes = encode_samples(seed, &mut report)?;
     std::fs::write(&ours, bytes).map_err(|error| error.to_string())?;
     run_java(&ours, &theirs, seed, &mut report)?;
     let bytes = std::fs::read(&theirs).map_err(|error| error.to_string())?;
-    check_theirs(Bytes::from(bytes), &mut report).map_err(|error| error.to_string())?;
+    check_kafka_samples(Bytes::from(bytes), &mut report).map_err(|error| error.to_string())?;
     Ok(report)
 }
 
-/// What Kafka's classes know of APIs, and the bytes of records of every family, a line each.
+/// Kafka's API table, and samples of its metadata and coordinator records, one per line.
 ///
 /// # Errors
-/// If Java does not run.
+/// The Java program fails.
 pub fn kafka_tables() -> Result<String, String> {
     let output = java("CrossTables")?.output();
-    let output = output.map_err(|error| format!("java does not run: {error}"))?;
+    let output = output.map_err(|error| format!("starting java: {error}"))?;
     if !output.status.success() {
         return Err(String::from_utf8_lossy(&output.stderr).into_owned());
     }
@@ -63,28 +61,30 @@ pub fn kafka_tables() -> Result<String, String> {
 }
 
 fn java(class: &str) -> Result<Command, String> {
-    let folder = harness::workspace_root().join("tests/crossproof");
-    let classes = harness::kafka::compile_java(&folder.join(format!("{class}.java")))?;
+    let dir = harness::workspace_root().join("tests/crossproof");
+    let classes = harness::kafka::compile_java(&dir.join(format!("{class}.java")))?;
     harness::kafka::java(&["-Xmx1G"], Some(&classes), class)
 }
 
-/// Samples that went through the generated code: name, version and bytes of each.
-fn make_ours(seed: u64, report: &mut Report) -> Result<Vec<u8>, String> {
+/// The Java program's input: the name, version and re-encoded bytes of each sample.
+fn encode_samples(seed: u64, report: &mut Report) -> Result<Vec<u8>, String> {
     let mut random = Random::new(seed);
     let mut out = Vec::new();
     for schema in fuzz::schemas()? {
         let name = schema.name();
-        let kind = Kind::named(name).ok_or_else(|| format!("{name} was not generated"))?;
+        let kind = MessageType::named(name).ok_or_else(|| format!("{name} was not generated"))?;
         for version in kind.first..=kind.last {
             for shape in (0..ROUNDS).flat_map(|_| Shape::ALL) {
                 let sample = Bytes::from(fuzz::sample(&mut random, &schema, version, shape));
-                let written = match (kind.recode)(sample.clone(), version, version) {
-                    Ok(recoded) => recoded.written.map_err(|error| error.to_string()),
+                let written = match (kind.reencode)(sample.clone(), version, version) {
+                    Ok(reencoded) => reencoded.written.map_err(|error| error.to_string()),
                     Err(error) => Err(error.to_string()),
                 };
                 let written = written.map_err(|error| format!("{name} {version}: {error}"))?;
                 if written != sample {
-                    report.faults.push(format!("{name} {version} {shape:?} changes its sample"));
+                    report
+                        .mismatches
+                        .push(format!("{name} {version} {shape:?} changes its sample"));
                 }
                 report.ours += 1;
                 out.extend((name.len() as u16).to_be_bytes());
@@ -101,20 +101,20 @@ fn make_ours(seed: u64, report: &mut Report) -> Result<Vec<u8>, String> {
 fn run_java(ours: &Path, theirs: &Path, seed: u64, report: &mut Report) -> Result<(), String> {
     let mut java = java("CrossProof")?;
     java.arg(ours).arg(theirs).arg(seed.to_string()).arg(ROUNDS.to_string());
-    let output = java.output().map_err(|error| format!("java does not run: {error}"))?;
-    let words = String::from_utf8_lossy(&output.stdout);
+    let output = java.output().map_err(|error| format!("starting java: {error}"))?;
+    let stdout = String::from_utf8_lossy(&output.stdout);
     if !output.status.success() {
-        return Err(format!("{words}{}", String::from_utf8_lossy(&output.stderr)));
+        return Err(format!("{stdout}{}", String::from_utf8_lossy(&output.stderr)));
     }
     let expected = format!("checked {}\nfaults 0\n", report.ours);
-    if words != expected {
-        report.faults.push(words.into_owned());
+    if stdout != expected {
+        report.mismatches.push(stdout.into_owned());
     }
     Ok(())
 }
 
-/// Checks what Kafka's classes made: name, version, bytes, another version, bytes in that or −1.
-fn check_theirs(bytes: Bytes, report: &mut Report) -> Result<(), base::wire::DecodeError> {
+/// Each entry has a name, a version, its bytes, another version and that version's bytes or null.
+fn check_kafka_samples(bytes: Bytes, report: &mut Report) -> Result<(), base::wire::DecodeError> {
     let mut reader = Reader::new(bytes);
     while reader.remaining() > 0 {
         let name = reader.string(false, "name")?;
@@ -123,9 +123,9 @@ fn check_theirs(bytes: Bytes, report: &mut Report) -> Result<(), base::wire::Dec
         let other = reader.i16()?;
         let in_other = reader.nullable_bytes(false)?;
         report.theirs += 1;
-        report.refused += usize::from(in_other.is_none());
-        if let Err(fault) = check_one(&name, version, &encoded, other, in_other.as_ref()) {
-            report.faults.push(format!("{name} {version} to {other}: {fault}"));
+        report.rejected += usize::from(in_other.is_none());
+        if let Err(mismatch) = check_one(&name, version, &encoded, other, in_other.as_ref()) {
+            report.mismatches.push(format!("{name} {version} to {other}: {mismatch}"));
         }
     }
     Ok(())
@@ -138,23 +138,23 @@ fn check_one(
     other: i16,
     in_other: Option<&Bytes>,
 ) -> Result<(), String> {
-    let kind = Kind::named(name).ok_or("was not generated")?;
-    let recode =
-        |to| (kind.recode)(encoded.clone(), version, to).map_err(|error| error.to_string());
-    let same = recode(version)?;
-    if same.left > 0 {
-        return Err(format!("{} bytes are left", same.left));
+    let kind = MessageType::named(name).ok_or("was not generated")?;
+    let reencode =
+        |to| (kind.reencode)(encoded.clone(), version, to).map_err(|error| error.to_string());
+    let same = reencode(version)?;
+    if same.trailing_bytes > 0 {
+        return Err(format!("{} trailing bytes", same.trailing_bytes));
     }
     match same.written {
         Ok(written) if written == encoded => {}
         Ok(_) => return Err("the bytes differ".to_owned()),
         Err(error) => return Err(error.to_string()),
     }
-    match (recode(other)?.written, in_other) {
+    match (reencode(other)?.written, in_other) {
         (Ok(ours), Some(theirs)) if ours == theirs => Ok(()),
         (Err(_), None) => Ok(()),
         (Ok(_), Some(_)) => Err("the bytes differ in the other version".to_owned()),
-        (Ok(_), None) => Err("Kafka refuses the other version".to_owned()),
-        (Err(error), Some(_)) => Err(format!("Kafka writes the other version, we don't: {error}")),
+        (Ok(_), None) => Err("Kafka rejects the other version".to_owned()),
+        (Err(error), Some(_)) => Err(format!("only Kafka encodes the other version: {error}")),
     }
 }

@@ -1,10 +1,10 @@
-//! Runs the proof with one seed.
+//! Runs the codec comparison with a fixed seed.
 
 #[test]
-fn both_sides_encode_alike() {
-    let report = crossproof::prove(44).unwrap_or_else(|error| panic!("{error}"));
-    let faults = report.faults.iter().take(20).cloned().collect::<Vec<_>>().join("\n");
-    assert!(report.faults.is_empty(), "{} differences:\n{faults}", report.faults.len());
-    assert!(report.ours > 5_000 && report.theirs > 5_000 && report.refused > 100, "{report:?}");
-    println!("{} of ours, {} of theirs, {} refused", report.ours, report.theirs, report.refused);
+fn message_encodings_match_kafka() {
+    let report = crossproof::compare_codecs(44).unwrap_or_else(|error| panic!("{error}"));
+    let mismatches = report.mismatches.iter().take(20).cloned().collect::<Vec<_>>().join("\n");
+    assert!(report.mismatches.is_empty(), "{} differences:\n{mismatches}", report.mismatches.len());
+    assert!(report.ours > 5_000 && report.theirs > 5_000 && report.rejected > 100, "{report:?}");
+    println!("{} of ours, {} of theirs, {} rejected", report.ours, report.theirs, report.rejected);
 }

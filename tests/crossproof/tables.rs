@@ -1,4 +1,4 @@
-//! What the crate `protocol` says of APIs and of the records' frames, against Kafka's classes.
+//! Compares the API table and the record framing of `protocol` with Kafka's classes.
 
 use bytes::Bytes;
 use protocol::{
@@ -7,7 +7,7 @@ use protocol::{
 };
 
 #[test]
-fn apis_and_record_frames_are_kafkas() {
+fn api_table_and_record_framing_match_kafka() {
     let tables = crossproof::kafka_tables().unwrap_or_else(|error| panic!("{error}"));
     let (mut apis, mut records) = (0, 0);
     for line in tables.lines() {

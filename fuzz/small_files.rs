@@ -12,22 +12,21 @@ use raft::{ElectionState, ReplicaKey};
 
 use crate::mutate;
 
-/// Writes one of the small files, changes it in a place or more, and reads it. Says whether it
-/// could be read.
+/// Mutates a file of a random type. Returns whether it parses.
 ///
 /// # Panics
-/// If a reader is wrong: what it has read does not survive writing and reading again.
-pub fn damaged_file(random: &mut Random) -> bool {
+/// If the parsed content does not round-trip.
+pub fn fuzz_small_file(random: &mut Random) -> bool {
     match random.below(5) {
         0 => offsets(random),
         1 => clean_shutdown(random),
         2 => meta_properties(random),
-        3 => election(random),
+        3 => quorum_state(random),
         _ => snapshot(random),
     }
 }
 
-fn damaged_text(random: &mut Random, text: String) -> String {
+fn mutated_text(random: &mut Random, text: String) -> String {
     let mut bytes = text.into_bytes();
     mutate(random, &mut bytes);
     String::from_utf8_lossy(&bytes).into_owned()
@@ -41,7 +40,7 @@ fn offsets(random: &mut Random) -> bool {
             (TopicPartition { topic, partition }, Offset(random.next_u64() as i64 >> 1))
         })
         .collect();
-    let text = damaged_text(random, format_offsets(&entries));
+    let text = mutated_text(random, format_offsets(&entries));
     let Ok(read) = parse_offsets(&text) else { return false };
     assert_eq!(parse_offsets(&format_offsets(&read)).as_ref(), Ok(&read), "{text}");
     true
@@ -49,7 +48,7 @@ fn offsets(random: &mut Random) -> bool {
 
 fn clean_shutdown(random: &mut Random) -> bool {
     let epoch = random.next_u64() as i64;
-    let text = damaged_text(random, format_clean_shutdown(epoch));
+    let text = mutated_text(random, format_clean_shutdown(epoch));
     let Some(epoch) = parse_clean_shutdown(&text) else { return false };
     assert_eq!(parse_clean_shutdown(&format_clean_shutdown(epoch)), Some(epoch), "{text}");
     true
@@ -62,13 +61,13 @@ fn meta_properties(random: &mut Random) -> bool {
          directory.id={directory}\nnode.id={}\n",
         random.below(1000)
     );
-    let text = damaged_text(random, text);
+    let text = mutated_text(random, text);
     let Ok(read) = MetaProperties::parse(&text) else { return false };
     assert!(read.node_id.0.to_string().parse() == Ok(read.node_id.0), "{text}");
     true
 }
 
-fn election(random: &mut Random) -> bool {
+fn quorum_state(random: &mut Random) -> bool {
     let voted = ReplicaKey { id: NodeId(random.below(9) as i32), directory: Uuid::random(random) };
     let state = ElectionState {
         epoch: LeaderEpoch(random.below(1 << 31) as i32),
@@ -76,10 +75,10 @@ fn election(random: &mut Random) -> bool {
         voted: random.chance(50).then_some(voted),
     };
     let version = random.below(2) as i16;
-    let text = damaged_text(random, state.to_text(version, &[NodeId(1), NodeId(2)]));
+    let text = mutated_text(random, state.to_text(version, &[NodeId(1), NodeId(2)]));
     let Ok(read) = ElectionState::of_text(text.as_bytes()) else { return false };
-    let again = ElectionState::of_text(read.to_text(1, &[]).as_bytes());
-    assert_eq!(again.as_ref(), Ok(&read), "{text}");
+    let reread = ElectionState::of_text(read.to_text(1, &[]).as_bytes());
+    assert_eq!(reread.as_ref(), Ok(&read), "{text}");
     true
 }
 
@@ -95,8 +94,8 @@ fn snapshot(random: &mut Random) -> bool {
     let bytes = Bytes::from(bytes);
     let _ = Snapshot::last_contained_ms_of(bytes.clone());
     let Ok(read) = Snapshot::of_bytes(bytes) else { return false };
-    let again = Snapshot::of_bytes(read.to_bytes(LeaderEpoch(3), 5));
-    assert_eq!(again.expect("it was just written").values, read.values);
+    let reread = Snapshot::of_bytes(read.to_bytes(LeaderEpoch(3), 5));
+    assert_eq!(reread.expect("a valid snapshot").values, read.values);
     true
 }
 
@@ -105,13 +104,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_bytes_make_a_reader_panic() {
+    fn mutated_files_are_rejected_or_round_trip() {
         let mut random = Random::new(41);
-        let (mut read, mut refused) = (0, 0);
+        let (mut read, mut rejected) = (0, 0);
         for _ in 0..20_000 {
-            if damaged_file(&mut random) { read += 1 } else { refused += 1 }
+            if fuzz_small_file(&mut random) { read += 1 } else { rejected += 1 }
         }
-        // Both sides are reached, or the test shows nothing.
-        assert!(read > 2_000 && refused > 2_000, "{read} were read and {refused} refused");
+        assert!(read > 2_000 && rejected > 2_000, "{read} accepted, {rejected} rejected");
     }
 }

@@ -1,4 +1,4 @@
-//! A log in the fake world: written, left in order or not, and opened by what comes after.
+//! Opens, appends to and closes one log on a simulated disk.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -18,45 +18,43 @@ use records::{
     end_transaction_marker,
 };
 
-pub(crate) const FOLDER: &str = "/data/t-0";
+pub(crate) const PARTITION_DIR: &str = "/data/t-0";
 const STEPS_MAX: usize = 1 << 16;
 
-/// The names and bytes of the files in the folder of a log.
+/// The contents of a partition directory, by file name.
 pub(crate) type Files = BTreeMap<String, Vec<u8>>;
 
-/// What a log has said.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    /// Where it began and ended, and what was found, once it was open.
+    /// The log start offset, the log end offset and the recovery cases that applied.
     pub(crate) opened: Option<(Offset, Offset, Cases)>,
-    /// Why it could not be opened.
-    pub(crate) refused: Option<String>,
+    /// Why the log could not be opened.
+    pub(crate) rejected: Option<String>,
 }
 
-/// How a log is used.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Run {
-    /// What it has already: it is made if there is nothing.
+    /// The initial files. Without any, the log is created.
     pub(crate) files: Files,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) segment_bytes: u32,
-    /// What is appended to it. The offsets go on from where it ends.
+    /// Appended at the log end offset.
     pub(crate) batches: VecDeque<Batch>,
-    /// Whether it is closed in the end, or left.
-    pub(crate) closes: bool,
+    /// If false, the process exits without closing the log.
+    pub(crate) clean_close: bool,
 }
 
-struct Owner {
+struct LogDriver {
     run: Run,
     log: Option<Log>,
     steps: Slab<LogStep>,
     report: Rc<RefCell<Report>>,
 }
 
-impl Owner {
-    fn begin(&self, out: &mut Vec<api::FileEffect<LogStep>>) -> Log {
+impl LogDriver {
+    fn open_or_create(&self, out: &mut Vec<api::FileEffect<LogStep>>) -> Log {
         let params = LogParams {
-            directory: PathBuf::from(FOLDER),
+            directory: PathBuf::from(PARTITION_DIR),
             partition: TopicPartition { topic: Arc::from("t"), partition: PartitionIndex(0) },
             topic_id: Uuid([7; 16]),
             renames_strays: true,
@@ -73,90 +71,89 @@ impl Owner {
         }
     }
 
-    /// Appends the next batch, or ends.
-    fn go_on(
+    /// Appends the next batch, or shuts down after the last.
+    fn advance(
         &mut self,
         now: Now,
         out: &mut Vec<api::FileEffect<LogStep>>,
         events: &mut Vec<LogEvent>,
         effects: &mut Effects<()>,
     ) {
-        let log = self.log.as_mut().expect("it was begun");
+        let log = self.log.as_mut().expect("the log exists");
         if let Some(batch) = self.run.batches.pop_front() {
-            let mut header = *batch.bytes().first_chunk::<HEADER_BYTES>().expect("it has one");
+            let mut header = *batch.bytes().first_chunk::<HEADER_BYTES>().expect("a header");
             header[..8].copy_from_slice(&log.end_offset().0.to_be_bytes());
             let appended = AppendBatch { header, records: batch.record_bytes() };
-            log.append(now, &[appended]).expect("one batch at a time is taken");
-        } else if self.run.closes {
+            log.append(now, &[appended]).expect("no other append is pending");
+        } else if self.run.clean_close {
             log.close(now, out, events);
         } else {
             effects.push(Effect::Stopped);
         }
     }
 
-    fn hear(&mut self, now: Now, events: Vec<LogEvent>, effects: &mut Effects<()>) {
+    fn on_log_events(&mut self, now: Now, events: Vec<LogEvent>, effects: &mut Effects<()>) {
         for event in events {
             let (mut out, mut more) = (Vec::new(), Vec::new());
             match event {
                 LogEvent::Opened { log_start_offset, end_offset, cases } => {
                     self.report.borrow_mut().opened = Some((log_start_offset, end_offset, cases));
-                    self.go_on(now, &mut out, &mut more, effects);
+                    self.advance(now, &mut out, &mut more, effects);
                 }
-                LogEvent::Written { .. } => self.go_on(now, &mut out, &mut more, effects),
+                LogEvent::Written { .. } => self.advance(now, &mut out, &mut more, effects),
                 LogEvent::Closed { .. } => effects.push(Effect::Stopped),
-                LogEvent::Unreadable { message } => self.refuse(message, effects),
-                LogEvent::Stray => self.refuse("stray".to_owned(), effects),
+                LogEvent::Unreadable { message } => self.reject(message, effects),
+                LogEvent::Stray => self.reject("stray".to_owned(), effects),
                 LogEvent::Failed { cause } => panic!("no disk failed, but {cause}"),
                 _ => {}
             }
-            self.ask(out, effects);
-            self.hear(now, more, effects);
+            self.submit(out, effects);
+            self.on_log_events(now, more, effects);
         }
     }
 
-    fn refuse(&mut self, sentence: String, effects: &mut Effects<()>) {
-        self.report.borrow_mut().refused = Some(sentence);
+    fn reject(&mut self, message: String, effects: &mut Effects<()>) {
+        self.report.borrow_mut().rejected = Some(message);
         effects.push(Effect::Stopped);
     }
 
-    fn ask(&mut self, out: Vec<api::FileEffect<LogStep>>, effects: &mut Effects<()>) {
+    fn submit(&mut self, out: Vec<api::FileEffect<LogStep>>, effects: &mut Effects<()>) {
         for effect in out {
             let steps = &mut self.steps;
-            effects.file(effect.map(|step| steps.insert(step).expect("few are under way")));
+            effects.file(effect.map(|step| steps.insert(step).expect("a free token")));
         }
     }
 }
 
-impl Machine for Owner {
+impl Machine for LogDriver {
     type Message = ();
 
     fn step(&mut self, now: Now, event: Event<()>, effects: &mut Effects<()>) {
         let (mut out, mut events) = (Vec::new(), Vec::new());
         match event {
-            Event::Started => self.log = Some(self.begin(&mut out)),
+            Event::Started => self.log = Some(self.open_or_create(&mut out)),
             Event::File { token, outcome } => {
-                let step = self.steps.remove(token).expect("it was asked for");
-                let log = self.log.as_mut().expect("it was begun");
+                let step = self.steps.remove(token).expect("a pending file operation");
+                let log = self.log.as_mut().expect("the log exists");
                 log.on_file(now, step, outcome, &mut out, &mut events);
             }
             other => panic!("{other:?}"),
         }
-        self.ask(out, effects);
-        self.hear(now, events, effects);
+        self.submit(out, effects);
+        self.on_log_events(now, events, effects);
     }
 
     fn end_of_turn(&mut self, now: Now, effects: &mut Effects<()>) {
         let mut out = Vec::new();
-        self.log.as_mut().expect("it was begun").flush_turn(now, &mut out);
-        self.ask(out, effects);
+        self.log.as_mut().expect("the log exists").flush_turn(now, &mut out);
+        self.submit(out, effects);
     }
 }
 
-/// Runs a log until it is closed, left or refused. Returns what it said, and what is in its folder,
-/// whatever that is called by then.
+/// Returns the outcome of opening the log and its final files, even if its directory was renamed.
 ///
 /// # Panics
-/// If it does not come to an end, or fails on a disk that does not.
+/// If the log hangs, or reports a disk failure although none is injected.
 pub(crate) fn run(seed: u64, run: Run) -> (Report, Files) {
     let faults = FaultPlan::calm();
     let options = WorldOptions { seed, faults, planted: None, lane_slots: 1, trace_lines: 0 };
@@ -164,31 +161,32 @@ pub(crate) fn run(seed: u64, run: Run) -> (Report, Files) {
     let node = world.add_node();
     world.disk(node).install_directory(Path::new("/data"));
     for (name, bytes) in &run.files {
-        world.disk(node).install(&Path::new(FOLDER).join(name), bytes);
+        world.disk(node).install(&Path::new(PARTITION_DIR).join(name), bytes);
     }
     let report = Rc::new(RefCell::new(Report::default()));
-    let owner = Owner { run, log: None, steps: Slab::new(STEPS_MAX), report: Rc::clone(&report) };
-    world.start(node, vec![Seat { core: 0, machine: Box::new(owner) }]);
+    let driver =
+        LogDriver { run, log: None, steps: Slab::new(STEPS_MAX), report: Rc::clone(&report) };
+    world.start(node, vec![Seat { core: 0, machine: Box::new(driver) }]);
     match world.next_event(Instant::FAR_FUTURE) {
         Some(WorldEvent::Exited(_, Exit::Stopped)) => {}
-        other => panic!("the log came to {other:?}"),
+        other => panic!("expected a clean exit, got {other:?}"),
     }
     let disk = world.disk(node);
     let mut files = Files::new();
     for path in disk.files() {
         let name = path.file_name().expect("a file has a name").to_string_lossy().into_owned();
-        files.insert(name, disk.peek(&path).expect("it was listed").to_vec());
+        files.insert(name, disk.peek(&path).expect("a listed file").to_vec());
     }
     drop(world);
     let report = Rc::into_inner(report).expect("the machine is gone").into_inner();
     (report, files)
 }
 
-/// Batches of every kind that a log may hold, in an order that makes sense.
-pub(crate) fn some_batches(random: &mut Random) -> VecDeque<Batch> {
+/// A valid sequence of plain, transactional and control batches with all codecs.
+pub(crate) fn random_batches(random: &mut Random) -> VecDeque<Batch> {
     let mut epoch = 0;
     let mut sequence = 0;
-    let mut is_open = false;
+    let mut in_transaction = false;
     let count = 5 + random.below(30);
     (0..count)
         .map(|_| {
@@ -197,16 +195,16 @@ pub(crate) fn some_batches(random: &mut Random) -> VecDeque<Batch> {
             let mut builder = BatchBuilder::new(Offset(0), codec.into());
             builder = builder.leader_epoch(LeaderEpoch(epoch));
             let (id, producer_epoch) = (ProducerId(5), ProducerEpoch(0));
-            if is_open && random.chance(30) {
-                is_open = false;
-                let ends = [ControlType::Commit, ControlType::Abort];
-                let end = ends[random.below(2) as usize];
+            if in_transaction && random.chance(30) {
+                in_transaction = false;
+                let markers = [ControlType::Commit, ControlType::Abort];
+                let marker = markers[random.below(2) as usize];
                 let mut builder = BatchBuilder::new(Offset(0), Codec::None.into())
                     .leader_epoch(LeaderEpoch(epoch))
                     .producer(id, producer_epoch, -1)
                     .transactional()
                     .control();
-                let (key, value) = (ControlKey::new(end).write(), end_transaction_marker(0));
+                let (key, value) = (ControlKey::new(marker).write(), end_transaction_marker(0));
                 let (key, value) = (Some(&key[..]), Some(&value[..]));
                 builder.append(&NewRecord { timestamp: 9, key, value, headers: &[] });
                 return builder.build();
@@ -215,7 +213,7 @@ pub(crate) fn some_batches(random: &mut Random) -> VecDeque<Batch> {
             if random.chance(40) {
                 builder = builder.producer(id, producer_epoch, sequence).transactional();
                 sequence += records;
-                is_open = true;
+                in_transaction = true;
             }
             for _ in 0..records {
                 let mut value = vec![0; random.below(200) as usize];
