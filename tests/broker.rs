@@ -22,7 +22,7 @@ use crate::process::{Finished, OrPanic, PAUSE, Running, TIME_MAX, await_that, si
 /// The id of the first node that is only a controller. Brokers count from 1.
 pub(crate) const FIRST_CONTROLLER: i32 = 101;
 
-/// What every node has, unless its test overrides it.
+/// Settings of every node, unless its test overrides them.
 const DEFAULT_SETTINGS: &[(&str, &str)] = &[
     ("offsets.topic.replication.factor", "1"),
     ("offsets.topic.num.partitions", "4"),
@@ -90,8 +90,8 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Formats and starts a combined node with these settings. In their values, `{folder}` stands
-    /// for the node's directory and `{controller_port}` for [`Broker::controller_port`].
+    /// Formats and starts a combined node with these settings. In their values, `{node_dir}`
+    /// expands to the node's directory and `{controller_port}` to [`Broker::controller_port`].
     pub fn start(settings: &[(&str, &str)]) -> Broker {
         Broker::prepare(settings).format_and_start()
     }
@@ -102,14 +102,14 @@ impl Broker {
         Broker::prepare_in(&Layout::new(vec![member]), member, settings)
     }
 
-    /// The same for a node that is only a controller, and listens on `port`.
+    /// Prepares a controller-only node that listens on `port`.
     pub fn prepare_controller(id: usize, port: u16, settings: &[(&str, &str)]) -> Broker {
         let id = id.try_into().expect("a node id");
         let member = Member { id, roles: Roles::Controller, port };
         Broker::prepare_in(&Layout::new(vec![member]), member, settings)
     }
 
-    /// The same for a node that is only a broker. Its controller is node 101 at `controller_port`.
+    /// Prepares a broker-only node. Its controller is node 101 at `controller_port`.
     pub fn prepare_member(id: i32, controller_port: u16, settings: &[(&str, &str)]) -> Broker {
         let voter =
             Member { id: FIRST_CONTROLLER, roles: Roles::Controller, port: controller_port };
@@ -160,24 +160,24 @@ impl Broker {
         &SHARED
     }
 
-    /// Starts a second node on the data of `like` and expects it to fail. It has its own ports
+    /// Starts a second node on the data of `other` and expects it to fail. It has its own ports
     /// unless `settings` override them.
     #[track_caller]
-    pub fn fails_to_start(like: &Broker, settings: &[(&str, &str)]) -> Finished {
-        let second = Broker::prepare_on_data_of(like, settings);
+    pub fn fails_to_start(other: &Broker, settings: &[(&str, &str)]) -> Finished {
+        let second = Broker::prepare_on_data_of(other, settings);
         let mut command = second.program().start_command(Jvm::QuickStart).or_panic();
         Running::start(command.arg(second.settings())).finish().fails()
     }
 
-    /// The same for a node that runs as a user who owns nothing. Corelane only.
+    /// As [`Broker::fails_to_start`], as an unprivileged user. Corelane only.
     #[track_caller]
-    pub fn fails_to_start_as_nobody(like: &Broker) -> Finished {
-        let second = Broker::prepare_on_data_of(like, &[]);
+    pub fn fails_to_start_as_nobody(other: &Broker) -> Finished {
+        let second = Broker::prepare_on_data_of(other, &[]);
         let binary = second.path("corelane");
         // A file that is open for writing cannot be executed, and a process that another test
         // starts briefly inherits this process's descriptors. So another process copies it.
         Running::start(Command::new("cp").arg(corelane()).arg(&binary)).finish().ok();
-        for directory in [second.node.directory(), like.node.directory()] {
+        for directory in [second.node.directory(), other.node.directory()] {
             fs::set_permissions(directory, fs::Permissions::from_mode(0o755)).expect("chmod");
         }
         let mut command = Command::new("setpriv");
@@ -316,7 +316,7 @@ impl Broker {
         self.process().peak_resident_bytes().or_panic()
     }
 
-    /// All that it has logged.
+    /// The node's whole log.
     pub fn log_text(&self) -> String {
         self.node.log_text()
     }
@@ -360,7 +360,7 @@ impl Broker {
             .with(DEFAULT_SETTINGS)
             .with(backend_setting().as_slice())
             .with(settings)
-            .substitute("{folder}", directory.display())
+            .substitute("{node_dir}", directory.display())
             .substitute("{controller_port}", self.controller_port);
         self.node.write_properties(properties).or_panic();
     }

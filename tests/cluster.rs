@@ -1,4 +1,4 @@
-//! Several nodes that are one cluster, each in a process of its own.
+//! A cluster of local node processes.
 
 use std::fs;
 use std::io::{self, Read};
@@ -78,7 +78,7 @@ impl Cluster {
     /// Waits until these nodes have the same bytes in the log directory `name`.
     ///
     /// # Panics
-    /// When they still differ after `TIME_MAX`.
+    /// When they still differ after `WAIT_TIMEOUT`.
     #[track_caller]
     pub fn await_identical_logs(&self, name: &str, nodes: &[i32]) {
         let what = format!("{name} is identical on {nodes:?}");

@@ -19,7 +19,7 @@ impl Broker {
     }
 }
 
-/// Connects to a local port without sending anything. Reads and writes time out after `TIME_MAX`.
+/// Connects to a local port without sending anything. I/O times out after `WAIT_TIMEOUT`.
 pub fn open(port: u16) -> Result<Client> {
     open_as(port, CLIENT_ID)
 }

@@ -1,4 +1,4 @@
-//! The process that serves a disk which loses what was not synced: [`faultfs::serve`].
+//! The FUSE server process of the tests: see [`faultfs::serve`].
 
 use std::process::ExitCode;
 

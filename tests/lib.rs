@@ -1,16 +1,14 @@
-//! The harness of the black-box tests: a broker in a process of its own, and the programs that
-//! people use against it.
+//! The library of the black-box tests: nodes as processes, clients, and Kafka's tools.
 //!
-//! The same tests run against Apache Kafka itself with `CORELANE_TEST_TARGET=kafka`: what a test
-//! expects was seen there first. Depends on `harness`, for processes, and on `client`. The tests
-//! thus share the broker's codec (`protocol`, `records`), which `tests/crossproof` proves against
-//! Kafka's classes. They use no other logic of the broker to judge it.
+//! `CORELANE_TEST_TARGET=kafka` runs the tests against Apache Kafka, to validate their
+//! expectations. Depends on `harness` and `client`. The tests share only the broker's codecs
+//! (`protocol`, `records`), which `tests/crossproof` compares with Kafka's classes.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
     reason = "tests start processes, wait for them and talk to sockets"
 )]
-#![allow(clippy::print_stderr, reason = "what a failed test shows")]
+#![allow(clippy::print_stderr, reason = "diagnostics of a failed test")]
 
 mod broker;
 mod certificates;
@@ -38,8 +36,7 @@ pub use test_client::TestClient;
 pub use test_setup::single_record_batch;
 pub use tools::{compiled, kcat, python, quick_java, tool_at};
 
-/// Whether each line of `text` fits the line of `expected` in its place; `*` stands for any
-/// characters. Empty lines at the end don't count.
+/// Whether `text` matches the patterns of `expected` line by line, ignoring trailing whitespace.
 pub fn text_fits(text: &str, expected: &str) -> bool {
     let lines: Vec<&str> = text.trim_end().lines().collect();
     let patterns: Vec<&str> = expected.trim_end().lines().collect();
@@ -47,7 +44,7 @@ pub fn text_fits(text: &str, expected: &str) -> bool {
         && lines.iter().zip(&patterns).all(|(line, pattern)| fits(line, pattern))
 }
 
-/// Whether a line fits a pattern in which `*` stands for any characters.
+/// Whether a line matches a pattern in which `*` is a wildcard.
 pub fn fits(line: &str, pattern: &str) -> bool {
     let mut pieces = pattern.split('*');
     let first = pieces.next().unwrap_or_default();
@@ -68,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns() {
+    fn wildcards_match_any_substring() {
         let check = |line, pattern, expected| assert_eq!(fits(line, pattern), expected, "{line}");
         check("abc", "abc", true);
         check("abc", "a*", true);

@@ -1,4 +1,4 @@
-//! Requests to one node that may fail at any moment, for tests that judge each response.
+//! Requests to one node that may fail at any moment, for tests that check each response.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -61,7 +61,7 @@ impl NodeClient {
         }
     }
 
-    /// Repeats an attempt for `TIME_MAX`, until it has a result. `what` is a verb phrase.
+    /// Repeats an attempt for `WAIT_TIMEOUT`, until it has a result. `what` is a verb phrase.
     #[track_caller]
     pub fn retry<T>(&mut self, what: &str, mut attempt: impl FnMut(&mut Self) -> Option<T>) -> T {
         let deadline = Instant::now() + TIME_MAX;

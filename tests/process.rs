@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use harness::{Child, Output};
 
-/// The timeout of every wait. It far exceeds what the slowest machine needs, so that only a test
-/// that waits in vain fails.
+/// The timeout of every wait. It far exceeds the slowest machine's needs, so only a hang fails.
 pub const TIME_MAX: Duration = Duration::from_secs(300);
 /// The shortest interval between polls.
 pub const PAUSE: Duration = Duration::from_millis(5);
@@ -31,7 +30,7 @@ impl<T> OrPanic<T> for Result<T, String> {
 /// polling with a JVM leaves CPU time for other tests.
 ///
 /// # Panics
-/// After `TIME_MAX`.
+/// After `WAIT_TIMEOUT`.
 #[track_caller]
 pub fn await_that(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIME_MAX;
@@ -150,7 +149,7 @@ impl Finished {
         self
     }
 
-    /// Asserts that standard output matches; see [`crate::text_fits`].
+    /// Asserts that standard output matches line by line. `*` is a wildcard.
     #[track_caller]
     pub fn prints(self, expected: &str) -> Finished {
         assert!(crate::text_fits(&self.stdout, expected), "expected\n{expected}\nbut {self}");
@@ -168,14 +167,14 @@ impl Finished {
     /// Asserts that a line of standard output is a JSON object with at least these fields.
     #[track_caller]
     pub fn reports(self, expected: &serde_json::Value) -> Finished {
-        let fields = expected.as_object().expect("what is expected is an object");
-        let fits = |line: &str| {
+        let fields = expected.as_object().expect("a JSON object");
+        let matches = |line: &str| {
             let object: Option<serde_json::Value> = serde_json::from_str(line).ok();
             object.is_some_and(|object| {
                 fields.iter().all(|(name, value)| object.get(name) == Some(value))
             })
         };
-        assert!(self.stdout.lines().any(fits), "no line with {expected} from {self}");
+        assert!(self.stdout.lines().any(matches), "no line with {expected} from {self}");
         self
     }
 }
@@ -193,10 +192,10 @@ pub fn signal(pid: u32, name: &str) {
     harness::signal(pid, name).or_panic();
 }
 
-/// Lets this process, and those that it starts, have so many files and connections open.
+/// Raises the soft `RLIMIT_NOFILE` of this process and its future children to at least `count`.
 ///
 /// # Panics
-/// When the system's limit is lower.
+/// If the hard limit is lower.
 pub fn allow_open_files(count: usize) {
     // Tests share the process: a limit of just `count` would take files from another test.
     let limits = std::fs::read_to_string("/proc/self/limits").expect("the process's limits");

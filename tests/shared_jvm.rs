@@ -12,7 +12,7 @@ use std::thread;
 
 use crate::{Broker, Finished, TIME_MAX, quick_java};
 
-/// They exit with the test process.
+/// Idle JVMs exit with the test process.
 static IDLE: Mutex<Vec<Jvm>> = Mutex::new(Vec::new());
 
 impl Broker {
@@ -49,7 +49,7 @@ fn changes_metadata(line: &str) -> bool {
 /// JVM is killed, so open clients end as they would with a process of their own.
 ///
 /// # Panics
-/// When the program ends the JVM, or still runs after `TIME_MAX`.
+/// When the program ends the JVM, or still runs after `WAIT_TIMEOUT`.
 #[track_caller]
 pub fn run_java(command: &Command, input: &str) -> Finished {
     let words = command.get_args().map(|word| word.to_str().expect("arguments are UTF-8"));
@@ -80,7 +80,7 @@ impl Jvm {
         let mut command = quick_java("SharedJvm");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut process = command.spawn().expect("starting java");
-        let mut stdout = process.stdout.take().expect("it is piped");
+        let mut stdout = process.stdout.take().expect("a pipe");
         let (sender, responses) = mpsc::channel();
         thread::spawn(move || {
             while Response::read(&mut stdout).is_ok_and(|response| sender.send(response).is_ok()) {}
@@ -89,13 +89,13 @@ impl Jvm {
     }
 
     fn run(&mut self, request: &[&str]) -> io::Result<Response> {
-        let number = |number: usize| u32::try_from(number).expect("it fits").to_be_bytes();
+        let number = |number: usize| u32::try_from(number).expect("a small length").to_be_bytes();
         let mut bytes = number(request.len()).to_vec();
         for string in request {
             bytes.extend(number(string.len()));
             bytes.extend(string.as_bytes());
         }
-        self.process.stdin.as_mut().expect("it is piped").write_all(&bytes)?;
+        self.process.stdin.as_mut().expect("a pipe").write_all(&bytes)?;
         self.responses.recv_timeout(TIME_MAX).map_err(io::Error::other)
     }
 }

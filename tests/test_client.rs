@@ -21,8 +21,8 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const BATCH_BYTES_MAX: usize = 16 << 10;
 
 /// A client of a cluster of Corelane or Kafka nodes. Every method retries retriable errors for
-/// `TIME_MAX`, and panics on any other error. Each attempt has new connections and fresh metadata,
-/// so the client survives restarts and leader changes.
+/// `WAIT_TIMEOUT`, and panics on any other error. Each attempt has new connections and fresh
+/// metadata, so the client survives restarts and leader changes.
 #[derive(Debug, Clone)]
 pub struct TestClient {
     bootstrap: Vec<String>,

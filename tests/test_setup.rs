@@ -38,14 +38,14 @@ impl TestClient {
         });
     }
 
-    /// Waits until so many more records are committed to the metadata log.
+    /// Waits until `count` more records are committed to the metadata log.
     #[track_caller]
     pub fn await_metadata_records(&self, count: i64) {
         let end = self.describe_quorum().high_watermark + count;
         await_that("the metadata log grows", || self.describe_quorum().high_watermark >= end);
     }
 
-    /// Waits until exactly so many brokers are unfenced.
+    /// Waits until exactly `count` brokers are unfenced.
     #[track_caller]
     pub fn await_brokers(&self, count: usize) {
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };

@@ -1,4 +1,4 @@
-//! The programs that people use: Kafka's tools, kcat, Java and Python clients.
+//! Commands for Kafka's tools, kcat, and Java and Python clients. A missing program panics.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,30 +9,15 @@ use crate::process::{OrPanic, Running};
 use crate::{Broker, Finished};
 
 impl Broker {
-    /// Runs one of Kafka's tools to its end, with what a person types after `cargo xtask kafka`.
-    /// The broker's address stands for `{}`, its controller's for `{controller}`; without either,
-    /// `--bootstrap-server` goes first (`dump-log` and `storage` read files and take none).
-    ///
-    /// # Panics
-    /// When it cannot be started or doesn't end.
+    /// Runs one of Kafka's tools in its own JVM. `line` has the arguments of `cargo xtask kafka`.
+    /// `{}` expands to the broker's address and `{controller}` to its controller's. Without either,
+    /// `--bootstrap-server` is added, except for `dump-log` and `storage`.
     #[track_caller]
     pub fn kafka(&self, line: &str) -> Finished {
         Running::start(&mut self.kafka_command(line)).finish()
     }
 
-    /// As [`Broker::kafka`], and the tool reads `input`.
-    ///
-    /// # Panics
-    /// When it cannot be started or doesn't end.
-    #[track_caller]
-    pub fn kafka_reads(&self, line: &str, input: &str) -> Finished {
-        Running::start_with_input(&mut self.kafka_command(line), input).finish()
-    }
-
-    /// The command of one of Kafka's tools, see [`Broker::kafka`].
-    ///
-    /// # Panics
-    /// When the tool or Java cannot be had.
+    /// The command that [`Broker::kafka`] runs.
     pub fn kafka_command(&self, line: &str) -> Command {
         let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
         let mut command = jvm::tool(kafka::VERSION, name).or_panic();
@@ -42,10 +27,10 @@ impl Broker {
         }
         let controller = format!("127.0.0.1:{}", self.controller_port());
         let address = self.address();
-        let placed = |word: &str| word.replace("{}", &address).replace("{controller}", &controller);
-        command.args(arguments.split_whitespace().map(placed));
+        let expand = |word: &str| word.replace("{}", &address).replace("{controller}", &controller);
+        command.args(arguments.split_whitespace().map(expand));
         if name == "console-producer" {
-            // By default it gives up within seconds, and still exits successfully.
+            // By default the producer gives up within seconds, and still exits successfully.
             command.args([
                 "--request-timeout-ms",
                 "60000",
@@ -65,18 +50,12 @@ pub fn tool_at(line: &str, port: u16) -> Command {
     command
 }
 
-/// The command for a class of our own, compiled from `tests/java`.
-///
-/// # Panics
-/// When it doesn't compile.
+/// The command for a class of `tests/java`.
 pub fn quick_java(class: &str) -> Command {
     jvm::java(&[&compiled(class)], class).or_panic()
 }
 
 /// The directory with the compiled classes of `tests/java`, which must include this one.
-///
-/// # Panics
-/// When it doesn't compile.
 pub fn compiled(class: &str) -> PathBuf {
     let source = workspace_root().join("tests/java").join(format!("{class}.java"));
     kafka::compile_java(&source).or_panic()
@@ -89,10 +68,7 @@ pub fn kcat(broker: &Broker, line: &str) -> Command {
     command
 }
 
-/// The command that runs a script of `tests/python` with its libraries.
-///
-/// # Panics
-/// When `cargo xtask test --only python` has not made the environment yet.
+/// The command for a script of `tests/python`, in the environment `target/python`.
 pub fn python(script: &str) -> Command {
     let root = workspace_root();
     let python = root.join("target/python/bin/python");

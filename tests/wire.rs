@@ -18,7 +18,7 @@ pub fn frame(bytes: &[u8]) -> Vec<u8> {
 /// A buffer of big-endian fields.
 #[derive(Debug, Default, Clone)]
 pub struct Bytes(
-    /// What was written so far.
+    /// The encoded bytes.
     pub Vec<u8>,
 );
 
@@ -39,15 +39,15 @@ impl Bytes {
     pub fn i64(&mut self, value: i64) -> &mut Self {
         self.raw(&value.to_be_bytes())
     }
-    /// Appends a length of two bytes and the text.
+    /// Appends a STRING: an INT16 length and the text.
     pub fn string(&mut self, text: &str) -> &mut Self {
         self.i16(i16::try_from(text.len()).expect("a short text")).raw(text.as_bytes())
     }
-    /// Appends a length of four bytes and the bytes.
+    /// Appends BYTES: an INT32 length and the bytes.
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         self.i32(i32::try_from(bytes.len()).expect("less than 2 GB")).raw(bytes)
     }
-    /// Appends a number in zigzag, seven bits a byte.
+    /// Appends a zigzag VARINT.
     pub fn varint(&mut self, value: i32) -> &mut Self {
         let mut rest = (value << 1).cast_unsigned() ^ (value >> 31).cast_unsigned();
         while rest >= 0x80 {
@@ -76,7 +76,7 @@ pub struct Batch {
     pub last_offset_delta: Option<i32>,
     /// Overrides the batch length.
     pub length: Option<i32>,
-    /// Version of the format: 2 is the only one that is still written.
+    /// The format version. Only 2 is valid in a Produce request.
     pub magic: i8,
     /// Codec and flags.
     pub attributes: i16,
@@ -84,7 +84,7 @@ pub struct Batch {
     pub timestamp: i64,
     /// Id and epoch of the producer, and the sequence of the first record.
     pub producer: (i64, i16, i32),
-    /// Bits flipped in the right checksum.
+    /// XORed into the CRC.
     pub checksum_flip: u32,
     /// Overrides the encoded records.
     pub records: Option<Vec<u8>>,
@@ -111,22 +111,22 @@ impl Default for Batch {
 impl Batch {
     /// Encodes the batch for a Produce request.
     pub fn encode(&self) -> Vec<u8> {
-        let real = i32::try_from(self.values.len()).expect("few records");
-        let count = self.count.unwrap_or(real);
-        let mut summed = Bytes::default();
-        summed.i16(self.attributes).i32(self.last_offset_delta.unwrap_or(real - 1));
-        summed.i64(self.timestamp).i64(self.timestamp);
+        let actual = i32::try_from(self.values.len()).expect("few records");
+        let count = self.count.unwrap_or(actual);
+        let mut crc_input = Bytes::default();
+        crc_input.i16(self.attributes).i32(self.last_offset_delta.unwrap_or(actual - 1));
+        crc_input.i64(self.timestamp).i64(self.timestamp);
         let (id, epoch, sequence) = self.producer;
-        summed.i64(id).i16(epoch).i32(sequence).i32(count);
+        crc_input.i64(id).i16(epoch).i32(sequence).i32(count);
         match &self.records {
-            Some(records) => summed.raw(records),
-            None => summed.raw(&self.encode_records()),
+            Some(records) => crc_input.raw(records),
+            None => crc_input.raw(&self.encode_records()),
         };
-        let length = i32::try_from(summed.0.len() + 9).expect("a small batch");
+        let length = i32::try_from(crc_input.0.len() + 9).expect("a small batch");
         let mut bytes = Bytes::default();
         bytes.i64(0).i32(self.length.unwrap_or(length)).i32(-1).i8(self.magic);
-        let checksum = records::crc_of(&summed.0) ^ self.checksum_flip;
-        bytes.i32(checksum.cast_signed()).raw(&summed.0);
+        let checksum = records::crc_of(&crc_input.0) ^ self.checksum_flip;
+        bytes.i32(checksum.cast_signed()).raw(&crc_input.0);
         bytes.0
     }
 
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_in_zigzag() {
+    fn varints_are_zigzag_encoded() {
         let check = |value, expected: &[u8]| assert_eq!(Bytes::default().varint(value).0, expected);
         check(0, &[0]);
         check(-1, &[1]);

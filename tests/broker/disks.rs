@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use faultfs::{Left, Served};
+use faultfs::{FaultFs, Unsynced};
 use harness::Process;
 
 use super::Broker;
@@ -14,20 +14,19 @@ use crate::process::{OrPanic, await_that};
 #[derive(Debug)]
 pub(super) enum Disk {
     /// A tmpfs, which exists as long as this process holds its namespace.
-    Small(Process),
-    Served(Box<Served>),
+    Tmpfs(Process),
+    FaultFs(Box<FaultFs>),
 }
 
 impl Broker {
-    /// Starts a node whose subdirectory `part` is on a disk of this size. The disk survives
-    /// restarts of the node.
-    pub fn on_small_disk(settings: &[(&str, &str)], part: &str, megabytes: u32) -> Broker {
+    /// Starts a node with `subdir` on a tmpfs of this size, which survives restarts of the node.
+    pub fn on_small_disk(settings: &[(&str, &str)], subdir: &str, megabytes: u32) -> Broker {
         let mut broker = Broker::start(settings);
         broker.stop();
         let script = format!(
-            "cp -a {part} {part}.copy && mount -t tmpfs -o size={megabytes}m none {part} && \
-             cp -a {part}.copy/. {part} && echo mounted && exec sleep infinity",
-            part = broker.path(part).display()
+            "cp -a {subdir} {subdir}.copy && mount -t tmpfs -o size={megabytes}m none {subdir} && \
+             cp -a {subdir}.copy/. {subdir} && echo mounted && exec sleep infinity",
+            subdir = broker.path(subdir).display()
         );
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--mount", "sh", "-c", &script]);
@@ -38,53 +37,53 @@ impl Broker {
             assert!(holder.exit_status().is_none(), "cannot mount a disk: {}", output());
             output().ends_with("mounted\n")
         });
-        broker.node.wrapper = faultfs::entering(holder.pid()).map(OsString::from).into();
-        broker.disk = Some(Disk::Small(holder));
+        broker.node.wrapper = faultfs::nsenter_command(holder.pid()).map(OsString::from).into();
+        broker.disk = Some(Disk::Tmpfs(holder));
         broker.start_again();
         broker
     }
 
-    /// Starts a node whose data is on a disk of this size that `program` serves
-    /// ([`faultfs::serve`]). The directories of `log.dirs` must be under `{folder}/data`.
+    /// Starts a node whose data is on a faultfs of this size. `program` calls [`faultfs::serve`].
+    /// Only the log directories under [`Broker::data`] are on it.
     pub fn on_served_disk(settings: &[(&str, &str)], program: &str, bytes: u64) -> Broker {
         let mut broker = Broker::prepare(settings);
         broker.mount_served_disk(program, bytes);
         broker.format_and_start()
     }
 
-    /// Mounts such a disk for a node that is not formatted yet.
+    /// Mounts a faultfs for a node that is not formatted yet.
     pub fn mount_served_disk(&mut self, program: &str, bytes: u64) {
         fs::create_dir(self.data()).expect("creating the mount point");
-        let disk = Served::start(Path::new(program), &self.data(), bytes);
+        let disk = FaultFs::start(Path::new(program), &self.data(), bytes);
         self.node.wrapper = disk.wrapper().map(OsString::from).into();
-        self.disk = Some(Disk::Served(Box::new(disk)));
+        self.disk = Some(Disk::FaultFs(Box::new(disk)));
     }
 
-    /// The node's served disk.
-    pub fn served_disk(&mut self) -> &mut Served {
+    /// The node's faultfs.
+    pub fn served_disk(&mut self) -> &mut FaultFs {
         match &mut self.disk {
-            Some(Disk::Served(disk)) => disk,
-            _ => panic!("the node has no served disk"),
+            Some(Disk::FaultFs(disk)) => disk,
+            _ => panic!("the node has no faultfs"),
         }
     }
 
-    /// Kills the node and discards the unsynced data of its served disk.
-    pub fn lose_power(&mut self, left: Left) {
+    /// Kills the node and simulates a power loss on its faultfs.
+    pub fn lose_power(&mut self, unsynced: Unsynced) {
         if let Some(mut process) = self.node.process.take() {
             // A process that waits for the disk exits only when the disk responds.
             process.begin_kill();
-            self.served_disk().cut();
+            self.served_disk().power_off();
             process.kill();
         }
-        self.served_disk().lose_power(left);
+        self.served_disk().lose_power(unsynced);
     }
 
-    /// Starts the node once with its subdirectory `part` mounted read-only.
-    pub fn start_read_only(&mut self, part: &str) {
-        let part = self.path(part).display().to_string();
+    /// Starts the node once with `subdir` mounted read-only.
+    pub fn start_read_only(&mut self, subdir: &str) {
+        let subdir = self.path(subdir).display().to_string();
         let script = r#"mount --bind "$0" "$0" && mount -o remount,bind,ro "$0" && exec "$@""#;
         let usual = std::mem::take(&mut self.node.wrapper);
-        self.wrap(&["unshare", "--map-root-user", "--mount", "sh", "-c", script, &part]);
+        self.wrap(&["unshare", "--map-root-user", "--mount", "sh", "-c", script, &subdir]);
         self.start_again();
         self.node.wrapper = usual;
     }
@@ -94,11 +93,11 @@ impl Broker {
         let path = self.path(path);
         match &self.disk {
             None => path,
-            Some(Disk::Small(holder)) => {
+            Some(Disk::Tmpfs(holder)) => {
                 let relative = path.strip_prefix("/").expect("the path is absolute");
                 Path::new(&format!("/proc/{}/root", holder.pid())).join(relative)
             }
-            Some(Disk::Served(disk)) => disk.path(&path),
+            Some(Disk::FaultFs(disk)) => disk.path(&path),
         }
     }
 }

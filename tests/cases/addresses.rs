@@ -14,7 +14,7 @@ const DIRECTORIES: [&str; 3] =
 const OTHER_CLUSTER: &str = "b3RoZXItY2x1c3Rlci1pZA";
 const WRONG_NODE: &str = "a node keeps rejecting requests";
 
-/// Stands in for a host name: new connections go to the current target, and open ones stay.
+/// A proxy that imitates a DNS name: a change of target affects only new connections.
 struct Alias {
     port: u16,
     target: Arc<AtomicU16>,
@@ -23,7 +23,7 @@ struct Alias {
 impl Alias {
     fn of(target: u16) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, free_port())).expect("a free port");
-        let port = listener.local_addr().expect("it is bound").port();
+        let port = listener.local_addr().expect("a bound socket").port();
         let target = Arc::new(AtomicU16::new(target));
         let current = Arc::clone(&target);
         thread::spawn(move || {
@@ -139,7 +139,9 @@ fn a_voter_leaves_the_wrong_node_once_the_name_is_corrected() {
     nodes[2].launch();
     nodes[2].logs(WRONG_NODE);
     aliases[leader].target.store(ports[leader], Ordering::SeqCst);
-    await_that("it replicates", || client.describe_quorum().current_voters[2].log_end_offset > 0);
+    await_that("the third voter replicates", || {
+        client.describe_quorum().current_voters[2].log_end_offset > 0
+    });
 }
 
 #[test]

@@ -1,5 +1,4 @@
-//! What administrators do: quotas, credentials, access rules, tokens, and sequences of requests
-//! that are sent to Apache Kafka and to Corelane alike.
+//! Admin APIs: quotas, SCRAM credentials, ACLs, tokens, and a differential test against Kafka.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,73 +11,70 @@ use serde_json::Value;
 
 use crate::rejection::Rejection;
 
-/// Nothing is written to the metadata log for the sake of it, or because a busy machine has let a
-/// broker wait.
-const QUIET: [(&str, &str); 2] =
+/// Keeps no-op records, and fencing on a busy machine, out of the metadata log.
+const NO_BACKGROUND_RECORDS: [(&str, &str); 2] =
     [("metadata.max.idle.interval.ms", "0"), ("broker.session.timeout.ms", "600000")];
 
-/// How long a request may take on a busy machine, by the average.
+/// The average time allowed per request.
 const REQUEST_TIME_MAX: Duration = Duration::from_millis(200);
 
-/// A sequence of requests.
+/// A seeded sequence of random admin requests.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sequence {
-    /// What is drawn.
     pub(crate) seed: u64,
-    /// How many requests.
     pub(crate) requests: u32,
-    /// The metadata.version to begin with.
+    /// The initial `metadata.version`.
     pub(crate) release: &'static str,
 }
 
-/// What a broker said and wrote.
+/// The responses and metadata records of a stopped broker.
 struct Outcome {
-    said: Vec<String>,
+    output: Vec<String>,
     records: Vec<String>,
-    /// It has stopped.
     broker: Broker,
 }
 
 impl Sequence {
-    /// Sends the sequence to both brokers: they must answer the same and write the same records,
-    /// and what Corelane holds then must be there when it is started again.
+    /// Kafka and Corelane must return the same responses and write the same metadata records, and
+    /// Corelane's state must survive a restart.
     #[track_caller]
     pub(crate) fn compare(self) {
         let (kafka, corelane) = (self.run(Target::Kafka), self.run(Target::Corelane));
-        assert_eq!(kafka.said.len(), corelane.said.len(), "{self:?}");
-        assert!(kafka.said.len() > usize::try_from(self.requests).expect("few"), "{self:?}");
+        assert_eq!(kafka.output.len(), corelane.output.len(), "{self:?}");
+        assert!(
+            kafka.output.len() > usize::try_from(self.requests).expect("a small count"),
+            "{self:?}"
+        );
         // After a tab, a line lists the keys of the request that the error messages name.
-        for (of_kafka, own) in kafka.said.iter().zip(&corelane.said) {
-            let (mut expected, mut found) = (of_kafka.split('\t'), own.split('\t'));
+        for (from_kafka, own) in kafka.output.iter().zip(&corelane.output) {
+            let (mut expected, mut found) = (from_kafka.split('\t'), own.split('\t'));
             let agrees = expected.next() == found.next()
                 && expected.all(|key| found.clone().any(|named| named == key));
-            assert!(agrees, "{self:?}\nKafka:    {of_kafka}\nCorelane: {own}");
+            assert!(agrees, "{self:?}\nKafka:    {from_kafka}\nCorelane: {own}");
         }
-        for (number, (of_kafka, own)) in kafka.records.iter().zip(&corelane.records).enumerate() {
-            assert_eq!(of_kafka, own, "record {number} of {self:?}");
+        for (number, (from_kafka, own)) in kafka.records.iter().zip(&corelane.records).enumerate() {
+            assert_eq!(from_kafka, own, "record {number} of {self:?}");
         }
         assert_eq!(kafka.records.len(), corelane.records.len(), "{self:?}");
-        // What is listed at the end was the same. Kafka is not asked again: after a start it was
-        // seen to list one credential of a user who has two.
-        let listed = self.list_again(corelane.broker);
-        let before = &corelane.said[corelane.said.len() - listed.len()..];
+        // Kafka is not restarted: it can then list only one of a user's two credentials.
+        let listed = self.list_after_restart(corelane.broker);
+        let before = &corelane.output[corelane.output.len() - listed.len()..];
         assert_eq!(before, listed, "before and after a start, {self:?}");
     }
 
     fn run(self, program: Target) -> Outcome {
-        let mut broker = Broker::prepare(&QUIET);
+        let mut broker = Broker::prepare(&NO_BACKGROUND_RECORDS);
         broker.set_program(program);
         let options = format!("--cluster-id {CLUSTER_ID} --release-version {}", self.release);
         broker.format(&options).ok();
         broker.start_again();
-        let said = self.send(&broker, &[]);
+        let output = self.send(&broker, &[]);
         broker.stop();
         let records = records(&broker);
-        Outcome { said, records, broker }
+        Outcome { output, records, broker }
     }
 
-    /// What a broker lists when it is started again.
-    fn list_again(self, mut broker: Broker) -> Vec<String> {
+    fn list_after_restart(self, mut broker: Broker) -> Vec<String> {
         broker.start_again();
         self.send(&broker, &["listed"])
     }
@@ -87,16 +83,16 @@ impl Sequence {
         let mut command = quick_java("AdminSequence");
         command.arg(broker.address()).arg(self.seed.to_string());
         command.arg(self.requests.to_string()).args(more);
-        let time_max = TIME_MAX + self.requests * REQUEST_TIME_MAX;
-        let said = Running::start(&mut command).finish_within(time_max).ok().stdout;
-        said.lines().map(str::to_owned).collect()
+        let timeout = TIME_MAX + self.requests * REQUEST_TIME_MAX;
+        let output = Running::start(&mut command).finish_within(timeout).ok().stdout;
+        output.lines().map(str::to_owned).collect()
     }
 }
 
-/// The records of the metadata log, without what is each broker's own: its registration, and where
-/// it puts its replicas, which both tell when they come to it.
+/// The metadata records, without those that depend on timing, such as registrations and directory
+/// assignments. Topic ids are replaced with names.
 fn records(broker: &Broker) -> Vec<String> {
-    const OWN: [&str; 6] = [
+    const IGNORED: [&str; 6] = [
         "NO_OP_RECORD",
         "BEGIN_TRANSACTION_RECORD",
         "END_TRANSACTION_RECORD",
@@ -112,7 +108,7 @@ fn records(broker: &Broker) -> Vec<String> {
     let mut topics: BTreeMap<String, String> = BTreeMap::new();
     for line in dumped.lines() {
         if line.starts_with("baseOffset:") {
-            // What one request leads to is written in the order of a hash table.
+            // Kafka writes the records of one request in hash order.
             batch.sort();
             all.append(&mut batch);
         }
@@ -122,7 +118,7 @@ fn records(broker: &Broker) -> Vec<String> {
         let data = record["data"].as_object_mut().expect("a record has fields");
         let has_directories = data.remove("directories").is_some();
         let only_directories = has_directories && data.len() == 2;
-        if OWN.contains(&&*kind) || (kind == "PARTITION_CHANGE_RECORD" && only_directories) {
+        if IGNORED.contains(&&*kind) || (kind == "PARTITION_CHANGE_RECORD" && only_directories) {
             continue;
         }
         data.remove("brokerEpoch");
@@ -141,7 +137,7 @@ fn records(broker: &Broker) -> Vec<String> {
 }
 
 #[test]
-fn quotas_are_kept() {
+fn client_quotas_survive_a_restart() {
     let mut broker = Broker::start(&[]);
     let set =
         |entity: &str, config: &str| format!("configs --alter {entity} --add-config {config}");
@@ -160,8 +156,8 @@ fn quotas_are_kept() {
     for (entity, config) in entities {
         broker.tool(&set(entity, config)).ok();
     }
-    for is_again in [false, true] {
-        if is_again {
+    for restart in [false, true] {
+        if restart {
             broker.stop();
             broker.start_again();
         }
@@ -179,40 +175,39 @@ fn quotas_are_kept() {
         .rejected(&["InvalidRequestException", "producer_byte_rate"], "must be positive");
 }
 
-/// Partitions are made at the rate that a client has, through a broker and by the controller alike.
-/// Newer versions of a request are refused when the client has had too much, and older ones are
-/// served; both times the client is told to be silent, and its connection is.
+/// Above the quota, newer request versions are rejected and older ones succeed (KIP-599). Both get
+/// a throttle time.
 #[test]
-fn partitions_are_made_at_the_rate_of_a_quota() {
-    // A client can have forty at once.
+fn controller_mutation_quota_throttles_forwarded_and_direct_requests() {
+    // The burst is 40 partitions.
     let broker = Broker::start(&[("controller.quota.window.num", "2")]);
     let quota = "--entity-type clients --entity-name blackbox";
     broker.tool(&format!("configs --alter {quota} --add-config controller_mutation_rate=20")).ok();
-    for (port, name) in [(broker.port(), "passed-on"), (broker.controller_port(), "direct")] {
+    for (port, name) in [(broker.port(), "forwarded"), (broker.controller_port(), "direct")] {
         let mut client = connection::open(port).expect("connecting");
         let large = create_topic(&mut client, 6, name, 160);
-        assert_eq!(large, (ErrorCode::NONE, Duration::ZERO), "it may take more than there is");
-        let asked = Instant::now();
+        assert_eq!(large, (ErrorCode::NONE, Duration::ZERO), "a request may exceed the burst");
+        let sent_at = Instant::now();
         let (error, throttle_time) = create_topic(&mut client, 6, "refused", 1);
         assert_eq!(error, ErrorCode::THROTTLING_QUOTA_EXCEEDED);
         assert!(!throttle_time.is_zero() && throttle_time <= Duration::from_secs(8));
-        connection::ping(&mut client).expect("it is served when the time is over");
-        let muted = asked.elapsed();
+        connection::ping(&mut client).expect("a response after the throttle time");
+        let muted = sent_at.elapsed();
         assert!(muted > throttle_time, "{muted:?} of {throttle_time:?}");
     }
-    // What follows is refused however long the tool takes to start.
+    // At this rate the quota is still exceeded when the tool has started.
     broker.tool(&format!("configs --alter {quota} --add-config controller_mutation_rate=1")).ok();
     let (error, throttle_time) = create_topic(&mut broker.connection(), 4, "old", 400);
     assert_eq!(error, ErrorCode::NONE);
     assert!(throttle_time > Duration::from_secs(15), "{throttle_time:?}");
     let settings = broker.path("client.properties");
-    fs::write(&settings, "client.id=blackbox\n").expect("there is room");
+    fs::write(&settings, "client.id=blackbox\n").expect("writing");
     let delete = "topics --delete --topic old";
     broker
         .tool(&format!("{delete} --command-config {}", settings.display()))
         .fails()
         .says("ThrottlingQuotaExceededException");
-    // Others have no quota.
+    // Other client ids have no quota.
     broker.tool(delete).ok();
 }
 
@@ -225,12 +220,12 @@ fn create_topic(
 ) -> (ErrorCode, Duration) {
     let request = requests::create_topic(requests::new_topic(name, partitions, 1, &[]));
     let response = client.call_at(version, &request).expect("a response");
-    let throttle_ms = u64::try_from(response.throttle_time_ms).expect("it is not negative");
+    let throttle_ms = u64::try_from(response.throttle_time_ms).expect("a valid throttle time");
     (response.topics[0].error_code, Duration::from_millis(throttle_ms))
 }
 
 #[test]
-fn credentials_are_kept() {
+fn scram_credentials_survive_a_restart() {
     let mut broker = Broker::start(&[]);
     let alter = "configs --alter --entity-type users --entity-name carol";
     let describe = "configs --describe --entity-type users --entity-name carol";
@@ -239,12 +234,12 @@ fn credentials_are_kept() {
         .ok()
         .prints("Completed updating config for user carol.");
     broker.tool(&format!("{alter} --add-config SCRAM-SHA-512=[password=secret]")).ok();
-    for is_again in [false, true] {
-        if is_again {
+    for restart in [false, true] {
+        if restart {
             broker.stop();
             broker.start_again();
         }
-        // In which order Kafka's table of mechanisms has them differs from run to run.
+        // Kafka lists the mechanisms in varying order.
         broker
             .tool(describe)
             .ok()
@@ -267,15 +262,15 @@ fn credentials_are_kept() {
 }
 
 #[test]
-fn access_rules_and_tokens_need_security() {
+fn acl_and_token_apis_fail_without_security() {
     let broker = Broker::shared();
-    let none = "SecurityDisabledException";
-    broker.tool("acls --list").fails().says(none);
+    let disabled = "SecurityDisabledException";
+    broker.tool("acls --list").fails().says(disabled);
     broker
         .tool("acls --add --allow-principal User:a --operation Read --topic t")
         .fails()
-        .says(none);
-    let refused = "UnsupportedByAuthenticationException";
+        .says(disabled);
+    let unsupported = "UnsupportedByAuthenticationException";
     let settings = broker.path("client.properties");
     std::fs::write(&settings, "").expect("an empty file");
     let settings = settings.display();
@@ -283,6 +278,6 @@ fn access_rules_and_tokens_need_security() {
         broker
             .tool(&format!("delegation-tokens --command-config {settings} {line}"))
             .fails()
-            .says(refused);
+            .says(unsupported);
     }
 }

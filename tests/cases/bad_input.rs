@@ -1,5 +1,4 @@
-//! Bytes that a client should not send, and clients that don't behave: each gets what Kafka gives
-//! it, and nobody else notices.
+//! Malformed requests and misbehaving clients get Kafka's responses and do not affect others.
 
 use std::io::{ErrorKind, Write};
 use std::net::Shutdown;
@@ -31,7 +30,7 @@ fn assert_serves(broker: &Broker) {
 }
 
 #[test]
-fn frames_that_cannot_be_are_answered_by_closing() {
+fn malformed_frames_close_the_connection() {
     let broker = Broker::shared();
     let produce = requests::produce("x", 0, 1, Vec::new()).to_bytes(8).expect("encoding");
     let check = |name: &str, bytes: &[u8]| {
@@ -44,25 +43,25 @@ fn frames_that_cannot_be_are_answered_by_closing() {
     check("a length of 2 GB", &i32::MAX.to_be_bytes());
     check("one more than socket.request.max.bytes", &104_857_601_i32.to_be_bytes());
     check("an empty frame", &frame(&[]));
-    check("a header cut short", &frame(&[0, 18, 0]));
+    check("a truncated header", &frame(&[0, 18, 0]));
     check("an unknown API", &request(999, 0, 1, &[]));
     check("a negative API", &request(-1, 0, 1, &[]));
     check("an unknown version", &request(METADATA, 99, 1, &[0, 0, 0, 0]));
     check("a negative version", &request(METADATA, -1, 1, &[0, 0, 0, 0]));
     check("an old version of Produce", &request(PRODUCE, 2, 1, &produce));
     check("an old version of Fetch", &request(FETCH, 3, 1, &[0; 40]));
-    check("a body cut short", &request(METADATA, 1, 1, &[0, 0]));
+    check("a truncated body", &request(METADATA, 1, 1, &[0, 0]));
     check("an array longer than the frame", &request(METADATA, 1, 1, &[0x7f, 0xff, 0xff, 0xff]));
     check("a string longer than the frame", &request(METADATA, 1, 1, &[0, 0, 0, 1, 0x7f, 0xff]));
     check("a client id longer than the frame", &frame(&[0, 18, 0, 0, 0, 0, 0, 1, 0x7f, 0xff]));
-    check("a request of HTTP", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
-    check("a greeting of TLS", &[0x16, 0x03, 0x01, 0x02, 0x00, 0x01, 0x00, 0x01, 0xfc, 0x03]);
-    ping(&mut send(broker, &[])).expect("nothing at all is no fault");
+    check("an HTTP request", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    check("a TLS ClientHello", &[0x16, 0x03, 0x01, 0x02, 0x00, 0x01, 0x00, 0x01, 0xfc, 0x03]);
+    ping(&mut send(broker, &[])).expect("an empty write is harmless");
     send(broker, &request(API_VERSIONS, 0, 1, &[])).read_frame().expect("a valid frame is served");
 }
 
 #[test]
-fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
+fn unsupported_api_versions_request_gets_a_version_0_response() {
     let broker = Broker::shared();
     for version in [6, 99, i16::MAX] {
         let mut client = send(broker, &request(API_VERSIONS, version, 5, &[0]));
@@ -71,12 +70,12 @@ fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
         let mut expected = Bytes::default();
         expected.i32(5).i16(35).i32(1).i16(API_VERSIONS).i16(0).i16(5);
         assert_eq!(response, expected.0);
-        ping(&mut client).expect("the connection goes on");
+        ping(&mut client).expect("the connection stays open");
     }
 }
 
 #[test]
-fn half_a_frame_disturbs_nobody() {
+fn partial_frame_does_not_block_other_connections() {
     let broker = Broker::shared();
     let connect = || {
         let mut client = broker.connection();
@@ -102,47 +101,47 @@ fn half_a_frame_disturbs_nobody() {
 }
 
 #[test]
-fn a_claimed_length_takes_no_memory() {
-    // Kafka allocates what is claimed: fifty of these make it run out of memory.
+fn size_prefix_alone_allocates_no_memory() {
+    // Kafka allocates the declared size, and would run out of memory.
     if target() == Target::Kafka {
         return;
     }
     let broker = Broker::start(&[]);
     assert_serves(&broker);
     let before = broker.memory_bytes();
-    // 100 MB each is the most that may be claimed.
+    // The default `socket.request.max.bytes`.
     let clients: Vec<Client> =
         (0..50).map(|_| send(&broker, &104_857_600_i32.to_be_bytes())).collect();
     assert_serves(&broker);
-    let taken = broker.memory_bytes().saturating_sub(before);
-    assert!(taken < 10 << 20, "{taken} bytes for {} lengths", clients.len());
+    let rss_growth = broker.memory_bytes().saturating_sub(before);
+    assert!(rss_growth < 10 << 20, "{rss_growth} bytes for {} lengths", clients.len());
 }
 
 #[test]
-fn large_requests_that_come_all_at_once_take_their_turns() {
+fn concurrent_large_requests_use_bounded_memory() {
     const CLIENTS: usize = 30;
     const REQUEST_BYTES: usize = 20 << 20;
-    // Kafka takes memory for all of them, and may run out of it.
+    // Kafka buffers all requests at once, and may run out of memory.
     if target() == Target::Kafka {
         return;
     }
     let broker = Broker::start(&[("corelane.cores", "1")]);
     assert_serves(&broker);
     let before = broker.memory_bytes_most();
-    // Each is answered by closing once it is whole, since nobody knows its API.
+    // The API key is unknown, so the broker disconnects once it has read the frame.
     let bytes = request(999, 0, 1, &vec![0; REQUEST_BYTES]);
     std::thread::scope(|scope| {
         for _ in 0..CLIENTS {
             scope.spawn(|| assert_closed(&mut send(&broker, &bytes)));
         }
     });
-    let taken = broker.memory_bytes_most().saturating_sub(before);
-    assert!(taken < 250 << 20, "{taken} bytes");
+    let rss_growth = broker.memory_bytes_most().saturating_sub(before);
+    assert!(rss_growth < 250 << 20, "{rss_growth} bytes");
     assert_serves(&broker);
 }
 
 #[test]
-fn requests_that_never_end_are_given_up_when_they_stand_in_the_way() {
+fn incomplete_requests_are_disconnected_under_memory_pressure() {
     const CLIENTS: usize = 10;
     if target() == Target::Kafka {
         return;
@@ -153,17 +152,17 @@ fn requests_that_never_end_are_given_up_when_they_stand_in_the_way() {
     let part = &whole[..60 << 20];
     let clients: Vec<Client> = std::thread::scope(|scope| {
         let sends: Vec<_> = (0..CLIENTS).map(|_| scope.spawn(|| send(&broker, part))).collect();
-        sends.into_iter().map(|sent| sent.join().expect("it sends")).collect()
+        sends.into_iter().map(|sent| sent.join().expect("no panic")).collect()
     });
-    // All of it was taken, so that some were closed: nobody sent the rest.
+    // The sends can only have finished because the broker closed some connections.
     assert_serves(&broker);
-    let taken = broker.memory_bytes_most().saturating_sub(before);
-    assert!(taken < 300 << 20, "{taken} bytes for {} clients", clients.len());
+    let rss_growth = broker.memory_bytes_most().saturating_sub(before);
+    assert!(rss_growth < 300 << 20, "{rss_growth} bytes for {} clients", clients.len());
     broker.logs("does not send the rest");
 }
 
 #[test]
-fn answers_come_in_the_order_of_the_requests() {
+fn pipelined_responses_keep_request_order() {
     let broker = Broker::shared();
     let mut client = broker.connection();
     let metadata = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
@@ -191,14 +190,14 @@ fn fetch_request(topic: &str, offset: i64, max_bytes: i32) -> FetchRequest {
 }
 
 #[test]
-fn batches_that_lie_are_refused_and_leave_nothing_behind() {
+fn invalid_batches_are_rejected_and_not_appended() {
     let broker = Broker::shared();
     broker.client().create_topic("bad-batches", 1, &[]);
     let mut client = broker.connection();
     let good = Batch::default();
     assert_eq!(produce(&mut client, "bad-batches", 1, &good.encode()), (ErrorCode::NONE, 0));
     let three = vec![b"a".to_vec(), b"b".to_vec(), b"c".to_vec()];
-    let cut = |batch: &Batch, bytes: usize| {
+    let truncated = |batch: &Batch, bytes: usize| {
         let mut encoded = batch.encode();
         encoded.truncate(encoded.len() - bytes);
         encoded
@@ -206,7 +205,7 @@ fn batches_that_lie_are_refused_and_leave_nothing_behind() {
     let twice = [good.encode(), good.encode()].concat();
     const CORRUPT: &[ErrorCode] = &[ErrorCode::CORRUPT_MESSAGE];
     const INVALID: &[ErrorCode] = &[ErrorCode::INVALID_RECORD];
-    // Kafka's -1 is an exception that nobody caught there: a code with a meaning is better.
+    // Kafka returns UNKNOWN_SERVER_ERROR for these, from an uncaught exception.
     const UNCAUGHT: &[ErrorCode] = &[ErrorCode::UNKNOWN_SERVER_ERROR, ErrorCode::INVALID_RECORD];
     let records_of = |attributes, bytes: &[u8]| {
         Batch { attributes, records: Some(bytes.to_vec()), ..good.clone() }.encode()
@@ -227,11 +226,11 @@ fn batches_that_lie_are_refused_and_leave_nothing_behind() {
         ("a length too long", with_length(1_000), INVALID),
         ("a length too short", with_length(20), CORRUPT),
         ("a negative length", with_length(-1), CORRUPT),
-        ("a batch cut short", cut(&good, 3), INVALID),
+        ("a truncated batch", truncated(&good, 3), INVALID),
         ("magic 3", Batch { magic: 3, ..good.clone() }.encode(), CORRUPT),
         ("no batch", Vec::new(), INVALID),
         ("two batches", twice, INVALID),
-        ("a codec that is none", Batch { attributes: 7, ..good.clone() }.encode(), UNCAUGHT),
+        ("an unknown codec", Batch { attributes: 7, ..good.clone() }.encode(), UNCAUGHT),
         ("gzip that is garbage", records_of(1, &[7; 50]), UNCAUGHT),
         ("snappy that is garbage", records_of(2, &[7; 50]), UNCAUGHT),
         ("lz4 that is garbage", records_of(3, &[7; 50]), UNCAUGHT),
@@ -254,32 +253,32 @@ fn batches_that_lie_are_refused_and_leave_nothing_behind() {
 }
 
 #[test]
-fn what_the_broker_keeps_for_itself_is_not_written_by_clients() {
+fn produce_to_an_internal_topic_is_rejected() {
     let broker = Broker::shared();
-    // A commit makes the topic.
+    // A commit creates the offsets topic.
     broker.client().create_topic("internal-source", 1, &[]);
     broker.client().commit_offset("internal", "internal-source", 0, 0);
     let (mut client, records) = (broker.connection(), Batch::default().encode());
     for acks in [1, -1] {
-        let answered = produce(&mut client, "__consumer_offsets", acks, &records);
-        assert_eq!(answered, (ErrorCode::INVALID_TOPIC_EXCEPTION, -1));
+        let result = produce(&mut client, "__consumer_offsets", acks, &records);
+        assert_eq!(result, (ErrorCode::INVALID_TOPIC_EXCEPTION, -1));
     }
     assert_serves(broker);
 }
 
 #[test]
-fn acks_that_cannot_be() {
+fn invalid_acks_are_rejected_and_errors_at_acks_0_disconnect() {
     let broker = Broker::shared();
     broker.client().create_topic("bad-acks", 1, &[]);
     let good = Batch::default().encode();
     let mut client = broker.connection();
     assert_eq!(produce(&mut client, "bad-acks", 5, &good), (ErrorCode::INVALID_REQUIRED_ACKS, -1));
     assert_eq!(produce(&mut client, "bad-acks", -1, &good), (ErrorCode::NONE, 0));
-    // Without acks there is no answer, so an error can only be shown by closing.
+    // With `acks=0` there is no response to carry an error.
     let corrupt = Batch { checksum_flip: 1, ..Batch::default() }.encode();
     let without_acks = |records| {
         let mut client = broker.connection();
-        client.send(8, &requests::produce("bad-acks", 0, 0, records)).expect("it is open");
+        client.send(8, &requests::produce("bad-acks", 0, 0, records)).expect("sending");
         client
     };
     assert_closed(&mut without_acks(corrupt));
@@ -305,7 +304,7 @@ fn fetching_beyond_the_end_is_out_of_range() {
 }
 
 #[test]
-fn topics_and_partitions_that_are_not_there() {
+fn unknown_topics_and_partitions_get_error_codes() {
     let broker = Broker::shared();
     broker.client().create_topic("bad-names", 1, &[]);
     let good = Batch::default().encode();
@@ -332,8 +331,8 @@ fn topics_and_partitions_that_are_not_there() {
 }
 
 #[test]
-fn a_compressed_bomb_takes_little_memory() {
-    /// What the record claims to hold: zeros, a thousandth of it when compressed.
+fn decompression_bomb_uses_bounded_memory() {
+    /// Zeros, which compress about 1000:1.
     const VALUE_BYTES: usize = 800 << 20;
     let broker = Broker::start(&[]);
     broker.client().create_topic("bomb", 1, &[]);
@@ -345,31 +344,31 @@ fn a_compressed_bomb_takes_little_memory() {
     let mut length = Bytes::default();
     let all = head.0.len() + VALUE_BYTES + 1;
     length.varint(i32::try_from(all).expect("less than 2 GB")).raw(&head.0);
-    records.write_all(&length.0).expect("memory takes it");
+    records.write_all(&length.0).expect("compressing");
     let zeros = vec![0; 1 << 20];
     for _ in 0..VALUE_BYTES / zeros.len() {
-        records.write_all(&zeros).expect("memory takes it");
+        records.write_all(&zeros).expect("compressing");
     }
-    let records = records.write_all(&[0]).and_then(|()| records.finish()).expect("it ends");
+    let records = records.write_all(&[0]).and_then(|()| records.finish()).expect("compressing");
     let bomb = Batch { attributes: 1, records: Some(records), ..Batch::default() }.encode();
     let (code, _) = produce(&mut broker.connection(), "bomb", 1, &bomb);
     let allowed = [ErrorCode::NONE, ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::INVALID_RECORD];
     assert!(allowed.contains(&code), "{code}");
     if target() == Target::Corelane {
-        // What is accepted can be searched. (Kafka unpacks the record whole, and has no memory.)
+        // A timestamp lookup decompresses the batch too. Kafka runs out of memory here.
         let time = Batch::default().timestamp;
         let response = broker.connection().call_at(1, &requests::list_offsets("bomb", &[0], time));
         let found = response.expect("a response").topics.remove(0).partitions.remove(0);
         assert_eq!((found.error_code, found.timestamp, found.offset), (ErrorCode::NONE, time, 0));
-        let taken = broker.memory_bytes_most().saturating_sub(before);
-        assert!(taken < 64 << 20, "{taken} bytes for {} bytes", bomb.len());
+        let rss_growth = broker.memory_bytes_most().saturating_sub(before);
+        assert!(rss_growth < 64 << 20, "{rss_growth} bytes for {} bytes", bomb.len());
     }
     assert_serves(&broker);
 }
 
 #[test]
-fn a_client_that_never_reads_is_held_back() {
-    /// More than every buffer between the two, less than what would be taken without a limit.
+fn client_that_never_reads_gets_backpressure() {
+    /// More than the socket buffers and the broker's per-connection limit together.
     const BYTES_MAX: usize = 256 << 20;
     let broker = Broker::shared();
     broker.client().create_topic("never-read", 1, &[]);
@@ -392,13 +391,13 @@ fn a_client_that_never_reads_is_held_back() {
             Ok(count) => sent += count,
             Err(error) => break error.kind(),
         }
-        assert!(sent < BYTES_MAX, "{sent} bytes were taken and none was held back");
+        assert!(sent < BYTES_MAX, "{sent} bytes were sent without backpressure");
     };
     let held = [ErrorKind::WouldBlock, ErrorKind::TimedOut];
     let closed = [ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
     assert!(held.contains(&blocked) || closed.contains(&blocked), "{blocked}");
-    let taken = broker.memory_bytes().saturating_sub(before);
-    assert!(taken < 256 << 20, "{taken} bytes for a client that doesn't read");
+    let rss_growth = broker.memory_bytes().saturating_sub(before);
+    assert!(rss_growth < 256 << 20, "{rss_growth} bytes for a client that doesn't read");
     assert_serves(broker);
 }
 
@@ -419,18 +418,18 @@ fn ten_thousand_idle_connections_cost_little() {
     let mut clients = Vec::new();
     for index in 0..CONNECTIONS {
         let mut client = broker.connection();
-        // An answer to each is the event that says that the broker took it.
+        // The response proves that the broker has accepted the connection.
         ping(&mut client).unwrap_or_else(|error| panic!("connection {index}: {error}"));
         clients.push(client);
     }
-    let taken = broker.memory_bytes().saturating_sub(before);
+    let rss_growth = broker.memory_bytes().saturating_sub(before);
     let limit = CONNECTIONS as u64 * BYTES_PER_CONNECTION_MAX;
     if target() == Target::Corelane {
-        assert!(taken <= limit, "{taken} bytes instead of {limit}");
+        assert!(rss_growth <= limit, "{rss_growth} bytes instead of {limit}");
     }
     broker.client().create_topic("beside-idle", 1, &[]);
     for client in clients.iter_mut().step_by(97) {
         ping(client).expect("an idle connection is still served");
     }
-    ping(&mut broker.connection()).expect("and so is a new one");
+    ping(&mut broker.connection()).expect("a new connection is served");
 }

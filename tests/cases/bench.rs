@@ -15,18 +15,18 @@ use tempfile::TempDir;
 
 #[test]
 fn a_sweep_measures_every_record_and_writes_all_outputs() {
-    let (broker, folder) = (Broker::shared(), TempDir::new().unwrap());
+    let (broker, dir) = (Broker::shared(), TempDir::new().unwrap());
     let line = "--rate 200,2000,max --warmup 0.1 --duration 0.3 --producers 7 --consumers 2 \
                 --threads 2 --record-size 100 --batch-size 500 --html run.html --hdr hdr \
                 --label <script>'&";
-    against(broker, &folder, line).finish().ok().says("end-to-end latency, ms").says("closed loop");
-    let run = results(&folder);
+    against(broker, &dir, line).finish().ok().says("end-to-end latency, ms").says("closed loop");
+    let run = results(&dir);
     for (step, records) in [(0, 60), (1, 600)] {
         assert_eq!(run["steps"][step]["acknowledged"], records);
         assert_eq!(run["steps"][step]["consumed"], records);
     }
-    assert!(read(&folder, "hdr/end-to-end-2000.hgrm").ends_with(" 600]\n"));
-    let html = read(&folder, "run.html");
+    assert!(read(&dir, "hdr/end-to-end-2000.hgrm").ends_with(" 600]\n"));
+    let html = read(&dir, "run.html");
     assert!(html.contains("&lt;script&gt;&#39;&amp;") && html.contains("Rate sweep"), "{html}");
     await_deleted(broker, &run);
 
@@ -35,24 +35,24 @@ fn a_sweep_measures_every_record_and_writes_all_outputs() {
     other["steps"][0]["errors"]["<script>"] = 1.into();
     other["steps"][0]["produce"]["p99_ms"] = (latency(&run, "produce", "p99_ms") * 3.0).into();
     other["steps"].as_array_mut().unwrap().pop();
-    fs::write(folder.path().join("other.json"), other.to_string()).unwrap();
-    bench(folder.path(), "report run.json other.json --html both.html").finish().ok();
-    let html = read(&folder, "both.html");
+    fs::write(dir.path().join("other.json"), other.to_string()).unwrap();
+    bench(dir.path(), "report run.json other.json --html both.html").finish().ok();
+    let html = read(&dir, "both.html");
     assert!(html.contains("<td>1.00×<td>3.00×") && html.contains("<g class='run1'>"), "{html}");
     assert!(!html.contains("<script") && !html.contains("://"), "{html}");
 }
 
 #[test]
 fn a_stall_counts_for_every_record_scheduled_during_it() {
-    let (broker, folder) = (Broker::start(&[]), TempDir::new().unwrap());
+    let (broker, dir) = (Broker::start(&[]), TempDir::new().unwrap());
     let line = "--rate 200 --warmup 0 --duration 6 --max-in-flight 1";
-    let mut running = against(&broker, &folder, line);
+    let mut running = against(&broker, &dir, line);
     running.wait_for(" 1 s ");
     broker.signal("STOP");
     running.wait_for(" 7 s ");
     broker.signal("CONT");
     running.finish().ok().says("not sustained");
-    let run = results(&folder);
+    let run = results(&dir);
     assert_eq!(run["steps"][0]["consumed"], 1_200);
     // One request was in flight, but up to 1,000 records waited for over a second.
     for kind in ["produce", "end_to_end"] {
@@ -65,13 +65,13 @@ fn a_stall_counts_for_every_record_scheduled_during_it() {
 
 #[test]
 fn a_lost_cluster_ends_the_sweep_and_its_records_still_count() {
-    let (mut broker, folder) = (Broker::start(&[]), TempDir::new().unwrap());
+    let (mut broker, dir) = (Broker::start(&[]), TempDir::new().unwrap());
     let line = "--rate 100,200 --warmup 0 --duration 6 --timeout 6 --partitions 1";
-    let mut running = against(&broker, &folder, line);
+    let mut running = against(&broker, &dir, line);
     running.wait_for(" 1 s ");
     broker.kill();
     running.finish().fails().says("were not acknowledged").says("was not deleted");
-    let run = results(&folder);
+    let run = results(&dir);
     let count = |name: &str| run["steps"][0][name].as_u64().unwrap();
     assert_eq!(count("acknowledged") + count("unacknowledged"), 600);
     assert!(latency(&run, "produce", "p99_ms") > 6_000.0 && run["steps"][1].is_null(), "{run}");
@@ -80,25 +80,25 @@ fn a_lost_cluster_ends_the_sweep_and_its_records_still_count() {
 #[test]
 fn leader_changes_lose_no_record() {
     let settings = [("broker.session.timeout.ms", "3000"), ("broker.heartbeat.interval.ms", "300")];
-    let (mut cluster, folder) = (Cluster::start_combined(3, &settings), TempDir::new().unwrap());
+    let (mut cluster, dir) = (Cluster::start_combined(3, &settings), TempDir::new().unwrap());
     let line = "--rate 200 --warmup 0 --duration 6 --producers 3 --partitions 3 \
                 --replication-factor 3 --partitioner round-robin";
-    let mut running = against(cluster.node(1), &folder, line);
+    let mut running = against(cluster.node(1), &dir, line);
     running.wait_for(" 1 s ");
     cluster.node(1).kill();
     running.finish().ok().says("retried");
-    let step = &results(&folder)["steps"][0];
+    let step = &results(&dir)["steps"][0];
     assert!(step["acknowledged"] == 1_200 && step["consumed"].as_u64() >= Some(1_200), "{step}");
 }
 
 #[test]
 fn an_interrupted_run_saves_its_results_and_deletes_its_topic() {
-    let (broker, folder) = (Broker::shared(), TempDir::new().unwrap());
-    let mut running = against(broker, &folder, "--rate 50 --warmup 0 --duration 3600");
+    let (broker, dir) = (Broker::shared(), TempDir::new().unwrap());
+    let mut running = against(broker, &dir, "--rate 50 --warmup 0 --duration 3600");
     running.wait_for(" 1 s ");
     running.signal("INT");
     running.finish().fails().says("interrupted");
-    let run = results(&folder);
+    let run = results(&dir);
     assert!(run["steps"][0]["acknowledged"].as_u64() > Some(0), "{run}");
     await_deleted(broker, &run);
 }
@@ -114,17 +114,17 @@ fn the_oldest_supported_versions_work() {
             thread::spawn(move || serve_as_old_broker(client, port));
         }
     });
-    let folder = TempDir::new().unwrap();
+    let dir = TempDir::new().unwrap();
     let line = format!("--bootstrap-server {address} --warmup 0 --duration 0.1 --json run.json");
-    bench(folder.path(), &line).finish().ok();
-    assert_eq!(results(&folder)["steps"][0]["consumed"], 100);
-    await_deleted(&broker, &results(&folder));
+    bench(dir.path(), &line).finish().ok();
+    assert_eq!(results(&dir)["steps"][0]["consumed"], 100);
+    await_deleted(&broker, &results(&dir));
 }
 
 #[test]
 fn a_properties_file_gives_access_to_a_secured_cluster() {
     const MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
-    let (files, folder) = (Certificates::generate(), TempDir::new().unwrap());
+    let (files, dir) = (Certificates::generate(), TempDir::new().unwrap());
     files.issue("any", "ca");
     let (mut broker, port, stores) = (Broker::prepare(&[]), free_port(), files.properties("any"));
     broker.change_settings(|before| {
@@ -148,11 +148,11 @@ fn a_properties_file_gives_access_to_a_secured_cluster() {
              --warmup 0 --duration 0.02 --record-size 900000",
             files.write("client", &properties)
         );
-        bench(folder.path(), &line).finish()
+        bench(dir.path(), &line).finish()
     };
     run("SASL_SSL", "s3cret").ok();
-    assert_eq!(results(&folder)["steps"][0]["consumed"], 20);
-    assert!(!read(&folder, "run.json").contains("s3cret"));
+    assert_eq!(results(&dir)["steps"][0]["consumed"], 20);
+    assert!(!read(&dir, "run.json").contains("s3cret"));
     run("SASL_SSL", "wrong").fails().says("SASL authentication failed");
     run("SSL", "s3cret").fails().says("does the listener require SASL?");
     run("PLAINTEXT", "s3cret").fails().says("does security.protocol match");
@@ -160,8 +160,8 @@ fn a_properties_file_gives_access_to_a_secured_cluster() {
 
 #[test]
 fn mistakes_get_clear_errors() {
-    let (broker, folder) = (Broker::shared(), TempDir::new().unwrap());
-    fs::write(folder.path().join("bad.properties"), "security.protocol=TLS").unwrap();
+    let (broker, dir) = (Broker::shared(), TempDir::new().unwrap());
+    fs::write(dir.path().join("bad.properties"), "security.protocol=TLS").unwrap();
     for (line, message) in [
         ("--rate 0", "expected records per second"),
         ("--rate 5,5", "lists 5 twice"),
@@ -176,15 +176,15 @@ fn mistakes_get_clear_errors() {
         ("--topic bench-kept --topic-config max.message.bytes=100", "MESSAGE_TOO_LARGE"),
         ("--topic bench-kept --partitions 5", "exists with 12 partitions"),
     ] {
-        against(broker, &folder, line).finish().fails().says(message);
+        against(broker, &dir, line).finish().fails().says(message);
     }
-    assert!(!folder.path().join("run.json").exists());
+    assert!(!dir.path().join("run.json").exists());
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let (silent, closed) = (silent.local_addr().unwrap(), free_port());
     let line = format!("--bootstrap-server {silent},127.0.0.1:{closed} --timeout 0.2");
-    let failed = bench(folder.path(), &line).finish().fails().says("cannot connect to the cluster");
+    let failed = bench(dir.path(), &line).finish().fails().says("cannot connect to the cluster");
     failed.says("ApiVersions: timed out").says(&format!(":{closed}: Connection refused"));
-    let report = bench(folder.path(), "report bad.properties --html out.html");
+    let report = bench(dir.path(), "report bad.properties --html out.html");
     report.finish().fails().says("not the output of --json");
 }
 
@@ -215,23 +215,23 @@ fn serve_as_old_broker(mut client: TcpStream, port: u16) -> io::Result<()> {
     }
 }
 
-fn against(broker: &Broker, folder: &TempDir, line: &str) -> Running {
-    bench(folder.path(), &format!("--bootstrap-server {} --json run.json {line}", broker.address()))
+fn against(broker: &Broker, dir: &TempDir, line: &str) -> Running {
+    bench(dir.path(), &format!("--bootstrap-server {} --json run.json {line}", broker.address()))
 }
 
 /// Merges the progress into standard output, where a test can wait for it.
-fn bench(folder: &Path, line: &str) -> Running {
+fn bench(dir: &Path, line: &str) -> Running {
     let mut command = Command::new("sh");
     command.args(["-c", r#"exec "$0" bench "$@" 2>&1"#]).arg(corelane());
-    Running::start(command.args(line.split_whitespace()).current_dir(folder))
+    Running::start(command.args(line.split_whitespace()).current_dir(dir))
 }
 
-fn read(folder: &TempDir, file: &str) -> String {
-    fs::read_to_string(folder.path().join(file)).expect("an output file")
+fn read(dir: &TempDir, file: &str) -> String {
+    fs::read_to_string(dir.path().join(file)).expect("an output file")
 }
 
-fn results(folder: &TempDir) -> Value {
-    serde_json::from_str(&read(folder, "run.json")).expect("JSON")
+fn results(dir: &TempDir) -> Value {
+    serde_json::from_str(&read(dir, "run.json")).expect("JSON")
 }
 
 fn latency(run: &Value, kind: &str, figure: &str) -> f64 {

@@ -1,5 +1,4 @@
-//! The same logs cleaned by Apache Kafka and by Corelane: the same is left, batch for batch. The
-//! short and the full form stand with the campaigns.
+//! Differential test of log compaction against Kafka, batch by batch. `campaign` runs it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,11 +9,16 @@ use blackbox::{Broker, CLUSTER_ID, Target, quick_java, run_java, target};
 /// Kafka clears 128 MiB for each cleaning by default, and opens 50 logs for transactions.
 pub(crate) const SMALL_FOOTPRINT: [(&str, &str); 2] =
     [("log.cleaner.dedupe.buffer.size", "2097152"), ("transaction.state.log.num.partitions", "4")];
-/// While the logs are written nothing is cleaned.
-pub(crate) const NEVER: [(&str, &str); 6] =
-    [("log.cleaner.enable", "false"), EAGER[0], EAGER[1], EAGER[2], EAGER[3], EAGER[4]];
-/// Cleaned at once, whatever the ratio.
-pub(crate) const EAGER: [(&str, &str); 5] = [
+pub(crate) const CLEANER_DISABLED: [(&str, &str); 6] = [
+    ("log.cleaner.enable", "false"),
+    EAGER_CLEANER[0],
+    EAGER_CLEANER[1],
+    EAGER_CLEANER[2],
+    EAGER_CLEANER[3],
+    EAGER_CLEANER[4],
+];
+/// Compacts promptly at any dirty ratio.
+pub(crate) const EAGER_CLEANER: [(&str, &str); 5] = [
     ("log.cleaner.backoff.ms", "100"),
     ("log.cleaner.min.cleanable.ratio", "0.0001"),
     ("log.flush.offset.checkpoint.interval.ms", "200"),
@@ -23,143 +27,144 @@ pub(crate) const EAGER: [(&str, &str); 5] = [
 ];
 pub(crate) const CHECKPOINT: &str = "data/cleaner-offset-checkpoint";
 
-/// What the clients do.
+/// The parameters of `Cleaning.java`.
 #[derive(Clone, Copy)]
 pub(crate) struct Workload {
     seed: u64,
     steps: u32,
-    /// In milliseconds since 1970.
-    pub(crate) first: u128,
+    pub(crate) base_timestamp_ms: u128,
 }
 
 impl Workload {
     pub(crate) fn new(seed: u64, steps: u32) -> Workload {
-        let time = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
-        Workload { seed, steps, first: time.as_millis() }
+        let time = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970");
+        Workload { seed, steps, base_timestamp_ms: time.as_millis() }
     }
 
-    pub(crate) fn run(&self, broker: &Broker, word: &str) -> Vec<String> {
+    pub(crate) fn run(&self, broker: &Broker, step: &str) -> Vec<String> {
         let mut command = quick_java("Cleaning");
-        command.arg(broker.address()).arg(self.seed.to_string()).arg(self.first.to_string());
-        command.arg(self.steps.to_string()).arg(word);
-        let said = run_java(&command, "").ok().stdout;
-        said.lines().map(str::to_owned).collect()
+        command
+            .arg(broker.address())
+            .arg(self.seed.to_string())
+            .arg(self.base_timestamp_ms.to_string());
+        command.arg(self.steps.to_string()).arg(step);
+        let output = run_java(&command, "").ok().stdout;
+        output.lines().map(str::to_owned).collect()
     }
 }
 
-/// A data directory that nothing cleans yet, and what the clients said.
-struct Written {
+/// A stopped broker whose cleaner was disabled, and the workload's output.
+struct UncleanedLogs {
     broker: Broker,
-    said: Vec<String>,
+    output: Vec<String>,
 }
 
-impl Written {
-    fn by(program: Target, workload: Workload, word: &str) -> Written {
-        let mut broker = Broker::prepare(&NEVER);
+impl UncleanedLogs {
+    fn by(program: Target, workload: Workload, step: &str) -> UncleanedLogs {
+        let mut broker = Broker::prepare(&CLEANER_DISABLED);
         broker.set_program(program);
         broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
         broker.start_again();
-        let said = workload.run(&broker, word);
+        let output = workload.run(&broker, step);
         broker.stop();
         let checkpoint = fs::read_to_string(broker.path(CHECKPOINT)).unwrap_or_default();
-        assert!(!checkpoint.contains("c-"), "it was not to be cleaned: {checkpoint}");
-        Written { broker, said }
+        assert!(!checkpoint.contains("c-"), "the cleaner ran: {checkpoint}");
+        UncleanedLogs { broker, output }
     }
 
-    /// Where each topic is clean to, once it is: where its last segment begins, or the one in which
-    /// a transaction is open.
-    fn ends(&self) -> Vec<(String, i64)> {
-        let of = |word: &'static str| {
-            let lines = self.said.iter().filter_map(move |line| line.strip_prefix(word));
+    /// Each topic's first uncleanable offset: the base offset of the active segment, or of the
+    /// segment in which an open transaction starts.
+    fn cleanable_ends(&self) -> Vec<(String, i64)> {
+        let of = |prefix: &'static str| {
+            let lines = self.output.iter().filter_map(move |line| line.strip_prefix(prefix));
             lines.map(|line| {
                 let (topic, offset) = line.split_once(' ').expect("a topic and an offset");
                 (topic.to_owned(), offset.parse::<i64>().expect("a number"))
             })
         };
         let open: Vec<_> = of("open ").collect();
-        let ends = of("end ").map(|(topic, offset)| {
-            let Some((_, begins)) = open.iter().find(|(open, _)| *open == topic) else {
+        let cleanable_ends = of("end ").map(|(topic, offset)| {
+            let Some((_, first_offset)) = open.iter().find(|(open, _)| *open == topic) else {
                 return (topic, offset);
             };
             let segments = segments(&self.broker.data().join(format!("{topic}-0")));
-            let base = segments.into_iter().filter(|base| base <= begins).max();
-            (topic, base.expect("it begins at 0"))
+            let base = segments.into_iter().filter(|base| base <= first_offset).max();
+            (topic, base.expect("a segment at offset 0"))
         });
-        ends.collect()
+        cleanable_ends.collect()
     }
 }
 
-/// What a program makes of a directory: after its first round of cleaning, and after some more.
-struct Cleaned {
+/// Dumps of the logs after the first cleaner pass and after several more.
+struct CleanedLogs {
     broker: Broker,
     first: Vec<String>,
     later: Vec<String>,
 }
 
-impl Cleaned {
-    fn by(program: Target, written: &Written, workload: Workload) -> Cleaned {
-        let mut broker = Broker::prepare(&EAGER);
+impl CleanedLogs {
+    fn by(program: Target, written: &UncleanedLogs, workload: Workload) -> CleanedLogs {
+        let mut broker = Broker::prepare(&EAGER_CLEANER);
         broker.set_program(program);
         copy(&written.broker.data(), &broker.data());
         broker.start_again();
-        let ends = written.ends();
-        for (topic, end) in &ends {
+        let cleanable_ends = written.cleanable_ends();
+        for (topic, end) in &cleanable_ends {
             broker.waits_for(CHECKPOINT, &format!("{topic} 0 {end}"));
         }
-        // Nothing is dirty now but the last segments.
-        let first = dump(&broker, &ends);
+        // Only the uncleanable segments are dirty now.
+        let first = dump(&broker, &cleanable_ends);
         let checkpoint = broker.path(CHECKPOINT);
         workload.run(&broker, &format!("poke={}", checkpoint.display()));
         broker.stop();
-        let later = dump(&broker, &ends);
-        Cleaned { broker, first, later }
+        let later = dump(&broker, &cleanable_ends);
+        CleanedLogs { broker, first, later }
     }
 
-    /// What consumers see when `program` has the directory.
+    /// Consumes the logs with `program` as the broker.
     fn read_by(&mut self, program: Target, workload: Workload) -> Vec<String> {
         self.broker.set_program(program);
         self.broker.start_again();
-        let seen = workload.run(&self.broker, "read");
+        let consumed = workload.run(&self.broker, "read");
         self.broker.stop();
-        seen
+        consumed
     }
 }
 
-/// Written by clients to Apache Kafka with transactions, and cleaned by both; then each reads what
-/// the other one left.
+/// Both brokers compact transactional logs that Kafka wrote. Each then serves the other's result.
 pub(crate) fn transactions(workload: Workload) {
-    let written = Written::by(Target::Kafka, workload, "transact");
-    let mut kafka = Cleaned::by(Target::Kafka, &written, workload);
-    let mut own = Cleaned::by(target(), &written, workload);
-    for (lines, word) in [
+    let written = UncleanedLogs::by(Target::Kafka, workload, "transact");
+    let mut kafka = CleanedLogs::by(Target::Kafka, &written, workload);
+    let mut own = CleanedLogs::by(target(), &written, workload);
+    for (lines, text) in [
         (&kafka.first, "COMMIT"),
         (&kafka.first, "ABORT"),
         (&kafka.first, "lastStableOffset: "),
         (&kafka.first, " count: 0 "),
         (&kafka.later, "deleteHorizonMs: some"),
     ] {
-        assert!(lines.iter().any(|line| line.contains(word)), "no line has {word}");
+        assert!(lines.iter().any(|line| line.contains(text)), "no line has {text}");
     }
     assert_same(&kafka.first, &own.first);
     assert_same(&kafka.later, &own.later);
-    assert!(kafka.later.len() < kafka.first.len(), "more goes in later rounds");
-    let seen = kafka.read_by(target(), workload);
-    assert_same(&own.read_by(Target::Kafka, workload), &seen);
+    assert!(kafka.later.len() < kafka.first.len(), "later passes remove more");
+    let consumed = kafka.read_by(target(), workload);
+    assert_same(&own.read_by(Target::Kafka, workload), &consumed);
 }
 
-/// Written to both without transactions, and cleaned by the one that it was written to.
+/// Each broker writes and compacts its own logs, without transactions.
 pub(crate) fn plain(workload: Workload) {
     let cleaned = [Target::Kafka, target()].map(|program| {
-        let written = Written::by(program, workload, "plain");
-        let mut cleaned = Cleaned::by(program, &written, workload);
+        let written = UncleanedLogs::by(program, workload, "plain");
+        let mut cleaned = CleanedLogs::by(program, &written, workload);
         let other = if program == Target::Kafka { target() } else { Target::Kafka };
-        let seen = cleaned.read_by(other, workload);
-        // Who a producer is, is the broker's to say.
-        let anonymous = |lines: Vec<String>| {
-            let lines = lines.iter().map(|line| without(line, "producerId: "));
+        let consumed = cleaned.read_by(other, workload);
+        // The brokers allocate different producer ids.
+        let without_ids = |lines: Vec<String>| {
+            let lines = lines.iter().map(|line| without_field(line, "producerId: "));
             lines.collect::<Vec<String>>()
         };
-        (written.said, anonymous(cleaned.first), anonymous(cleaned.later), seen)
+        (written.output, without_ids(cleaned.first), without_ids(cleaned.later), consumed)
     });
     let [kafka, own] = cleaned;
     assert_same(&kafka.0, &own.0);
@@ -168,9 +173,8 @@ pub(crate) fn plain(workload: Workload) {
     assert_same(&kafka.3, &own.3);
 }
 
-/// What stands in the files of the topics, as Kafka's own reader has it: the segments, their
-/// batches, records and markers, and the transactions that were aborted; without what depends on
-/// the time of the cleaning and on how well a broker compresses.
+/// `kafka-dump-log` of the segments and transaction indexes, without the fields that depend on the
+/// cleaning time or the compressor.
 fn dump(broker: &Broker, topics: &[(String, i64)]) -> Vec<String> {
     let mut files: Vec<PathBuf> = Vec::new();
     for (topic, _) in topics {
@@ -181,14 +185,14 @@ fn dump(broker: &Broker, topics: &[(String, i64)]) -> Vec<String> {
     }
     let names: Vec<String> = files.iter().map(|path| path.display().to_string()).collect();
     let line = format!("dump-log --deep-iteration --print-data-log --files {}", names.join(","));
-    let said = broker.tool(&line).ok().stdout;
-    let folder = broker.data().display().to_string();
-    said.lines().map(|line| line.replace(&folder, "")).map(|line| comparable(&line)).collect()
+    let output = broker.tool(&line).ok().stdout;
+    let dir = broker.data().display().to_string();
+    output.lines().map(|line| line.replace(&dir, "")).map(|line| normalize(&line)).collect()
 }
 
-fn comparable(line: &str) -> String {
-    let changing = ["position: ", "size: ", "crc: "];
-    let line = changing.into_iter().fold(line.to_owned(), |line, name| without(&line, name));
+fn normalize(line: &str) -> String {
+    let varying = ["position: ", "size: ", "crc: "];
+    let line = varying.into_iter().fold(line.to_owned(), |line, name| without_field(&line, name));
     match line.split_once("deleteHorizonMs: OptionalLong[") {
         Some((before, rest)) => {
             let after = rest.split_once(']').map_or("", |(_, after)| after);
@@ -198,8 +202,7 @@ fn comparable(line: &str) -> String {
     }
 }
 
-/// A line without the value of a field.
-fn without(line: &str, field: &str) -> String {
+fn without_field(line: &str, field: &str) -> String {
     let Some((before, rest)) = line.split_once(&format!(" {field}")) else {
         return line.to_owned();
     };
@@ -208,22 +211,22 @@ fn without(line: &str, field: &str) -> String {
 }
 
 /// The base offsets of the segments of a log.
-fn segments(folder: &Path) -> Vec<i64> {
+fn segments(dir: &Path) -> Vec<i64> {
     let logs =
-        entries(folder).into_iter().filter(|path| path.extension().is_some_and(|it| it == "log"));
+        entries(dir).into_iter().filter(|path| path.extension().is_some_and(|it| it == "log"));
     let bases = logs.filter_map(|path| path.file_stem()?.to_str()?.parse().ok());
     bases.collect()
 }
 
-pub(crate) fn entries(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).expect("the folder is there");
-    entries.map(|entry| entry.expect("it can be listed").path()).collect()
+pub(crate) fn entries(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).expect("listing");
+    entries.map(|entry| entry.expect("a directory entry").path()).collect()
 }
 
 fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("a folder");
+    fs::create_dir_all(to).expect("a directory");
     for path in entries(from) {
-        let target = to.join(path.file_name().expect("it has a name"));
+        let target = to.join(path.file_name().expect("a file name"));
         if path.is_dir() {
             copy(&path, &target);
         } else {
@@ -234,11 +237,11 @@ fn copy(from: &Path, to: &Path) {
 
 #[track_caller]
 fn assert_same(kafka: &[String], own: &[String]) {
-    let place = kafka.iter().zip(own).position(|(kafka, own)| kafka != own);
-    let place = place.unwrap_or(kafka.len().min(own.len()));
+    let index = kafka.iter().zip(own).position(|(kafka, own)| kafka != own);
+    let index = index.unwrap_or(kafka.len().min(own.len()));
     let around = |lines: &[String]| {
-        let begin = place.saturating_sub(4).min(lines.len());
-        lines[begin..(place + 3).min(lines.len())].join("\n")
+        let begin = index.saturating_sub(4).min(lines.len());
+        lines[begin..(index + 3).min(lines.len())].join("\n")
     };
     assert!(kafka == own, "--- Kafka\n{}\n--- Corelane\n{}", around(kafka), around(own));
 }

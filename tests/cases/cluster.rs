@@ -1,9 +1,9 @@
-//! What the cluster says of itself.
+//! Cluster metadata as Kafka's tools show it: API versions, endpoints, features and the quorum.
 
 use blackbox::{Broker, CLUSTER_ID, Running, Target, fits, quick_java, target};
 
 #[test]
-fn tools_run_as_a_person_runs_them() {
+fn xtask_kafka_runs_tools_by_script_or_short_name() {
     let broker = Broker::shared();
     let run = |line: String| {
         let mut command = xtask::cargo();
@@ -24,7 +24,7 @@ fn tools_run_as_a_person_runs_them() {
 }
 
 #[test]
-fn a_broker_for_trying_out_needs_no_file() {
+fn dev_mode_needs_no_properties_file() {
     // Apache Kafka has no such command.
     if target() == Target::Kafka {
         return;
@@ -41,13 +41,13 @@ fn a_broker_for_trying_out_needs_no_file() {
 }
 
 #[test]
-fn versions_are_those_of_kafka() {
+fn api_versions_match_kafka() {
     let broker = Broker::shared();
     let printed = broker.tool("broker-api-versions").ok();
-    let of_kafka = include_str!("../golden/api_versions.txt");
+    let from_kafka = include_str!("../golden/api_versions.txt");
     let mut listed = 0;
     for line in printed.stdout.lines().map(|line| line.trim_end_matches(',')) {
-        let is_known = of_kafka.lines().any(|known| fits(line, known.trim_end_matches(',')));
+        let is_known = from_kafka.lines().any(|known| fits(line, known.trim_end_matches(',')));
         assert!(is_known || line.ends_with("UNSUPPORTED"), "{line} is not Kafka's: {printed}");
         listed += usize::from(line.contains("usable"));
     }
@@ -55,12 +55,12 @@ fn versions_are_those_of_kafka() {
 }
 
 #[test]
-fn every_api_answers_in_every_version() {
+fn every_api_version_responds_as_in_kafka() {
     let broker = Broker::start(&[]);
     let printed = Running::start(quick_java("EveryVersion").arg(broker.address())).finish().ok();
-    // Kafka's answers; an API that the broker doesn't list yet isn't asked for.
-    let of_kafka = include_str!("../golden/every_version.txt");
-    let known: Vec<&str> = of_kafka.lines().collect();
+    // Only the APIs that the broker advertises are compared.
+    let from_kafka = include_str!("../golden/every_version.txt");
+    let known: Vec<&str> = from_kafka.lines().collect();
     let differs = |line: &&str| !known.contains(line);
     let differences: Vec<&str> = printed.stdout.lines().filter(differs).collect();
     assert!(differences.is_empty(), "{}", differences.join("\n"));
@@ -68,7 +68,7 @@ fn every_api_answers_in_every_version() {
 }
 
 #[test]
-fn identity_and_endpoints() {
+fn cluster_id_and_endpoints_are_listed() {
     let broker = Broker::shared();
     broker
         .tool("cluster cluster-id --bootstrap-server {}")
@@ -78,7 +78,7 @@ fn identity_and_endpoints() {
 }
 
 #[test]
-fn features() {
+fn feature_levels_match_kafka() {
     let broker = Broker::shared();
     let printed = broker.tool("features --bootstrap-server {} describe").ok();
     for (feature, lowest, highest, level) in [
@@ -99,7 +99,7 @@ fn features() {
 }
 
 #[test]
-fn quorum() {
+fn single_voter_quorum_is_described() {
     let broker = Broker::shared();
     let status = broker.tool("metadata-quorum --bootstrap-server {} describe --status").ok();
     for pattern in [
@@ -115,7 +115,7 @@ fn quorum() {
 }
 
 #[test]
-fn what_there_is_none_of() {
+fn reassignments_quotas_and_client_metrics_are_initially_empty() {
     let broker = Broker::shared();
     broker.tool("reassign-partitions --list").ok().prints("No partition reassignments found.");
     broker.tool("configs --describe --entity-type users").ok().prints("");

@@ -1,25 +1,25 @@
-//! Topics that keep the newest record of each key.
+//! Log compaction.
 
 use blackbox::{Broker, await_that};
 use client::ConfigResource;
 
-/// Cleaned at once, whatever the ratio.
-const EAGER: [(&str, &str); 4] = [
+/// Compacts promptly at almost any dirty ratio.
+const EAGER_CLEANER: [(&str, &str); 4] = [
     ("log.cleaner.backoff.ms", "100"),
     ("log.cleaner.min.cleanable.ratio", "0.01"),
     ("log.flush.offset.checkpoint.interval.ms", "200"),
     ("offsets.topic.num.partitions", "1"),
 ];
 const CHECKPOINT: &str = "data/cleaner-offset-checkpoint";
-/// What producers read: a key, a colon and a value, or NULL.
+/// Makes the console producer read `KEY:VALUE`. `NULL` is a tombstone.
 const KEYED: &str = "--reader-property parse.key=true --reader-property key.separator=: \
                      --reader-property null.marker=NULL";
-/// What consumers print besides the value.
-const FULL: &str = "--formatter-property print.key=true --formatter-property print.offset=true";
+const PRINT_KEYS: &str =
+    "--formatter-property print.key=true --formatter-property print.offset=true";
 
 #[test]
-fn the_newest_record_of_each_key_stays() {
-    let mut broker = Broker::start(&EAGER);
+fn compaction_keeps_the_latest_record_of_each_key() {
+    let mut broker = Broker::start(&EAGER_CLEANER);
     broker.client().create_topic(
         "compacted",
         1,
@@ -30,15 +30,16 @@ fn the_newest_record_of_each_key_stays() {
         broker.tool_with_input(&produce, lines).ok();
     }
     broker.waits_for(CHECKPOINT, "compacted 0 6");
-    let consume =
-        format!("console-consumer --topic compacted --from-beginning --max-messages 4 {FULL}");
+    let consume = format!(
+        "console-consumer --topic compacted --from-beginning --max-messages 4 {PRINT_KEYS}"
+    );
     let newest = "Offset:2\tc\t1\nOffset:4\tb\t2\nOffset:5\ta\t3\nOffset:6\tz\t1";
     broker.tool(&consume).ok().prints(newest);
     broker.tool("get-offsets --topic compacted --time earliest").ok().prints("compacted:0:0");
     broker.kill();
     broker.start_again();
     broker.tool(&consume).ok().prints(newest);
-    // A batch without a key has no place in it.
+    // A compacted topic rejects records without a key.
     broker
         .tool_with_input("console-producer --topic compacted", "keyless\n")
         .says("InvalidRecordException")
@@ -51,8 +52,8 @@ fn the_newest_record_of_each_key_stays() {
 }
 
 #[test]
-fn what_was_deleted_and_what_is_old_goes() {
-    let settings = [&EAGER[..], &[("log.retention.check.interval.ms", "200")]].concat();
+fn compact_delete_removes_tombstones_and_expired_segments() {
+    let settings = [&EAGER_CLEANER[..], &[("log.retention.check.interval.ms", "200")]].concat();
     let broker = Broker::start(&settings);
     broker.client().create_topic(
         "emptied",
@@ -61,13 +62,13 @@ fn what_was_deleted_and_what_is_old_goes() {
     );
     let produce = format!("console-producer --topic emptied {KEYED}");
     let consume =
-        format!("console-consumer --topic emptied --from-beginning --max-messages 3 {FULL}");
+        format!("console-consumer --topic emptied --from-beginning --max-messages 3 {PRINT_KEYS}");
     for lines in ["a:1\nb:1\n", "a:NULL\n", "z:1\n"] {
         broker.tool_with_input(&produce, lines).ok();
     }
     broker.waits_for(CHECKPOINT, "emptied 0 3");
     broker.tool(&consume).ok().prints("Offset:1\tb\t1\nOffset:2\ta\tnull\nOffset:3\tz\t1");
-    // Cleaned once more, the tombstone has had its time.
+    // The next cleaner pass is past the tombstone's delete horizon.
     broker.tool_with_input(&produce, "z:2\n").ok();
     broker.waits_for(CHECKPOINT, "emptied 0 4");
     broker.tool(&consume).ok().prints("Offset:1\tb\t1\nOffset:3\tz\t1\nOffset:4\tz\t2");
@@ -78,8 +79,8 @@ fn what_was_deleted_and_what_is_old_goes() {
 }
 
 #[test]
-fn offsets_of_groups_outlive_the_compaction_of_their_topic() {
-    let mut broker = Broker::start(&EAGER);
+fn committed_offsets_survive_compaction() {
+    let mut broker = Broker::start(&EAGER_CLEANER);
     broker.client().create_topic_with_values("read", &["a", "b", "c", "d", "e"]);
     let consume = "console-consumer --topic read --group kept --from-beginning --max-messages 1";
     broker.tool(consume).ok().prints("a");

@@ -1,4 +1,4 @@
-//! `kafka-configs`: settings of topics and brokers, as Kafka prints them.
+//! Topic, broker and logger configs through `kafka-configs`.
 
 use blackbox::{Broker, Cluster, Target, await_that, target};
 use protocol::describe_configs_request::DescribeConfigsResource;
@@ -7,7 +7,7 @@ use protocol::{DescribeConfigsRequest, ErrorCode};
 use crate::rejection::Rejection;
 
 #[test]
-fn settings_of_a_topic_change() {
+fn topic_configs_are_altered_and_validated() {
     let broker = Broker::shared();
     broker.client().create_topic("configs-topic", 1, &[]);
     let alter = "configs --entity-type topics --entity-name configs-topic --alter";
@@ -39,7 +39,7 @@ fn settings_of_a_topic_change() {
 }
 
 #[test]
-fn all_settings_of_a_topic_are_shown_as_kafka_shows_them() {
+fn described_topic_configs_match_kafka() {
     let broker = Broker::shared();
     broker.client().create_topic("configs-all", 1, &[]);
     broker
@@ -49,7 +49,7 @@ fn all_settings_of_a_topic_are_shown_as_kafka_shows_them() {
 }
 
 #[test]
-fn all_settings_of_a_broker_are_shown_as_kafka_shows_them() {
+fn described_broker_configs_match_kafka() {
     let broker = Broker::start(&[]);
     let mut described =
         broker.tool("configs --entity-type brokers --entity-name 1 --describe --all");
@@ -61,26 +61,29 @@ fn all_settings_of_a_broker_are_shown_as_kafka_shows_them() {
 }
 
 #[test]
-fn settings_of_a_broker_change() {
+fn dynamic_broker_configs_are_altered_and_validated() {
     let broker = Broker::start(&[]);
-    let of_one = "configs --entity-type brokers --entity-name 1";
+    let per_broker = "configs --entity-type brokers --entity-name 1";
     broker
-        .tool(&format!("{of_one} --alter --add-config log.cleaner.threads=2"))
+        .tool(&format!("{per_broker} --alter --add-config log.cleaner.threads=2"))
         .ok()
         .prints("Completed updating config for broker 1.");
-    broker.tool(&format!("{of_one} --describe")).ok().prints(
+    broker.tool(&format!("{per_broker} --describe")).ok().prints(
         "Dynamic configs for broker 1 are:\n  \
          log.cleaner.threads=2 sensitive=false synonyms={DYNAMIC_BROKER_CONFIG:\
          log.cleaner.threads=2, DEFAULT_CONFIG:log.cleaner.threads=1}",
     );
-    broker.tool(&format!("{of_one} --alter --delete-config log.cleaner.threads")).ok();
-    broker.tool(&format!("{of_one} --describe")).ok().prints("Dynamic configs for broker 1 are:");
-    let of_all = "configs --entity-type brokers --entity-default";
+    broker.tool(&format!("{per_broker} --alter --delete-config log.cleaner.threads")).ok();
     broker
-        .tool(&format!("{of_all} --alter --add-config message.max.bytes=2000000"))
+        .tool(&format!("{per_broker} --describe"))
+        .ok()
+        .prints("Dynamic configs for broker 1 are:");
+    let cluster_wide = "configs --entity-type brokers --entity-default";
+    broker
+        .tool(&format!("{cluster_wide} --alter --add-config message.max.bytes=2000000"))
         .ok()
         .prints("Completed updating default config for brokers in the cluster.");
-    broker.tool(&format!("{of_all} --describe")).ok().prints_in_any_order(&[
+    broker.tool(&format!("{cluster_wide} --describe")).ok().prints_in_any_order(&[
         "Default configs for brokers in the cluster are:",
         "  message.max.bytes=2000000 sensitive=false \
          synonyms={DYNAMIC_DEFAULT_BROKER_CONFIG:message.max.bytes=2000000}",
@@ -88,18 +91,18 @@ fn settings_of_a_broker_change() {
          synonyms={DYNAMIC_DEFAULT_BROKER_CONFIG:min.insync.replicas=1}",
     ]);
     broker
-        .tool(&format!("{of_one} --alter --add-config log.dirs=/tmp/other"))
+        .tool(&format!("{per_broker} --alter --add-config log.dirs=/tmp/other"))
         .fails()
         .rejected(&["InvalidRequestException", "[log.dirs]"], "requires a restart");
-    // A name that nobody knows may be a plugin's: it is kept, and its value shown to nobody.
-    broker.tool(&format!("{of_one} --alter --add-config nonsense=1")).ok();
-    broker.tool(&format!("{of_one} --describe")).ok().prints(
+    // An unknown key may belong to a plugin, so it is stored and treated as sensitive.
+    broker.tool(&format!("{per_broker} --alter --add-config nonsense=1")).ok();
+    broker.tool(&format!("{per_broker} --describe")).ok().prints(
         "Dynamic configs for broker 1 are:\n  \
          nonsense=null sensitive=true synonyms={DYNAMIC_BROKER_CONFIG:nonsense=null}",
     );
 }
 
-/// Of the node itself, whether its broker is asked or its controller.
+/// A combined node has one set of loggers for both roles.
 #[test]
 fn log_levels_change_while_a_node_runs() {
     let mut broker = Broker::start(&[]);
@@ -107,37 +110,37 @@ fn log_levels_change_while_a_node_runs() {
         Target::Corelane => "quorum",
         Target::Kafka => "kafka.server.BrokerServer",
     };
-    let of_broker = "configs --entity-type broker-loggers --entity-name 1";
-    let of_controller = format!("{of_broker} --bootstrap-controller {{controller}}");
-    let alter = |asked: &str, options: &str| broker.tool(&format!("{asked} --alter {options}"));
+    let via_broker = "configs --entity-type broker-loggers --entity-name 1";
+    let via_controller = format!("{via_broker} --bootstrap-controller {{controller}}");
+    let alter =
+        |endpoint: &str, options: &str| broker.tool(&format!("{endpoint} --alter {options}"));
     let done = "Completed updating config for broker-logger 1.";
-    let shows = |asked: &str, root: &str, other: &str| {
-        let shown = broker.tool(&format!("{asked} --describe")).ok();
-        shown
+    let assert_levels = |endpoint: &str, root: &str, other: &str| {
+        let displayed = broker.tool(&format!("{endpoint} --describe")).ok();
+        displayed
             .says(&format!("\n  root={root} sensitive=false synonyms={{}}"))
             .says(&format!("\n  {logger}={other} sensitive=false synonyms={{}}"));
     };
-    shows(of_broker, "INFO", "INFO");
-    alter(of_broker, &format!("--add-config root=ERROR,{logger}=WARN")).ok().prints(done);
-    shows(&of_controller, "ERROR", "WARN");
-    alter(&of_controller, &format!("--delete-config {logger}")).ok().prints(done);
-    shows(of_broker, "ERROR", "ERROR");
-    alter(of_broker, "--delete-config root")
+    assert_levels(via_broker, "INFO", "INFO");
+    alter(via_broker, &format!("--add-config root=ERROR,{logger}=WARN")).ok().prints(done);
+    assert_levels(&via_controller, "ERROR", "WARN");
+    alter(&via_controller, &format!("--delete-config {logger}")).ok().prints(done);
+    assert_levels(via_broker, "ERROR", "ERROR");
+    alter(via_broker, "--delete-config root")
         .fails()
         .rejected(&["InvalidRequestException", "root logger"], "always needs a level");
-    alter(&of_controller, "--add-config root=LOUD")
+    alter(&via_controller, "--add-config root=LOUD")
         .fails()
         .rejected(&["InvalidConfigurationException", "LOUD"], "Invalid level 'LOUD' for root");
     let before = broker.log_text().len();
     broker.stop();
-    let said = broker.log_text().split_off(before);
-    assert!(!said.contains(" INFO "), "{said}");
+    let output = broker.log_text().split_off(before);
+    assert!(!output.contains(" INFO "), "{output}");
 }
 
-/// What goes with the rest is judged by the file of the broker that is asked, whatever stands in
-/// that of the controller.
+/// The controller's static config would give the opposite result for both changes.
 #[test]
-fn a_broker_is_altered_by_its_own_file() {
+fn dynamic_configs_are_validated_against_the_brokers_static_config() {
     let mut cluster = Cluster::prepare(1, 1, &[]);
     let more = "num.io.threads=20\nlog.cleaner.threads=4\n";
     cluster.node(1).change_settings(|settings| settings.to_owned() + more);
@@ -155,7 +158,7 @@ fn a_broker_is_altered_by_its_own_file() {
             "must exceed 1 MiB",
         );
     }
-    // Controllers have settings as well.
+    // Controllers have dynamic configs too.
     node.tool(
         "configs --bootstrap-controller {controller} --alter --entity-type brokers --entity-name \
          101 --add-config log.retention.ms=12345",
@@ -176,7 +179,7 @@ fn a_topic_config_without_effect_is_stored_with_a_warning() {
     broker.stop();
     let before = broker.log_text().matches(warning).count();
     broker.start_again();
-    await_that("it is repeated", || broker.log_text().matches(warning).count() > before);
+    await_that("a second warning", || broker.log_text().matches(warning).count() > before);
 }
 
 #[test]

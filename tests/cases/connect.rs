@@ -9,7 +9,7 @@ use blackbox::{Broker, Cluster, Running, await_that, compiled, connection, free_
 use harness::jvm;
 use serde_json::{Value, json};
 
-/// Two of the source and two of the sink.
+/// Two source tasks and two sink tasks.
 const TASKS: usize = 4;
 
 #[test]

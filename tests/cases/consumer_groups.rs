@@ -30,7 +30,7 @@ pub(crate) fn run_script_of(class: &str, broker: &Broker, script: &str) {
 }
 
 #[test]
-fn responses_are_those_of_kafka() {
+fn responses_match_kafka() {
     run_script(&Broker::start(&SCRIPT_SETTINGS), include_str!("../golden/consumer_groups.txt"));
 }
 

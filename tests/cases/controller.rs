@@ -1,5 +1,4 @@
-//! The controller's own listener: tools that ask it without a broker between, and what it does not
-//! take.
+//! Requests to the controller listener (KIP-919).
 
 use blackbox::{Broker, Cluster, Running, await_that, connection, fits, quick_java};
 use client::{Client, requests};
@@ -9,7 +8,7 @@ use protocol::{ErrorCode, MetadataRequest, UpdateFeaturesRequest};
 use crate::rejection::Rejection;
 
 #[test]
-fn tools_ask_the_controller_itself() {
+fn tools_work_with_bootstrap_controller() {
     let broker = Broker::start(&[]);
     let quorum = "metadata-quorum --bootstrap-controller {controller} describe";
     broker.tool(&format!("{quorum} --status")).ok().says("LeaderId:               1");
@@ -22,7 +21,7 @@ fn tools_ask_the_controller_itself() {
         .ok()
         .says("FinalizedVersionLevel: 4.4-IV2");
 
-    // What the controller decides is known to the broker.
+    // A change made on the controller reaches the broker.
     broker
         .tool(
             "configs --bootstrap-controller {controller} --alter --entity-type brokers \
@@ -35,8 +34,8 @@ fn tools_ask_the_controller_itself() {
         .ok()
         .says("log.retention.ms=123456");
     let described = |entity: &str| {
-        let from = |place: &str| {
-            let tool = format!("configs {place} --describe --all {entity}");
+        let from = |bootstrap: &str| {
+            let tool = format!("configs {bootstrap} --describe --all {entity}");
             broker.tool(&tool).ok().stdout
         };
         (from("--bootstrap-controller {controller}"), from("--bootstrap-server {}"))
@@ -44,7 +43,6 @@ fn tools_ask_the_controller_itself() {
     let (by_controller, by_broker) = described("--entity-type brokers --entity-name 1");
     assert!(by_controller.contains("log.retention.ms=123456"), "{by_controller}");
     assert_eq!(by_controller, by_broker);
-    // Whoever takes the broker for a controller is told so.
     broker
         .tool("metadata-quorum --bootstrap-controller {} describe --status")
         .fails()
@@ -52,44 +50,41 @@ fn tools_ask_the_controller_itself() {
 }
 
 #[test]
-fn what_is_not_for_a_controller_is_answered_by_closing() {
+fn broker_apis_and_malformed_frames_close_the_connection() {
     let broker = Broker::shared();
-    let open = || connection::open(broker.controller_port()).expect("it takes connections");
+    let open = || connection::open(broker.controller_port()).expect("connecting");
     let check = |name: &str, send: &dyn Fn(&mut Client) -> client::Result<()>| {
         println!("{name}");
         let mut client = open();
-        send(&mut client).expect("it reads");
+        send(&mut client).expect("sending");
         connection::assert_closed(&mut client);
-        connection::ping(&mut open()).expect("it still serves others");
+        connection::ping(&mut open()).expect("the controller still serves others");
     };
-    check("a producer", &|it| it.send(9, &requests::produce("x", 0, 1, Vec::new())).map(drop));
-    check("a consumer that looks for brokers", &|it| {
-        it.send(1, &MetadataRequest::default()).map(drop)
-    });
+    check("Produce", &|it| it.send(9, &requests::produce("x", 0, 1, Vec::new())).map(drop));
+    check("Metadata", &|it| it.send(1, &MetadataRequest::default()).map(drop));
     // The length, the API key 999, the version, the correlation id and a null client id.
     let unknown = [0, 0, 0, 10, 3, 231, 0, 0, 0, 0, 0, 1, 255, 255];
     check("an unknown API", &|it| it.send_bytes(&unknown));
     check("half a header", &|it| it.send_bytes(&[0, 0, 0, 3, 0, 18, 0]));
     check("a length of 2 GB", &|it| it.send_bytes(&i32::MAX.to_be_bytes()));
-    check("a request of HTTP", &|it| it.send_bytes(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"));
+    check("an HTTP request", &|it| it.send_bytes(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"));
 }
 
-/// Whoever leads goes on, though a machine with much to do lets it stand still for a while. It is
-/// also how often voters say what they support.
+/// Prevents elections on a busy machine. It is also the interval at which voters report their
+/// supported versions.
 const NO_ELECTION: (&str, &str) = ("controller.quorum.fetch.timeout.ms", "10000");
 
-/// Whoever asks a controller that does not lead is told so, in the answer of each API.
 #[test]
-fn a_controller_that_does_not_lead_says_so() {
+fn standby_controller_responds_as_in_kafka() {
     let mut cluster = Cluster::start(3, 1, &[NO_ELECTION]);
     cluster.node(1).client().create_topic("every-version", 1, &[]);
     let leader = cluster.client().describe_quorum().leader_id;
     let controllers = cluster.controllers();
-    let standby = controllers.into_iter().find(|id| *id != leader).expect("two of them follow");
+    let standby = controllers.into_iter().find(|id| *id != leader).expect("a follower");
     let address = cluster.node(standby).address();
     let printed = Running::start(quick_java("EveryVersion").arg(address).arg("standby")).finish();
     let printed = printed.ok();
-    // Kafka's answers; an API that the controller doesn't list yet isn't asked for.
+    // Only the APIs that the controller advertises are compared.
     let known: Vec<&str> = include_str!("../golden/standby.txt").lines().collect();
     let differences: Vec<&str> =
         printed.stdout.lines().filter(|line| !known.contains(line)).collect();
@@ -97,9 +92,8 @@ fn a_controller_that_does_not_lead_says_so() {
     assert!(printed.stdout.lines().count() > 40, "too few: {printed}");
 }
 
-/// Only a broker itself alters and describes its configuration.
 #[test]
-fn a_broker_has_nothing_to_say_of_another() {
+fn config_requests_for_another_broker_are_rejected() {
     let mut cluster = Cluster::start(1, 2, &[]);
     cluster.node(1).client().create_topic("orders", 1, &[]);
     let mut command = quick_java("OtherBroker");
@@ -116,10 +110,8 @@ fn a_broker_has_nothing_to_say_of_another() {
         .says("retention.ms=3600000");
 }
 
-/// The voters of a quorum that had them in its settings go into the log; from then on one of them
-/// can leave, and be forgotten.
 #[test]
-fn a_controller_is_retired() {
+fn voter_is_removed_and_unregistered_after_an_upgrade_to_a_dynamic_quorum() {
     let mut cluster = Cluster::start(3, 1, &[NO_ELECTION]);
     let update = FeatureUpdateKey {
         feature: "kraft.version".into(),
@@ -144,11 +136,11 @@ fn a_controller_is_retired() {
 
     let leader = cluster.client().describe_quorum().leader_id;
     let controllers = cluster.controllers();
-    let retired = controllers.into_iter().find(|id| *id != leader).expect("two of them follow");
+    let retired = controllers.into_iter().find(|id| *id != leader).expect("a follower");
     let properties = cluster.node(retired).path("data/meta.properties");
-    let properties = std::fs::read_to_string(properties).expect("it is formatted");
+    let properties = std::fs::read_to_string(properties).expect("reading");
     let directory = properties.lines().find_map(|line| line.strip_prefix("directory.id="));
-    let directory = directory.expect("it has an id");
+    let directory = directory.expect("a directory id");
     cluster.node(retired).stop();
     let remove = format!(
         "metadata-quorum remove-controller --controller-id {retired} \

@@ -57,7 +57,7 @@ fn every_coordinator_follows_the_batch_size_limit_of_its_topic() {
     }
 }
 
-/// One partition stands for `count` different ones.
+/// An OffsetCommit request that repeats one partition `count` times.
 fn commit(group: &str, topic: &str, count: usize) -> Value {
     json!({"GroupId": group, "Name": topic, "Partitions": vec![json!({}); count],
         "GenerationIdOrMemberEpoch": -1, "MemberId": "", "GroupInstanceId": null,

@@ -32,12 +32,12 @@ fn a_cluster_replicates_shuts_down_and_reuses_its_data() {
     assert_eq!(dev.produce(), 0);
     client.find_coordinator("group");
     assert_eq!(client.partitions("__consumer_offsets")[0].replicas.len(), 3);
-    refused(data.path(), "--nodes 3 --port 0").says("in use by another `corelane dev`");
+    fails_to_start(data.path(), "--nodes 3 --port 0").says("in use by another `corelane dev`");
     dev.stop("INT").ok().says("Formatted");
     assert_clean_shutdown(data.path());
 
-    refused(data.path(), "--nodes 2 --port 0").says("Start it with --nodes 3");
-    refused(data.path(), "--port 0").says("Start it with --nodes 3");
+    fails_to_start(data.path(), "--nodes 2 --port 0").says("Start it with --nodes 3");
+    fails_to_start(data.path(), "--port 0").says("Start it with --nodes 3");
 
     let dev = Dev::start(data.path(), "--nodes 3 --port 0");
     assert_eq!(dev.produce(), 1);
@@ -91,7 +91,7 @@ fn a_second_signal_kills_a_node_that_cannot_shut_down() {
 }
 
 #[test]
-fn bad_options_are_refused_before_anything_is_written() {
+fn bad_options_are_rejected_before_anything_is_written() {
     let (parent, port) = (TempDir::new().expect("a directory"), free_ports(6));
     let _taken = TcpListener::bind((Ipv4Addr::LOCALHOST, port + 3)).expect("a free port");
     let in_use = format!("127.0.0.1:{}: Address already in use", port + 3);
@@ -105,27 +105,27 @@ fn bad_options_are_refused_before_anything_is_written() {
         ("--port 65531 --nodes 3", "3 nodes need 6 ports"),
         (&format!("--port {port} --nodes 3"), &in_use),
     ] {
-        refused(&parent.path().join("data"), options).says(message);
+        fails_to_start(&parent.path().join("data"), options).says(message);
     }
-    refused(&parent.path().join("a,b"), "--nodes 3 --port 0").says("no comma");
+    fails_to_start(&parent.path().join("a,b"), "--nodes 3 --port 0").says("no comma");
     assert_eq!(fs::read_dir(parent.path()).expect("a directory").count(), 0);
 }
 
 #[test]
-fn a_directory_with_other_content_is_refused() {
+fn a_directory_with_other_content_is_rejected() {
     let mut single = Broker::dev();
     single.stop();
-    refused(&single.data(), "--nodes 3 --port 0").says("Start it with --nodes 1");
-    refused(&single.path(""), "--nodes 3 --port 0").says("holds no local cluster");
+    fails_to_start(&single.data(), "--nodes 3 --port 0").says("Start it with --nodes 1");
+    fails_to_start(&single.path(""), "--nodes 3 --port 0").says("holds no local cluster");
     fs::write(single.path("cluster.properties"), "nodes=many\n").expect("writing");
-    refused(&single.path(""), "--nodes 3 --port 0").says("cluster.properties is damaged");
+    fails_to_start(&single.path(""), "--nodes 3 --port 0").says("cluster.properties is damaged");
     single.start_again();
 }
 
 #[test]
 fn a_node_that_cannot_start_ends_the_command_with_its_error() {
     let data = TempDir::new().expect("a directory");
-    refused(data.path(), "--nodes 3 --port 0 --set corelane.cores=1000")
+    fails_to_start(data.path(), "--nodes 3 --port 0 --set corelane.cores=1000")
         .says("the cluster did not start")
         .says("corelane.cores=1000, but");
 }
@@ -164,7 +164,7 @@ impl Dev {
                 self.ports.iter().filter_map(produce).find(|(error, _)| *error == ErrorCode::NONE);
             offset.is_some()
         });
-        offset.expect("it was awaited").1
+        offset.expect("the wait succeeded").1
     }
 
     #[track_caller]
@@ -184,11 +184,11 @@ fn launch(data: &Path, options: &str) -> Running {
 }
 
 #[track_caller]
-fn refused(data: &Path, options: &str) -> Finished {
+fn fails_to_start(data: &Path, options: &str) -> Finished {
     launch(data, options).finish().fails()
 }
 
-/// A zombie has exited: whoever adopted it may never reap it.
+/// A zombie counts as exited, because its new parent may never reap it.
 fn is_running(pid: &u32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }

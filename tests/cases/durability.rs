@@ -1,4 +1,4 @@
-//! What was acknowledged stays, however the broker ends.
+//! Acknowledged data survives kills, restarts, and full or failed log directories.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,25 +7,24 @@ use blackbox::{Broker, Running, Target, await_that, connection, single_record_ba
 use client::{ErrorKind, Record};
 use protocol::ErrorCode;
 
-/// Enough that the load is in full swing at the kill, and more than one batch is in flight.
+/// By this record the producer has several batches in flight.
 const RECORDS_BEFORE_THE_KILL: &str = "\"value\":\"3000\"";
-/// Must come through once the broker is there again.
 const RECORD_LONG_AFTER_THE_KILL: &str = "\"value\":\"100000\"";
 
 #[test]
 fn a_killed_broker_has_every_acknowledged_record() {
-    survives(&[]);
+    kill_under_load(&[]);
 }
 
 #[test]
 fn a_killed_broker_that_flushes_has_every_acknowledged_record() {
-    survives(&[("log.flush.interval.messages", "1")]);
+    kill_under_load(&[("log.flush.interval.messages", "1")]);
 }
 
 #[test]
-fn a_topic_that_is_made_again_has_its_own_records_only_and_its_predecessor_goes() {
-    // Kafka waits for it after a start as well. It is to be longer than what comes before the
-    // broker ends. The records are years old, and are to stay.
+fn recreated_topic_has_only_its_own_records_and_the_old_log_is_removed() {
+    // The deletion must still be pending at the shutdown, but Kafka waits for the delay again after
+    // a restart. Retention is off because the records have old timestamps.
     let delay = if target() == Target::Kafka { "30000" } else { "3600000" };
     let settings = [("log.segment.delete.delay.ms", delay), ("log.retention.ms", "-1")];
     let mut broker = Broker::start(&settings);
@@ -51,13 +50,13 @@ fn a_topic_that_is_made_again_has_its_own_records_only_and_its_predecessor_goes(
         } else {
             broker.stop()
         }
-        assert!(!deleted(&broker).is_empty(), "it was removed too early to see what becomes of it");
+        assert!(!deleted_logs(&broker).is_empty(), "the old log is already gone");
         broker.start_again();
         broker.tool("get-offsets --topic again --time earliest").ok().prints("again:0:0");
         broker.tool("get-offsets --topic again --time latest").ok().prints("again:0:3");
         let consume = "console-consumer --topic again --partition 0 --offset earliest";
         broker.tool(&format!("{consume} --max-messages 3")).ok().prints("value\nvalue\nvalue");
-        await_that("what was deleted goes", || deleted(&broker).is_empty());
+        await_that("the old log is removed", || deleted_logs(&broker).is_empty());
         broker.client().delete_topic("again");
     }
 }
@@ -88,13 +87,13 @@ fn topics_groups_and_settings_survive_a_restart() {
 }
 
 #[test]
-fn a_disk_that_is_full_acknowledges_nothing_more() {
+fn full_disk_rejects_writes_and_keeps_acknowledged_records() {
     const DISK_MEGABYTES: u32 = 40;
     let mut broker = Broker::on_small_disk(&[], "data", DISK_MEGABYTES);
     // These files are deleted later. Their size leaves about 600 KB after the last batch that fits:
     // more than the reserve, so that a write fails before a measurement finds the disk full.
     for number in 0..3 {
-        fs::write(filler(&broker, number), vec![0; 5_964 << 10]).expect("the disk has room yet");
+        fs::write(filler(&broker, number), vec![0; 5_964 << 10]).expect("writing");
     }
     // A full disk triggers retention, and the records' timestamps are old.
     broker.client().create_topic("full", 1, &[("retention.ms", "-1")]);
@@ -104,28 +103,28 @@ fn a_disk_that_is_full_acknowledges_nothing_more() {
     assert!(acknowledged > 0, "{code:?}");
     broker.logs("No space left on device");
     if target() == Target::Kafka {
-        // It has ended, since no disk is left to it.
+        // Kafka exits when its last log directory fails.
         return;
     }
-    // What is there can be read, and with space again writing goes on where it stopped.
+    // Reads still work, and writes resume once space is freed.
     assert_eq!(broker.client().end_offsets("full"), [acknowledged]);
     let fetched = broker.client().on_leader("full", 0, |leader| leader.fetch("full", 0, 0));
     assert!(!fetched.records.is_empty());
-    fs::remove_file(filler(&broker, 0)).expect("it is there");
+    fs::remove_file(filler(&broker, 0)).expect("removing");
     let before = acknowledged;
     await_that("the broker finds the free space", || {
         assert_eq!(fill(&broker, "full", &mut acknowledged), Some(STORAGE_ERROR));
         acknowledged > before
     });
-    // A kill on a full disk leaves nothing that the next start chokes on.
+    // The broker recovers from a kill on a full disk.
     broker.kill();
-    fs::remove_file(filler(&broker, 1)).expect("it is there");
+    fs::remove_file(filler(&broker, 1)).expect("removing");
     broker.start_again();
     assert_eq!(broker.client().end_offsets("full"), [acknowledged]);
     assert_eq!(fill(&broker, "full", &mut acknowledged), Some(STORAGE_ERROR));
-    // And one that is asked to stop does not wait for space.
+    // A shutdown does not wait for space.
     broker.stop();
-    fs::remove_file(filler(&broker, 2)).expect("it is there");
+    fs::remove_file(filler(&broker, 2)).expect("removing");
     broker.start_again();
     assert_eq!(broker.client().end_offsets("full"), [acknowledged]);
 }
@@ -133,16 +132,16 @@ fn a_disk_that_is_full_acknowledges_nothing_more() {
 #[test]
 fn a_full_disk_leaves_the_other_directories_alone() {
     const DISK_MEGABYTES: u32 = 10;
-    let settings = [("log.dirs", "{folder}/data,{folder}/more"), ("log.retention.ms", "-1")];
+    let settings = [("log.dirs", "{node_dir}/data,{node_dir}/more"), ("log.retention.ms", "-1")];
     let broker = Broker::on_small_disk(&settings, "more", DISK_MEGABYTES);
-    let topics = two_topics(&broker, |topic| broker.on_disk(&format!("more/{topic}-0")));
-    let [sound, full] = &topics;
-    // One record is there.
+    let topics = topic_per_log_dir(&broker, |topic| broker.on_disk(&format!("more/{topic}-0")));
+    let [healthy, full] = &topics;
+    // The topic already has one record.
     let mut acknowledged = 1;
-    // In Kafka the directory is offline from then on, and nobody leads what is in it.
+    // Kafka takes the directory offline here.
     let code = fill(&broker, full, &mut acknowledged);
     assert!(code.is_some_and(|code| code == STORAGE_ERROR), "{code:?}");
-    produce_one(&broker, sound);
+    produce_one(&broker, healthy);
     if target() == Target::Kafka {
         return;
     }
@@ -150,65 +149,64 @@ fn a_full_disk_leaves_the_other_directories_alone() {
 }
 
 #[test]
-fn a_directory_that_fails_takes_no_other_with_it() {
-    let settings = [("log.dirs", "{folder}/data,{folder}/more"), ("log.segment.bytes", "1048576")];
+fn failed_log_dir_does_not_affect_the_others() {
+    let settings =
+        [("log.dirs", "{node_dir}/data,{node_dir}/more"), ("log.segment.bytes", "1048576")];
     let mut broker = Broker::start(&settings);
-    let [sound, lost] = two_topics(&broker, |topic| broker.path(&format!("more/{topic}-0")));
-    fs::rename(broker.path("more"), broker.path("away")).expect("it is there");
+    let [healthy, lost] =
+        topic_per_log_dir(&broker, |topic| broker.path(&format!("more/{topic}-0")));
+    fs::rename(broker.path("more"), broker.path("away")).expect("renaming");
     fs::write(broker.path("more"), []).expect("a file in the way of the directory");
-    // The next segment cannot be made, if nothing was written there before. One record is there.
+    // The next segment roll fails at the latest. The topic already has one record.
     let mut acknowledged = 1;
     assert_eq!(fill(&broker, &lost, &mut acknowledged), Some(STORAGE_ERROR));
-    produce_one(&broker, &sound);
+    produce_one(&broker, &healthy);
     broker
         .tool("log-dirs --describe")
         .ok()
         .says("\"error\":\"org.apache.kafka.common.errors.KafkaStorageException")
-        .says(&format!("{sound}-0"));
+        .says(&format!("{healthy}-0"));
     let describe = format!("topics --describe --topic {lost}");
     broker.client().await_partitions(&lost, |partition| partition.leader == -1);
     broker.tool(&describe).ok().says("Leader: none");
-    broker.tool(&format!("topics --describe --topic {sound}")).ok().says("Leader: 1");
-    // Nor does it keep the broker from starting, and what was in it is not made anew elsewhere.
+    broker.tool(&format!("topics --describe --topic {healthy}")).ok().says("Leader: 1");
+    // The broker starts with the directory offline, and does not recreate its logs elsewhere.
     broker.stop();
     broker.start_again();
-    broker.client().end_offsets(&sound);
+    broker.client().end_offsets(&healthy);
     broker.tool(&describe).ok().says("Leader: none");
-    produce_one(&broker, &sound);
+    produce_one(&broker, &healthy);
     assert!(!broker.data().join(format!("{lost}-0")).exists());
-    // It is back, with all that was acknowledged.
+    // The restored directory has every acknowledged record.
     broker.stop();
-    fs::remove_file(broker.path("more")).expect("it is in the way");
-    fs::rename(broker.path("away"), broker.path("more")).expect("it is there");
+    fs::remove_file(broker.path("more")).expect("removing");
+    fs::rename(broker.path("away"), broker.path("more")).expect("renaming");
     broker.start_again();
     assert_eq!(broker.client().end_offsets(&lost), [acknowledged]);
     produce_one(&broker, &lost);
 }
 
-/// What a broker answers where a disk failed or is full.
 const STORAGE_ERROR: ErrorCode = ErrorCode::KAFKA_STORAGE_ERROR;
-/// The folders of deleted logs.
-fn deleted(broker: &Broker) -> Vec<String> {
-    let entries = fs::read_dir(broker.data()).expect("the data are there");
-    let names = entries.map(|entry| entry.expect("listed").file_name().display().to_string());
+fn deleted_logs(broker: &Broker) -> Vec<String> {
+    let entries = fs::read_dir(broker.data()).expect("listing");
+    let names = entries.map(|entry| entry.expect("an entry").file_name().display().to_string());
     names.filter(|name| name.starts_with("again") && name.ends_with("-delete")).collect()
 }
 
-/// Two topics of one partition each: the first one lies in the first of two directories, the other
-/// one in the second, where `folder` says that its folder is.
-fn two_topics(broker: &Broker, folder: impl Fn(&str) -> PathBuf) -> [String; 2] {
+/// A topic in each of two log directories. `dir` gives a topic's path in the second.
+fn topic_per_log_dir(broker: &Broker, dir: impl Fn(&str) -> PathBuf) -> [String; 2] {
     let (mut first, mut second) = (None, None);
     for number in 0..10 {
         let topic = format!("placed{number}");
         broker.client().create_topic(&topic, 1, &[]);
         produce_one(broker, &topic);
-        let place = if folder(&topic).exists() { &mut second } else { &mut first };
-        place.get_or_insert(topic);
+        let slot = if dir(&topic).exists() { &mut second } else { &mut first };
+        slot.get_or_insert(topic);
         if let (Some(first), Some(second)) = (&first, &second) {
             return [first.clone(), second.clone()];
         }
     }
-    panic!("all topics lie in one directory");
+    panic!("all topics are in one directory");
 }
 
 /// Sends one record, without a retry. Returns its offset.
@@ -223,7 +221,7 @@ fn produce_one(broker: &Broker, topic: &str) {
     produce_once(broker, topic, b"value").expect("an acknowledgement");
 }
 
-/// Produces until an error comes, and gives its code; none where the broker has ended.
+/// Produces until a request fails. Returns its error code, or `None` if the connection failed.
 fn fill(broker: &Broker, topic: &str, acknowledged: &mut i64) -> Option<ErrorCode> {
     const BATCHES_MAX: i64 = 200;
     let value = vec![b'x'; 900_000];
@@ -234,15 +232,14 @@ fn fill(broker: &Broker, topic: &str, acknowledged: &mut i64) -> Option<ErrorCod
             Err(_) => return None,
         }
     }
-    panic!("more than fits was acknowledged");
+    panic!("the disk never filled");
 }
 
 fn filler(broker: &Broker, number: u32) -> PathBuf {
     broker.on_disk(&format!("data/filler{number}"))
 }
 
-/// Kills the broker in the middle of a load and counts what is there afterwards.
-fn survives(settings: &[(&str, &str)]) {
+fn kill_under_load(settings: &[(&str, &str)]) {
     let mut broker = Broker::start(settings);
     let mut producer = Running::start(&mut broker.kafka_command(
         "verifiable-producer --topic killed --acks -1 --max-messages 1000000 --throughput 4000",
@@ -254,7 +251,7 @@ fn survives(settings: &[(&str, &str)]) {
     consumer.wait_for("record_data");
     broker.kill();
     broker.start_again();
-    // Both go on against the broker that is there again.
+    // Both clients resume after the restart.
     producer.wait_for(RECORD_LONG_AFTER_THE_KILL);
     consumer.wait_for(RECORD_LONG_AFTER_THE_KILL);
     drop(consumer);
@@ -276,7 +273,7 @@ fn survives(settings: &[(&str, &str)]) {
     assert!(missing.is_empty(), "{} of {count} are missing: {:?}", missing.len(), missing.first());
 }
 
-/// Offset and value of every record that the verifiable producer reports so.
+/// The offset and value in each of the verifiable producer's events with this name.
 fn offsets(printed: &str, event: &str) -> Vec<(u64, String)> {
     let field = |line: &str, name: &str| {
         let (_, rest) = line.split_once(&format!("\"{name}\":"))?;

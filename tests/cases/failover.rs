@@ -15,7 +15,7 @@ fn killed_leaders_are_replaced_and_rejoin_within_their_session() {
     let mut cluster = Cluster::start_combined(3, &settings);
     let mut client = NodeClient::new(cluster.node(1).port());
     assert_eq!(client.create_replicated_topic(TOPIC, 1, 3, &[]), Some(ErrorCode::NONE));
-    // At least one of them is the active controller when it is killed.
+    // At least one victim is the active controller when it is killed.
     for (offset, victim) in (0..).zip(1..=3) {
         let mut survivor = NodeClient::new(cluster.node(victim % 3 + 1).port());
         cluster.node(victim).kill();

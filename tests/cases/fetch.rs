@@ -1,4 +1,4 @@
-//! How a Fetch spends the bytes that it may have, and how long it waits for those that it wants.
+//! The `max_bytes`, `min_bytes` and `max_wait_ms` of Fetch requests.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use blackbox::wire::Batch;
 use client::{Client, InFlight, requests};
 use protocol::{FetchRequest, Records};
 
-/// Long enough to be noticed when it is waited for in vain.
+/// Long enough to distinguish completion from expiry.
 const WAIT_MS: i32 = 20_000;
 
 fn produce(client: &mut Client, topic: &str, partition: i32, batch: &[u8]) {
@@ -52,10 +52,10 @@ impl Fetch<'_> {
 }
 
 #[test]
-fn bytes_are_spent_in_the_order_of_the_request() {
+fn max_bytes_is_allocated_in_request_order() {
     let broker = Broker::shared();
     let mut client = broker.connection();
-    // Batches of this size stay in the memory of their log; larger ones are read from its file.
+    // The small batches are served from memory, and the large ones from the segment file.
     for (kind, value_bytes) in [1_000, 20_000].into_iter().enumerate() {
         let topic = format!("fetch-bytes-{kind}");
         broker.client().create_topic(&topic, 2, &[]);
@@ -79,8 +79,8 @@ fn bytes_are_spent_in_the_order_of_the_request() {
                 let topic = topic.as_str();
                 let fetch = Fetch { topic, partitions, wait_ms: 0, bytes_min: 0, bytes_max };
                 let found = fetch.call(&mut client);
-                let whole = found.map(|bytes| bytes / size);
-                assert_eq!(whole, [first, second], "{bytes_max} of {size}: {found:?}");
+                let batches = found.map(|bytes| bytes / size);
+                assert_eq!(batches, [first, second], "{bytes_max} of {size}: {found:?}");
                 assert!(found.iter().sum::<usize>() <= bytes_max.max(size), "{found:?}");
             }
         }
@@ -88,7 +88,7 @@ fn bytes_are_spent_in_the_order_of_the_request() {
 }
 
 #[test]
-fn a_fetch_waits_for_the_bytes_of_all_its_partitions() {
+fn min_bytes_counts_all_partitions() {
     let broker = Broker::shared();
     let topic = "fetch-waits";
     broker.client().create_topic(topic, 2, &[]);
@@ -108,7 +108,7 @@ fn a_fetch_waits_for_the_bytes_of_all_its_partitions() {
 }
 
 #[test]
-fn a_fetch_whose_time_is_over_has_what_came_meanwhile() {
+fn expired_fetch_returns_records_appended_while_it_waited() {
     let broker = Broker::shared();
     let topic = "fetch-ends";
     broker.client().create_topic(topic, 2, &[]);

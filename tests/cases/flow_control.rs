@@ -16,7 +16,7 @@ const TOPIC: &str = "flow";
 const STAYS_OPEN: &str = "the connection stays open";
 const RSS_BYTES_MAX: u64 = 512_000_000;
 /// The records of these tests have an old timestamp.
-const KEEP: (&str, &str) = ("retention.ms", "-1");
+const KEEP_RECORDS: (&str, &str) = ("retention.ms", "-1");
 
 /// The follower's fetch, which completes the parked requests, must not queue behind them.
 #[test]
@@ -139,7 +139,7 @@ fn a_huge_response_takes_bounded_memory() {
             assert_eq!(io::copy(&mut stream.take(size), &mut io::sink()).ok(), Some(size));
         }
         Err(ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {}
-        Err(other) => panic!("neither a response nor a refusal: {other}"),
+        Err(other) => panic!("neither a response nor a disconnect: {other}"),
     }
     assert_healthy(&broker, 1);
 }
@@ -211,13 +211,13 @@ fn two_shards() -> (&'static str, &'static str) {
 
 fn single_broker() -> Broker {
     let broker = Broker::start(&[two_shards()]);
-    broker.client().create_topic(TOPIC, 1, &[KEEP]);
+    broker.client().create_topic(TOPIC, 1, &[KEEP_RECORDS]);
     broker
 }
 
 /// Creates the topic on three brokers. Returns the partitions that `broker`, node `id`, leads.
 fn create_led_by(broker: &Broker, id: i32, replication_factor: i16) -> Vec<i32> {
-    broker.client().create_replicated_topic(TOPIC, 6, replication_factor, &[KEEP]);
+    broker.client().create_replicated_topic(TOPIC, 6, replication_factor, &[KEEP_RECORDS]);
     let led = (0..).zip(broker.client().partitions(TOPIC)).filter(|(_, it)| it.leader == id);
     led.map(|(index, _)| index).collect()
 }
@@ -263,11 +263,11 @@ fn assert_healthy(broker: &Broker, end_offset: i64) {
     assert!(peak < RSS_BYTES_MAX || target() == Target::Kafka, "peak RSS of {peak} bytes");
 }
 
-/// Waits until the broker has done all it can with what was sent: it uses next to no CPU time.
+/// Waits until the broker uses almost no CPU time, and so has processed all the requests it can.
 #[track_caller]
 fn await_idle(broker: &Broker) {
     let ticks = || -> u64 {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", broker.pid())).expect("it runs");
+        let stat = fs::read_to_string(format!("/proc/{}/stat", broker.pid())).expect("reading");
         let fields = stat.rsplit_once(") ").expect("the program's name").1.split(' ');
         // utime and stime, in hundredths of a second.
         fields.skip(11).take(2).map(|field| field.parse::<u64>().expect("a number")).sum()
@@ -279,7 +279,7 @@ fn await_idle(broker: &Broker) {
     });
 }
 
-/// Only the leader answers DescribeQuorum on its controller listener without an error.
+/// Only the leader's controller listener responds to DescribeQuorum without an error.
 fn leads_quorum(node: &Broker) -> bool {
     let mut client = connection::open(node.controller_port()).expect("a controller listener");
     let response = client.call_at(0, &requests::describe_quorum()).expect("a response");

@@ -1,14 +1,13 @@
-//! `format`: what stands in a folder before the first start, as Kafka's own tools read it.
+//! `format`, and its output as Kafka's tools read it.
 
 use std::fs;
 
 use blackbox::{Broker, CLUSTER_ID, free_port};
 
-/// Of another cluster.
-const OTHER_ID: &str = "b3RoZXItY2x1c3Rlci1pZA";
+const OTHER_CLUSTER_ID: &str = "b3RoZXItY2x1c3Rlci1pZA";
 
 #[test]
-fn a_formatted_folder_is_read_by_kafkas_tools() {
+fn formatted_directory_is_read_by_kafkas_tools() {
     let broker = Broker::prepare(&[]);
     let data = broker.data().display().to_string();
     broker
@@ -35,37 +34,39 @@ fn a_formatted_folder_is_read_by_kafkas_tools() {
 }
 
 #[test]
-fn a_folder_is_formatted_once() {
+fn formatted_directory_is_never_reformatted() {
     let broker = Broker::prepare(&[]);
     broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
     let meta = broker.data().join("meta.properties");
-    let before = fs::read(&meta).expect("it was formatted");
+    let before = fs::read(&meta).expect("reading");
     broker
         .format(&format!("--cluster-id {CLUSTER_ID}"))
         .fails()
         .says(&format!("{} is already formatted.", broker.data().display()));
     broker.format(&format!("--cluster-id {CLUSTER_ID} --ignore-formatted")).ok();
     broker
-        .format(&format!("--cluster-id {OTHER_ID} --ignore-formatted"))
+        .format(&format!("--cluster-id {OTHER_CLUSTER_ID} --ignore-formatted"))
         .fails()
-        .says(OTHER_ID)
+        .says(OTHER_CLUSTER_ID)
         .says(CLUSTER_ID)
         .says(&meta.display().to_string());
-    assert_eq!(fs::read(&meta).expect("it is still there"), before);
+    assert_eq!(fs::read(&meta).expect("reading"), before);
 }
 
 #[test]
-fn folders_of_two_clusters_do_not_mix() {
+fn log_dirs_of_different_clusters_prevent_startup() {
     let first = Broker::prepare(&[]);
     first.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
     let second = Broker::prepare(&[]);
-    second.format(&format!("--cluster-id {OTHER_ID}")).ok();
+    second.format(&format!("--cluster-id {OTHER_CLUSTER_ID}")).ok();
     let both = format!("{},{}", first.data().display(), second.data().display());
-    Broker::fails_to_start(&first, &[("log.dirs", &both)]).says("cluster.id").says(OTHER_ID);
+    Broker::fails_to_start(&first, &[("log.dirs", &both)])
+        .says("cluster.id")
+        .says(OTHER_CLUSTER_ID);
 }
 
 #[test]
-fn a_cluster_begins_with_users() {
+fn add_scram_writes_the_same_records_as_kafka() {
     let broker = Broker::prepare(&[]);
     let salt = "salt=\"MWx2NHBkbnc0ZndxN25vdGN4bTB5eTFrN3E=\"";
     let alice = format!("SCRAM-SHA-256=[name=alice,password=alice-secret,{salt},iterations=8192]");
@@ -75,7 +76,6 @@ fn a_cluster_begins_with_users() {
     let file = broker.path(file);
     let dump = format!("dump-log --cluster-metadata-decoder --files {}", file.display());
     let dumped = broker.tool(&dump).ok();
-    // The keys that Apache Kafka makes of the same.
     for user in include_str!("../golden/scram_records.txt").lines() {
         assert!(dumped.stdout.contains(user), "no {user} in {dumped}");
     }
@@ -91,14 +91,14 @@ fn no_initial_controllers_keeps_a_static_quorum() {
 }
 
 #[test]
-fn impossible_initial_voters_format_nothing() {
+fn invalid_initial_voters_format_nothing() {
     let broker = Broker::prepare_member(1, free_port(), &[]);
     broker.change_settings(|file| {
         let lines = file.lines().filter(|line| !line.starts_with("controller.quorum."));
         let kept: String = lines.map(|line| format!("{line}\n")).collect();
         format!("{kept}controller.quorum.bootstrap.servers=127.0.0.1:{}\n", free_port())
     });
-    let twice = format!("1@localhost:1:{CLUSTER_ID},1@localhost:2:{OTHER_ID}");
+    let twice = format!("1@localhost:1:{CLUSTER_ID},1@localhost:2:{OTHER_CLUSTER_ID}");
     for (option, message) in [
         ("--standalone".to_owned(), "process.roles lacks controller"),
         (format!("--initial-controllers {twice}"), "lists node 1 twice"),

@@ -22,7 +22,7 @@ const DISK_BYTES: u64 = 4 << 30;
 const RESERVE_BYTES: u64 = 16 << 20;
 /// The most that the load has to write before it reaches the reserve.
 const HEADROOM_BYTES_MAX: u64 = 200_000;
-/// How long a full broker is watched, at least, for taking a partition back.
+/// The minimum time for which the test checks that a full broker stays out of every ISR.
 const FULL_FOR: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy)]
@@ -201,12 +201,12 @@ impl Nodes {
         let end = |partition| {
             let mut end = None;
             await_that("the partition has a leader", || {
-                // A deposed leader may still report an older one.
+                // A deposed leader may still report an older high watermark.
                 let bounds = self.clients.iter_mut().filter_map(|it| it.bounds(topic, partition));
                 end = bounds.map(|(_, end)| end).max();
                 end.is_some()
             });
-            end.expect("it was awaited")
+            end.expect("the wait succeeded")
         };
         (0..PARTITIONS).map(end).collect()
     }

@@ -36,7 +36,7 @@ fn a_group_is_described_reset_and_deleted() {
 }
 
 #[test]
-fn members_of_a_group_are_shown_while_they_read() {
+fn active_group_is_described_but_not_reset_or_deleted() {
     let broker = Broker::shared();
     broker.client().create_topic("groups-live", 2, &[]);
     broker.client().produce("groups-live", 0, &["a"]);
@@ -45,7 +45,7 @@ fn members_of_a_group_are_shown_while_they_read() {
             "verifiable-consumer --topic groups-live --group-id groups-live --verbose",
         ));
     consumer.wait_for("partitions_assigned");
-    // Without offsets it would be forgotten at any time when it is empty.
+    // An empty group without offsets could expire at any time.
     consumer.wait_for("offsets_committed");
     let describe = "consumer-groups --describe --group groups-live";
     broker.tool(&format!("{describe} --members --verbose")).ok().prints(
@@ -70,8 +70,8 @@ fn members_of_a_group_are_shown_while_they_read() {
 }
 
 #[test]
-fn a_topic_of_offsets_that_cannot_be_made_leaves_groups_without_a_coordinator() {
-    // A setting that brokers may have and topics may not.
+fn coordinator_is_unavailable_if_the_offsets_topic_cannot_be_created() {
+    // The value is valid as a broker config, but not as a topic config.
     let broker = Broker::start(&[("offsets.topic.segment.bytes", "1000")]);
     let request = FindCoordinatorRequest { key: "groups-homeless".into(), ..Default::default() };
     for _ in 0..2 {

@@ -1,4 +1,4 @@
-//! Batches of idempotent producers: none is lost, and none stands twice.
+//! Idempotent producers: sequence validation, deduplication, epochs and producer state.
 
 use std::time::{Instant, SystemTime};
 
@@ -16,18 +16,18 @@ const TIMESTAMP: i64 = 1_700_000_000_000;
 /// Epoch, sequence of the first record, number of records.
 type Sent = (i16, i32, usize);
 /// Error and base offset.
-type Result = (ErrorCode, i64);
+type Outcome = (ErrorCode, i64);
 
-/// A producer that says its numbers itself.
-struct Raw {
+/// A producer whose epochs and sequences the test chooses.
+struct RawProducer {
     client: Client,
     topic: &'static str,
     id: i64,
     timestamp: i64,
 }
 
-impl Raw {
-    fn start(broker: &Broker, topic: &'static str) -> Raw {
+impl RawProducer {
+    fn start(broker: &Broker, topic: &'static str) -> RawProducer {
         let mut client = broker.connection();
         let request = InitProducerIdRequest {
             transactional_id: None,
@@ -39,7 +39,12 @@ impl Raw {
             let response = client.call_at(0, &request).expect("a response");
             match response.error_code {
                 ErrorCode::NONE => {
-                    return Raw { client, topic, id: response.producer_id, timestamp: TIMESTAMP };
+                    return RawProducer {
+                        client,
+                        topic,
+                        id: response.producer_id,
+                        timestamp: TIMESTAMP,
+                    };
                 }
                 ErrorCode::COORDINATOR_LOAD_IN_PROGRESS if Instant::now() < deadline => {}
                 error => panic!("no id: {error}"),
@@ -73,9 +78,9 @@ impl Raw {
         (result.error_code, message, result.active_producers.len())
     }
 
-    /// Sends batches, each of which must get this answer.
+    /// Sends each batch and asserts its outcome.
     #[track_caller]
-    fn check(&mut self, table: &[(Sent, Result)]) {
+    fn check(&mut self, table: &[(Sent, Outcome)]) {
         for ((epoch, sequence, count), expected) in table {
             let produced = self.send(*epoch, *sequence, *count);
             let found = (produced.error_code, produced.base_offset);
@@ -84,25 +89,25 @@ impl Raw {
     }
 }
 
-const LOST: Result = (ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, -1);
+const OUT_OF_ORDER: Outcome = (ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, -1);
 
 #[test]
-fn the_last_five_batches_are_known_and_the_sixth_is_not() {
+fn only_the_last_five_batches_are_deduplicated() {
     let broker = Broker::shared();
     broker.client().create_topic("idem-five", 1, &[]);
-    let mut raw = Raw::start(broker, "idem-five");
+    let mut raw = RawProducer::start(broker, "idem-five");
     raw.check(&[
         ((0, 0, 3), (ErrorCode::NONE, 0)),
         ((0, 0, 3), (ErrorCode::NONE, 0)),
-        ((0, 5, 1), LOST),
+        ((0, 5, 1), OUT_OF_ORDER),
         ((0, 3, 3), (ErrorCode::NONE, 3)),
         ((0, 6, 3), (ErrorCode::NONE, 6)),
         ((0, 9, 3), (ErrorCode::NONE, 9)),
         ((0, 12, 3), (ErrorCode::NONE, 12)),
         ((0, 15, 3), (ErrorCode::NONE, 15)),
-        ((0, 0, 3), LOST),
+        ((0, 0, 3), OUT_OF_ORDER),
         ((0, 3, 3), (ErrorCode::NONE, 3)),
-        ((0, 4, 2), LOST),
+        ((0, 4, 2), OUT_OF_ORDER),
         ((0, 15, 3), (ErrorCode::NONE, 15)),
     ]);
     assert_eq!(broker.client().end_offset("idem-five", 0), 18);
@@ -120,16 +125,16 @@ fn the_last_five_batches_are_known_and_the_sixth_is_not() {
 }
 
 #[test]
-fn a_new_epoch_begins_at_0_and_ends_the_one_before() {
+fn epoch_bump_resets_the_sequence_and_fences_the_old_epoch() {
     let broker = Broker::shared();
     broker.client().create_topic("idem-epochs", 1, &[]);
-    let mut raw = Raw::start(broker, "idem-epochs");
+    let mut raw = RawProducer::start(broker, "idem-epochs");
     raw.check(&[
-        // Of a producer that is not known any first sequence is taken.
+        // An unknown producer may start at any sequence.
         ((0, i32::MAX - 1, 3), (ErrorCode::NONE, 0)),
         ((0, i32::MAX - 1, 3), (ErrorCode::NONE, 0)),
         ((0, 1, 2), (ErrorCode::NONE, 3)),
-        ((1, 3, 1), LOST),
+        ((1, 3, 1), OUT_OF_ORDER),
         ((1, 0, 1), (ErrorCode::NONE, 5)),
         ((0, 3, 1), (ErrorCode::INVALID_PRODUCER_EPOCH, -1)),
         ((0, 1, 2), (ErrorCode::INVALID_PRODUCER_EPOCH, -1)),
@@ -146,32 +151,32 @@ fn a_new_epoch_begins_at_0_and_ends_the_one_before() {
         ..Default::default()
     };
     assert_eq!(raw.send(1, 1, 1), first);
-    let again = PartitionProduceResponse { log_append_time_ms: TIMESTAMP, ..first.clone() };
-    assert_eq!(raw.send(1, 1, 1), again, "Kafka names the batch's own time");
-    let lost = ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
+    let duplicate = PartitionProduceResponse { log_append_time_ms: TIMESTAMP, ..first.clone() };
+    assert_eq!(raw.send(1, 1, 1), duplicate, "a duplicate returns the batch's timestamp");
+    let gap = ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
     assert_eq!(
         raw.send(1, 9, 1),
-        PartitionProduceResponse { error_code: lost, base_offset: -1, ..first }
+        PartitionProduceResponse { error_code: gap, base_offset: -1, ..first }
     );
     assert_eq!(broker.client().end_offset("idem-epochs", 0), 7);
 }
 
 #[test]
-fn a_batch_of_a_transaction_without_its_id_is_refused() {
+fn transactional_batch_without_a_transactional_id_is_rejected() {
     let broker = Broker::shared();
     broker.client().create_topic("idem-transactional", 1, &[]);
-    let mut raw = Raw::start(broker, "idem-transactional");
+    let mut raw = RawProducer::start(broker, "idem-transactional");
     let batch = Batch { attributes: 0x10, producer: (raw.id, 0, 0), ..Batch::default() };
     let response = raw.client.call_at(8, &requests::produce(raw.topic, 0, -1, batch.encode()));
-    let refused = (ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, -1);
-    assert_eq!(produce_result(&response.expect("a response")), refused);
+    let denied = (ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, -1);
+    assert_eq!(produce_result(&response.expect("a response")), denied);
 }
 
 #[test]
-fn batches_in_flight_together_see_each_other() {
+fn pipelined_batches_are_validated_against_each_other() {
     let broker = Broker::shared();
     broker.client().create_topic("idem-together", 1, &[]);
-    let mut raw = Raw::start(broker, "idem-together");
+    let mut raw = RawProducer::start(broker, "idem-together");
     let sequences = [0, 1, 2, 1, 2, 4, 3, 0];
     let requests = sequences.map(|sequence| {
         let batch = Batch { producer: (raw.id, 0, sequence), ..Batch::default() };
@@ -181,14 +186,14 @@ fn batches_in_flight_together_see_each_other() {
     let result = |sent| produce_result(&raw.client.receive(sent).expect("a response"));
     let results: Vec<_> = in_flight.into_iter().map(result).collect();
     let at = |offset| (ErrorCode::NONE, offset);
-    assert_eq!(results, [at(0), at(1), at(2), at(1), at(2), LOST, at(3), at(0)]);
+    assert_eq!(results, [at(0), at(1), at(2), at(1), at(2), OUT_OF_ORDER, at(3), at(0)]);
 }
 
 #[test]
 fn producers_are_described() {
     let broker = Broker::shared();
     broker.client().create_topic("idem-described", 1, &[]);
-    let mut raw = Raw::start(broker, "idem-described");
+    let mut raw = RawProducer::start(broker, "idem-described");
     raw.check(&[((0, 0, 3), (ErrorCode::NONE, 0)), ((1, 0, 1), (ErrorCode::NONE, 3))]);
     broker
         .kafka("transactions describe-producers --topic idem-described --partition 0")
@@ -212,33 +217,33 @@ fn producers_are_described() {
 }
 
 #[test]
-fn a_producer_that_wrote_too_long_ago_is_forgotten() {
+fn idle_producer_state_expires() {
     let broker = Broker::start(&[("producer.id.expiration.check.interval.ms", "100")]);
     broker.client().create_topic("idem-old", 1, &[]);
-    let mut raw = Raw::start(&broker, "idem-old");
-    // What is too long ago is told by the records' own time.
+    let mut raw = RawProducer::start(&broker, "idem-old");
+    // Expiry uses the record timestamps, which are years old.
     raw.check(&[((0, 0, 1), (ErrorCode::NONE, 0))]);
-    let begin = Instant::now();
+    let started = Instant::now();
     while raw.describe("idem-old", 0) != (ErrorCode::NONE, None, 0) {
-        assert!(begin.elapsed() < TIME_MAX, "it is still known");
+        assert!(started.elapsed() < TIME_MAX, "the producer has not expired");
     }
     raw.check(&[((0, 77, 1), (ErrorCode::NONE, 1))]);
 }
 
 #[test]
-fn producers_are_known_after_a_stop_and_after_a_kill() {
+fn producer_state_survives_clean_and_unclean_restarts() {
     let mut broker = Broker::start(&[("log.flush.interval.messages", "1")]);
     broker.client().create_topic("idem-kept", 1, &[]);
-    let id = Raw::start(&broker, "idem-kept").id;
-    // One whose last record is older than `producer.id.expiration.ms` would be forgotten.
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("it is after 1970");
-    let timestamp = i64::try_from(now.as_millis()).expect("it is before the year 292278994");
+    let id = RawProducer::start(&broker, "idem-kept").id;
+    // Current timestamps keep the producer within `producer.id.expiration.ms`.
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a time after 1970");
+    let timestamp = i64::try_from(now.as_millis()).expect("a valid timestamp");
     let mut end = 0;
     for kill in [false, true, true, false] {
         let sequence = i32::try_from(end).expect("a few records");
         let start = |broker: &Broker| {
             let client = broker.connection();
-            Raw { client, topic: "idem-kept", id, timestamp }
+            RawProducer { client, topic: "idem-kept", id, timestamp }
         };
         start(&broker).check(&[
             ((0, sequence, 2), (ErrorCode::NONE, end)),
@@ -253,7 +258,7 @@ fn producers_are_known_after_a_stop_and_after_a_kill() {
         broker.start_again();
         start(&broker).check(&[
             ((0, sequence + 2, 1), (ErrorCode::NONE, end + 2)),
-            ((0, sequence + 4, 1), LOST),
+            ((0, sequence + 4, 1), OUT_OF_ORDER),
             ((0, sequence + 3, 3), (ErrorCode::NONE, end + 3)),
         ]);
         end += 6;
@@ -264,7 +269,7 @@ fn producers_are_known_after_a_stop_and_after_a_kill() {
 #[test]
 fn a_java_producer_writes_each_record_once_though_the_broker_is_killed() {
     const RECORDS: usize = 120_000;
-    // Apache Kafka takes longer to come back than its producer waits for metadata.
+    // Kafka takes longer to restart than the producer waits for metadata.
     let kills = if target() == Target::Kafka { 1 } else { 3 };
     let mut broker = Broker::start(&[]);
     broker.client().create_topic("idem-once", 1, &[]);
@@ -281,6 +286,6 @@ fn a_java_producer_writes_each_record_once_though_the_broker_is_killed() {
     let consumed = broker.client().read_values("idem-once", 0);
     assert_eq!(consumed.len(), RECORDS);
     let wrong = consumed.iter().zip(0..).find(|(value, number)| **value != format!("{number}"));
-    assert_eq!(wrong, None, "a record is missing, or stands twice, or in the wrong place");
+    assert_eq!(wrong, None, "a record is lost, duplicated or reordered");
     assert_eq!(broker.client().end_offset("idem-once", 0), RECORDS as i64);
 }

@@ -16,7 +16,7 @@ fn metadata_is_listed() {
 }
 
 #[test]
-fn records_go_in_and_out_with_every_codec() {
+fn records_round_trip_with_every_codec() {
     let broker = Broker::shared();
     let mut expected = String::new();
     for (offset, codec) in ["none", "gzip", "snappy", "lz4", "zstd"].iter().enumerate() {
@@ -25,14 +25,14 @@ fn records_go_in_and_out_with_every_codec() {
         Running::start_with_input(&mut kcat(broker, &line), &input).finish().ok();
         expected += &format!("0 {offset} key-{codec} value-{codec} h=1\n");
     }
-    // The format ends with a line of its own: `\n` is kcat's to read.
+    // kcat expands the `\n`.
     let mut command = kcat(broker, "-C -t kcat-codecs -o beginning -e -q");
     command.args(["-f", "%p %o %k %s %h\\n"]);
     Running::start(&mut command).finish().ok().prints(&expected);
 }
 
 #[test]
-fn a_group_reads_and_goes_on() {
+fn group_resumes_from_its_committed_offset() {
     let broker = Broker::shared();
     let produce = |input| {
         Running::start_with_input(&mut kcat(broker, "-P -t kcat-group -p 0"), input).finish().ok()

@@ -1,4 +1,4 @@
-//! What is in the logs: offsets, deletion, sizes, and the files themselves.
+//! ListOffsets, DeleteRecords, DescribeLogDirs, and log files as `kafka-dump-log` reads them.
 
 use std::fs;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use blackbox::{Broker, await_that};
 
 #[test]
-fn offsets_by_time_and_deletion_of_records() {
+fn list_offsets_reflects_timestamps_and_delete_records() {
     let broker = Broker::shared();
     broker.client().create_topic_with_values("logs-offsets", &["a", "b", "c"]);
     let check = |time: &str, offset: &str| {
@@ -18,12 +18,12 @@ fn offsets_by_time_and_deletion_of_records() {
     check("latest", "3");
     check("earliest", "0");
     check("-1", "3");
-    // Records of one millisecond share the highest timestamp: any of them may be named.
+    // Several records may share the highest timestamp.
     check("max-timestamp", "*");
     check("1000", "0");
     broker.tool("get-offsets --topic logs-offsets --time 99999999999999").ok().prints("");
-    let folder = tempfile::tempdir().expect("a folder for temporary files");
-    let list = folder.path().join("delete.json");
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let list = dir.path().join("delete.json");
     let text = r#"{"partitions":[{"topic":"logs-offsets","partition":0,"offset":2}],"version":1}"#;
     fs::write(&list, text).expect("writing a list");
     broker
@@ -43,28 +43,28 @@ fn offsets_by_time_and_deletion_of_records() {
 }
 
 #[test]
-fn records_that_are_kept_by_key_are_not_deleted() {
+fn delete_records_rejects_compacted_and_internal_topics() {
     let broker = Broker::shared();
     broker.client().create_topic("logs-kept", 1, &[("cleanup.policy", "compact")]);
-    let folder = tempfile::tempdir().expect("a folder for temporary files");
-    let list = folder.path().join("delete.json");
-    let refused = |topic: &str, partition: i32, sentence: &str| {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let list = dir.path().join("delete.json");
+    let assert_rejected = |topic: &str, partition: i32, message: &str| {
         let text = format!(
             r#"{{"version":1,"partitions":
                 [{{"topic":"{topic}","partition":{partition},"offset":0}}]}}"#
         );
         fs::write(&list, text).expect("writing a list");
         let delete = format!("delete-records --offset-json-file {}", list.display());
-        broker.tool(&delete).says(sentence);
+        broker.tool(&delete).says(message);
     };
-    refused("logs-kept", 0, "PolicyViolationException");
-    // A commit makes the offsets topic.
+    assert_rejected("logs-kept", 0, "PolicyViolationException");
+    // A commit creates the offsets topic.
     broker.client().commit_offset("logs", "logs-kept", 0, 0);
-    refused("__consumer_offsets", 0, "InvalidTopicException");
+    assert_rejected("__consumer_offsets", 0, "InvalidTopicException");
 }
 
 #[test]
-fn sizes_of_logs() {
+fn describe_log_dirs_reports_partition_sizes() {
     let broker = Broker::shared();
     broker.client().create_topic_with_values("logs-sizes", &["a"]);
     broker.tool("log-dirs --describe --topic-list logs-sizes").ok().prints(
@@ -79,7 +79,7 @@ fn sizes_of_logs() {
 #[test]
 fn files_of_a_partition_are_read_by_dump_log() {
     let mut broker = Broker::start(&[]);
-    // Both records go in one batch, however long the second one takes to come.
+    // The long linger time puts both records in one batch.
     let produce = "console-producer --topic dumped --timeout 60000 --reader-property \
                    parse.key=true --reader-property key.separator=:";
     broker.tool_with_input(produce, "k1:v1\nk2:v2\n").ok();
@@ -121,9 +121,9 @@ fn files_of_metadata_and_groups_are_read_by_dump_log() {
         .says("\"type\":\"REGISTER_BROKER_RECORD\"")
         .says("\"type\":\"TOPIC_RECORD\",\"version\":0,\"data\":{\"name\":\"dumped\"")
         .says("\"resourceName\":\"dumped\",\"name\":\"retention.ms\",\"value\":\"5000\"");
-    let logs = fs::read_dir(broker.data()).expect("the data is there");
+    let logs = fs::read_dir(broker.data()).expect("listing");
     let offsets: Vec<String> = logs
-        .map(|entry| entry.expect("an entry of a folder").path())
+        .map(|entry| entry.expect("a directory entry").path())
         .filter(|path| path.to_string_lossy().contains("__consumer_offsets-"))
         .map(|path| path.join("00000000000000000000.log").display().to_string())
         .collect();
@@ -135,32 +135,32 @@ fn files_of_metadata_and_groups_are_read_by_dump_log() {
         .says("{\"version\":\"4\",\"data\":{\"offset\":1,\"leaderEpoch\":0");
 }
 
-/// The snapshots of the metadata that the broker has written so far, in their order.
+/// The metadata snapshots other than the bootstrap one, oldest first.
 fn snapshots(broker: &Broker) -> Vec<PathBuf> {
-    let folder = fs::read_dir(broker.data().join("__cluster_metadata-0")).expect("it is there");
-    let paths = folder.map(|entry| entry.expect("an entry of a folder").path());
+    let dir = fs::read_dir(broker.data().join("__cluster_metadata-0")).expect("listing");
+    let paths = dir.map(|entry| entry.expect("a directory entry").path());
     let first = "00000000000000000000-0000000000.checkpoint";
-    let is_one = |path: &PathBuf| {
+    let is_snapshot = |path: &PathBuf| {
         path.extension().is_some_and(|it| it == "checkpoint") && !path.ends_with(first)
     };
-    let mut paths: Vec<PathBuf> = paths.filter(is_one).collect();
+    let mut paths: Vec<PathBuf> = paths.filter(is_snapshot).collect();
     paths.sort();
     paths
 }
 
 #[test]
-fn the_metadata_are_put_into_snapshots() {
+fn metadata_snapshots_are_written_and_loaded() {
     let mut broker = Broker::start(&[("metadata.log.max.record.bytes.between.snapshots", "1000")]);
     broker.client().create_topic("snapped", 1, &[("retention.ms", "5000")]);
-    // The second one from here on was begun when the topic was there.
+    // The next snapshot may have started before the topic existed, so wait for two.
     let before = snapshots(&broker).len();
     let mut numbers = 0..;
     await_that("two snapshots", || {
-        let number = numbers.next().expect("they do not end");
+        let number = numbers.next().expect("an unbounded range");
         broker.client().create_topic(&format!("more-{number}"), 20, &[]);
         snapshots(&broker).len() >= before + 2
     });
-    let newest = snapshots(&broker).pop().expect("there are two");
+    let newest = snapshots(&broker).pop().expect("a snapshot");
     broker.stop();
     broker
         .tool(&format!("dump-log --cluster-metadata-decoder --files {}", newest.display()))

@@ -1,4 +1,4 @@
-//! The black-box tests: what people do with Kafka's tools and clients, and what must not harm.
+//! Black-box tests of the built binary with Kafka's tools, real clients, invalid input and faults.
 #![allow(clippy::disallowed_methods, reason = "tests read files and talk to sockets")]
 
 mod acls;
@@ -13,19 +13,19 @@ mod cluster;
 mod compaction;
 mod configs;
 mod connect;
-mod consoles;
+mod console_clients;
 mod consumer_groups;
 mod controller;
 mod coordinator_limits;
-mod damage;
+mod corruption;
+mod data_interchange;
 mod deployment;
 mod dev;
 mod directories;
-mod disks;
+mod disk_faults;
 mod durability;
-mod exchange;
 mod failover;
-mod faults;
+mod faultfs_semantics;
 mod fetch;
 mod flow_control;
 mod format;
@@ -46,6 +46,7 @@ mod python;
 mod quorum;
 mod quotas;
 mod rebuild;
+mod registration;
 mod rejection;
 mod repair;
 mod replication;
@@ -60,7 +61,6 @@ mod smoke;
 mod soak;
 mod stalled_disk;
 mod start;
-mod strangers;
 mod streams_groups;
 mod takeover;
 mod test_client;

@@ -1,4 +1,4 @@
-//! `corelane metadata-shell` shows what Apache Kafka's own classes make of the same files.
+//! Compares `corelane metadata-shell` with Kafka's classes on the same files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,16 +10,15 @@ use blackbox::{
 };
 use tempfile::TempDir;
 
-use super::exchange::{assert_same, contents};
+use super::data_interchange::{assert_same, contents};
 
-/// In a data directory.
-const LOG: &str = "__cluster_metadata-0";
-/// So that there is a snapshot, and a log that goes on behind it.
+const METADATA_LOG: &str = "__cluster_metadata-0";
+/// Yields a snapshot with more records after it.
 const SNAPSHOTS: (&str, &str) = ("metadata.log.max.record.bytes.between.snapshots", "3000");
 
 #[test]
-fn all_that_kafka_can_have_is_the_same_tree() {
-    // Kafka makes the files; there is nothing of it to judge.
+fn kafka_metadata_renders_as_in_kafka() {
+    // The shell under test is always Corelane's.
     if target() == Target::Kafka {
         return;
     }
@@ -42,10 +41,10 @@ fn all_that_kafka_can_have_is_the_same_tree() {
         ),
     ]);
     let sasl = format!("127.0.0.1:{sasl_port}");
-    edit(&first, "\nlisteners=", &format!("\nlisteners=SASL_PLAINTEXT://{sasl},"));
+    edit_properties(&first, "\nlisteners=", &format!("\nlisteners=SASL_PLAINTEXT://{sasl},"));
     first.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
     first.start_again();
-    make(&first, &["topics", "everything", &sasl]);
+    create_metadata(&first, &["topics", "everything", &sasl]);
 
     let voters = setting(&first, "controller.quorum.voters");
     let mut second = kafka_node(&[
@@ -55,28 +54,27 @@ fn all_that_kafka_can_have_is_the_same_tree() {
         ("broker.rack", "rack-2"),
     ]);
     let own_controller = setting(&second, "listeners");
-    let (_, own_controller) = own_controller.split_once(',').expect("there are two");
-    edit(&second, &format!(",{own_controller}"), "");
+    let (_, own_controller) = own_controller.split_once(',').expect("two listeners");
+    edit_properties(&second, &format!(",{own_controller}"), "");
     second.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
     second.start_again();
-    make(&first, &["wait", "2", "replicated"]);
+    create_metadata(&first, &["wait", "2", "replicated"]);
     second.stop();
-    make(&first, &["shrunk", "move"]);
+    create_metadata(&first, &["shrunk", "move"]);
 
-    wait_for_snapshot(&first.data().join(LOG));
+    wait_for_snapshot(&first.data().join(METADATA_LOG));
 
-    // The node runs, with its lock on the directory.
-    let running = shell(&["--directory", &shown(&first.data()), "tree", "/image"]).ok();
-    holds_everything(&running.stdout);
-    same_tree_of_a_copy(&first.data().join(LOG));
+    // The shell works while the node holds the directory lock.
+    let running = shell(&["--directory", &displayed(&first.data()), "tree", "/image"]).ok();
+    assert_covers_all_metadata(&running.stdout);
+    compare_copy(&first.data().join(METADATA_LOG));
     first.stop();
     let before = contents(&first.data());
-    same_trees_of_all(&first.data().join(LOG));
+    compare_directory_and_files(&first.data().join(METADATA_LOG));
     assert!(contents(&first.data()) == before, "the shell has changed something");
 }
 
-/// The tree has what the test is about.
-fn holds_everything(tree: &str) {
+fn assert_covers_all_metadata(tree: &str) {
     for part in [
         "rack=Optional.empty, fenced=false, inControlledShutdown=false",
         "rack=Optional[rack-2], fenced=true, inControlledShutdown=true",
@@ -104,38 +102,38 @@ fn holds_everything(tree: &str) {
 }
 
 #[test]
-fn our_own_metadata_is_the_same_tree() {
+fn corelane_metadata_renders_as_in_kafka() {
     if target() == Target::Kafka {
         return;
     }
     let mut broker = Broker::start(&[SNAPSHOTS]);
-    make(&broker, &["topics"]);
-    wait_for_snapshot(&broker.data().join(LOG));
-    let data = shown(&broker.data());
+    create_metadata(&broker, &["topics"]);
+    wait_for_snapshot(&broker.data().join(METADATA_LOG));
+    let data = displayed(&broker.data());
     let running = shell(&["--directory", &data, "cat", "/image/topics/byName/m.many/name"]).ok();
     assert_eq!(running.stdout, "m.many\n");
-    same_tree_of_a_copy(&broker.data().join(LOG));
+    compare_copy(&broker.data().join(METADATA_LOG));
     broker.stop();
-    same_trees_of_all(&broker.data().join(LOG));
+    compare_directory_and_files(&broker.data().join(METADATA_LOG));
     let input = "cd /image/topics\nls byName\nexit\nls\n";
     let mut command = Command::new(corelane());
     command.args(["metadata-shell", "--directory", &data]);
-    let said = Running::start_with_input(&mut command, input).finish().ok();
-    assert_eq!(said.stdout, "m-configured\nm.many\n", "{said}");
+    let output = Running::start_with_input(&mut command, input).finish().ok();
+    assert_eq!(output.stdout, "m-configured\nm.many\n", "{output}");
 }
 
 #[test]
-fn what_is_no_command_fails() {
+fn invalid_paths_and_commands_fail() {
     if target() == Target::Kafka {
         return;
     }
-    let folder = TempDir::with_prefix("blackbox-").expect("a folder");
-    let path = shown(folder.path());
+    let dir = TempDir::with_prefix("blackbox-").expect("a directory");
+    let path = displayed(dir.path());
     shell(&["--directory", &path, "ls"]).fails().says("holds no metadata: give a data directory");
     shell(&["--snapshot", &path, "ls"]).fails().says("cannot read ");
     shell(&["ls"]).fails().says("--snapshot <FILE>");
-    fs::create_dir(folder.path().join(LOG)).expect("made");
-    fs::write(folder.path().join(LOG).join("00000000000000000000.log"), "").expect("written");
+    fs::create_dir(dir.path().join(METADATA_LOG)).expect("creating");
+    fs::write(dir.path().join(METADATA_LOG).join("00000000000000000000.log"), "").expect("writing");
     shell(&["--directory", &path, "cd", "/"])
         .fails()
         .says("choose from 'cat', 'find', 'ls', 'tree'");
@@ -143,27 +141,26 @@ fn what_is_no_command_fails() {
     assert_eq!(shell(&["-d", &path, "ls", "/"]).ok().stdout, "image\nlocal\n");
 }
 
-/// A node of Kafka that has settings only.
+/// An unformatted Kafka node.
 fn kafka_node(settings: &[(&str, &str)]) -> Broker {
     let mut broker = Broker::prepare(settings);
     broker.set_program(Target::Kafka);
     broker
 }
 
-/// Replaces a part of a broker's settings.
-fn edit(broker: &Broker, part: &str, other: &str) {
-    let text = fs::read_to_string(broker.settings()).expect("it has settings");
+fn edit_properties(broker: &Broker, part: &str, other: &str) {
+    let text = fs::read_to_string(broker.settings()).expect("reading");
     assert_eq!(text.matches(part).count(), 1, "{part} in\n{text}");
     fs::write(broker.settings(), text.replace(part, other)).expect("writing settings");
 }
 
 fn setting(broker: &Broker, key: &str) -> String {
-    let text = fs::read_to_string(broker.settings()).expect("it has settings");
+    let text = fs::read_to_string(broker.settings()).expect("reading");
     let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
-    value.expect("it is set").to_owned()
+    value.expect("the key is set").to_owned()
 }
 
-fn make(broker: &Broker, words: &[&str]) {
+fn create_metadata(broker: &Broker, words: &[&str]) {
     let mut command = quick_java("MetadataMaker");
     run_java(command.arg(broker.address()).args(words), "").ok();
 }
@@ -172,62 +169,61 @@ fn shell(arguments: &[&str]) -> Finished {
     Running::start(Command::new(corelane()).arg("metadata-shell").args(arguments)).finish()
 }
 
-fn shown(path: &Path) -> String {
+fn displayed(path: &Path) -> String {
     path.display().to_string()
 }
 
 /// The snapshots and segments of a log.
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).expect("the folder is there");
-    let all = entries.map(|entry| entry.expect("it can be listed").path());
-    let endings = [".log", ".checkpoint"];
-    all.filter(|path| endings.iter().any(|ending| shown(path).ends_with(ending))).collect()
+fn files(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).expect("listing");
+    let all = entries.map(|entry| entry.expect("a directory entry").path());
+    let suffixes = [".log", ".checkpoint"];
+    all.filter(|path| suffixes.iter().any(|suffix| displayed(path).ends_with(suffix))).collect()
 }
 
-/// Waits until there is a snapshot besides the one of formatting. The log grows by itself.
-fn wait_for_snapshot(folder: &Path) {
-    await_that("a snapshot", || files(folder).len() > 2);
+/// Waits for a snapshot besides the bootstrap one. No-op records keep the log growing.
+fn wait_for_snapshot(dir: &Path) {
+    await_that("a snapshot", || files(dir).len() > 2);
 }
 
-/// As [`same_trees`], of a folder and of each file in it.
 #[track_caller]
-fn same_trees_of_all(folder: &Path) {
-    let mut all = vec![("directory", folder.to_owned())];
-    all.extend(files(folder).into_iter().map(|file| ("file", file)));
-    same_trees(&all);
+fn compare_directory_and_files(dir: &Path) {
+    let mut all = vec![("directory", dir.to_owned())];
+    all.extend(files(dir).into_iter().map(|file| ("file", file)));
+    compare_trees(&all);
 }
 
-/// As [`same_trees`], of the files as they are now, of a node that runs and changes them.
-fn same_tree_of_a_copy(folder: &Path) {
-    let copy = TempDir::with_prefix("blackbox-").expect("a folder");
-    let target = copy.path().join(LOG);
-    fs::create_dir(&target).expect("made");
-    for entry in fs::read_dir(folder).expect("it is there") {
-        let path = entry.expect("it can be listed").path();
-        // What is removed meanwhile is not needed any more.
-        drop(fs::copy(&path, target.join(path.file_name().expect("it has a name"))));
+/// A running node changes its files, so both readers get one copy.
+fn compare_copy(dir: &Path) {
+    let copy = TempDir::with_prefix("blackbox-").expect("a directory");
+    let target = copy.path().join(METADATA_LOG);
+    fs::create_dir(&target).expect("creating");
+    for entry in fs::read_dir(dir).expect("listing") {
+        let path = entry.expect("a directory entry").path();
+        // A file that the node deletes meanwhile is obsolete.
+        drop(fs::copy(&path, target.join(path.file_name().expect("a file name"))));
     }
-    same_trees(&[("directory", target)]);
+    compare_trees(&[("directory", target)]);
 }
 
-/// Our shell says of files, and of the folder of a log, what Kafka's classes say.
+/// Compares the output of `find`, `cat` and `tree` for each file or directory.
 #[track_caller]
-fn same_trees(all: &[(&str, PathBuf)]) {
+fn compare_trees(all: &[(&str, PathBuf)]) {
     let mut command = quick_java("MetadataTree");
-    command.args(all.iter().flat_map(|(kind, path)| [(*kind).to_owned(), shown(path)]));
+    command.args(all.iter().flat_map(|(kind, path)| [(*kind).to_owned(), displayed(path)]));
     let kafka = run_java(&command, "").ok().stdout;
     let parts: Vec<&str> = kafka.split("--- ").skip(1).collect();
     assert_eq!(parts.len(), 4 * all.len(), "{kafka}");
     for ((kind, path), parts) in all.iter().zip(parts.chunks(4)) {
         let part = |index: usize, name: &str| {
-            parts[index].strip_prefix(name).expect("they have an order").trim_start_matches('\n')
+            parts[index].strip_prefix(name).expect("a section name").trim_start_matches('\n')
         };
         let option = if *kind == "file" { "--snapshot" } else { "--directory" };
-        let path = shown(path);
-        let say = |words: &[&str]| shell(&[&[option, &path], words].concat()).ok().stdout;
-        assert_same(part(0, "find"), &say(&["find", "/image"]));
+        let path = displayed(path);
+        let run = |words: &[&str]| shell(&[&[option, &path], words].concat()).ok().stdout;
+        assert_same(part(0, "find"), &run(&["find", "/image"]));
         let leaves: Vec<&str> = part(1, "leaves").lines().collect();
-        assert_same(part(2, "cat"), &say(&[&["cat"], &*leaves].concat()));
-        assert_same(part(3, "tree"), &say(&["tree", "/image"]));
+        assert_same(part(2, "cat"), &run(&[&["cat"], &*leaves].concat()));
+        assert_same(part(3, "tree"), &run(&["tree", "/image"]));
     }
 }

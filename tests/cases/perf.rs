@@ -1,4 +1,4 @@
-//! Kafka's tools that measure, with small counts: here they only have to work.
+//! Smoke tests of Kafka's performance tools and verifiable clients.
 
 use blackbox::Broker;
 use serde_json::json;
@@ -28,7 +28,7 @@ fn producer_perf_test_with_every_codec_and_acks() {
 }
 
 #[test]
-fn consumer_perf_test_reads_what_was_sent() {
+fn consumer_perf_test_reads_every_record() {
     let broker = Broker::shared();
     broker
         .tool(
@@ -56,8 +56,7 @@ fn end_to_end_latency() {
 #[test]
 fn verifiable_clients() {
     let broker = Broker::shared();
-    // Fields are looked for by name: they come in the order in which the JVM lists an object's
-    // methods, which is any.
+    // The order of the JSON fields varies between runs.
     let produced = broker
         .kafka("verifiable-producer --topic verifiable --max-messages 20 --acks -1")
         .ok()

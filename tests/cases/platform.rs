@@ -1,4 +1,4 @@
-//! What a node makes of its environment: the I/O backend, CPU quotas and CPU lists.
+//! A node's use of its environment: the I/O backend, CPU quotas and CPU lists.
 
 use std::collections::BTreeSet;
 use std::{fs, thread};

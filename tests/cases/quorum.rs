@@ -1,4 +1,4 @@
-//! Several nodes: controllers that elect a leader, come and go; brokers that are fenced and return.
+//! The KRaft quorum: elections, voter changes, snapshots and broker fencing.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,12 +11,10 @@ use blackbox::{
 };
 use serde_json::{Value, json};
 
-/// The folder of the metadata log.
-const LOG: &str = "data/__cluster_metadata-0";
+const METADATA_LOG: &str = "data/__cluster_metadata-0";
 
-/// One node, one topic, and what the log of the metadata holds then.
 #[test]
-fn a_cluster_is_remembered_in_an_ordinary_log() {
+fn standalone_node_writes_kafkas_metadata_log() {
     let mut node = Broker::prepare(&[
         ("controller.quorum.bootstrap.servers", "127.0.0.1:{controller_port}"),
         ("controller.quorum.voters", ""),
@@ -26,8 +24,8 @@ fn a_cluster_is_remembered_in_an_ordinary_log() {
     let status = node.tool("metadata-quorum describe --status").ok().stdout;
     let fields = status.lines().filter_map(|line| line.split_once(':'));
     let fields: BTreeMap<&str, &str> = fields.map(|(name, value)| (name, value.trim())).collect();
-    let voters: Value = serde_json::from_str(fields["CurrentVoters"]).expect("it is JSON");
-    let directory = voters[0]["directoryId"].as_str().expect("it has one").to_owned();
+    let voters: Value = serde_json::from_str(fields["CurrentVoters"]).expect("JSON");
+    let directory = voters[0]["directoryId"].as_str().expect("a directory id").to_owned();
     let endpoint = format!("CONTROLLER://127.0.0.1:{}", node.controller_port());
     assert_eq!(
         voters,
@@ -46,8 +44,8 @@ fn a_cluster_is_remembered_in_an_ordinary_log() {
     }
     node.tool("topics --create --topic orders --partitions 3").ok().prints("Created topic orders.");
 
-    let folder = node.path(LOG);
-    let files = fs::read_dir(&folder).expect("it is there").map(|file| file.expect("a file"));
+    let dir = node.path(METADATA_LOG);
+    let files = fs::read_dir(&dir).expect("listing").map(|file| file.expect("a file"));
     let mut files: Vec<_> = files.map(|file| file.file_name()).collect();
     files.sort();
     assert_eq!(
@@ -63,38 +61,39 @@ fn a_cluster_is_remembered_in_an_ordinary_log() {
         ]
     );
     assert_eq!(
-        fs::read_to_string(folder.join("quorum-state")).expect("it remembers the election"),
+        fs::read_to_string(dir.join("quorum-state")).expect("reading"),
         "{\"leaderId\":1,\"leaderEpoch\":1,\"votedId\":-1,\
          \"votedDirectoryId\":\"AAAAAAAAAAAAAAAAAAAAAA\",\"data_version\":1}"
     );
-    holds_the_topic(&node, &directory);
+    check_metadata_records(&node, &directory);
     node.stop();
     if target() == Target::Corelane {
-        is_shown_as_a_tree(&node, &directory);
+        check_metadata_shell(&node, &directory);
     }
 }
 
-/// The records of the log: control records first, one batch for the topic, and idle ones behind.
-fn holds_the_topic(node: &Broker, directory: &str) {
+/// Expects control records first, one batch for the topic, and no-op records at the end.
+fn check_metadata_records(node: &Broker, directory: &str) {
     node.client().await_metadata_records(3);
     let mut batches = Vec::new();
-    let is_idle = |record: &Record| record.kind == "NO_OP_RECORD";
-    await_that("records that say nothing", || {
-        batches = dumped(node);
-        batches.iter().rev().take_while(|batch| batch.iter().all(is_idle)).count() >= 3
+    let is_no_op = |record: &Record| record.kind == "NO_OP_RECORD";
+    await_that("the log ends with no-op records", || {
+        batches = dump_batches(node);
+        batches.iter().rev().take_while(|batch| batch.iter().all(is_no_op)).count() >= 3
     });
     let kinds = |batch: &[Record]| -> Vec<String> {
         batch.iter().map(|record| record.kind.clone()).collect()
     };
     assert_eq!(kinds(&batches[0]), ["LeaderChange", "KRaftVersion", "KRaftVoters"]);
     let voter = json!({"voterId": 1});
-    let leads = json!({"version": 0, "leaderId": 1, "voters": [voter], "grantingVoters": [voter]});
-    assert_eq!(batches[0][0].data, leads);
+    let leader_change =
+        json!({"version": 0, "leaderId": 1, "voters": [voter], "grantingVoters": [voter]});
+    assert_eq!(batches[0][0].data, leader_change);
     assert_eq!(batches[0][1].data, json!({"version": 0, "kRaftVersion": 1}));
     assert_eq!(batches[0][2].data["voters"][0]["voterDirectoryId"], directory);
 
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    let records = batches[1..].iter().flatten().filter(|record| !is_idle(record));
+    let records = batches[1..].iter().flatten().filter(|record| !is_no_op(record));
     records.for_each(|record| *counts.entry(&record.kind).or_default() += 1);
     let expected = [
         ("BEGIN_TRANSACTION_RECORD", 1),
@@ -110,10 +109,10 @@ fn holds_the_topic(node: &Broker, directory: &str) {
     assert_eq!(counts, BTreeMap::from(expected));
 
     let has_topic = |batch: &&Vec<Record>| batch[0].kind == "TOPIC_RECORD";
-    let topic = batches.iter().find(has_topic).expect("it was created");
+    let topic = batches.iter().find(has_topic).expect("a topic record");
     let id = &topic[0].data["topicId"];
     assert_eq!(topic[0].data, json!({"name": "orders", "topicId": id}));
-    assert_eq!(topic.len(), 4, "one batch has all of it");
+    assert_eq!(topic.len(), 4, "the topic and its partitions share a batch");
     for (index, partition) in topic[1..].iter().enumerate() {
         let expected = json!({
             "partitionId": index, "topicId": id, "replicas": [1], "isr": [1],
@@ -123,15 +122,15 @@ fn holds_the_topic(node: &Broker, directory: &str) {
         assert_eq!((&*partition.kind, &partition.data), ("PARTITION_RECORD", &expected));
     }
 
-    // `metadata.max.idle.interval.ms` is 500. One that was late is followed sooner.
-    let idle: Vec<i64> =
-        batches.iter().flatten().filter(|it| is_idle(it)).map(|it| it.time_ms).collect();
-    let span = idle[idle.len() - 1] - idle[0];
-    assert!(span / (idle.len() as i64 - 1) >= 400, "{idle:?}");
+    // `metadata.max.idle.interval.ms` is 500. Single intervals vary, so check the average.
+    let no_op_times: Vec<i64> =
+        batches.iter().flatten().filter(|it| is_no_op(it)).map(|it| it.time_ms).collect();
+    let span = no_op_times[no_op_times.len() - 1] - no_op_times[0];
+    assert!(span / (no_op_times.len() as i64 - 1) >= 400, "{no_op_times:?}");
 }
 
-/// What a shell makes of the log. The node has left its partitions before it stopped.
-fn is_shown_as_a_tree(node: &Broker, directory: &str) {
+/// The partitions have no leader, because the node has completed a controlled shutdown.
+fn check_metadata_shell(node: &Broker, directory: &str) {
     let shell = |command: &str, path: &str| {
         let mut shell = Command::new(corelane());
         shell.arg("metadata-shell").arg("--directory").arg(node.data()).args([command, path]);
@@ -167,24 +166,24 @@ struct Record {
 }
 
 /// The records of the metadata log by their batches.
-fn dumped(node: &Broker) -> Vec<Vec<Record>> {
-    let log = node.path(LOG).join("00000000000000000000.log");
+fn dump_batches(node: &Broker) -> Vec<Vec<Record>> {
+    let log = node.path(METADATA_LOG).join("00000000000000000000.log");
     let dump = format!("dump-log --cluster-metadata-decoder --files {}", log.display());
-    let said = node.tool(&dump).ok().stdout;
+    let output = node.tool(&dump).ok().stdout;
     let mut batches: Vec<Vec<Record>> = Vec::new();
-    for line in said.lines() {
+    for line in output.lines() {
         if line.starts_with("baseOffset: ") {
             batches.push(Vec::new());
         }
         let Some(line) = line.strip_prefix("| ") else { continue };
-        let (place, json) = line.split_at(line.find('{').expect("a record is JSON"));
+        let (header, json) = line.split_at(line.find('{').expect("a record is JSON"));
         let mut json: Value = serde_json::from_str(json).expect("a record is JSON");
-        let words: Vec<&str> = place.split_whitespace().collect();
-        let time = words.iter().position(|word| *word == "CreateTime:").expect("it has a time");
-        let time_ms = words[time + 1].parse().expect("it is a number");
+        let words: Vec<&str> = header.split_whitespace().collect();
+        let time = words.iter().position(|word| *word == "CreateTime:").expect("a timestamp");
+        let time_ms = words[time + 1].parse().expect("a number");
         let (kind, data) = match json["type"].as_str() {
             Some(kind) => (kind.to_owned(), json["data"].take()),
-            // A control record's name stands before it.
+            // A control record's type precedes its JSON.
             None => (words[words.len() - 1].trim_end_matches(':').to_owned(), json),
         };
         batches.last_mut().expect("a batch").push(Record { kind, data, time_ms });
@@ -192,9 +191,8 @@ fn dumped(node: &Broker) -> Vec<Vec<Record>> {
     batches
 }
 
-/// Three controllers and a broker; whoever leads is killed.
 #[test]
-fn controllers_elect_another_leader_and_go_on() {
+fn killed_leader_is_replaced_and_rejoins_as_a_follower() {
     let mut cluster = Cluster::start(3, 1, &[]);
     let (leader, epoch) = leader_and_epoch(&cluster);
     let status = cluster.node(1).tool("metadata-quorum describe --status").ok();
@@ -211,17 +209,16 @@ fn controllers_elect_another_leader_and_go_on() {
     cluster.node(leader).kill();
     cluster.node(1).client().create_topic("payments", 1, &[]);
     cluster.node(1).tool("topics --list").ok().prints_in_any_order(&["orders", "payments"]);
-    // On a machine with much to do it may have been followed by another one.
-    await_that("whoever leads remembers the election", || {
+    // A busy machine can cause further elections.
+    await_that("the new leader has persisted its election", || {
         let (next, next_epoch) = leader_and_epoch(&cluster);
         assert_ne!(next, leader);
         assert!(next_epoch > epoch, "epoch {next_epoch} after {epoch}");
         let state = cluster.node(next).path("data/__cluster_metadata-0/quorum-state");
-        let state = std::fs::read_to_string(state).expect("it remembers the election");
+        let state = std::fs::read_to_string(state).expect("reading");
         state.contains(&format!("\"leaderId\":{next},\"leaderEpoch\":{next_epoch}"))
     });
 
-    // Who was killed comes back as a follower, and has what was decided meanwhile.
     cluster.node(leader).start_again();
     await_that("the old leader follows", || {
         let quorum = cluster.client().describe_quorum();
@@ -248,9 +245,9 @@ fn leader_and_epoch(cluster: &Cluster) -> (i32, i32) {
     (quorum.leader_id, quorum.leader_epoch)
 }
 
-/// Others are told the name of the machine, since nobody can connect to every address.
+/// A wildcard listener is advertised under the machine's host name.
 #[test]
-fn controllers_that_listen_at_every_address_are_found() {
+fn controllers_with_wildcard_listeners_are_reachable() {
     let mut cluster = Cluster::prepare(3, 1, &[]);
     for id in cluster.controllers() {
         cluster.node(id).change_settings(|settings| {
@@ -264,10 +261,9 @@ fn controllers_that_listen_at_every_address_are_found() {
     cluster.node(1).client().create_topic("payments", 1, &[]);
 }
 
-/// The controller knows that it let the broker go, and does not wait for the end of its session.
 #[test]
-fn a_broker_that_was_stopped_in_order_is_back_at_once() {
-    // Apache Kafka lets it wait for that.
+fn broker_reregisters_immediately_after_a_controlled_shutdown() {
+    // Kafka waits for the old session to expire.
     if target() == Target::Kafka {
         return;
     }
@@ -280,10 +276,9 @@ fn a_broker_that_was_stopped_in_order_is_back_at_once() {
         .await_partitions("orders", |it| it.leader == 1 && it.replicas == [1] && it.isr == [1]);
 }
 
-/// Three controllers and a broker. Whoever leads stands still, so that no connection breaks, and
-/// the broker's session with the next one begins in time.
+/// SIGSTOP leaves connections open, so the broker must find the new leader without a disconnect.
 #[test]
-fn a_leader_that_stands_still_costs_no_broker_its_session() {
+fn paused_leader_does_not_get_a_broker_fenced() {
     let settings = [
         ("broker.session.timeout.ms", "6000"),
         ("broker.heartbeat.interval.ms", "500"),
@@ -297,14 +292,14 @@ fn a_leader_that_stands_still_costs_no_broker_its_session() {
     let mut others = cluster.controllers();
     others.retain(|id| *id != leader);
     let other = others[0];
-    // Each is a batch of its own, two a second: they last longer than two sessions.
+    // At two no-op records per second, this spans more than two session timeouts.
     let addresses = others.iter().map(|id| cluster.node(*id).address());
     TestClient::new(addresses.collect()).await_metadata_records(27);
     let mut since = Vec::new();
-    await_that("idle records of the next leader", || {
-        let records = metadata(&mut cluster, other);
-        let Some(leads) = records.rfind("LeaderChange") else { return false };
-        since = records[leads..].lines().map(str::to_owned).collect();
+    await_that("the new leader writes no-op records", || {
+        let records = dump_metadata_log(&mut cluster, other);
+        let Some(leader_change) = records.rfind("LeaderChange") else { return false };
+        since = records[leader_change..].lines().map(str::to_owned).collect();
         let epoch = records.matches("LeaderChange").count();
         epoch > 1 && since.iter().filter(|line| line.contains("NO_OP_RECORD")).count() > 26
     });
@@ -313,9 +308,8 @@ fn a_leader_that_stands_still_costs_no_broker_its_session() {
     cluster.node(leader).signal("CONT");
 }
 
-/// One controller and three brokers; a broker stops answering, and comes back.
 #[test]
-fn a_frozen_broker_is_fenced_and_returns() {
+fn paused_broker_is_fenced_and_rejoins_the_isr() {
     let mut cluster = Cluster::start(1, 3, &[]);
     let client = cluster.node(1).client();
     let await_isr = |client: &TestClient, isr: &[i32]| {
@@ -326,52 +320,52 @@ fn a_frozen_broker_is_fenced_and_returns() {
     client.await_brokers(3);
     client.create_assigned_topic("orders", &[&[1, 2, 3]], &[]);
     await_isr(&client, &[1, 2, 3]);
-    let frozen = Instant::now();
+    let paused_at = Instant::now();
     cluster.node(3).signal("STOP");
     client.await_brokers(2);
-    let fenced_after = frozen.elapsed();
-    // The tool may ask either broker.
+    let fenced_after = paused_at.elapsed();
+    // The tool may connect to either broker.
     await_isr(&client, &[1, 2]);
     await_isr(&cluster.node(2).client(), &[1, 2]);
     let described = cluster.node(1).tool("topics --describe --topic orders").ok();
     described.says("Leader: 1\tReplicas: 1,2,3\tIsr: 1,2\t");
-    assert!(fenced_after > Duration::from_secs(5), "its session lasts longer: {fenced_after:?}");
+    assert!(fenced_after > Duration::from_secs(5), "fenced too early: {fenced_after:?}");
     cluster.node(3).signal("CONT");
     await_isr(&client, &[1, 2, 3]);
 
-    let dump = metadata(&mut cluster, 101);
-    let place = |text: &str| dump.find(text).unwrap_or_else(|| panic!("no {text} in {dump}"));
-    let leaves = place("\"isr\":[1,2]}");
-    let fenced = place("\"fenced\":1}");
-    assert!(leaves < fenced, "it leaves its partitions before it is fenced");
+    let dump = dump_metadata_log(&mut cluster, 101);
+    let position = |text: &str| dump.find(text).unwrap_or_else(|| panic!("no {text} in {dump}"));
+    let isr_shrink = position("\"isr\":[1,2]}");
+    let fenced = position("\"fenced\":1}");
+    assert!(isr_shrink < fenced, "the ISR shrinks before the fencing");
     let rest = &dump[fenced..];
-    let unfenced = rest.find("\"fenced\":-1}").expect("it is unfenced");
-    let returns = rest.find("\"isr\":[1,2,3]}").expect("it is in sync again");
-    assert!(unfenced < returns, "it is unfenced before it is in sync");
+    let unfenced = rest.find("\"fenced\":-1}").expect("an unfencing record");
+    let isr_expansion = rest.find("\"isr\":[1,2,3]}").expect("an ISR expansion");
+    assert!(unfenced < isr_expansion, "unfencing precedes the ISR expansion");
 }
 
-/// What a tool says once it can: whoever it asks may be about to change.
-fn said(node: &Broker, line: &str) -> String {
-    let mut said = String::new();
+/// Retries a tool across leader changes, and returns its output.
+fn retry_tool(node: &Broker, line: &str) -> String {
+    let mut output = String::new();
     await_that(line, || {
         let finished = node.tool(line);
-        said.clone_from(&finished.stdout);
+        output.clone_from(&finished.stdout);
         finished.status.success()
     });
-    said
+    output
 }
 
 /// The records of a controller's metadata log.
-fn metadata(cluster: &mut Cluster, controller: i32) -> String {
+fn dump_metadata_log(cluster: &mut Cluster, controller: i32) -> String {
     let controller = cluster.node(controller);
     let logs = blackbox::segments(&controller.path("data/__cluster_metadata-0"));
     let logs: Vec<String> = logs.iter().map(|log| log.display().to_string()).collect();
     let dump = format!("dump-log --cluster-metadata-decoder --files {}", logs.join(","));
-    said(controller, &dump)
+    retry_tool(controller, &dump)
 }
 
 #[test]
-fn controllers_come_and_go() {
+fn voter_is_added_and_removed() {
     let ports = [free_port(), free_port()];
     let servers = format!("127.0.0.1:{}", ports[0]);
     let settings =
@@ -384,30 +378,28 @@ fn controllers_come_and_go() {
     second.start_again();
     let row = |status: &str| {
         let tool = "metadata-quorum --bootstrap-controller {controller} describe --replication";
-        let said = first.tool(tool).stdout;
-        let mut rows = said.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+        let output = first.tool(tool).stdout;
+        let mut rows = output.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
         let row = rows.find(|row| row.first() == Some(&"2") && row.last() == Some(&status));
         row.map(|row| row[1].to_owned())
     };
     let client = TestClient::of_controllers([&first]);
     await_that("the second node fetches", || !client.describe_quorum().observers.is_empty());
-    assert!(row("Observer").is_some(), "it begins as an observer");
+    assert!(row("Observer").is_some(), "node 2 starts as an observer");
     let config = second.settings().display().to_string();
     let tool = "metadata-quorum --bootstrap-controller {controller}";
     first.tool(&format!("{tool} --command-config {config} add-controller")).ok().says("Added");
-    await_that("it votes", || client.describe_quorum().current_voters.len() == 2);
-    let directory = row("Follower").expect("it votes");
+    await_that("node 2 is a voter", || client.describe_quorum().current_voters.len() == 2);
+    let directory = row("Follower").expect("node 2 is a voter");
     let remove =
         format!("remove-controller --controller-id 2 --controller-directory-id {directory}");
     first.tool(&format!("{tool} {remove}")).ok().says("Removed KRaft controller 2");
-    await_that("it fetches again", || !client.describe_quorum().observers.is_empty());
-    assert!(row("Observer").is_some(), "it goes on as an observer");
+    await_that("node 2 fetches again", || !client.describe_quorum().observers.is_empty());
+    assert!(row("Observer").is_some(), "node 2 continues as an observer");
 }
 
-/// Two controllers that were formatted for no quorum of their own make themselves voters, one of
-/// them a second time when its directory was lost.
 #[test]
-fn controllers_join_by_themselves() {
+fn auto_join_adds_voters_and_replaces_a_lost_directory() {
     let ports = [free_port(), free_port(), free_port()];
     let servers = ports.map(|port| format!("127.0.0.1:{port}")).join(",");
     let settings = [
@@ -417,7 +409,7 @@ fn controllers_join_by_themselves() {
     ];
     let prepare = |(id, port)| Broker::prepare_controller(id, port, &settings);
     let mut nodes: Vec<Broker> = (1..).zip(ports).map(prepare).collect();
-    for (node, quorum) in nodes.iter_mut().zip(["--standalone", NO_QUORUM, NO_QUORUM]) {
+    for (node, quorum) in nodes.iter_mut().zip(["--standalone", OBSERVER, OBSERVER]) {
         node.format(&format!("--cluster-id {CLUSTER_ID} {quorum}")).ok();
         node.start_again();
     }
@@ -426,13 +418,13 @@ fn controllers_join_by_themselves() {
         let voters = client.describe_quorum().current_voters;
         Vec::from_iter(voters.iter().map(|voter| (voter.replica_id, voter.replica_directory_id)))
     };
-    await_that("all of them vote", || voters().len() == 3);
+    await_that("there are three voters", || voters().len() == 3);
     let before = voters();
 
-    let mut last = nodes.pop().expect("there are three");
+    let mut last = nodes.pop().expect("three nodes");
     last.kill();
-    std::fs::remove_dir_all(last.data()).expect("its disk is lost");
-    last.format(&format!("--cluster-id {CLUSTER_ID} {NO_QUORUM}")).ok();
+    std::fs::remove_dir_all(last.data()).expect("removing");
+    last.format(&format!("--cluster-id {CLUSTER_ID} {OBSERVER}")).ok();
     last.start_again();
     await_that("the third votes with its new directory", || {
         let after = voters();
@@ -440,21 +432,20 @@ fn controllers_join_by_themselves() {
     });
 }
 
-/// Lets a node fetch the log of a quorum that it is no part of yet.
-const NO_QUORUM: &str = "--no-initial-controllers";
+/// The `format` option of a controller that starts as an observer.
+const OBSERVER: &str = "--no-initial-controllers";
 
-/// The voters, each with its number and directory, as a controller says.
+/// The node id and directory id of each voter.
 fn voters(controller: &Broker) -> Vec<Vec<String>> {
     let tool = "metadata-quorum --bootstrap-controller {controller} describe --replication";
-    let said = said(controller, tool);
-    let votes = |line: &&str| line.contains("Leader") || line.contains("Follower");
+    let output = retry_tool(controller, tool);
+    let is_voter = |line: &&str| line.contains("Leader") || line.contains("Follower");
     let key = |line: &str| line.split_whitespace().take(2).map(str::to_owned).collect();
-    said.lines().filter(votes).map(key).collect()
+    output.lines().filter(is_voter).map(key).collect()
 }
 
-/// Three controllers that were formatted as the voters of one quorum.
 #[test]
-fn a_quorum_is_formatted_as_a_whole() {
+fn initial_controllers_form_a_quorum() {
     const DIRECTORIES: [&str; 3] =
         ["Zmlyc3QtZGlyZWN0b3J5MA", "b3RoZXItZGlyZWN0b3J5MQ", "dGhpcmQtZGlyZWN0b3J5Mg"];
     let ports = [free_port(), free_port(), free_port()];
@@ -477,14 +468,13 @@ fn a_quorum_is_formatted_as_a_whole() {
     let expected = (1..).zip(DIRECTORIES).map(|(id, name)| vec![format!("{id}"), name.to_owned()]);
     assert_eq!(keys, expected.collect::<Vec<_>>());
 
-    // Two of them are a majority.
+    // The other two are a majority.
     nodes.remove(0).kill();
     assert_eq!(voters(&nodes[0]).len(), 3);
 }
 
-/// A controller was away while the others forgot the beginning of the log.
 #[test]
-fn a_controller_that_was_away_for_long_gets_a_snapshot() {
+fn voter_behind_the_log_start_fetches_a_snapshot() {
     let mut cluster = Cluster::start(
         3,
         1,
@@ -496,50 +486,49 @@ fn a_controller_that_was_away_for_long_gets_a_snapshot() {
         ],
     );
     let (leader, _) = leader_and_epoch(&cluster);
-    let away = cluster.controllers().into_iter().find(|id| *id != leader).expect("two follow");
-    cluster.node(away).kill();
+    let lagging = cluster.controllers().into_iter().find(|id| *id != leader).expect("a follower");
+    cluster.node(lagging).kill();
     cluster.node(1).client().create_topic("meanwhile", 20, &[]);
-    let last = last_log(cluster.node(away));
-    await_that("the log begins later", || first_log(cluster.node(leader)) > last);
+    let last = last_segment(cluster.node(lagging));
+    await_that("the leader trims its log", || first_segment(cluster.node(leader)) > last);
 
-    cluster.node(away).start_again();
-    await_that("its log does, too", || first_log(cluster.node(away)) > last);
+    cluster.node(lagging).start_again();
+    await_that("the follower resets its log", || first_segment(cluster.node(lagging)) > last);
     let snapshots = |node: &Broker| metadata_files(node, ".checkpoint");
-    assert!(!snapshots(cluster.node(away)).is_empty());
-    // It can lead with what the snapshot said.
+    assert!(!snapshots(cluster.node(lagging)).is_empty());
+    // The remaining majority includes the voter that loaded the snapshot.
     cluster.node(leader).kill();
     cluster.node(1).client().create_topic("afterwards", 1, &[]);
-    cluster.node(away).stop();
-    cluster.node(away).start_again();
+    cluster.node(lagging).stop();
+    cluster.node(lagging).start_again();
     cluster.node(1).tool("topics --list").ok().prints_in_any_order(&["meanwhile", "afterwards"]);
 }
 
-/// Where the metadata log of a node begins, as the name of its first segment says.
-fn first_log(node: &Broker) -> String {
+fn first_segment(node: &Broker) -> String {
     metadata_files(node, ".log").first().cloned().unwrap_or_default()
 }
 
-fn last_log(node: &Broker) -> String {
+fn last_segment(node: &Broker) -> String {
     metadata_files(node, ".log").last().cloned().unwrap_or_default()
 }
 
-/// The files of the metadata log with this ending, in order.
-fn metadata_files(node: &Broker, ending: &str) -> Vec<String> {
-    let folder = std::fs::read_dir(node.path("data/__cluster_metadata-0")).expect("it has one");
-    let names = folder.map(|entry| entry.expect("it is there").file_name().into_string());
-    let mut names: Vec<String> = names.map(|name| name.expect("it is plain")).collect();
-    names.retain(|name| name.ends_with(ending));
+/// The sorted names of the metadata log's files with this suffix.
+fn metadata_files(node: &Broker, suffix: &str) -> Vec<String> {
+    let dir = std::fs::read_dir(node.path("data/__cluster_metadata-0")).expect("listing");
+    let names = dir.map(|entry| entry.expect("an entry").file_name().into_string());
+    let mut names: Vec<String> = names.map(|name| name.expect("UTF-8")).collect();
+    names.retain(|name| name.ends_with(suffix));
     names.sort();
     names
 }
 
-/// Nobody can let a broker go whose controllers have stopped before it.
+/// A controlled shutdown cannot complete without a controller, so it must time out.
 #[test]
-fn a_broker_stops_though_no_controller_is_left() {
+fn broker_stops_without_a_controller() {
     let mut cluster = Cluster::start(1, 1, &[("broker.session.timeout.ms", "3000")]);
     cluster.node(1).client().create_topic("orders", 1, &[]);
     cluster.node(101).stop();
-    let asked = Instant::now();
+    let started = Instant::now();
     cluster.node(1).stop();
-    assert!(asked.elapsed() < Duration::from_secs(20), "{:?}", asked.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(20), "{:?}", started.elapsed());
 }

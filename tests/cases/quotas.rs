@@ -23,7 +23,7 @@ fn await_served(port: u16) -> Client {
         client = served(port);
         client.is_some()
     });
-    client.expect("it was served")
+    client.expect("a connection")
 }
 
 /// A connection whose request gets no response for a while, and that is not closed.
@@ -112,7 +112,7 @@ fn an_allow_list_limits_broker_and_controller_listeners() {
     let broker =
         Broker::start(&[SHARDS, ("max.connections.per.ip", "0"), (OVERRIDES, "localhost:8")]);
     let mut open: Vec<_> = (0..8).map(|_| await_served(broker.port())).collect();
-    // Each shard gives back the places of its connections.
+    // Closing a connection frees its slot, on whichever shard it was.
     for _ in 0..3 {
         assert!(served(broker.port()).is_none());
         open.remove(0);
@@ -135,10 +135,10 @@ fn clients_wait_at_the_limits_and_make_room_for_brokers() {
     let (first, mut second) = (await_served(external), await_served(external));
     let (mut third, sent) = waiting(external);
     drop(first);
-    third.receive(sent).expect("it takes the free place");
+    third.receive(sent).expect("the waiting connection gets the free slot");
 
     let internal: Vec<_> =
-        (0..12).map(|_| served(broker.port()).expect("it is protected")).collect();
+        (0..12).map(|_| served(broker.port()).expect("brokers are exempt")).collect();
     assert_closed(&mut second);
     assert_closed(&mut third);
     let (mut fourth, sent) = waiting(external);

@@ -10,7 +10,7 @@ use protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopi
 
 const LOG_STARTS: &str = "log-start-offset-checkpoint";
 const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
-const LOG_DIRS: (&str, &str) = ("log.dirs", "{folder}/data,{folder}/second");
+const LOG_DIRS: (&str, &str) = ("log.dirs", "{node_dir}/data,{node_dir}/second");
 
 #[test]
 fn damaged_meta_properties_is_rewritten_from_the_metadata() {

@@ -1,6 +1,4 @@
-//! Producers that want every in-sync replica to have what they write, while nodes of the cluster
-//! are killed, stand still and start again: nothing that was acknowledged is lost, and soon the
-//! cluster takes records again.
+//! `acks=all` producers lose no acknowledged record and resume while nodes are killed or paused.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,62 +13,60 @@ use protocol::ErrorCode;
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 3;
 const BROKERS: i32 = 3;
-/// How long a process stands still, or is down, at most.
-const AWAY_MS_MAX: u64 = 12_000;
+const OUTAGE_MS_MAX: u64 = 12_000;
 
-/// Whoever writes one partition: it looks for the leader among all brokers.
+/// Produces to one partition, trying each broker in turn to find the leader.
 struct Writer {
     acknowledged: Arc<AtomicUsize>,
     thread: JoinHandle<Vec<(i64, Vec<u8>)>>,
 }
 
 impl Writer {
-    fn start(partition: i32, ports: Vec<u16>, ends: Arc<AtomicBool>) -> Writer {
+    fn start(partition: i32, ports: Vec<u16>, stop: Arc<AtomicBool>) -> Writer {
         let acknowledged = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&acknowledged);
         let thread = thread::spawn(move || {
             let mut brokers: Vec<NodeClient> =
                 ports.into_iter().map(NodeClient::with_short_timeout).collect();
-            let (mut known, mut at) = (Vec::new(), 0);
+            let (mut records, mut at) = (Vec::new(), 0);
             for number in 0.. {
                 let value = format!("{partition}: {number}").into_bytes();
                 let batch = Batch { values: vec![value.clone()], ..Batch::default() }.encode();
                 await_that("a record is acknowledged", || {
-                    let answer = brokers[at].produce(TOPIC, partition, &batch);
-                    let Some((ErrorCode::NONE, offset)) = answer else {
+                    let response = brokers[at].produce(TOPIC, partition, &batch);
+                    let Some((ErrorCode::NONE, offset)) = response else {
                         at = (at + 1) % brokers.len();
                         return false;
                     };
-                    known.push((offset, value.clone()));
+                    records.push((offset, value.clone()));
                     true
                 });
                 counted.fetch_add(1, Ordering::Relaxed);
-                // Only behind an answer: every replica has what was sent before.
-                if ends.load(Ordering::Relaxed) {
+                // Stop only after an acknowledgement, so that the replicas end up identical.
+                if stop.load(Ordering::Relaxed) {
                     break;
                 }
             }
-            known
+            records
         });
         Writer { acknowledged, thread }
     }
 }
 
-/// Every writer gets an answer to something that it sends from now on.
+/// Waits until each writer has a record acknowledged that it sent after this call.
 fn await_writes(writers: &[Writer]) -> Duration {
     let since = Instant::now();
     for writer in writers {
-        // The next one may have been on its way already.
-        let enough = writer.acknowledged.load(Ordering::Relaxed) + 2;
+        // One request may already be in flight.
+        let target = writer.acknowledged.load(Ordering::Relaxed) + 2;
         await_that("records are acknowledged", || {
-            writer.acknowledged.load(Ordering::Relaxed) >= enough
+            writer.acknowledged.load(Ordering::Relaxed) >= target
         });
     }
     since.elapsed()
 }
 
-/// What a partition holds, as its leader says.
-fn content(ports: &[u16], partition: i32) -> Vec<PlainRecord> {
+fn read_partition(ports: &[u16], partition: i32) -> Vec<PlainRecord> {
     let mut brokers: Vec<NodeClient> =
         ports.iter().map(|port| NodeClient::with_short_timeout(*port)).collect();
     let mut found: Vec<PlainRecord> = Vec::new();
@@ -88,13 +84,12 @@ fn content(ports: &[u16], partition: i32) -> Vec<PlainRecord> {
     found
 }
 
-/// Kills nodes of a cluster with so many controllers, and lets them stand still, until it has done
-/// so often enough. Returns how many records were acknowledged, and how long the longest wait for
-/// one was.
-pub(crate) fn survive(
+/// Kills or pauses one node at a time until `should_stop` accepts the number of faults. Returns the
+/// number of acknowledged records and the longest wait for an acknowledgement.
+pub(crate) fn run_with_faults(
     seed: u64,
     controllers: usize,
-    mut is_enough: impl FnMut(usize) -> bool,
+    mut should_stop: impl FnMut(usize) -> bool,
 ) -> (usize, Duration) {
     let settings = [
         ("min.insync.replicas", "2"),
@@ -104,30 +99,30 @@ pub(crate) fn survive(
     let mut cluster = Cluster::start(controllers, 3, &settings);
     cluster.client().create_replicated_topic(TOPIC, PARTITIONS, 3, &[]);
     let ports: Vec<u16> = (1..=BROKERS).map(|id| cluster.node(id).port()).collect();
-    let ends = Arc::new(AtomicBool::new(false));
-    let writer = |partition| Writer::start(partition, ports.clone(), Arc::clone(&ends));
+    let stop = Arc::new(AtomicBool::new(false));
+    let writer = |partition| Writer::start(partition, ports.clone(), Arc::clone(&stop));
     let writers: Vec<Writer> = (0..PARTITIONS).map(writer).collect();
     await_writes(&writers);
 
     let mut random = Random::new(seed);
     let mut longest = Duration::ZERO;
     let mut done = 0;
-    while !is_enough(done) {
+    while !should_stop(done) {
         let mut nodes: Vec<i32> = (1..=BROKERS).collect();
-        // Without its only controller a cluster elects nobody.
+        // A single controller must stay up to elect partition leaders.
         nodes.extend(cluster.controllers().into_iter().filter(|_| controllers > 1));
         let node = nodes[random.below(nodes.len() as u64) as usize];
-        let away = Duration::from_millis(random.below(AWAY_MS_MAX));
-        let is_frozen = random.below(3) == 0;
+        let outage = Duration::from_millis(random.below(OUTAGE_MS_MAX));
+        let is_paused = random.below(3) == 0;
         let node = cluster.node(node);
-        if is_frozen {
+        if is_paused {
             node.signal("STOP")
         } else {
             node.kill()
         }
         longest = longest.max(await_writes(&writers));
-        thread::sleep(away);
-        if is_frozen {
+        thread::sleep(outage);
+        if is_paused {
             node.signal("CONT")
         } else {
             node.start_again()
@@ -135,14 +130,14 @@ pub(crate) fn survive(
         cluster.node(1).client().await_partitions(TOPIC, |it| it.isr.len() == it.replicas.len());
         done += 1;
     }
-    ends.store(true, Ordering::Relaxed);
+    stop.store(true, Ordering::Relaxed);
     let mut count = 0;
     for (partition, writer) in (0..PARTITIONS).zip(writers) {
-        let acknowledged = writer.thread.join().expect("a writer ends in order");
-        let found = content(&ports, partition);
+        let acknowledged = writer.thread.join().expect("no panic");
+        let found = read_partition(&ports, partition);
         for (offset, value) in &acknowledged {
-            let place = found.binary_search_by_key(offset, |record| record.offset);
-            let record = place.ok().map(|place| &found[place].value);
+            let index = found.binary_search_by_key(offset, |record| record.offset);
+            let record = index.ok().map(|index| &found[index].value);
             let text = String::from_utf8_lossy(value);
             assert_eq!(record, Some(value), "{partition} lost `{text}` at {offset}, seed {seed}");
         }
@@ -152,7 +147,6 @@ pub(crate) fn survive(
     (count, longest)
 }
 
-/// The replicas of a partition have the same bytes.
 fn compare_logs(cluster: &mut Cluster) {
     (1..=BROKERS).for_each(|id| cluster.node(id).stop());
     for partition in 0..PARTITIONS {

@@ -15,9 +15,9 @@ const SETTINGS: [(&str, &str); 4] = [
     ("group.share.partition.max.record.locks", "100"),
 ];
 
-/// A member, an API and its fields, and the response's errors or else its acquired records.
-/// `Acks` are first offset, last offset and types. A fetch waits for records unless told otherwise.
-/// The batches of partition 0 have ten records, and only the last are in memory.
+/// A member, an API and its fields, and the response's errors or else its acquired records. `Acks`
+/// are first offset, last offset and types. By default a fetch waits for records. The batches of
+/// partition 0 have ten records, and only the last are in memory.
 const SCRIPT: &str = "
     a Acknowledge ShareSessionEpoch=1 => SHARE_SESSION_NOT_FOUND
     a Fetch ShareSessionEpoch=1 => SHARE_SESSION_NOT_FOUND
@@ -149,7 +149,7 @@ fn sessions_locks_and_acknowledgements_follow_kafka() {
 }
 
 #[test]
-fn a_session_takes_turns_among_its_partitions_until_it_forgets_them() {
+fn session_rotates_its_partitions_and_drops_forgotten_ones() {
     let mut script = Script::start(&[]);
     script.produce(0, 9);
     script.produce(1, 9);

@@ -13,7 +13,7 @@ use protocol::{AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest};
 use crate::consumer_groups::{SCRIPT_SETTINGS, run_script_of};
 
 #[test]
-fn responses_are_those_of_kafka() {
+fn responses_match_kafka() {
     let settings = [
         ("share.coordinator.state.topic.num.partitions", "1"),
         ("share.coordinator.state.topic.replication.factor", "1"),
@@ -29,7 +29,7 @@ fn responses_are_those_of_kafka() {
 
 /// The request has more rows than the persister has room for, and more groups than one slice.
 #[test]
-fn a_huge_offsets_request_is_answered_in_full() {
+fn huge_offsets_request_gets_a_complete_response() {
     let broker = Broker::start(&[
         ("offsets.topic.num.partitions", "1"),
         ("share.coordinator.state.topic.num.partitions", "1"),
@@ -63,7 +63,7 @@ fn a_huge_offsets_request_is_answered_in_full() {
     assert_eq!((errors, count(-1), count(7)), (0, 3_000, 70_000));
 }
 
-/// Asks for a group's offsets in these partitions of the topic `t`.
+/// The request entry for a group's offsets in these partitions of the topic `t`.
 pub(crate) fn offsets_of_group(
     group: &str,
     partitions: Vec<i32>,

@@ -53,8 +53,8 @@ fn a_stalled_disk_delays_neither_another_disk_nor_heartbeats() {
     let session_timeout = SESSION_TIMEOUT_MS.to_string();
     let settings = [
         ("corelane.shards", "1"),
-        ("log.dirs", "{folder}/data,{folder}/second"),
-        ("metadata.log.dir", "{folder}/metadata"),
+        ("log.dirs", "{node_dir}/data,{node_dir}/second"),
+        ("metadata.log.dir", "{node_dir}/metadata"),
         ("broker.session.timeout.ms", &session_timeout),
         ("broker.heartbeat.interval.ms", "200"),
         ("log.flush.offset.checkpoint.interval.ms", "100"),
@@ -120,8 +120,8 @@ fn a_follower_with_a_stalled_disk_replicates_the_partitions_of_its_other_disk() 
     }
     let settings = [
         ("corelane.shards", "1"),
-        ("log.dirs", "{folder}/data,{folder}/second"),
-        ("metadata.log.dir", "{folder}/metadata"),
+        ("log.dirs", "{node_dir}/data,{node_dir}/second"),
+        ("metadata.log.dir", "{node_dir}/metadata"),
         ("min.insync.replicas", "2"),
     ];
     let mut cluster = Cluster::prepare_combined(2, &settings);

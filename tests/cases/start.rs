@@ -1,4 +1,4 @@
-//! What a broker says when it cannot start: in words that help, and without harm to the data.
+//! Startup failures name their cause and leave the data usable.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -8,20 +8,19 @@ use blackbox::{Broker, Target, connection, target};
 use crate::rejection::Rejection;
 
 #[test]
-fn a_folder_in_use_is_left_alone() {
-    // A combined node of Kafka takes the lock only after its controller has written there: what
-    // the second one does then depends on time.
+fn locked_log_dir_is_rejected() {
+    // A combined Kafka node locks the directory only after its controller has written to it.
     if target() == Target::Kafka {
         return;
     }
     let broker = Broker::start(&[]);
-    let folder = broker.data().display().to_string();
-    Broker::fails_to_start(&broker, &[]).says(&folder).says("another process");
+    let dir = broker.data().display().to_string();
+    Broker::fails_to_start(&broker, &[]).says(&dir).says("another process");
     broker.client().create_topic("still-works", 1, &[]);
 }
 
 #[test]
-fn a_port_in_use_is_named() {
+fn port_conflict_is_reported_once() {
     let taken = Broker::shared().address();
     let mut broker = Broker::start(&[]);
     broker.stop();
@@ -29,16 +28,15 @@ fn a_port_in_use_is_named() {
     let listeners = format!("PLAINTEXT://{taken},CONTROLLER://{controller}");
     let voters = format!("1@{controller}");
     let settings = &[("listeners", listeners.as_str()), ("controller.quorum.voters", &voters)];
-    let said =
+    let output =
         Broker::fails_to_start(&broker, settings).says("Address already in use").says(&taken);
     if target() == Target::Corelane {
-        // Once is enough.
-        assert_eq!(said.stderr.matches("Address already in use").count(), 1, "{said}");
+        assert_eq!(output.stderr.matches("Address already in use").count(), 1, "{output}");
     }
 }
 
 #[test]
-fn a_folder_of_another_node_is_refused() {
+fn log_dir_of_another_node_is_rejected() {
     let mut broker = Broker::start(&[]);
     broker.stop();
     let voters = format!("2@127.0.0.1:{}", blackbox::free_port());
@@ -48,15 +46,15 @@ fn a_folder_of_another_node_is_refused() {
 }
 
 #[test]
-fn a_folder_of_another_cluster_is_refused() {
-    let mut broker = Broker::start(&[("log.dirs", "{folder}/data,{folder}/more")]);
+fn log_dir_of_another_cluster_is_rejected() {
+    let mut broker = Broker::start(&[("log.dirs", "{node_dir}/data,{node_dir}/more")]);
     broker.stop();
     let path = broker.path("more/meta.properties");
-    let text = fs::read_to_string(&path).expect("it was formatted");
+    let text = fs::read_to_string(&path).expect("reading");
     let other = text.replace(blackbox::CLUSTER_ID, "b3RoZXItY2x1c3Rlci0xMA");
     assert_ne!(text, other);
     fs::write(&path, other).expect("writing");
-    Broker::fails_to_start(&broker, &[("log.dirs", "{folder}/data,{folder}/more")])
+    Broker::fails_to_start(&broker, &[("log.dirs", "{node_dir}/data,{node_dir}/more")])
         .rejected(&["cluster.id"], "belong to one cluster")
         .says("b3RoZXItY2x1c3Rlci0xMA");
     fs::write(&path, text).expect("writing");
@@ -64,46 +62,46 @@ fn a_folder_of_another_cluster_is_refused() {
 }
 
 #[test]
-fn a_folder_by_two_names_is_refused() {
+fn aliased_log_dirs_are_rejected() {
     let mut broker = Broker::start(&[]);
     broker.stop();
     symlink(broker.data(), broker.path("link")).expect("a link");
     for other in ["data/", "data/../data", "link"] {
-        let both = format!("{{folder}}/data,{{folder}}/{other}");
+        let both = format!("{{node_dir}}/data,{{node_dir}}/{other}");
         Broker::fails_to_start(&broker, &[("log.dirs", &both)])
             .rejected(&[], &format!("is shared by {} and ", broker.data().display()))
             .says(&broker.path(other).display().to_string());
     }
-    // The same words twice count once.
-    let settings = fs::read_to_string(broker.settings()).expect("it has settings");
+    // Identical entries are deduplicated.
+    let settings = fs::read_to_string(broker.settings()).expect("reading");
     let data = broker.data().display().to_string();
-    fs::write(broker.settings(), format!("{settings}log.dirs={data},{data}\n")).expect("written");
+    fs::write(broker.settings(), format!("{settings}log.dirs={data},{data}\n")).expect("writing");
     broker.start_again();
 }
 
 #[test]
-fn a_folder_without_permission_is_named() {
-    // Kafka's own files belong to the user that fetched them.
+fn inaccessible_log_dir_is_reported() {
+    // Another user may be unable to read Kafka's jars.
     if target() == Target::Kafka {
         return;
     }
     let mut broker = Broker::start(&[]);
     broker.stop();
-    let folder = broker.data().display().to_string();
-    Broker::fails_to_start_as_nobody(&broker).says(&folder).says("Permission denied");
+    let dir = broker.data().display().to_string();
+    Broker::fails_to_start_as_nobody(&broker).says(&dir).says("Permission denied");
     broker.start_again();
 }
 
 #[test]
-fn a_folder_that_was_not_formatted_is_refused() {
+fn unformatted_log_dir_is_rejected() {
     let mut broker = Broker::start(&[]);
     broker.stop();
-    fs::remove_file(broker.data().join("meta.properties")).expect("it was formatted");
+    fs::remove_file(broker.data().join("meta.properties")).expect("removing");
     Broker::fails_to_start(&broker, &[]).says("meta.properties");
 }
 
 #[test]
-fn a_folder_that_cannot_be_made_is_named() {
+fn uncreatable_log_dir_is_reported() {
     let mut broker = Broker::start(&[]);
     broker.stop();
     let file = broker.data().join("meta.properties");
@@ -129,9 +127,9 @@ fn an_invalid_config_is_named_with_its_value() {
 }
 
 #[test]
-fn a_log_that_cannot_be_written_ends_no_broker() {
+fn unwritable_stderr_does_not_stop_the_broker() {
     let broker = Broker::without_log();
-    // The broker has a line for a length that no request may have.
+    // An oversized frame makes the broker log a line.
     let mut client = broker.connection();
     client.send_bytes(&i32::MAX.to_be_bytes()).expect("the broker reads");
     connection::assert_closed(&mut client);

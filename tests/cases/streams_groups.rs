@@ -13,9 +13,9 @@ pub(crate) const SETTINGS: [(&str, &str); 5] = [
     ("group.streams.max.session.timeout.ms", "600000"),
 ];
 
-/// For a data directory: Kafka leaves a group in the middle of a rebalance, the other broker goes
-/// on and writes every type of record, and Kafka finishes. No step starts another rebalance.
-pub(crate) const EXCHANGE: [&str; 3] = [
+/// Kafka leaves a group in the middle of a rebalance, the other broker continues it and writes
+/// every type of record, and Kafka finishes. No step starts another rebalance.
+pub(crate) const INTERCHANGE_SCRIPTS: [&str; 3] = [
     "config app streams.num.standby.replicas=1 => NONE
     join app a instance=i topology=t,+app-log => 2 [] MISSING_INTERNAL_TOPICS
     await beat app a 2 => 3 [0_0,0_1,0_2,0_3]
@@ -49,7 +49,7 @@ fn start(settings: &[(&str, &str)]) -> Broker {
 }
 
 #[test]
-fn responses_are_those_of_kafka() {
+fn responses_match_kafka() {
     run_script(&start(&[]), include_str!("../golden/streams_groups.txt"));
 }
 

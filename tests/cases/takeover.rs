@@ -76,7 +76,7 @@ impl Node {
         Running::start(&mut kcat(&self.broker, &line))
     }
 
-    /// Appends one record of more than the ten seconds of Alice's quota that are free.
+    /// Appends one record that exceeds Alice's burst allowance of ten seconds.
     fn assert_alice_is_throttled(&self) {
         let sent = self.tool(
             "alice",

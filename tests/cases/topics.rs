@@ -1,4 +1,4 @@
-//! `kafka-topics`: topics are made, shown, grown and removed.
+//! Topic administration through `kafka-topics`.
 
 use blackbox::{Broker, Target, target};
 use protocol::create_partitions_request::CreatePartitionsTopic;
@@ -7,7 +7,7 @@ use protocol::{CreatePartitionsRequest, ErrorCode};
 use crate::rejection::Rejection;
 
 #[test]
-fn a_topic_is_made_listed_described_grown_and_deleted() {
+fn topic_is_created_listed_described_expanded_and_deleted() {
     let broker = Broker::shared();
     broker
         .tool("topics --create --topic topics-life --partitions 2")
@@ -60,7 +60,7 @@ fn invalid_topic_requests_get_kafkas_error_codes() {
     fails("--create --topic topics-odd --config retention.ms=x").says("retention.ms").says("LONG");
     fails("--alter --topic topics-there --partitions 1")
         .rejected(&["InvalidPartitionsException"], "count is already 1");
-    // The tool words these errors itself.
+    // These messages come from the tool.
     fails("--create --topic topics-none --partitions 0").says("greater than 0");
     fails("--create --topic topics-odd --config nonsense=1").says("nonsense");
     fails("--delete --topic topics-nowhere").says("'topics-nowhere' does not exist");

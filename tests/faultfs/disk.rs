@@ -1,4 +1,4 @@
-//! Files and directories: what a process sees of them, and what a loss of power leaves.
+//! The inode table, with the cached and the durable state of each file and directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -9,32 +9,28 @@ use fuser::Errno;
 use crate::pages::Pages;
 use crate::random::Random;
 
-/// The number of a file or directory; none is given twice.
+/// Inode numbers are never reused.
 pub(crate) type Inode = u64;
 
-/// The top directory.
 pub(crate) const ROOT: Inode = 1;
-/// Longest name of a file, in bytes, as in most file systems.
 pub(crate) const NAME_BYTES_MAX: usize = 255;
-/// The end of the largest file, in bytes.
 const FILE_END_MAX: u64 = 1 << 40;
-/// After so many changes of names, what nobody can reach is forgotten.
-const FORGET_EVERY: u32 = 4096;
+/// Directory updates between collections of unreachable inodes.
+const GC_INTERVAL: u32 = 4096;
 
-type Answer<R> = Result<R, Errno>;
+type FsResult<R> = Result<R, Errno>;
 
-/// What a directory that fails refuses, in all that lies below it too.
+/// The operations that fail with EIO in a directory tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Failing {
-    /// Everything.
+pub enum FailureMode {
+    /// Reads, writes and syncs.
     All,
-    /// Whatever changes something, and syncs.
+    /// Writes and syncs.
     Writes,
-    /// Syncs; and what they had to write is lost.
+    /// Only syncs. A failed sync never writes its dirty pages.
     Syncs,
 }
 
-/// What is asked of a file, as far as a failing directory cares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Access {
     Read,
@@ -50,7 +46,7 @@ enum Kind {
 
 #[derive(Debug, Default)]
 struct Directory {
-    seen: BTreeMap<OsString, Inode>,
+    cached: BTreeMap<OsString, Inode>,
     durable: BTreeMap<OsString, Inode>,
 }
 
@@ -59,27 +55,25 @@ struct Node {
     kind: Kind,
     permissions: u16,
     modified: SystemTime,
-    /// The directory that it lies in, or lay in last.
+    /// The last parent, if the inode is unlinked.
     parent: Inode,
-    has_name: bool,
+    is_linked: bool,
     open_handles: u32,
 }
 
 impl Node {
-    /// Whether its space is in use for a process.
-    fn is_counted(&self) -> bool {
-        self.has_name || self.open_handles > 0
+    fn occupies_space(&self) -> bool {
+        self.is_linked || self.open_handles > 0
     }
 
-    fn counted_bytes(&self) -> u64 {
+    fn used_bytes(&self) -> u64 {
         match &self.kind {
-            Kind::File(pages) if self.is_counted() => pages.space_bytes(),
+            Kind::File(pages) if self.occupies_space() => pages.space_bytes(),
             _ => 0,
         }
     }
 }
 
-/// What is told of a file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Attributes {
     pub(crate) inode: Inode,
@@ -90,22 +84,20 @@ pub(crate) struct Attributes {
     pub(crate) modified: SystemTime,
 }
 
-/// One change of names: in each directory a name that leads somewhere now, or nowhere. It is
-/// durable whole or not at all.
+/// An atomic update of directory entries: the directory, the name, and its inode or `None`.
 #[derive(Debug)]
-struct Change(Vec<(Inode, OsString, Option<Inode>)>);
+struct EntryUpdate(Vec<(Inode, OsString, Option<Inode>)>);
 
-/// The whole file system.
 #[derive(Debug)]
 pub(crate) struct Disk {
     nodes: BTreeMap<Inode, Node>,
     next_inode: Inode,
-    /// Changes of names that are not durable yet, in order.
-    changes: Vec<Change>,
-    changes_until_forget: u32,
+    /// Oldest first.
+    unsynced_updates: Vec<EntryUpdate>,
+    updates_until_gc: u32,
     capacity_bytes: u64,
     used_bytes: u64,
-    failing: Option<(Inode, Failing)>,
+    failure: Option<(Inode, FailureMode)>,
 }
 
 impl Disk {
@@ -115,17 +107,17 @@ impl Disk {
             permissions: 0o755,
             modified: SystemTime::now(),
             parent: ROOT,
-            has_name: true,
+            is_linked: true,
             open_handles: 0,
         };
         Disk {
             nodes: BTreeMap::from([(ROOT, root)]),
             next_inode: ROOT + 1,
-            changes: Vec::new(),
-            changes_until_forget: FORGET_EVERY,
+            unsynced_updates: Vec::new(),
+            updates_until_gc: GC_INTERVAL,
             capacity_bytes,
             used_bytes: 0,
-            failing: None,
+            failure: None,
         }
     }
 
@@ -138,33 +130,33 @@ impl Disk {
         self.capacity_bytes = bytes;
     }
 
-    /// Leaves so much space free, however much is in use.
+    /// Sets the capacity so that `bytes` are free.
     pub(crate) fn set_free(&mut self, bytes: u64) {
         self.capacity_bytes = self.used_bytes + bytes;
     }
 
-    /// From now on the directory with this path fails, or no directory at all.
-    pub(crate) fn set_failing(&mut self, failing: Option<(&str, Failing)>) -> Answer<()> {
+    /// Injects a failure into the tree at this path, or clears it.
+    pub(crate) fn set_failure(&mut self, failure: Option<(&str, FailureMode)>) -> FsResult<()> {
         let find = |path: &str| {
             let mut names = path.split('/').filter(|name| !name.is_empty());
             names.try_fold(ROOT, |inode, name| {
-                self.directory(inode)?.seen.get(OsStr::new(name)).copied().ok_or(Errno::ENOENT)
+                self.directory(inode)?.cached.get(OsStr::new(name)).copied().ok_or(Errno::ENOENT)
             })
         };
-        self.failing = match failing {
-            Some((path, what)) => Some((find(path)?, what)),
+        self.failure = match failure {
+            Some((path, mode)) => Some((find(path)?, mode)),
             None => None,
         };
         Ok(())
     }
 
-    pub(crate) fn lookup(&self, parent: Inode, name: &OsStr) -> Answer<Inode> {
-        self.permit(parent, Access::Read)?;
-        self.directory(parent)?.seen.get(name).copied().ok_or(Errno::ENOENT)
+    pub(crate) fn lookup(&self, parent: Inode, name: &OsStr) -> FsResult<Inode> {
+        self.check_failure(parent, Access::Read)?;
+        self.directory(parent)?.cached.get(name).copied().ok_or(Errno::ENOENT)
     }
 
-    pub(crate) fn attributes(&self, inode: Inode) -> Answer<Attributes> {
-        self.permit(inode, Access::Read)?;
+    pub(crate) fn attributes(&self, inode: Inode) -> FsResult<Attributes> {
+        self.check_failure(inode, Access::Read)?;
         let node = self.node(inode)?;
         let (is_directory, length, space_bytes) = match &node.kind {
             Kind::File(pages) => (false, pages.length(), pages.space_bytes()),
@@ -174,16 +166,16 @@ impl Disk {
         Ok(Attributes { inode, is_directory, length, space_bytes, permissions, modified })
     }
 
-    /// What a directory holds, by name.
-    pub(crate) fn list(&self, inode: Inode) -> Answer<Vec<(OsString, Inode, bool)>> {
-        self.permit(inode, Access::Read)?;
+    /// Each entry's name, its inode and whether it is a directory.
+    pub(crate) fn list(&self, inode: Inode) -> FsResult<Vec<(OsString, Inode, bool)>> {
+        self.check_failure(inode, Access::Read)?;
         let is_directory =
             |inode| matches!(self.node(inode), Ok(Node { kind: Kind::Directory(_), .. }));
-        let entries = self.directory(inode)?.seen.iter();
+        let entries = self.directory(inode)?.cached.iter();
         Ok(entries.map(|(name, inode)| (name.clone(), *inode, is_directory(*inode))).collect())
     }
 
-    pub(crate) fn parent(&self, inode: Inode) -> Answer<Inode> {
+    pub(crate) fn parent(&self, inode: Inode) -> FsResult<Inode> {
         Ok(self.node(inode)?.parent)
     }
 
@@ -193,12 +185,12 @@ impl Disk {
         name: &OsStr,
         permissions: u16,
         is_directory: bool,
-    ) -> Answer<Inode> {
-        self.permit(parent, Access::Write)?;
+    ) -> FsResult<Inode> {
+        self.check_failure(parent, Access::Write)?;
         if name.len() > NAME_BYTES_MAX {
             return Err(Errno::ENAMETOOLONG);
         }
-        if self.directory(parent)?.seen.contains_key(name) {
+        if self.directory(parent)?.cached.contains_key(name) {
             return Err(Errno::EEXIST);
         }
         let inode = self.next_inode;
@@ -208,24 +200,29 @@ impl Disk {
             false => Kind::File(Pages::default()),
         };
         let modified = SystemTime::now();
-        let node = Node { kind, permissions, modified, parent, has_name: true, open_handles: 0 };
+        let node = Node { kind, permissions, modified, parent, is_linked: true, open_handles: 0 };
         self.nodes.insert(inode, node);
-        self.change(Change(vec![(parent, name.to_owned(), Some(inode))]));
+        self.update_entries(EntryUpdate(vec![(parent, name.to_owned(), Some(inode))]));
         Ok(inode)
     }
 
-    pub(crate) fn remove(&mut self, parent: Inode, name: &OsStr, is_directory: bool) -> Answer<()> {
+    pub(crate) fn remove(
+        &mut self,
+        parent: Inode,
+        name: &OsStr,
+        is_directory: bool,
+    ) -> FsResult<()> {
         let inode = self.lookup(parent, name)?;
-        self.permit(inode, Access::Write)?;
+        self.check_failure(inode, Access::Write)?;
         match &self.node(inode)?.kind {
             Kind::Directory(_) if !is_directory => return Err(Errno::EISDIR),
             Kind::File(_) if is_directory => return Err(Errno::ENOTDIR),
-            Kind::Directory(directory) if !directory.seen.is_empty() => {
+            Kind::Directory(directory) if !directory.cached.is_empty() => {
                 return Err(Errno::ENOTEMPTY);
             }
             _ => {}
         }
-        self.change(Change(vec![(parent, name.to_owned(), None)]));
+        self.update_entries(EntryUpdate(vec![(parent, name.to_owned(), None)]));
         Ok(())
     }
 
@@ -234,18 +231,18 @@ impl Disk {
         (from, old): (Inode, &OsStr),
         (to, new): (Inode, &OsStr),
         may_replace: bool,
-    ) -> Answer<()> {
+    ) -> FsResult<()> {
         let inode = self.lookup(from, old)?;
-        self.permit(inode, Access::Write)?;
-        self.permit(to, Access::Write)?;
+        self.check_failure(inode, Access::Write)?;
+        self.check_failure(to, Access::Write)?;
         if new.len() > NAME_BYTES_MAX {
             return Err(Errno::ENAMETOOLONG);
         }
         let moves_directory = matches!(self.node(inode)?.kind, Kind::Directory(_));
-        if moves_directory && self.lies_below(to, inode) {
+        if moves_directory && self.is_within(to, inode) {
             return Err(Errno::EINVAL);
         }
-        if let Some(replaced) = self.directory(to)?.seen.get(new).copied() {
+        if let Some(replaced) = self.directory(to)?.cached.get(new).copied() {
             if replaced == inode {
                 return Ok(());
             }
@@ -253,37 +250,37 @@ impl Disk {
                 _ if !may_replace => return Err(Errno::EEXIST),
                 Kind::File(_) if moves_directory => return Err(Errno::ENOTDIR),
                 Kind::Directory(_) if !moves_directory => return Err(Errno::EISDIR),
-                Kind::Directory(directory) if !directory.seen.is_empty() => {
+                Kind::Directory(directory) if !directory.cached.is_empty() => {
                     return Err(Errno::ENOTEMPTY);
                 }
                 _ => {}
             }
         }
-        let gone = (from, old.to_owned(), None);
-        self.change(Change(vec![gone, (to, new.to_owned(), Some(inode))]));
+        let unlink = (from, old.to_owned(), None);
+        self.update_entries(EntryUpdate(vec![unlink, (to, new.to_owned(), Some(inode))]));
         Ok(())
     }
 
-    pub(crate) fn read(&self, inode: Inode, position: u64, length: u64) -> Answer<Vec<u8>> {
-        self.permit(inode, Access::Read)?;
+    pub(crate) fn read(&self, inode: Inode, position: u64, length: u64) -> FsResult<Vec<u8>> {
+        self.check_failure(inode, Access::Read)?;
         match &self.node(inode)?.kind {
             Kind::File(pages) => Ok(pages.read(position, length)),
             Kind::Directory(_) => Err(Errno::EISDIR),
         }
     }
 
-    pub(crate) fn write(&mut self, inode: Inode, position: u64, bytes: &[u8]) -> Answer<()> {
+    pub(crate) fn write(&mut self, inode: Inode, position: u64, bytes: &[u8]) -> FsResult<()> {
         self.grow(inode, position, bytes.len() as u64, |pages| pages.write(position, bytes))
     }
 
-    /// Takes space for a range; the length stays unless `extends` says otherwise.
+    /// `fallocate`. The file's length changes only if `extends` is set.
     pub(crate) fn allocate(
         &mut self,
         inode: Inode,
         position: u64,
         length: u64,
         extends: bool,
-    ) -> Answer<()> {
+    ) -> FsResult<()> {
         self.grow(inode, position, length, |pages| {
             pages.allocate(position, length);
             if extends && position + length > pages.length() {
@@ -292,67 +289,67 @@ impl Disk {
         })
     }
 
-    pub(crate) fn set_length(&mut self, inode: Inode, length: u64) -> Answer<()> {
-        self.permit(inode, Access::Write)?;
+    pub(crate) fn set_length(&mut self, inode: Inode, length: u64) -> FsResult<()> {
+        self.check_failure(inode, Access::Write)?;
         if length > FILE_END_MAX {
             return Err(Errno::EFBIG);
         }
         self.with_file(inode, |pages| pages.set_length(length))
     }
 
-    pub(crate) fn set_modified(&mut self, inode: Inode, modified: SystemTime) -> Answer<()> {
-        self.permit(inode, Access::Write)?;
+    pub(crate) fn set_modified(&mut self, inode: Inode, modified: SystemTime) -> FsResult<()> {
+        self.check_failure(inode, Access::Write)?;
         self.node_mut(inode)?.modified = modified;
         Ok(())
     }
 
-    pub(crate) fn set_permissions(&mut self, inode: Inode, permissions: u16) -> Answer<()> {
-        self.permit(inode, Access::Write)?;
+    pub(crate) fn set_permissions(&mut self, inode: Inode, permissions: u16) -> FsResult<()> {
+        self.check_failure(inode, Access::Write)?;
         self.node_mut(inode)?.permissions = permissions;
         Ok(())
     }
 
-    /// Makes the bytes of a file durable, or the names in a directory. A name that was moved from
-    /// or to another directory takes with it what was changed there before.
-    pub(crate) fn sync(&mut self, inode: Inode) -> Answer<()> {
-        if let Err(error) = self.permit(inode, Access::Sync) {
+    /// `fsync` of a file's data or a directory's entries. A rename between two directories also
+    /// persists the earlier updates of the other one.
+    pub(crate) fn sync(&mut self, inode: Inode) -> FsResult<()> {
+        if let Err(error) = self.check_failure(inode, Access::Sync) {
             if let Kind::File(pages) = &mut self.node_mut(inode)?.kind {
-                pages.fail_to_sync();
+                pages.fail_sync();
             }
             return Err(error);
         }
         match &mut self.node_mut(inode)?.kind {
             Kind::File(pages) => pages.sync(),
-            Kind::Directory(_) => self.sync_names(inode),
+            Kind::Directory(_) => self.sync_directory(inode),
         }
         Ok(())
     }
 
-    pub(crate) fn open(&mut self, inode: Inode) -> Answer<()> {
-        self.permit(inode, Access::Read)?;
-        self.count_again(inode, |node| node.open_handles += 1)
+    pub(crate) fn open(&mut self, inode: Inode) -> FsResult<()> {
+        self.check_failure(inode, Access::Read)?;
+        self.update_inode(inode, |node| node.open_handles += 1)
     }
 
-    pub(crate) fn close(&mut self, inode: Inode) -> Answer<()> {
-        self.count_again(inode, |node| node.open_handles = node.open_handles.saturating_sub(1))
+    pub(crate) fn close(&mut self, inode: Inode) -> FsResult<()> {
+        self.update_inode(inode, |node| node.open_handles = node.open_handles.saturating_sub(1))
     }
 
-    /// Only what is durable is left, and what `random` chooses of the rest.
+    /// Discards unsynced state. With `random`, a random part of it survives.
     pub(crate) fn lose_power(&mut self, mut random: Option<&mut Random>) {
-        let changes = std::mem::take(&mut self.changes);
+        let unsynced_updates = std::mem::take(&mut self.unsynced_updates);
         if let Some(random) = random.as_deref_mut() {
-            self.keep_some(changes, random);
+            self.persist_random_updates(unsynced_updates, random);
         }
-        let places: BTreeSet<Inode> = self.reachable(|directory| vec![&directory.durable]);
-        self.nodes.retain(|inode, _| places.contains(inode));
+        let live: BTreeSet<Inode> = self.reachable(|directory| vec![&directory.durable]);
+        self.nodes.retain(|inode, _| live.contains(inode));
         let mut parents = Vec::new();
         for (inode, node) in &mut self.nodes {
-            (node.has_name, node.open_handles) = (true, 0);
+            (node.is_linked, node.open_handles) = (true, 0);
             match &mut node.kind {
                 Kind::File(pages) => pages.lose_power(random.as_deref_mut()),
                 Kind::Directory(directory) => {
-                    directory.seen.clone_from(&directory.durable);
-                    parents.extend(directory.seen.values().map(|child| (*child, *inode)));
+                    directory.cached.clone_from(&directory.durable);
+                    parents.extend(directory.cached.values().map(|child| (*child, *inode)));
                 }
             }
         }
@@ -361,21 +358,21 @@ impl Disk {
                 node.parent = parent;
             }
         }
-        self.used_bytes = self.nodes.values().map(Node::counted_bytes).sum();
+        self.used_bytes = self.nodes.values().map(Node::used_bytes).sum();
     }
 
-    /// Of changes that were not synced, a journal keeps the first ones; another file system any.
-    fn keep_some(&mut self, changes: Vec<Change>, random: &mut Random) {
+    /// A journaling file system keeps a prefix of the unsynced updates; others keep any subset.
+    fn persist_random_updates(&mut self, unsynced_updates: Vec<EntryUpdate>, random: &mut Random) {
         let has_journal = random.below(2) == 0;
-        let kept = random.below(changes.len() as u64 + 1);
-        for (index, change) in (0..).zip(changes) {
+        let kept = random.below(unsynced_updates.len() as u64 + 1);
+        for (index, change) in (0..).zip(unsynced_updates) {
             if if has_journal { index < kept } else { random.below(2) == 0 } {
                 self.make_durable(change);
             }
         }
     }
 
-    fn make_durable(&mut self, Change(names): Change) {
+    fn make_durable(&mut self, EntryUpdate(names): EntryUpdate) {
         for (directory, name, inode) in names {
             let Ok(Node { kind: Kind::Directory(directory), .. }) = self.node_mut(directory) else {
                 continue;
@@ -387,25 +384,25 @@ impl Disk {
         }
     }
 
-    fn sync_names(&mut self, inode: Inode) {
+    fn sync_directory(&mut self, inode: Inode) {
         let mut directories = BTreeSet::from([inode]);
-        let (mut synced, mut left) = (Vec::new(), Vec::new());
-        for change in std::mem::take(&mut self.changes).into_iter().rev() {
+        let (mut synced, mut pending) = (Vec::new(), Vec::new());
+        for change in std::mem::take(&mut self.unsynced_updates).into_iter().rev() {
             if change.0.iter().any(|(directory, ..)| directories.contains(directory)) {
                 directories.extend(change.0.iter().map(|(directory, ..)| *directory));
                 synced.push(change);
             } else {
-                left.push(change);
+                pending.push(change);
             }
         }
-        left.reverse();
-        self.changes = left;
+        pending.reverse();
+        self.unsynced_updates = pending;
         for change in synced.into_iter().rev() {
             self.make_durable(change);
         }
     }
 
-    fn change(&mut self, change: Change) {
+    fn update_entries(&mut self, change: EntryUpdate) {
         let now = SystemTime::now();
         for (directory, name, inode) in &change.0 {
             let Ok(Node { kind: Kind::Directory(parent), modified, .. }) =
@@ -415,47 +412,47 @@ impl Disk {
             };
             *modified = now;
             let before = match inode {
-                Some(inode) => parent.seen.insert(name.clone(), *inode),
-                None => parent.seen.remove(name),
+                Some(inode) => parent.cached.insert(name.clone(), *inode),
+                None => parent.cached.remove(name),
             };
-            for (inode, has_name) in [(before, false), (*inode, true)] {
+            for (inode, is_linked) in [(before, false), (*inode, true)] {
                 let Some(inode) = inode else { continue };
-                let named = self.count_again(inode, |node| {
-                    node.has_name = has_name;
-                    if has_name {
+                let linked = self.update_inode(inode, |node| {
+                    node.is_linked = is_linked;
+                    if is_linked {
                         node.parent = *directory;
                     }
                 });
-                named.expect("a name leads to what is there");
+                linked.expect("an entry refers to an existing inode");
             }
         }
-        self.changes.push(change);
-        self.changes_until_forget -= 1;
-        if self.changes_until_forget == 0 {
-            self.changes_until_forget = FORGET_EVERY;
-            self.forget_the_lost();
+        self.unsynced_updates.push(change);
+        self.updates_until_gc -= 1;
+        if self.updates_until_gc == 0 {
+            self.updates_until_gc = GC_INTERVAL;
+            self.collect_garbage();
         }
     }
 
-    /// Forgets what no process and no loss of power can bring back.
-    fn forget_the_lost(&mut self) {
-        let mut places = self.reachable(|directory| vec![&directory.seen, &directory.durable]);
-        let changed = self.changes.iter().flat_map(|change| &change.0);
-        places.extend(changed.filter_map(|(_, _, inode)| *inode));
-        self.nodes.retain(|inode, node| node.open_handles > 0 || places.contains(inode));
+    /// Drops the inodes that are not open and cannot be reached, even after a power loss.
+    fn collect_garbage(&mut self) {
+        let mut live = self.reachable(|directory| vec![&directory.cached, &directory.durable]);
+        let changed = self.unsynced_updates.iter().flat_map(|change| &change.0);
+        live.extend(changed.filter_map(|(_, _, inode)| *inode));
+        self.nodes.retain(|inode, node| node.open_handles > 0 || live.contains(inode));
     }
 
-    /// What the names of directories lead to, from the top.
+    /// The inodes that are reachable from the root through the entries that `names` selects.
     fn reachable<'a>(
         &'a self,
         names: impl Fn(&'a Directory) -> Vec<&'a BTreeMap<OsString, Inode>>,
     ) -> BTreeSet<Inode> {
-        let (mut found, mut left) = (BTreeSet::new(), vec![ROOT]);
-        while let Some(inode) = left.pop() {
+        let (mut found, mut pending) = (BTreeSet::new(), vec![ROOT]);
+        while let Some(inode) = pending.pop() {
             if found.insert(inode)
                 && let Ok(directory) = self.directory(inode)
             {
-                left.extend(names(directory).into_iter().flat_map(BTreeMap::values));
+                pending.extend(names(directory).into_iter().flat_map(BTreeMap::values));
             }
         }
         found
@@ -467,8 +464,8 @@ impl Disk {
         position: u64,
         length: u64,
         change: impl FnOnce(&mut Pages),
-    ) -> Answer<()> {
-        self.permit(inode, Access::Write)?;
+    ) -> FsResult<()> {
+        self.check_failure(inode, Access::Write)?;
         let end = position.checked_add(length).ok_or(Errno::EFBIG)?;
         if end > FILE_END_MAX {
             return Err(Errno::EFBIG);
@@ -480,11 +477,11 @@ impl Disk {
         self.with_file(inode, change)
     }
 
-    fn with_file(&mut self, inode: Inode, change: impl FnOnce(&mut Pages)) -> Answer<()> {
+    fn with_file(&mut self, inode: Inode, change: impl FnOnce(&mut Pages)) -> FsResult<()> {
         if matches!(self.node(inode)?.kind, Kind::Directory(_)) {
             return Err(Errno::EISDIR);
         }
-        self.count_again(inode, |node| {
+        self.update_inode(inode, |node| {
             node.modified = SystemTime::now();
             if let Kind::File(pages) = &mut node.kind {
                 change(pages);
@@ -492,26 +489,26 @@ impl Disk {
         })
     }
 
-    /// Changes something on which depends how much space is in use.
-    fn count_again(&mut self, inode: Inode, change: impl FnOnce(&mut Node)) -> Answer<()> {
+    /// Modifies an inode and keeps `used_bytes` consistent with it.
+    fn update_inode(&mut self, inode: Inode, change: impl FnOnce(&mut Node)) -> FsResult<()> {
         let node = self.nodes.get_mut(&inode).ok_or(Errno::ENOENT)?;
-        let before = node.counted_bytes();
+        let before = node.used_bytes();
         change(node);
-        self.used_bytes = self.used_bytes - before + node.counted_bytes();
+        self.used_bytes = self.used_bytes - before + node.used_bytes();
         Ok(())
     }
 
-    fn permit(&self, inode: Inode, access: Access) -> Answer<()> {
-        let Some((directory, failing)) = self.failing else { return Ok(()) };
-        let refuses = match failing {
-            Failing::All => true,
-            Failing::Writes => access != Access::Read,
-            Failing::Syncs => access == Access::Sync,
+    fn check_failure(&self, inode: Inode, access: Access) -> FsResult<()> {
+        let Some((directory, failure)) = self.failure else { return Ok(()) };
+        let fails = match failure {
+            FailureMode::All => true,
+            FailureMode::Writes => access != Access::Read,
+            FailureMode::Syncs => access == Access::Sync,
         };
-        if refuses && self.lies_below(inode, directory) { Err(Errno::EIO) } else { Ok(()) }
+        if fails && self.is_within(inode, directory) { Err(Errno::EIO) } else { Ok(()) }
     }
 
-    fn lies_below(&self, inode: Inode, directory: Inode) -> bool {
+    fn is_within(&self, inode: Inode, directory: Inode) -> bool {
         let mut at = inode;
         while at != directory {
             match self.nodes.get(&at) {
@@ -522,15 +519,15 @@ impl Disk {
         true
     }
 
-    fn node(&self, inode: Inode) -> Answer<&Node> {
+    fn node(&self, inode: Inode) -> FsResult<&Node> {
         self.nodes.get(&inode).ok_or(Errno::ENOENT)
     }
 
-    fn node_mut(&mut self, inode: Inode) -> Answer<&mut Node> {
+    fn node_mut(&mut self, inode: Inode) -> FsResult<&mut Node> {
         self.nodes.get_mut(&inode).ok_or(Errno::ENOENT)
     }
 
-    fn directory(&self, inode: Inode) -> Answer<&Directory> {
+    fn directory(&self, inode: Inode) -> FsResult<&Directory> {
         match &self.node(inode)?.kind {
             Kind::Directory(directory) => Ok(directory),
             Kind::File(_) => Err(Errno::ENOTDIR),

@@ -1,4 +1,4 @@
-//! The kernel's requests, answered by the disk.
+//! The FUSE request handler, and the freezing and remounting of its disk.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -18,37 +18,34 @@ use fuser::{
 use crate::disk::{Attributes, Disk, NAME_BYTES_MAX};
 use crate::pages::PAGE_BYTES;
 
-/// How long the kernel may believe an answer. Nobody changes anything behind its back.
-const BELIEVED: Duration = Duration::from_secs(3600);
-/// What one request writes at most, in bytes: an end may fall between two of them.
+/// The kernel may cache entries and attributes for long, because all changes pass through it.
+const CACHE_TTL: Duration = Duration::from_secs(3600);
+/// The kernel splits larger writes, so a power loss can interrupt them.
 const WRITE_BYTES_MAX: u32 = 64 << 10;
-/// Files that may still be made, as `statfs` has it.
-const FREE_FILES: u64 = 1 << 20;
+const FREE_INODES: u64 = 1 << 20;
 
-/// Whether requests are answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Running {
-    /// Yes; and after so many more changes nothing is, if there is a number.
-    Until(Option<u64>),
-    /// They wait for what becomes of them.
+enum Mode {
+    /// Executes requests. Holds the number of mutations left before a freeze, if one is scheduled.
+    Running(Option<u64>),
+    /// Blocks requests.
     Frozen,
-    /// None is performed any more: who asks is told of an error.
-    Cut,
+    /// Fails requests with EIO.
+    PoweredOff,
 }
 
 #[derive(Debug)]
 struct State {
     disk: Disk,
-    running: Running,
-    /// How often the disk was mounted: what comes through an earlier mount is late, and refused.
-    mounts: u64,
+    mode: Mode,
+    /// Counts mounts, to fence requests that arrive through an earlier one.
+    generation: u64,
 }
 
-/// A disk with its mount.
 #[derive(Debug)]
 pub(crate) struct Mounted {
     shared: Arc<Shared>,
-    point: PathBuf,
+    mount_point: PathBuf,
     session: Option<BackgroundSession>,
 }
 
@@ -59,12 +56,10 @@ struct Shared {
 }
 
 impl Mounted {
-    /// # Errors
-    /// The system lets nobody mount it.
-    pub(crate) fn new(disk: Disk, point: &Path) -> io::Result<Mounted> {
-        let state = Mutex::new(State { disk, running: Running::Until(None), mounts: 0 });
+    pub(crate) fn new(disk: Disk, mount_point: &Path) -> io::Result<Mounted> {
+        let state = Mutex::new(State { disk, mode: Mode::Running(None), generation: 0 });
         let shared = Arc::new(Shared { state, changed: Condvar::new() });
-        let mut mounted = Mounted { shared, point: point.to_owned(), session: None };
+        let mut mounted = Mounted { shared, mount_point: mount_point.to_owned(), session: None };
         mounted.mount()?;
         Ok(mounted)
     }
@@ -73,19 +68,18 @@ impl Mounted {
         change(&mut self.shared.lock().disk)
     }
 
-    /// Answers nothing more after `changes` changes: what comes then is neither performed nor
-    /// refused.
-    pub(crate) fn freeze_after(&self, changes: u64) {
-        let running = if changes == 0 { Running::Frozen } else { Running::Until(Some(changes)) };
-        self.shared.lock().running = running;
+    /// Blocks all requests after this many more mutations.
+    pub(crate) fn freeze_after(&self, mutations: u64) {
+        let mode = if mutations == 0 { Mode::Frozen } else { Mode::Running(Some(mutations)) };
+        self.shared.lock().mode = mode;
         self.shared.changed.notify_all();
     }
 
-    /// Waits until nothing is answered any more; false when it still is after `time`.
-    pub(crate) fn wait_until_frozen(&self, time: Duration) -> bool {
-        let deadline = Instant::now() + time;
+    /// Returns false on timeout.
+    pub(crate) fn wait_until_frozen(&self, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
         let mut state = self.shared.lock();
-        while matches!(state.running, Running::Until(_)) {
+        while matches!(state.mode, Mode::Running(_)) {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return false;
@@ -96,18 +90,15 @@ impl Mounted {
         true
     }
 
-    /// Refuses what waits and what still comes. Nothing is performed any more.
-    pub(crate) fn cut(&self) {
-        self.shared.lock().running = Running::Cut;
+    /// Fails all blocked and future requests.
+    pub(crate) fn power_off(&self) {
+        self.shared.lock().mode = Mode::PoweredOff;
         self.shared.changed.notify_all();
     }
 
-    /// Goes away from under whoever still uses it, changes, and comes back.
-    ///
-    /// # Errors
-    /// The system lets nobody mount it.
-    pub(crate) fn come_back(&mut self, change: impl FnOnce(&mut Disk)) -> io::Result<()> {
-        self.cut();
+    /// Unmounts the disk even if it is in use, applies `change`, and mounts it again.
+    pub(crate) fn remount(&mut self, change: impl FnOnce(&mut Disk)) -> io::Result<()> {
+        self.power_off();
         self.unmount()?;
         change(&mut self.shared.lock().disk);
         self.mount()
@@ -116,19 +107,19 @@ impl Mounted {
     fn mount(&mut self) -> io::Result<()> {
         let mut config = Config::default();
         config.mount_options = vec![MountOption::FSName("faultfs".into())];
-        let answers = Answers::of_next_mount(&self.shared);
-        self.session = Some(Session::new(answers, &self.point, &config)?.spawn()?);
+        let handler = FuseHandler::for_new_mount(&self.shared);
+        self.session = Some(Session::new(handler, &self.mount_point, &config)?.spawn()?);
         Ok(())
     }
 
     fn unmount(&mut self) -> io::Result<()> {
         let Some(session) = self.session.take() else { return Ok(()) };
-        // Whoever still has a file open is to be killed, and need not be dead yet.
-        let status = Command::new("umount").arg("--lazy").arg(&self.point).status()?;
+        // A killed process may not have closed its files yet.
+        let status = Command::new("umount").arg("--lazy").arg(&self.mount_point).status()?;
         if !status.success() {
             return Err(io::Error::other(format!("umount: {status}")));
         }
-        // There is nothing to unmount any more, and this says so.
+        // This reports an error, because the disk is already unmounted.
         drop(session.umount_and_join());
         Ok(())
     }
@@ -139,50 +130,51 @@ impl Shared {
         self.state.lock().expect("no thread panicked")
     }
 
-    /// Waits for the turn of a request that came through this mount.
-    fn enter(&self, mount: u64, is_change: bool) -> Result<MutexGuard<'_, State>, Errno> {
+    /// Admits a request of this mount generation. Blocks while the disk is frozen.
+    fn enter(&self, mount: u64, is_mutation: bool) -> Result<MutexGuard<'_, State>, Errno> {
         let mut state = self.lock();
-        let is_due = is_change && state.mounts == mount;
-        if is_due && let Running::Until(Some(left)) = &mut state.running {
+        let is_counted = is_mutation && state.generation == mount;
+        if is_counted && let Mode::Running(Some(left)) = &mut state.mode {
             match left.checked_sub(1) {
                 Some(fewer) => *left = fewer,
                 None => {
-                    state.running = Running::Frozen;
+                    state.mode = Mode::Frozen;
                     self.changed.notify_all();
                 }
             }
         }
         loop {
-            match state.running {
-                _ if state.mounts != mount => return Err(Errno::EIO),
-                Running::Until(_) => return Ok(state),
-                Running::Cut => return Err(Errno::EIO),
-                Running::Frozen => state = self.changed.wait(state).expect("no thread panicked"),
+            match state.mode {
+                _ if state.generation != mount => return Err(Errno::EIO),
+                Mode::Running(_) => return Ok(state),
+                Mode::PoweredOff => return Err(Errno::EIO),
+                Mode::Frozen => state = self.changed.wait(state).expect("no thread panicked"),
             }
         }
     }
 }
 
-/// An entry of a listing, as the kernel takes it.
 type Entry = (INodeNo, FileType, OsString);
 
-/// What the kernel asks through one mount.
 #[derive(Debug)]
-struct Answers {
+struct FuseHandler {
     shared: Arc<Shared>,
     mount: u64,
-    /// What each open directory held when it was opened; the handles count up.
+    /// The last directory handle, and each open directory's entries at the time of `opendir`.
     listings: Mutex<(u64, BTreeMap<u64, Vec<Entry>>)>,
 }
 
-impl Answers {
-    /// From now on those of earlier mounts refuse what still comes to them: the kernel may hold
-    /// requests of a process that was killed, and the disk they speak of is gone.
-    fn of_next_mount(shared: &Arc<Shared>) -> Answers {
+impl FuseHandler {
+    /// Fences the earlier mounts, on which the kernel may still hold a killed process's requests.
+    fn for_new_mount(shared: &Arc<Shared>) -> FuseHandler {
         let mut state = shared.lock();
-        state.mounts += 1;
-        state.running = Running::Until(None);
-        Answers { shared: Arc::clone(shared), mount: state.mounts, listings: Mutex::default() }
+        state.generation += 1;
+        state.mode = Mode::Running(None);
+        FuseHandler {
+            shared: Arc::clone(shared),
+            mount: state.generation,
+            listings: Mutex::default(),
+        }
     }
 
     fn read_disk<R>(&self, read: impl FnOnce(&Disk) -> Result<R, Errno>) -> Result<R, Errno> {
@@ -193,8 +185,11 @@ impl Answers {
         change(&mut self.shared.enter(self.mount, true)?.disk)
     }
 
-    /// Something that neither waits for its number among the changes nor is one.
-    fn handle<R>(&self, handle: impl FnOnce(&mut Disk) -> Result<R, Errno>) -> Result<R, Errno> {
+    /// For open and release, which do not count as mutations.
+    fn track_handle<R>(
+        &self,
+        handle: impl FnOnce(&mut Disk) -> Result<R, Errno>,
+    ) -> Result<R, Errno> {
         handle(&mut self.shared.enter(self.mount, false)?.disk)
     }
 
@@ -226,7 +221,7 @@ impl Answers {
             if !is_directory {
                 disk.open(inode)?;
             }
-            Ok(described(disk.attributes(inode)?))
+            Ok(file_attr(disk.attributes(inode)?))
         })
     }
 }
@@ -235,7 +230,7 @@ fn permissions(mode: u32) -> u16 {
     (mode & 0o7777) as u16
 }
 
-fn described(attributes: Attributes) -> FileAttr {
+fn file_attr(attributes: Attributes) -> FileAttr {
     let Attributes { inode, is_directory, length, space_bytes, permissions, modified } = attributes;
     FileAttr {
         ino: INodeNo(inode),
@@ -248,7 +243,7 @@ fn described(attributes: Attributes) -> FileAttr {
         kind: if is_directory { FileType::Directory } else { FileType::RegularFile },
         perm: permissions,
         nlink: 1,
-        // The one who has mounted it.
+        // Root of the user namespace, which mounted the disk.
         uid: 0,
         gid: 0,
         rdev: 0,
@@ -257,30 +252,30 @@ fn described(attributes: Attributes) -> FileAttr {
     }
 }
 
-/// Answers with an error, or as the second part says.
-macro_rules! answer {
-    ($reply:ident, $result:expr, |$value:pat_param| $good:expr) => {
+/// Replies with the error, or evaluates the success expression.
+macro_rules! respond {
+    ($reply:ident, $result:expr, |$value:pat_param| $success:expr) => {
         match $result {
-            Ok($value) => $good,
+            Ok($value) => $success,
             Err(error) => $reply.error(error),
         }
     };
 }
 
-impl Filesystem for Answers {
+impl Filesystem for FuseHandler {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        let refused = |nearest| io::Error::other(format!("writes of {nearest} bytes only"));
-        config.set_max_write(WRITE_BYTES_MAX).map(drop).map_err(refused)
+        let unsupported = |nearest| io::Error::other(format!("writes of {nearest} bytes only"));
+        config.set_max_write(WRITE_BYTES_MAX).map(drop).map_err(unsupported)
     }
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let found = self.read_disk(|disk| disk.attributes(disk.lookup(parent.0, name)?));
-        answer!(reply, found, |found| reply.entry(&BELIEVED, &described(found), Generation(0)));
+        respond!(reply, found, |found| reply.entry(&CACHE_TTL, &file_attr(found), Generation(0)));
     }
 
     fn getattr(&self, _: &Request, inode: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let found = self.read_disk(|disk| disk.attributes(inode.0));
-        answer!(reply, found, |found| reply.attr(&BELIEVED, &described(found)));
+        respond!(reply, found, |found| reply.attr(&CACHE_TTL, &file_attr(found)));
     }
 
     fn setattr(
@@ -309,13 +304,13 @@ impl Filesystem for Answers {
                 disk.set_length(inode.0, size)?;
             }
             match modified {
-                Some(TimeOrNow::SpecificTime(time)) => disk.set_modified(inode.0, time)?,
+                Some(TimeOrNow::SpecificTime(timeout)) => disk.set_modified(inode.0, timeout)?,
                 Some(TimeOrNow::Now) => disk.set_modified(inode.0, SystemTime::now())?,
                 None => {}
             }
             disk.attributes(inode.0)
         });
-        answer!(reply, changed, |found| reply.attr(&BELIEVED, &described(found)));
+        respond!(reply, changed, |found| reply.attr(&CACHE_TTL, &file_attr(found)));
     }
 
     fn mkdir(
@@ -327,8 +322,8 @@ impl Filesystem for Answers {
         umask: u32,
         reply: ReplyEntry,
     ) {
-        let made = self.create(parent, name, mode & !umask, true);
-        answer!(reply, made, |made| reply.entry(&BELIEVED, &made, Generation(0)));
+        let created = self.create(parent, name, mode & !umask, true);
+        respond!(reply, created, |created| reply.entry(&CACHE_TTL, &created, Generation(0)));
     }
 
     fn create(
@@ -341,21 +336,21 @@ impl Filesystem for Answers {
         _: i32,
         reply: ReplyCreate,
     ) {
-        let made = self.create(parent, name, mode & !umask, false);
-        answer!(reply, made, |made| {
+        let created = self.create(parent, name, mode & !umask, false);
+        respond!(reply, created, |created| {
             let flags = FopenFlags::FOPEN_KEEP_CACHE;
-            reply.created(&BELIEVED, &made, Generation(0), FileHandle(0), flags)
+            reply.created(&CACHE_TTL, &created, Generation(0), FileHandle(0), flags)
         });
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let removed = self.change(|disk| disk.remove(parent.0, name, false));
-        answer!(reply, removed, |()| reply.ok());
+        respond!(reply, removed, |()| reply.ok());
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let removed = self.change(|disk| disk.remove(parent.0, name, true));
-        answer!(reply, removed, |()| reply.ok());
+        respond!(reply, removed, |()| reply.ok());
     }
 
     fn rename(
@@ -374,12 +369,12 @@ impl Filesystem for Answers {
         let may_replace = flags.is_empty();
         let renamed = self
             .change(|disk| disk.rename((parent.0, name), (new_parent.0, new_name), may_replace));
-        answer!(reply, renamed, |()| reply.ok());
+        respond!(reply, renamed, |()| reply.ok());
     }
 
     fn open(&self, _: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        let opened = self.handle(|disk| disk.open(inode.0));
-        answer!(reply, opened, |()| { reply.opened(FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE) });
+        let opened = self.track_handle(|disk| disk.open(inode.0));
+        respond!(reply, opened, |()| { reply.opened(FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE) });
     }
 
     fn read(
@@ -394,7 +389,7 @@ impl Filesystem for Answers {
         reply: ReplyData,
     ) {
         let bytes = self.read_disk(|disk| disk.read(inode.0, offset, u64::from(size)));
-        answer!(reply, bytes, |bytes| reply.data(&bytes));
+        respond!(reply, bytes, |bytes| reply.data(&bytes));
     }
 
     fn write(
@@ -410,7 +405,7 @@ impl Filesystem for Answers {
         reply: ReplyWrite,
     ) {
         let written = self.change(|disk| disk.write(inode.0, offset, data));
-        answer!(reply, written, |()| reply.written(data.len() as u32));
+        respond!(reply, written, |()| reply.written(data.len() as u32));
     }
 
     fn flush(&self, _: &Request, _: INodeNo, _: FileHandle, _: LockOwner, reply: ReplyEmpty) {
@@ -427,23 +422,23 @@ impl Filesystem for Answers {
         _: bool,
         reply: ReplyEmpty,
     ) {
-        let closed = self.handle(|disk| disk.close(inode.0));
-        answer!(reply, closed, |()| reply.ok());
+        let closed = self.track_handle(|disk| disk.close(inode.0));
+        respond!(reply, closed, |()| reply.ok());
     }
 
     fn fsync(&self, _: &Request, inode: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         let synced = self.change(|disk| disk.sync(inode.0));
-        answer!(reply, synced, |()| reply.ok());
+        respond!(reply, synced, |()| reply.ok());
     }
 
     fn fsyncdir(&self, _: &Request, inode: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         let synced = self.change(|disk| disk.sync(inode.0));
-        answer!(reply, synced, |()| reply.ok());
+        respond!(reply, synced, |()| reply.ok());
     }
 
     fn opendir(&self, _: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         let listed = self.list(inode);
-        answer!(reply, listed, |handle| reply.opened(handle, FopenFlags::empty()));
+        respond!(reply, listed, |handle| reply.opened(handle, FopenFlags::empty()));
     }
 
     fn readdir(
@@ -478,10 +473,10 @@ impl Filesystem for Answers {
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let space = self.read_disk(|disk| Ok(disk.space()));
-        answer!(reply, space, |(total, free)| {
+        respond!(reply, space, |(total, free)| {
             let (total, free) = (total / PAGE_BYTES, free / PAGE_BYTES);
             let (page, name) = (PAGE_BYTES as u32, NAME_BYTES_MAX as u32);
-            reply.statfs(total, free, free, FREE_FILES, FREE_FILES, page, name, page)
+            reply.statfs(total, free, free, FREE_INODES, FREE_INODES, page, name, page)
         });
     }
 
@@ -495,14 +490,13 @@ impl Filesystem for Answers {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        /// `FALLOC_FL_KEEP_SIZE`.
-        const KEEPS_LENGTH: i32 = 1;
-        if mode & !KEEPS_LENGTH != 0 {
+        const FALLOC_FL_KEEP_SIZE: i32 = 1;
+        if mode & !FALLOC_FL_KEEP_SIZE != 0 {
             return reply.error(Errno::EOPNOTSUPP);
         }
-        let extends = mode & KEEPS_LENGTH == 0;
+        let extends = mode & FALLOC_FL_KEEP_SIZE == 0;
         let allocated = self.change(|disk| disk.allocate(inode.0, offset, length, extends));
-        answer!(reply, allocated, |()| reply.ok());
+        respond!(reply, allocated, |()| reply.ok());
     }
 }
 
@@ -511,27 +505,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_earlier_mount_is_asked_changes_nothing_any_more() {
-        let state = State { disk: Disk::new(1 << 20), running: Running::Until(None), mounts: 0 };
+    fn requests_of_an_earlier_mount_are_fenced() {
+        let state = State { disk: Disk::new(1 << 20), mode: Mode::Running(None), generation: 0 };
         let shared = Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() });
-        let create = |answers: &Answers, name: &str| {
-            answers.create(INodeNo::ROOT, OsStr::new(name), 0o644, false).map(|_| ())
+        let create = |handler: &FuseHandler, name: &str| {
+            handler.create(INodeNo::ROOT, OsStr::new(name), 0o644, false).map(|_| ())
         };
-        let earlier = Answers::of_next_mount(&shared);
+        let earlier = FuseHandler::for_new_mount(&shared);
         assert!(create(&earlier, "before").is_ok());
-        shared.lock().running = Running::Cut;
-        assert!(create(&earlier, "cut").is_err());
-        let later = Answers::of_next_mount(&shared);
-        shared.lock().running = Running::Until(Some(1));
+        shared.lock().mode = Mode::PoweredOff;
+        assert!(create(&earlier, "power-off").is_err());
+        let later = FuseHandler::for_new_mount(&shared);
+        shared.lock().mode = Mode::Running(Some(1));
         assert!(create(&earlier, "late").is_err());
         assert!(later.read_disk(|disk| disk.lookup(1, OsStr::new("late"))).is_err());
-        assert!(create(&later, "after").is_ok(), "what is late does not count as a change");
-        // And whoever waits for what becomes of the disk is told when it has come back.
-        let waiting = Answers { shared: Arc::clone(&shared), mount: 2, listings: Mutex::default() };
-        shared.lock().running = Running::Frozen;
-        let waits = std::thread::spawn(move || create(&waiting, "frozen").is_err());
-        let _newest = Answers::of_next_mount(&shared);
+        assert!(create(&later, "after").is_ok(), "a fenced request is not counted");
+        // A remount fails the requests that a freeze has blocked.
+        let waiting =
+            FuseHandler { shared: Arc::clone(&shared), mount: 2, listings: Mutex::default() };
+        shared.lock().mode = Mode::Frozen;
+        let blocked = std::thread::spawn(move || create(&waiting, "frozen").is_err());
+        let _newest = FuseHandler::for_new_mount(&shared);
         shared.changed.notify_all();
-        assert!(waits.join().expect("it does not panic"));
+        assert!(blocked.join().expect("no panic"));
     }
 }

@@ -1,30 +1,28 @@
-//! The bytes of one file: what a reader sees, and what is durable of them.
+//! A file's page cache and its durable pages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::random::Random;
 
-/// What the cache holds and writes back as one, in bytes.
+/// The unit of caching and write-back.
 pub(crate) const PAGE_BYTES: u64 = 4096;
-/// What a disk writes whole or not at all, in bytes.
+/// The unit of atomic writes.
 const SECTOR_BYTES: usize = 512;
 
 type Page = Arc<[u8; PAGE_BYTES as usize]>;
 const ZEROS: [u8; PAGE_BYTES as usize] = [0; PAGE_BYTES as usize];
 
-/// The bytes of one file. A page that is not there is all zeros.
+/// The data of one file. A missing page is a hole.
 #[derive(Debug, Default)]
 pub(crate) struct Pages {
-    seen: BTreeMap<u64, Page>,
+    cached: BTreeMap<u64, Page>,
     length: u64,
     durable: BTreeMap<u64, Page>,
     durable_length: u64,
-    /// Pages that were changed since they were synced.
     dirty: BTreeSet<u64>,
-    /// The length was changed since it was synced.
     is_length_dirty: bool,
-    /// Pages from the start of the file for which space was taken.
+    /// The number of preallocated pages at the start of the file.
     allocated: u64,
 }
 
@@ -33,20 +31,19 @@ impl Pages {
         self.length
     }
 
-    /// Disk space that it takes, in bytes.
     pub(crate) fn space_bytes(&self) -> u64 {
-        (self.allocated + self.seen.range(self.allocated..).count() as u64) * PAGE_BYTES
+        (self.allocated + self.cached.range(self.allocated..).count() as u64) * PAGE_BYTES
     }
 
-    /// How much more space it takes once `position..position + length` is allocated or written.
+    /// The additional space needed to allocate or write this range.
     pub(crate) fn growth_bytes(&self, position: u64, length: u64) -> u64 {
         if length == 0 {
             return 0;
         }
         let (first, end) = (position / PAGE_BYTES, (position + length).div_ceil(PAGE_BYTES));
         let first = first.max(self.allocated);
-        let there = self.seen.range(first..end.max(first)).count() as u64;
-        (end.saturating_sub(first) - there) * PAGE_BYTES
+        let present = self.cached.range(first..end.max(first)).count() as u64;
+        (end.saturating_sub(first) - present) * PAGE_BYTES
     }
 
     pub(crate) fn read(&self, position: u64, length: u64) -> Vec<u8> {
@@ -56,7 +53,7 @@ impl Pages {
         while at < end {
             let (page, from) = (at / PAGE_BYTES, at % PAGE_BYTES);
             let to = PAGE_BYTES.min(from + end - at);
-            let content = self.seen.get(&page).map_or(&ZEROS, |page| &**page);
+            let content = self.cached.get(&page).map_or(&ZEROS, |page| &**page);
             bytes.extend_from_slice(&content[from as usize..to as usize]);
             at += to - from;
         }
@@ -69,7 +66,7 @@ impl Pages {
         while !rest.is_empty() {
             let (page, from) = (at / PAGE_BYTES, (at % PAGE_BYTES) as usize);
             let (now, later) = rest.split_at(rest.len().min(PAGE_BYTES as usize - from));
-            let content = Arc::make_mut(self.seen.entry(page).or_insert_with(|| Arc::new(ZEROS)));
+            let content = Arc::make_mut(self.cached.entry(page).or_insert_with(|| Arc::new(ZEROS)));
             content[from..from + now.len()].copy_from_slice(now);
             self.dirty.insert(page);
             at += now.len() as u64;
@@ -87,9 +84,9 @@ impl Pages {
 
     pub(crate) fn set_length(&mut self, length: u64) {
         let end = length.div_ceil(PAGE_BYTES);
-        self.dirty.extend(self.seen.split_off(&end).into_keys());
+        self.dirty.extend(self.cached.split_off(&end).into_keys());
         if !length.is_multiple_of(PAGE_BYTES)
-            && let Some(last) = self.seen.get_mut(&(length / PAGE_BYTES))
+            && let Some(last) = self.cached.get_mut(&(length / PAGE_BYTES))
         {
             Arc::make_mut(last)[(length % PAGE_BYTES) as usize..].fill(0);
             self.dirty.insert(length / PAGE_BYTES);
@@ -99,10 +96,9 @@ impl Pages {
         self.length = length;
     }
 
-    /// Makes everything durable that was not lost by a sync that failed.
     pub(crate) fn sync(&mut self) {
         for page in std::mem::take(&mut self.dirty) {
-            match self.seen.get(&page) {
+            match self.cached.get(&page) {
                 Some(content) => drop(self.durable.insert(page, Arc::clone(content))),
                 None => drop(self.durable.remove(&page)),
             }
@@ -111,20 +107,19 @@ impl Pages {
         self.durable_length = self.length;
     }
 
-    /// What is not durable counts as clean from now on, as the kernel has it after an error: no
-    /// later sync brings it to the disk.
-    pub(crate) fn fail_to_sync(&mut self) {
+    /// Marks dirty pages clean, as Linux does after a write-back error: no later sync writes them.
+    pub(crate) fn fail_sync(&mut self) {
         self.dirty.clear();
         self.is_length_dirty = false;
     }
 
-    /// Only what is durable is left, and what `random` chooses of the rest: pages whole, torn
-    /// between two sectors or not at all, and a length that need not fit.
+    /// Discards unsynced data. With `random`, each dirty page is kept, lost or torn at a sector
+    /// boundary, and the length is chosen independently.
     pub(crate) fn lose_power(&mut self, random: Option<&mut Random>) {
         if let Some(random) = random {
             for page in std::mem::take(&mut self.dirty) {
-                let torn = self.torn(page, random);
-                self.durable.insert(page, torn);
+                let torn_page = self.torn_page(page, random);
+                self.durable.insert(page, torn_page);
             }
             if self.is_length_dirty {
                 let low = self.length.min(self.durable_length);
@@ -139,28 +134,28 @@ impl Pages {
         self.dirty.clear();
         self.is_length_dirty = false;
         self.allocated = 0;
-        self.seen = self.durable.clone();
-        // What lies behind the end must not come to light when the file grows.
+        self.cached = self.durable.clone();
+        // Zeroes the data beyond the end, which would reappear when the file grows.
         self.set_length(self.durable_length);
         self.sync();
     }
 
-    /// What the disk has of a page that was being written.
-    fn torn(&self, page: u64, random: &mut Random) -> Page {
+    /// The content of a page whose write-back was interrupted.
+    fn torn_page(&self, page: u64, random: &mut Random) -> Page {
         let content = |pages: &BTreeMap<u64, Page>| {
             pages.get(&page).cloned().unwrap_or_else(|| Arc::new(ZEROS))
         };
-        let (mut left, new) = (content(&self.durable), content(&self.seen));
-        let cut = random.below(PAGE_BYTES / SECTOR_BYTES as u64) as usize * SECTOR_BYTES;
+        let (mut old, new) = (content(&self.durable), content(&self.cached));
+        let tear = random.below(PAGE_BYTES / SECTOR_BYTES as u64) as usize * SECTOR_BYTES;
         match random.below(8) {
-            0 | 1 => left,
+            0 | 1 => old,
             2 => {
-                Arc::make_mut(&mut left)[..cut].copy_from_slice(&new[..cut]);
-                left
+                Arc::make_mut(&mut old)[..tear].copy_from_slice(&new[..tear]);
+                old
             }
             3 => {
-                Arc::make_mut(&mut left)[cut..].copy_from_slice(&new[cut..]);
-                left
+                Arc::make_mut(&mut old)[tear..].copy_from_slice(&new[tear..]);
+                old
             }
             _ => new,
         }
@@ -184,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_sees_everything_and_only_what_was_synced_is_left() {
+    fn unsynced_data_is_readable_until_a_power_loss() {
         let mut pages = half_synced();
         assert_eq!(all(&pages), b"synced and not");
         pages.lose_power(None);
@@ -194,9 +189,9 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_sync_loses_what_it_had_to_write_for_good() {
+    fn later_sync_does_not_write_the_pages_of_a_failed_sync() {
         let mut pages = half_synced();
-        pages.fail_to_sync();
+        pages.fail_sync();
         assert_eq!(all(&pages), b"synced and not");
         pages.write(PAGE_BYTES, b"later");
         pages.sync();
@@ -235,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn space_is_counted_by_pages_that_are_there_or_allocated() {
+    fn space_counts_written_and_preallocated_pages() {
         let mut pages = Pages::default();
         assert_eq!(pages.growth_bytes(PAGE_BYTES - 1, 2), 2 * PAGE_BYTES);
         pages.write(PAGE_BYTES - 1, &[1; 2]);
@@ -251,8 +246,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_of_the_rest_differs_from_seed_to_seed_and_harms_nothing_that_was_synced() {
-        let mut seen = BTreeSet::new();
+    fn torn_writes_vary_by_seed_and_preserve_synced_data() {
+        let mut outcomes = BTreeSet::new();
         for seed in 0..100 {
             let mut pages = Pages::default();
             pages.write(0, &[1; 5_000]);
@@ -265,9 +260,9 @@ mod tests {
             assert!(bytes[5_000..].iter().all(|byte| [0, 2].contains(byte)));
             let before = bytes.clone();
             pages.lose_power(Some(&mut Random::new(seed)));
-            assert_eq!(all(&pages), before, "a second loss takes nothing more");
-            seen.insert(bytes);
+            assert_eq!(all(&pages), before, "the surviving data is durable");
+            outcomes.insert(bytes);
         }
-        assert!(seen.len() > 50, "only {} different outcomes", seen.len());
+        assert!(outcomes.len() > 50, "only {} different outcomes", outcomes.len());
     }
 }

@@ -1,11 +1,11 @@
-//! Choices that follow from a seed.
+//! Seeded randomness, independent of the simulator's.
 
-/// The generator SplitMix64: small, and each seed is as good as any other.
+/// A SplitMix64 generator.
 #[derive(Debug)]
 pub struct Random(u64);
 
 impl Random {
-    /// Everything follows from `seed`.
+    /// Any seed is valid.
     pub fn new(seed: u64) -> Random {
         Random(seed)
     }
@@ -18,10 +18,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `end`.
-    ///
-    /// # Panics
-    /// When that is 0.
+    /// A number below `end`, which must not be 0.
     pub fn below(&mut self, end: u64) -> u64 {
         self.next() % end
     }

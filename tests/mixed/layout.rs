@@ -50,12 +50,12 @@ pub enum Roles {
     Separate,
 }
 
-/// What a mixed cluster consists of.
+/// The configuration of a mixed cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct Layout {
-    /// Which nodes there are.
+    /// Combined or separate roles.
     pub roles: Roles,
-    /// How they find the voters.
+    /// A static or dynamic quorum.
     pub quorum: Quorum,
     /// SASL_SSL on every link, and ACLs.
     pub is_secured: bool,

@@ -16,8 +16,8 @@ use crate::{Broker, Program, await_that};
 
 /// Nodes, and the Java clients of `tests/java/MixedLoad.java` that use and check them.
 ///
-/// Every method panics when a client sees a violation, a node exits unasked, or the cluster does
-/// not recover in time. If `CORELANE_TEST_LOGS` names a directory, the nodes' logs are kept there.
+/// Every method panics when a client sees a violation, a node crashes, or the cluster does not
+/// recover in time. If `CORELANE_TEST_LOGS` names a directory, the nodes' logs are kept there.
 #[derive(Debug)]
 pub struct MixedCluster {
     clients: Clients,
@@ -128,7 +128,7 @@ impl MixedCluster {
             response = self.clients.response();
             response.is_some()
         });
-        response.expect("it was awaited")
+        response.expect("the wait succeeded")
     }
 
     /// Ends the load and checks every record, committed offset and replica. Returns a summary.

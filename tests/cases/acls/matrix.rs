@@ -109,7 +109,7 @@ impl<'a> Probe<'a> {
 struct Run {
     cluster: Secured,
     topic_id: Value,
-    doomed_id: Value,
+    deletable_topic_id: Value,
     fresh_names: usize,
 }
 
@@ -155,7 +155,7 @@ impl Run {
             "SourceTopics": ["t"], "StateChangelogTopics": [], "RepartitionSourceTopics": [],
             "CopartitionGroups": []});
         admin.call("StreamsGroupHeartbeat", 1, join).ok();
-        Self { cluster, topic_id, doomed_id: Value::Null, fresh_names: 0 }
+        Self { cluster, topic_id, deletable_topic_id: Value::Null, fresh_names: 0 }
     }
 
     /// The users by outcome, for each range of versions that agree.
@@ -196,9 +196,9 @@ impl Run {
             "$doomed" | "$doomed-id" => {
                 let created = self.cluster.admin.call("CreateTopics", 7, json!({"Name": "doomed"}));
                 if created.errors().is_empty() {
-                    self.doomed_id = created.get("TopicId");
+                    self.deletable_topic_id = created.get("TopicId");
                 }
-                if text == "$doomed" { json!("doomed") } else { self.doomed_id.clone() }
+                if text == "$doomed" { json!("doomed") } else { self.deletable_topic_id.clone() }
             }
             "$fresh" => {
                 self.fresh_names += 1;

@@ -21,7 +21,7 @@ use protocol::{
 use serde_json::json;
 
 const DENIED: [ErrorCode; 1] = [ErrorCode::TOPIC_AUTHORIZATION_FAILED];
-/// In an ACL filter.
+/// The wildcard of an ACL filter.
 const ANY: i8 = 1;
 const ALLOW: i8 = 3;
 
@@ -41,7 +41,7 @@ fn kafka_acls_grants_and_revokes_access_of_running_clients() {
     let listed = broker.kafka("acls --list --topic trades --resource-pattern-type match").ok();
     listed.says("principal=User:alice, host=127.0.0.0/8, operation=WRITE, permissionType=ALLOW");
 
-    // Her own permission creates the topic; the broker's creates the offsets topic.
+    // Alice's permission creates the topic; the broker's creates the offsets topic.
     let metadata = creating_metadata("t");
     await_ok(alice, 12, &metadata);
     await_ok(alice, 1, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
@@ -125,7 +125,7 @@ fn secrets_are_not_described_or_logged() {
     let mut describe = requests::describe_configs(ConfigResource::Broker(1), None);
     describe.include_synonyms = true;
     for port in [cluster.nodes[0].port(), cluster.nodes[0].controller_port()] {
-        let (mut client, mut text) = (connection::open(port).expect("it listens"), String::new());
+        let (mut client, mut text) = (connection::open(port).expect("connecting"), String::new());
         await_that("the change arrives", || {
             text = format!("{:?}", call_ok(&mut client, 4, &describe));
             text.contains("plugin.key")

@@ -9,7 +9,7 @@ use self::restarts::{Node, restart_each_under_load};
 use super::kubernetes::{Pod, Release, SECRET};
 use super::podman::{IMAGE, NETWORK, Podman};
 use super::{RUNNING, compose_services, deploy, items, text};
-use crate::campaign::say;
+use crate::campaign::log_progress;
 
 #[test]
 #[ignore = "a campaign"]
@@ -65,7 +65,7 @@ fn image_from_source() {
         let client = TestClient::new(vec!["127.0.0.1:9092".to_owned()]);
         client.create_topic_with_values("orders", &["hello"]);
         assert_eq!(client.read_values("orders", 0), ["hello"]);
-        say("the image that compiled its own binary serves a topic");
+        log_progress("the image that compiled its own binary serves a topic");
     });
 }
 

@@ -1,4 +1,4 @@
-//! Configuration files as people write them, through `check`, `format` and `start`.
+//! Properties files through `check`, `format` and `start`.
 
 use std::fs;
 use std::net::TcpListener;
@@ -12,16 +12,16 @@ use tempfile::TempDir;
 use super::{RUNNING, confined, start_node};
 
 /// A working directory with a properties file named `file`.
-struct Site {
+struct WorkDir {
     directory: TempDir,
     port: u16,
 }
 
-impl Site {
-    fn new(more: &str) -> Site {
-        let site = Site { directory: TempDir::new().unwrap(), port: free_ports(2) };
-        site.write(site.text(more).as_bytes());
-        site
+impl WorkDir {
+    fn new(more: &str) -> WorkDir {
+        let work_dir = WorkDir { directory: TempDir::new().unwrap(), port: free_ports(2) };
+        work_dir.write(work_dir.text(more).as_bytes());
+        work_dir
     }
 
     fn text(&self, more: &str) -> String {
@@ -61,20 +61,20 @@ impl Site {
 
 #[test]
 fn check_changes_nothing_before_and_after_formatting() {
-    let site = Site::new("");
-    let before = site.listing();
-    site.run("check file").ok().says("not formatted yet");
-    assert_eq!(site.listing(), before);
-    site.format().ok();
-    let before = site.listing();
-    site.run("check file").ok().says(&format!("formatted for cluster {CLUSTER_ID}"));
-    assert_eq!(site.listing(), before);
+    let work_dir = WorkDir::new("");
+    let before = work_dir.listing();
+    work_dir.run("check file").ok().says("not formatted yet");
+    assert_eq!(work_dir.listing(), before);
+    work_dir.format().ok();
+    let before = work_dir.listing();
+    work_dir.run("check file").ok().says(&format!("formatted for cluster {CLUSTER_ID}"));
+    assert_eq!(work_dir.listing(), before);
 }
 
 #[test]
-fn check_refuses_what_start_refuses() {
-    let site = Site::new("");
-    site.format().ok();
+fn check_and_start_reject_the_same_configs() {
+    let work_dir = WorkDir::new("");
+    work_dir.format().ok();
     for (more, message) in [
         ("log.flush.interval.ms=-1", "invalid flush.ms '-1'"),
         ("authorizer.class.name=com.example.Own", "cannot load the Java class"),
@@ -88,42 +88,42 @@ fn check_refuses_what_start_refuses() {
         ("log.dirs=data,more", "more has no meta.properties"),
         ("node.id=2\ncontroller.quorum.voters=2@127.0.0.1:1", "node.id is 2, but node 1"),
     ] {
-        site.write(site.text(more).as_bytes());
-        site.run("check file").fails().says(message);
-        site.run("start file").fails().says(message);
+        work_dir.write(work_dir.text(more).as_bytes());
+        work_dir.run("check file").fails().says(message);
+        work_dir.run("start file").fails().says(message);
     }
 }
 
 #[test]
 fn conflicting_compaction_lags_start_with_a_warning_as_they_did_in_the_first_release() {
-    let site =
-        Site::new("log.cleaner.min.compaction.lag.ms=9\nlog.cleaner.max.compaction.lag.ms=8");
+    let work_dir =
+        WorkDir::new("log.cleaner.min.compaction.lag.ms=9\nlog.cleaner.max.compaction.lag.ms=8");
     let warning = "min.compaction.lag.ms (9) exceeds max.compaction.lag.ms (8)";
-    site.format().ok();
-    site.run("check file").ok().says(warning);
-    let mut node = start_node(&site.command("start file"));
+    work_dir.format().ok();
+    work_dir.run("check file").ok().says(warning);
+    let mut node = start_node(&work_dir.command("start file"));
     node.wait_for(RUNNING);
     node.stop().ok().says(warning);
 }
 
 #[test]
-fn check_tells_a_taken_port_from_the_running_node() {
-    let site = Site::new("");
-    site.format().ok();
-    let mut node = start_node(&site.command("start file"));
+fn check_distinguishes_a_port_conflict_from_the_running_node() {
+    let work_dir = WorkDir::new("");
+    work_dir.format().ok();
+    let mut node = start_node(&work_dir.command("start file"));
     node.wait_for(RUNNING);
-    site.run("check file").ok().says("in use by another process");
+    work_dir.run("check file").ok().says("in use by another process");
     node.stop().ok();
-    let _taken = TcpListener::bind(("127.0.0.1", site.port)).unwrap();
-    site.run("check file").fails().says("cannot bind PLAINTEXT");
+    let _taken = TcpListener::bind(("127.0.0.1", work_dir.port)).unwrap();
+    work_dir.run("check file").fails().says("cannot bind PLAINTEXT");
 }
 
 #[test]
 fn denied_io_uring_is_an_error_only_if_it_is_required() {
-    let site = Site::new("");
+    let work_dir = WorkDir::new("");
     let check = |more: &[&str]| {
         let mut command = confined(corelane(), Some("io_uring"));
-        command.args(["check", "file"]).args(more).current_dir(site.directory.path());
+        command.args(["check", "file"]).args(more).current_dir(work_dir.directory.path());
         Running::start(&mut command).finish()
     };
     check(&[]).ok().says("warning  kernel: io_uring is not permitted").says("with epoll");
@@ -132,15 +132,15 @@ fn denied_io_uring_is_an_error_only_if_it_is_required() {
 
 #[test]
 fn a_utf16_file_starts_a_node_that_logs_json_and_names_a_near_miss() {
-    let site = Site::new("");
-    let text = site.text("log.dirs=dätä\nauthorizer.class.name=\nlog.retention.hour=1");
+    let work_dir = WorkDir::new("");
+    let text = work_dir.text("log.dirs=dätä\nauthorizer.class.name=\nlog.retention.hour=1");
     let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-    site.write(&text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>());
+    work_dir.write(&text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>());
     let hint = "did you mean log.retention.hours?";
-    site.format().ok().says(hint);
-    assert!(site.directory.path().join("dätä/meta.properties").exists());
+    work_dir.format().ok().says(hint);
+    assert!(work_dir.directory.path().join("dätä/meta.properties").exists());
 
-    let mut start = site.command("start file");
+    let mut start = work_dir.command("start file");
     start.env("CORELANE_LOG_FORMAT", "json");
     let mut node = start_node(&start);
     node.wait_for(RUNNING);
@@ -159,14 +159,14 @@ fn a_utf16_file_starts_a_node_that_logs_json_and_names_a_near_miss() {
 
 #[test]
 fn systemd_is_notified_only_once_a_node_is_ready() {
-    let (controller, broker) = (Site::new(""), Site::new(""));
+    let (controller, broker) = (WorkDir::new(""), WorkDir::new(""));
     let address = format!("127.0.0.1:{}", controller.port + 1);
-    let start = |site: &Site, more: String| {
-        site.write(site.text(&more).as_bytes());
-        site.format().ok();
-        let path = site.directory.path().join("notify");
+    let start = |work_dir: &WorkDir, more: String| {
+        work_dir.write(work_dir.text(&more).as_bytes());
+        work_dir.format().ok();
+        let path = work_dir.directory.path().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
-        (start_node(site.command("start file").env("NOTIFY_SOCKET", path)), socket)
+        (start_node(work_dir.command("start file").env("NOTIFY_SOCKET", path)), socket)
     };
     let is_notified = |socket: &UnixDatagram, within: Duration| {
         socket.set_read_timeout(Some(within)).unwrap();
@@ -183,7 +183,7 @@ fn systemd_is_notified_only_once_a_node_is_ready() {
     );
     node.wait_for("starting");
     // Longer than the interval of the shards' reports.
-    assert!(!is_notified(&of_broker, Duration::from_millis(1500)), "it has no controller");
+    assert!(!is_notified(&of_broker, Duration::from_millis(1500)), "no controller runs");
     let (_controller, of_controller) =
         start(&controller, format!("process.roles=controller\nlisteners=C://{address}"));
     assert!(is_notified(&of_controller, TIME_MAX) && is_notified(&of_broker, TIME_MAX));

@@ -24,7 +24,7 @@ fn check(address: &str, options: &str, status: i32) -> Finished {
 }
 
 /// The check must never pass. Its reason can be another during an election.
-fn await_refusal(address: &str, options: &str, reason: &str) -> Finished {
+fn await_unsafe(address: &str, options: &str, reason: &str) -> Finished {
     let mut report = None;
     await_that(reason, || report.insert(check(address, options, NOT_YET)).stdout.contains(reason));
     report.unwrap()
@@ -77,10 +77,10 @@ fn one_stopped_node_makes_the_others_unsafe_to_stop() {
     check(&all, "--node 7 --wait 40", 1).says("no such node, only 1, 2, 3");
 
     cluster.node(3).stop();
-    await_refusal(&all, "--node 1", "Wait for 1 voter (3)")
+    await_unsafe(&all, "--node 1", "Wait for 1 voter (3)")
         .says("12 partitions (__consumer_offsets-")
         .says("would be below min.insync.replicas");
-    await_refusal(&all, "", "under-replicated").says("unchecked node 3");
+    await_unsafe(&all, "", "under-replicated").says("unchecked node 3");
     check(&all, "--node 3 --wait 40", 0);
 
     cluster.node(3).launch();
@@ -97,7 +97,7 @@ fn a_dedicated_controller_that_has_just_died_does_not_count() {
     let mut followers = cluster.controllers();
     followers.retain(|id| !report.stdout.contains(&format!("node {id} leads")));
     cluster.node(followers[0]).kill();
-    await_refusal(&address, &format!("--node {}", followers[1]), "which is no majority");
+    await_unsafe(&address, &format!("--node {}", followers[1]), "which is no majority");
     check(&cluster.node(followers[1]).address(), "", 1).says("a controller's listener");
 }
 

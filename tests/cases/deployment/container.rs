@@ -117,8 +117,8 @@ fn a_secured_node_prints_no_secret() {
         fails(JAAS, &format!("{MODULE} password=\"a\"hunter2\" ;")).says("sasl.jaas.config"),
         fails(JAAS, "hunter2").says("sasl.jaas.config"),
     ] {
-        let shown = ["hunter2", STORE_PASSWORD].map(|secret| finished.stdout.contains(secret));
-        assert_eq!(shown, [false; 2], "{finished}");
+        let displayed = ["hunter2", STORE_PASSWORD].map(|secret| finished.stdout.contains(secret));
+        assert_eq!(displayed, [false; 2], "{finished}");
     }
 }
 

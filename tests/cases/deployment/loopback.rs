@@ -27,7 +27,7 @@ pub(super) struct Container {
     pub(super) variables: BTreeMap<String, String>,
 }
 
-/// The local port that stands for each host and port.
+/// Maps each container host and port to a local port.
 #[derive(Default)]
 struct Ports(BTreeMap<(String, String), u16>);
 
@@ -63,11 +63,11 @@ impl Ports {
 
 fn is_ok(port: u16, path: &str) -> bool {
     let mut response = String::new();
-    let asked = connection::open_tcp(port).and_then(|mut stream| {
+    let result = connection::open_tcp(port).and_then(|mut stream| {
         write!(stream, "GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n")?;
         stream.read_to_string(&mut response)
     });
-    asked.is_ok() && response.starts_with("HTTP/1.1 200")
+    result.is_ok() && response.starts_with("HTTP/1.1 200")
 }
 
 /// The nodes become ready without ignoring a setting, and replicate a default topic three times.

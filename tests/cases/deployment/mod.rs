@@ -22,7 +22,7 @@ use blackbox::Running;
 use serde_json::{Map, Value, json};
 use yaml_rust2::{Yaml, YamlLoader};
 
-/// What a node logs once it serves clients.
+/// The log line of a node that serves clients.
 const RUNNING: &str = "the broker is running";
 
 fn deploy(path: &str) -> PathBuf {

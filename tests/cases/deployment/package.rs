@@ -18,7 +18,7 @@ fn run(command: &mut Command) -> Finished {
     Running::start(command).finish().ok()
 }
 
-fn permit(path: &Path, mode: u32) {
+fn chmod(path: &Path, mode: u32) {
     fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
 }
 
@@ -74,7 +74,7 @@ fn the_packaged_node_takes_load_without_root_and_io_uring() {
 
     let (port, state) = (free_ports(2), root.join("state"));
     fs::create_dir(&state).unwrap();
-    permit(&state, 0o777);
+    chmod(&state, 0o777);
     let file = "etc/corelane/server.properties";
     let text = fs::read_to_string(root.join(file)).unwrap();
     let text = text.replace(":9092", &format!(":{port}"));
@@ -85,7 +85,7 @@ fn the_packaged_node_takes_load_without_root_and_io_uring() {
 
     let socket = root.join("notify");
     let systemd = UnixDatagram::bind(&socket).unwrap();
-    permit(&socket, 0o777);
+    chmod(&socket, 0o777);
     systemd.set_read_timeout(Some(TIME_MAX)).unwrap();
     let node =
         start_node(unprivileged(root, &format!("start {file}")).env("NOTIFY_SOCKET", socket));

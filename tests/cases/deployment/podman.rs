@@ -12,14 +12,14 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tempfile::TempDir;
 
 use super::deploy;
-use crate::campaign::say;
+use crate::campaign::log_progress;
 
 pub(super) const IMAGE: &str = "localhost/corelane:campaign";
 pub(super) const NETWORK: &str = "corelane-campaign";
 /// Below the hard limit of common machines, which a container cannot exceed everywhere.
 const OPEN_FILES: u32 = 16_384;
 const BUILD_TIMEOUT: Duration = Duration::from_secs(3600);
-/// What the image `rust` provides. The toolchain and the crates are mounted from this machine.
+/// A substitute for the image `rust`. The toolchain and the crates are mounted from the host.
 const BUILD_IMAGE: &str = "FROM localhost/base
 RUN apt-get update
 RUN apt-get install --yes --no-install-recommends gcc libc6-dev libssl-dev libzstd-dev pkg-config
@@ -137,7 +137,9 @@ impl Drop for Podman {
     fn drop(&mut self) {
         if thread::panicking() {
             let names = self.run(&["ps", "--all", "--format={{.Names}}"]).stdout;
-            names.lines().for_each(|name| say(&self.run(&["logs", "--tail=60", name]).to_string()));
+            names
+                .lines()
+                .for_each(|name| log_progress(&self.run(&["logs", "--tail=60", name]).to_string()));
         }
         self.run(&["pod", "rm", "--all", "--force", "--time=0"]);
         self.run(&["rm", "--all", "--force", "--time=0"]);

@@ -1,4 +1,4 @@
-//! Topics that are made, deleted and made again under the same names, and a group that commits.
+//! Workloads that delete and recreate topics, and commit offsets.
 
 use std::thread;
 
@@ -7,10 +7,10 @@ use blackbox::{NodeClient, PAUSE};
 use faultfs::Random;
 use protocol::ErrorCode;
 
-use super::{Ending, Signals};
+use super::{LoadState, Outage};
 
 const NAMES: [&str; 4] = ["churn-a", "churn-b", "churn-c", "churn-d"];
-/// What was acknowledged to them is durable. Their records are years old, and are to stay.
+/// Every record is flushed. Retention is off because the records have old timestamps.
 const SETTINGS: &[(&str, &str)] =
     &[("flush.messages", "1"), ("internal.segment.bytes", "2000"), ("retention.ms", "-1")];
 
@@ -18,28 +18,28 @@ const SETTINGS: &[(&str, &str)] =
 enum State {
     Absent,
     Present,
-    /// Nobody knows whether it was made.
-    Made,
-    /// Nobody knows whether it was deleted.
-    Deleted,
+    /// The outcome of CreateTopics is unknown.
+    MaybeCreated,
+    /// The outcome of DeleteTopics is unknown.
+    MaybeDeleted,
 }
 
-/// One name. Each topic of the name is a generation.
+/// The expected state of a topic. Each recreation starts a generation.
 #[derive(Debug)]
-struct Name {
+struct Topic {
     name: &'static str,
     state: State,
     generation: u64,
-    /// How many records were sent to the generation, each in a batch of its own.
+    /// The number of records sent in this generation, one per batch.
     sent: u64,
-    /// Which of them were acknowledged, with their offsets.
+    /// The offset and number of each acknowledged record.
     acknowledged: Vec<(i64, u64)>,
 }
 
-/// Topics that come and go.
+/// Creates, writes to and deletes topics at random.
 #[derive(Debug)]
 pub(crate) struct Churn {
-    names: Vec<Name>,
+    topics: Vec<Topic>,
     random: Random,
 }
 
@@ -47,46 +47,45 @@ impl Churn {
     pub(crate) fn new(seed: u64) -> Churn {
         let name = |name| {
             let (state, acknowledged) = (State::Absent, Vec::new());
-            Name { name, state, generation: 0, sent: 0, acknowledged }
+            Topic { name, state, generation: 0, sent: 0, acknowledged }
         };
-        Churn { names: NAMES.map(name).into(), random: Random::new(seed) }
+        Churn { topics: NAMES.map(name).into(), random: Random::new(seed) }
     }
 
-    /// Makes, fills and deletes topics until it is told to stop.
-    pub(crate) fn run(&mut self, port: u16, signals: &Signals) {
+    pub(crate) fn run(&mut self, port: u16, shared: &LoadState) {
         let mut client = NodeClient::new(port);
-        while !signals.has_stopped() {
+        while !shared.has_stopped() {
             let index = self.random.below(NAMES.len() as u64) as usize;
             let deletes = self.random.below(4) == 0;
-            let Some(name) = self.names.get_mut(index) else { continue };
-            match name.state {
-                State::Absent => name.create(&mut client),
-                State::Present if deletes => name.delete(&mut client),
-                State::Present => name.produce(&mut client),
-                // Only a check can tell.
-                State::Made | State::Deleted => thread::sleep(PAUSE),
+            let Some(topic) = self.topics.get_mut(index) else { continue };
+            match topic.state {
+                State::Absent => topic.create(&mut client),
+                State::Present if deletes => topic.delete(&mut client),
+                State::Present => topic.produce(&mut client),
+                // The next check resolves the state.
+                State::MaybeCreated | State::MaybeDeleted => thread::sleep(PAUSE),
             }
         }
     }
 
-    /// Checks what is there. All that was acknowledged is to be, however the broker ended.
+    /// Every acknowledged change must survive any kind of outage.
     pub(crate) fn check(&mut self, client: &mut NodeClient) {
-        for name in &mut self.names {
-            name.check(client);
+        for topic in &mut self.topics {
+            topic.check(client);
         }
     }
 }
 
-impl Name {
+impl Topic {
     fn create(&mut self, client: &mut NodeClient) {
         self.generation += 1;
         (self.sent, self.acknowledged) = (0, Vec::new());
         self.state = match client.create_topic(self.name, 1, SETTINGS) {
             Some(ErrorCode::NONE) => State::Present,
             Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {
-                panic!("{}: is there, though it was deleted", self.name)
+                panic!("{}: exists after its deletion", self.name)
             }
-            _ => State::Made,
+            _ => State::MaybeCreated,
         };
     }
 
@@ -94,9 +93,9 @@ impl Name {
         self.state = match client.delete_topic(self.name) {
             Some(ErrorCode::NONE) => State::Absent,
             Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
-                panic!("{}: is gone, though it was made", self.name)
+                panic!("{}: is missing after its creation", self.name)
             }
-            _ => State::Deleted,
+            _ => State::MaybeDeleted,
         };
     }
 
@@ -106,7 +105,7 @@ impl Name {
         let values = vec![self.value(number)];
         match client.produce(self.name, 0, &Batch { values, ..Batch::default() }.encode()) {
             Some((ErrorCode::NONE, offset)) => self.acknowledged.push((offset, number)),
-            // It is not led yet.
+            // The partition may have no leader yet.
             _ => thread::sleep(PAUSE),
         }
     }
@@ -117,19 +116,19 @@ impl Name {
 
     fn check(&mut self, client: &mut NodeClient) {
         let name = self.name;
-        let error = client.retry("answer", |client| client.topic_error(name));
-        let is_there = error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+        let error = client.retry("respond", |client| client.topic_error(name));
+        let exists = error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         self.state = match self.state {
             State::Absent => {
-                assert!(!is_there, "{name}: is back, though it was deleted");
+                assert!(!exists, "{name}: exists after its deletion");
                 State::Absent
             }
             State::Present => {
-                assert!(is_there, "{name}: is gone, though it was made");
+                assert!(exists, "{name}: is missing after its creation");
                 State::Present
             }
-            State::Made | State::Deleted if is_there => State::Present,
-            State::Made | State::Deleted => State::Absent,
+            State::MaybeCreated | State::MaybeDeleted if exists => State::Present,
+            State::MaybeCreated | State::MaybeDeleted => State::Absent,
         };
         if self.state == State::Absent {
             return;
@@ -138,30 +137,30 @@ impl Name {
         let mut found = Vec::new();
         while (found.len() as i64) < end {
             let from = found.len() as i64;
-            let some = client.retry("fetch", |client| client.fetch(name, 0, from)?.ok());
-            assert!(!some.is_empty(), "{name}: nothing from {from} to {end}");
-            found.extend(some);
+            let records = client.retry("fetch", |client| client.fetch(name, 0, from)?.ok());
+            assert!(!records.is_empty(), "{name}: nothing from {from} to {end}");
+            found.extend(records);
         }
         for record in &found {
             let generation = format!("{}:", self.generation);
-            let is_ours = record.value.starts_with(generation.as_bytes());
-            assert!(is_ours, "{name}: {record:?} is not of generation {}", self.generation);
+            let is_current = record.value.starts_with(generation.as_bytes());
+            assert!(is_current, "{name}: {record:?} is not of generation {}", self.generation);
         }
         for (offset, number) in &self.acknowledged {
             let record = found.iter().find(|record| record.offset == *offset);
-            let is_there = record.is_some_and(|record| record.value == self.value(*number));
-            assert!(is_there, "{name}: {number} was acknowledged at {offset}: {record:?}");
+            let exists = record.is_some_and(|record| record.value == self.value(*number));
+            assert!(exists, "{name}: {number} was acknowledged at {offset}: {record:?}");
         }
     }
 }
 
-/// A group of which somebody commits offsets that rise by one.
+/// Commits consecutive offsets for one group.
 #[derive(Debug)]
 pub(crate) struct Committer {
     topic: &'static str,
     sent: i64,
     acknowledged: i64,
-    /// What was acknowledged is durable.
+    /// Whether acknowledged commits must survive a power loss.
     is_flushed: bool,
 }
 
@@ -170,10 +169,9 @@ impl Committer {
         Committer { topic, sent: -1, acknowledged: -1, is_flushed }
     }
 
-    /// Commits until it is told to stop.
-    pub(crate) fn run(&mut self, port: u16, signals: &Signals) {
+    pub(crate) fn run(&mut self, port: u16, shared: &LoadState) {
         let mut client = NodeClient::new(port);
-        while !signals.has_stopped() {
+        while !shared.has_stopped() {
             self.sent += 1;
             if client.commit(GROUP, self.topic, self.sent) == Some(ErrorCode::NONE) {
                 self.acknowledged = self.sent;
@@ -184,7 +182,7 @@ impl Committer {
         }
     }
 
-    pub(crate) fn check(&mut self, client: &mut NodeClient, ending: Ending) {
+    pub(crate) fn check(&mut self, client: &mut NodeClient, outage: Outage) {
         let topic = self.topic;
         let found = client.retry("know the group", |client| {
             let found = client.committed(GROUP, topic);
@@ -193,10 +191,10 @@ impl Committer {
             }
             found
         });
-        let may_forget = ending == Ending::PowerLoss && !self.is_flushed;
-        let least = if may_forget { -1 } else { self.acknowledged };
+        let may_lose_state = outage == Outage::PowerLoss && !self.is_flushed;
+        let min = if may_lose_state { -1 } else { self.acknowledged };
         assert!(
-            (least..=self.sent).contains(&found),
+            (min..=self.sent).contains(&found),
             "the group is at {found}; {} was acknowledged, {} sent",
             self.acknowledged,
             self.sent

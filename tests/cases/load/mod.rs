@@ -1,5 +1,5 @@
-//! A load that knows what it has been promised: producers, topics that come and go, a group. The
-//! broker may end at any moment; what was acknowledged is checked afterwards.
+//! A workload of producers, topic churn and offset commits that records every acknowledgement, and
+//! verifies them after the broker has crashed and restarted.
 
 mod churn;
 mod replicated;
@@ -16,21 +16,20 @@ use protocol::ErrorCode;
 
 use self::churn::{Churn, Committer};
 pub(crate) use self::replicated::ReplicatedLoad;
-pub(crate) use self::writer::Plan;
+pub(crate) use self::writer::TopicSpec;
 use self::writer::Writer;
 
-/// How a broker has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
-    /// In order, or killed: the page cache is still there.
-    Kill,
-    /// What was not synced is gone.
+pub(crate) enum Outage {
+    /// A clean shutdown or a kill: the page cache survives.
+    ProcessExit,
+    /// Unsynced data may be lost.
     PowerLoss,
 }
 
-/// Topics with everything that can go wrong in small: segments are rolled every few batches.
-pub(crate) const PLANS: [Plan; 6] = [
-    Plan {
+/// Segments are small, so that crashes often hit rolls, retention and compaction.
+pub(crate) const TOPICS: [TopicSpec; 6] = [
+    TopicSpec {
         topic: "plain",
         partitions: 2,
         settings: &[("internal.segment.bytes", "50000")],
@@ -38,7 +37,7 @@ pub(crate) const PLANS: [Plan; 6] = [
         is_compacted: false,
         is_flushed: false,
     },
-    Plan {
+    TopicSpec {
         topic: "idempotent",
         partitions: 2,
         settings: &[("internal.segment.bytes", "30000")],
@@ -46,7 +45,7 @@ pub(crate) const PLANS: [Plan; 6] = [
         is_compacted: false,
         is_flushed: false,
     },
-    Plan {
+    TopicSpec {
         topic: "flushed",
         partitions: 2,
         settings: &[("flush.messages", "1"), ("internal.segment.bytes", "50000")],
@@ -54,7 +53,7 @@ pub(crate) const PLANS: [Plan; 6] = [
         is_compacted: false,
         is_flushed: true,
     },
-    Plan {
+    TopicSpec {
         topic: "flushed-idempotent",
         partitions: 2,
         settings: &[("flush.messages", "1"), ("internal.segment.bytes", "30000")],
@@ -62,7 +61,7 @@ pub(crate) const PLANS: [Plan; 6] = [
         is_compacted: false,
         is_flushed: true,
     },
-    Plan {
+    TopicSpec {
         topic: "retained",
         partitions: 1,
         settings: &[
@@ -74,7 +73,7 @@ pub(crate) const PLANS: [Plan; 6] = [
         is_compacted: false,
         is_flushed: true,
     },
-    Plan {
+    TopicSpec {
         topic: "compacted",
         partitions: 1,
         settings: &[
@@ -89,8 +88,8 @@ pub(crate) const PLANS: [Plan; 6] = [
     },
 ];
 
-/// Settings of a broker that does as often as it can what it does now and then.
-pub(crate) const EAGER: [(&str, &str); 13] = [
+/// Makes the broker's background tasks run frequently.
+pub(crate) const SHORT_INTERVALS: [(&str, &str); 13] = [
     ("log.initial.task.delay.ms", "50"),
     ("log.retention.check.interval.ms", "100"),
     ("log.segment.delete.delay.ms", "100"),
@@ -106,25 +105,24 @@ pub(crate) const EAGER: [(&str, &str); 13] = [
     ("log.cleaner.min.cleanable.ratio", "0.01"),
 ];
 
-/// What the threads of a load know of each other.
+/// Shared by the workload's threads.
 #[derive(Debug)]
-pub(crate) struct Signals {
+pub(crate) struct LoadState {
     stop: AtomicBool,
     acknowledged: AtomicU64,
     power_was_lost: bool,
 }
 
-impl Signals {
-    fn new(power_was_lost: bool) -> Signals {
-        Signals { stop: AtomicBool::new(false), acknowledged: AtomicU64::new(0), power_was_lost }
+impl LoadState {
+    fn new(power_was_lost: bool) -> LoadState {
+        LoadState { stop: AtomicBool::new(false), acknowledged: AtomicU64::new(0), power_was_lost }
     }
 
     fn has_stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// One more batch was acknowledged.
-    fn count(&self) {
+    fn count_acknowledgement(&self) {
         self.acknowledged.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -133,21 +131,20 @@ impl Signals {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Whether the broker may have forgotten what a producer wrote last.
-    fn may_forget(&self, plan: &Plan) -> bool {
-        self.power_was_lost && !plan.is_flushed
+    /// Whether the broker may have lost a producer's latest sequence.
+    fn may_lose_state(&self, spec: &TopicSpec) -> bool {
+        self.power_was_lost && !spec.is_flushed
     }
 }
 
-struct StopAtLast<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for StopAtLast<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-/// The whole load against one broker.
 #[derive(Debug)]
 pub(crate) struct Load {
     port: u16,
@@ -158,79 +155,73 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Makes the topics. `all_flushed`: whatever the broker acknowledges is durable.
+    /// Creates the topics. `all_flushed` means that the broker flushes before it acknowledges.
     pub(crate) fn new(port: u16, seed: u64, all_flushed: bool) -> Load {
         let mut client = NodeClient::new(port);
         let mut writers = Vec::new();
-        for mut plan in PLANS {
-            let made = client.create_topic(plan.topic, plan.partitions, plan.settings);
-            assert_eq!(made, Some(ErrorCode::NONE), "{}", plan.topic);
-            plan.is_flushed |= all_flushed;
+        for mut spec in TOPICS {
+            let created = client.create_topic(spec.topic, spec.partitions, spec.settings);
+            assert_eq!(created, Some(ErrorCode::NONE), "{}", spec.topic);
+            spec.is_flushed |= all_flushed;
             let index = writers.len() as u64;
-            let new = |partition| Writer::new(plan, partition, seed.wrapping_add(index));
-            writers.extend((0..plan.partitions).map(new));
+            let new = |partition| Writer::new(spec, partition, seed.wrapping_add(index));
+            writers.extend((0..spec.partitions).map(new));
         }
         let committer = Committer::new("plain", all_flushed);
         Load { port, writers, churn: Churn::new(seed), committer, power_was_lost: false }
     }
 
-    /// Lets everybody work while `end` brings the broker to its end, and until it has.
-    pub(crate) fn run_until(&mut self, end: impl FnOnce(&Signals)) {
-        let signals = Signals::new(self.power_was_lost);
-        let (port, signals) = (self.port, &signals);
+    /// Runs the workload until `crash` returns.
+    pub(crate) fn run_until(&mut self, crash: impl FnOnce(&LoadState)) {
+        let shared = LoadState::new(self.power_was_lost);
+        let (port, shared) = (self.port, &shared);
         let (churn, committer) = (&mut self.churn, &mut self.committer);
         thread::scope(|scope| {
             for writer in &mut self.writers {
-                scope.spawn(move || writer.run(&[port], signals));
+                scope.spawn(move || writer.run(&[port], shared));
             }
-            scope.spawn(move || churn.run(port, signals));
-            scope.spawn(move || committer.run(port, signals));
-            // Also where `end` fails: the others would never end.
-            let _stop = StopAtLast(&signals.stop);
-            end(signals);
+            scope.spawn(move || churn.run(port, shared));
+            scope.spawn(move || committer.run(port, shared));
+            // Stops the threads even if `crash` panics; otherwise the scope would never end.
+            let _stop = StopOnDrop(&shared.stop);
+            crash(shared);
         });
     }
 
-    /// Checks what is there after the broker has started again. `durable_ends` are by the name of
-    /// the partition.
+    /// Verifies the restarted broker. `flushed_offsets` are the recovery points by partition name.
     pub(crate) fn check(
         &mut self,
-        ending: Ending,
-        durable_ends: &BTreeMap<String, i64>,
-        in_full: bool,
+        outage: Outage,
+        flushed_offsets: &BTreeMap<String, i64>,
+        from_start: bool,
     ) {
-        self.power_was_lost |= ending == Ending::PowerLoss;
+        self.power_was_lost |= outage == Outage::PowerLoss;
         let mut client = NodeClient::new(self.port);
         for writer in &mut self.writers {
-            let durable_end = durable_ends.get(&writer.name()).copied().unwrap_or(0);
-            writer.check(&mut client, ending, durable_end, in_full);
+            let recovery_point = flushed_offsets.get(&writer.name()).copied().unwrap_or(0);
+            writer.check(&mut client, outage, recovery_point, from_start);
         }
         self.churn.check(&mut client);
-        self.committer.check(&mut client, ending);
+        self.committer.check(&mut client, outage);
     }
 
-    /// How many batches were acknowledged, of those that are to be there.
+    /// The number of acknowledged batches that must survive.
     pub(crate) fn acknowledged(&self) -> usize {
         self.writers.iter().map(Writer::acknowledged).sum()
     }
 }
 
-/// Waits until so many batches were acknowledged, but not for ever.
-///
-/// # Panics
-/// When they are not in time.
-pub(crate) fn wait_for_acknowledged(signals: &Signals, count: u64) {
-    await_that("batches are through", || signals.acknowledged() >= count);
+pub(crate) fn await_acknowledged(shared: &LoadState, count: u64) {
+    await_that("the batches are acknowledged", || shared.acknowledged() >= count);
 }
 
-/// What `recovery-point-offset-checkpoint` says, by the name of the partition.
-pub(crate) fn recovery_points(folder: &Path) -> BTreeMap<String, i64> {
-    checkpoint(folder, "recovery-point-offset-checkpoint")
+pub(crate) fn recovery_points(dir: &Path) -> BTreeMap<String, i64> {
+    checkpoint(dir, "recovery-point-offset-checkpoint")
 }
 
-/// What a checkpoint of a directory says, by the name of the partition.
-pub(crate) fn checkpoint(folder: &Path, name: &str) -> BTreeMap<String, i64> {
-    let text = fs::read_to_string(folder.join(name));
+/// The offsets of a checkpoint file, by `TOPIC-PARTITION`.
+pub(crate) fn checkpoint(dir: &Path, name: &str) -> BTreeMap<String, i64> {
+    let text = fs::read_to_string(dir.join(name));
     let entry = |line: &str| {
         let mut words = line.split(' ');
         let (topic, partition) = (words.next()?, words.next()?);

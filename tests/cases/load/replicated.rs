@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use blackbox::NodeClient;
 
-use super::writer::{Plan, Writer};
-use super::{Ending, Signals, StopAtLast};
+use super::writer::{TopicSpec, Writer};
+use super::{LoadState, Outage, StopOnDrop};
 
 /// One producer for each partition of a topic.
 #[derive(Debug)]
@@ -15,7 +15,7 @@ pub(crate) struct ReplicatedLoad(Vec<Writer>);
 impl ReplicatedLoad {
     /// The topic must exist, and keep all its records.
     pub(crate) fn new(topic: &'static str, partitions: i32, seed: u64) -> ReplicatedLoad {
-        let plan = Plan {
+        let spec = TopicSpec {
             topic,
             partitions,
             settings: &[],
@@ -23,18 +23,18 @@ impl ReplicatedLoad {
             is_compacted: false,
             is_flushed: false,
         };
-        let writer = |partition| Writer::new(plan, partition, seed.wrapping_add(partition as u64));
+        let writer = |partition| Writer::new(spec, partition, seed.wrapping_add(partition as u64));
         ReplicatedLoad((0..partitions).map(writer).collect())
     }
 
     /// Produces to the brokers at `ports` until `faults` returns.
     pub(crate) fn run_during(&mut self, ports: &[u16], faults: impl FnOnce()) {
-        let signals = &Signals::new(false);
+        let shared = &LoadState::new(false);
         thread::scope(|scope| {
             for writer in &mut self.0 {
-                scope.spawn(move || writer.run(ports, signals));
+                scope.spawn(move || writer.run(ports, shared));
             }
-            let _stop = StopAtLast(&signals.stop);
+            let _stop = StopOnDrop(&shared.stop);
             faults();
         });
     }
@@ -44,7 +44,7 @@ impl ReplicatedLoad {
     pub(crate) fn check(&mut self, leaders: &[u16]) {
         assert_eq!(leaders.len(), self.0.len());
         for (writer, port) in self.0.iter_mut().zip(leaders) {
-            writer.check(&mut NodeClient::new(*port), Ending::Kill, 0, true);
+            writer.check(&mut NodeClient::new(*port), Outage::ProcessExit, 0, true);
         }
     }
 

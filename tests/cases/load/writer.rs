@@ -1,4 +1,4 @@
-//! One producer and its partition: what it has sent, what was acknowledged, and what must be there.
+//! A producer that verifies its partition against the acknowledgements it received.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -9,7 +9,7 @@ use blackbox::{NodeClient, PAUSE, PlainRecord};
 use faultfs::Random;
 use protocol::ErrorCode;
 
-use super::{Ending, Signals};
+use super::{LoadState, Outage};
 
 /// The errors that a failover or a failed disk causes.
 const RETRIABLE_ERRORS: [ErrorCode; 7] = [
@@ -21,62 +21,60 @@ const RETRIABLE_ERRORS: [ErrorCode; 7] = [
     ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
     ErrorCode::KAFKA_STORAGE_ERROR,
 ];
-/// Keys of a compacted topic.
+/// The number of distinct keys in a compacted topic.
 const KEYS: u64 = 20;
-/// Records of one batch, and bytes of one value, at most.
 const BATCH_RECORDS_MAX: u64 = 4;
 const VALUE_BYTES_MAX: u64 = 600;
 
-/// What a partition promises.
+/// A topic and the guarantees to check on it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Plan {
+pub(crate) struct TopicSpec {
     pub(crate) topic: &'static str,
     pub(crate) partitions: i32,
     pub(crate) settings: &'static [(&'static str, &'static str)],
-    /// Its producers have an id, and send again what was not acknowledged.
+    /// Its producers have a producer id and retry unacknowledged batches.
     pub(crate) is_idempotent: bool,
-    /// Only the newest record of each key stays.
     pub(crate) is_compacted: bool,
-    /// What is acknowledged is durable.
+    /// Acknowledged records must survive a power loss.
     pub(crate) is_flushed: bool,
 }
 
 /// A batch of records with the numbers from `first` on.
 #[derive(Debug, Clone, Copy)]
-struct Sent {
+struct SentBatch {
     first: u64,
     count: u64,
     sequence: i32,
 }
 
-/// One producer and its partition. Its records have numbers, which rise by one.
+/// Writes consecutively numbered records to one partition.
 #[derive(Debug)]
 pub(crate) struct Writer {
-    plan: Plan,
+    spec: TopicSpec,
     partition: i32,
     random: Random,
     /// The number of the next record.
     next: u64,
     id: Option<i64>,
     sequence: i32,
-    /// Sent with an id, and not acknowledged.
-    in_doubt: Option<Sent>,
-    /// What was acknowledged and is to be there, by its first offset.
-    acknowledged: BTreeMap<i64, Sent>,
-    /// Numbers before which others may be missing, though the producer has an id.
-    breaks: BTreeSet<u64>,
-    /// Below this offset everything was looked at already.
-    checked: i64,
-    /// The number of the record below that.
+    /// The unacknowledged batch that an idempotent producer retries.
+    in_doubt: Option<SentBatch>,
+    /// The batches that must survive, by base offset.
+    acknowledged: BTreeMap<i64, SentBatch>,
+    /// Record numbers that may follow a gap, because of a power loss or a new producer id.
+    allowed_gaps: BTreeSet<u64>,
+    /// Earlier checks have verified the log below this offset.
+    checked_offset: i64,
+    /// The number of the last verified record.
     checked_number: Option<u64>,
     /// The longest time between two acknowledgements of one run.
     longest_pause: Duration,
 }
 
 impl Writer {
-    pub(crate) fn new(plan: Plan, partition: i32, seed: u64) -> Writer {
+    pub(crate) fn new(spec: TopicSpec, partition: i32, seed: u64) -> Writer {
         Writer {
-            plan,
+            spec,
             partition,
             random: Random::new(seed),
             next: 0,
@@ -84,14 +82,13 @@ impl Writer {
             sequence: 0,
             in_doubt: None,
             acknowledged: BTreeMap::new(),
-            breaks: BTreeSet::new(),
-            checked: 0,
+            allowed_gaps: BTreeSet::new(),
+            checked_offset: 0,
             checked_number: None,
             longest_pause: Duration::ZERO,
         }
     }
 
-    /// How many batches were acknowledged, of those that are to be there.
     pub(crate) fn acknowledged(&self) -> usize {
         self.acknowledged.len()
     }
@@ -100,16 +97,16 @@ impl Writer {
         self.longest_pause
     }
 
-    /// Produces until it is told to stop. After a retriable error it tries the next broker.
-    pub(crate) fn run(&mut self, ports: &[u16], signals: &Signals) {
+    /// Produces until the workload stops. After a retriable error it tries the next broker.
+    pub(crate) fn run(&mut self, ports: &[u16], shared: &LoadState) {
         let mut clients = Vec::from_iter(ports.iter().copied().map(NodeClient::new));
         let mut acknowledged_at = None;
-        while !signals.has_stopped() {
+        while !shared.has_stopped() {
             let client = &mut clients[0];
-            if self.plan.is_idempotent && self.id.is_none() {
+            if self.spec.is_idempotent && self.id.is_none() {
                 self.id = client.producer_id();
                 self.sequence = 0;
-                self.breaks.insert(self.next);
+                self.allowed_gaps.insert(self.next);
                 if self.id.is_none() {
                     thread::sleep(PAUSE);
                     continue;
@@ -117,11 +114,11 @@ impl Writer {
             }
             let sent = self.in_doubt.unwrap_or_else(|| self.next_batch());
             let batch = self.encoded(sent);
-            match client.produce(self.plan.topic, self.partition, &batch) {
+            match client.produce(self.spec.topic, self.partition, &batch) {
                 Some((ErrorCode::NONE, offset)) => {
                     self.in_doubt = None;
                     self.acknowledged.insert(offset, sent);
-                    signals.count();
+                    shared.count_acknowledgement();
                     if let Some(previous) = acknowledged_at.replace(Instant::now()) {
                         self.longest_pause = self.longest_pause.max(previous.elapsed());
                     }
@@ -129,11 +126,11 @@ impl Writer {
                 Some((
                     ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID,
                     _,
-                )) if signals.may_forget(&self.plan) => {
+                )) if shared.may_lose_state(&self.spec) => {
                     (self.in_doubt, self.id) = (None, None);
                 }
                 Some((error, _)) if !RETRIABLE_ERRORS.contains(&error) => {
-                    panic!("{}: {sent:?} is refused with {error}", self.name());
+                    panic!("{}: {sent:?} is rejected with {error}", self.name());
                 }
                 _ => {
                     clients.rotate_left(1);
@@ -143,120 +140,120 @@ impl Writer {
         }
     }
 
-    fn next_batch(&mut self) -> Sent {
+    fn next_batch(&mut self) -> SentBatch {
         let count = 1 + self.random.below(BATCH_RECORDS_MAX);
-        let sent = Sent { first: self.next, count, sequence: self.sequence };
+        let sent = SentBatch { first: self.next, count, sequence: self.sequence };
         self.next += count;
-        if self.plan.is_idempotent {
-            self.sequence += i32::try_from(count).expect("few");
+        if self.spec.is_idempotent {
+            self.sequence += i32::try_from(count).expect("a small count");
             self.in_doubt = Some(sent);
         }
         sent
     }
 
-    fn encoded(&self, sent: Sent) -> Vec<u8> {
+    fn encoded(&self, sent: SentBatch) -> Vec<u8> {
         let numbers = sent.first..sent.first + sent.count;
         let values = numbers.clone().map(value_of).collect();
-        let keys = match self.plan.is_compacted {
+        let keys = match self.spec.is_compacted {
             true => numbers.map(|number| key_of(number).into_bytes()).collect(),
             false => Vec::new(),
         };
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
-        let timestamp = i64::try_from(now.as_millis()).expect("it is before the year 292 million");
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970");
+        let timestamp = i64::try_from(now.as_millis()).expect("a valid timestamp");
         let producer = self.id.map_or((-1, -1, -1), |id| (id, 0, sent.sequence));
         Batch { values, keys, producer, timestamp, ..Batch::default() }.encode()
     }
 
-    /// Checks what is there after an end of the broker, and goes on from that. `durable_end` is
-    /// where the broker has noted that everything below is durable.
+    /// Verifies the log after an outage. Everything below `recovery_point` must have survived.
     pub(crate) fn check(
         &mut self,
         client: &mut NodeClient,
-        ending: Ending,
-        durable_end: i64,
-        in_full: bool,
+        outage: Outage,
+        recovery_point: i64,
+        from_start: bool,
     ) {
-        let (topic, partition) = (self.plan.topic, self.partition);
+        let (topic, partition) = (self.spec.topic, self.partition);
         let (start, end) = client.retry("lead", |client| client.bounds(topic, partition));
-        self.check_bounds(ending, start, end, durable_end);
-        if in_full || self.plan.is_compacted || end < self.checked {
-            (self.checked, self.checked_number) = (0, None);
+        self.check_bounds(outage, start, end, recovery_point);
+        if from_start || self.spec.is_compacted || end < self.checked_offset {
+            (self.checked_offset, self.checked_number) = (0, None);
         }
         let records = loop {
             let (start, _) = client.retry("lead", |client| client.bounds(topic, partition));
-            if start > self.checked {
-                (self.checked, self.checked_number) = (start, None);
+            if start > self.checked_offset {
+                (self.checked_offset, self.checked_number) = (start, None);
             }
-            // The log may begin later meanwhile.
-            if let Some(records) = self.read(client, self.checked, end) {
+            // Retention may advance the log start offset during the read.
+            if let Some(records) = self.read(client, self.checked_offset, end) {
                 break records;
             }
         };
         self.check_order(&records, end);
         self.check_acknowledged(&records, end);
-        self.checked = end;
+        self.checked_offset = end;
         if let Some(last) = records.last() {
             self.checked_number = Some(self.number(last));
         }
     }
 
-    fn check_bounds(&mut self, ending: Ending, start: i64, end: i64, durable_end: i64) {
+    fn check_bounds(&mut self, outage: Outage, start: i64, end: i64, recovery_point: i64) {
         assert!(start <= end, "{}: from {start} to {end}", self.name());
-        assert!(end >= durable_end, "{}: ends at {end}, not {durable_end}", self.name());
-        if ending == Ending::PowerLoss && !self.plan.is_flushed {
+        assert!(end >= recovery_point, "{}: ends at {end}, not {recovery_point}", self.name());
+        if outage == Outage::PowerLoss && !self.spec.is_flushed {
             self.acknowledged.split_off(&end);
-            self.breaks.insert(self.in_doubt.map_or(self.next, |sent| sent.first));
+            self.allowed_gaps.insert(self.in_doubt.map_or(self.next, |sent| sent.first));
         }
     }
 
-    /// All records of a range; none where it begins below the log.
+    /// The records of an offset range, or `None` on OFFSET_OUT_OF_RANGE.
     fn read(&self, client: &mut NodeClient, from: i64, end: i64) -> Option<Vec<PlainRecord>> {
         let mut records: Vec<PlainRecord> = Vec::new();
         let mut at = from;
         while at < end {
-            let (topic, partition) = (self.plan.topic, self.partition);
-            let some = client.retry("fetch", |client| {
+            let (topic, partition) = (self.spec.topic, self.partition);
+            let chunk = client.retry("fetch", |client| {
                 let fetched = client.fetch(topic, partition, at)?;
                 fetched.map_or_else(
                     |error| (error == ErrorCode::OFFSET_OUT_OF_RANGE).then_some(None),
-                    |some| Some(Some(some)),
+                    |chunk| Some(Some(chunk)),
                 )
             })?;
-            match some.last() {
+            match chunk.last() {
                 Some(last) => at = last.offset + 1,
                 // The end of a compacted log may have no record.
-                None if self.plan.is_compacted => break,
+                None if self.spec.is_compacted => break,
                 None => panic!("{}: nothing from {at} to {end}", self.name()),
             }
-            records.extend(some);
+            records.extend(chunk);
         }
         Some(records)
     }
 
-    /// Offsets and numbers rise, by one where nothing takes any away.
+    /// Offsets and record numbers increase, with gaps only where records may be missing.
     fn check_order(&self, records: &[PlainRecord], end: i64) {
-        let (mut before, mut at) = (self.checked_number, self.checked);
+        let (mut previous, mut at) = (self.checked_number, self.checked_offset);
         for record in records {
             let number = self.number(record);
             let name = || format!("{}: {number} at {}", self.name(), record.offset);
-            let is_next = record.offset == at || (self.plan.is_compacted && record.offset > at);
+            let is_next = record.offset == at || (self.spec.is_compacted && record.offset > at);
             assert!(is_next, "{}, after {at}", name());
-            assert!(number < self.next, "{}: nobody has sent it", name());
+            assert!(number < self.next, "{}: was never sent", name());
             assert_eq!(record.value, value_of(number), "{}", name());
-            if let Some(before) = before {
-                let is_dense = self.plan.is_idempotent && !self.plan.is_compacted;
-                let may_skip = !is_dense || self.breaks.range(before + 1..=number).next().is_some();
+            if let Some(previous) = previous {
+                let is_contiguous = self.spec.is_idempotent && !self.spec.is_compacted;
+                let may_skip = !is_contiguous
+                    || self.allowed_gaps.range(previous + 1..=number).next().is_some();
                 assert!(
-                    number == before + 1 || (may_skip && number > before),
-                    "{}, behind {before}; {:?} may follow others",
+                    number == previous + 1 || (may_skip && number > previous),
+                    "{}, after {previous}; gaps are allowed before {:?}",
                     name(),
-                    self.breaks
+                    self.allowed_gaps
                 );
             }
-            (before, at) = (Some(number), record.offset + 1);
+            (previous, at) = (Some(number), record.offset + 1);
         }
-        let is_whole = at == end || self.plan.is_compacted;
-        assert!(is_whole, "{}: ends at {at}, not {end}", self.name());
+        let is_complete = at == end || self.spec.is_compacted;
+        assert!(is_complete, "{}: ends at {at}, not {end}", self.name());
     }
 
     fn check_acknowledged(&self, records: &[PlainRecord], end: i64) {
@@ -268,18 +265,18 @@ impl Writer {
             .collect();
         for (base, sent) in &self.acknowledged {
             for (offset, number) in (*base..).zip(sent.first..sent.first + sent.count) {
-                if offset < self.checked {
+                if offset < self.checked_offset {
                     continue;
                 }
-                let is_there = match found.get(&offset) {
+                let survived = match found.get(&offset) {
                     Some(found) => *found == number,
-                    None if self.plan.is_compacted => {
+                    None if self.spec.is_compacted => {
                         newest.get(key_of(number).as_bytes()).is_some_and(|newer| *newer > offset)
                     }
                     None => false,
                 };
                 assert!(
-                    is_there,
+                    survived,
                     "{}: {number} was acknowledged at {offset}, where {:?} is; the end is {end}",
                     self.name(),
                     found.get(&offset)
@@ -291,11 +288,11 @@ impl Writer {
     fn number(&self, record: &PlainRecord) -> u64 {
         let digits = record.value.split(|byte| *byte == b'.').next().unwrap_or_default();
         let number = std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
-        number.unwrap_or_else(|| panic!("{}: {record:?} is nobody's", self.name()))
+        number.unwrap_or_else(|| panic!("{}: {record:?} has no number", self.name()))
     }
 
     pub(crate) fn name(&self) -> String {
-        format!("{}-{}", self.plan.topic, self.partition)
+        format!("{}-{}", self.spec.topic, self.partition)
     }
 }
 
@@ -303,7 +300,7 @@ fn key_of(number: u64) -> String {
     format!("key{}", number % KEYS)
 }
 
-/// Its number, and as many dots as follow from it.
+/// The number, padded to a length that is derived from it.
 fn value_of(number: u64) -> Vec<u8> {
     let mut value = format!("{number}.").into_bytes();
     value.resize(value.len() + Random::new(number).below(VALUE_BYTES_MAX) as usize, b'.');

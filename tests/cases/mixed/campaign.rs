@@ -7,7 +7,7 @@ use blackbox::{Layout, MixedCluster, Program, Quorum, Roles};
 use faultfs::Random;
 
 use super::{corelane, kafka};
-use crate::campaign::{say, seed};
+use crate::campaign::{log_progress, seed};
 
 /// The longest pause or downtime. It exceeds every session and election timeout of the nodes.
 const OUTAGE_MS_MAX: u64 = 12_000;
@@ -34,7 +34,7 @@ fn roll_and_return(layout: &Layout) {
     let mut cluster = MixedCluster::start(layout, |_| kafka());
     cluster.roll(&corelane());
     cluster.roll(&kafka());
-    say(&cluster.finish());
+    log_progress(&cluster.finish());
 }
 
 /// Each implementation, as the leader, replaces a voter with an empty one of the other.
@@ -55,7 +55,7 @@ fn mixed_quorum() {
         cluster.request(&format!("add-voter {id} {port}"));
         cluster.roll(&program);
     }
-    say(&cluster.finish());
+    log_progress(&cluster.finish());
 }
 
 /// Measures each client's longest pause in three rolling restarts, with Kafka's default timeouts.
@@ -70,18 +70,18 @@ fn mixed_pauses() {
     {
         cluster.request("pauses");
         cluster.roll(&program);
-        say(&format!("longest pauses, {name}: {}", cluster.request("pauses")));
+        log_progress(&format!("longest pauses, {name}: {}", cluster.request("pauses")));
     }
-    say(&cluster.finish());
+    log_progress(&cluster.finish());
 }
 
-/// Node 1 runs Kafka and node 2 Corelane. Node 3 changes sides whenever it is killed.
+/// Node 1 runs Kafka and node 2 Corelane. Node 3 switches implementation whenever it is killed.
 #[test]
 #[ignore = "a campaign"]
 fn mixed_chaos() {
     let minutes = std::env::var("CORELANE_MINUTES").map_or(20, |it| it.parse().expect("a number"));
     let (seed, programs) = (seed(), [kafka(), corelane(), kafka()]);
-    say(&format!("mixed_chaos, CORELANE_SEED={seed} CORELANE_MINUTES={minutes}"));
+    log_progress(&format!("mixed_chaos, CORELANE_SEED={seed} CORELANE_MINUTES={minutes}"));
     let mut cluster =
         MixedCluster::start(&Layout::default(), |id| programs[id as usize - 1].clone());
     let (mut random, started_at) = (Random::new(seed), Instant::now());
@@ -114,8 +114,11 @@ fn mixed_chaos() {
         faults.into_iter().for_each(|(id, is_killed)| resume(&mut cluster, id, is_killed));
         cluster.settle();
     }
-    say(&format!("{kills} kills and {pauses} pauses; longest {}", cluster.request("pauses")));
-    say(&cluster.finish());
+    log_progress(&format!(
+        "{kills} kills and {pauses} pauses; longest {}",
+        cluster.request("pauses")
+    ));
+    log_progress(&cluster.finish());
 }
 
 fn name(cluster: &mut MixedCluster, id: i32) -> &'static str {

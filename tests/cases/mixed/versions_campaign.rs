@@ -8,7 +8,7 @@ use protocol::update_features_request::FeatureUpdateKey;
 use protocol::{AlterPartitionReassignmentsRequest, ErrorCode, UpdateFeaturesRequest};
 
 use super::corelane;
-use crate::campaign::say;
+use crate::campaign::log_progress;
 
 const KAFKA_3_9: Program = Program::Kafka("3.9.2");
 const KAFKA_4_0: Program = Program::Kafka("4.0.2");
@@ -57,13 +57,13 @@ fn roll_and_return(mut cluster: MixedCluster, old: &Program) {
     }
     cluster.request("pauses");
     cluster.roll(&corelane());
-    say(&format!("longest pauses from {old:?}: {}", cluster.request("pauses")));
+    log_progress(&format!("longest pauses from {old:?}: {}", cluster.request("pauses")));
     for id in cluster.ids() {
         assert!(has_snapshot(cluster.node(id)), "node {id} has no snapshot to roll back from");
     }
     cluster.roll(old);
-    say(&format!("longest pauses on the way back: {}", cluster.request("pauses")));
-    say(&cluster.finish());
+    log_progress(&format!("longest pauses on the way back: {}", cluster.request("pauses")));
+    log_progress(&cluster.finish());
 }
 
 fn has_snapshot(node: &Broker) -> bool {

@@ -68,7 +68,7 @@ fn a_stalled_disk_is_in_the_append_stage() {
     let settings = [
         ("corelane.admin.listener", &*listener),
         ("corelane.shards", "1"),
-        ("metadata.log.dir", "{folder}/metadata"),
+        ("metadata.log.dir", "{node_dir}/metadata"),
     ];
     let mut broker = Broker::on_served_disk(&settings, FAULTFS, DISK_BYTES);
     let mut client = NodeClient::new(broker.port());

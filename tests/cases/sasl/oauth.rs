@@ -51,7 +51,7 @@ impl Provider {
 
     fn token(&self, client: &str) -> Option<String> {
         let now = UNIX_EPOCH.elapsed().ok()?.as_secs();
-        let audience = if client == "stranger" { "other" } else { "kafka" };
+        let audience = if client == "other-app" { "other" } else { "kafka" };
         let claims =
             json!({"sub": client, "iss": "test", "aud": audience, "iat": now, "exp": now + 600});
         let encode = |part: Value| BASE64_URL.encode(part.to_string());
@@ -92,7 +92,7 @@ fn nodes_and_clients_log_in_with_client_credentials_across_a_key_rotation() {
     run(python("oauth_login.py").args(arguments).env("no_proxy", "*")).ok().prints(CLUSTER_ID);
 
     *provider.lock().unwrap() = Provider::new("second");
-    let clients = ["ann", "stranger"].map(|id| {
+    let clients = ["ann", "other-app"].map(|id| {
         properties(broker, "OAUTHBEARER", &jaas(id))
             + &format!("sasl.login.callback.handler.class={login}\n")
             + &format!("sasl.oauthbearer.token.endpoint.url={token_url}\n")

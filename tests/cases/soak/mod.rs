@@ -26,15 +26,15 @@ const METADATA_REFRESH: Duration = Duration::from_millis(50);
 enum Fault {
     /// Shorter than a broker session: requests pile up and then complete.
     ShortPause,
-    /// Until the clients have failed over.
+    /// Lasts until the clients have failed over.
     Kill,
-    /// Until the clients have failed over: the node resumes as a deposed leader.
+    /// Lasts until the clients have failed over, so the node resumes as a deposed leader.
     LongPause,
     /// The node is back before the controller has noticed.
     KillAndRestart,
 }
 
-/// Faults come in this order, again and again.
+/// Faults cycle in this order.
 const FAULTS: [Fault; 4] =
     [Fault::ShortPause, Fault::Kill, Fault::LongPause, Fault::KillAndRestart];
 const FAULTS_MIN: usize = 3;
@@ -51,7 +51,7 @@ pub(crate) struct Soak {
 }
 
 impl Soak {
-    /// Injects faults for `duration`, then checks the logs against what was acknowledged.
+    /// Injects faults for `duration`, then checks the logs against the acknowledgements.
     pub(crate) fn run(seed: u64, duration: Duration, producer_settings: &str, report: fn(&str)) {
         let mut soak = Soak::start(duration);
         let perf = soak.start_perf_test(producer_settings);
@@ -231,7 +231,7 @@ impl Soak {
             found = clients.find_map(|(node, it)| Some((*node, it.bounds(topic, partition)?.1)));
             found.is_some()
         });
-        found.expect("it was awaited")
+        found.expect("the wait succeeded")
     }
 
     fn client(&mut self, node: i32) -> &mut NodeClient {

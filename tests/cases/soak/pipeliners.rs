@@ -1,7 +1,7 @@
-//! Many connections that pipeline `acks=all` requests and record what was acknowledged.
+//! Many connections that pipeline `acks=all` requests and record the acknowledgements.
 //!
 //! A connection has no timeout: it gives up on a broker only when leadership moves. Reconnecting
-//! would free what its requests hold, and so hide a deadlock.
+//! would free its requests' resources, and so hide a deadlock.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,10 +18,10 @@ use client::{Client, ClientSettings, Error, ErrorKind, requests};
 use faultfs::Random;
 use protocol::ErrorCode;
 
-/// Requests in flight on one connection. While a node is away, thousands are parked on each shard.
+/// Requests in flight on one connection. While a node is down, thousands are parked on each shard.
 const DEPTH: i32 = 20;
-/// A connection rests for a random time below this between pipelines, which bounds the load.
-const REST_MS_MAX: u64 = 2_500;
+/// A connection sleeps for a random time below this between pipelines, which bounds the load.
+const IDLE_MS_MAX: u64 = 2_500;
 /// How often a waiting connection checks whether leadership has moved.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const FAILOVER_ERRORS: [ErrorCode; 5] = [
@@ -120,7 +120,7 @@ struct Producer {
     id: i32,
     partition: i32,
     sent: i32,
-    /// With the node that it leads to.
+    /// The node id and the connection to it.
     connection: Option<(i32, Client)>,
     acknowledged: Vec<Acknowledged>,
 }
@@ -133,7 +133,7 @@ impl Producer {
             if self.pipeline().is_ok() && self.acknowledged.len() == before + DEPTH as usize {
                 self.shared.progress[self.id as usize].store(phase, SeqCst);
             }
-            thread::sleep(Duration::from_millis(random.below(REST_MS_MAX)));
+            thread::sleep(Duration::from_millis(random.below(IDLE_MS_MAX)));
         }
         self.acknowledged
     }

@@ -50,12 +50,12 @@ fn ec_keys_of_keytool_imported_intermediates_and_ber_are_served() {
 fn the_jvms_trust_store_replaces_the_systems_certificates() {
     let files = Certificates::generate();
     files.add_authority("public");
-    for (name, authority) in [("broker", "ca"), ("alice", "ca"), ("stranger", "public")] {
+    for (name, authority) in [("broker", "ca"), ("alice", "ca"), ("outsider", "public")] {
         files.issue(name, authority);
     }
     // As in Java, the chain of the store's key entry is not trusted.
-    std::fs::copy(files.path("stranger.p12"), files.path("trust.p12")).unwrap();
-    files.issue("stranger", "public");
+    std::fs::copy(files.path("outsider.p12"), files.path("trust.p12")).unwrap();
+    files.issue("outsider", "public");
     files.keytool("-importcert -file ca.crt -keystore trust.p12");
     let own = files.properties("broker");
     let (keys, _) = own.split_once("ssl.truststore").unwrap();
@@ -70,7 +70,7 @@ fn the_jvms_trust_store_replaces_the_systems_certificates() {
     broker.set_env("SSL_CERT_FILE", &files.path("public.crt"));
     broker.start_again();
     let admitted = ports.iter().map(|port| {
-        ["alice", "stranger"]
+        ["alice", "outsider"]
             .map(|name| handshake(&files, *port, &format!("-cert {name}.crt -key {name}.key")))
     });
     assert_eq!(admitted.collect::<Vec<_>>(), [[true, false], [false, true]]);

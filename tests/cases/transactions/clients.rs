@@ -1,4 +1,4 @@
-//! What clients and tools see on one broker, and what it stores for them.
+//! Transactions on one broker: results in clients and tools, and the stored records.
 
 use blackbox::{Broker, Finished, Running, await_that, python};
 use serde_json::Value;

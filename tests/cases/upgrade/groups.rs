@@ -29,7 +29,7 @@ use protocol::{
 
 const TOPIC: &str = "orders";
 const MEMBER: &str = "member";
-/// Of the classic consumer protocol.
+/// The version of the classic consumer protocol.
 const PROTOCOL_VERSION: i16 = 0;
 /// Each group's committed offsets for the two partitions.
 const OFFSETS: [(&str, [i64; 2]); 3] =

@@ -71,7 +71,7 @@ pub(super) fn check(broker: &mut Broker) {
     for (group, offset) in [("standalone", 17), ("consumers", 30)] {
         assert_eq!(client.retry("load the group", |it| it.committed(group, "table")), offset);
     }
-    // The producer's state tells a gap and a retry from the next batch.
+    // The restored producer state detects a sequence gap and a duplicate.
     let mut produce = |number| client.produce("events", 0, &batch("events", number));
     assert_eq!(produce(RECORDS + 1), Some((ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, -1)));
     assert_eq!(produce(RECORDS - 1), Some((ErrorCode::NONE, i64::from(RECORDS - 1))));

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use blackbox::{Running, TestClient, await_that, segments, tool_at};
 
-use crate::campaign::say;
+use crate::campaign::log_progress;
 use crate::deployment::RUNNING;
 use crate::deployment::podman::Podman;
 use crate::load::ReplicatedLoad;
@@ -66,7 +66,7 @@ pub(super) fn restart_each_under_load(
         deployment.run_round(&mut load, signal, exit_code);
     }
     let bytes = deployment.await_identical_replicas();
-    say(&format!(
+    log_progress(&format!(
         "{backend}: {} batches acknowledged to the checked producers, none lost; longest pause \
          {:.1?}; {} MB identical on each volume",
         load.acknowledged(),
@@ -90,7 +90,7 @@ impl Deployment<'_> {
             for node in self.nodes {
                 let since = Instant::now();
                 self.replace(node, signal, exit_code);
-                say(&format!(
+                log_progress(&format!(
                     "SIG{signal} of {}: in sync after {:.1?}",
                     node.container,
                     since.elapsed()
@@ -103,7 +103,7 @@ impl Deployment<'_> {
         assert!(summary.starts_with(&format!("{RECORDS_PER_ROUND} records sent")), "{perf}");
         // The producer is idempotent: its retries add no duplicates that could hide a loss.
         assert_eq!(stored(&self.client) - before, RECORDS_PER_ROUND, "{perf}");
-        say(&format!("kafka-producer-perf-test: {summary}"));
+        log_progress(&format!("kafka-producer-perf-test: {summary}"));
         let port = |id| self.nodes.iter().find(|node| node.id == id).expect("a leader").port;
         let partitions = self.client.partitions(CHECKED_TOPIC);
         load.check(&Vec::from_iter(partitions.iter().map(|partition| port(partition.leader))));

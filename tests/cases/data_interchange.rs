@@ -1,5 +1,5 @@
-//! A data directory that goes from Apache Kafka to Corelane and back, and the other way round: each
-//! finds what the other one left, and Kafka finds nothing to complain of.
+//! Kafka and Corelane alternate on one data directory. Each must serve the other's data, and Kafka
+//! must log no unexpected warning.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,90 +14,89 @@ use crate::consumer_groups::{SCRIPT_SETTINGS, run_script};
 
 use crate::streams_groups;
 
-/// What Kafka complains of on its own directory, too.
-const USUAL_COMPLAINTS: &[&str] = &[
+/// Kafka also logs these on data that only it has written.
+const EXPECTED_WARNINGS: &[&str] = &[
     "* Performing controller activation.*",
-    // It registers before it knows that it leads.
+    // The controller registers before it becomes active.
     "* ERROR [ControllerApis nodeId=1] Unexpected error handling request \
      RequestHeader(apiKey=CONTROLLER_REGISTRATION, *",
     "* Attempting to close NetworkClient that has already been closed.*",
-    // The machine has other things to do.
+    // These occur on a busy machine.
     "* ERROR [QuorumController id=1] Exceptionally slow controller event *",
     "* Unable to send broker heartbeat for 1. Retrying.*",
     "* Broker 1 sent a heartbeat request but received error REQUEST_TIMED_OUT*",
 ];
 
-/// How a broker ends.
 #[derive(Clone, Copy)]
-enum End {
-    Stop,
+enum Shutdown {
+    Clean,
     Kill,
 }
 
 #[test]
-fn from_kafka_and_back_in_order() {
-    goes_and_returns(Target::Kafka, target(), End::Stop);
+fn from_kafka_and_back_after_clean_shutdowns() {
+    round_trip(Target::Kafka, target(), Shutdown::Clean);
 }
 
 #[test]
-fn from_kafka_and_back_killed() {
-    goes_and_returns(Target::Kafka, target(), End::Kill);
+fn from_kafka_and_back_after_kills() {
+    round_trip(Target::Kafka, target(), Shutdown::Kill);
 }
 
 #[test]
-fn to_kafka_and_back_in_order() {
-    goes_and_returns(target(), Target::Kafka, End::Stop);
+fn to_kafka_and_back_after_clean_shutdowns() {
+    round_trip(target(), Target::Kafka, Shutdown::Clean);
 }
 
 #[test]
-fn to_kafka_and_back_killed() {
-    goes_and_returns(target(), Target::Kafka, End::Kill);
+fn to_kafka_and_back_after_kills() {
+    round_trip(target(), Target::Kafka, Shutdown::Kill);
 }
 
-fn goes_and_returns(home: Target, guest: Target, end: End) {
-    let mut exchange = Exchange::prepare(&SMALL_FOOTPRINT, home);
-    let mut words = vec!["fill", "transact"];
-    if let End::Stop = end {
-        // Kafka writes down where a log starts once a minute: one that is killed forgets it.
-        words.push("trim");
+fn round_trip(original: Target, replacement: Target, shutdown: Shutdown) {
+    let mut node = Node::prepare(&SMALL_FOOTPRINT, original);
+    let mut steps = vec!["fill", "transact"];
+    if let Shutdown::Clean = shutdown {
+        // Kafka checkpoints log start offsets once a minute, so a kill would lose this one.
+        steps.push("trim");
     }
-    words.push("read");
-    let filled = exchange.run(&words);
+    steps.push("read");
+    let filled = node.run(&steps);
 
-    exchange.ends(end);
-    exchange.starts_as(guest);
-    let seen_by_guest = exchange.run(&["read", "more", "read"]);
-    assert_same(&filled[0], &seen_by_guest[0]);
+    node.shut_down(shutdown);
+    node.start_as(replacement);
+    let after_switch = node.run(&["read", "more", "read"]);
+    assert_same(&filled[0], &after_switch[0]);
 
-    exchange.ends(end);
-    exchange.starts_as(home);
-    let seen_at_home = exchange.run(&["read", "finish", "last", "read"]);
-    assert_same(&seen_by_guest[1], &seen_at_home[0]);
+    node.shut_down(shutdown);
+    node.start_as(original);
+    let after_return = node.run(&["read", "finish", "last", "read"]);
+    assert_same(&after_switch[1], &after_return[0]);
 
-    exchange.ends(end);
-    exchange.starts_as(guest);
-    assert_same(&seen_at_home[1], &exchange.run(&["read"])[0]);
-    exchange.ends(End::Stop);
-    exchange.files_are_whole();
+    node.shut_down(shutdown);
+    node.start_as(replacement);
+    assert_same(&after_return[1], &node.run(&["read"])[0]);
+    node.shut_down(Shutdown::Clean);
+    node.assert_valid_files();
 }
 
 #[test]
-fn a_newer_metadata_version_is_refused_and_nothing_is_changed() {
-    // Kafka does not promise to change nothing.
+fn newer_metadata_version_prevents_startup_and_changes_no_file() {
+    // Kafka may modify files before it fails.
     if target() == Target::Kafka {
         return;
     }
-    let mut exchange = Exchange::prepare(&[], Target::Kafka);
-    exchange.ends(End::Stop);
-    let log = exchange.broker.data().join("__cluster_metadata-0/00000000000000000000.log");
-    let mut bytes = fs::read(&log).expect("Kafka wrote it");
+    let mut node = Node::prepare(&[], Target::Kafka);
+    node.shut_down(Shutdown::Clean);
+    let log = node.broker.data().join("__cluster_metadata-0/00000000000000000000.log");
+    let mut bytes = fs::read(&log).expect("reading");
     raise_metadata_version(&mut bytes);
     fs::write(&log, bytes).expect("writing");
-    exchange.is_refused("metadata.version 34 is outside the supported range 7 to 33");
+    node.assert_rejected("metadata.version 34 is outside the supported range 7 to 33");
 }
 
 #[test]
-fn a_topic_in_a_tier_is_refused_and_nothing_is_changed() {
+fn tiered_topic_prevents_startup_and_changes_no_file() {
     if target() == Target::Kafka {
         return;
     }
@@ -110,11 +109,11 @@ fn a_topic_in_a_tier_is_refused_and_nothing_is_changed() {
         ("rlmm.config.remote.log.metadata.topic.replication.factor", "1"),
         ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
     ];
-    let mut exchange = Exchange::prepare(&settings, Target::Kafka);
-    exchange.broker.client().create_topic("x-tiered", 1, &[("remote.storage.enable", "true")]);
-    exchange.broker.stop();
-    exchange.is_refused("The topic x-tiered has remote.storage.enable=true");
-    Broker::fails_to_start(&exchange.broker, &settings).says("there is no tiered storage yet");
+    let mut node = Node::prepare(&settings, Target::Kafka);
+    node.broker.client().create_topic("x-tiered", 1, &[("remote.storage.enable", "true")]);
+    node.broker.stop();
+    node.assert_rejected("The topic x-tiered has remote.storage.enable=true");
+    Broker::fails_to_start(&node.broker, &settings).says("there is no tiered storage yet");
 }
 
 /// Consumer groups that Kafka leaves in the middle of a rebalance.
@@ -123,7 +122,7 @@ const GROUPS_BEFORE: &str = "\
     join g b => 3 []
     beat g a 2 => 2 [0,1]
     join deleted a => 2 [0,1,2,3]";
-/// What the other broker does with them. It writes every type of record.
+/// The other broker continues these groups and writes every type of record.
 const GROUPS_BETWEEN: &str = "\
     beat g b 3 => 3
     beat g a 2 owns=0,1 => 3
@@ -164,11 +163,10 @@ fn groups_continue_on_each_broker() {
                --command-property group.protocol=consumer --max-messages";
     let share = "console-share-consumer --topic x-kept --group x-share --max-messages";
     let settings = [&settings[..], &streams_groups::SETTINGS].concat();
-    let mut exchange =
-        Exchange::prepare(&[&settings[..], &SCRIPT_SETTINGS].concat(), Target::Kafka);
-    let broker = &exchange.broker;
+    let mut node = Node::prepare(&[&settings[..], &SCRIPT_SETTINGS].concat(), Target::Kafka);
+    let broker = &node.broker;
     run_script(broker, GROUPS_BEFORE);
-    streams_groups::run_script(broker, streams_groups::EXCHANGE[0]);
+    streams_groups::run_script(broker, streams_groups::INTERCHANGE_SCRIPTS[0]);
 
     broker.client().create_topic_with_values("x-kept", &["a", "b", "c"]);
     broker.tool(&format!("{new} 2")).ok().prints("a\nb");
@@ -179,11 +177,11 @@ fn groups_continue_on_each_broker() {
                     --throughput -1 --transactional-id x --transaction-duration-ms 1000";
     broker.tool(transact).ok();
 
-    exchange.ends(End::Stop);
-    exchange.starts_as(target());
-    let broker = &exchange.broker;
+    node.shut_down(Shutdown::Clean);
+    node.start_as(target());
+    let broker = &node.broker;
     run_script(broker, GROUPS_BETWEEN);
-    streams_groups::run_script(broker, streams_groups::EXCHANGE[1]);
+    streams_groups::run_script(broker, streams_groups::INTERCHANGE_SCRIPTS[1]);
     broker.tool(&format!("{share} 1")).ok().prints("b");
     let offsets = ConfigResource::Topic("__consumer_offsets");
     broker.client().apply_configs(offsets, &[("segment.ms", Some("1"))]);
@@ -192,27 +190,27 @@ fn groups_continue_on_each_broker() {
     broker.tool(classic).ok().prints("b");
     broker.waits_for(CHECKPOINT, "__consumer_offsets 0");
 
-    exchange.ends(End::Kill);
-    exchange.starts_as(Target::Kafka);
-    let broker = &exchange.broker;
+    node.shut_down(Shutdown::Kill);
+    node.start_as(Target::Kafka);
+    let broker = &node.broker;
     run_script(broker, GROUPS_AFTER);
-    streams_groups::run_script(broker, streams_groups::EXCHANGE[2]);
+    streams_groups::run_script(broker, streams_groups::INTERCHANGE_SCRIPTS[2]);
     let describe = "consumer-groups --describe --group x-new";
     broker.tool(describe).ok().says("x-new           x-kept          0          2               3");
     broker.tool(&format!("{new} 1")).ok().prints("c");
     broker.tool(&format!("{share} 1")).ok().prints("c");
     broker.tool(transact).ok();
-    exchange.ends(End::Stop);
-    exchange.files_are_whole();
+    node.shut_down(Shutdown::Clean);
+    node.assert_valid_files();
 }
 
-/// Makes the record of the metadata.version that a log begins with one of the next version.
+/// Increments the level in the log's first `metadata.version` record, and fixes the batch's CRC.
 fn raise_metadata_version(log: &mut [u8]) {
     const NAME: &[u8] = b"metadata.version";
     const CRC: usize = 17;
-    const SUMMED: usize = 21;
+    const CRC_END: usize = 21;
     let number = |bytes: &[u8]| i32::from_be_bytes(bytes.try_into().expect("four bytes"));
-    let at = log.windows(NAME.len()).position(|part| part == NAME).expect("it has a version");
+    let at = log.windows(NAME.len()).position(|part| part == NAME).expect("the feature record");
     let level = at + NAME.len() + 1;
     let mut begin = 0;
     let end = loop {
@@ -225,57 +223,57 @@ fn raise_metadata_version(log: &mut [u8]) {
     };
     assert_eq!(log[level], 33, "the version is Kafka 4.4's");
     log[level] += 1;
-    let crc = records::crc_of(&log[begin + SUMMED..end]);
-    log[begin + CRC..begin + SUMMED].copy_from_slice(&crc.to_be_bytes());
+    let crc = records::crc_of(&log[begin + CRC_END..end]);
+    log[begin + CRC..begin + CRC_END].copy_from_slice(&crc.to_be_bytes());
 }
 
-struct Exchange {
+struct Node {
     broker: Broker,
-    /// The timestamp of the first records.
-    first: u128,
+    base_timestamp_ms: u128,
     program: Target,
-    /// What was logged by those that ran before.
+    /// The length of the node's output before the current run.
     log_bytes: usize,
 }
 
-impl Exchange {
-    fn prepare(settings: &[(&str, &str)], program: Target) -> Exchange {
-        let time = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
+impl Node {
+    fn prepare(settings: &[(&str, &str)], program: Target) -> Node {
+        let time = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970");
         let mut broker = Broker::prepare(settings);
         broker.set_program(program);
         broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-        let mut exchange = Exchange { broker, first: time.as_millis(), program, log_bytes: 0 };
-        exchange.starts_as(program);
-        exchange
+        let mut node = Node { broker, base_timestamp_ms: time.as_millis(), program, log_bytes: 0 };
+        node.start_as(program);
+        node
     }
 
-    fn starts_as(&mut self, program: Target) {
+    fn start_as(&mut self, program: Target) {
         self.log_bytes = self.broker.log_text().len();
         self.program = program;
         self.broker.set_program(program);
         self.broker.start_again();
     }
 
-    /// Ends the program; if it was Kafka, on what another one left, it must not have complained.
-    fn ends(&mut self, end: End) {
-        match end {
-            End::Stop => self.broker.stop(),
-            End::Kill => self.broker.kill(),
+    /// Also asserts that Kafka logged no unexpected warning, except in the node's first run.
+    fn shut_down(&mut self, shutdown: Shutdown) {
+        match shutdown {
+            Shutdown::Clean => self.broker.stop(),
+            Shutdown::Kill => self.broker.kill(),
         }
         let text = self.broker.log_text().split_off(self.log_bytes);
         if self.program == Target::Kafka && self.log_bytes > 0 {
-            // What follows a line, such as where an exception came from, belongs to it.
+            // An entry includes its stack trace.
             let entries = text.split("\n[");
-            let complaints: Vec<&str> = entries.filter(|entry| is_unusual(entry)).collect();
-            assert!(complaints.is_empty(), "{}", complaints.join("\n"));
+            let warnings: Vec<&str> =
+                entries.filter(|entry| is_unexpected_warning(entry)).collect();
+            assert!(warnings.is_empty(), "{}", warnings.join("\n"));
         }
     }
 
-    /// Corelane does not start on the directory, says why, and leaves every byte as it was.
-    fn is_refused(&self, sentence: &str) {
+    /// Startup fails with `message` and modifies no file.
+    fn assert_rejected(&self, message: &str) {
         let before = contents(&self.broker.data());
-        let said = Broker::fails_to_start(&self.broker, &[]).says(sentence);
-        assert_eq!(said.stderr.matches(sentence).count(), 1, "{said}");
+        let output = Broker::fails_to_start(&self.broker, &[]).says(message);
+        assert_eq!(output.stderr.matches(message).count(), 1, "{output}");
         let after = contents(&self.broker.data());
         let names = |files: &BTreeMap<PathBuf, Vec<u8>>| files.keys().cloned().collect::<Vec<_>>();
         assert_eq!(names(&before), names(&after));
@@ -284,18 +282,18 @@ impl Exchange {
         }
     }
 
-    fn run(&self, words: &[&str]) -> Vec<String> {
-        run(&self.broker, self.first, words)
+    fn run(&self, steps: &[&str]) -> Vec<String> {
+        run(&self.broker, self.base_timestamp_ms, steps)
     }
 
-    /// Kafka's own reader of files finds every batch valid, and every index in agreement with it.
-    fn files_are_whole(&self) {
-        let endings = [".log", ".index", ".timeindex", ".txnindex", ".snapshot", ".checkpoint"];
+    /// `kafka-dump-log` finds every batch valid and every index consistent.
+    fn assert_valid_files(&self) {
+        let suffixes = [".log", ".index", ".timeindex", ".txnindex", ".snapshot", ".checkpoint"];
         let mut files = Vec::new();
-        for folder in entries(&self.broker.data()).iter().filter(|path| path.is_dir()) {
-            let whole =
-                |path: &PathBuf| endings.iter().any(|it| path.to_string_lossy().ends_with(it));
-            files.extend(entries(folder).into_iter().filter(whole));
+        for dir in entries(&self.broker.data()).iter().filter(|path| path.is_dir()) {
+            let is_checked =
+                |path: &PathBuf| suffixes.iter().any(|it| path.to_string_lossy().ends_with(it));
+            files.extend(entries(dir).into_iter().filter(is_checked));
         }
         let names: Vec<String> = files.iter().map(|path| path.display().to_string()).collect();
         let checked = self
@@ -305,47 +303,45 @@ impl Exchange {
                 names.join(",")
             ))
             .ok();
-        for complaint in
+        for problem in
             ["isvalid: false", "ismatch", "not found in", "non-consecutive", "out of order"]
         {
-            assert!(!checked.stdout.contains(complaint), "{complaint}: {checked}");
+            assert!(!checked.stdout.contains(problem), "{problem}: {checked}");
         }
         assert!(checked.stdout.contains("isvalid: true"), "{checked}");
     }
 }
 
-/// Lets a client do some things, with records from a timestamp on. Returns all that it read, each
-/// time that it did.
-pub(crate) fn run(broker: &Broker, first: u128, words: &[&str]) -> Vec<String> {
+/// Runs steps of `Exchange.java`. Returns the output of each `read` step.
+pub(crate) fn run(broker: &Broker, base_timestamp_ms: u128, steps: &[&str]) -> Vec<String> {
     let mut command = quick_java("Exchange");
-    command.arg(broker.address()).arg(first.to_string()).args(words);
-    let said = run_java(&command, "").ok().stdout;
-    said.split("--- read\n").skip(1).map(str::to_owned).collect()
+    command.arg(broker.address()).arg(base_timestamp_ms.to_string()).args(steps);
+    let output = run_java(&command, "").ok().stdout;
+    output.split("--- read\n").skip(1).map(str::to_owned).collect()
 }
 
-/// Every file below a folder.
-pub(crate) fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+/// The contents of all files in a directory tree.
+pub(crate) fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
-    for path in entries(folder) {
+    for path in entries(dir) {
         if path.is_dir() {
             files.extend(contents(&path));
         } else if !path.ends_with(".lock") {
-            // Whoever starts takes the lock, and it is empty.
-            let content = fs::read(&path).expect("it can be read");
+            // Even a failed start creates the lock file.
+            let content = fs::read(&path).expect("reading");
             files.insert(path, content);
         }
     }
     files
 }
 
-/// Whether an entry of Kafka's log is a complaint that Kafka does not have by itself.
-fn is_unusual(entry: &str) -> bool {
+fn is_unexpected_warning(entry: &str) -> bool {
     let line = entry.lines().next().unwrap_or_default();
-    let complains = [" WARN ", " ERROR ", " FATAL "].iter().any(|level| line.contains(level));
-    complains && !USUAL_COMPLAINTS.iter().any(|usual| fits(line, usual))
+    let is_warning = [" WARN ", " ERROR ", " FATAL "].iter().any(|level| line.contains(level));
+    is_warning && !EXPECTED_WARNINGS.iter().any(|expected| fits(line, expected))
 }
 
-/// Shows where two states differ.
+/// Like `assert_eq`, but shows the first differing line.
 #[track_caller]
 pub(crate) fn assert_same(before: &str, after: &str) {
     let differs = before.lines().zip(after.lines()).find(|(before, after)| before != after);

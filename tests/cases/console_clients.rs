@@ -3,7 +3,7 @@
 use blackbox::Broker;
 
 #[test]
-fn keys_and_values_come_back_in_order() {
+fn keys_and_values_round_trip_in_order() {
     let broker = Broker::shared();
     let produce = "console-producer --topic console-keys \
                    --reader-property parse.key=true --reader-property key.separator=:";
@@ -23,7 +23,7 @@ fn keys_and_values_come_back_in_order() {
 }
 
 #[test]
-fn headers_and_timestamps_come_back() {
+fn headers_and_timestamps_round_trip() {
     let broker = Broker::shared();
     let produce = "console-producer --topic console-headers \
                    --reader-property parse.headers=true --compression-codec zstd";
@@ -35,7 +35,7 @@ fn headers_and_timestamps_come_back() {
 }
 
 #[test]
-fn a_group_goes_on_where_it_stopped() {
+fn group_resumes_from_its_committed_offset() {
     let broker = Broker::shared();
     broker.tool_with_input("console-producer --topic console-group", "one\ntwo\n").ok();
     let consume = "console-consumer --topic console-group --group console-group \

@@ -1,20 +1,18 @@
-//! Disks that fail, fill up and lose their power under a broker, on the disk of `faultfs`. Apache
-//! Kafka does not get through: it ends on a full disk, and a loss of power takes the directories
-//! that its formatting has made.
+//! EIO, ENOSPC and power loss under a broker, on faultfs. Kafka cannot run these tests: it exits on
+//! a full disk, and a power loss discards the directories that its `format` created.
 
 use blackbox::wire::Batch;
 use blackbox::{Broker, NodeClient, Target, await_that, target};
 use client::ConfigResource;
-use faultfs::{Failing, Left};
+use faultfs::{FailureMode, Unsynced};
 use protocol::ErrorCode;
 
-/// The program that serves the disk.
 const FAULTFS: &str = env!("CARGO_BIN_EXE_faultfs");
 const DISK_BYTES: u64 = 256 << 20;
 /// A full disk triggers retention, and the timestamps of these tests' records are old.
 const KEEP_RECORDS: (&str, &str) = ("retention.ms", "-1");
 
-/// Produces one record, as soon as the partition is led.
+/// Produces one batch, retrying until the partition has a leader.
 #[track_caller]
 fn produce(client: &mut NodeClient, topic: &str, values: Vec<Vec<u8>>) -> (ErrorCode, i64) {
     let batch = Batch { values, ..Batch::default() }.encode();
@@ -25,7 +23,7 @@ fn produce(client: &mut NodeClient, topic: &str, values: Vec<Vec<u8>>) -> (Error
     })
 }
 
-/// Produces until something else than success comes.
+/// Produces until a request fails.
 fn fill(client: &mut NodeClient, topic: &str, acknowledged: &mut i64) -> ErrorCode {
     const BATCHES_MAX: i64 = 1_000;
     for _ in 0..BATCHES_MAX {
@@ -34,7 +32,7 @@ fn fill(client: &mut NodeClient, topic: &str, acknowledged: &mut i64) -> ErrorCo
             (error, _) => return error,
         }
     }
-    panic!("more than fits was acknowledged");
+    panic!("the disk never filled");
 }
 
 #[test]
@@ -48,26 +46,26 @@ fn a_start_on_a_full_disk_waits_for_space() {
     assert_eq!(client.create_topic("full", 1, &settings), Some(ErrorCode::NONE));
     assert_eq!(produce(&mut client, "full", vec![b"x".to_vec()]), (ErrorCode::NONE, 0));
     let mut acknowledged = 1;
-    for power in [false, true] {
+    for loses_power in [false, true] {
         broker.served_disk().set_free(3_000_000);
         assert_eq!(fill(&mut client, "full", &mut acknowledged), ErrorCode::KAFKA_STORAGE_ERROR);
-        // Reads go on.
+        // Reads still work.
         assert_eq!(client.bounds("full", 0), Some((0, acknowledged)));
         assert!(client.fetch("full", 0, 0).is_some_and(|found| found.is_ok()));
-        if power {
-            broker.lose_power(Left::Nothing);
+        if loses_power {
+            broker.lose_power(Unsynced::Lost);
         } else {
             broker.kill();
         }
-        // Nothing can grow, whatever files without names are released yet.
+        // No space is free even after the kernel releases unlinked files.
         broker.served_disk().set_capacity(0);
         let waits = |broker: &Broker| broker.log_text().matches("waiting for disk space").count();
         let before = waits(&broker);
-        // One that waits can be stopped, too.
+        // A broker that waits for space still handles SIGTERM.
         for stops in [true, false] {
             broker.launch();
             let expected = before + if stops { 1 } else { 2 };
-            await_that("the broker says what it waits for", || waits(&broker) >= expected);
+            await_that("the broker waits for space", || waits(&broker) >= expected);
             if stops {
                 broker.stop();
             }
@@ -132,49 +130,48 @@ fn lower_retention_and_topic_deletion_free_a_full_disk() {
     }
 }
 
-/// One directory fails, in each way; the other goes on, and nothing acknowledged is lost.
 #[test]
-fn a_directory_whose_disk_fails_takes_no_other_with_it() {
+fn io_errors_take_only_their_log_dir_offline() {
     if target() == Target::Kafka {
         return;
     }
-    for failing in [Failing::All, Failing::Writes, Failing::Syncs] {
-        let settings = [("log.dirs", "{folder}/data/one,{folder}/data/two")];
+    for mode in [FailureMode::All, FailureMode::Writes, FailureMode::Syncs] {
+        let settings = [("log.dirs", "{node_dir}/data/one,{node_dir}/data/two")];
         let mut broker = Broker::on_served_disk(&settings, FAULTFS, DISK_BYTES);
         let mut client = NodeClient::new(broker.port());
-        let (mut sound, mut lost) = (None, None);
+        let (mut healthy, mut lost) = (None, None);
         for number in 0.. {
             let topic = format!("placed-{number}");
             let settings = [("flush.messages", "1")];
             assert_eq!(client.create_topic(&topic, 1, &settings), Some(ErrorCode::NONE));
             assert_eq!(produce(&mut client, &topic, vec![b"x".to_vec()]), (ErrorCode::NONE, 0));
             let is_second = broker.on_disk(&format!("data/two/{topic}-0")).exists();
-            let place = if is_second { &mut lost } else { &mut sound };
-            place.get_or_insert(topic);
-            if sound.is_some() && lost.is_some() {
+            let slot = if is_second { &mut lost } else { &mut healthy };
+            slot.get_or_insert(topic);
+            if healthy.is_some() && lost.is_some() {
                 break;
             }
         }
-        let (Some(sound), Some(lost)) = (sound, lost) else { panic!("there is one in each") };
-        broker.served_disk().set_failing(Some(("two", failing)));
+        let (Some(healthy), Some(lost)) = (healthy, lost) else { panic!("two topics") };
+        broker.served_disk().set_failure(Some(("two", mode)));
         assert_eq!(
             produce(&mut client, &lost, vec![b"y".to_vec()]).0,
             ErrorCode::KAFKA_STORAGE_ERROR
         );
-        assert_eq!(produce(&mut client, &sound, vec![b"y".to_vec()]), (ErrorCode::NONE, 1));
+        assert_eq!(produce(&mut client, &healthy, vec![b"y".to_vec()]), (ErrorCode::NONE, 1));
         broker.client().await_partitions(&lost, |partition| partition.leader == -1);
-        // Nor does a disk that fails keep the broker from starting with the other one.
+        // The broker also starts while the directory fails.
         broker.kill();
         broker.start_again();
-        assert_eq!(produce(&mut client, &sound, vec![b"y".to_vec()]), (ErrorCode::NONE, 2));
-        broker.served_disk().set_failing(None);
-        broker.lose_power(Left::Nothing);
+        assert_eq!(produce(&mut client, &healthy, vec![b"y".to_vec()]), (ErrorCode::NONE, 2));
+        broker.served_disk().set_failure(None);
+        broker.lose_power(Unsynced::Lost);
         broker.start_again();
-        // What was refused may be there, and does not have to.
+        // The rejected record may or may not have been stored.
         let (start, end) = client.retry("lead", |client| client.bounds(&lost, 0));
-        assert!(start == 0 && (1..=2).contains(&end), "{failing:?}: from {start} to {end}");
+        assert!(start == 0 && (1..=2).contains(&end), "{mode:?}: from {start} to {end}");
         assert_eq!(produce(&mut client, &lost, vec![b"z".to_vec()]), (ErrorCode::NONE, end));
-        let bounds = client.retry("lead", |client| client.bounds(&sound, 0));
-        assert_eq!(bounds, (0, 3), "{failing:?}");
+        let bounds = client.retry("lead", |client| client.bounds(&healthy, 0));
+        assert_eq!(bounds, (0, 3), "{mode:?}");
     }
 }
