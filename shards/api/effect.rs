@@ -1,4 +1,4 @@
-//! What a machine asks a driver to do.
+//! Effects: the I/O that a state machine requests from its driver.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -8,69 +8,64 @@ use base::{Instant, LogLevels, ShardId, Spares, Token};
 use crate::socket::Part;
 use crate::{FileEffect, SocketEffect};
 
-/// Which of the two queues between a pair of shards a message takes.
-///
-/// They are apart so that a reply never queues behind a burst of requests. A slot is free as soon
-/// as the receiver has taken its message, however long the reply takes.
+/// One of the two queues from a shard to another. They are separate so that a reply never waits
+/// behind a burst of requests. Receiving a request frees its slot, without waiting for the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
-    /// Asks something of the peer.
+    /// Carries requests.
     Request,
-    /// Answers a request of the peer.
+    /// Carries replies.
     Reply,
 }
 
 /// An immutable description of a machine's state. The driver does not know its type.
 pub type Report = Arc<dyn Any + Send + Sync>;
 
-/// One thing to do.
+/// An operation for the driver to perform.
 #[derive(Debug)]
 pub enum Effect<M> {
-    /// Something with a file or directory.
+    /// A file or directory operation.
     File(FileEffect<Token>),
-    /// Something with a socket.
+    /// A socket operation.
     Socket(SocketEffect),
-    /// Sends `message` to another machine of the node (or to this one).
-    ///
-    /// Messages of one lane arrive in order. A full lane delays them.
+    /// Sends `message` to a shard of this node, possibly the sender. Messages of one lane arrive in
+    /// order. A full lane delays them.
     Mesh {
-        /// To whom.
+        /// The receiving shard.
         to: ShardId,
-        /// By which queue.
+        /// The queue to use.
         lane: Lane,
-        /// What.
+        /// The payload.
         message: M,
     },
-    /// Puts `message` into the latest-wins slot towards another machine: what was posted before
-    /// and not yet taken is dropped. For immutable images, of which only the newest counts.
+    /// Sends `message` through a latest-wins slot, dropping an earlier one that the receiver has
+    /// not read. Used for metadata images, where only the newest matters.
     Post {
-        /// To whom.
+        /// The receiving shard.
         to: ShardId,
-        /// What.
+        /// The payload.
         message: M,
     },
-    /// Asks for [`crate::Event::WakeUp`] at this time. A machine has one wake-up: a later call
-    /// replaces an earlier one, and [`Instant::FAR_FUTURE`] cancels it.
+    /// Schedules [`crate::Event::WakeUp`]. A machine has one timer: this replaces its previous
+    /// deadline, and [`Instant::FAR_FUTURE`] cancels it.
     WakeAt(Instant),
-    /// The process writes log lines from these levels on.
+    /// Changes the log levels of the process.
     SetLogLevels(Arc<LogLevels>),
     /// Replaces the report that observers outside the machines can read.
     Report(Report),
     /// This machine has stopped; the process ends when all of them have.
     Stopped,
-    /// Something happened after which this node must not go on. The process says the sentence and
-    /// ends with exit code 1, at once.
+    /// A fatal error: the process logs the message and exits immediately with code 1.
     Fail {
-        /// What happened and what to do, for the person who reads the log.
+        /// The cause and the remedy, for the operator.
         sentence: String,
     },
 }
 
-/// The list that a step appends to.
+/// The effects that a machine has requested in the current turn.
 #[derive(Debug)]
 pub struct Effects<M> {
     list: Vec<Effect<M>>,
-    /// Whether the list has an [`Effect::Fail`].
     has_failure: bool,
     spare_parts: Spares<Part>,
 }
@@ -116,7 +111,7 @@ impl<M> Effects<M> {
         self.push(Effect::Mesh { to, lane: Lane::Reply, message });
     }
 
-    /// Takes everything out, in order, keeping the list's room for the next turn.
+    /// Removes all effects in order, and keeps the capacity for the next turn.
     pub fn drain(&mut self) -> std::vec::Drain<'_, Effect<M>> {
         self.drain_with_spares().0
     }
@@ -137,7 +132,7 @@ impl<M> Effects<M> {
         &mut self.spare_parts
     }
 
-    /// Whether nothing was asked for.
+    /// Whether the list has no effects.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }

@@ -1,4 +1,4 @@
-//! What a driver tells a machine.
+//! Events: the input that a driver delivers to a state machine.
 
 use std::any::Any;
 use std::net::SocketAddr;
@@ -9,17 +9,17 @@ use bytes::Bytes;
 
 use crate::{CloseReason, FileOutcome, IoResult, SocketId};
 
-/// Something that happened. Events of one socket, of one lane and of one file arrive in order.
+/// An input of a machine. Events of one socket, one lane or one file arrive in order.
 #[derive(Debug)]
 pub enum Event<M> {
     /// The first event of a machine.
     Started,
 
-    /// A listening socket is open (with the port that was really taken), or could not be opened.
+    /// The result of opening a listening socket.
     Listening {
         /// The token of the [`crate::SocketEffect::Listen`].
         token: Token,
-        /// The local address, or why there is none.
+        /// The bound address, which has the assigned port if port 0 was requested.
         result: IoResult<SocketAddr>,
     },
     /// A client connected. The socket is not read yet: the machine hands it over to a shard
@@ -29,16 +29,16 @@ pub enum Event<M> {
         token: Token,
         /// The new socket, known to this shard only.
         socket: SocketId,
-        /// Where it comes from.
+        /// The client's address.
         peer: SocketAddr,
     },
     /// A socket was handed to this shard. It is read from now on.
     Opened {
         /// The socket, under the id that this shard uses for it.
         socket: SocketId,
-        /// The number that [`crate::SocketEffect::HandOver`] passed along.
+        /// The listener index from [`crate::SocketEffect::HandOver`].
         listener: u16,
-        /// Where it comes from.
+        /// The client's address.
         peer: SocketAddr,
     },
     /// Another shard has moved a connection here. It is read from now on.
@@ -50,7 +50,7 @@ pub enum Event<M> {
     },
     /// An opened socket completed its TLS handshake. Nothing is received from it before this.
     Secured {
-        /// Which socket.
+        /// The connection.
         socket: SocketId,
         /// The user name that the client's certificate maps to, if it identifies the client.
         principal: Option<Arc<str>>,
@@ -66,59 +66,58 @@ pub enum Event<M> {
     Resolved {
         /// The token of the [`crate::SocketEffect::Resolve`].
         token: Token,
-        /// At least one address, or why there is none.
+        /// At least one address on success.
         result: IoResult<Vec<SocketAddr>>,
     },
-    /// A connection that this machine asked for is there, and read from now on, or failed.
+    /// An outbound connection was established or failed. On success, reading starts.
     Connected {
         /// The token of the [`crate::SocketEffect::Connect`].
         token: Token,
-        /// The socket, or why there is none.
+        /// The new connection.
         result: IoResult<SocketId>,
     },
-    /// Bytes arrived. They are a slice of a chunk that the whole core receives into: a slice that
-    /// is kept keeps the chunk. What should stay for long is copied out.
+    /// Data arrived, as a slice of the core's shared receive chunk. The slice pins the whole chunk,
+    /// so long-lived data must be copied.
     Received {
-        /// Where they arrived.
+        /// The connection.
         socket: SocketId,
         /// The bytes, never empty.
         bytes: Bytes,
     },
-    /// The kernel took `bytes` more of what was to be sent on this socket.
+    /// The kernel accepted more of the connection's queued output.
     Sent {
-        /// On which socket.
+        /// The connection.
         socket: SocketId,
-        /// How many bytes since the last such event.
+        /// The bytes sent since the previous such event.
         bytes: u64,
     },
-    /// The socket is gone; this is its last event, and it comes exactly once for every socket
-    /// that was opened or connected.
+    /// A connection's last event, delivered exactly once after `Opened` or `Connected`.
     Closed {
-        /// Which socket.
+        /// The connection.
         socket: SocketId,
-        /// Why.
+        /// The cause.
         reason: CloseReason,
     },
 
-    /// A file effect is done.
+    /// A file effect completed.
     File {
         /// The token of the effect.
         token: Token,
-        /// What came of it.
+        /// The effect's result.
         outcome: FileOutcome,
     },
 
-    /// Another machine of this node says something.
+    /// A message from a shard of this node.
     Mesh {
-        /// Who.
+        /// The sending shard.
         from: ShardId,
-        /// What.
+        /// The payload.
         message: M,
     },
 
-    /// The time asked for with [`crate::Effect::WakeAt`] has come.
+    /// The timer set by [`crate::Effect::WakeAt`] expired.
     WakeUp,
-    /// The process is asked to stop in order (SIGTERM, SIGINT). The machine finishes what was
-    /// acknowledged, closes its files cleanly and answers [`crate::Effect::Stopped`].
+    /// Graceful shutdown was requested (SIGTERM, SIGINT). The machine completes acknowledged work,
+    /// closes its files cleanly and then emits [`crate::Effect::Stopped`].
     Stop,
 }

@@ -1,4 +1,4 @@
-//! Files and directories as a machine sees them.
+//! File references, file effects and their results.
 
 use std::any::Any;
 use std::fmt;
@@ -7,21 +7,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// What a driver keeps with a file while it is open.
+/// A driver's open file. Its type depends on the driver.
 type Handle = Arc<dyn Any + Send + Sync>;
 
-/// A file by name: cheap to clone, opened by the driver at first use, closed by it when idle.
+/// A shared reference to a file, which the driver opens on first use and closes when idle.
 ///
-/// A machine makes one with [`FileRef::new`] and need not open or close anything; 100,000
-/// partitions do not mean 300,000 open files. A clone can go to another core inside a
-/// [`FileSlice`]: it shares the open handle and follows renames.
-///
-/// Two references are equal when one is a clone of the other.
+/// Machines never open or close files, so 100,000 partitions do not need 300,000 descriptors.
+/// Clones share the open handle and follow renames, even on another core inside a [`FileSlice`].
+/// Two references are equal only if one is a clone of the other.
 #[derive(Clone)]
 pub struct FileRef(Arc<FileNode>);
 
-#[allow(clippy::disallowed_types)] // The one thing of a node that cores share: a slot that is
-// written when a file is opened, closed, renamed or revoked, so next to never.
+#[allow(clippy::disallowed_types)] // Cores share the slot, but write to it only rarely.
 struct FileNode {
     slot: std::sync::Mutex<Slot>,
 }
@@ -40,7 +37,7 @@ impl FileRef {
         Self(Arc::new(FileNode { slot: std::sync::Mutex::new(slot) }))
     }
 
-    /// Where it is now.
+    /// The file's current path.
     pub fn path(&self) -> Arc<Path> {
         self.with(|slot| Arc::clone(&slot.path))
     }
@@ -51,7 +48,7 @@ impl FileRef {
         self.with(|slot| slot.is_revoked = true);
     }
 
-    /// For drivers: whether it was revoked. Check after opening, since the owner runs concurrently.
+    /// For drivers: whether [`Self::revoke`] was called. Check after opening: the owner may race.
     pub fn is_revoked(&self) -> bool {
         self.with(|slot| slot.is_revoked)
     }
@@ -67,13 +64,13 @@ impl FileRef {
         self.with(|slot| slot.handle.clone())
     }
 
-    /// For drivers: the open handle; if there is none, the one that `open` makes of the path.
+    /// For drivers: returns the open handle, calling `open` if there is none.
     ///
     /// `open` may wait for a disk, so it runs without the lock. It is repeated if the file was
     /// renamed meanwhile, since the old path may already have named another file.
     ///
     /// # Errors
-    /// What `open` returns.
+    /// The error of `open`.
     pub fn handle_or_open<E>(
         &self,
         mut open: impl FnMut(&Path) -> Result<Handle, E>,
@@ -104,29 +101,27 @@ impl FileRef {
         drop(handle);
     }
 
-    /// For drivers: a number that is equal for clones and for nothing else that is alive.
+    /// For drivers: an id that clones share, and that is unique among live references.
     pub fn identity(&self) -> usize {
         Arc::as_ptr(&self.0).addr()
     }
 
-    /// For drivers: a reference that does not keep the file open once every machine has let go.
+    /// For drivers: a reference that does not keep the file open.
     pub fn downgrade(&self) -> WeakFileRef {
         WeakFileRef(Arc::downgrade(&self.0))
     }
 
     fn with<R>(&self, f: impl FnOnce(&mut Slot) -> R) -> R {
-        // A poisoned lock means that a driver panicked while it held it: the process is ending.
-        f(&mut self.0.slot.lock().expect("no driver panics with a file's slot in hand"))
+        f(&mut self.0.slot.lock().expect("the FileRef lock is not poisoned"))
     }
 }
 
-/// What a driver remembers of a file that it opened, so that it can close the idlest: the open
-/// handle of a file that no machine names any more goes with the last [`FileRef`].
+/// An entry in a driver's list of open files. Dropping the last [`FileRef`] still closes the file.
 #[derive(Clone)]
 pub struct WeakFileRef(std::sync::Weak<FileNode>);
 
 impl WeakFileRef {
-    /// The file, if a machine or an effect still names it.
+    /// The file, if a [`FileRef`] to it still exists.
     pub fn upgrade(&self) -> Option<FileRef> {
         self.0.upgrade().map(FileRef)
     }
@@ -163,198 +158,196 @@ pub struct FileSlice {
     pub file: FileRef,
     /// The first byte of the range.
     pub position: u64,
-    /// How many bytes; the file has them all.
+    /// The length in bytes. The range must lie within the file.
     pub length: u32,
 }
 
-/// What to do with a file or directory.
+/// A file or directory operation. Each, except `Advise`, has exactly one [`FileOutcome`].
 ///
-/// `T` is what names the effect when its outcome comes back. A machine's own parts use small types
-/// of their own (a step of a flow), which the machine maps to the one [`base::Token`] of the
-/// driver with [`FileEffect::map`]; so a part needs no slab, and cannot confuse its steps with
-/// those of another. Every effect but `Advise` is answered by exactly one [`FileOutcome`].
-/// Effects on one file take effect in the order they were asked for, with the exception that a
-/// `Sync` covers at least what was written before it was asked for. A machine must await their
-/// outcomes before it renames or removes a file whose content matters.
+/// The token `T` correlates an effect with its outcome. A component uses a token type of its own,
+/// which the machine converts to a [`base::Token`] with [`FileEffect::map`]. Components therefore
+/// need no slab, and cannot receive each other's outcomes.
+///
+/// Effects on one file apply in order, except that a `Sync` may also cover later writes. A machine
+/// must await their outcomes before it renames or removes a file whose content matters.
 #[derive(Clone, Debug)]
 pub enum FileEffect<T> {
     /// Reads up to `length` bytes; fewer only where the file ends. → [`FileOutcome::Read`]
     Read {
-        /// Comes back.
+        /// Returned with the outcome.
         token: T,
-        /// From which file; one that does not exist is `NotFound`.
+        /// The file to read. A missing file is `NotFound`.
         file: FileRef,
         /// The first byte.
         position: u64,
         /// At most this many bytes.
         length: u32,
     },
-    /// Writes `parts` one behind the other at `position`, creating the file where there is none.
-    /// On an error any part of it may have been written. → [`FileOutcome::Done`]
+    /// Writes `parts` contiguously at `position`, creating the file if needed. An error may leave a
+    /// partial write. → [`FileOutcome::Done`]
     Write {
-        /// Comes back.
+        /// Returned with the outcome.
         token: T,
-        /// To which file.
+        /// The file to write.
         file: FileRef,
-        /// Where the first byte goes.
+        /// The file offset of the first byte.
         position: u64,
         /// The bytes.
         parts: Vec<Bytes>,
     },
     /// Makes everything written to the file durable. → `Done`
     Sync {
-        /// Comes back.
+        /// Returned with the outcome.
         token: T,
-        /// Which file.
+        /// The file to sync.
         file: FileRef,
     },
-    /// Brings what was written to a range to the disk, with no claim that it can be found there
-    /// after a loss of power: that takes a `Sync`. It keeps the share of memory small that waits
-    /// for the disk, without the commit of a journal, behind which writes would queue. A partial
-    /// last page is left out, so that the next append does not wait for it. An error means what
-    /// that of a `Sync` means, and also fails a `Sync` of the file that has ended before. → `Done`
+    /// Writes a range's dirty pages to the disk (`sync_file_range`), without making them durable.
+    /// This limits dirty memory without a journal commit, which would block writes. A partial last
+    /// page is skipped, so that the next append does not wait for it. An error is as fatal as that
+    /// of a `Sync`, and also fails a concurrent `Sync` of the file that finished first. → `Done`
     WriteBack {
-        /// Comes back.
+        /// Returned with the outcome.
         token: T,
-        /// Which file.
+        /// The file that has the range.
         file: FileRef,
         /// The first byte.
         position: u64,
-        /// How many bytes.
+        /// The length in bytes.
         length: u32,
     },
     /// Makes creations, renames and removals in a directory durable. → `Done`
     SyncDirectory {
-        /// Comes back.
+        /// Returned with the outcome.
         token: T,
-        /// Which directory.
+        /// The directory to sync.
         directory: PathBuf,
     },
-    /// Takes disk space for a range without changing the file's length (`FALLOC_FL_KEEP_SIZE`).
-    /// A file system that cannot do it answers success. → `Done`
+    /// Preallocates a range without changing the file's length (`FALLOC_FL_KEEP_SIZE`). Succeeds
+    /// without effect on a file system that lacks support. → `Done`
     Allocate {
-        /// Comes back.
+        /// Returned with the outcome.
         token: T,
-        /// Which file; created where there is none.
+        /// The file, which is created if needed.
         file: FileRef,
         /// The first byte.
         position: u64,
-        /// How many bytes.
+        /// The length in bytes.
         length: u64,
     },
-    /// Sets the length of a file and gives back the space beyond it. → `Done`
+    /// Sets the length of a file and frees the space beyond it. → `Done`
     Truncate {
-        /// Comes back.
+        /// Returned with the outcome.
         token: T,
-        /// Which file; created where there is none.
+        /// The file, which is created if needed.
         file: FileRef,
         /// The new length.
         length: u64,
     },
-    /// Renames a file or directory, replacing a file that is there. → `Done`
+    /// Renames a file or directory, replacing an existing file. → `Done`
     Rename {
-        /// Comes back.
+        /// Returned with the outcome.
         token: T,
         /// The old path.
         from: PathBuf,
         /// The new path.
         to: PathBuf,
-        /// The references whose paths lie at or below `from`: they follow.
+        /// The references at or below `from`. The driver updates their paths.
         files: Vec<FileRef>,
     },
-    /// Removes a file, or a directory with all that is in it; one that is not there is a success.
-    /// → `Done`
+    /// Removes a file, or a directory recursively. A missing path is a success. → `Done`
     Remove {
-        /// Comes back.
+        /// Returned with the outcome.
         token: T,
-        /// What.
+        /// The file or directory.
         path: PathBuf,
-        /// The references whose paths lie at or below `path`. They are closed first: whoever
-        /// closes a removed file last waits until the file system has given its space back, which
-        /// takes a tenth of a second for a gigabyte.
+        /// The references at or below `path`. They are closed first, because the last close of an
+        /// unlinked file blocks while its space is freed, for about 100 ms per gigabyte.
         files: Vec<FileRef>,
     },
-    /// Like `Remove`, but the driver may take its time. Large files can still exist after the
-    /// outcome, and remain if the node stops or their directory is renamed first. → `Done`
+    /// Like `Remove`, but the driver may free space gradually. Large files can still exist after
+    /// the outcome, and remain if the node stops or their directory is renamed first. → `Done`
     Discard {
-        /// Comes back.
+        /// Returned with the outcome.
         token: T,
         /// A file, or a directory of files.
         path: PathBuf,
         /// As for `Remove`.
         files: Vec<FileRef>,
     },
-    /// Makes a directory and those above it; one that is there is a success. → `Done`
+    /// Creates a directory and its parents. An existing directory is a success. → `Done`
     MakeDirectory {
-        /// Comes back.
+        /// Returned with the outcome.
         token: T,
-        /// Which.
+        /// The directory to create.
         path: PathBuf,
     },
     /// Lists a directory, in order of name. → [`FileOutcome::Listed`]
     List {
-        /// Comes back.
+        /// Returned with the outcome.
         token: T,
-        /// Which.
+        /// The directory to list.
         directory: PathBuf,
     },
-    /// Asks for the size of the file system. → [`FileOutcome::Space`]
+    /// Queries a file system's size and free space (`statvfs`). → [`FileOutcome::Space`]
     Space {
-        /// Comes back.
+        /// Returned with the outcome.
         token: T,
-        /// A path on it.
+        /// Any path on the file system.
         path: PathBuf,
     },
-    /// Tells the kernel what a range will be used for. Nothing comes back.
+    /// A page cache hint (`posix_fadvise`). It has no outcome.
     Advise {
-        /// Which file.
+        /// The file that has the range.
         file: FileRef,
         /// The first byte.
         position: u64,
-        /// How many bytes; 0 for all from there on.
+        /// The length in bytes; 0 means up to the end of the file.
         length: u64,
-        /// What for.
+        /// The expected access.
         advice: Advice,
     },
 }
 
 impl<T> FileEffect<T> {
-    /// The same effect under another name. `name` is not called for `Advise`, which has none.
-    pub fn map<U>(self, name: impl FnOnce(T) -> U) -> FileEffect<U> {
+    /// Converts the effect's token. `convert` is not called for `Advise`, which has none.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> FileEffect<U> {
         match self {
             Self::Read { token, file, position, length } => {
-                FileEffect::Read { token: name(token), file, position, length }
+                FileEffect::Read { token: convert(token), file, position, length }
             }
             Self::Write { token, file, position, parts } => {
-                FileEffect::Write { token: name(token), file, position, parts }
+                FileEffect::Write { token: convert(token), file, position, parts }
             }
-            Self::Sync { token, file } => FileEffect::Sync { token: name(token), file },
+            Self::Sync { token, file } => FileEffect::Sync { token: convert(token), file },
             Self::WriteBack { token, file, position, length } => {
-                FileEffect::WriteBack { token: name(token), file, position, length }
+                FileEffect::WriteBack { token: convert(token), file, position, length }
             }
             Self::SyncDirectory { token, directory } => {
-                FileEffect::SyncDirectory { token: name(token), directory }
+                FileEffect::SyncDirectory { token: convert(token), directory }
             }
             Self::Allocate { token, file, position, length } => {
-                FileEffect::Allocate { token: name(token), file, position, length }
+                FileEffect::Allocate { token: convert(token), file, position, length }
             }
             Self::Truncate { token, file, length } => {
-                FileEffect::Truncate { token: name(token), file, length }
+                FileEffect::Truncate { token: convert(token), file, length }
             }
             Self::Rename { token, from, to, files } => {
-                FileEffect::Rename { token: name(token), from, to, files }
+                FileEffect::Rename { token: convert(token), from, to, files }
             }
             Self::Remove { token, path, files } => {
-                FileEffect::Remove { token: name(token), path, files }
+                FileEffect::Remove { token: convert(token), path, files }
             }
             Self::Discard { token, path, files } => {
-                FileEffect::Discard { token: name(token), path, files }
+                FileEffect::Discard { token: convert(token), path, files }
             }
             Self::MakeDirectory { token, path } => {
-                FileEffect::MakeDirectory { token: name(token), path }
+                FileEffect::MakeDirectory { token: convert(token), path }
             }
-            Self::List { token, directory } => FileEffect::List { token: name(token), directory },
-            Self::Space { token, path } => FileEffect::Space { token: name(token), path },
+            Self::List { token, directory } => {
+                FileEffect::List { token: convert(token), directory }
+            }
+            Self::Space { token, path } => FileEffect::Space { token: convert(token), path },
             Self::Advise { file, position, length, advice } => {
                 FileEffect::Advise { file, position, length, advice }
             }
@@ -362,24 +355,24 @@ impl<T> FileEffect<T> {
     }
 }
 
-/// What came of a [`FileEffect`].
+/// The result of a [`FileEffect`].
 #[derive(Debug)]
 pub enum FileOutcome {
-    /// An effect that has nothing to return is done.
+    /// The result of an effect that returns no data.
     Done(IoResult<()>),
     /// The bytes of a `Read`.
     Read(IoResult<Bytes>),
     /// The entries of a `List`.
     Listed(IoResult<Vec<DirectoryEntry>>),
-    /// The answer to `Space`.
+    /// The result of a `Space`.
     Space(IoResult<Space>),
 }
 
 impl FileOutcome {
-    /// The outcome of an effect that returns nothing.
+    /// The outcome of an effect that returns no data.
     ///
     /// # Panics
-    /// If it belongs to an effect that returns something: the machine mixed up its tokens.
+    /// If it belongs to another effect.
     pub fn done(self) -> IoResult<()> {
         match self {
             Self::Done(result) => result,
@@ -424,48 +417,48 @@ impl FileOutcome {
 /// One entry of a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirectoryEntry {
-    /// Its name, without the directory's.
+    /// The file name, without the directory.
     pub name: String,
-    /// Whether it is a directory itself.
+    /// Whether the entry is a directory.
     pub is_directory: bool,
-    /// Its length in bytes, 0 for a directory.
+    /// The length in bytes, 0 for a directory.
     pub length: u64,
-    /// When it was last changed, in milliseconds since 1970.
+    /// The modification time, in milliseconds since the Unix epoch.
     pub modified_ms: i64,
 }
 
 /// The size of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// Bytes in all.
+    /// The capacity in bytes.
     pub total_bytes: u64,
     /// Bytes that an unprivileged process can still write.
     pub usable_bytes: u64,
 }
 
-/// What a range of a file will be used for.
+/// The expected access to a range of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Advice {
-    /// It will be read soon.
+    /// The range will be read soon (`POSIX_FADV_WILLNEED`).
     WillNeed,
-    /// It will not be read soon: its pages can go.
+    /// The range's pages can be evicted (`POSIX_FADV_DONTNEED`).
     DontNeed,
 }
 
-/// The result of something that the environment can refuse.
+/// The result of a file or socket operation.
 pub type IoResult<T> = Result<T, IoError>;
 
-/// Why the environment refused.
+/// A failed file or socket operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot {action} {subject}: {cause}")]
 pub struct IoError {
-    /// What a machine can tell apart.
+    /// The category of the cause.
     pub kind: IoErrorKind,
-    /// What was tried, as a verb phrase ("write to").
+    /// The operation, as a verb phrase ("write to").
     pub action: &'static str,
-    /// With what: a path or an address.
+    /// The path or address.
     pub subject: String,
-    /// In the words of the operating system.
+    /// The operating system's error message.
     pub cause: String,
 }
 
@@ -474,17 +467,17 @@ pub struct IoError {
 pub enum IoErrorKind {
     /// There is no such file or directory, or no host of that name.
     NotFound,
-    /// The file system is full, or the quota of the user.
+    /// `ENOSPC`, `EDQUOT` or `EFBIG`.
     NoSpace,
-    /// The process may not.
+    /// `EACCES`, `EPERM` or `EROFS`.
     Permission,
-    /// The address is taken.
+    /// `EADDRINUSE`.
     AddressInUse,
-    /// Nobody listens there.
+    /// `ECONNREFUSED`.
     Refused,
-    /// The peer reset the connection, timed out or is not to be reached.
+    /// The peer reset the connection, timed out or is unreachable.
     Connection,
-    /// The process has as many open files as it may.
+    /// `EMFILE` or `ENFILE`.
     TooManyFiles,
     /// Everything else; for a file, the directory can no longer be trusted.
     Other,
@@ -525,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn mapping_a_token_keeps_the_effect() {
+    fn map_converts_only_the_token() {
         let effect = FileEffect::Truncate { token: 1_u8, file: FileRef::new("f"), length: 9 };
         match effect.map(|token| u64::from(token) + 1) {
             FileEffect::Truncate { token: 2, length: 9, .. } => {}

@@ -1,18 +1,15 @@
-//! The seam between what decides and what waits.
+//! The interface between state machines and the drivers that perform their I/O.
 //!
-//! A [`Machine`] decides. It takes the time and one [`Event`], changes its own state, and appends
-//! [`Effect`]s to a list; it never waits and never touches the kernel. A driver waits: it performs
-//! the effects and turns what comes of them into further events. Production has one driver
-//! (`shards/runtime` on io_uring), the simulator another (`shards/sim`); a machine cannot tell
-//! which of them it runs on.
+//! A [`Machine`] takes the time and one [`Event`], updates its state and appends [`Effect`]s to a
+//! list. It never blocks or makes a system call. A driver performs the effects and delivers their
+//! results as events. The drivers are `shards/runtime` in production and `shards/sim` in tests.
 //!
-//! One *turn* of a driver's thread: take the completions and mesh messages that are there; `step`
-//! each; call `end_of_turn` once on every machine that stepped; perform the effects (files first,
-//! then mesh, then sockets); enter the kernel once. What an effect led to is an event of a later
-//! turn, never of the same one, and a turn that has results pending does not block.
+//! A *turn* is one iteration of a driver's event loop: collect completions and messages; `step`
+//! each; call `end_of_turn` on every machine that stepped; perform the effects (files, then
+//! messages, then sockets); poll the kernel once. An effect's result always arrives in a later
+//! turn, and the driver does not sleep while results are pending.
 //!
-//! Depends on: `base`, and `bytes` for payload. Deliberately absent: the wire, records,
-//! partitions, anything of Kafka.
+//! Depends on: `base`, `bytes`. Deliberately absent: anything specific to Kafka.
 
 mod effect;
 mod event;

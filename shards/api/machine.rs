@@ -1,22 +1,20 @@
-//! What every shard is.
+//! The state machine trait that every shard implements.
 
 use crate::{Effects, Event, SocketId};
 use base::{Duration, Now};
 
-/// A state machine: everything that Corelane decides, it decides inside one of these.
-///
-/// A machine is a function of its construction (with its random seed), the times and the events it
-/// was given. It may not ask a clock, start a thread, or touch a file or socket.
+/// A deterministic state machine: its output depends only on its construction (including a random
+/// seed), times and events. It must not read a clock, start a thread or perform I/O.
 pub trait Machine {
-    /// What the machines of one node say to each other.
+    /// The messages between the shards of one node.
     type Message: Send + 'static;
 
-    /// Takes one event. The first one is [`Event::Started`], the last one it can count on is
-    /// [`Event::Stop`], which it answers in the end with [`crate::Effect::Stopped`].
+    /// Handles one event. The first is [`Event::Started`]. After [`Event::Stop`], the machine must
+    /// eventually emit [`crate::Effect::Stopped`].
     fn step(&mut self, now: Now, event: Event<Self::Message>, effects: &mut Effects<Self::Message>);
 
-    /// Called once at the end of a turn in which `step` was called: the place to join what the
-    /// turn gathered (one write a partition, one send a connection).
+    /// Called once after a turn's last `step`, to coalesce output into one write per partition and
+    /// one send per connection.
     fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Self::Message>) {
         let _ = (now, effects);
     }

@@ -1,4 +1,4 @@
-//! Sockets as a machine sees them.
+//! Socket ids and socket effects.
 
 use std::any::Any;
 use std::net::SocketAddr;
@@ -9,18 +9,18 @@ use bytes::Bytes;
 
 use crate::{FileSlice, IoError, TlsUpdate};
 
-/// Names one socket of one shard. Dense: [`SocketId::index`] can index a table of connections.
+/// Identifies a socket within one shard. [`SocketId::index`] can index a table of connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SocketId(pub Token);
 
 impl SocketId {
-    /// The index of its slot, small and used again after the socket has closed.
+    /// The socket's slot index, which is dense and is reused after the socket closes.
     pub const fn index(self) -> usize {
         self.0.index()
     }
 }
 
-/// One part of what is sent.
+/// One part of a vectored send.
 #[derive(Clone, Debug)]
 pub enum Part {
     /// Bytes in memory.
@@ -31,7 +31,7 @@ pub enum Part {
 }
 
 impl Part {
-    /// How many bytes it puts on the wire.
+    /// The length in bytes.
     #[inline]
     pub fn len(&self) -> usize {
         match self {
@@ -40,7 +40,7 @@ impl Part {
         }
     }
 
-    /// Whether it puts nothing on the wire.
+    /// Whether the length is zero.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -57,48 +57,47 @@ impl Part {
     }
 }
 
-/// What to do with a socket. A socket that is closed already makes every one of these a no-op.
+/// A socket operation. It has no effect on a socket that is already closed.
 #[derive(Debug)]
 pub enum SocketEffect {
-    /// Opens a listening socket; answered by [`crate::Event::Listening`]. Another process that
-    /// listens at the same address makes it fail.
+    /// Opens a listening socket, without `SO_REUSEPORT`. → [`crate::Event::Listening`]
     Listen {
-        /// Comes back with `Listening` and every `Accepted`.
+        /// Returned with `Listening` and every `Accepted`.
         token: Token,
-        /// Where; port 0 takes a free one.
+        /// The address to bind. With port 0, the kernel assigns a port.
         address: SocketAddr,
-        /// Connections that wait to be accepted, at most.
+        /// The length of the accept queue.
         backlog: i32,
         /// The listener whose TLS settings secure the connections; none for plaintext.
         tls: Option<Arc<str>>,
     },
-    /// Stops listening. Nothing answers it.
+    /// Closes a listening socket. No event follows.
     StopListening {
         /// The token of the `Listen`.
         token: Token,
     },
-    /// Moves an accepted socket to the shard that will serve it, which is told `Opened`. On this
-    /// shard the id is void from now on.
+    /// Passes an accepted socket to the shard that will serve it, which gets `Opened`. The old id
+    /// becomes invalid.
     HandOver {
         /// A socket of [`crate::Event::Accepted`].
         socket: SocketId,
-        /// To whom; may be the shard itself.
+        /// The serving shard, possibly this one.
         to: ShardId,
-        /// A number that is passed along: which listener it came by.
+        /// The index of the accepting listener, returned with `Opened`.
         listener: u16,
     },
-    /// Looks up a host name; answered by [`crate::Event::Resolved`].
+    /// Looks up a host name. → [`crate::Event::Resolved`]
     Resolve {
-        /// Comes back with `Resolved`.
+        /// Returned with `Resolved`.
         token: Token,
         /// The host, and the port that the resulting addresses get.
         name: HostPort,
     },
-    /// Opens a connection; answered by [`crate::Event::Connected`].
+    /// Opens an outbound connection. → [`crate::Event::Connected`]
     Connect {
-        /// Comes back with `Connected`.
+        /// Returned with `Connected`.
         token: Token,
-        /// Where to. Of a host with several addresses each is tried.
+        /// The destination. The host's addresses are tried in order.
         to: HostPort,
         /// The listener whose TLS settings secure the connection; none for plaintext. `Connected`
         /// follows the handshake.
@@ -107,43 +106,42 @@ pub enum SocketEffect {
     /// Moves an opened socket, all of whose output is sent, to another shard. That shard always
     /// gets [`crate::Event::Moved`]. Nothing more is received here, but a `Closed` may be pending.
     Move {
-        /// Which socket.
+        /// The connection.
         socket: SocketId,
         /// Its new shard.
         to: ShardId,
         /// The machine's state of the connection.
         state: Box<dyn Any + Send>,
     },
-    /// Loads TLS settings for the whole node; answered by [`crate::Event::TlsConfigured`].
+    /// Loads TLS settings for the whole node. → [`crate::Event::TlsConfigured`]
     ConfigureTls {
-        /// Comes back with `TlsConfigured`.
+        /// Returned with `TlsConfigured`.
         token: Token,
-        /// What to load.
+        /// The settings to load.
         update: Box<TlsUpdate>,
     },
-    /// Sends `parts`, behind everything that was sent on this socket before.
+    /// Appends `parts` to the connection's send queue.
     Send {
-        /// On which socket.
+        /// The connection.
         socket: SocketId,
-        /// What, in order.
+        /// The data, in order.
         parts: Vec<Part>,
     },
-    /// Closes the socket: at once, or after everything that was sent has left.
+    /// Closes a connection.
     Close {
-        /// Which socket.
+        /// The connection.
         socket: SocketId,
-        /// Whether what was sent before leaves first.
+        /// Whether to drain the send queue first.
         flush: bool,
     },
-    /// Stops reading: back-pressure towards the client. Bytes that the driver has taken from the
-    /// kernel already in this turn may still arrive.
+    /// Stops reading, for backpressure. Bytes already read in this turn may still arrive.
     PauseRead {
-        /// Which socket.
+        /// The connection.
         socket: SocketId,
     },
-    /// Reads again.
+    /// Resumes reading after `PauseRead`.
     ResumeRead {
-        /// Which socket.
+        /// The connection.
         socket: SocketId,
     },
 }
@@ -153,7 +151,7 @@ pub enum SocketEffect {
 pub enum CloseReason {
     /// This machine closed it.
     Asked,
-    /// The peer closed it in order.
+    /// The peer closed it gracefully.
     PeerClosed,
     /// The transport failed.
     Failed(IoError),

@@ -31,7 +31,7 @@ impl fmt::Debug for TlsListener {
 pub struct TlsUpdate {
     /// The listeners whose stores are read.
     pub listeners: Vec<TlsListener>,
-    /// What happens to those that are valid.
+    /// Whether valid settings are applied.
     pub mode: TlsUpdateMode,
 }
 
