@@ -1,50 +1,49 @@
-//! A bounded queue from one thread to one other.
+//! A bounded, lock-free single-producer, single-consumer queue.
 
 use std::fmt;
 use std::mem::MaybeUninit;
 
-use crate::sync::{Apart, Arc, AtomicUsize, Ordering, UnsafeCell};
+use crate::sync::{Arc, AtomicUsize, CachePadded, Ordering, UnsafeCell};
 
 struct Shared<T> {
-    /// Slot `n & mask` holds the message numbered `n`, for the numbers from `taken` to `put`.
+    /// Slot `n & mask` holds message `n`, for each `n` in `head..tail`.
     slots: Box<[UnsafeCell<MaybeUninit<T>>]>,
     mask: usize,
-    /// How many messages were taken so far; only the receiver writes it.
-    taken: Apart<AtomicUsize>,
-    /// How many messages were put so far; only the sender writes it.
-    put: Apart<AtomicUsize>,
+    /// The number of messages consumed. Only the receiver writes it.
+    head: CachePadded<AtomicUsize>,
+    /// The number of messages produced. Only the sender writes it.
+    tail: CachePadded<AtomicUsize>,
 }
 
-// SAFETY: a slot is touched by one side at a time: by the sender while its number is not below
-// `put`, by the receiver from then on until it advances `taken` past it. Both counters are
-// published with Release and read with Acquire. So a lane only moves values between two threads.
+// SAFETY: the receiver has exclusive access to the slots in `head..tail`, and the sender to the
+// others. Both counters are stored with Release and loaded with Acquire. Values are never shared.
 unsafe impl<T: Send> Sync for Shared<T> {}
-// SAFETY: as above; what is still in the slots at the end is dropped by whoever drops last.
+// SAFETY: as above. The end that is dropped last drops the remaining messages.
 unsafe impl<T: Send> Send for Shared<T> {}
 
-/// The end of a lane that puts.
+/// The producer end of a lane.
 pub struct LaneSender<T> {
     shared: Arc<Shared<T>>,
     slots: usize,
-    put: usize,
-    taken_seen: usize,
+    tail: usize,
+    cached_head: usize,
 }
 
-/// The end of a lane that takes.
+/// The consumer end of a lane.
 pub struct LaneReceiver<T> {
     shared: Arc<Shared<T>>,
-    taken: usize,
-    put_seen: usize,
+    head: usize,
+    cached_tail: usize,
 }
 
-/// The lane has no free slot; the message comes back.
+/// A message that was rejected because the lane is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Full<T>(pub T);
 
-/// A lane of `slots` messages. Slots that were never used take no memory.
+/// Creates a lane for `slots` messages. Slots are not resident until their first use.
 ///
 /// # Panics
-/// If there is no slot.
+/// If `slots` is zero.
 pub fn lane<T: Send>(slots: usize) -> (LaneSender<T>, LaneReceiver<T>) {
     assert!(slots > 0, "a lane has at least one slot");
     let capacity = slots.next_power_of_two();
@@ -52,87 +51,87 @@ pub fn lane<T: Send>(slots: usize) -> (LaneSender<T>, LaneReceiver<T>) {
     let shared = Arc::new(Shared {
         slots: cells,
         mask: capacity - 1,
-        taken: Apart(AtomicUsize::new(0)),
-        put: Apart(AtomicUsize::new(0)),
+        head: CachePadded(AtomicUsize::new(0)),
+        tail: CachePadded(AtomicUsize::new(0)),
     });
-    let sender = LaneSender { shared: Arc::clone(&shared), slots, put: 0, taken_seen: 0 };
-    (sender, LaneReceiver { shared, taken: 0, put_seen: 0 })
+    let sender = LaneSender { shared: Arc::clone(&shared), slots, tail: 0, cached_head: 0 };
+    (sender, LaneReceiver { shared, head: 0, cached_tail: 0 })
 }
 
 impl<T> LaneSender<T> {
-    /// Puts a message behind those that are there.
+    /// Enqueues a message.
     ///
     /// # Errors
     /// The lane is full.
     pub fn put(&mut self, message: T) -> Result<(), Full<T>> {
-        if self.put.wrapping_sub(self.taken_seen) == self.slots {
-            self.taken_seen = self.shared.taken.0.load(Ordering::Acquire);
-            if self.put.wrapping_sub(self.taken_seen) == self.slots {
+        if self.tail.wrapping_sub(self.cached_head) == self.slots {
+            self.cached_head = self.shared.head.0.load(Ordering::Acquire);
+            if self.tail.wrapping_sub(self.cached_head) == self.slots {
                 return Err(Full(message));
             }
         }
-        self.shared.slots[self.put & self.shared.mask].with_mut(|slot| {
-            // SAFETY: the receiver has taken what was here (`taken`, read with Acquire, says so),
-            // and looks again only when `put` is advanced below.
+        self.shared.slots[self.tail & self.shared.mask].with_mut(|slot| {
+            // SAFETY: the Acquire load of `head` shows that the receiver has emptied this slot. It
+            // does not access the slot again until `tail` advances below.
             unsafe { (*slot).write(message) };
         });
-        self.put = self.put.wrapping_add(1);
-        self.shared.put.0.store(self.put, Ordering::Release);
+        self.tail = self.tail.wrapping_add(1);
+        self.shared.tail.0.store(self.tail, Ordering::Release);
         Ok(())
     }
 }
 
 impl<T> LaneReceiver<T> {
-    /// How many messages are there now.
+    /// The number of queued messages.
     pub fn len(&mut self) -> usize {
-        self.put_seen = self.shared.put.0.load(Ordering::Acquire);
-        self.put_seen.wrapping_sub(self.taken)
+        self.cached_tail = self.shared.tail.0.load(Ordering::Acquire);
+        self.cached_tail.wrapping_sub(self.head)
     }
 
-    /// Whether there is none now.
+    /// Whether no message is queued.
     pub fn is_empty(&mut self) -> bool {
         self.len() == 0
     }
 
-    /// Takes the oldest message.
+    /// Dequeues the oldest message.
     pub fn take(&mut self) -> Option<T> {
-        if self.taken == self.put_seen && self.is_empty() {
+        if self.head == self.cached_tail && self.is_empty() {
             return None;
         }
-        let message = self.shared.slots[self.taken & self.shared.mask].with_mut(|slot| {
-            // SAFETY: the sender has filled the slot (`put`, read with Acquire, is past it), and
-            // touches it again only when `taken` is advanced below, so it is read exactly once.
+        let message = self.shared.slots[self.head & self.shared.mask].with_mut(|slot| {
+            // SAFETY: the Acquire load of `tail` shows that the sender has filled this slot. It
+            // does not access the slot again until `head` advances below: the value is read once.
             unsafe { (*slot).assume_init_read() }
         });
-        self.taken = self.taken.wrapping_add(1);
-        self.shared.taken.0.store(self.taken, Ordering::Release);
+        self.head = self.head.wrapping_add(1);
+        self.shared.head.0.store(self.head, Ordering::Release);
         Some(message)
     }
 }
 
 impl<T> Drop for Shared<T> {
     fn drop(&mut self) {
-        let mut taken = self.taken.0.load(Ordering::Acquire);
-        let put = self.put.0.load(Ordering::Acquire);
-        while taken != put {
-            self.slots[taken & self.mask].with_mut(|slot| {
+        let mut head = self.head.0.load(Ordering::Acquire);
+        let tail = self.tail.0.load(Ordering::Acquire);
+        while head != tail {
+            self.slots[head & self.mask].with_mut(|slot| {
                 // SAFETY: the slot is filled, and both ends are gone.
                 unsafe { (*slot).assume_init_drop() };
             });
-            taken = taken.wrapping_add(1);
+            head = head.wrapping_add(1);
         }
     }
 }
 
 impl<T> fmt::Debug for LaneSender<T> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("LaneSender").field("put", &self.put).finish_non_exhaustive()
+        formatter.debug_struct("LaneSender").field("tail", &self.tail).finish_non_exhaustive()
     }
 }
 
 impl<T> fmt::Debug for LaneReceiver<T> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("LaneReceiver").field("taken", &self.taken).finish_non_exhaustive()
+        formatter.debug_struct("LaneReceiver").field("head", &self.head).finish_non_exhaustive()
     }
 }
 
@@ -141,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lane_holds_so_many_slots_and_keeps_the_order() {
+    fn lane_is_bounded_and_fifo() {
         let (mut sender, mut receiver) = lane(3);
         for round in 0..10 {
             for n in 0..3 {
@@ -157,11 +156,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_never_taken_is_dropped_once() {
+    fn unread_messages_are_dropped_once() {
         let held = std::sync::Arc::new(());
         let (mut sender, mut receiver) = lane(8);
         for _ in 0..5 {
-            sender.put(std::sync::Arc::clone(&held)).expect("room");
+            sender.put(std::sync::Arc::clone(&held)).expect("a free slot");
         }
         drop(receiver.take());
         drop(receiver);
@@ -172,7 +171,7 @@ mod tests {
 
     #[test]
     fn two_threads_exchange_many_messages_in_order() {
-        // Where a lane is full or empty, a thread gives up its time, which is long on a busy core.
+        // A small lane yields often, which is slow on a busy CPU, so it gets fewer messages.
         exchange(16, 10_000);
         exchange(1_024, 1_000_000);
     }
@@ -183,8 +182,8 @@ mod tests {
             scope.spawn(move || {
                 for n in 0..count {
                     let mut message = Box::new(n);
-                    while let Err(Full(back)) = sender.put(message) {
-                        message = back;
+                    while let Err(Full(rejected)) = sender.put(message) {
+                        message = rejected;
                         std::thread::yield_now();
                     }
                 }
@@ -209,14 +208,14 @@ mod loom_tests {
     use super::*;
 
     #[test]
-    fn messages_arrive_whole_and_in_order_through_a_lane_that_wraps() {
-        crate::sync::explore(|| {
+    fn messages_stay_ordered_across_wraparound() {
+        crate::sync::check_model(|| {
             let (mut sender, mut receiver) = lane(2);
             let thread = loom::thread::spawn(move || {
                 for n in 0..3_u32 {
                     let mut message = Box::new(n);
-                    while let Err(Full(back)) = sender.put(message) {
-                        message = back;
+                    while let Err(Full(rejected)) = sender.put(message) {
+                        message = rejected;
                         loom::thread::yield_now();
                     }
                 }
@@ -236,12 +235,12 @@ mod loom_tests {
     }
 
     #[test]
-    fn what_is_left_in_a_lane_is_dropped_whoever_ends_first() {
-        crate::sync::explore(|| {
+    fn unread_messages_are_freed_in_either_drop_order() {
+        crate::sync::check_model(|| {
             let (mut sender, mut receiver) = lane(2);
             let thread = loom::thread::spawn(move || {
-                sender.put(loom::sync::Arc::new(1)).expect("room");
-                sender.put(loom::sync::Arc::new(2)).expect("room");
+                sender.put(loom::sync::Arc::new(1)).expect("a free slot");
+                sender.put(loom::sync::Arc::new(2)).expect("a free slot");
             });
             drop(receiver.take());
             drop(receiver);

@@ -1,12 +1,10 @@
-//! What two cores of one node say to each other, without locks.
+//! Lock-free channels between the cores of a node.
 //!
-//! A [`lane`] is a bounded queue from one thread to one other; a pair of machines has one for
-//! requests and one for replies, so that a burst of requests never takes the room of a reply. A
-//! [`slot`] holds only the newest of what was posted. A [`SleepFlag`] tells whether the receiving
-//! thread must be woken; how, is the caller's business.
+//! A [`lane`] is a bounded single-producer, single-consumer queue. A [`slot`] holds only the latest
+//! value. A [`SleepFlag`] shows a sender whether it must wake the receiving thread.
 //!
-//! Depends on: nothing (under `--cfg loom`, on the model checker that its tests run under).
-//! Deliberately absent: threads, rings, messages, any policy.
+//! Depends on: nothing (`loom` under `--cfg loom`). Deliberately absent: threads, message types and
+//! the wake-up mechanism.
 
 mod lane;
 mod senders;

@@ -1,23 +1,23 @@
-//! Which threads have sent something, so that a receiver does not poll every lane.
+//! A bitmap of the threads with pending messages, so that a receiver need not poll every lane.
 
-use crate::sync::{Apart, AtomicUsize, Ordering};
+use crate::sync::{AtomicUsize, CachePadded, Ordering};
 
 const BITS: usize = usize::BITS as usize;
 
 /// A bit for each thread that has sent to one receiver. Beyond 64 threads, several share a bit.
 #[derive(Debug)]
 pub struct Senders {
-    bits: Apart<AtomicUsize>,
+    bits: CachePadded<AtomicUsize>,
     threads: usize,
 }
 
 impl Senders {
-    /// An empty set for a node of so many threads.
+    /// An empty set for a node with `threads` threads.
     pub fn new(threads: usize) -> Self {
-        Self { bits: Apart(AtomicUsize::new(0)), threads }
+        Self { bits: CachePadded(AtomicUsize::new(0)), threads }
     }
 
-    /// For a sender: after its messages, and before [`crate::SleepFlag::must_wake`].
+    /// A sender calls this after enqueueing, and before [`crate::SleepFlag::must_wake`].
     pub fn mark(&self, thread: usize) {
         self.bits.0.fetch_or(1 << (thread % BITS), Ordering::Release);
     }

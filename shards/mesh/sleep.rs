@@ -1,15 +1,14 @@
-//! Whether a thread sleeps, so that one that sends to it knows if it must be woken.
+//! The flag that prevents lost wake-ups between a sender and a sleeping receiver.
 
-use crate::sync::{Apart, AtomicBool, Ordering, fence};
+use crate::sync::{AtomicBool, CachePadded, Ordering, fence};
 
-/// The sleep flag of one thread.
+/// The sleep flag of one receiving thread.
 ///
-/// The sleeper announces its sleep and looks once more for messages before it sleeps; a sender
-/// publishes its message and then looks at the flag. Both have a full fence in between, so at least
-/// one of them sees what the other did: no message is left lying beside a thread that sleeps.
+/// The receiver sets the flag and then checks for messages. A sender publishes a message and then
+/// checks the flag. Each has a `SeqCst` fence in between, so at least one sees the other's store.
 #[derive(Debug)]
 pub struct SleepFlag {
-    asleep: Apart<AtomicBool>,
+    asleep: CachePadded<AtomicBool>,
 }
 
 impl Default for SleepFlag {
@@ -21,24 +20,23 @@ impl Default for SleepFlag {
 impl SleepFlag {
     /// The flag of a thread that is awake.
     pub fn new() -> Self {
-        Self { asleep: Apart(AtomicBool::new(false)) }
+        Self { asleep: CachePadded(AtomicBool::new(false)) }
     }
 
-    /// For its thread: it is about to sleep. Whatever was sent before must be looked for after this
-    /// call; if there is something, the thread calls [`SleepFlag::awake`] and does not sleep.
+    /// Sets the flag. The receiver must then check for messages again. If there are any, it calls
+    /// [`SleepFlag::awake`] instead of sleeping.
     pub fn announce(&self) {
         self.asleep.0.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
     }
 
-    /// For its thread: it is awake and looks for messages by itself.
+    /// Clears the flag, because the receiver is polling again.
     pub fn awake(&self) {
         self.asleep.0.store(false, Ordering::Relaxed);
     }
 
-    /// For a sender, after it has published: whether it must wake the thread. Several senders can
-    /// be told so at once; a wake too many is harmless.
-    #[must_use = "the thread sleeps on"]
+    /// Whether a sender must wake the receiver after publishing. Duplicate wake-ups are harmless.
+    #[must_use = "the receiver must be woken"]
     pub fn must_wake(&self) -> bool {
         fence(Ordering::SeqCst);
         self.asleep.0.load(Ordering::Relaxed)
@@ -54,7 +52,7 @@ mod tests {
 
     #[test]
     fn a_thread_that_sleeps_after_each_message_misses_none() {
-        // Where a lane is full, a thread gives up its time, which is long on a busy core.
+        // A small lane yields often, which is slow on a busy CPU, so it gets fewer messages.
         exchange(4, 5_000);
         exchange(1_024, 100_000);
     }
@@ -64,13 +62,13 @@ mod tests {
         let (mut sender, mut receiver) = lane(slots);
         let (wake, woken) = mpsc::channel::<()>();
         std::thread::scope(|scope| {
-            let theirs = Arc::clone(&flag);
+            let sender_flag = Arc::clone(&flag);
             scope.spawn(move || {
                 for n in 0..count {
                     while sender.put(n).is_err() {
                         std::thread::yield_now();
                     }
-                    if theirs.must_wake() {
+                    if sender_flag.must_wake() {
                         wake.send(()).expect("the sleeper listens");
                     }
                 }
@@ -99,20 +97,20 @@ mod loom_tests {
     use loom::sync::Notify;
 
     #[test]
-    fn no_message_is_left_beside_a_sleeper() {
-        crate::sync::explore(|| {
+    fn no_wakeup_is_lost() {
+        crate::sync::check_model(|| {
             let flag = Arc::new(SleepFlag::new());
-            let bell = Arc::new(Notify::new());
+            let notify = Arc::new(Notify::new());
             let (mut sender, mut receiver) = lane(2);
-            let (their_flag, their_bell) = (Arc::clone(&flag), Arc::clone(&bell));
+            let (sender_flag, sender_notify) = (Arc::clone(&flag), Arc::clone(&notify));
             let senders = Arc::new(Senders::new(1));
-            let their_senders = Arc::clone(&senders);
+            let sender_bitmap = Arc::clone(&senders);
             let thread = loom::thread::spawn(move || {
                 for n in 0..2_u32 {
-                    sender.put(n).expect("room");
-                    their_senders.mark(0);
-                    if their_flag.must_wake() {
-                        their_bell.notify();
+                    sender.put(n).expect("a free slot");
+                    sender_bitmap.mark(0);
+                    if sender_flag.must_wake() {
+                        sender_notify.notify();
                     }
                 }
             });
@@ -124,8 +122,8 @@ mod loom_tests {
                 }
                 flag.announce();
                 if senders.is_empty() {
-                    // loom reports a deadlock if nobody rings.
-                    bell.wait();
+                    // loom reports a lost wake-up as a deadlock.
+                    notify.wait();
                 }
                 flag.awake();
             }

@@ -1,4 +1,4 @@
-//! A place for the newest of what was posted.
+//! A channel that holds only the latest value.
 
 use std::fmt;
 use std::ptr;
@@ -6,47 +6,46 @@ use std::ptr;
 use crate::sync::{Arc, AtomicPtr, Ordering};
 
 struct Shared<T> {
-    /// Null, or a boxed value that nobody else points at.
-    newest: AtomicPtr<T>,
+    /// Null, or the only pointer to a boxed value.
+    latest: AtomicPtr<T>,
     /// The slot owns a `T`, which is dropped with it.
     _owns: std::marker::PhantomData<T>,
 }
 
-// SAFETY: a value is reached through the pointer by whoever swapped it out, and by nobody else, so
-// a slot only moves values between threads: it shares none.
+// SAFETY: only the thread that swaps a pointer out dereferences it, so values are never shared.
 unsafe impl<T: Send> Sync for Shared<T> {}
 // SAFETY: as above.
 unsafe impl<T: Send> Send for Shared<T> {}
 
-/// The end of a slot that posts.
+/// The producer end of a slot.
 pub struct SlotSender<T>(Arc<Shared<T>>);
 
-/// The end of a slot that takes.
+/// The consumer end of a slot.
 pub struct SlotReceiver<T>(Arc<Shared<T>>);
 
 /// A slot in which a later value replaces one that was not taken yet.
 pub fn slot<T: Send>() -> (SlotSender<T>, SlotReceiver<T>) {
     let shared = Arc::new(Shared {
-        newest: AtomicPtr::new(ptr::null_mut()),
+        latest: AtomicPtr::new(ptr::null_mut()),
         _owns: std::marker::PhantomData,
     });
     (SlotSender(Arc::clone(&shared)), SlotReceiver(shared))
 }
 
 impl<T> SlotSender<T> {
-    /// Puts `value` in the place of what was there.
+    /// Stores `value`, and drops an unread earlier one.
     pub fn post(&mut self, value: T) {
         drop(self.0.swap(Some(value)));
     }
 }
 
 impl<T> SlotReceiver<T> {
-    /// Whether nothing is there now.
+    /// Whether the slot has no unread value.
     pub fn is_empty(&self) -> bool {
-        self.0.newest.load(Ordering::Acquire).is_null()
+        self.0.latest.load(Ordering::Acquire).is_null()
     }
 
-    /// Takes the newest, if something was posted since the last time.
+    /// Removes the unread value, if any.
     pub fn take(&mut self) -> Option<T> {
         if self.is_empty() { None } else { self.0.swap(None) }
     }
@@ -55,12 +54,12 @@ impl<T> SlotReceiver<T> {
 impl<T> Shared<T> {
     fn swap(&self, value: Option<T>) -> Option<T> {
         let new = value.map_or(ptr::null_mut(), |value| Box::into_raw(Box::new(value)));
-        let old = self.newest.swap(new, Ordering::AcqRel);
+        let old = self.latest.swap(new, Ordering::AcqRel);
         if old.is_null() {
             return None;
         }
-        // SAFETY: the pointer came from `Box::into_raw` here, and the swap took it out of the slot,
-        // so it is turned back exactly once. AcqRel makes the value visible with the pointer.
+        // SAFETY: the pointer came from `Box::into_raw` above, and the swap removed it from the
+        // slot, so this is its only owner. AcqRel makes the value visible with the pointer.
         Some(*unsafe { Box::from_raw(old) })
     }
 }
@@ -88,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_wins_and_is_taken_once() {
+    fn latest_value_is_received_once() {
         let (mut sender, mut receiver) = slot();
         assert_eq!(receiver.take(), None);
         sender.post("old".to_owned());
@@ -100,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn between_threads_values_never_go_back() {
+    fn receiver_never_sees_an_older_value() {
         let (mut sender, mut receiver) = slot();
         std::thread::scope(|scope| {
             scope.spawn(move || (1..=200_000_u64).for_each(|n| sender.post(Box::new(n))));
@@ -124,7 +123,7 @@ mod loom_tests {
 
     #[test]
     fn every_value_is_taken_or_replaced_once() {
-        crate::sync::explore(|| {
+        crate::sync::check_model(|| {
             let (mut sender, mut receiver) = slot();
             let thread = loom::thread::spawn(move || {
                 sender.post(loom::sync::Arc::new(1));

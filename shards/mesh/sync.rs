@@ -1,4 +1,4 @@
-//! Atomics and cells: those of the standard library, or loom's, which explores their orders.
+//! Atomics and cells from the standard library, or from loom under `--cfg loom`.
 
 #[cfg(loom)]
 pub(crate) use loom::{
@@ -30,16 +30,14 @@ impl<T> UnsafeCell<T> {
     }
 }
 
-/// Keeps a value from sharing a cache line (or the pair of lines that is fetched together) with
-/// what another core writes.
+/// Prevents false sharing. The alignment is two cache lines, because CPUs prefetch them in pairs.
 #[derive(Debug)]
 #[repr(align(128))]
-pub(crate) struct Apart<T>(pub(crate) T);
+pub(crate) struct CachePadded<T>(pub(crate) T);
 
-/// Runs `test` under every order of its threads' steps in which a thread is interrupted at most
-/// three times: what two threads can get wrong shows with fewer.
+/// Runs `test` under every thread interleaving with at most three preemptions.
 #[cfg(all(test, loom))]
-pub(crate) fn explore(test: impl Fn() + Sync + Send + 'static) {
+pub(crate) fn check_model(test: impl Fn() + Sync + Send + 'static) {
     let mut model = loom::model::Builder::new();
     model.preemption_bound = Some(3);
     model.check(test);
