@@ -1,10 +1,8 @@
-//! The parts of the binary that every request passes through: the allocator and the runtime's loop.
+//! The binary's allocator, and the runtime's event loop instantiated for a node's message type.
 //!
-//! Both are compiled in the crate that instantiates them. This crate does, so that the command line
-//! can be built without optimisation (decision 0039).
-//!
-//! Depends on: `runtime`, `intercom`. Deliberately absent: the machines, so that a change to them
-//! does not recompile it.
+//! Every request passes through both. Compiling them here lets the command line be built without
+//! optimisation (decision 0039). Depends on: `runtime`, `intercom`. Deliberately absent: the state
+//! machines, so that a change to them does not recompile this crate.
 
 pub mod allocator;
 
