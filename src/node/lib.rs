@@ -1,10 +1,7 @@
-//! What a node is made of: its machines, each with its shard id.
+//! Builds a node's state machines, the data shards and the quorum shard, from a [`NodePlan`]. The
+//! server and the simulator both use it, so they run the same machines (decision 0005).
 //!
-//! The server puts them on pinned threads, the simulator into its fake world (decision 0005); both
-//! get the same machines from the same plan.
-//!
-//! Depends on: `broker`, `quorum`, `config`. Deliberately absent: files, threads, and where a
-//! machine runs.
+//! Depends on: `broker`, `quorum`, `config`. Deliberately absent: files, threads, CPU placement.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,21 +18,20 @@ pub use intercom::{ListenerSetup, Message};
 pub use metadata::{DIRECTORY_LOST, SecurityProtocol};
 pub use quorum::{OfflineLog, OfflineRead, SnapshotId, format};
 
-/// Everything that was read of configuration, directories and machine before a node starts.
+/// A node's startup parameters, derived from its configuration, directories and host.
 #[derive(Clone, Debug)]
 pub struct NodePlan {
-    /// Its configuration.
+    /// The static configuration.
     pub config: Arc<BrokerConfig>,
     /// How connections are authenticated.
     pub sasl: sasl::NodeSasl,
-    /// Its cluster, as its directories say.
+    /// The cluster id from `meta.properties`.
     pub cluster_id: Arc<str>,
-    /// Its log directories, in the order of `log.dirs`.
+    /// The log directories, in the order of `log.dirs`.
     pub log_directories: Arc<[LogDirectorySetup]>,
-    /// Bytes that it may have written into one of them and not brought to the disk
-    /// ([`broker::Setup::dirty_bytes_max`]).
+    /// The limit of dirty bytes per log directory ([`broker::Setup::dirty_bytes_max`]).
     pub dirty_bytes_max: u64,
-    /// Where its metadata log is.
+    /// The directory of the metadata log.
     pub metadata_directory: PathBuf,
     /// The id of that directory.
     pub metadata_directory_id: Uuid,
@@ -43,37 +39,37 @@ pub struct NodePlan {
     pub listeners: Arc<[ListenerSetup]>,
     /// The listeners of the controller.
     pub controller_listeners: Arc<[ListenerSetup]>,
-    /// How many data shards it has; none where it is no broker.
+    /// The number of data shards; 0 without the broker role.
     pub data_shards: u16,
     /// The memory budget for requests and responses, over all listeners. Any value makes progress.
     pub memory_bytes: usize,
-    /// From which level on it writes log lines, until that is altered.
+    /// The initial log levels.
     pub log_levels: Arc<LogLevels>,
-    /// How often each machine publishes its report. None if nobody reads reports.
+    /// How often each machine publishes its monitoring report. `None` disables reports.
     pub report_interval: Option<Duration>,
-    /// Everything random in it follows from this.
+    /// The seed of all random streams in the node.
     pub seed: u64,
 }
 
-/// What a machine does.
+/// The kind of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It owns connections and partitions.
+    /// Owns connections and partitions.
     Data,
-    /// It owns the metadata log.
+    /// Owns the metadata log.
     Quorum,
 }
 
-/// Makes a machine on the thread that it will run on.
+/// Constructs a machine on the thread that will run it.
 pub type Build = Box<dyn FnOnce() -> Box<dyn Machine<Message = Message>> + Send>;
 
 /// One machine of a node.
 pub struct NodeMachine {
-    /// Its id; they are dense, the quorum shard's is the last.
+    /// Ids are consecutive from 0, and the quorum shard has the last.
     pub shard: ShardId,
-    /// What it does.
+    /// The kind of shard.
     pub role: Role,
-    /// Makes it.
+    /// The machine's constructor.
     pub build: Build,
 }
 
@@ -86,7 +82,7 @@ impl std::fmt::Debug for NodeMachine {
 /// The machines of a node, in order of their ids.
 ///
 /// # Errors
-/// A sentence, if the configuration asks for a node that cannot be made yet.
+/// As [`check`].
 pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
     check(&plan.config)?;
     let random = Random::new(plan.seed);
@@ -144,7 +140,7 @@ fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId) -> Setup {
     }
 }
 
-/// Refuses what would be started as something else than it was meant.
+/// Rejects authorizer and tiered storage settings that would be unsafe to ignore.
 ///
 /// # Errors
 /// A message that names the setting.

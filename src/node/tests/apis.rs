@@ -93,7 +93,7 @@ fn the_api_page_is_current() {
     check_page(&page);
 }
 
-/// What Kafka's schemas offer on a kind of listener, and no descriptor serves there.
+/// The section on APIs that Kafka's schemas define for a listener type, but that are not served.
 fn missing_apis() -> String {
     let mut section = String::from(
         "\n## Not implemented\n\n\
