@@ -12,11 +12,11 @@ use api::{DirectoryEntry, Space};
 
 use crate::error::checked;
 
-/// The entries of a directory, in order of name. A name that is no UTF-8 is shown with
-/// replacement characters: nothing that a Kafka data directory holds has one.
+/// The entries of a directory, sorted by name. Invalid UTF-8, which no Kafka file name has, is
+/// replaced.
 ///
 /// # Errors
-/// Not there, no directory, not permitted.
+/// The path is missing, is not a directory, or is not readable.
 pub fn list(directory: &Path) -> io::Result<Vec<DirectoryEntry>> {
     let mut entries = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -25,7 +25,7 @@ pub fn list(directory: &Path) -> io::Result<Vec<DirectoryEntry>> {
         let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
         let metadata = match if is_link { fs::metadata(entry.path()) } else { entry.metadata() } {
             Ok(metadata) => metadata,
-            // It was removed since, or is a link that leads nowhere.
+            // The entry was removed meanwhile, or is a dangling symlink.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(error),
         };
@@ -41,14 +41,14 @@ pub fn list(directory: &Path) -> io::Result<Vec<DirectoryEntry>> {
             modified_ms,
         });
     }
-    entries.sort_by(|left, right| left.name.cmp(&right.name));
+    entries.sort_by(|left, is_correct| left.name.cmp(&is_correct.name));
     Ok(entries)
 }
 
-/// The names in a directory as they are, in any order.
+/// The raw file names in a directory, unsorted.
 ///
 /// # Errors
-/// Not there, no directory, not permitted.
+/// As [`list`].
 pub fn list_names(directory: &Path) -> io::Result<Vec<OsString>> {
     fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name())).collect()
 }
@@ -67,10 +67,10 @@ pub fn remove(path: &Path) -> io::Result<()> {
         .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
-/// Makes a directory and those above it. One that is there is a success.
+/// Creates a directory and its parents. An existing directory is a success.
 ///
 /// # Errors
-/// Not permitted, disk full, or a file stands there.
+/// Permission is denied, the disk is full, or the path is a file.
 pub fn make_directory(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)
 }
@@ -88,23 +88,22 @@ pub fn space(path: &Path) -> io::Result<Space> {
     })
 }
 
-/// A lock on a file against other processes; it ends when this is dropped.
+/// An exclusive advisory file lock, released on drop.
 #[derive(Debug)]
 pub struct FileLock(#[expect(dead_code, reason = "held open, never read")] File);
 
 impl FileLock {
-    /// Takes the lock of the whole file, created where there is none. `None` when another holds it.
+    /// Locks a file, creating it if needed. Returns `None` if it is already locked.
     ///
-    /// It is a record lock, as Java's `FileChannel.tryLock` takes it, so that a broker of Apache
-    /// Kafka on the same directory conflicts. It is bound to the open file: a POSIX lock of a whole
-    /// process would end as soon as any other descriptor of the file is closed.
+    /// This is an open file description lock. It conflicts with Kafka's `FileChannel.tryLock`, but
+    /// unlike a POSIX lock it survives the closing of other descriptors of the file.
     ///
     /// # Errors
     /// The file cannot be opened or created, or its file system has no locks.
     pub fn take(path: &Path) -> io::Result<Option<Self>> {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(path)?;
-        // SAFETY: all zeros is a value of this structure of numbers: the whole file, from 0.
+        // SAFETY: `flock` has only integer fields. A zero start and length mean the whole file.
         let mut lock: libc::flock = unsafe { mem::zeroed() };
         lock.l_type = libc::F_WRLCK as libc::c_short;
         lock.l_whence = libc::SEEK_SET as libc::c_short;
@@ -130,8 +129,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listing_is_in_order_of_name_and_says_what_is_a_directory() {
-        let directory = tempfile::tempdir().expect("a folder");
+    fn listing_is_sorted_and_marks_directories() {
+        let directory = tempfile::tempdir().expect("a directory");
         let root = directory.path();
         make_directory(&root.join("b/c")).expect("makes");
         make_directory(&root.join("b/c")).expect("is there already");
@@ -152,7 +151,7 @@ mod tests {
         assert_eq!(list(&root.join("d")).expect_err("not there").kind(), io::ErrorKind::NotFound);
     }
 
-    /// One test for both: a process that one starts holds for a moment what the other one drops.
+    /// The cases must not run concurrently: a fork in one briefly inherits the other's lock.
     #[test]
     fn a_lock_excludes_others_until_it_is_dropped() {
         within_this_process();
@@ -160,11 +159,11 @@ mod tests {
     }
 
     fn within_this_process() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join(".lock");
         let first = FileLock::take(&path).expect("opens").expect("free");
         assert!(FileLock::take(&path).expect("opens").is_none());
-        // Another descriptor of the file comes and goes: the lock stays.
+        // Closing another descriptor of the file must not release the lock.
         drop(File::open(&path).expect("opens"));
         assert!(FileLock::take(&path).expect("opens").is_none());
         drop(first);
@@ -173,13 +172,13 @@ mod tests {
 
     #[test]
     fn a_file_system_has_a_size() {
-        let answer = space(Path::new("/")).expect("answers");
-        assert!(answer.total_bytes >= answer.usable_bytes && answer.total_bytes > 0);
+        let usage = space(Path::new("/")).expect("statvfs succeeds");
+        assert!(usage.total_bytes >= usage.usable_bytes && usage.total_bytes > 0);
         assert!(space(Path::new("/no/such/place")).is_err());
     }
 
     fn between_processes() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join(".lock");
         // A POSIX record lock, as Java takes it.
         let script = "import fcntl, sys\n\

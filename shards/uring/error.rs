@@ -1,11 +1,11 @@
-//! What the operating system says, in the words of the seam.
+//! Converts `errno` values to [`IoError`].
 
 use std::fmt::Display;
 use std::io;
 
 use api::{IoError, IoErrorKind};
 
-/// Says what was tried (`action`, a verb phrase), with what, and why it failed.
+/// An error for `action`, a verb phrase, on the path or address `subject`.
 pub fn io_error(action: &'static str, subject: impl Display, cause: &io::Error) -> IoError {
     IoError { kind: kind(cause), action, subject: subject.to_string(), cause: cause.to_string() }
 }
@@ -32,7 +32,7 @@ fn kind(cause: &io::Error) -> IoErrorKind {
     }
 }
 
-/// Turns the −1 of a system call into the error that `errno` tells.
+/// Converts a system call's return value of −1 to the error in `errno`.
 pub(crate) fn checked(result: isize) -> io::Result<usize> {
     usize::try_from(result).map_err(|_| io::Error::last_os_error())
 }
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_may_not_grow_is_a_full_disk() {
+    fn quota_and_file_size_errors_map_to_no_space() {
         for code in [libc::ENOSPC, libc::EDQUOT, libc::EFBIG] {
             let error = io_error("write", "file", &io::Error::from_raw_os_error(code));
             assert_eq!(error.kind, IoErrorKind::NoSpace);

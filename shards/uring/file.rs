@@ -1,4 +1,4 @@
-//! Open files, and what tells whether a call on one may wait for the disk.
+//! Open files: reads, writes and page cache residency checks.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -15,11 +15,10 @@ use rustix::fs::{Advice, FallocateFlags, OFlags, fadvise, fallocate, fcntl_setfl
 use crate::error::{checked, retry};
 use crate::pool::{JobQueue, is_disk_thread};
 
-/// How many pieces of memory one write takes (`IOV_MAX` of Linux). Their vectors take 16 KB of the
-/// stack.
-const WRITE_PIECES_MAX: usize = 1024;
+/// Linux's `IOV_MAX`. An array of this many `iovec`s takes 16 KB of stack.
+const IOV_MAX: usize = 1024;
 /// Writes of up to this many parts use a short array, to avoid initialising those 16 KB.
-const WRITE_PIECES_FEW: usize = 32;
+const IOV_SHORT: usize = 32;
 /// The number of the system call `cachestat`, the same on every architecture.
 const SYS_CACHESTAT: libc::c_long = 451;
 /// A page of the page cache, in bytes: 4 KiB on x86-64, up to 64 KiB on other architectures.
@@ -28,9 +27,9 @@ pub(crate) static PAGE_BYTES: LazyLock<u64> = LazyLock::new(|| {
     u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).expect("Linux has a page size")
 });
 
-/// How far apart pages are looked at that are in the page cache, but may not be read yet: what is
-/// read ahead is read in pieces of at least this size.
-const LOOK_BYTES: u64 = 64 << 10;
+/// The distance between probes for pages whose read is still in flight. Readahead completes in
+/// units of at least this size.
+const PROBE_STRIDE_BYTES: u64 = 64 << 10;
 
 /// The `statfs` types of FUSE, NFS, SMB (three versions), Ceph and 9P. A write or `fstat` there can
 /// wait for a server.
@@ -47,11 +46,11 @@ pub struct OpenFile {
     writable: bool,
     is_remote: bool,
     disk: Option<usize>,
-    /// Where it is closed, unless a disk thread drops it.
-    closes: Option<JobQueue>,
-    /// When it was last written, by the clock of `used_at`; 0 if it never was.
+    /// The queue that closes the file, unless a disk thread drops it.
+    close_queue: Option<JobQueue>,
+    /// The time of the last write, on the clock of `used_at`; 0 if there was none.
     written_at: AtomicU64,
-    /// When it was last used, by a clock of the driver's choice.
+    /// The time of the last use, on the driver's clock.
     used_at: AtomicU64,
     count: OpenCount,
 }
@@ -59,18 +58,17 @@ pub struct OpenFile {
 /// Whether a range of a file is in the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Residency {
-    /// All of it: sending it does not wait for the disk.
+    /// Every page is cached, so sending the range does not wait for the disk.
     Resident,
-    /// Some of it is not.
+    /// At least one page must be read first.
     Cold,
 }
 
 impl OpenFile {
-    /// Opens `path` to read and write, and creates it where `create` says so. A file that may only
-    /// be read is opened for that.
+    /// Opens `path` for reading and writing. Without `create`, it falls back to read-only access.
     ///
     /// # Errors
-    /// Not there, not permitted, too many open files.
+    /// The file is missing, permission is denied, or the open file limit is reached.
     pub fn open(path: &Path, create: bool, count: &OpenCount) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(create).truncate(false);
@@ -87,13 +85,22 @@ impl OpenFile {
         // journal. Only the file's owner may turn that off.
         let _ = fcntl_setfl(&file, OFlags::NOATIME);
         let (file, written_at) = (ManuallyDrop::new(file), AtomicU64::new(0));
-        Ok(Self { file, writable, is_remote, disk: None, closes: None, written_at, used_at, count })
+        Ok(Self {
+            file,
+            writable,
+            is_remote,
+            disk: None,
+            close_queue: None,
+            written_at,
+            used_at,
+            count,
+        })
     }
 
-    /// Records which disk it is on, by the caller's numbering, and the queue that closes it:
-    /// closing can flush the file, or free the space of a removed one.
-    pub fn set_disk(&mut self, disk: Option<usize>, closes: JobQueue) {
-        (self.disk, self.closes) = (disk, Some(closes));
+    /// Records the caller's index of the file's disk, and the queue that closes the file. Closing
+    /// can block: it may flush the file, or free the space of an unlinked one.
+    pub fn set_disk(&mut self, disk: Option<usize>, close_queue: JobQueue) {
+        (self.disk, self.close_queue) = (disk, Some(close_queue));
     }
 
     /// Whether its file system may wait for a server even if the file is cached.
@@ -101,7 +108,7 @@ impl OpenFile {
         self.is_remote
     }
 
-    /// Notes that it is written now. Returns when it last was, if ever.
+    /// Records a write at `now`, and returns the time of the previous one.
     pub fn touch_written(&self, now: u64) -> Option<u64> {
         let before = self.written_at.load(Ordering::Relaxed);
         self.written_at.store(now, Ordering::Relaxed);
@@ -109,43 +116,36 @@ impl OpenFile {
     }
 
     /// Whether a write at `position` would first read the start of its page from the disk.
-    pub fn lacks_page_at(&self, position: u64) -> bool {
+    pub fn needs_read_before_write(&self, position: u64) -> bool {
         page_start(position) < position && self.residency(position - 1, 1) == Residency::Cold
     }
 
-    /// The disk that was recorded for it.
+    /// The disk index from [`Self::set_disk`].
     pub fn disk(&self) -> Option<usize> {
         self.disk
     }
 
-    /// From now on whoever reads says how much. What the kernel reads ahead by itself it does
-    /// within whichever call comes upon a certain page, a send too: it takes memory for up to the
-    /// device's limit (megabytes) there and then, for which a core was seen to stand still for
-    /// 14 ms.
-    pub fn read_nothing_ahead(&self) {
-        // Without the advice everything works as well.
+    /// Disables kernel readahead. It allocates megabytes synchronously inside a read or `sendfile`,
+    /// which can stall a core for over 10 ms.
+    pub fn disable_readahead(&self) {
+        // A failure affects only latency.
         let _ = fadvise(&*self.file, 0, None, Advice::Random);
     }
 
-    /// Whether it can be written.
-    pub fn is_writable(&self) -> bool {
-        self.writable
-    }
-
-    /// Notes that it is used now.
+    /// Records a use at `now`, so that the least recently used files can be closed.
     pub fn touch(&self, now: u64) {
         self.used_at.store(now, Ordering::Relaxed);
     }
 
-    /// When it was last used.
+    /// The time of the last [`Self::touch`].
     pub fn used_at(&self) -> u64 {
         self.used_at.load(Ordering::Relaxed)
     }
 
-    /// Its length in bytes.
+    /// The file's length in bytes.
     ///
     /// # Errors
-    /// When the file system has failed.
+    /// `fstat` fails.
     pub fn length(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
     }
@@ -155,11 +155,11 @@ impl OpenFile {
         self.file.metadata().is_ok_and(|it| it.len() == 0 && it.blocks() == 0)
     }
 
-    /// Appends to `buffer` what the page cache has from `position` on, at most `length` bytes and
-    /// what there is room for. 0 is the end of the file.
+    /// Appends up to `length` cached bytes at `position` to the spare capacity of `buffer`. Returns
+    /// 0 at the end of the file.
     ///
     /// # Errors
-    /// `WouldBlock` when the disk must be asked, or the file system cannot say.
+    /// `WouldBlock` if the data is not cached, or the file system lacks `RWF_NOWAIT`.
     pub fn read_cached(
         &self,
         buffer: &mut BytesMut,
@@ -174,7 +174,7 @@ impl OpenFile {
         }
     }
 
-    /// The same, but it waits for the disk.
+    /// Like [`Self::read_cached`], but waits for the disk.
     pub(crate) fn read(
         &self,
         buffer: &mut BytesMut,
@@ -193,35 +193,35 @@ impl OpenFile {
         length: usize,
     ) -> io::Result<usize> {
         let offset = file_offset(position)?;
-        let room = buffer.spare_capacity_mut();
+        let spare = buffer.spare_capacity_mut();
         let vector =
-            libc::iovec { iov_base: room.as_mut_ptr().cast(), iov_len: room.len().min(length) };
+            libc::iovec { iov_base: spare.as_mut_ptr().cast(), iov_len: spare.len().min(length) };
         let read = retry(|| {
             // SAFETY: the kernel writes at most `iov_len` bytes into memory that is ours alone.
             checked(unsafe { libc::preadv2(self.file.as_raw_fd(), &vector, 1, offset, flags) })
         })?;
-        // SAFETY: the kernel has just initialised so many bytes behind the length.
+        // SAFETY: the kernel has initialised `read` bytes of the spare capacity.
         unsafe { buffer.set_len(buffer.len() + read) };
         Ok(read)
     }
 
-    /// Writes `parts` one behind the other at `position`, all of them.
+    /// Writes all `parts` contiguously at `position`.
     ///
     /// # Errors
-    /// What the file system refused; any part may have been written.
+    /// The file system's error. The write may be partial.
     pub fn write(&self, parts: &[Bytes], position: u64) -> io::Result<u64> {
         self.check_writable()?;
         if let [part] = parts {
-            // The kernel has no vector to copy. After a short write, all of it is written again.
+            // `pwrite` saves the copy of an `iovec`. A short write is repeated in full below.
             file_offset(position)?;
             if retry(|| rustix::io::pwrite(&*self.file, part, position))? == part.len() {
                 return Ok(part.len() as u64);
             }
         }
-        if parts.len() <= WRITE_PIECES_FEW {
-            self.write_vectored::<WRITE_PIECES_FEW>(parts, position)
+        if parts.len() <= IOV_SHORT {
+            self.write_vectored::<IOV_SHORT>(parts, position)
         } else {
-            self.write_vectored::<WRITE_PIECES_MAX>(parts, position)
+            self.write_vectored::<IOV_MAX>(parts, position)
         }
     }
 
@@ -251,10 +251,10 @@ impl OpenFile {
         Ok(written)
     }
 
-    /// Takes disk space for a range and leaves the length as it is.
+    /// Preallocates a range without changing the length, if the file system supports that.
     ///
     /// # Errors
-    /// The disk is full, among others. A file system that cannot do it is none.
+    /// The file system's error, typically `ENOSPC`.
     pub fn allocate(&self, position: u64, length: u64) -> io::Result<()> {
         self.check_writable()?;
         file_offset(position.max(length))?;
@@ -264,10 +264,10 @@ impl OpenFile {
         }
     }
 
-    /// Sets the length, and gives back the space beyond it.
+    /// Sets the length, and frees the space beyond it.
     ///
     /// # Errors
-    /// What the file system refused.
+    /// The file system's error.
     pub fn truncate(&self, length: u64) -> io::Result<()> {
         self.check_writable()?;
         file_offset(length)?;
@@ -278,21 +278,21 @@ impl OpenFile {
     pub fn residency(&self, position: u64, length: u64) -> Residency {
         let end = position + length.max(1);
         let pages = pages_spanned(position..end, *PAGE_BYTES);
-        // An older kernel, or a filter of a container, may not tell.
+        // Older kernels and some seccomp profiles lack `cachestat`.
         let cached = self.cached_pages(position, length).ok().map(|cached| cached >= pages);
-        // A page is in the cache from the moment on at which it is going to be read.
+        // `cachestat` also counts pages whose read is in flight, so probe with `RWF_NOWAIT`.
         let mut byte = BytesMut::with_capacity(1);
         let mut is_read = |at| {
             byte.clear();
             match self.read_with(libc::RWF_NOWAIT, &mut byte, at, 1) {
-                // Of a file system that does not say, the count is all that is known.
+                // Without `RWF_NOWAIT`, rely on `cachestat` alone.
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => cached == Some(true),
                 result => result.is_ok(),
             }
         };
-        let between = (position..end).step_by(LOOK_BYTES as usize).skip(1).map(|at| at - 1);
-        let mut looks = [position].into_iter().chain(between).chain([end - 1]);
-        if cached != Some(false) && looks.all(&mut is_read) {
+        let between = (position..end).step_by(PROBE_STRIDE_BYTES as usize).skip(1).map(|at| at - 1);
+        let mut probes = [position].into_iter().chain(between).chain([end - 1]);
+        if cached != Some(false) && probes.all(&mut is_read) {
             Residency::Resident
         } else {
             Residency::Cold
@@ -312,10 +312,10 @@ impl OpenFile {
         Ok(counts[0])
     }
 
-    /// Whether it can be written to.
+    /// Checks that the file is open for writing.
     ///
     /// # Errors
-    /// It was opened where only reading is permitted.
+    /// `EACCES` if it is read-only.
     pub fn check_writable(&self) -> io::Result<()> {
         if self.writable { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EACCES)) }
     }
@@ -326,8 +326,10 @@ impl Drop for OpenFile {
         self.count.fetch_sub(1, Ordering::Relaxed);
         // SAFETY: the field is not used again.
         let file = unsafe { ManuallyDrop::take(&mut self.file) };
-        match &self.closes {
-            Some(closes) if !is_disk_thread() => closes.submit(Box::new(move || drop(file))),
+        match &self.close_queue {
+            Some(close_queue) if !is_disk_thread() => {
+                close_queue.submit(Box::new(move || drop(file)))
+            }
             _ => drop(file),
         }
     }
@@ -344,7 +346,7 @@ pub fn page_start(position: u64) -> u64 {
     position - position % *PAGE_BYTES
 }
 
-/// The position in a file as the kernel takes it.
+/// Converts a position to an `off_t`, or fails with `EFBIG`.
 pub(crate) fn file_offset(position: u64) -> io::Result<i64> {
     i64::try_from(position).map_err(|_| io::Error::from_raw_os_error(libc::EFBIG))
 }
@@ -367,7 +369,7 @@ mod tests {
 
     #[test]
     fn many_small_parts_are_written_whole_and_read_back_from_the_cache() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let file = open(&directory.path().join("f"), true).expect("opens");
         let parts: Vec<Bytes> =
             (0..3_000_u32).map(|n| Bytes::from(vec![n as u8; (n % 5) as usize])).collect();
@@ -382,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_are_counted_in_the_size_of_the_system() {
+    fn page_counts_use_the_system_page_size() {
         assert_eq!(pages_spanned(4_095..65_537, 4 << 10), 17);
         assert_eq!(pages_spanned(4_095..65_537, 64 << 10), 2);
         let getconf = std::process::Command::new("getconf").arg("PAGESIZE").output().expect("runs");
@@ -391,27 +393,26 @@ mod tests {
 
     #[test]
     fn allocation_keeps_the_length_and_truncation_sets_it() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("f");
         let file = open(&path, true).expect("opens");
         file.write(&[Bytes::from_static(b"abc")], 0).expect("writes");
         file.allocate(0, 1 << 20).expect("allocates");
         assert_eq!(file.length().expect("a length"), 3);
         use std::os::unix::fs::MetadataExt;
-        assert!(std::fs::metadata(&path).expect("there").blocks() * 512 >= 1 << 20);
+        assert!(std::fs::metadata(&path).expect("the file exists").blocks() * 512 >= 1 << 20);
         file.truncate(2).expect("truncates");
         assert_eq!(std::fs::read(&path).expect("reads"), b"ab");
-        assert!(std::fs::metadata(&path).expect("there").blocks() * 512 < 1 << 20);
+        assert!(std::fs::metadata(&path).expect("the file exists").blocks() * 512 < 1 << 20);
         assert!(file.truncate(u64::MAX).is_err());
     }
 
     #[test]
     fn a_file_dropped_from_the_page_cache_is_cold_and_warm_again_once_read() {
-        // Beside this program and not in the default folder: that may be a tmpfs, which has nothing
-        // but the page cache.
+        // The default temporary directory may be a tmpfs, whose pages cannot be evicted.
         let program = std::env::current_exe().expect("a path");
-        let beside = program.parent().expect("it stands in a folder");
-        let directory = tempfile::tempdir_in(beside).expect("a folder");
+        let build_dir = program.parent().expect("a parent directory");
+        let directory = tempfile::tempdir_in(build_dir).expect("a directory");
         let path = directory.path().join("f");
         let file = open(&path, true).expect("opens");
         file.write(&[Bytes::from(vec![1; 1 << 20])], 0).expect("writes");
@@ -419,9 +420,9 @@ mod tests {
         file.file.sync_all().expect("synced");
         fadvise(&*file.file, 0, None, Advice::DontNeed).expect("evicts");
         assert_eq!(file.residency(5_000, 1 << 19), Residency::Cold);
-        // The kernel drops what it can: single pages may stay. And it starts to read what it lacks:
-        // a fast disk may have finished that before the kernel checks again.
-        file.read_nothing_ahead();
+        // Eviction may miss single pages. A probe also starts a read, which a fast disk may finish
+        // before the kernel checks again.
+        file.disable_readahead();
         let would_block = |at: u64| {
             let read = file.read_cached(&mut BytesMut::with_capacity(1), at, 1);
             read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
@@ -433,29 +434,29 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_read_ahead_of_who_asked_for_that() {
+    fn disabled_readahead_caches_no_extra_pages() {
         const HALF: u64 = 512 << 10;
         let program = std::env::current_exe().expect("a path");
-        let beside = program.parent().expect("it stands in a folder");
-        let directory = tempfile::tempdir_in(beside).expect("a folder");
+        let build_dir = program.parent().expect("a parent directory");
+        let directory = tempfile::tempdir_in(build_dir).expect("a directory");
         let file = open(&directory.path().join("f"), true).expect("opens");
         file.write(&[Bytes::from(vec![1; 2 * HALF as usize])], 0).expect("writes");
         file.file.sync_all().expect("synced");
         fadvise(&*file.file, 0, None, Advice::DontNeed).expect("evicts");
-        file.read_nothing_ahead();
-        // An older kernel cannot tell; of the rest, single pages may have stayed.
+        file.disable_readahead();
+        // Older kernels lack `cachestat`. Eviction may have missed single pages.
         let Ok(before) = file.cached_pages(HALF, HALF) else { return };
         let mut page = vec![0; *PAGE_BYTES as usize];
         for position in (0..HALF).step_by(*PAGE_BYTES as usize) {
             std::os::unix::fs::FileExt::read_exact_at(&*file.file, &mut page, position)
                 .expect("reads");
         }
-        assert!(file.cached_pages(HALF, HALF).expect("it told before") <= before);
+        assert!(file.cached_pages(HALF, HALF).expect("cachestat works") <= before);
     }
 
     #[test]
-    fn a_missing_file_is_not_found_and_a_count_follows_the_open_ones() {
-        let directory = tempfile::tempdir().expect("a folder");
+    fn open_count_tracks_only_successful_opens() {
+        let directory = tempfile::tempdir().expect("a directory");
         let count = OpenCount::default();
         let missing = OpenFile::open(&directory.path().join("no"), false, &count);
         assert_eq!(missing.expect_err("missing").kind(), io::ErrorKind::NotFound);

@@ -1,4 +1,4 @@
-//! What a ring does for its thread, and what comes of it.
+//! Asynchronous operations and their completions.
 
 use std::fs::File;
 use std::io;
@@ -10,7 +10,7 @@ use base::Token;
 use bytes::BytesMut;
 use io_uring::{opcode, squeue, types};
 
-use crate::bell::Bell;
+use crate::eventfd::Bell;
 use crate::file::OpenFile;
 use crate::socket::{Listener, Socket};
 
@@ -19,103 +19,99 @@ pub(crate) const WRITE_BACK_FLAGS: u32 = libc::SYNC_FILE_RANGE_WAIT_BEFORE
     | libc::SYNC_FILE_RANGE_WRITE
     | libc::SYNC_FILE_RANGE_WAIT_AFTER;
 
-/// One thing that the kernel does while the thread goes on. It owns what it works on until its
-/// completion arrives, after a cancellation too.
+/// An asynchronous operation. It owns its resources until its last completion, even if cancelled.
 #[derive(Debug)]
 pub enum Operation {
-    /// Completes each time that something arrives, or the peer ends or resets the connection; the
-    /// result is a mask of `POLL…` bits. It is edge-triggered: unread input is not reported
-    /// again. glommio reports it twice more, and only the last completion has the full mask.
+    /// A multishot poll for input, end of stream or a reset. The result is a mask of `POLL…` bits.
+    /// It is edge-triggered: unread input is not reported again. glommio reports it twice more, and
+    /// only the last completion has the full mask.
     WatchReadable(Arc<Socket>),
-    /// Completes once, when the kernel takes more to send, or the connection has failed.
+    /// A one-shot poll for space in the send buffer, or a failure of the connection.
     AwaitWritable(Arc<Socket>),
-    /// Completes each time that a bell rings.
-    WatchBell(Arc<Bell>),
-    /// Completes with each connection that a client opens.
+    /// A multishot poll for notifications of an eventfd.
+    PollEventFd(Arc<Bell>),
+    /// A multishot accept.
     Accept(Arc<Listener>),
-    /// Appends to `buffer` up to `length` bytes from `position` on, as far as it has room.
+    /// Appends up to `length` bytes at `position` to the spare capacity of `buffer`.
     Read {
-        /// From where.
+        /// The file to read.
         file: Arc<OpenFile>,
-        /// To where; comes back with the completion.
+        /// The destination, returned with the completion.
         buffer: BytesMut,
         /// The first byte.
         position: u64,
-        /// At most this many.
+        /// The maximum length in bytes.
         length: u32,
     },
-    /// Makes the data of a file durable, and of its metadata what is needed to find it.
+    /// `fdatasync`.
     SyncData(Arc<OpenFile>),
-    /// Brings what was written to a range to the disk, without a commit of the journal.
+    /// `sync_file_range`: writes a range's dirty pages without a journal commit.
     WriteBack {
-        /// Of which file.
+        /// The file that has the range.
         file: Arc<OpenFile>,
         /// The first byte.
         position: u64,
-        /// How many bytes.
+        /// The length in bytes.
         length: u32,
     },
-    /// Takes disk space for a range and leaves the length as it is. The kernel may have to read
-    /// where there is some; meanwhile it lets nobody write to the file.
+    /// `fallocate` with `KEEP_SIZE`. It may read block bitmaps, and blocks the file's writers.
     Allocate {
-        /// For which file.
+        /// The file that has the range.
         file: Arc<OpenFile>,
         /// The first byte.
         position: u64,
-        /// How many bytes.
+        /// The length in bytes.
         length: u64,
     },
-    /// Sets the length of a file and gives back the space beyond it, which can wait for the disk.
+    /// `ftruncate`. Freeing the space can wait for the disk.
     Truncate {
-        /// Of which file.
+        /// The file to truncate.
         file: Arc<OpenFile>,
         /// The length in bytes.
         length: u64,
     },
-    /// Closes a descriptor on another thread: the last one of a file without a name gives its space
-    /// back then, which can wait for the disk. Made by [`Operation::close`].
+    /// Closes a descriptor on another thread, because the last close of an unlinked file frees its
+    /// space and can block. Use [`Operation::close`].
     Close(RawFd),
-    /// Tells the kernel what a range will be used for.
+    /// `posix_fadvise`.
     Advise {
-        /// Of which file.
+        /// The file that has the range.
         file: Arc<OpenFile>,
         /// The first byte.
         position: u64,
-        /// How many bytes; 0 for all from there on.
+        /// The length in bytes; 0 means up to the end of the file.
         length: u64,
-        /// What for.
+        /// The expected access.
         advice: Advice,
     },
 }
 
-/// Names an operation under way.
+/// Identifies an operation in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OperationId(pub(crate) Token);
 
-/// What came of an operation, once or, for those that complete each time, one of many.
+/// A result of an operation. A multishot operation has many.
 #[derive(Debug)]
 pub struct Completion<U> {
-    /// What the operation was started with.
+    /// The user data passed to [`crate::Ring::start`].
     pub user: U,
-    /// The result: a count of bytes, a mask, or why it failed (`ECANCELED` or
-    /// `EINTR` if cancelled).
+    /// A byte count or a poll mask. A cancelled operation fails with `ECANCELED` or `EINTR`.
     pub result: io::Result<u32>,
     /// The connection that was accepted.
     pub accepted: Option<OwnedFd>,
-    /// The buffer of a read, with what was read appended.
+    /// The buffer of a read, with the data appended.
     pub buffer: Option<BytesMut>,
-    /// Whether more completions of the operation follow. If not, its name is void.
+    /// Whether more completions follow. Otherwise the [`OperationId`] is now invalid.
     pub more: bool,
 }
 
 impl<U> Completion<U> {
-    /// A success after which the operation continues.
+    /// A successful completion of a multishot operation that stays armed.
     pub(crate) fn repeated(user: U, result: u32) -> Self {
         Self { user, result: Ok(result), accepted: None, buffer: None, more: true }
     }
 }
 
-/// An operation as it waits for its completion.
 #[derive(Debug)]
 pub(crate) struct InFlight<U> {
     pub(crate) operation: Operation,
@@ -123,30 +119,30 @@ pub(crate) struct InFlight<U> {
 }
 
 impl Operation {
-    /// Closes a file on another thread. The descriptor is the kernel's from now on.
+    /// An operation that takes ownership of a file's descriptor and closes it on another thread.
     pub fn close(file: File) -> Self {
         Self::Close(file.into_raw_fd())
     }
 
-    /// In the mask of [`Operation::WatchReadable`]: the connection is gone, in both directions.
-    pub const BROKEN: u32 = (libc::POLLERR | libc::POLLHUP) as u32;
-    /// In the mask of [`Operation::WatchReadable`]: the peer sends no more, or is gone.
-    pub const ENDED: u32 = libc::POLLRDHUP as u32 | Self::BROKEN;
+    /// The poll bits of a connection that has failed or is closed in both directions.
+    pub const POLL_BROKEN: u32 = (libc::POLLERR | libc::POLLHUP) as u32;
+    /// The poll bits of a connection on which the peer will send no more.
+    pub const POLL_PEER_CLOSED: u32 = libc::POLLRDHUP as u32 | Self::POLL_BROKEN;
 
-    /// The entry for the submission queue. It points at what `self` owns: `self` must not be
-    /// dropped, nor its buffer changed, before the last completion.
+    /// The submission queue entry. It points into `self`, which must not be dropped, nor its buffer
+    /// changed, before the last completion.
     pub(crate) fn entry(&mut self) -> squeue::Entry {
         match self {
-            Self::WatchReadable(socket) => watch(&**socket, libc::POLLIN | libc::POLLRDHUP, true),
-            Self::AwaitWritable(socket) => watch(&**socket, libc::POLLOUT, false),
-            Self::WatchBell(bell) => watch(&**bell, libc::POLLIN, true),
+            Self::WatchReadable(socket) => poll(&**socket, libc::POLLIN | libc::POLLRDHUP, true),
+            Self::AwaitWritable(socket) => poll(&**socket, libc::POLLOUT, false),
+            Self::PollEventFd(eventfd) => poll(&**eventfd, libc::POLLIN, true),
             Self::Accept(listener) => opcode::AcceptMulti::new(fd(&**listener))
                 .flags(libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC)
                 .build(),
             Self::Read { file, buffer, position, length } => {
-                let room = buffer.spare_capacity_mut();
-                let length = u32::try_from(room.len()).unwrap_or(u32::MAX).min(*length);
-                opcode::Read::new(fd(&**file), room.as_mut_ptr().cast(), length)
+                let spare = buffer.spare_capacity_mut();
+                let length = u32::try_from(spare.len()).unwrap_or(u32::MAX).min(*length);
+                opcode::Read::new(fd(&**file), spare.as_mut_ptr().cast(), length)
                     .offset(*position)
                     .build()
             }
@@ -174,8 +170,7 @@ impl Operation {
                     Advice::WillNeed => libc::POSIX_FADV_WILLNEED,
                     Advice::DontNeed => libc::POSIX_FADV_DONTNEED,
                 };
-                // The kernel's entry has 32 bits for the length: more is told in part, and 0 is
-                // all that follows.
+                // The entry has 32 bits for the length, so a longer range is clamped.
                 let length = i64::from(u32::try_from(*length).unwrap_or(u32::MAX));
                 opcode::Fadvise::new(fd(&**file), length, advice).offset(*position).build()
             }
@@ -183,10 +178,10 @@ impl Operation {
     }
 }
 
-fn fd(what: &impl AsFd) -> types::Fd {
-    types::Fd(what.as_fd().as_raw_fd())
+fn fd(source: &impl AsFd) -> types::Fd {
+    types::Fd(source.as_fd().as_raw_fd())
 }
 
-fn watch(what: &impl AsFd, mask: libc::c_short, each: bool) -> squeue::Entry {
-    opcode::PollAdd::new(fd(what), mask as u32).multi(each).build()
+fn poll(source: &impl AsFd, mask: libc::c_short, is_multishot: bool) -> squeue::Entry {
+    opcode::PollAdd::new(fd(source), mask as u32).multi(is_multishot).build()
 }

@@ -14,25 +14,25 @@ use std::time::{Duration, Instant};
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
 /// How long a dropped ring or pool waits for the operations that are still running.
-pub(crate) const END_WAIT_MAX: Duration = Duration::from_secs(2);
+pub(crate) const DROP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Syncs that run at once in one queue. Concurrent syncs share journal commits and cache flushes.
 pub const SYNCS_MAX: usize = 16;
 /// Threads of any other queue, unless its jobs are sequential.
 const THREADS_MAX: usize = 4;
-/// A thread exits after so long without a job.
+/// A thread exits after this time without a job.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const UNPOISONED: &str = "no job runs under the lock";
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Names file operations that may wait for each other. In a pool each has its own threads.
+/// Identifies a queue of file operations. In a pool, each queue has its own threads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DiskQueue {
-    /// Which of the ring's users started them.
+    /// The index of the state machine that started the operations.
     pub owner: u16,
     /// The caller's number for the disk; none for files on no known disk.
     pub disk: Option<usize>,
-    /// What they do.
+    /// The class of the operations.
     pub kind: QueueKind,
 }
 
@@ -51,8 +51,8 @@ pub enum QueueKind {
     /// Write-backs.
     WriteBacks,
     /// Calls that resolve or change a path. They run one at a time, in order.
-    Names,
-    /// Removals, which take as long as their files are large.
+    Paths,
+    /// Removals, whose duration grows with the size of the files.
     Removals,
     /// The gradual removal of discarded files, one at a time.
     Reclaims,
@@ -124,12 +124,12 @@ impl DiskPool {
         self.queue(queue).submit(job);
     }
 
-    /// The queue with this name.
+    /// A handle to `queue`, which is created on first use.
     pub fn queue(&mut self, queue: DiskQueue) -> JobQueue {
         JobQueue {
             group: Arc::clone(self.groups.entry(queue).or_default()),
             threads_max: match queue.kind {
-                QueueKind::Names | QueueKind::Reclaims | QueueKind::Closes => 1,
+                QueueKind::Paths | QueueKind::Reclaims | QueueKind::Closes => 1,
                 QueueKind::Syncs => SYNCS_MAX,
                 _ => THREADS_MAX,
             },
@@ -167,18 +167,18 @@ impl JobQueue {
 }
 
 impl Drop for DiskPool {
-    /// Threads that a stalled disk holds past the deadline are left behind. They own all they use.
+    /// Threads still blocked at the deadline are detached. That is safe: jobs own their resources.
     fn drop(&mut self) {
         for (queue, group) in &self.groups {
             let mut state = group.lock();
             state.is_closed = true;
-            // They are dropped without the lock, because closing a file submits a job.
+            // Queued reads are dropped without the lock, because closing a file submits a job.
             let reads = (queue.kind == QueueKind::Reads).then(|| std::mem::take(&mut state.jobs));
             drop(state);
             drop(reads);
             group.has_work.notify_all();
         }
-        let deadline = Instant::now() + END_WAIT_MAX;
+        let deadline = Instant::now() + DROP_TIMEOUT;
         for group in self.groups.values() {
             let left = deadline.saturating_duration_since(Instant::now());
             drop(group.thread_exited.wait_timeout_while(group.lock(), left, |it| it.threads > 0));
@@ -199,7 +199,7 @@ impl Group {
         self.thread_exited.notify_all();
     }
 
-    /// Without a job, the thread no longer counts and must exit.
+    /// `None` removes the calling thread from the count, so it must exit.
     fn next_job(&self, idle_timeout: Duration) -> Option<Job> {
         let mut state = self.lock();
         state.idle_threads += 1;
@@ -225,7 +225,7 @@ impl Group {
 
 fn spawn(work: Job) -> io::Result<()> {
     let run = move || {
-        // A thread inherits the one CPU of a pinned shard. It takes those of the process instead.
+        // The thread inherits a pinned shard's affinity. Reset it to that of the process.
         let cpus = sched_getaffinity(Some(rustix::process::getpid()));
         let _ = cpus.and_then(|cpus| sched_setaffinity(None, &cpus));
         work();

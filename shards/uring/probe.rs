@@ -1,4 +1,4 @@
-//! What the kernel and its limits allow, said before anything is started.
+//! Startup checks of the kernel's features and the process's resource limits.
 
 use std::fmt;
 use std::io;
@@ -11,34 +11,33 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::ring::{Backend, Ring, Wait, build};
 
 /// Below this many open files a node with a few hundred connections and partitions gets stuck.
-const OPEN_FILES_ADVISED: u64 = 8_192;
+const OPEN_FILES_RECOMMENDED: u64 = 8_192;
 /// glommio refuses to start with a lower limit.
 const GLOMMIO_LOCKED_KIB: u64 = 512;
-/// How a container is told to allow io_uring.
 const CONTAINER_HINT: &str = "allow io_uring_setup, io_uring_enter and io_uring_register in the \
     container's seccomp profile (Docker: --security-opt seccomp=PROFILE.json, Kubernetes: \
     securityContext.seccompProfile)";
 
-/// What was found.
+/// The result of a successful [`probe`].
 #[derive(Clone, Debug)]
 pub struct Probe {
     /// The backend that a node would use.
     pub backend: Backend,
     /// Why io_uring is unavailable, if that is the reason for using epoll.
-    pub fallback_cause: Option<Missing>,
-    /// The kernel's version, as it names itself.
+    pub fallback_cause: Option<BackendUnavailable>,
+    /// The kernel release, as in `uname -r`.
     pub kernel: String,
-    /// How many files the process may have open.
+    /// The soft `RLIMIT_NOFILE`.
     pub open_files_max: u64,
-    /// Sentences about what works but could be better.
+    /// Warnings for the operator, which do not prevent startup.
     pub advice: Vec<String>,
 }
 
-/// Why nothing can run here: a sentence each, with how to allow it.
+/// No backend is usable. Each message gives a cause and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub struct Missing(pub Vec<String>);
+pub struct BackendUnavailable(pub Vec<String>);
 
-impl fmt::Display for Missing {
+impl fmt::Display for BackendUnavailable {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.0.join(" "))
     }
@@ -48,12 +47,12 @@ impl fmt::Display for Missing {
 ///
 /// # Errors
 /// The wanted backend is unavailable, or none is.
-pub fn probe(wanted: Option<Backend>) -> Result<Probe, Missing> {
+pub fn probe(wanted: Option<Backend>) -> Result<Probe, BackendUnavailable> {
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease")
         .map_or_else(|_| "unknown".to_owned(), |text| text.trim().to_owned());
     let open_files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let mut advice = Vec::new();
-    if open_files_max < OPEN_FILES_ADVISED {
+    if open_files_max < OPEN_FILES_RECOMMENDED {
         advice.push(format!(
             "The process may open only {open_files_max} files, sockets included; raise the limit \
              with `ulimit -n 100000` or LimitNOFILE=100000 in the systemd unit."
@@ -79,7 +78,7 @@ pub fn probe(wanted: Option<Backend>) -> Result<Probe, Missing> {
     {
         let mut causes = fallback_cause.map_or_else(Vec::new, |missing| missing.0);
         causes.push(format!("epoll cannot be set up: {error}."));
-        return Err(Missing(causes));
+        return Err(BackendUnavailable(causes));
     }
     Ok(Probe { backend, fallback_cause, kernel, open_files_max, advice })
 }
@@ -93,12 +92,13 @@ fn on_own_thread<R: Send>(run: impl Fn() -> R + Sync) -> R {
     })
 }
 
-/// Returns advice, if there is any.
-fn probe_io_uring(kernel: &str) -> Result<Option<String>, Missing> {
-    let refused = |error: io::Error| Missing(vec![refusal(&error, kernel)]);
-    let ring = build(8, 16).map_err(refused)?;
+/// Returns a warning, if any.
+fn probe_io_uring(kernel: &str) -> Result<Option<String>, BackendUnavailable> {
+    let unavailable =
+        |error: io::Error| BackendUnavailable(vec![describe_setup_error(&error, kernel)]);
+    let ring = build(8, 16).map_err(unavailable)?;
     let mut supported = Supported::new();
-    ring.submitter().register_probe(&mut supported).map_err(refused)?;
+    ring.submitter().register_probe(&mut supported).map_err(unavailable)?;
     let missing: Vec<String> = needed_opcodes()
         .into_iter()
         .filter(|(code, _)| !supported.is_supported(*code))
@@ -109,9 +109,9 @@ fn probe_io_uring(kernel: &str) -> Result<Option<String>, Missing> {
         })
         .collect();
     if !missing.is_empty() {
-        return Err(Missing(missing));
+        return Err(BackendUnavailable(missing));
     }
-    try_ring(Backend::IoUring).map_err(refused)?;
+    try_ring(Backend::IoUring).map_err(unavailable)?;
     Ok((!ring.params().is_feature_no_iowait()).then(|| {
         format!(
             "Kernel {kernel} reports idle cores as iowait; \
@@ -120,16 +120,16 @@ fn probe_io_uring(kernel: &str) -> Result<Option<String>, Missing> {
     }))
 }
 
-fn probe_glommio(kernel: &str) -> Result<(), Missing> {
+fn probe_glommio(kernel: &str) -> Result<(), BackendUnavailable> {
     if !Backend::Glommio.is_built() {
         let message = "corelane.io.backend=glommio needs the cargo feature glommio, and this \
             binary was built without it: build with `--features glommio`, or set it to auto.";
-        return Err(Missing(vec![message.to_owned()]));
+        return Err(BackendUnavailable(vec![message.to_owned()]));
     }
     if let Some(limit @ ..GLOMMIO_LOCKED_KIB) =
         getrlimit(Resource::Memlock).current.map(|it| it >> 10)
     {
-        return Err(Missing(vec![format!(
+        return Err(BackendUnavailable(vec![format!(
             "glommio needs a locked memory limit of {GLOMMIO_LOCKED_KIB} KiB, and it is {limit} \
              KiB: raise it with `ulimit -l {GLOMMIO_LOCKED_KIB}` or \
              LimitMEMLOCK={GLOMMIO_LOCKED_KIB}K in the systemd unit, or set \
@@ -139,7 +139,7 @@ fn probe_glommio(kernel: &str) -> Result<(), Missing> {
     // glommio panics if the kernel refuses io_uring.
     probe_io_uring(kernel)?;
     try_ring(Backend::Glommio)
-        .map_err(|error| Missing(vec![format!("glommio cannot be set up: {error}")]))
+        .map_err(|error| BackendUnavailable(vec![format!("glommio cannot be set up: {error}")]))
 }
 
 /// A memory limit may refuse a ring of full size, and a seccomp filter may refuse only entering it.
@@ -148,11 +148,10 @@ fn try_ring(backend: Backend) -> io::Result<()> {
     Ring::run(backend, None, body)?
 }
 
-/// Raises the number of files that the process may open as far as it may itself (the hard limit),
-/// as a JVM does.
+/// Raises the soft `RLIMIT_NOFILE` to the hard limit, as a JVM does.
 ///
 /// # Errors
-/// The kernel refuses.
+/// `setrlimit` fails.
 pub fn raise_open_files_limit() -> io::Result<()> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum {
@@ -176,7 +175,7 @@ fn needed_opcodes() -> [(u8, &'static str); 10] {
     ]
 }
 
-fn refusal(error: &io::Error, kernel: &str) -> String {
+fn describe_setup_error(error: &io::Error, kernel: &str) -> String {
     match error.raw_os_error() {
         Some(libc::ENOSYS) => format!(
             "io_uring is unavailable: kernel {kernel} is built without it (CONFIG_IO_URING), is \

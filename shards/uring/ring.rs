@@ -18,12 +18,12 @@ use std::time::Duration;
 use self::epoll::Epoll;
 use self::native::Native;
 pub(crate) use self::native::build;
-use crate::bell::Bell;
+use crate::eventfd::Bell;
 use crate::operation::{Completion, Operation, OperationId};
-use crate::pool::{DiskQueue, END_WAIT_MAX};
+use crate::pool::{DROP_TIMEOUT, DiskQueue};
 use crate::socket::Listener;
 
-/// Operations under way on one ring, at most: three for each of a million connections.
+/// The limit of operations in flight on one ring: three for each of a million connections.
 const OPERATIONS_MAX: usize = 3_000_000;
 /// Connections accepted per listener and poll. The next poll reports the listener again.
 const ACCEPTS_MAX: usize = 128;
@@ -39,9 +39,8 @@ pub enum Backend {
     Glommio,
 }
 
-/// One thread's operations. `U` is what the thread knows an operation by.
-///
-/// It is made, used and dropped on one thread.
+/// One thread's operations and completions. `U` is the user data that identifies an operation. A
+/// ring must be created, used and dropped on the same thread.
 pub struct Ring<U: Copy>(Inner<U>);
 
 enum Inner<U: Copy> {
@@ -51,24 +50,24 @@ enum Inner<U: Copy> {
     Glommio(Box<glommio::Glommio<U>>),
 }
 
-/// What other threads know of a ring: enough to wake it. It stays valid when the ring has ended.
+/// Lets other threads wake a ring. It stays valid after the ring is dropped.
 #[derive(Debug)]
 pub struct RingHandle(Target);
 
 #[derive(Debug)]
 enum Target {
     Native(Arc<OwnedFd>),
-    Bell(Arc<Bell>),
+    EventFd(Arc<Bell>),
 }
 
 /// How long [`Ring::enter`] waits for a completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// Not at all.
+    /// Poll without blocking.
     No,
-    /// At most this long.
+    /// Block for at most this time.
     AtMost(Duration),
-    /// Until there is one.
+    /// Block without a timeout.
     Forever,
 }
 
@@ -88,12 +87,12 @@ impl Backend {
     /// All backends, the preferred one first.
     pub const ALL: [Self; 3] = [Self::IoUring, Self::Epoll, Self::Glommio];
 
-    /// Whether this binary includes it.
+    /// Whether this binary includes the backend.
     pub fn is_built(self) -> bool {
         cfg!(feature = "glommio") || self != Self::Glommio
     }
 
-    /// Its name in settings and logs.
+    /// The backend's name in settings and logs.
     pub fn name(self) -> &'static str {
         match self {
             Self::IoUring => "io_uring",
@@ -162,7 +161,7 @@ impl<U: Copy> Ring<U> {
         }
     }
 
-    /// Whether a poll costs so much less than a sleep that spinning can pay.
+    /// Whether polling is cheap enough, compared with sleeping, to make spinning worthwhile.
     pub fn polls_cheaply(&self) -> bool {
         matches!(self.0, Inner::Native(_) | Inner::Epoll(_))
     }
@@ -175,21 +174,21 @@ impl<U: Copy> Ring<U> {
         }
     }
 
-    /// What other threads wake this ring by.
+    /// A handle for [`Ring::wake`].
     pub fn handle(&self) -> Arc<RingHandle> {
         Arc::new(RingHandle(match &self.0 {
             Inner::Native(ring) => Target::Native(ring.handle()),
-            Inner::Epoll(ring) => Target::Bell(ring.handle()),
+            Inner::Epoll(ring) => Target::EventFd(ring.handle()),
             #[cfg(feature = "glommio")]
-            Inner::Glommio(ring) => Target::Bell(ring.handle()),
+            Inner::Glommio(ring) => Target::EventFd(ring.handle()),
         }))
     }
 
-    /// Begins an operation, with the next [`Ring::enter`] at the latest. A descriptor may have one
+    /// Starts an operation, by the next [`Ring::enter`] at the latest. A descriptor may have one
     /// operation that awaits input and one that awaits output at a time.
     ///
     /// # Panics
-    /// If millions are under way, which the limits of the caller exclude.
+    /// If millions of operations are in flight. The caller's limits must prevent that.
     pub fn start(&mut self, operation: Operation, user: U) -> OperationId {
         self.start_in(DiskQueue::default(), operation, user)
     }
@@ -204,8 +203,8 @@ impl<U: Copy> Ring<U> {
         }
     }
 
-    /// Asks to end an operation early. Its last completion arrives all the same, with `ECANCELED`
-    /// or with its result. Only io_uring can end a file operation early.
+    /// Requests cancellation. The operation's last completion still arrives, with `ECANCELED` or
+    /// with its result. Only io_uring can cancel a file operation.
     pub fn cancel(&mut self, operation: OperationId) {
         dispatch!(&mut self.0, ring => ring.cancel(operation));
     }
@@ -218,24 +217,23 @@ impl<U: Copy> Ring<U> {
     pub fn wake(&mut self, handle: &Arc<RingHandle>) {
         match (&mut self.0, &handle.0) {
             (Inner::Native(ring), Target::Native(target)) => ring.wake(target),
-            (_, Target::Bell(doorbell)) => doorbell.ring(),
+            (_, Target::EventFd(eventfd)) => eventfd.notify(),
             (_, Target::Native(_)) => panic!("only io_uring can wake io_uring"),
         }
     }
 
-    /// How many operations are under way.
+    /// The number of operations in flight.
     pub fn in_flight(&self) -> usize {
         dispatch!(&self.0, ring => ring.in_flight())
     }
 
-    /// Whether there are completions to take, or some that [`Ring::enter`] would bring. It is
-    /// meant for spinning: a read of memory on io_uring, one system call on epoll. On glommio,
-    /// only [`Ring::wait`] polls.
+    /// Whether completions are queued, or ready for [`Ring::enter`]. Used for spinning: it is a
+    /// memory read on io_uring and one system call on epoll. On glommio, only [`Ring::wait`] polls.
     pub fn has_news(&mut self) -> bool {
-        dispatch!(&mut self.0, ring => ring.has_news())
+        dispatch!(&mut self.0, ring => ring.has_completions())
     }
 
-    /// Submits what was started, collects completions, and waits for one if asked to.
+    /// Submits the started operations and collects completions, blocking as `wait` allows.
     ///
     /// # Errors
     /// The ring is unusable: a bug, or a kernel out of memory. On glommio it is unsupported.
@@ -249,6 +247,10 @@ impl<U: Copy> Ring<U> {
     }
 
     /// [`Ring::enter`] for every backend. Only glommio suspends the caller; the others block.
+    ///
+    /// It can return before the timeout without a completion, so the caller must check its
+    /// deadline. On glommio that is routine: a sleep lasts at most 250 ms, even with
+    /// [`Wait::Forever`], and the timer of an earlier call can end it sooner.
     ///
     /// # Errors
     /// The ring is unusable.
@@ -272,7 +274,7 @@ impl<U: Copy> Ring<U> {
         list.extend(std::iter::from_fn(|| self.next_completion()).take(count_max));
     }
 
-    /// Submits what was started, without polling for completions.
+    /// Submits the started operations, without polling for completions.
     ///
     /// # Errors
     /// As [`Ring::enter`].

@@ -1,4 +1,4 @@
-//! Signals as something to wait for.
+//! Termination signals, received through a signalfd.
 
 use std::io;
 use std::mem;
@@ -6,79 +6,77 @@ use std::os::fd::{FromRawFd, OwnedFd};
 
 use rustix::event::{PollFd, PollFlags, poll};
 
-use crate::bell::Bell;
 use crate::error::{checked, retry};
+use crate::eventfd::Bell;
 
-/// The signals that ask a process to end (SIGTERM, SIGINT, SIGHUP), kept from ending it.
-///
-/// They are blocked in the thread that makes this and in every thread that it starts afterwards.
-/// SIGXFSZ is ignored from then on: a write beyond the limit of a file's size (`ulimit -f`) fails
-/// like one to a full disk, where the signal would end the process without a word.
+/// Blocks SIGTERM, SIGINT and SIGHUP in the creating thread, and in the threads that it then
+/// starts. SIGXFSZ is ignored, so that a write beyond `ulimit -f` fails like one to a full disk
+/// instead of killing the process.
 #[derive(Debug)]
 pub struct Signals {
     descriptor: OwnedFd,
-    before: libc::sigset_t,
+    previous_mask: libc::sigset_t,
 }
 
-/// What [`Signals::wait`] waited for.
+/// Why [`Signals::wait`] returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waited {
-    /// The process is asked to end.
+pub enum WakeReason {
+    /// A termination signal arrived.
     Signal,
-    /// The bell rang.
-    Bell,
+    /// The eventfd was notified.
+    Notified,
 }
 
 impl Signals {
-    /// Blocks the signals and makes them something to wait for.
+    /// Blocks the signals and opens a signalfd for them.
     ///
     /// # Errors
-    /// When the process has as many open files as it may.
+    /// The open file limit is reached.
     pub fn block() -> io::Result<Self> {
-        // SAFETY: all zeros is a value of this type, which `sigemptyset` then initialises; the
-        // calls take the addresses of two sets that outlive them.
+        // SAFETY: a zeroed `sigset_t` is valid, both sets outlive the calls, and `fd` is new.
         unsafe {
-            let mut asked: libc::sigset_t = mem::zeroed();
-            let mut before: libc::sigset_t = mem::zeroed();
-            libc::sigemptyset(&mut asked);
-            libc::sigaddset(&mut asked, libc::SIGTERM);
-            libc::sigaddset(&mut asked, libc::SIGINT);
-            libc::sigaddset(&mut asked, libc::SIGHUP);
-            let code = libc::pthread_sigmask(libc::SIG_BLOCK, &asked, &mut before);
+            let mut blocked: libc::sigset_t = mem::zeroed();
+            let mut previous_mask: libc::sigset_t = mem::zeroed();
+            libc::sigemptyset(&mut blocked);
+            libc::sigaddset(&mut blocked, libc::SIGTERM);
+            libc::sigaddset(&mut blocked, libc::SIGINT);
+            libc::sigaddset(&mut blocked, libc::SIGHUP);
+            let code = libc::pthread_sigmask(libc::SIG_BLOCK, &blocked, &mut previous_mask);
             if code != 0 {
                 return Err(io::Error::from_raw_os_error(code));
             }
             if libc::signal(libc::SIGXFSZ, libc::SIG_IGN) == libc::SIG_ERR {
                 return Err(io::Error::last_os_error());
             }
-            let fd = libc::signalfd(-1, &asked, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK);
+            let fd = libc::signalfd(-1, &blocked, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK);
             checked(fd as isize)?;
-            Ok(Self { descriptor: OwnedFd::from_raw_fd(fd), before })
+            Ok(Self { descriptor: OwnedFd::from_raw_fd(fd), previous_mask })
         }
     }
 
-    /// Waits for a signal or for `bell`.
+    /// Waits for a signal or a notification of `eventfd`.
     ///
     /// # Errors
-    /// None that is known; the kernel is out of memory.
-    pub fn wait(&self, bell: &Bell) -> io::Result<Waited> {
-        let mut watched =
-            [PollFd::new(&self.descriptor, PollFlags::IN), PollFd::new(bell, PollFlags::IN)];
-        retry(|| poll(&mut watched, None))?;
-        if watched[0].revents().is_empty() {
-            return Ok(Waited::Bell);
+    /// The kernel is out of memory.
+    pub fn wait(&self, eventfd: &Bell) -> io::Result<WakeReason> {
+        let mut polled =
+            [PollFd::new(&self.descriptor, PollFlags::IN), PollFd::new(eventfd, PollFlags::IN)];
+        retry(|| poll(&mut polled, None))?;
+        if polled[0].revents().is_empty() {
+            return Ok(WakeReason::Notified);
         }
         let mut info = [0_u8; mem::size_of::<libc::signalfd_siginfo>()];
         retry(|| rustix::io::read(&self.descriptor, &mut info))?;
-        Ok(Waited::Signal)
+        Ok(WakeReason::Signal)
     }
 }
 
 impl Drop for Signals {
     fn drop(&mut self) {
         // SAFETY: the set was filled in by the kernel and outlives the call.
-        let code =
-            unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, &self.before, std::ptr::null_mut()) };
-        debug_assert_eq!(code, 0, "the former set of blocked signals is a valid one");
+        let code = unsafe {
+            libc::pthread_sigmask(libc::SIG_SETMASK, &self.previous_mask, std::ptr::null_mut())
+        };
+        debug_assert_eq!(code, 0, "cannot restore the signal mask");
     }
 }

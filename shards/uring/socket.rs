@@ -13,29 +13,28 @@ use rustix::net::{
 use crate::error::retry;
 use crate::file::{OpenFile, file_offset};
 
-/// How many pieces of memory one send takes: more make a call longer but not cheaper.
-const SEND_PIECES_MAX: usize = 64;
+/// The most `iovec`s in one send. More make the call longer, but no cheaper per byte.
+const SEND_IOV_MAX: usize = 64;
 
 /// A connected (or connecting) TCP socket, non-blocking, without Nagle's delay and with keepalive.
 #[derive(Debug)]
 pub struct Socket(TcpStream);
 
 impl Socket {
-    /// Takes a descriptor that a ring has accepted.
+    /// Wraps an accepted descriptor.
     ///
     /// # Errors
-    /// When the kernel refuses an option, as it does when the peer is gone already.
+    /// `TCP_NODELAY` cannot be set, for example because the peer has disconnected.
     pub fn accepted(fd: OwnedFd) -> io::Result<Self> {
         let stream = TcpStream::from(fd);
         stream.set_nodelay(true)?;
         Ok(Self(stream))
     }
 
-    /// Begins to connect; the connection is there once the socket is writable and
-    /// [`Socket::connect_result`] says so.
+    /// Starts a non-blocking connect. Check [`Socket::connect_result`] once the socket is writable.
     ///
     /// # Errors
-    /// What the kernel knows at once: no route, no free port, too many files.
+    /// Immediate failures: no route, no free port, or too many open files.
     pub fn connect(address: SocketAddr) -> io::Result<Self> {
         let socket = new_socket(address)?;
         let stream = TcpStream::from(socket);
@@ -46,10 +45,10 @@ impl Socket {
         }
     }
 
-    /// What came of [`Socket::connect`].
+    /// Reads and clears `SO_ERROR`, which has the result of [`Socket::connect`].
     ///
     /// # Errors
-    /// Why there is no connection.
+    /// The socket's pending error.
     pub fn connect_result(&self) -> io::Result<()> {
         match self.0.take_error()? {
             Some(error) => Err(error),
@@ -57,18 +56,18 @@ impl Socket {
         }
     }
 
-    /// The other side.
+    /// The peer's address.
     ///
     /// # Errors
-    /// When it is gone already.
+    /// The peer has disconnected.
     pub fn peer(&self) -> io::Result<SocketAddr> {
         self.0.peer_addr()
     }
 
-    /// Appends what has arrived to `buffer`, as far as it has room. 0 is the end of the stream.
+    /// Receives into the spare capacity of `buffer`. Returns 0 at the end of the stream.
     ///
     /// # Errors
-    /// `WouldBlock` when nothing is there; else the connection has failed.
+    /// `WouldBlock` if no data is available. Any other error means that the connection has failed.
     pub fn receive(&self, buffer: &mut BytesMut) -> io::Result<usize> {
         self.receive_up_to(buffer, usize::MAX)
     }
@@ -80,27 +79,27 @@ impl Socket {
     #[inline]
     pub fn receive_up_to(&self, buffer: &mut BytesMut, bytes_max: usize) -> io::Result<usize> {
         let length = bytes_max.min(buffer.capacity() - buffer.len());
-        let room = &mut buffer.spare_capacity_mut()[..length];
-        debug_assert!(!room.is_empty(), "receiving without room looks like the end of the stream");
+        let spare = &mut buffer.spare_capacity_mut()[..length];
+        debug_assert!(!spare.is_empty(), "a zero-length receive would look like EOF");
         let received = retry(|| {
-            net::recv(&self.0, &mut *room, RecvFlags::empty()).map(|((filled, _), _)| filled.len())
+            net::recv(&self.0, &mut *spare, RecvFlags::empty()).map(|((filled, _), _)| filled.len())
         })?;
-        // SAFETY: the kernel has just initialised so many bytes behind the buffer's length.
+        // SAFETY: the kernel has initialised `received` bytes of the spare capacity.
         unsafe { buffer.set_len(buffer.len() + received) };
         Ok(received)
     }
 
-    /// Sends the pieces one behind the other; the kernel may take less than all.
+    /// A vectored send. Returns the number of bytes sent, which may be short.
     ///
     /// # Errors
-    /// `WouldBlock` when the kernel takes nothing now; else the connection has failed.
+    /// `WouldBlock` if the send buffer is full. Otherwise the connection has failed.
     pub fn send<'a>(&self, pieces: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
         let mut pieces = pieces.peekable();
         let first = pieces.next().unwrap_or_default();
         if pieces.peek().is_none() {
             return self.send_one(first);
         }
-        let mut vectors = [IoSlice::new(first); SEND_PIECES_MAX];
+        let mut vectors = [IoSlice::new(first); SEND_IOV_MAX];
         let mut count = 1;
         for (vector, piece) in vectors[1..].iter_mut().zip(pieces) {
             *vector = IoSlice::new(piece);
@@ -110,7 +109,7 @@ impl Socket {
         retry(|| net::sendmsg(&self.0, &vectors[..count], &mut control, SendFlags::NOSIGNAL))
     }
 
-    /// [`Socket::send`] for one piece. The kernel has no message header and no vector to copy.
+    /// [`Socket::send`] for one buffer, which saves the copy of a `msghdr` and an `iovec`.
     ///
     /// # Errors
     /// As [`Socket::send`].
@@ -119,19 +118,18 @@ impl Socket {
         retry(|| net::send(&self.0, bytes, SendFlags::NOSIGNAL))
     }
 
-    /// Sends a range of a file from the page cache; the kernel may take less than all. 0 means that
-    /// the file ends at `position`.
+    /// `sendfile`. The send may be short, and 0 means that the file ends at `position`.
     ///
     /// # Errors
-    /// `WouldBlock` when the kernel takes nothing now; else the connection or the file has failed.
+    /// `WouldBlock` if the send buffer is full. Otherwise the connection or the file has failed.
     pub fn send_file(&self, file: &OpenFile, position: u64, length: usize) -> io::Result<usize> {
         let mut offset = file_offset(position)?.cast_unsigned();
         retry(|| rustix::fs::sendfile(&self.0, file, Some(&mut offset), length))
     }
 
-    /// Ends the connection in both directions, whoever else still holds the socket.
+    /// Shuts down both directions, even while operations still hold the socket.
     pub fn shut_down(&self) {
-        // It fails when the peer has ended it already.
+        // The call fails if the peer has already disconnected.
         let _ = self.0.shutdown(Shutdown::Both);
     }
 }
@@ -156,20 +154,19 @@ pub struct SocketBuffers {
 pub struct Listener(TcpListener);
 
 impl Listener {
-    /// Listens at `address`, port 0 taking a free one. `SO_REUSEADDR` lets a restarted node take
-    /// its port while connections of the last one linger, as Java does; a port that another process
-    /// listens on is refused, since `SO_REUSEPORT` is not set. Accepted sockets inherit
-    /// `buffers` and keepalive, without a system call each.
+    /// Binds and listens. As in Java, `SO_REUSEADDR` lets a restarted node bind despite connections
+    /// in `TIME_WAIT`. `SO_REUSEPORT` is not set, so a port that has a listener is rejected.
+    /// Accepted sockets inherit `buffers` and keepalive, without a system call each.
     ///
     /// # Errors
-    /// The address is taken, not one of this host's, or not permitted.
+    /// The address is in use or not local, or permission is denied.
     pub fn open(address: SocketAddr, backlog: i32, buffers: SocketBuffers) -> io::Result<Self> {
         let socket = new_socket(address)?;
         sockopt::set_socket_reuseaddr(&socket, true)?;
         if let Some(bytes) = buffers.send_bytes {
             sockopt::set_socket_send_buffer_size(&socket, bytes)?;
         }
-        // It determines the window scale, so it must be set before any handshake.
+        // `SO_RCVBUF` determines the window scale, so it must be set before any handshake.
         if let Some(bytes) = buffers.receive_bytes {
             sockopt::set_socket_recv_buffer_size(&socket, bytes)?;
         }
@@ -182,10 +179,10 @@ impl Listener {
         Ok(Self(TcpListener::from(socket)))
     }
 
-    /// The address that was really taken.
+    /// The bound address, with the assigned port.
     ///
     /// # Errors
-    /// None that a listening socket is known for.
+    /// `getsockname` fails.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
     }

@@ -11,10 +11,10 @@ use crate::file::PAGE_BYTES;
 /// No folio of the page cache has more pages. Truncating inside one would zero its remainder,
 /// which a socket may still be sending.
 const PIECE_PAGES: u64 = 2048;
-/// Chooses the signal of a broken lease. The `libc` crate lacks it.
+/// Selects the signal for a lease break. The `libc` crate lacks this constant.
 const F_SETSIG: libc::c_int = 10;
 
-/// A file that has no name and no other user. Dropping it frees the rest of its space.
+/// An unlinked file without other descriptors. Dropping it frees the rest of its space.
 #[derive(Debug)]
 pub struct UnlinkedFile {
     file: File,

@@ -55,7 +55,7 @@ pub(super) fn perform(operation: Operation) -> Outcome {
         }
         Operation::WatchReadable(_)
         | Operation::AwaitWritable(_)
-        | Operation::WatchBell(_)
+        | Operation::PollEventFd(_)
         | Operation::Accept(_) => unreachable!("{operation:?} is not a file operation"),
     };
     result.map(|()| 0).into()

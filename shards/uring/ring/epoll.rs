@@ -14,11 +14,11 @@ use rustix::event::epoll::EventFlags;
 use self::poller::Poller;
 use super::blocking::{self, Outcome};
 use super::{DiskQueue, OPERATIONS_MAX, Wait, accept_waiting};
-use crate::bell::Bell;
+use crate::eventfd::Bell;
 use crate::operation::{Completion, Operation, OperationId};
 use crate::pool::DiskPool;
 
-/// The kernel reports these whether or not they were asked for.
+/// epoll reports these events even if they were not requested.
 const FAILED: EventFlags = EventFlags::ERR.union(EventFlags::HUP);
 const INPUT: EventFlags = EventFlags::IN.union(EventFlags::RDHUP);
 
@@ -30,11 +30,11 @@ pub(super) struct Epoll<U> {
     pool: DiskPool,
     outcome_sender: Sender<(Token, Outcome)>,
     outcomes: Receiver<(Token, Outcome)>,
-    /// Rung by other rings and by the pool.
-    doorbell: Arc<Bell>,
+    /// Notified by other rings and by the pool.
+    eventfd: Arc<Bell>,
     /// The kernel was polled since completions were last taken.
     is_polled: bool,
-    /// The doorbell rang since completions were last taken.
+    /// The eventfd was notified since completions were last taken.
     is_woken: bool,
 }
 
@@ -56,9 +56,9 @@ struct Registration {
 
 impl<U: Copy> Epoll<U> {
     pub(super) fn new() -> io::Result<Self> {
-        let (poller, doorbell) = (Poller::new()?, Arc::new(Bell::new()?));
-        // Every write to an eventfd is an edge, so a bell is never read.
-        poller.add(doorbell.as_fd(), EventFlags::IN | EventFlags::ET)?;
+        let (poller, eventfd) = (Poller::new()?, Arc::new(Bell::new()?));
+        // Every write to an eventfd is an edge, so it never needs to be read.
+        poller.add(eventfd.as_fd(), EventFlags::IN | EventFlags::ET)?;
         let (outcome_sender, outcomes) = channel();
         Ok(Self {
             poller,
@@ -68,14 +68,14 @@ impl<U: Copy> Epoll<U> {
             pool: DiskPool::default(),
             outcome_sender,
             outcomes,
-            doorbell,
+            eventfd,
             is_polled: false,
             is_woken: false,
         })
     }
 
     pub(super) fn handle(&self) -> Arc<Bell> {
-        Arc::clone(&self.doorbell)
+        Arc::clone(&self.eventfd)
     }
 
     pub(super) fn start(&mut self, queue: DiskQueue, operation: Operation, user: U) -> OperationId {
@@ -86,11 +86,11 @@ impl<U: Copy> Epoll<U> {
             Some(Ok(())) => self.pending(token).operation = Some(operation),
             Some(Err(error)) => self.finish(token, Err(error).into()),
             None => {
-                let (sender, doorbell) = (self.outcome_sender.clone(), self.handle());
+                let (sender, eventfd) = (self.outcome_sender.clone(), self.handle());
                 let job = move || {
                     // The ring may have ended meanwhile.
                     let _ = sender.send((token, blocking::perform(operation)));
-                    doorbell.ring();
+                    eventfd.notify();
                 };
                 self.pool.submit(queue, Box::new(job));
             }
@@ -108,7 +108,7 @@ impl<U: Copy> Epoll<U> {
         self.in_flight.len() + self.completions.iter().filter(|it| !it.more).count()
     }
 
-    pub(super) fn has_news(&mut self) -> bool {
+    pub(super) fn has_completions(&mut self) -> bool {
         // The next `enter` reports the error.
         self.has_collected() || self.poll(Wait::No).is_err() || self.has_collected()
     }
@@ -133,7 +133,7 @@ impl<U: Copy> Epoll<U> {
         self.is_polled = false;
         for index in 0..self.poller.wait(wait)? {
             let (fd, flags) = self.poller.event(index);
-            if fd == self.doorbell.as_fd().as_raw_fd() {
+            if fd == self.eventfd.as_fd().as_raw_fd() {
                 self.is_woken = true;
                 while let Ok((token, outcome)) = self.outcomes.try_recv() {
                     self.finish(token, outcome);
@@ -152,7 +152,7 @@ impl<U: Copy> Epoll<U> {
     }
 
     fn on_input(&mut self, token: Token, flags: EventFlags) {
-        let Pending { user, operation } = self.in_flight.get(token).expect("it is registered");
+        let Pending { user, operation } = self.in_flight.get(token).expect("a registered poll");
         let Some(Operation::Accept(listener)) = operation else {
             // epoll's flags have the values of poll's.
             return self.completions.push_back(Completion::repeated(*user, flags.bits()));
@@ -207,7 +207,7 @@ impl<U: Copy> Epoll<U> {
     }
 }
 
-/// It is readable while there are events to collect.
+/// The descriptor is readable while there are events to collect.
 impl<U> AsFd for Epoll<U> {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.poller.as_fd()
@@ -221,7 +221,7 @@ fn interest(operation: &Operation) -> Option<(BorrowedFd<'_>, EventFlags)> {
         Operation::AwaitWritable(socket) => {
             Some((socket.as_fd(), EventFlags::OUT | EventFlags::ET))
         }
-        Operation::WatchBell(bell) => Some((bell.as_fd(), EventFlags::IN | EventFlags::ET)),
+        Operation::PollEventFd(eventfd) => Some((eventfd.as_fd(), EventFlags::IN | EventFlags::ET)),
         Operation::Accept(listener) => Some((listener.as_fd(), EventFlags::IN)),
         _ => None,
     }

@@ -25,7 +25,7 @@ use self::readiness::Readiness;
 use super::blocking::Outcome;
 use super::epoll::Epoll;
 use super::{DiskQueue, OPERATIONS_MAX, Wait, accept_waiting};
-use crate::bell::Bell;
+use crate::eventfd::Bell;
 use crate::operation::{Completion, Operation, OperationId};
 
 /// A longer timeout is left to the [`Alarm`].
@@ -34,11 +34,11 @@ const TIMER_MAX: Duration = Duration::from_millis(5);
 pub(super) struct Glommio<U> {
     in_flight: Slab<Pending<U>>,
     completions: VecDeque<Completion<U>>,
-    /// Watches whose input was reported. They are armed again after the caller could read it.
+    /// Polls that have reported input. They are rearmed once the caller could have read it.
     reported: Vec<Token>,
     inbox: Arc<Inbox>,
     pool: Rc<BlockingPool>,
-    /// Takes what glommio has no operation or free thread for. It never blocks.
+    /// Runs the operations for which glommio has no equivalent or no free thread. It never blocks.
     fallback: Epoll<Token>,
     fallback_readiness: Readiness,
     alarm: Alarm,
@@ -46,16 +46,16 @@ pub(super) struct Glommio<U> {
 
 struct Pending<U> {
     user: U,
-    watch: Option<Watch>,
-    /// Its id in the fallback.
+    poll: Option<InputPoll>,
+    /// The operation's id in the fallback.
     delegated: Option<OperationId>,
 }
 
 /// A connection or a listener that glommio polls.
-struct Watch {
+struct InputPoll {
     operation: Operation,
     readiness: Readiness,
-    /// The last attempt to arm it found input.
+    /// The last attempt to arm the poll found input.
     had_input: bool,
 }
 
@@ -82,14 +82,13 @@ impl<U: Copy> Glommio<U> {
     }
 
     pub(super) fn start(&mut self, queue: DiskQueue, operation: Operation, user: U) -> OperationId {
-        let Ok(token) = self.in_flight.insert(Pending { user, watch: None, delegated: None })
-        else {
+        let Ok(token) = self.in_flight.insert(Pending { user, poll: None, delegated: None }) else {
             panic!("{OPERATIONS_MAX} operations are in flight on one ring");
         };
         let input = match &operation {
             Operation::WatchReadable(socket) => Some(socket.as_fd()),
             Operation::Accept(listener) => Some(listener.as_fd()),
-            Operation::AwaitWritable(_) | Operation::WatchBell(_) => None,
+            Operation::AwaitWritable(_) | Operation::PollEventFd(_) => None,
             _ if self.pool.has_idle_thread() => {
                 let inbox = Arc::clone(&self.inbox);
                 self.pool.start(operation, move |outcome| inbox.push(Wakeup::Done(token, outcome)));
@@ -102,7 +101,8 @@ impl<U: Copy> Glommio<U> {
             Readiness::of_duplicate(fd, self.inbox.waker(move || Wakeup::Input(token)))
         }) {
             Some(readiness) => {
-                self.pending(token).watch = Some(Watch { operation, readiness, had_input: false });
+                self.pending(token).poll =
+                    Some(InputPoll { operation, readiness, had_input: false });
             }
             None => self.delegate(token, queue, operation),
         }
@@ -111,7 +111,7 @@ impl<U: Copy> Glommio<U> {
 
     pub(super) fn cancel(&mut self, OperationId(token): OperationId) {
         match self.in_flight.get(token) {
-            Some(Pending { watch: Some(_), .. }) => {
+            Some(Pending { poll: Some(_), .. }) => {
                 self.finish(token, Err(io::Error::from_raw_os_error(libc::ECANCELED)).into());
             }
             Some(&Pending { delegated: Some(id), .. }) => {
@@ -126,7 +126,7 @@ impl<U: Copy> Glommio<U> {
         self.in_flight.len() + self.completions.iter().filter(|it| !it.more).count()
     }
 
-    pub(super) fn has_news(&self) -> bool {
+    pub(super) fn has_completions(&self) -> bool {
         !self.completions.is_empty()
     }
 
@@ -134,6 +134,8 @@ impl<U: Copy> Glommio<U> {
         self.completions.pop_front()
     }
 
+    /// Can return before the timeout without a completion: the [`Alarm`] caps every sleep, and
+    /// stays armed for the deadline of an earlier call.
     pub(super) async fn wait(&mut self, wait: Wait) -> io::Result<()> {
         // Input whose completion is still queued cannot have been read. Cancellations do not count:
         // a shard may close a connection in every turn.
@@ -143,7 +145,7 @@ impl<U: Copy> Glommio<U> {
             self.reported.drain(..count);
         }
         let (wait, alarm) = match wait {
-            _ if self.has_news() => (Wait::No, None),
+            _ if self.has_completions() => (Wait::No, None),
             Wait::AtMost(timeout) if timeout > TIMER_MAX => (Wait::Forever, Some(timeout)),
             wait => (wait, None),
         };
@@ -165,15 +167,15 @@ impl<U: Copy> Glommio<U> {
     }
 
     fn on_input(&mut self, token: Token) {
-        let Some(Pending { user, watch: Some(watch), .. }) = self.in_flight.get_mut(token) else {
+        let Some(Pending { user, poll: Some(poll), .. }) = self.in_flight.get_mut(token) else {
             return;
         };
-        let Operation::Accept(listener) = &watch.operation else {
+        let Operation::Accept(listener) = &poll.operation else {
             self.reported.push(token);
             return self.completions.push_back(Completion::repeated(*user, libc::POLLIN as u32));
         };
         match accept_waiting(listener, *user, &mut self.completions) {
-            Ok(()) => watch.readiness.restart(),
+            Ok(()) => poll.readiness.restart(),
             Err(error) => self.finish(token, Err(error).into()),
         }
     }
@@ -181,16 +183,16 @@ impl<U: Copy> Glommio<U> {
     /// glommio's polls are level-triggered, so a paused connection would keep the thread awake.
     /// The fallback reports the edges of a connection until its input is read.
     fn rearm(&mut self, token: Token) {
-        let Some(Pending { watch: Some(watch), delegated, .. }) = self.in_flight.get_mut(token)
+        let Some(Pending { poll: Some(poll), delegated, .. }) = self.in_flight.get_mut(token)
         else {
             return;
         };
-        let has_input = match watch.readiness.check_or_arm() {
+        let has_input = match poll.readiness.check_or_arm() {
             Ok(has_input) => has_input,
             Err(error) => return self.finish(token, Err(error).into()),
         };
-        match (mem::replace(&mut watch.had_input, has_input), has_input, &watch.operation) {
-            (_, false, _) => self.recall(token),
+        match (mem::replace(&mut poll.had_input, has_input), has_input, &poll.operation) {
+            (_, false, _) => self.undelegate(token),
             (false, true, _) => self.on_input(token),
             (true, true, Operation::WatchReadable(socket)) if delegated.is_none() => {
                 let operation = Operation::WatchReadable(Arc::clone(socket));
@@ -205,8 +207,8 @@ impl<U: Copy> Glommio<U> {
         self.drain_fallback();
     }
 
-    /// Removes a watch from the fallback without completing it.
-    fn recall(&mut self, token: Token) {
+    /// Removes an input poll from the fallback without completing it.
+    fn undelegate(&mut self, token: Token) {
         if let Some(id) = self.pending(token).delegated.take() {
             self.fallback.cancel(id);
             let cancelled = self.fallback.next_completion();
@@ -219,11 +221,11 @@ impl<U: Copy> Glommio<U> {
         while let Some(completion) = self.fallback.next_completion() {
             let Completion { user: token, result, accepted, buffer, more } = completion;
             let pending = self.pending(token);
-            let (user, is_watch) = (pending.user, pending.watch.is_some());
+            let (user, is_input_poll) = (pending.user, pending.poll.is_some());
             self.completions.push_back(Completion { user, result, accepted, buffer, more });
             if !more {
                 self.in_flight.remove(token);
-            } else if is_watch {
+            } else if is_input_poll {
                 self.reported.push(token);
             }
         }
@@ -233,9 +235,9 @@ impl<U: Copy> Glommio<U> {
         self.in_flight.get_mut(token).expect("an operation stays until its last completion")
     }
 
-    /// Queues the last completion of an operation that glommio has.
+    /// Queues the last completion of an operation that runs on glommio.
     fn finish(&mut self, token: Token, outcome: Outcome) {
-        self.recall(token);
+        self.undelegate(token);
         let pending = self.in_flight.remove(token).expect("an operation finishes once");
         self.completions.push_back(outcome.into_completion(pending.user));
     }

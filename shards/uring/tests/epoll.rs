@@ -1,4 +1,4 @@
-//! Where the epoll backend has to do more than io_uring to keep the ring's promises.
+//! The io_uring semantics that the epoll backend has to emulate.
 
 mod sockets;
 
@@ -57,16 +57,16 @@ fn awaiting_output_completes_even_if_the_edge_has_passed() {
 }
 
 #[test]
-fn a_cancelled_watch_can_move_between_rings_and_releases_its_socket() {
+fn cancelled_poll_releases_its_socket_for_another_ring() {
     let (mut rings, (socket, mut peer)) = ([ring(), ring()], pair());
     let socket = Arc::new(socket);
     peer.write_all(b"unread").expect("writes");
     for index in [0, 1, 0, 0] {
         let ring = &mut rings[index];
-        let watch = ring.start(Operation::WatchReadable(Arc::clone(&socket)), "watch");
+        let poll = ring.start(Operation::WatchReadable(Arc::clone(&socket)), "poll");
         assert!(next(ring).more, "bytes that arrived earlier are reported");
-        ring.cancel(watch);
-        ring.cancel(watch);
+        ring.cancel(poll);
+        ring.cancel(poll);
         let last = next(ring);
         assert_eq!(last.result.expect_err("cancelled").raw_os_error(), Some(libc::ECANCELED));
         assert_eq!((last.more, ring.in_flight(), Arc::strong_count(&socket)), (false, 0, 1));

@@ -1,4 +1,4 @@
-//! Where the glommio backend works around glommio to keep the ring's promises.
+//! The io_uring semantics that the glommio backend has to emulate.
 #![cfg(feature = "glommio")]
 
 mod sockets;
@@ -92,17 +92,17 @@ fn a_paused_connection_is_quiet_until_its_next_input_or_reset() {
         rustix::net::sockopt::set_socket_linger(&peer, Some(Default::default()))
             .expect("an option");
         drop(peer);
-        assert_ne!(next(&mut ring).await.result.expect("a mask") & Operation::BROKEN, 0);
+        assert_ne!(next(&mut ring).await.result.expect("a mask") & Operation::POLL_BROKEN, 0);
     });
 }
 
 #[test]
-fn cancelled_watches_affect_no_later_one_and_release_their_socket() {
+fn cancelled_polls_release_their_socket_and_affect_no_later_poll() {
     run(async |mut ring| {
         let (socket, mut peer) = pair();
         let socket = Arc::new(socket);
         for round in 0..300 {
-            let watch = ring.start(Operation::WatchReadable(Arc::clone(&socket)), round);
+            let poll = ring.start(Operation::WatchReadable(Arc::clone(&socket)), round);
             for _ in 0..round % 3 {
                 ring.wait(Wait::No).await.expect("polls");
                 peer.write_all(b"x").expect("writes");
@@ -111,8 +111,8 @@ fn cancelled_watches_affect_no_later_one_and_release_their_socket() {
             if round % 2 == 1 {
                 count_while_busy(&mut ring).await;
             }
-            ring.cancel(watch);
-            ring.cancel(watch);
+            ring.cancel(poll);
+            ring.cancel(poll);
             let last = next(&mut ring).await;
             assert_eq!(last.result.expect_err("cancelled").raw_os_error(), Some(libc::ECANCELED));
             assert_eq!((last.user, last.more, ring.in_flight()), (round, false, 0));
@@ -134,8 +134,8 @@ fn a_cancellation_in_every_turn_delays_no_input() {
         peer.write_all(b"x").expect("writes");
         while received < 5 {
             assert!(Instant::now() < deadline, "no input after {received} bytes");
-            let watch = ring.start(Operation::WatchReadable(Arc::clone(&other)), 1);
-            ring.cancel(watch);
+            let poll = ring.start(Operation::WatchReadable(Arc::clone(&other)), 1);
+            ring.cancel(poll);
             ring.wait(Wait::No).await.expect("polls");
             while let Some(completion) = ring.next_completion() {
                 if completion.user == 0 && receive(&socket) == 1 {
@@ -153,7 +153,7 @@ fn more_input_at_once_than_the_completion_queue_holds_is_all_reported() {
     run(async |mut ring| {
         let pairs = (0..1_300).map(|_| pair()).map(|(socket, peer)| (Arc::new(socket), peer));
         let mut pairs = Vec::from_iter(pairs);
-        let watches = Vec::from_iter(pairs.iter().enumerate().map(|(index, (socket, _))| {
+        let polls = Vec::from_iter(pairs.iter().enumerate().map(|(index, (socket, _))| {
             ring.start(Operation::WatchReadable(Arc::clone(socket)), index)
         }));
         for is_settled in [false, true, false, true] {
@@ -170,7 +170,7 @@ fn more_input_at_once_than_the_completion_queue_holds_is_all_reported() {
             }
         }
         count_while_busy(&mut ring).await;
-        watches.into_iter().for_each(|watch| ring.cancel(watch));
+        polls.into_iter().for_each(|poll| ring.cancel(poll));
         assert_eq!((count_while_busy(&mut ring).await, ring.in_flight()), (pairs.len(), 0));
     });
 }

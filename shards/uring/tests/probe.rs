@@ -1,11 +1,11 @@
-//! The probe says what is missing, in a process that really lacks it.
+//! The startup probe under real seccomp filters and resource limits.
 
 use std::process::Command;
 
 use uring::{Backend, probe, raise_open_files_limit};
 
 #[test]
-fn here_everything_is_there() {
+fn probe_prefers_io_uring_and_accepts_epoll() {
     let found = probe(None).expect("this machine runs the tests");
     assert!(found.kernel.starts_with(|first: char| first.is_ascii_digit()), "{found:?}");
     assert!(found.open_files_max > 0);
@@ -27,7 +27,7 @@ fn in_own_process(before: &str, name: &str) {
 }
 
 #[test]
-fn a_sandbox_that_refuses_is_named_with_what_allows_it() {
+fn seccomp_denial_is_reported_with_a_remedy() {
     in_own_process("", "refused_with_eperm");
     in_own_process("", "refused_with_enosys");
 }
@@ -35,24 +35,24 @@ fn a_sandbox_that_refuses_is_named_with_what_allows_it() {
 #[test]
 #[ignore = "run as a process by the test above"]
 fn refused_with_eperm() {
-    refuse(libc::SYS_io_uring_setup, libc::EPERM);
-    let sentence = probe(Some(Backend::IoUring)).expect_err("refused").to_string();
-    assert!(sentence.contains("not permitted") && sentence.contains("seccomp"), "{sentence}");
+    deny_syscall(libc::SYS_io_uring_setup, libc::EPERM);
+    let message = probe(Some(Backend::IoUring)).expect_err("refused").to_string();
+    assert!(message.contains("not permitted") && message.contains("seccomp"), "{message}");
 }
 
 #[test]
 #[ignore = "run as a process by the test above"]
 fn refused_with_enosys() {
-    refuse(libc::SYS_io_uring_setup, libc::ENOSYS);
-    let sentence = probe(Some(Backend::IoUring)).expect_err("refused").to_string();
-    assert!(sentence.contains("CONFIG_IO_URING") && sentence.contains("seccomp"), "{sentence}");
+    deny_syscall(libc::SYS_io_uring_setup, libc::ENOSYS);
+    let message = probe(Some(Backend::IoUring)).expect_err("refused").to_string();
+    assert!(message.contains("CONFIG_IO_URING") && message.contains("seccomp"), "{message}");
 }
 
 #[test]
-fn refusing_any_call_of_io_uring_leads_to_epoll() {
+fn denying_any_io_uring_syscall_falls_back_to_epoll() {
     for call in [libc::SYS_io_uring_setup, libc::SYS_io_uring_register, libc::SYS_io_uring_enter] {
         let refused = std::thread::spawn(move || {
-            refuse(call, libc::EPERM);
+            deny_syscall(call, libc::EPERM);
             probe(None).expect("falls back")
         });
         let found = refused.join().expect("no panic");
@@ -62,9 +62,9 @@ fn refusing_any_call_of_io_uring_leads_to_epoll() {
 }
 
 #[test]
-fn few_open_files_are_raised_or_advised_about() {
+fn low_open_file_limit_is_raised_or_reported() {
     in_own_process("ulimit -Sn 200;", "the_soft_limit_is_raised");
-    in_own_process("ulimit -n 200;", "the_hard_limit_is_advised_about");
+    in_own_process("ulimit -n 200;", "low_hard_limit_is_a_warning");
     in_own_process("ulimit -n 200;", "no_descriptor_is_left");
 }
 
@@ -78,7 +78,7 @@ fn the_soft_limit_is_raised() {
 
 #[test]
 #[ignore = "run as a process by the test above"]
-fn the_hard_limit_is_advised_about() {
+fn low_hard_limit_is_a_warning() {
     raise_open_files_limit().expect("is as high as it may be");
     let advice = probe(None).expect("works").advice;
     assert!(advice[0].contains("200 files") && advice[0].contains("LimitNOFILE"), "{advice:?}");
@@ -91,12 +91,12 @@ fn no_descriptor_is_left() {
     while let Ok(file) = std::fs::File::open("/dev/null") {
         held.push(file);
     }
-    let sentence = probe(None).expect_err("no descriptor").to_string();
-    assert!(sentence.contains("ulimit -n"), "{sentence}");
+    let message = probe(None).expect_err("no descriptor").to_string();
+    assert!(message.contains("ulimit -n"), "{message}");
 }
 
-/// Makes a system call answer `errno` to this thread from now on, as a container's filter does.
-fn refuse(call: libc::c_long, errno: i32) {
+/// Installs a seccomp filter that fails `call` with `errno` on this thread, as a container does.
+fn deny_syscall(call: libc::c_long, errno: i32) {
     let statement = |code: u32, k: u32| libc::sock_filter { code: code as u16, jt: 0, jf: 0, k };
     let is_number = libc::sock_filter {
         code: (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K) as u16,
@@ -105,7 +105,7 @@ fn refuse(call: libc::c_long, errno: i32) {
         k: call as u32,
     };
     let mut program = [
-        // The number of the system call is the first word of what the filter sees.
+        // The system call number is the first word of `seccomp_data`.
         statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0),
         is_number,
         statement(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ERRNO | errno as u32),

@@ -32,7 +32,7 @@ impl Alarm {
         Ok(Self { readiness: Readiness::new(timer.try_clone()?, waker), timer, armed_for: None })
     }
 
-    /// It fires within `timeout`, which is not zero, and possibly much earlier.
+    /// Makes the timer fire within `timeout`, which is not zero. An earlier deadline is kept.
     pub(super) fn arm(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         let timeout = timeout.map_or(SLEEP_MAX, |timeout| timeout.min(SLEEP_MAX));
         let deadline = Instant::now() + timeout;

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement};
 
 use super::{Glommio, Operation, Outcome};
-use crate::pool::{END_WAIT_MAX, mark_disk_thread};
+use crate::pool::{DROP_TIMEOUT, mark_disk_thread};
 use crate::ring::blocking;
 
-/// glommio starts them with the executor.
+/// glommio starts these threads with the executor.
 const BLOCKING_THREADS: usize = 4;
 /// Entries of each of glommio's three submission queues.
 const RING_DEPTH: usize = 256;
@@ -51,7 +51,7 @@ impl BlockingPool {
     }
 
     async fn await_idle(&self) {
-        let deadline = Instant::now() + END_WAIT_MAX;
+        let deadline = Instant::now() + DROP_TIMEOUT;
         while self.running.get() > 0 && Instant::now() < deadline {
             glommio::timer::sleep(Duration::from_millis(1)).await;
         }

@@ -20,7 +20,7 @@ use super::{Outcome, Wait};
 /// Short enough to expire before the executor would sleep.
 const TIMEOUT_MIN: Duration = Duration::from_nanos(200);
 
-/// There is at most one for each operation.
+/// The cause of a wake-up. At most one is queued per operation.
 pub(super) enum Wakeup {
     /// The poll of a connection or listener has fired.
     Input(Token),

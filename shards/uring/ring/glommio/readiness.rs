@@ -18,7 +18,7 @@ const DUPLICATES_SHARE: u64 = 4;
 
 /// A one-shot poll. It may fire without input. Dropping it cancels it.
 pub(super) struct Readiness {
-    /// It has a duplicate of the descriptor, because glommio closes it.
+    /// Owns a duplicate of the descriptor, because glommio closes it.
     stream: TcpStream,
     waker: Waker,
 }

@@ -1,4 +1,4 @@
-//! A bell: how a thread that has no ring wakes one that sleeps in its ring.
+//! An eventfd, with which any thread can wake one that sleeps in its ring.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -7,21 +7,21 @@ use rustix::event::{EventfdFlags, eventfd};
 
 use crate::error::retry;
 
-/// An event counter of the kernel (`eventfd`). A ring watches it; any thread rings it.
+/// A non-blocking `eventfd`. A ring polls it, and any thread may notify it.
 #[derive(Debug)]
 pub struct Bell(OwnedFd);
 
 impl Bell {
-    /// A bell that has not rung.
+    /// Creates an eventfd with a count of zero.
     ///
     /// # Errors
-    /// When the process has as many open files as it may.
+    /// The open file limit is reached.
     pub fn new() -> io::Result<Self> {
         Ok(Self(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?))
     }
 
-    /// Wakes whoever watches it. A bell that has rung 2⁶⁴ times would ring no more.
-    pub fn ring(&self) {
+    /// Wakes the polling thread. The counter is never read: it cannot reach 2⁶⁴ in practice.
+    pub fn notify(&self) {
         let result = retry(|| rustix::io::write(&self.0, &1_u64.to_ne_bytes()));
         debug_assert!(result.is_ok(), "eventfd write failed: {result:?}");
     }
