@@ -1,4 +1,4 @@
-//! One certificate: its names, its validity and what it may be used for.
+//! An X.509 certificate: its names, validity period and key usages.
 
 use std::fmt;
 use std::ops::Deref;
@@ -32,8 +32,8 @@ pub(crate) struct Certificate {
     valid: [i64; 2],
 }
 
-/// What OpenSSL's binding does not expose. yasna can overflow on a forged length, so it reads only
-/// what OpenSSL has parsed before.
+/// The fields that OpenSSL's binding does not expose. yasna can overflow on a forged length, so it
+/// reads only data that OpenSSL has already parsed.
 #[derive(Clone)]
 struct Fields {
     issuer: Name,

@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use api::TlsListener;
-use base::SortedMap;
 use rustls::client::{Resumption, UnbufferedClientConnection};
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection};
@@ -13,6 +12,8 @@ use rustls::{ClientConfig, ServerConfig, Side};
 
 use crate::algorithms::{self, Algorithms};
 use crate::certificate::Certificate;
+use crate::error::ConfigError::{self, KeyStore, Setting, TrustStore};
+use crate::error::SessionError;
 use crate::java::SystemProperties;
 use crate::mapping::MappingRules;
 use crate::properties::{self, Properties, is};
@@ -28,30 +29,30 @@ pub struct Context {
     listener: TlsListener,
     identity: Option<Identity>,
     trust: Arc<Trust>,
-    /// Whether `trust` has the operating system's certificates, for want of a trust store.
+    /// Whether `trust` has the operating system's certificates, because no trust store is set.
     trusts_system: bool,
     rules: Option<Arc<MappingRules>>,
     server: Option<Arc<ServerConfig>>,
     /// An error matters only once the listener is used for outbound connections.
-    client: Result<Arc<ClientConfig>, String>,
+    client: Result<Arc<ClientConfig>, ConfigError>,
 }
 
 /// The configuration for the `ssl.*` properties of a Kafka client.
 ///
 /// # Errors
-/// A message that names the setting and the cause.
-pub fn client_config(properties: &SortedMap<String, String>) -> Result<Arc<ClientConfig>, String> {
-    client_config_with(properties, &SystemProperties::from_environment()?)
+/// A setting is invalid, or a store cannot be loaded.
+pub fn client_config(properties: &Properties) -> Result<Arc<ClientConfig>, ConfigError> {
+    client_config_with(properties, &SystemProperties::from_environment().map_err(Setting)?)
 }
 
-/// The same with other JVM options than those of the process.
+/// [`client_config`] with explicit JVM options.
 ///
 /// # Errors
-/// A message that names the setting and the cause.
+/// A setting is invalid, or a store cannot be loaded.
 pub fn client_config_with(
-    properties: &SortedMap<String, String>,
+    properties: &Properties,
     java: &SystemProperties,
-) -> Result<Arc<ClientConfig>, String> {
+) -> Result<Arc<ClientConfig>, ConfigError> {
     let listener = TlsListener {
         name: Arc::default(),
         inbound: false,
@@ -65,8 +66,8 @@ pub fn client_config_with(
 /// The configuration of a server with these `ssl.*` properties.
 ///
 /// # Errors
-/// A message that names the setting and the cause.
-pub fn server_config(properties: &SortedMap<String, String>) -> Result<Arc<ServerConfig>, String> {
+/// A setting is invalid, or a store cannot be loaded.
+pub fn server_config(properties: &Properties) -> Result<Arc<ServerConfig>, ConfigError> {
     let listener = TlsListener {
         name: Arc::default(),
         inbound: true,
@@ -74,7 +75,8 @@ pub fn server_config(properties: &SortedMap<String, String>) -> Result<Arc<Serve
         identifies_clients: false,
         properties: properties.clone(),
     };
-    let context = Context::load(&listener, &SystemProperties::from_environment()?)?;
+    let context =
+        Context::load(&listener, &SystemProperties::from_environment().map_err(Setting)?)?;
     Ok(context.server.expect("an inbound listener has a server side"))
 }
 
@@ -83,9 +85,9 @@ impl Context {
     ///
     /// # Errors
     /// If the listener is only used for outbound connections.
-    pub fn accept(&self) -> Result<Session, String> {
-        let config = self.server.clone().ok_or("the listener has no key store loaded")?;
-        let connection = UnbufferedServerConnection::new(config).map_err(|it| it.to_string())?;
+    pub fn accept(&self) -> Result<Session, SessionError> {
+        let config = self.server.clone().ok_or(SessionError::NotInbound)?;
+        let connection = UnbufferedServerConnection::new(config)?;
         Ok(Session::server(connection, self.rules.clone()))
     }
 
@@ -93,13 +95,14 @@ impl Context {
     ///
     /// # Errors
     /// If `host` is neither a DNS name nor an IP address.
-    pub fn connect(&self, host: &str) -> Result<Session, String> {
-        let name = ServerName::try_from(host).map_err(|error| format!("{host:?}: {error}"))?;
+    pub fn connect(&self, host: &str) -> Result<Session, SessionError> {
+        let name = ServerName::try_from(host)
+            .map_err(|error| SessionError::InvalidHost(host.to_owned(), error))?;
         let connection = UnbufferedClientConnection::new(self.client.clone()?, name.to_owned());
-        connection.map(Session::client).map_err(|error| error.to_string())
+        Ok(Session::client(connection?))
     }
 
-    /// Whether the listener asks clients for a certificate.
+    /// Whether the listener requests client certificates.
     pub fn verifies_clients(&self) -> bool {
         self.server.is_some() && verifies_clients(&self.listener.properties)
     }
@@ -117,29 +120,33 @@ impl Context {
         self.rules.as_ref().map(|rules| rules.principal(leaf.subject())).transpose()
     }
 
-    pub(crate) fn load(listener: &TlsListener, java: &SystemProperties) -> Result<Self, String> {
+    pub(crate) fn load(
+        listener: &TlsListener,
+        java: &SystemProperties,
+    ) -> Result<Self, ConfigError> {
         let properties = &listener.properties;
-        properties::check_supported(properties)?;
+        properties::check_supported(properties).map_err(Setting)?;
         let rules = properties.get("ssl.principal.mapping.rules").map_or("DEFAULT", String::as_str);
-        let rules = listener.identifies_clients.then(|| MappingRules::parse(rules)).transpose()?;
-        let identity = stores::key_store(properties)?;
+        let rules = listener.identifies_clients.then(|| MappingRules::parse(rules));
+        let rules = rules.transpose().map_err(Setting)?;
+        let identity = stores::key_store(properties).map_err(KeyStore)?;
         let verifies_peers = listener.outbound || verifies_clients(properties);
-        let mut trusted = stores::trust_store(properties)?;
+        let mut trusted = stores::trust_store(properties).map_err(TrustStore)?;
         if verifies_peers {
-            java.refuse_revocation_checks()?;
+            java.reject_revocation_checks().map_err(Setting)?;
         }
         if verifies_peers && trusted.is_none() {
-            trusted = stores::java_trust_store(java)?;
+            trusted = stores::java_trust_store(java).map_err(TrustStore)?;
         }
         let trusts_system = verifies_peers && trusted.is_none();
         if trusts_system && listener.inbound && verifies_clients(properties) {
-            stores::refuse_empty_trust_store(properties)?;
+            stores::reject_empty_trust_store(properties).map_err(TrustStore)?;
         }
         let trusted = trusted.or_else(|| trusts_system.then(stores::system_certificates));
-        let trust = Arc::new(Trust::new(trusted.unwrap_or_default(), java)?);
+        let trust = Arc::new(Trust::new(trusted.unwrap_or_default(), java).map_err(Setting)?);
         let server = listener.inbound.then(|| server(properties, java, identity.as_ref(), &trust));
-        let server = server.transpose()?.map(Arc::new);
-        let client = match client(properties, java, identity.as_ref(), &trust) {
+        let server = server.transpose().map_err(Setting)?.map(Arc::new);
+        let client = match client(properties, java, identity.as_ref(), &trust).map_err(Setting) {
             Err(cause) if listener.outbound => return Err(cause),
             client => client.map(Arc::new),
         };
@@ -163,7 +170,7 @@ impl Context {
                 return Err(format!("{new} cannot drop {lost} without ssl.allow.san.changes"));
             }
         }
-        // The old settings stand for those of the other nodes, unless they already fail.
+        // Assume that the other nodes still have the old settings, unless those already fail.
         if self.listener.outbound && old.check_trusts(old).is_ok() {
             let both_ways = old.check_trusts(self).and_then(|()| self.check_trusts(old));
             both_ways.map_err(|cause| format!("connections between nodes would fail: {cause}"))?;

@@ -20,7 +20,7 @@ const VARIABLES: [&str; 11] = [
     "EXTRA_ARGS",
     "_JAVA_OPTIONS",
 ];
-/// The script passes it on only if `KAFKA_DEBUG` is set.
+/// Kafka's start script passes this variable on only if `KAFKA_DEBUG` is set.
 const DEBUG_VARIABLE: &str = "JAVA_DEBUG_OPTS";
 /// Java reads these itself and interprets quotes. The shell splits the others at white space.
 const READ_BY_JAVA: [&str; 3] = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS"];
@@ -80,7 +80,7 @@ impl SystemProperties {
         Self::from_variables(&|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()))
     }
 
-    /// The same for another environment.
+    /// Reads the variables through `variable` instead of the process's environment.
     ///
     /// # Errors
     /// As [`SystemProperties::from_environment`].
@@ -139,7 +139,7 @@ impl SystemProperties {
     ///
     /// # Errors
     /// If the option enables such checks.
-    pub fn refuse_revocation_checks(&self) -> Result<(), String> {
+    pub fn reject_revocation_checks(&self) -> Result<(), String> {
         if self.get(CHECK_REVOCATION).is_some_and(|it| it.eq_ignore_ascii_case("true")) {
             return Err(format!("-D{CHECK_REVOCATION}: certificate revocation is not supported"));
         }

@@ -11,6 +11,7 @@ mod algorithms;
 mod certificate;
 mod context;
 mod disabled;
+mod error;
 mod file;
 mod java;
 mod mapping;
@@ -28,6 +29,7 @@ mod trust;
 mod verifier;
 
 pub use context::{Context, client_config, client_config_with, server_config};
+pub use error::{ConfigError, RegistryError, SessionError};
 pub use java::SystemProperties;
 pub use properties::check_supported;
 pub use registry::Registry;

@@ -113,7 +113,7 @@ pub(crate) fn is_in_domain(name: &str, domain: &str) -> bool {
         .is_some_and(|rest| domain.is_empty() || domain.starts_with('.') || is_whole_label(rest))
 }
 
-/// A wildcard stands for all or part of the leftmost label.
+/// A wildcard matches all or part of the leftmost label.
 pub(crate) fn matches_pattern(host: &str, pattern: &str) -> bool {
     let [host, pattern] = [host, pattern].map(|it| it.trim_end_matches('.').to_ascii_lowercase());
     if let Some((label, domain)) = host.split_once('.')

@@ -5,7 +5,7 @@ use base::SortedMap;
 /// Properties without a listener prefix.
 pub(crate) type Properties = SortedMap<String, String>;
 
-/// Settings that select a Java implementation, with the values that match what is done here.
+/// Settings that select a Java implementation, with the values that this crate is equivalent to.
 const IMPLEMENTATIONS: &[(&str, &[&str])] = &[
     ("ssl.engine.factory.class", &["org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"]),
     ("ssl.provider", &["SunJSSE"]),

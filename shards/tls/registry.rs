@@ -7,6 +7,7 @@ use api::{TlsListener, TlsUpdate, TlsUpdateMode};
 use base::SortedMap;
 
 use crate::context::Context;
+use crate::error::{ConfigError, RegistryError};
 use crate::java::SystemProperties;
 
 /// The current [`Context`] of each listener name.
@@ -18,7 +19,7 @@ impl Registry {
     ///
     /// # Errors
     /// As [`Registry::update`].
-    pub fn load(listeners: Vec<TlsListener>) -> Result<Self, String> {
+    pub fn load(listeners: Vec<TlsListener>) -> Result<Self, RegistryError> {
         let registry = Self::default();
         for_each(&listeners, |listener| {
             registry.update_one(listener, TlsUpdateMode::Restore).map(drop)
@@ -39,8 +40,8 @@ impl Registry {
     /// Reads the stores of each listener. One that is used in neither direction is removed.
     ///
     /// # Errors
-    /// A message with each listener that failed, and why. Those keep their context.
-    pub fn update(&self, update: &TlsUpdate) -> Result<(), String> {
+    /// The listeners that failed. They keep their context.
+    pub fn update(&self, update: &TlsUpdate) -> Result<(), RegistryError> {
         for_each(&update.listeners, |listener| {
             let installed = self.update_one(listener, update.mode)?;
             for warning in installed.iter().flat_map(|context| context.warnings()) {
@@ -55,16 +56,17 @@ impl Registry {
         &self,
         listener: &TlsListener,
         mode: TlsUpdateMode,
-    ) -> Result<Option<Arc<Context>>, String> {
+    ) -> Result<Option<Arc<Context>>, ConfigError> {
         if !listener.inbound && !listener.outbound {
             self.contexts().remove(&listener.name);
             return Ok(None);
         }
-        let new = Arc::new(Context::load(listener, &SystemProperties::from_environment()?)?);
+        let java = SystemProperties::from_environment().map_err(ConfigError::Setting)?;
+        let new = Arc::new(Context::load(listener, &java)?);
         if mode != TlsUpdateMode::Restore
             && let Some(old) = self.get(&listener.name)
         {
-            new.check_replaces(&old)?;
+            new.check_replaces(&old).map_err(ConfigError::UnsafeUpdate)?;
         }
         if mode == TlsUpdateMode::Validate {
             return Ok(None);
@@ -75,20 +77,20 @@ impl Registry {
     }
 
     fn contexts(&self) -> MutexGuard<'_, SortedMap<Arc<str>, Arc<Context>>> {
-        self.0.lock().expect("no holder panics")
+        self.0.lock().expect("the registry lock is not poisoned")
     }
 }
 
 /// Continues after an error, so that the message names every listener that failed.
 fn for_each(
     listeners: &[TlsListener],
-    action: impl Fn(&TlsListener) -> Result<(), String>,
-) -> Result<(), String> {
+    action: impl Fn(&TlsListener) -> Result<(), ConfigError>,
+) -> Result<(), RegistryError> {
     let mut errors = Vec::new();
     for listener in listeners {
         if let Err(cause) = action(listener) {
-            errors.push(format!("listener {}: {cause}", listener.name.escape_debug()));
+            errors.push((Arc::clone(&listener.name), cause));
         }
     }
-    if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
+    if errors.is_empty() { Ok(()) } else { Err(RegistryError(errors)) }
 }

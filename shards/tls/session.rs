@@ -10,6 +10,7 @@ use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
 use rustls::{CertificateError, Error, InvalidMessage};
 
 use crate::certificate;
+use crate::error::SessionError;
 use crate::mapping::MappingRules;
 
 /// Twice rustls's limit for a handshake message. Only tiny fragments can reach it.
@@ -75,7 +76,11 @@ impl Session {
     /// # Errors
     /// The cause, safe to log. The output then has the alert for the peer.
     #[expect(clippy::indexing_slicing, reason = "rustls consumes at most its input")]
-    pub fn receive(&mut self, mut wire: &mut [u8], plain: &mut BytesMut) -> Result<(), String> {
+    pub fn receive(
+        &mut self,
+        mut wire: &mut [u8],
+        plain: &mut BytesMut,
+    ) -> Result<(), SessionError> {
         loop {
             let (consumed, progress) = self.step(wire, plain);
             wire = &mut wire[consumed..];
@@ -87,12 +92,12 @@ impl Session {
                     while either!(&self.connection, it => it.wants_write())
                         && self.step(wire, plain).1.is_ok()
                     {}
-                    return Err(self.describe(&error));
+                    return Err(self.classify(error));
                 }
             }
         }
         if wire.len() > INCOMPLETE_BYTES_MAX || self.output.len() > OUTPUT_BYTES_MAX {
-            return Err("too much handshake data".to_owned());
+            return Err(SessionError::HandshakeTooLarge);
         }
         self.incomplete = wire.to_vec();
         Ok(())
@@ -112,13 +117,13 @@ impl Session {
     ///
     /// # Errors
     /// If `wire` is too short, or the session can carry no more data.
-    pub fn encrypt(&mut self, plain: &[u8], wire: &mut [u8]) -> Result<usize, String> {
+    pub fn encrypt(&mut self, plain: &[u8], wire: &mut [u8]) -> Result<usize, SessionError> {
         let Self { connection, incomplete, .. } = self;
         either!(connection, it => match it.process_tls_records(incomplete).state {
             Ok(ConnectionState::WriteTraffic(mut traffic)) => {
-                traffic.encrypt(plain, wire).map_err(|error| error.to_string())
+                traffic.encrypt(plain, wire).map_err(|it| SessionError::Encrypt(it.to_string()))
             }
-            other => Err(format!("the TLS session cannot send: {other:?}")),
+            other => Err(SessionError::Encrypt(format!("the TLS session cannot send: {other:?}"))),
         })
     }
 
@@ -145,10 +150,11 @@ impl Session {
     ///
     /// # Errors
     /// If no mapping rule matches.
-    pub fn principal(&self) -> Result<Option<Arc<str>>, String> {
+    pub fn principal(&self) -> Result<Option<Arc<str>>, SessionError> {
         let chain = either!(&self.connection, it => it.peer_certificates());
         let (Some(rules), Some([leaf, ..])) = (&self.rules, chain) else { return Ok(None) };
-        Ok(Some(rules.principal(&certificate::subject(leaf)?)?.into()))
+        let user = certificate::subject(leaf).and_then(|subject| rules.principal(&subject));
+        Ok(Some(user.map_err(SessionError::Certificate)?.into()))
     }
 
     fn step(&mut self, wire: &mut [u8], plain: &mut BytesMut) -> (usize, Result<Progress, Error>) {
@@ -159,15 +165,17 @@ impl Session {
         })
     }
 
-    fn describe(&self, error: &Error) -> String {
+    fn classify(&self, error: Error) -> SessionError {
         match error {
-            Error::InvalidCertificate(CertificateError::Other(cause)) => cause.to_string(),
-            Error::InvalidMessage(InvalidMessage::InvalidContentType) if self.is_handshaking() => {
-                "the peer sent plaintext; check its security.protocol".to_owned()
+            Error::InvalidCertificate(CertificateError::Other(cause)) => {
+                SessionError::Certificate(cause.to_string())
             }
-            Error::NoCertificatesPresented => "the peer sent no certificate".to_owned(),
-            Error::AlertReceived(alert) => format!("the peer rejected the connection: {alert:?}"),
-            _ => error.to_string(),
+            Error::InvalidMessage(InvalidMessage::InvalidContentType) if self.is_handshaking() => {
+                SessionError::Plaintext
+            }
+            Error::NoCertificatesPresented => SessionError::NoCertificate,
+            Error::AlertReceived(alert) => SessionError::Alert(alert),
+            _ => SessionError::Protocol(error),
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::certificate::Certificate;
 use crate::properties::Properties;
 use crate::signature::{SCHEMES, SigningKey};
 use crate::trust::Trust;
-use crate::{Context, Registry, Session, SystemProperties};
+use crate::{ConfigError, Context, Registry, Session, SessionError, SystemProperties};
 
 pub(crate) type Edit = fn(&mut CertificateParams);
 const LEAF: Edit = |_| {};
@@ -65,7 +65,7 @@ pub(crate) fn listener(
     TlsListener { name: "L".into(), inbound, outbound: true, identifies_clients: true, properties }
 }
 
-fn load(listener: &TlsListener) -> Result<Context, String> {
+fn load(listener: &TlsListener) -> Result<Context, ConfigError> {
     Context::load(listener, &SystemProperties::default())
 }
 
@@ -76,7 +76,7 @@ fn verify(leaf: &[u8], issuers: &[CertificateDer<'_>], root: &Identity) -> Resul
 }
 
 /// Delivers `wire` in pieces that split every record.
-fn deliver(wire: &[u8], to: &mut Session) -> Result<BytesMut, String> {
+fn deliver(wire: &[u8], to: &mut Session) -> Result<BytesMut, SessionError> {
     let mut plain = BytesMut::new();
     for piece in wire.chunks(3) {
         to.receive(&mut [to.incomplete(), piece].concat(), &mut plain)?;
@@ -89,7 +89,7 @@ pub(crate) fn connect(
     client: &TlsListener,
     server: &Context,
     host: &str,
-) -> Result<String, String> {
+) -> Result<String, SessionError> {
     let (mut client, mut server) = (load(client)?.connect(host)?, server.accept()?);
     client.receive(&mut [], &mut BytesMut::new())?;
     while client.has_output() {
@@ -104,8 +104,8 @@ pub(crate) fn connect(
 }
 
 #[track_caller]
-pub(crate) fn assert_fails<T: std::fmt::Debug>(result: Result<T, String>, cause: &str) {
-    let error = result.expect_err(cause);
+pub(crate) fn assert_fails<T: std::fmt::Debug>(result: Result<T, impl ToString>, cause: &str) {
+    let error = result.expect_err(cause).to_string();
     assert!(error.contains(cause) && !error.contains('\n'), "{error}");
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn assert_fails<T: std::fmt::Debug>(result: Result<T, String>, cause:
 fn client_certificates_follow_ssl_client_auth() {
     let ca = identity("ca", None, &[CA]);
     let [broker, alice] = ["broker", "alice"].map(|name| identity(name, Some(&ca), &[]));
-    let stranger = identity("forged\nline", None, &[]);
+    let untrusted = identity("forged\nline", None, &[]);
     for version in ["TLSv1.2", "TLSv1.3"] {
         let login = |mode, rules, own| {
             let more = [("ssl.client.auth", mode), ("ssl.principal.mapping.rules", rules)];
@@ -129,7 +129,7 @@ fn client_certificates_follow_ssl_client_auth() {
         assert_eq!(login("requested", "DEFAULT", None).unwrap(), "ANONYMOUS");
         assert_eq!(login("none", "DEFAULT", Some(&alice)).unwrap(), "ANONYMOUS");
         assert_fails(login("required", "DEFAULT", None), "no certificate");
-        assert_fails(login("requested", "DEFAULT", Some(&stranger)), "is not trusted");
+        assert_fails(login("requested", "DEFAULT", Some(&untrusted)), "is not trusted");
         assert_fails(login("required", "RULE:^CN=bob$/bob/", Some(&alice)), "no rule");
     }
 }
@@ -246,7 +246,7 @@ fn a_fault_anywhere_in_a_chain_is_rejected() {
         it.custom_extensions = vec![CustomExtension::from_oid_content(&[1, 2, 3], vec![5, 0])];
         it.custom_extensions[0].set_criticality(true);
     };
-    // The position in the chain root, upper, lower, leaf; and what is wrong there.
+    // Each fault with its position in the chain: root, upper CA, lower CA, leaf.
     let faults = [
         (0, not_ca),
         (0, CONSTRAINED),
@@ -269,9 +269,9 @@ fn a_fault_anywhere_in_a_chain_is_rejected() {
             }
             let ders: Vec<_> = chain.iter().map(|it| it.certificate.der().clone()).collect();
             let verify = |root| verify(&ders[3], &ders[..3], root);
-            let namesake = identity("n0", None, &[CA]);
+            let same_name_root = identity("n0", None, &[CA]);
             assert_eq!(verify(&chain[0]).is_ok(), case == 0, "case {case}");
-            assert!(verify(&namesake).is_err(), "a root with the same name");
+            assert!(verify(&same_name_root).is_err(), "a root with the same name");
         }
     }
 }
@@ -315,6 +315,18 @@ fn settings_that_cannot_be_honoured_are_named() {
 }
 
 #[test]
+fn every_rejected_listener_is_reported_with_its_cause() {
+    use ConfigError::{KeyStore, Setting, TrustStore};
+    let keys = ["ssl.provider", "ssl.keystore.key", "ssl.truststore.certificates"];
+    let error = Registry::load(keys.map(|it| listener(None, &[], &[(it, "x")])).into());
+    let error = error.unwrap_err();
+    let [(_, Setting(a)), (_, KeyStore(b)), (_, TrustStore(c))] = &error.0[..] else {
+        panic!("{error:?}")
+    };
+    assert_eq!(error.to_string(), format!("listener L: {a}; listener L: {b}; listener L: {c}"));
+}
+
+#[test]
 fn only_enabled_protocols_and_suites_are_negotiated() {
     let own = identity("broker", None, &[]);
     for (key, enabled, other) in [
@@ -346,6 +358,9 @@ fn an_update_that_would_lock_peers_out_keeps_the_old_settings() {
     }
     assert_fails(apply(node("b h", &new_ca, &[&ca, &new_ca], "")), "between nodes");
     assert_fails(apply(node("b h", &ca, &[&new_ca], "")), "between nodes");
+    let error = apply(node("c h", &ca, &[&ca], "")).unwrap_err();
+    assert!(matches!(error.0[..], [(_, ConfigError::UnsafeUpdate(_))]), "{error:?}");
+    assert!(matches!(serves(&new_ca, "h"), Err(SessionError::Certificate(_))));
     serves(&ca, "h").unwrap();
     apply(node("b h", &ca, &[&ca, &new_ca], "")).unwrap();
     apply(node("b h i", &new_ca, &[&ca, &new_ca], "")).unwrap();

@@ -28,7 +28,7 @@ pub(crate) struct Trust {
     /// A peer may present any of these itself. The authorities among them may also issue.
     pub(crate) certificates: Vec<Certificate>,
     disabled: Disabled,
-    /// For the chains of clients and of servers.
+    /// The chain length limits for clients and for servers.
     lengths_max: [usize; 2],
 }
 
@@ -94,7 +94,7 @@ impl Trust {
         checked.map_err(|cause| format!("{leaf}: {cause}"))
     }
 
-    /// OpenSSL tries only one of several authorities with the same name, so each gets its own turn.
+    /// OpenSSL tries only one of several CAs with the same name, so each is validated separately.
     fn find_path(
         &self,
         leaf: &Certificate,

@@ -61,7 +61,7 @@ pub(crate) fn trust_store(properties: &Properties) -> Result<Option<Vec<Certific
 
 /// For a listener without a trust store. An empty value usually comes from an unset variable, and
 /// must not admit the clients of every public CA. Kafka does not start with one either.
-pub(crate) fn refuse_empty_trust_store(properties: &Properties) -> Result<(), String> {
+pub(crate) fn reject_empty_trust_store(properties: &Properties) -> Result<(), String> {
     match TRUST_STORE_KEYS.iter().find(|key| properties.contains_key(**key)) {
         Some(key) => Err(format!("{key} is empty, and ssl.client.auth needs a trust store")),
         None => Ok(()),
@@ -122,7 +122,7 @@ pub(crate) fn key_store(properties: &Properties) -> Result<Option<Identity>, Str
     let (mut first, mut rejected) = (None, Vec::new());
     for entry in entries.map_err(|cause| format!("{source}: {cause}"))? {
         let alias = entry.alias.as_ref().map(|it| format!(", alias {it:?}")).unwrap_or_default();
-        match certify(entry) {
+        match validate_key_entry(entry) {
             Ok(identity) => first = first.or(Some(identity)),
             Err(cause) => rejected.push(format!("{source}{alias}: {cause}")),
         }
@@ -134,7 +134,7 @@ pub(crate) fn key_store(properties: &Properties) -> Result<Option<Identity>, Str
     }
 }
 
-fn certify(KeyEntry { key, chain, .. }: KeyEntry) -> Result<Identity, String> {
+fn validate_key_entry(KeyEntry { key, chain, .. }: KeyEntry) -> Result<Identity, String> {
     let key = key?;
     KeyType::of(&key)?;
     let (leaf, issuers) = chain.split_first().ok_or("the private key has no certificate")?;
@@ -185,8 +185,8 @@ fn parse_all(certificates: Certificates) -> Result<Vec<Certificate>, String> {
     certificates.iter().map(|der| Certificate::parse(der)).collect()
 }
 
-/// Reads a store. As in Java, JKS and PKCS12 are told apart by content: keytool writes PKCS12
-/// by default, even to a file named `.jks`.
+/// Reads a store. As in Java, the content distinguishes JKS from PKCS12: keytool writes PKCS12 by
+/// default, even to a file named `.jks`.
 fn read(path: &str, (type_key, kind): Setting<'_>) -> Result<(Format, Vec<u8>), String> {
     let kind = kind.unwrap_or("JKS").to_ascii_uppercase();
     if !["JKS", "PKCS12", "PEM"].contains(&kind.as_str()) {

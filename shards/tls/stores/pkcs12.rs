@@ -1,5 +1,5 @@
 //! The entries of a PKCS12 store, as Java sees them. OpenSSL's own reader returns only the first
-//! key, and drops the attribute that tells a trusted certificate from a link of a chain.
+//! key, and drops the attribute that distinguishes trusted certificates from chain members.
 
 use rustls::pki_types::UnixTime;
 use yasna::models::ObjectIdentifier;
@@ -16,7 +16,7 @@ const ENCRYPTED_KEY_BAG: &str = "1.2.840.113549.1.12.10.1.2";
 const CERTIFICATE_BAG: &str = "1.2.840.113549.1.12.10.1.3";
 const FRIENDLY_NAME: &str = "1.2.840.113549.1.9.20";
 const LOCAL_KEY_ID: &str = "1.2.840.113549.1.9.21";
-/// keytool marks trusted entries with it.
+/// keytool marks trusted entries with this attribute.
 const TRUSTED_KEY_USAGE: &str = "2.16.840.1.113894.746875.1.1";
 const CONTENT: Tag = Tag { tag_class: TagClass::ContextSpecific, tag_number: 0 };
 
