@@ -4,6 +4,7 @@
 //! Depends on: `sasl`, `config`, `tls`. Deliberately absent: connections and Kafka's requests.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this crate does the I/O")]
 
+mod error;
 mod jaas_file;
 #[cfg(feature = "gssapi")]
 mod kerberos;
@@ -19,6 +20,7 @@ use config::{BrokerConfig, Pairs, SecurityProtocol};
 use sasl::{BuildListener, ClientMechanism, ListenerSasl, NodeSasl, ScramMechanism};
 use tls::SystemProperties;
 
+pub use crate::error::{LoginError, LoginErrorKind};
 pub use crate::mechanisms::{check_class, check_mechanism};
 use crate::settings::Settings;
 
@@ -27,18 +29,18 @@ const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 /// The SASL setup of a node. The error names the setting that cannot be honoured.
 ///
 /// With GSSAPI this re-executes the process, so call it before anything that must not repeat.
-pub fn node(config: &BrokerConfig) -> Result<NodeSasl, String> {
+pub fn node(config: &BrokerConfig) -> Result<NodeSasl, LoginError> {
     match SystemProperties::from_environment() {
         Ok(java) => node_with(config, &java),
         // The options cannot affect a node without security, which must keep starting.
         Err(_) if !config::is_secured(config) => node_with(config, &SystemProperties::default()),
-        Err(error) => Err(error),
+        Err(error) => Err(error.into()),
     }
 }
 
 /// The mechanism of Kafka client properties; `None` unless `security.protocol` uses SASL. The
 /// remark on [`node`] applies.
-pub fn client(properties: &Pairs) -> Result<Option<Arc<dyn ClientMechanism>>, String> {
+pub fn client(properties: &Pairs) -> Result<Option<Arc<dyn ClientMechanism>>, LoginError> {
     let protocol = properties.get("security.protocol");
     if !protocol.is_some_and(|it| uses_sasl(it)) {
         return Ok(None);
@@ -49,9 +51,9 @@ pub fn client(properties: &Pairs) -> Result<Option<Arc<dyn ClientMechanism>>, St
     mechanisms::client(&settings.for_mechanism(mechanism)).map(Some)
 }
 
-fn node_with(config: &BrokerConfig, java: &SystemProperties) -> Result<NodeSasl, String> {
+fn node_with(config: &BrokerConfig, java: &SystemProperties) -> Result<NodeSasl, LoginError> {
     if !config::tls_listeners(config).is_empty() {
-        java.refuse_revocation_checks()?;
+        java.reject_revocation_checks()?;
     }
     let settings = Settings::new(config.settings().originals(), java);
     let builder = Arc::new(DynamicListeners(java.with_prefix("org.apache.kafka.")));
@@ -59,14 +61,14 @@ fn node_with(config: &BrokerConfig, java: &SystemProperties) -> Result<NodeSasl,
     for name in config.listeners.iter().filter(|it| it.protocol.uses_sasl()).map(|it| &it.name) {
         let is_quorum = *name == config.controller_listener.0;
         let built = listener(&settings.for_listener(name), is_quorum);
-        let built = built.map_err(|error| format!("listener {name}: {error}"))?;
+        let built = built.map_err(|error| error.context(&format!("listener {name}")))?;
         sasl.listeners.insert(name.clone(), built);
     }
     let outbound = |(name, protocol): &(String, SecurityProtocol), key: &str| {
         let mechanism = settings.get(key).unwrap_or_default();
         let settings = settings.for_listener(name).for_mechanism(mechanism);
         let client = protocol.uses_sasl().then(|| mechanisms::client(&settings)).transpose();
-        client.map_err(|error| format!("{key}={mechanism} on listener {name}: {error}"))
+        client.map_err(|error| error.context(&format!("{key}={mechanism} on listener {name}")))
     };
     sasl.controller = outbound(&config.controller_listener, CONTROLLER_MECHANISM)?;
     if config.roles.broker {
@@ -95,7 +97,7 @@ fn prepare_spare_listeners(config: &BrokerConfig, settings: &Settings<'_>, sasl:
     }
 }
 
-/// Has Kafka's own JVM options, which limit the login modules.
+/// Builds listeners added at run time, under the JVM options that restrict login modules.
 #[derive(Debug)]
 struct DynamicListeners(SystemProperties);
 
@@ -110,21 +112,21 @@ impl BuildListener for DynamicListeners {
         let mut mechanisms = settings.list("sasl.enabled.mechanisms");
         match mechanisms.find(|it| *it != "PLAIN" && ScramMechanism::of_name(it).is_none()) {
             Some(other) => Err(format!("{other:?} must be configured in the properties file")),
-            None => listener(&settings, false),
+            None => listener(&settings, false).map_err(|error| error.message),
         }
     }
 }
 
-fn listener(settings: &Settings<'_>, is_quorum: bool) -> Result<Arc<ListenerSasl>, String> {
+fn listener(settings: &Settings<'_>, is_quorum: bool) -> Result<Arc<ListenerSasl>, LoginError> {
     let build = |name| {
         let bootstraps = is_quorum && settings.get(CONTROLLER_MECHANISM) == Some(name);
         mechanisms::server(&settings.for_mechanism(name), bootstraps)
-            .map_err(|error| format!("{name} in sasl.enabled.mechanisms: {error}"))
+            .map_err(|error| error.context(&format!("{name} in sasl.enabled.mechanisms")))
     };
     let mechanisms = settings.list("sasl.enabled.mechanisms").map(build);
     let mechanisms: Vec<_> = mechanisms.collect::<Result<_, _>>()?;
     if mechanisms.is_empty() {
-        return Err("sasl.enabled.mechanisms is empty".to_owned());
+        return Err("sasl.enabled.mechanisms is empty".to_owned().into());
     }
     let delay_ms = settings.parse("connection.failed.authentication.delay.ms")?;
     Ok(Arc::new(ListenerSasl {

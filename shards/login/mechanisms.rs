@@ -8,6 +8,7 @@ use sasl::{
     scram,
 };
 
+use crate::error::LoginError;
 use crate::oauth;
 use crate::settings::{PLAIN_MODULE, SCRAM_MODULE, Settings, known_class};
 
@@ -54,7 +55,7 @@ pub fn check_mechanism(name: &str) -> Result<(), String> {
 pub(crate) fn server(
     settings: &Settings<'_>,
     bootstraps: bool,
-) -> Result<EnabledMechanism, String> {
+) -> Result<EnabledMechanism, LoginError> {
     check_login_classes(settings)?;
     let (name, server) = match (settings.mechanism, ScramMechanism::of_name(settings.mechanism)) {
         ("PLAIN", _) => {
@@ -74,13 +75,13 @@ pub(crate) fn server(
             settings.class(SERVER_HANDLER, &[KERBEROS_HANDLER])?;
             ("GSSAPI", crate::kerberos::server(settings)?)
         }
-        (other, _) => return Err(unsupported(other)),
+        (other, _) => return Err(unsupported(other).into()),
     };
     let session_ms_max = settings.parse("connections.max.reauth.ms")?;
     Ok(EnabledMechanism { name, server, session_ms_max })
 }
 
-pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>, String> {
+pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>, LoginError> {
     check_login_classes(settings)?;
     let variant = ScramMechanism::of_name(settings.mechanism);
     let options = match settings.mechanism {
@@ -89,7 +90,7 @@ pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>
         "OAUTHBEARER" => return oauth::client(settings),
         #[cfg(feature = "gssapi")]
         "GSSAPI" => return crate::kerberos::client(settings),
-        other => return Err(unsupported(other)),
+        other => return Err(unsupported(other).into()),
     };
     Ok(match (options.get("username").zip(options.get("password")), variant) {
         (Some((user, password)), None) => plain::client(user, password),
@@ -97,7 +98,7 @@ pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>
             scram::client(variant, user, options.is_set("tokenauth"), entropy)
         }
         (None, _) => {
-            let listener = settings.listener.ok_or(NO_CREDENTIALS)?;
+            let listener = settings.listener.ok_or(NO_CREDENTIALS.to_owned())?;
             tracing::warn!(listener, "connections to other nodes will fail: {NO_CREDENTIALS}");
             Arc::new(NoCredentials(variant.map_or("PLAIN", ScramMechanism::name)))
         }

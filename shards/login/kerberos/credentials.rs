@@ -10,6 +10,8 @@ use libgssapi::oid::{GSS_MECH_KRB5, GSS_NT_KRB5_PRINCIPAL, OidSet};
 use sasl::jaas::Module;
 
 use super::Error;
+use crate::error::LoginError;
+use crate::error::LoginErrorKind::{Config, Provider, System};
 use crate::settings::Settings;
 
 /// Lists the variables that earlier executions of this process have set.
@@ -27,7 +29,7 @@ impl Credentials {
         settings: &Settings<'_>,
         jaas: &Module,
         usage: CredUsage,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, LoginError> {
         let principal = jaas.get("principal").filter(|it| *it != "*");
         let keytab = jaas.get("keyTab").filter(|_| jaas.is_set("useKeyTab"));
         let cache = format!("MEMORY:{}", principal.unwrap_or_default());
@@ -40,7 +42,8 @@ impl Credentials {
         export(variables.into_iter().filter_map(|(name, value)| Some((name, value?))))?;
         let credentials = Self { principal: principal.map(str::to_owned), usage };
         credentials.acquire().map_err(|error| {
-            format!("no Kerberos credentials for {}: {error}", principal.unwrap_or("any principal"))
+            let principal = principal.unwrap_or("any principal");
+            Provider.error(format!("no Kerberos credentials for {principal}: {error}"))
         })?;
         Ok(credentials)
     }
@@ -64,15 +67,15 @@ fn principal_name(principal: &str) -> Result<Name, Error> {
 
 /// The binding selects keytabs only through the environment, which a process with threads cannot
 /// change safely. So the process replaces itself, and keeps its id and arguments.
-fn export<'a>(variables: impl Iterator<Item = (&'a str, &'a str)>) -> Result<(), String> {
+fn export<'a>(variables: impl Iterator<Item = (&'a str, &'a str)>) -> Result<(), LoginError> {
     let mut exported = env::var(EXPORTED).unwrap_or_default();
-    let mut command = Command::new(env::current_exe().map_err(|error| error.to_string())?);
+    let mut command = Command::new(env::current_exe().map_err(|it| System.error(it.to_string()))?);
     for (name, value) in variables.filter(|(name, value)| env::var(name).as_deref() != Ok(value)) {
         if exported.split(',').any(|it| it == name) {
-            return Err(format!(
+            return Err(Config.error(format!(
                 "{value}: all listeners must share one keyTab, and all outbound connections one \
                  keyTab and principal"
-            ));
+            )));
         }
         exported.extend([",", name]);
         command.env(name, value);
@@ -81,5 +84,5 @@ fn export<'a>(variables: impl Iterator<Item = (&'a str, &'a str)>) -> Result<(),
         return Ok(());
     }
     let error = command.args(env::args_os().skip(1)).env(EXPORTED, exported).exec();
-    Err(format!("cannot restart with the Kerberos environment: {error}"))
+    Err(System.error(format!("cannot restart with the Kerberos environment: {error}")))
 }

@@ -1,4 +1,4 @@
-//! The client side.
+//! The client side of GSSAPI.
 
 use std::sync::Arc;
 
@@ -11,9 +11,10 @@ use sasl::{ClientExchange, ClientMechanism, ClientStep};
 use super::credentials::Credentials;
 use super::worker::{Offloaded, Worker};
 use super::{Error, NO_SECURITY_LAYER, check_security_layer};
+use crate::error::LoginError;
 use crate::settings::{KERBEROS_MODULE, Settings};
 
-pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>, String> {
+pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>, LoginError> {
     let jaas = settings.options(&[KERBEROS_MODULE])?;
     let configured = settings.require("sasl.kerberos.service.name");
     Ok(Arc::new(Client {

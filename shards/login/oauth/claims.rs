@@ -1,4 +1,4 @@
-//! What a token must claim.
+//! Validation of a JWT's claims.
 
 use sasl::jaas::Module;
 use sasl::{Failure, Identity};
@@ -10,10 +10,10 @@ use crate::settings::Settings;
 pub(super) struct ClaimRules {
     subject_claim: String,
     issuer: Option<String>,
-    /// Unless this is empty, the token must name one of them.
+    /// Unless this is empty, the token must name one of these audiences.
     audiences: Vec<String>,
     scope_claim: String,
-    /// The token must have all of them.
+    /// The token must have all of these scopes.
     scopes: Vec<String>,
     clock_skew_ms: i64,
 }

@@ -88,7 +88,7 @@ fn tls_config(settings: &Settings<'_>, jaas: &Module) -> Result<Arc<ClientConfig
     options.retain(|key, _| {
         ["ssl.truststore.", "ssl.keystore.", "ssl.key."].iter().any(|it| key.starts_with(it))
     });
-    tls::client_config_with(&options, settings.java)
+    tls::client_config_with(&options, settings.java).map_err(|error| error.to_string())
 }
 
 fn text(source: impl Read) -> Result<String, String> {

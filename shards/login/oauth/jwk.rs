@@ -8,7 +8,7 @@ use serde_json::Value;
 
 const BASE64: GeneralPurpose =
     GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
-/// What `ring` verifies.
+/// The key sizes that `ring` supports.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 
 /// Whether the provider publishes the key for signatures. Otherwise `alg` does not restrict a key,

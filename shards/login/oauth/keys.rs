@@ -17,9 +17,9 @@ static PROVIDER: CryptoProvider = CryptoProvider {
 
 /// A provider's public signature keys.
 pub(super) struct KeySet {
-    /// Each with its id.
+    /// The usable keys, each with its `kid`.
     keys: Vec<(Value, DecodingKey)>,
-    /// Why each of the others cannot be used.
+    /// A warning for each unusable key.
     pub(super) rejected: Vec<String>,
 }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use crate::error::{LoginError, LoginErrorKind};
 use crate::settings::Settings;
 
 /// The shortest time between reloads. Unauthenticated clients can request them.
@@ -25,7 +26,7 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// From the settings with these keys.
+    /// `first` and `max` are the keys of the two settings.
     pub(super) fn of(settings: &Settings<'_>, first: &str, max: &str) -> Result<Self, String> {
         let (first, max) = (settings.parse::<u64>(first)?.max(1), settings.parse(max)?);
         Ok(Self { first: Duration::from_millis(first), max: Duration::from_millis(max) })
@@ -42,12 +43,15 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
         setting: &'static str,
         backoff: Backoff,
         load: impl Fn() -> Result<(T, Duration), String> + Send + 'static,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, LoginError> {
         let mut delays = (0..32).map(|it| backoff.delay(it)).take_while(|it| *it <= backoff.max);
         let (value, mut delay) = loop {
             match load() {
                 Ok(loaded) => break loaded,
-                Err(error) => thread::sleep(delays.next().ok_or(format!("{setting}: {error}"))?),
+                Err(error) => match delays.next() {
+                    Some(delay) => thread::sleep(delay),
+                    None => return Err(LoginErrorKind::Provider.error(error).context(setting)),
+                },
             }
         };
         let latest = Arc::new(Mutex::new((Arc::new(value), 0)));

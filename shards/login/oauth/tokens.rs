@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::claims::time_ms;
 use super::endpoint::{Endpoint, Form};
 use super::refresh::{Backoff, Refreshed};
+use crate::error::LoginError;
 use crate::settings::{OAUTH_MODULE, Settings};
 
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
@@ -44,7 +45,7 @@ impl ClientMechanism for Client {
     }
 }
 
-pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>, String> {
+pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>, LoginError> {
     let jaas = settings.options(&[OAUTH_MODULE])?;
     let (token, prefix) = if uses_token_endpoint(settings)? {
         (retrieved(settings, &jaas)?, "extension_")
@@ -61,7 +62,7 @@ pub(crate) fn uses_token_endpoint(settings: &Settings<'_>) -> Result<bool, Strin
     Ok(handler.map_or(settings.get(TOKEN_URL).is_some(), |handler| handler == HANDLERS[0]))
 }
 
-fn retrieved(settings: &Settings<'_>, jaas: &Module) -> Result<Source, String> {
+fn retrieved(settings: &Settings<'_>, jaas: &Module) -> Result<Source, LoginError> {
     settings.class("sasl.oauthbearer.jwt.retriever.class", &RETRIEVERS)?;
     let endpoint = Endpoint::new(settings, TOKEN_URL, jaas)?;
     let is_http = matches!(endpoint, Endpoint::Http(..));

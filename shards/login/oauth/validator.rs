@@ -1,4 +1,4 @@
-//! The server side.
+//! The server side of OAUTHBEARER: validates signed or unsecured JWTs.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use super::claims::ClaimRules;
 use super::endpoint::Endpoint;
 use super::keys::KeySet;
 use super::refresh::{Backoff, Refreshed};
+use crate::error::LoginError;
 use crate::settings::{OAUTH_MODULE, Settings};
 
 const HANDLER: &str = "sasl.server.callback.handler.class";
@@ -24,7 +25,7 @@ const FILE_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// Bounds the JSON that a shard parses for an unauthenticated client.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 
-pub(crate) fn server(settings: &Settings<'_>) -> Result<Box<dyn ServerMechanism>, String> {
+pub(crate) fn server(settings: &Settings<'_>) -> Result<Box<dyn ServerMechanism>, LoginError> {
     let jaas = settings.options(&[OAUTH_MODULE])?;
     settings.class("sasl.oauthbearer.jwt.validator.class", &VALIDATORS)?;
     let validator = match (settings.class(HANDLER, &[SIGNED, UNSECURED])?, settings.get(JWKS_URL)) {
@@ -45,7 +46,7 @@ pub(crate) fn server(settings: &Settings<'_>) -> Result<Box<dyn ServerMechanism>
             let previous = RefCell::new(None);
             let load = move || {
                 let set = KeySet::parse(&endpoint.read(None)?)?;
-                // Those of the first set are reported at startup.
+                // The first set's rejected keys are reported at startup.
                 if let Some(known) = previous.replace(Some(set.rejected.clone())) {
                     for warning in set.rejected.iter().filter(|it| !known.contains(it)) {
                         tracing::warn!("{JWKS_URL}: {warning}");
