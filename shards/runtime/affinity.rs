@@ -12,7 +12,7 @@ use rustix::thread::{CpuSet, Pid, sched_setaffinity};
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// A CPU is contended if the thread waits for it for this fraction of the time.
 const CONTENDED_DIVISOR: u32 = 10;
-/// A thread is pinned again after so long without contention.
+/// A thread is pinned again after this time without contention.
 const REPIN_AFTER: Duration = Duration::from_secs(60);
 
 /// Restricts all threads of the process, and those that they start later, to these CPUs.
@@ -47,7 +47,7 @@ impl Affinity {
         Ok(Self { own: Some(own), node, statistics, contention: Contention::default() })
     }
 
-    /// Leaves the thread where the scheduler puts it, and only watches for contention.
+    /// Leaves placement to the scheduler, and only measures contention.
     pub(crate) fn unpinned() -> Self {
         let statistics = open_statistics();
         Self { own: None, node: Vec::new(), statistics, contention: Contention::default() }

@@ -1,4 +1,4 @@
-//! One socket as the driver keeps it.
+//! The driver's state of one connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,52 +9,47 @@ use uring::{OperationId, Socket};
 use crate::sending::SendQueue;
 use crate::transport::Transport;
 
-/// How far a connection has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// A client opened it; it is not read yet, and its end is not told.
+    /// Inbound and not yet handed over. It is not read, and closing it produces no event.
     Accepted,
-    /// This side opens it; the token is that of the effect.
+    /// Outbound, awaiting the TCP handshake. The token is that of the `Connect` effect.
     Connecting(Token),
-    /// This side has opened it and awaits the end of the TLS handshake.
-    Securing(Token),
-    /// It is read and written.
+    /// Outbound, awaiting the TLS handshake.
+    Handshaking(Token),
     Open,
-    /// It closes when everything has been sent, and is not read any more.
+    /// No longer read. It closes when the send queue is drained.
     Flushing,
 }
 
-/// Why sending does not go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sending {
-    /// It can: there is nothing to send, or it is in the list of those that will.
+pub(crate) enum SendState {
+    /// The send queue is empty, or the connection is scheduled to send.
     Ready,
-    /// The kernel takes no more; the operation tells when it does.
+    /// The socket's send buffer is full. The operation polls for space.
     Blocked(OperationId),
-    /// A file is opened first, or a range of it is read.
-    Warming,
+    /// The next slice's file is being opened, or read into the page cache.
+    AwaitingFile,
 }
 
 pub(crate) struct Connection {
     pub(crate) socket: Arc<Socket>,
     pub(crate) peer: SocketAddr,
-    /// While it is being opened: further addresses of the host, to be tried in this order.
-    pub(crate) others: Vec<SocketAddr>,
+    /// While connecting: the host's remaining addresses, in the order to try them.
+    pub(crate) fallbacks: Vec<SocketAddr>,
     pub(crate) stage: Stage,
     pub(crate) transport: Transport,
-    /// Tells when something arrives; there while the connection is open.
-    pub(crate) watch: Option<OperationId>,
-    /// Something may be there to receive.
+    /// The multishot poll for input.
+    pub(crate) read_poll: Option<OperationId>,
+    /// The socket may have unread input.
     pub(crate) readable: bool,
-    /// The peer has ended its side: receiving goes on until that shows.
-    pub(crate) ended: bool,
-    /// It is in the list of those that are received from.
-    pub(crate) listed_to_receive: bool,
+    /// The peer has shut down its side, so read until the end of the stream.
+    pub(crate) is_peer_closed: bool,
+    pub(crate) is_receive_scheduled: bool,
     pub(crate) paused: bool,
     pub(crate) queue: SendQueue,
-    pub(crate) sending: Sending,
-    /// It is in the list of those that send in this turn.
-    pub(crate) listed_to_send: bool,
+    pub(crate) sending: SendState,
+    pub(crate) is_send_scheduled: bool,
 }
 
 impl Connection {
@@ -67,26 +62,24 @@ impl Connection {
         Self {
             socket,
             peer,
-            others: Vec::new(),
+            fallbacks: Vec::new(),
             stage,
             transport,
-            watch: None,
+            read_poll: None,
             readable: false,
-            ended: false,
-            listed_to_receive: false,
+            is_peer_closed: false,
+            is_receive_scheduled: false,
             paused: false,
             queue: SendQueue::default(),
-            sending: Sending::Ready,
-            listed_to_send: false,
+            sending: SendState::Ready,
+            is_send_scheduled: false,
         }
     }
 
-    /// Whether it is to be received from now.
     pub(crate) fn wants_to_receive(&self) -> bool {
-        matches!(self.stage, Stage::Open | Stage::Securing(_)) && self.readable && !self.paused
+        matches!(self.stage, Stage::Open | Stage::Handshaking(_)) && self.readable && !self.paused
     }
 
-    /// Whether everything that was to be sent has left.
     pub(crate) fn is_drained(&self) -> bool {
         self.queue.is_empty() && self.transport.is_drained()
     }

@@ -1,4 +1,4 @@
-//! One core: its machines, and the turns that drive them.
+//! The event loop of one core, which steps its state machines and performs their effects.
 
 use std::sync::Arc;
 
@@ -9,22 +9,21 @@ use uring::{Completion, Operation, Ring, Wait};
 
 use crate::affinity::Affinity;
 use crate::clock::Clock;
+use crate::context::{Context, Events, MachineId, UserData};
 use crate::counters::Counters;
 use crate::current_shard::as_shard;
-use crate::files::{self, Files};
+use crate::files::Files;
 use crate::links::{HandedOver, Links, Moved, Transfer};
 use crate::load::LoadMeter;
 use crate::monitor::Monitor;
-use crate::network::{self, Network};
-use crate::purpose::{Next, Purpose, Seat};
+use crate::network::Network;
 use crate::settings::Settings;
 use crate::shared::{RunError, Shared};
 use crate::spin::{Spin, Spinner};
 
-/// Completions handled in one turn; the rest waits for the next.
-const COMPLETIONS_A_TURN_MAX: usize = 4096;
-/// Turns in a row that take no input: one for the results of writes, and one for those of the sends
-/// that follow from them.
+/// Completions beyond this limit wait for the next turn.
+const TURN_COMPLETIONS_MAX: usize = 4096;
+/// Consecutive turns that skip polling: one for write results, and one for the resulting sends.
 const FOLLOW_UP_TURNS_MAX: usize = 2;
 /// How often the backlog of a full lane is retried.
 const BACKLOG_RETRY: Duration = Duration::from_micros(200);
@@ -32,24 +31,24 @@ const BACKLOG_RETRY: Duration = Duration::from_micros(200);
 /// The least time between two calls of [`Settings::release_memory`].
 const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// One machine and its place on the core.
-struct Seated<M> {
+/// A state machine and the event loop's state for it.
+struct HostedMachine<M> {
     shard: ShardId,
     machine: Box<dyn Machine<Message = M>>,
     effects: Effects<M>,
     wake_at: Instant,
-    /// It took a step in this turn.
+    /// The machine handled an event in this turn.
     stepped: bool,
-    /// Its last [`Machine::times_turns`].
+    /// The last result of [`Machine::times_turns`].
     is_timed: bool,
     stopped: bool,
 }
 
 /// The effects of a turn that are performed after its file effects, in this order.
-struct Sorted<M> {
-    mesh: Vec<(Seat, MeshEffect<M>)>,
-    sockets: Vec<(Seat, SocketEffect)>,
-    stopped: Vec<Seat>,
+struct Deferred<M> {
+    mesh: Vec<(MachineId, MeshEffect<M>)>,
+    sockets: Vec<(MachineId, SocketEffect)>,
+    stopped: Vec<MachineId>,
 }
 
 enum MeshEffect<M> {
@@ -57,22 +56,22 @@ enum MeshEffect<M> {
     Post { to: ShardId, message: M },
 }
 
-/// Everything that one thread drives.
+/// One thread's state machines and I/O resources.
 pub(crate) struct Core<M> {
-    seats: Vec<Seated<M>>,
+    machines: Vec<HostedMachine<M>>,
     shards: Vec<ShardId>,
-    ring: Ring<Purpose>,
+    ring: Ring<UserData>,
     network: Network,
     files: Files,
     links: Links<M>,
-    next: Next<M>,
-    // Lists that keep their room from turn to turn.
-    sorted: Sorted<M>,
+    events: Events<M>,
+    // Reused across turns to avoid allocation.
+    deferred: Deferred<M>,
 
     handed_over: Vec<Transfer>,
     clock: Clock,
     spinner: Spinner,
-    /// Where a sleep is costly and other threads want the CPU, input often arrives while they run.
+    /// Set if sleeping is costly and the CPU is contended: input often arrives during a yield.
     yields_before_sleep: bool,
     asleep_since: Option<Instant>,
     shared: Arc<Shared>,
@@ -82,26 +81,26 @@ pub(crate) struct Core<M> {
     release_at: Instant,
     monitor: Option<Monitor>,
     load: LoadMeter,
-    stop_told: bool,
-    /// How often a core had wanted descriptors when this one last looked.
-    descriptors_wanted: u64,
+    is_stop_delivered: bool,
+    /// The last value seen of [`Shared::descriptor_shortages`].
+    descriptor_shortages: u64,
 }
 
 impl<M: Send + 'static> Core<M> {
-    /// Takes a core's machines, in the order of the seats that `links` gives them.
+    /// `machines` must be in the order that `links` was built with.
     pub(crate) fn new(
         machines: Vec<(ShardId, Box<dyn Machine<Message = M>>)>,
-        ring: Ring<Purpose>,
+        ring: Ring<UserData>,
         links: Links<M>,
         settings: &Settings,
         shared: Arc<Shared>,
     ) -> Self {
         let counters = shared.counters(links.thread());
-        let bell = Arc::clone(shared.bell(links.thread()));
+        let eventfd = Arc::clone(shared.eventfd(links.thread()));
         let shards: Vec<ShardId> = machines.iter().map(|(shard, _)| *shard).collect();
-        let seats: Vec<Seated<M>> = machines
+        let machines: Vec<HostedMachine<M>> = machines
             .into_iter()
-            .map(|(shard, machine)| Seated {
+            .map(|(shard, machine)| HostedMachine {
                 shard,
                 machine,
                 effects: Effects::new(),
@@ -111,23 +110,21 @@ impl<M: Send + 'static> Core<M> {
                 stopped: false,
             })
             .collect();
-        let next = (0..seats.len()).map(|seat| (seat as Seat, Event::Started)).collect();
+        let events = (0..machines.len()).map(|id| (id as MachineId, Event::Started)).collect();
         let spinner = Spinner::new(match settings.spin {
             Spin::Adaptive if !ring.polls_cheaply() => Spin::Never,
             spin => spin,
         });
         let files = Files::new(settings, Arc::clone(&shared), links.thread());
         Self {
-            network: Network::new(settings, seats.len(), Arc::clone(&counters), bell),
+            network: Network::new(settings, machines.len(), Arc::clone(&counters), eventfd),
             files,
-            seats,
+            machines,
             shards,
             ring,
             links,
-            next,
-
-            sorted: Sorted { mesh: Vec::new(), sockets: Vec::new(), stopped: Vec::new() },
-
+            events,
+            deferred: Deferred { mesh: Vec::new(), sockets: Vec::new(), stopped: Vec::new() },
             handed_over: Vec::new(),
             clock: shared.clock(),
             spinner,
@@ -140,21 +137,18 @@ impl<M: Send + 'static> Core<M> {
             release_at: Instant::ZERO,
             monitor: settings.monitor.clone(),
             load: LoadMeter::default(),
-            stop_told: false,
-            descriptors_wanted: 0,
+            is_stop_delivered: false,
+            descriptor_shortages: 0,
         }
     }
 
-    /// Turns until every machine of the node has stopped, or the node has failed.
-    ///
-    /// # Errors
-    /// The ring is unusable.
+    /// Runs the event loop until the node has stopped or failed. An error means a broken ring.
     pub(crate) async fn run(&mut self, mut affinity: Affinity) -> std::io::Result<()> {
-        let bell = Arc::clone(self.shared.bell(self.links.thread()));
-        self.ring.start(Operation::WatchBell(bell), Purpose::Bell);
-        while !self.shared.is_over() {
-            self.cycle(&mut affinity)?;
-            let wait = self.rest().await?;
+        let eventfd = Arc::clone(self.shared.eventfd(self.links.thread()));
+        self.ring.start(Operation::PollEventFd(eventfd), UserData::Notified);
+        while !self.shared.is_terminated() {
+            self.run_turns(&mut affinity)?;
+            let wait = self.spin_or_prepare_sleep().await?;
             self.ring.wait(wait).await?;
             if wait != Wait::No {
                 self.shared.awake(self.links.thread());
@@ -164,12 +158,12 @@ impl<M: Send + 'static> Core<M> {
     }
 
     /// Runs a turn and its follow-ups.
-    fn cycle(&mut self, affinity: &mut Affinity) -> std::io::Result<()> {
+    fn run_turns(&mut self, affinity: &mut Affinity) -> std::io::Result<()> {
         let mut now = self.clock.now();
         if let Some(since) = self.asleep_since.take() {
-            self.spinner.slept(since, now.mono);
+            self.spinner.record_sleep(since, now.mono);
         }
-        self.gather(now);
+        self.collect_events(now);
         self.start_turn(now);
         self.receive(now);
         let started = std::mem::replace(&mut now, self.clock.now()).mono;
@@ -184,7 +178,7 @@ impl<M: Send + 'static> Core<M> {
             self.finish_turn(now.mono, now);
         }
         self.network.reclaim_chunks();
-        self.share_descriptors();
+        self.evict_files_on_shortage();
         if let Some(is_contended) = affinity.adjust(now.mono) {
             self.spinner.set_contended(is_contended);
             self.files.set_contended(is_contended);
@@ -196,282 +190,282 @@ impl<M: Send + 'static> Core<M> {
     /// Whether the next turn may skip polling for input, because it only finishes writes and sends.
     /// Work that is sliced over turns must let input in between its slices.
     fn may_follow_up(&self, now: Instant) -> bool {
-        let is_result = |(_, event): &(Seat, Event<M>)| {
+        let is_result = |(_, event): &(MachineId, Event<M>)| {
             matches!(event, Event::Sent { .. } | Event::File { outcome: FileOutcome::Done(_), .. })
         };
-        !self.next.is_empty()
-            && self.next.iter().all(is_result)
+        !self.events.is_empty()
+            && self.events.iter().all(is_result)
             && !self.network.is_busy()
-            && self.seats.iter().all(|seated| seated.wake_at > now)
+            && self.machines.iter().all(|hosted| hosted.wake_at > now)
     }
 
     #[inline(always)]
     fn start_turn(&mut self, now: Now) {
         self.counters.turns.add(1);
         self.load.start_turn(now.mono, &self.counters);
-        if !self.next.is_empty() {
-            for (seat, event) in self.next.drain(..) {
-                step(&mut self.seats, &self.counters, seat, now, event);
+        if !self.events.is_empty() {
+            for (owner, event) in self.events.drain(..) {
+                step(&mut self.machines, &self.counters, owner, now, event);
             }
         }
     }
 
     fn finish_turn(&mut self, started: Instant, now: Now) {
         let (mut has_effects, mut is_timed) = (false, false);
-        for seated in &mut self.seats {
-            if std::mem::take(&mut seated.stepped) {
-                as_shard(seated.shard, || seated.machine.end_of_turn(now, &mut seated.effects));
-                seated.is_timed = seated.machine.times_turns();
-                has_effects |= !seated.effects.is_empty();
-                if seated.effects.has_failure() {
-                    fail(&self.shared, &mut seated.effects);
+        for hosted in &mut self.machines {
+            if std::mem::take(&mut hosted.stepped) {
+                as_shard(hosted.shard, || hosted.machine.end_of_turn(now, &mut hosted.effects));
+                hosted.is_timed = hosted.machine.times_turns();
+                has_effects |= !hosted.effects.is_empty();
+                if hosted.effects.has_failure() {
+                    fail(&self.shared, &mut hosted.effects);
                 }
             }
-            is_timed |= seated.is_timed;
+            is_timed |= hosted.is_timed;
         }
         if self.shared.failure().is_some() {
             // After a failure no effect is performed, not even a response.
             return;
         }
         if has_effects {
-            self.perform_files_and_sort(now.mono);
-            self.perform_sorted(now.mono);
+            self.dispatch_effects(now.mono);
+            self.perform_deferred(now.mono);
         }
         self.flush(now.mono);
         if is_timed {
-            for seated in self.seats.iter_mut().filter(|seated| seated.is_timed) {
-                seated.machine.turn_took(self.clock.mono().since(started));
+            for hosted in self.machines.iter_mut().filter(|hosted| hosted.is_timed) {
+                hosted.machine.turn_took(self.clock.mono().since(started));
             }
         }
     }
 
-    /// Gathers the events of this turn, but for what is received: that is stepped as it comes.
+    /// Collects this turn's events, except for socket input, which [`Self::receive`] steps at once.
     #[inline(always)]
-    fn gather(&mut self, now: Now) {
-        for _ in 0..COMPLETIONS_A_TURN_MAX {
+    fn collect_events(&mut self, now: Now) {
+        for _ in 0..TURN_COMPLETIONS_MAX {
             let Some(completion) = self.ring.next_completion() else { break };
-            self.completed(completion, now.mono);
+            self.on_completion(completion, now.mono);
         }
         self.take_disk_jobs(now.mono);
-        let mut tools =
-            network::Tools { ring: &mut self.ring, next: &mut self.next, now: now.mono };
-        self.network.poll_setup(&mut tools);
+        let mut ctx = Context { ring: &mut self.ring, events: &mut self.events, now: now.mono };
+        self.network.poll_setup(&mut ctx);
         if !self.links.is_empty() || !self.handed_over.is_empty() {
             self.take_incoming(now.mono);
         }
-        for (seat, seated) in self.seats.iter_mut().enumerate() {
-            if seated.wake_at <= now.mono {
-                seated.wake_at = Instant::FAR_FUTURE;
-                self.next.push((seat as Seat, Event::WakeUp));
+        for (owner, hosted) in self.machines.iter_mut().enumerate() {
+            if hosted.wake_at <= now.mono {
+                hosted.wake_at = Instant::FAR_FUTURE;
+                self.events.push((owner as MachineId, Event::WakeUp));
             }
         }
-        if self.shared.is_stopping() && !self.stop_told {
-            self.stop_told = true;
-            self.next.extend((0..self.seats.len()).map(|seat| (seat as Seat, Event::Stop)));
+        if self.shared.is_stopping() && !self.is_stop_delivered {
+            self.is_stop_delivered = true;
+            self.events.extend((0..self.shards.len()).map(|id| (id as MachineId, Event::Stop)));
         }
     }
 
     #[inline(never)]
     fn take_incoming(&mut self, now: Instant) {
-        let before = self.next.len();
-        self.links.take_incoming(&mut self.next, &mut self.handed_over);
-        let messages = (self.next.len() - before) as u64;
+        let before = self.events.len();
+        self.links.take_incoming(&mut self.events, &mut self.handed_over);
+        let messages = (self.events.len() - before) as u64;
         self.counters.mesh_messages.add(messages);
         self.counters.mesh_bytes.add(messages * size_of::<M>() as u64);
-        for given in std::mem::take(&mut self.handed_over) {
-            self.take_over(given, now);
+        for transfer in std::mem::take(&mut self.handed_over) {
+            self.receive_hand_over(transfer, now);
         }
     }
 
-    fn completed(&mut self, completion: Completion<Purpose>, now: Instant) {
-        let mut tools = network::Tools { ring: &mut self.ring, next: &mut self.next, now };
+    fn on_completion(&mut self, completion: Completion<UserData>, now: Instant) {
+        let mut ctx = Context { ring: &mut self.ring, events: &mut self.events, now };
         match completion.user {
-            Purpose::Bell => {
+            UserData::Notified => {
                 if !completion.more {
-                    let bell = Arc::clone(self.shared.bell(self.links.thread()));
-                    self.ring.start(Operation::WatchBell(bell), Purpose::Bell);
+                    let eventfd = Arc::clone(self.shared.eventfd(self.links.thread()));
+                    self.ring.start(Operation::PollEventFd(eventfd), UserData::Notified);
                 }
             }
-            Purpose::Accept(number) => self.network.accepted(number, completion, &mut tools),
-            Purpose::Readable(seat, socket) => {
-                self.network.readable((seat, socket), &completion, &mut tools);
+            UserData::Accept(number) => self.network.on_accepted(number, completion, &mut ctx),
+            UserData::Readable(owner, socket) => {
+                self.network.on_readable((owner, socket), &completion, &mut ctx);
             }
-            Purpose::Writable(seat, socket) => {
-                self.network.writable((seat, socket), completion, &mut tools);
+            UserData::Writable(owner, socket) => {
+                self.network.on_writable((owner, socket), completion, &mut ctx);
             }
-            Purpose::Warmed(seat, socket) => {
-                self.network.warmed((seat, socket), completion, &mut tools);
+            UserData::Prefetched(owner, socket) => {
+                self.network.on_prefetched((owner, socket), completion, &mut ctx);
             }
-            Purpose::File(name) => {
-                let mut tools = files::Tools { ring: tools.ring, next: tools.next, now };
-                self.files.completed(name, completion, &mut tools);
-            }
-            Purpose::Nobody => {}
+            UserData::File(id) => self.files.on_completion(id, completion, &mut ctx),
+            UserData::Ignored => {}
         }
     }
 
     fn take_disk_jobs(&mut self, now: Instant) {
-        let Self { ring, next, files, network, .. } = self;
-        while let Some((connection, result)) = files.poll(&mut files::Tools { ring, next, now }) {
-            network.opened(connection, result, &mut network::Tools { ring, next, now });
+        let Self { ring, events, files, network, .. } = self;
+        while let Some((connection, result)) = files.poll(&mut Context { ring, events, now }) {
+            network.on_file_opened(connection, result, &mut Context { ring, events, now });
         }
     }
 
-    fn take_over(&mut self, transfer: Transfer, now: Instant) {
-        if self.seats[usize::from(transfer.seat())].stopped {
+    fn receive_hand_over(&mut self, transfer: Transfer, now: Instant) {
+        if self.machines[usize::from(transfer.owner())].stopped {
             return;
         }
-        let mut tools = network::Tools { ring: &mut self.ring, next: &mut self.next, now };
+        let mut ctx = Context { ring: &mut self.ring, events: &mut self.events, now };
         match transfer {
-            Transfer::Accepted(given) => self.network.take_over(given, &mut tools),
-            Transfer::Moved(moved) => self.network.attach(*moved, &mut tools),
+            Transfer::Accepted(accepted) => self.network.receive_hand_over(accepted, &mut ctx),
+            Transfer::Moved(moved) => self.network.attach(*moved, &mut ctx),
         }
     }
 
     fn receive(&mut self, now: Now) {
-        let Self { network, ring, next, seats, counters, .. } = self;
-        let mut tools = network::Tools { ring, next, now: now.mono };
+        let Self { network, ring, events, machines, counters, .. } = self;
+        let mut ctx = Context { ring, events, now: now.mono };
         for _ in 0..network.readable_count() {
-            let window = |seat, socket| seats[usize::from(seat)].machine.receive_window(socket);
-            if let Some((seat, event)) = network.receive(&mut tools, window) {
-                step(seats, counters, seat, now, event);
+            let window = |id, socket| machines[usize::from(id)].machine.receive_window(socket);
+            if let Some((owner, event)) = network.receive(&mut ctx, window) {
+                step(machines, counters, owner, now, event);
             }
         }
     }
 
-    /// Keeps the order within each kind of effect.
-    fn perform_files_and_sort(&mut self, now: Instant) {
-        let mut tools = files::Tools { ring: &mut self.ring, next: &mut self.next, now };
-        for (seat, seated) in self.seats.iter_mut().enumerate() {
-            if seated.effects.is_empty() {
+    /// Performs file effects, and defers messages and socket effects. Each kind keeps its order.
+    fn dispatch_effects(&mut self, now: Instant) {
+        let mut ctx = Context { ring: &mut self.ring, events: &mut self.events, now };
+        for (index, hosted) in self.machines.iter_mut().enumerate() {
+            if hosted.effects.is_empty() {
                 continue;
             }
-            let number = seat as Seat;
-            let (effects, spares) = seated.effects.drain_with_spares();
+            let owner = index as MachineId;
+            let (effects, spares) = hosted.effects.drain_with_spares();
             for effect in effects {
                 match effect {
-                    Effect::File(effect) => self.files.perform(number, effect, &mut tools),
-                    // It is only queued here, so it still leaves after the turn's writes and
-                    // messages.
+                    Effect::File(effect) => self.files.perform(owner, effect, &mut ctx),
+                    // This only queues the data, so the turn's writes and messages still go first.
                     Effect::Socket(SocketEffect::Send { socket, parts })
-                        if self.sorted.sockets.is_empty() =>
+                        if self.deferred.sockets.is_empty() =>
                     {
-                        spares.recycle(self.network.queue(number, socket, parts, &self.files, now));
+                        spares.recycle(self.network.queue(owner, socket, parts, &self.files, now));
                     }
-                    Effect::Socket(effect) => self.sorted.sockets.push((number, effect)),
+                    Effect::Socket(effect) => self.deferred.sockets.push((owner, effect)),
                     Effect::Mesh { to, lane, message } => {
-                        self.sorted.mesh.push((number, MeshEffect::Send { to, lane, message }));
+                        self.deferred.mesh.push((owner, MeshEffect::Send { to, lane, message }));
                     }
                     Effect::Post { to, message } => {
-                        self.sorted.mesh.push((number, MeshEffect::Post { to, message }));
+                        self.deferred.mesh.push((owner, MeshEffect::Post { to, message }));
                     }
-                    Effect::WakeAt(at) => seated.wake_at = at,
+                    Effect::WakeAt(at) => hosted.wake_at = at,
                     Effect::SetLogLevels(levels) => (self.set_log_levels)(&levels),
                     Effect::Report(report) => {
                         if let Some(monitor) = &self.monitor {
-                            monitor.publish(self.shards[seat], self.clock.mono(), report);
+                            monitor.publish(self.shards[index], self.clock.mono(), report);
                         }
                     }
-                    Effect::Stopped => self.sorted.stopped.push(number),
+                    Effect::Stopped => self.deferred.stopped.push(owner),
                     Effect::Fail { .. } => unreachable!("a failure ends the turn"),
                 }
             }
         }
     }
 
-    fn perform_sorted(&mut self, now: Instant) {
-        if !self.sorted.mesh.is_empty() {
+    fn perform_deferred(&mut self, now: Instant) {
+        if !self.deferred.mesh.is_empty() {
             self.perform_mesh();
         }
-        if !self.sorted.sockets.is_empty() {
+        if !self.deferred.sockets.is_empty() {
             self.perform_sockets(now);
         }
     }
 
     #[inline(never)]
     fn perform_mesh(&mut self) {
-        let Self { next, links, sorted, .. } = self;
-        for (seat, effect) in sorted.mesh.drain(..) {
+        let Self { events, links, deferred, .. } = self;
+        for (owner, effect) in deferred.mesh.drain(..) {
             match effect {
                 MeshEffect::Send { to, lane, message } => {
-                    let from = self.shards[usize::from(seat)];
-                    links.send((seat, from), to, lane, message, next);
+                    let from = self.shards[usize::from(owner)];
+                    links.send((owner, from), to, lane, message, events);
                 }
-                MeshEffect::Post { to, message } => links.post(seat, to, message),
+                MeshEffect::Post { to, message } => links.post(owner, to, message),
             }
         }
     }
 
     #[inline(never)]
     fn perform_sockets(&mut self, now: Instant) {
-        let Self { ring, next, files, network, links, sorted, .. } = self;
-        let mut tools = network::Tools { ring, next, now };
-        for (seat, effect) in sorted.sockets.drain(..) {
+        let Self { ring, events, files, network, links, deferred, .. } = self;
+        let mut ctx = Context { ring, events, now };
+        for (owner, effect) in deferred.sockets.drain(..) {
             match effect {
                 SocketEffect::Send { socket, parts } => {
-                    network.queue(seat, socket, parts, files, now);
+                    network.queue(owner, socket, parts, files, now);
                 }
                 SocketEffect::HandOver { socket, to, listener } => {
-                    let place = links.place(to);
-                    let Some(connection) = network.release(seat, socket) else { continue };
+                    let location = links.location(to);
+                    let Some(connection) = network.release(owner, socket) else { continue };
                     let (socket, peer) = (connection.socket, connection.peer);
                     let transport = connection.transport;
-                    let given = HandedOver { seat: place.seat, socket, listener, peer, transport };
-                    links.hand_over(place.thread, Transfer::Accepted(given), &mut self.handed_over);
+                    let accepted =
+                        HandedOver { owner: location.owner, socket, listener, peer, transport };
+                    links.hand_over(
+                        location.thread,
+                        Transfer::Accepted(accepted),
+                        &mut self.handed_over,
+                    );
                 }
                 SocketEffect::Move { socket, to, state } => {
-                    let (place, connection) =
-                        (links.place(to), network.detach(seat, socket, tools.ring));
-                    let moved = Box::new(Moved { seat: place.seat, connection, state });
-                    links.hand_over(place.thread, Transfer::Moved(moved), &mut self.handed_over);
+                    let (location, connection) =
+                        (links.location(to), network.detach(owner, socket, ctx.ring));
+                    let moved = Box::new(Moved { owner: location.owner, connection, state });
+                    links.hand_over(location.thread, Transfer::Moved(moved), &mut self.handed_over);
                 }
-                effect => network.perform(seat, effect, &mut tools),
+                effect => network.perform(owner, effect, &mut ctx),
             }
         }
     }
 
-    /// Sends what is queued, stops machines, and wakes the threads that were given work.
+    /// Drains send queues, stops machines, and wakes the threads that were sent messages.
     fn flush(&mut self, now: Instant) {
-        let Self { ring, next, files, network, links, shards, shared, counters, .. } = self;
-        let mut tools = network::Tools { ring, next, now };
-        network.send(files, &mut tools);
-        while let Some(seat) = self.sorted.stopped.pop() {
-            let seated = &mut self.seats[usize::from(seat)];
-            assert!(!seated.stopped, "a machine stopped twice");
-            seated.stopped = true;
-            seated.wake_at = Instant::FAR_FUTURE;
-            network.close_all(seat, &mut tools);
+        let Self { ring, events, files, network, links, shards, shared, counters, .. } = self;
+        let mut ctx = Context { ring, events, now };
+        network.send(files, &mut ctx);
+        while let Some(owner) = self.deferred.stopped.pop() {
+            let hosted = &mut self.machines[usize::from(owner)];
+            assert!(!hosted.stopped, "a machine stopped twice");
+            hosted.stopped = true;
+            hosted.wake_at = Instant::FAR_FUTURE;
+            network.close_all(owner, &mut ctx);
             shared.machine_stopped();
         }
-        links.end_of_turn(shards, next, |thread| {
+        links.end_of_turn(shards, events, |thread| {
             if shared.must_wake(thread) {
                 counters.wakes_sent.add(1);
-                match shared.ring(thread) {
+                match shared.ring_handle(thread) {
                     Some(handle) => ring.wake(handle),
-                    None => shared.bell(thread).ring(),
+                    None => shared.eventfd(thread).notify(),
                 }
             }
         });
         files.end_of_turn();
     }
 
-    /// When a disk thread finds no descriptor, each core closes its idlest files.
-    fn share_descriptors(&mut self) {
-        let wanted = self.shared.descriptors_wanted();
-        if std::mem::replace(&mut self.descriptors_wanted, wanted) != wanted {
-            self.files.close_idlest();
+    /// When a disk thread runs out of descriptors, each core closes its least recently used files.
+    fn evict_files_on_shortage(&mut self) {
+        let shortages = self.shared.descriptor_shortages();
+        if std::mem::replace(&mut self.descriptor_shortages, shortages) != shortages {
+            self.files.evict_lru();
         }
     }
 
     /// Returns how long to wait for the next input. An idle core first spins for a while.
-    async fn rest(&mut self) -> std::io::Result<Wait> {
+    async fn spin_or_prepare_sleep(&mut self) -> std::io::Result<Wait> {
         if self.is_busy() {
             return Ok(Wait::No);
         }
         let idle_since = self.clock.mono();
         if idle_since >= self.release_at {
             self.release_at = idle_since + RELEASE_INTERVAL;
-            // Submits what the turn has started, so that it does not wait for the release.
+            // Submit first, so that the turn's operations do not wait for the release.
             self.ring.submit()?;
             (self.release_memory)();
             return Ok(Wait::No);
@@ -490,7 +484,7 @@ impl<M: Send + 'static> Core<M> {
                     self.ring.wait(Wait::No).await?;
                 }
                 if self.ring.has_news() || !self.links.is_empty() {
-                    self.spinner.won();
+                    self.spinner.record_hit();
                     self.counters.spins_won.add(1);
                     return Ok(Wait::No);
                 }
@@ -499,7 +493,7 @@ impl<M: Send + 'static> Core<M> {
                     return Ok(Wait::No);
                 }
                 if now >= end {
-                    self.spinner.lost();
+                    self.spinner.record_miss();
                     return Ok(self.prepare_sleep(now, deadline));
                 }
                 std::hint::spin_loop();
@@ -509,16 +503,16 @@ impl<M: Send + 'static> Core<M> {
     }
 
     fn is_busy(&self) -> bool {
-        !self.next.is_empty() || !self.handed_over.is_empty() || self.network.is_busy()
+        !self.events.is_empty() || !self.handed_over.is_empty() || self.network.is_busy()
     }
 
-    /// When this core must be awake by itself.
+    /// The earliest timer of the machines, the network and the lane backlogs.
     fn deadline(&self) -> Instant {
-        let mut at = self.network.look_again_at();
+        let mut at = self.network.next_deadline();
         if self.links.has_backlog() {
             at = at.min(self.clock.mono() + BACKLOG_RETRY);
         }
-        self.seats.iter().fold(at, |at, seated| at.min(seated.wake_at))
+        self.machines.iter().fold(at, |at, hosted| at.min(hosted.wake_at))
     }
 
     /// Unless it returns [`Wait::No`], other threads wake this one from now on.
@@ -526,8 +520,8 @@ impl<M: Send + 'static> Core<M> {
         let thread = self.links.thread();
         self.shared.announce_sleep(thread);
         let wait = match deadline {
-            _ if !self.links.is_empty() || self.shared.is_over() => Wait::No,
-            _ if self.shared.is_stopping() && !self.stop_told => Wait::No,
+            _ if !self.links.is_empty() || self.shared.is_terminated() => Wait::No,
+            _ if self.shared.is_stopping() && !self.is_stop_delivered => Wait::No,
             Instant::FAR_FUTURE => Wait::Forever,
             deadline if deadline <= now => Wait::No,
             deadline => Wait::AtMost(deadline.since(now)),
@@ -543,17 +537,17 @@ impl<M: Send + 'static> Core<M> {
 }
 
 fn step<M: Send + 'static>(
-    seats: &mut [Seated<M>],
+    machines: &mut [HostedMachine<M>],
     counters: &Counters,
-    seat: Seat,
+    owner: MachineId,
     now: Now,
     event: Event<M>,
 ) {
-    let seated = &mut seats[usize::from(seat)];
-    if !seated.stopped {
+    let hosted = &mut machines[usize::from(owner)];
+    if !hosted.stopped {
         counters.events.add(1);
-        seated.stepped = true;
-        as_shard(seated.shard, || seated.machine.step(now, event, &mut seated.effects));
+        hosted.stepped = true;
+        as_shard(hosted.shard, || hosted.machine.step(now, event, &mut hosted.effects));
     }
 }
 
@@ -561,7 +555,7 @@ fn step<M: Send + 'static>(
 fn fail<M>(shared: &Shared, effects: &mut Effects<M>) {
     for effect in effects.drain() {
         if let Effect::Fail { sentence } = effect {
-            shared.fail(RunError::Failed { sentence });
+            shared.fail(RunError::Failed { message: sentence });
         }
     }
 }

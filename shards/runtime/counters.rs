@@ -1,13 +1,13 @@
-//! What a core counts about itself.
+//! Per-core counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A number that one thread adds to and any thread reads.
+/// A counter with one writer and any number of readers.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(AtomicU64);
 
 impl Counter {
-    /// Adds, by the only thread that does: without a locked instruction.
+    /// There is only one writer, so this needs no atomic read-modify-write.
     pub(crate) fn add(&self, more: u64) {
         let sum = self.0.load(Ordering::Relaxed).wrapping_add(more);
         self.0.store(sum, Ordering::Relaxed);
@@ -20,7 +20,7 @@ impl Counter {
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// The counters of one core, added to by its thread alone.
+        /// The counters of one core. Only its thread writes them.
         #[derive(Debug, Default)]
         pub struct Counters {
             $(pub(crate) $name: Counter,)*
@@ -33,7 +33,7 @@ macro_rules! counters {
         }
 
         impl Counters {
-            /// The counters as they are now; each by itself, not all at one instant.
+            /// Reads each counter. The snapshot as a whole is not atomic.
             pub fn read(&self) -> CountersSnapshot {
                 CountersSnapshot { $($name: self.$name.read(),)* }
             }
@@ -58,7 +58,7 @@ counters! {
     events,
     /// Times that the thread slept in the ring.
     sleeps,
-    /// Times that spinning found something before the thread slept.
+    /// Spins that found work and so avoided a sleep.
     spins_won,
     /// Threads woken by this one.
     wakes_sent,
@@ -68,7 +68,7 @@ counters! {
     mesh_bytes,
     /// Connections accepted.
     accepted,
-    /// Connections that were opened or connected and are gone.
+    /// Established connections that were closed.
     closed,
     /// Bytes received from sockets.
     received_bytes,
@@ -84,7 +84,7 @@ counters! {
     file_written_bytes,
     /// Files synced.
     syncs,
-    /// Turns in which reading paused because slices held all chunks.
+    /// Receives that copied their data because all chunks were pinned.
     receive_budget_reached,
     /// Times that accepting paused because no file descriptor was left.
     accept_paused,

@@ -1,4 +1,4 @@
-//! Shares a core's workers between disks and machines, and tells which disks are slow.
+//! Limits a core's file operations per disk and machine, and detects slow disks.
 //!
 //! io_uring serves blocking operations from one queue, so a stalled disk would come to occupy
 //! every worker. Each machine gets a few per disk and kind of operation instead, and further
@@ -11,21 +11,20 @@ use std::path::{Path, PathBuf};
 use base::{Duration, Instant, SortedMap};
 use uring::{DiskQueue, QueueKind, SYNCS_MAX};
 
-use crate::purpose::Seat;
+use crate::context::MachineId;
 
-/// Changes of one kind in flight, per machine and disk.
-const CHANGES_MAX: usize = 4;
-/// The same for reads, which need no worker on most file systems, and for calls that take a path,
+/// The limit of operations in flight per queue, unless its kind has a limit below.
+const IN_FLIGHT_MAX: usize = 4;
+/// The limit for reads, which need no worker on most file systems, and for calls that take a path,
 /// which share one. It bounds how far opens can exceed the limit of open files.
-const LOOKUPS_MAX: usize = 16;
-/// The same for writes. They queue at their few threads, which would otherwise get new ones only
-/// once per turn.
+const READS_MAX: usize = 16;
+/// The limit for writes. With a low one, their threads would run out of jobs between turns.
 const WRITES_MAX: usize = 4096;
-/// How long a disk counts as slow after it was seen to be.
+/// How long a disk stays marked as slow.
 const SLOW_FOR: Duration = Duration::from_secs(1);
 /// Two long writes this close together are unlikely to have both been preempted.
 const SUSPECT_FOR: Duration = Duration::from_millis(500);
-/// A longer sync counts even while write-backs complete.
+/// A longer sync marks the disk as slow even while write-backs complete.
 const BUSY_SYNC_MAX: Duration = Duration::from_secs(1);
 
 /// The caller bounds the number of operations.
@@ -41,14 +40,14 @@ struct Health {
     slow_until: Instant,
     /// When a write-back last completed, which shows that the device is working.
     written_back_at: Instant,
-    /// Until then, another long write is not put down to preemption.
+    /// Another long write before this time marks the disk as slow.
     suspect_until: Instant,
 }
 
 struct Queue<T> {
     in_flight: usize,
     waiting: VecDeque<T>,
-    /// When it last completed an operation, or stopped being empty.
+    /// When the queue last completed an operation, or stopped being empty.
     progressed_at: Instant,
 }
 
@@ -63,10 +62,10 @@ impl<T> DiskQueues<T> {
         Self { health: vec![Health::default(); disks.len() + 1], disks, queues: SortedMap::new() }
     }
 
-    /// Goes by the path, because asking a stalled file system for its device could block.
-    pub(crate) fn queue_of(&self, seat: Seat, path: &Path, kind: QueueKind) -> DiskQueue {
+    /// Finds the disk by path prefix, because `stat` on a stalled file system could block.
+    pub(crate) fn queue_of(&self, owner: MachineId, path: &Path, kind: QueueKind) -> DiskQueue {
         let disk = self.disks.iter().position(|disk| path.starts_with(disk));
-        DiskQueue { owner: seat, disk, kind }
+        DiskQueue { owner, disk, kind }
     }
 
     pub(crate) fn path_of(&self, disk: usize) -> &Path {
@@ -74,13 +73,13 @@ impl<T> DiskQueues<T> {
     }
 
     /// Returns the operation if it may start now.
-    pub(crate) fn admit(&mut self, name: DiskQueue, operation: T, now: Instant) -> Option<T> {
-        let queue = self.queues.entry(name).or_default();
-        let in_flight_max = match name.kind {
-            QueueKind::Reads | QueueKind::Names => LOOKUPS_MAX,
+    pub(crate) fn admit(&mut self, key: DiskQueue, operation: T, now: Instant) -> Option<T> {
+        let queue = self.queues.entry(key).or_default();
+        let in_flight_max = match key.kind {
+            QueueKind::Reads | QueueKind::Paths => READS_MAX,
             QueueKind::Writes => WRITES_MAX,
             QueueKind::Syncs => SYNCS_MAX,
-            _ => CHANGES_MAX,
+            _ => IN_FLIGHT_MAX,
         };
         if queue.in_flight == in_flight_max {
             queue.waiting.push_back(operation);
@@ -93,14 +92,14 @@ impl<T> DiskQueues<T> {
         Some(operation)
     }
 
-    /// An operation has completed. Returns the one that takes its place.
-    pub(crate) fn complete(&mut self, name: DiskQueue, now: Instant) -> Option<T> {
-        let queue = self.queues.get_mut(&name).expect("it was admitted");
+    /// Records a completion, and returns the waiting operation that may now start.
+    pub(crate) fn complete(&mut self, key: DiskQueue, now: Instant) -> Option<T> {
+        let queue = self.queues.get_mut(&key).expect("the operation was admitted");
         let next = queue.waiting.pop_front();
         queue.in_flight -= usize::from(next.is_none());
         queue.progressed_at = now;
-        if name.kind == QueueKind::WriteBacks {
-            let index = self.index_of(name.disk);
+        if key.kind == QueueKind::WriteBacks {
+            let index = self.index_of(key.disk);
             self.health[index].written_back_at = now;
         }
         next
@@ -132,12 +131,12 @@ impl<T> DiskQueues<T> {
     ) -> Option<(Duration, Option<usize>)> {
         let busy = self.queues.iter().filter(|(_, queue)| queue.in_flight > 0);
         let slow: Vec<_> = busy
-            .filter(|(name, _)| name.kind != QueueKind::Removals)
-            .map(|(name, queue)| (now.since(queue.progressed_at), *name))
-            .filter(|(waited, name)| {
-                *waited >= limit && !self.is_busy_sync(*name, *waited, limit, now)
+            .filter(|(key, _)| key.kind != QueueKind::Removals)
+            .map(|(key, queue)| (now.since(queue.progressed_at), *key))
+            .filter(|(waited, key)| {
+                *waited >= limit && !self.is_busy_sync(*key, *waited, limit, now)
             })
-            .map(|(waited, name)| (waited, name.disk))
+            .map(|(waited, key)| (waited, key.disk))
             .collect();
         slow.iter().for_each(|(_, disk)| self.mark_slow(*disk, now));
         slow.into_iter().max()
@@ -146,13 +145,13 @@ impl<T> DiskQueues<T> {
     /// A sync takes long on a disk that is merely busy, where write-backs keep completing.
     fn is_busy_sync(
         &self,
-        name: DiskQueue,
+        key: DiskQueue,
         waited: Duration,
         limit: Duration,
         now: Instant,
     ) -> bool {
-        let written_back_at = self.health[self.index_of(name.disk)].written_back_at;
-        name.kind == QueueKind::Syncs && waited < BUSY_SYNC_MAX && now < written_back_at + limit
+        let written_back_at = self.health[self.index_of(key.disk)].written_back_at;
+        key.kind == QueueKind::Syncs && waited < BUSY_SYNC_MAX && now < written_back_at + limit
     }
 
     fn index_of(&self, disk: Option<usize>) -> usize {
@@ -173,10 +172,10 @@ mod tests {
         let stalled = queues.queue_of(0, Path::new("/a/t-0/0.log"), Syncs);
         let started = (0..SYNCS_MAX + 2).filter_map(|id| queues.admit(stalled, id, NOW));
         assert!(started.eq(0..SYNCS_MAX));
-        for (seat, path, kind) in
+        for (owner, path, kind) in
             [(0, "/ab/t-1", Syncs), (1, "/a/m", Syncs), (0, "/a/t", Reads), (0, "/a/t", Writes)]
         {
-            let queue = queues.queue_of(seat, Path::new(path), kind);
+            let queue = queues.queue_of(owner, Path::new(path), kind);
             assert_eq!(queues.admit(queue, 9, NOW), Some(9), "{path}");
         }
         let next = [(); 3].map(|()| queues.complete(stalled, NOW));
@@ -209,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_sync_is_no_sign_while_write_backs_complete() {
+    fn long_sync_does_not_mark_a_disk_slow_while_write_backs_complete() {
         let (at, limit) = (|ms| NOW + Duration::from_millis(ms), Duration::from_millis(100));
         let mut queues = DiskQueues::new(vec!["/a".into()]);
         let [syncs, write_backs] = [QueueKind::Syncs, QueueKind::WriteBacks]

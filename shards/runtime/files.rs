@@ -11,22 +11,22 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use api::{Event, FileEffect, FileOutcome, FileRef, IoResult, SocketId, Token, WeakFileRef};
+use api::{Event, FileEffect, FileOutcome, FileRef, IoResult, Token, WeakFileRef};
 use base::{CompactSort, Duration, Instant, Map, Slab};
 use bytes::{Bytes, BytesMut};
 use uring::{Completion, DiskQueue, OpenCount, OpenFile, Operation, QueueKind, Ring, io_error};
 
-use self::jobs::{Done, Job, Open, Opened};
-use self::order::Busy;
+use self::jobs::{Job, JobResult, Open, Opened};
+use self::order::BusyFile;
 use self::workers::{Work, Workers};
 use crate::clock::Clock;
+use crate::context::{ConnectionKey, Context, MachineId, UserData};
 use crate::counters::Counters;
 use crate::disk_queues::DiskQueues;
-use crate::purpose::{Next, Purpose, Seat};
 use crate::settings::Settings;
 use crate::shared::Shared;
 
-/// File operations that wait for the ring, over all machines of a core. A machine limits its own.
+/// The limit of pending ring operations on files per core. Each machine also limits its own.
 const OPERATIONS_MAX: usize = 1 << 20;
 /// A longer read is bounded by the file's length before memory is allocated for it.
 const UNCHECKED_READ_BYTES_MAX: u32 = 64 << 10;
@@ -46,14 +46,14 @@ const TRUNCATE: &str = "truncate";
 const WRITE: &str = "write to";
 const WRITE_BACK: &str = "write back";
 
-/// A file operation that waits for the ring.
-struct Waiting {
-    seat: Seat,
+/// A file operation that is queued for the ring or in flight.
+struct PendingOp {
+    owner: MachineId,
     token: Token,
-    kind: Kind,
+    kind: OpKind,
 }
 
-enum Kind {
+enum OpKind {
     Read(Read),
     Sync(FileRef),
     WriteBack(FileRef),
@@ -70,12 +70,12 @@ struct Read {
     length: u32,
 }
 
-/// Everything that the machines of one core do with files.
+/// Performs the file effects of one core's machines.
 pub(crate) struct Files {
-    operations: Slab<(DiskQueue, Waiting)>,
-    /// By the identity of the file.
-    busy: Map<usize, Busy>,
-    /// What this core has opened and not closed for being idle.
+    operations: Slab<(DiskQueue, PendingOp)>,
+    /// Keyed by [`FileRef::identity`].
+    busy: Map<usize, BusyFile>,
+    /// The files that this core has opened and not evicted.
     opened: Vec<WeakFileRef>,
     /// The open files of all cores.
     open_count: OpenCount,
@@ -90,20 +90,13 @@ pub(crate) struct Files {
     workers: Workers,
 }
 
-/// What file effects work with.
-pub(crate) struct Tools<'a, M> {
-    pub(crate) ring: &'a mut Ring<Purpose>,
-    pub(crate) next: &'a mut Next<M>,
-    pub(crate) now: Instant,
-}
-
-impl<M> Tools<'_, M> {
-    fn answer(&mut self, seat: Seat, token: Token, outcome: FileOutcome) {
-        self.next.push((seat, Event::File { token, outcome }));
+impl<M> Context<'_, M> {
+    fn complete(&mut self, owner: MachineId, token: Token, outcome: FileOutcome) {
+        self.events.push((owner, Event::File { token, outcome }));
     }
 
-    fn done(&mut self, seat: Seat, token: Token, result: IoResult<()>) {
-        self.answer(seat, token, FileOutcome::Done(result));
+    fn done(&mut self, owner: MachineId, token: Token, result: IoResult<()>) {
+        self.complete(owner, token, FileOutcome::Done(result));
     }
 }
 
@@ -134,119 +127,125 @@ impl Files {
     /// Performs an effect, or queues it behind those on its file that it must not overtake.
     pub(crate) fn perform<M>(
         &mut self,
-        seat: Seat,
+        owner: MachineId,
         effect: FileEffect<Token>,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) {
         let Some(identity) = file_of(&effect).map(FileRef::identity) else {
             let (path, kind, job) = match effect {
                 FileEffect::Discard { token, path, files } => {
-                    let defer = self.workers.reclaims(seat, &path);
-                    (path.clone(), QueueKind::Names, jobs::remove(token, path, files, defer))
+                    let defer = self.workers.reclaims(owner, &path);
+                    (path.clone(), QueueKind::Paths, jobs::remove(token, path, files, defer))
                 }
                 effect => jobs::on_path(effect),
             };
-            let queue = self.workers.queues.queue_of(seat, &path, kind);
-            return self.workers.submit(queue, Work::Job(job), tools.ring, tools.now);
+            let queue = self.workers.queues.queue_of(owner, &path, kind);
+            return self.workers.submit(queue, Work::Job(job), ctx.ring, ctx.now);
         };
         let ready = match self.busy.get_mut(&identity) {
-            Some(busy) => busy.admit(seat, effect),
+            Some(busy) => busy.admit(owner, effect),
             None => Some(effect),
         };
         if let Some(effect) = ready {
-            self.open_and_perform(seat, effect, tools);
+            self.open_and_perform(owner, effect, ctx);
         }
     }
 
     fn open_and_perform<M>(
         &mut self,
-        seat: Seat,
+        owner: MachineId,
         effect: FileEffect<Token>,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) {
         let file = file_of(&effect).expect("the effect is on a file");
-        if let Some(open) = handle(file, tools.now) {
-            return self.perform_on(open, seat, effect, tools);
+        if let Some(open) = handle(file, ctx.now) {
+            return self.perform_on(open, owner, effect, ctx);
         }
         let (file, create) = (file.clone(), creates(&effect));
         self.busy_mut(&file).is_blocked = true;
-        let (queue, open) = self.prepare_open(seat, &file, create);
-        let job: Job = Box::new(move |shared| Done::Opened(effect, open.perform(&file, shared)));
-        self.workers.submit(queue, Work::Job(job), tools.ring, tools.now);
+        let (queue, open) = self.prepare_open(owner, &file, create);
+        let job: Job =
+            Box::new(move |shared| JobResult::Opened(effect, open.perform(&file, shared)));
+        self.workers.submit(queue, Work::Job(job), ctx.ring, ctx.now);
     }
 
     fn perform_on<M>(
         &mut self,
         open: Arc<OpenFile>,
-        seat: Seat,
+        owner: MachineId,
         effect: FileEffect<Token>,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) {
         if creates(&effect)
             && let Err(error) = open.check_writable()
         {
-            return fail(seat, &effect, &error, tools);
+            return fail(owner, &effect, &error, ctx);
         }
         let disk = open.disk();
         let (token, kind, operation) = match effect {
             FileEffect::Read { token, file, position, length } => {
-                return self.read(seat, token, Read { file, open, position, length }, tools);
+                return self.read(owner, token, Read { file, open, position, length }, ctx);
             }
             FileEffect::Write { token, file, position, parts } => {
-                return self.write((seat, token), (file, open), position, parts, tools);
+                return self.write((owner, token), (file, open), position, parts, ctx);
             }
             FileEffect::Allocate { token, file, position, length } => {
                 self.busy_mut(&file).is_blocked = true;
-                (token, Kind::Allocate(file), Operation::Allocate { file: open, position, length })
+                (
+                    token,
+                    OpKind::Allocate(file),
+                    Operation::Allocate { file: open, position, length },
+                )
             }
             FileEffect::Truncate { token, file, length } => {
-                if !tools.ring.can_truncate() || i64::try_from(length).is_err() {
+                if !ctx.ring.can_truncate() || i64::try_from(length).is_err() {
                     let truncate = Box::new(move || open.truncate(length).map(|()| 0));
-                    return self.change((seat, token), (file, disk), TRUNCATE, truncate, tools);
+                    return self.modify((owner, token), (file, disk), TRUNCATE, truncate, ctx);
                 }
                 self.busy_mut(&file).is_blocked = true;
-                (token, Kind::Truncate(file), Operation::Truncate { file: open, length })
+                (token, OpKind::Truncate(file), Operation::Truncate { file: open, length })
             }
             FileEffect::Sync { token, file } => {
-                (token, Kind::Sync(file), Operation::SyncData(open))
+                (token, OpKind::Sync(file), Operation::SyncData(open))
             }
             FileEffect::WriteBack { token, file, position, length } => {
                 let Some(length) = whole_pages(position, length) else {
-                    return tools.done(seat, token, Ok(()));
+                    return ctx.done(owner, token, Ok(()));
                 };
                 self.busy_mut(&file).on_write_back_started();
                 let operation = Operation::WriteBack { file: open, position, length };
-                (token, Kind::WriteBack(file), operation)
+                (token, OpKind::WriteBack(file), operation)
             }
             FileEffect::Advise { position, length, advice, .. } => {
                 let operation = Operation::Advise { file: open, position, length, advice };
-                (Token::NONE, Kind::Background, operation)
+                (Token::NONE, OpKind::Background, operation)
             }
-            other => unreachable!("{other:?} is about a path"),
+            other => unreachable!("{other:?} is a path operation"),
         };
-        self.start(disk, Waiting { seat, token, kind }, operation, tools);
+        self.start(disk, PendingOp { owner, token, kind }, operation, ctx);
     }
 
     /// Writes inline, unless there is a sign that the write would wait for the disk. ext4 has no
     /// buffered write that refuses to wait.
     fn write<M>(
         &mut self,
-        (seat, token): (Seat, Token),
+        (owner, token): (MachineId, Token),
         (file, open): (FileRef, Arc<OpenFile>),
         position: u64,
         parts: Vec<Bytes>,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) {
-        let (disk, written_at) = (open.disk(), open.touch_written(tools.now.as_nanos()));
+        let (disk, written_at) = (open.disk(), open.touch_written(ctx.now.as_nanos()));
         let is_warm = |at| {
-            tools.now.since(Instant::from_nanos(at)) < WARM_FOR || !open.lacks_page_at(position)
+            ctx.now.since(Instant::from_nanos(at)) < WARM_FOR
+                || !open.needs_read_before_write(position)
         };
         if open.is_remote()
-            || self.workers.queues.is_slow(disk, tools.now)
+            || self.workers.queues.is_slow(disk, ctx.now)
             || !written_at.is_some_and(is_warm)
         {
             let write = Box::new(move || open.write(&parts, position));
-            return self.change((seat, token), (file, disk), WRITE, write, tools);
+            return self.modify((owner, token), (file, disk), WRITE, write, ctx);
         }
         let started = self.clock.mono();
         let result = open.write(&parts, position);
@@ -259,48 +258,54 @@ impl Files {
             }
         }
         let result = result.map_err(|error| io_error(WRITE, file.path().display(), &error));
-        tools.done(seat, token, result.map(|bytes| self.counters.file_written_bytes.add(bytes)));
+        ctx.done(owner, token, result.map(|bytes| self.counters.file_written_bytes.add(bytes)));
     }
 
     /// Changes a file on a disk thread. Its later effects wait.
-    fn change<M>(
+    fn modify<M>(
         &mut self,
-        (seat, token): (Seat, Token),
+        (owner, token): (MachineId, Token),
         (file, disk): (FileRef, Option<usize>),
         action: &'static str,
-        change: Box<dyn FnOnce() -> io::Result<u64> + Send>,
-        tools: &mut Tools<'_, M>,
+        modify: Box<dyn FnOnce() -> io::Result<u64> + Send>,
+        ctx: &mut Context<'_, M>,
     ) {
         self.busy_mut(&file).is_blocked = true;
         let job: Job = Box::new(move |_| {
-            let result = change().map_err(|error| io_error(action, file.path().display(), &error));
-            Done::Changed(token, file, result)
+            let result = modify().map_err(|error| io_error(action, file.path().display(), &error));
+            JobResult::Modified(token, file, result)
         });
-        let queue = DiskQueue { owner: seat, disk, kind: QueueKind::Writes };
-        self.workers.submit(queue, Work::Job(job), tools.ring, tools.now);
+        let queue = DiskQueue { owner, disk, kind: QueueKind::Writes };
+        self.workers.submit(queue, Work::Job(job), ctx.ring, ctx.now);
     }
 
-    fn read<M>(&mut self, seat: Seat, token: Token, mut read: Read, tools: &mut Tools<'_, M>) {
+    fn read<M>(
+        &mut self,
+        owner: MachineId,
+        token: Token,
+        mut read: Read,
+        ctx: &mut Context<'_, M>,
+    ) {
         let mut capacity = read.length.min(UNCHECKED_READ_BYTES_MAX);
-        // Asking for a remote file's length could block, so its buffer grows instead.
+        // `fstat` on a remote file could block, so its buffer grows instead.
         if capacity < read.length && !read.open.is_remote() {
             let left = match read.open.length() {
                 Ok(length) => length.saturating_sub(read.position),
-                Err(error) => return self.end_read((seat, token), &read, Err(error), tools),
+                Err(error) => return self.end_read((owner, token), &read, Err(error), ctx),
             };
             read.length = u32::try_from(left).unwrap_or(u32::MAX).min(read.length);
             capacity = read.length;
         }
-        self.continue_read((seat, token), read, BytesMut::with_capacity(capacity as usize), tools);
+        self.continue_read((owner, token), read, BytesMut::with_capacity(capacity as usize), ctx);
     }
 
-    /// Reads what the page cache has, and asks the ring for the rest.
+    /// Reads cached data inline, and starts a ring read for the rest.
     fn continue_read<M>(
         &mut self,
-        (seat, token): (Seat, Token),
+        (owner, token): (MachineId, Token),
         read: Read,
         mut buffer: BytesMut,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) {
         let (position, length) = loop {
             let position = read.position + buffer.len() as u64;
@@ -313,40 +318,40 @@ impl Files {
                 _ => read.open.read_cached(&mut buffer, position, left as usize),
             };
             match cached {
-                Ok(0) => return self.end_read((seat, token), &read, Ok(buffer), tools),
+                Ok(0) => return self.end_read((owner, token), &read, Ok(buffer), ctx),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break (position, left),
-                Err(error) => return self.end_read((seat, token), &read, Err(error), tools),
+                Err(error) => return self.end_read((owner, token), &read, Err(error), ctx),
             }
         };
         let (identity, disk) = (read.file.identity(), read.open.disk());
         let operation = Operation::Read { file: Arc::clone(&read.open), buffer, position, length };
-        let waiting = Waiting { seat, token, kind: Kind::Read(read) };
-        let name = self.start(disk, waiting, operation, tools);
+        let waiting = PendingOp { owner, token, kind: OpKind::Read(read) };
+        let id = self.start(disk, waiting, operation, ctx);
         let range = position..position + u64::from(length);
-        self.busy.entry(identity).or_default().reads.push((name, range));
+        self.busy.entry(identity).or_default().reads.push((id, range));
     }
 
     fn end_read<M>(
         &self,
-        (seat, token): (Seat, Token),
+        (owner, token): (MachineId, Token),
         read: &Read,
         result: io::Result<BytesMut>,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) {
         let result = result
             .inspect(|buffer| self.counters.file_read_bytes.add(buffer.len() as u64))
             .map_err(|error| io_error(READ, read.file.path().display(), &error));
-        tools.answer(seat, token, FileOutcome::Read(result.map(BytesMut::freeze)));
+        ctx.complete(owner, token, FileOutcome::Read(result.map(BytesMut::freeze)));
     }
 
-    /// Starts a ring operation as soon as its disk has a free worker. Returns its name.
+    /// Starts a ring operation as soon as its disk has a free worker. Returns its id.
     fn start<M>(
         &mut self,
         disk: Option<usize>,
-        waiting: Waiting,
+        waiting: PendingOp,
         operation: Operation,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) -> Token {
         let kind = match operation {
             Operation::SyncData(_) => QueueKind::Syncs,
@@ -355,115 +360,116 @@ impl Files {
             Operation::Close(_) => QueueKind::Closes,
             _ => QueueKind::Reads,
         };
-        let queue = DiskQueue { owner: waiting.seat, disk, kind };
-        let Ok(name) = self.operations.insert((queue, waiting)) else {
+        let queue = DiskQueue { owner: waiting.owner, disk, kind };
+        let Ok(id) = self.operations.insert((queue, waiting)) else {
             panic!("{OPERATIONS_MAX} file operations are queued: a machine exceeded its limit");
         };
-        self.workers.submit(queue, Work::Ring(name, operation), tools.ring, tools.now);
-        name
+        self.workers.submit(queue, Work::Ring(id, operation), ctx.ring, ctx.now);
+        id
     }
 
-    fn busy_mut(&mut self, file: &FileRef) -> &mut Busy {
+    fn busy_mut(&mut self, file: &FileRef) -> &mut BusyFile {
         self.busy.entry(file.identity()).or_default()
     }
 }
 
 /// Completions.
 impl Files {
-    /// The ring has completed a file operation.
-    pub(crate) fn completed<M>(
+    pub(crate) fn on_completion<M>(
         &mut self,
-        name: Token,
-        completion: Completion<Purpose>,
-        tools: &mut Tools<'_, M>,
+        id: Token,
+        completion: Completion<UserData>,
+        ctx: &mut Context<'_, M>,
     ) {
-        let (queue, Waiting { seat, token, kind }) =
-            self.operations.remove(name).expect("it waits until it is completed");
-        self.workers.complete(queue, tools.ring, tools.now);
+        let (queue, PendingOp { owner, token, kind }) =
+            self.operations.remove(id).expect("the completed operation is pending");
+        self.workers.complete(queue, ctx.ring, ctx.now);
         let Completion { result, buffer, .. } = completion;
         match kind {
-            Kind::Read(read) => {
+            OpKind::Read(read) => {
                 let (file, buffer) = (read.file.clone(), buffer.unwrap_or_default());
                 match result {
-                    Ok(1..) => self.continue_read((seat, token), read, buffer, tools),
-                    ended => self.end_read((seat, token), &read, ended.map(|_| buffer), tools),
+                    Ok(1..) => self.continue_read((owner, token), read, buffer, ctx),
+                    ended => self.end_read((owner, token), &read, ended.map(|_| buffer), ctx),
                 }
-                self.busy_mut(&file).reads.retain(|(other, _)| *other != name);
-                self.release(&file, None, tools);
+                self.busy_mut(&file).reads.retain(|(other, _)| *other != id);
+                self.run_unblocked(&file, None, ctx);
             }
-            Kind::Sync(file) => {
+            OpKind::Sync(file) => {
                 self.counters.syncs.add(1);
-                let result = result.map(drop).map_err(|it| jobs::lost(SYNC, &file.path(), &it));
-                let busy = self.busy.get_mut(&file.identity()).filter(|_| result.is_ok());
-                if !busy.is_some_and(|busy| busy.defers_sync(seat, token)) {
-                    tools.done(seat, token, result);
-                }
-            }
-            Kind::WriteBack(file) => {
                 let result =
-                    result.map(drop).map_err(|it| jobs::lost(WRITE_BACK, &file.path(), &it));
-                tools.done(seat, token, result.clone());
-                for (seat, token) in self.busy_mut(&file).on_written_back(&result) {
-                    tools.done(seat, token, result.clone());
+                    result.map(drop).map_err(|it| jobs::sync_error(SYNC, &file.path(), &it));
+                let busy = self.busy.get_mut(&file.identity()).filter(|_| result.is_ok());
+                if !busy.is_some_and(|busy| busy.defers_sync(owner, token)) {
+                    ctx.done(owner, token, result);
                 }
-                self.release(&file, None, tools);
             }
-            Kind::Allocate(file) => {
+            OpKind::WriteBack(file) => {
+                let result =
+                    result.map(drop).map_err(|it| jobs::sync_error(WRITE_BACK, &file.path(), &it));
+                ctx.done(owner, token, result.clone());
+                for (owner, token) in self.busy_mut(&file).on_written_back(&result) {
+                    ctx.done(owner, token, result.clone());
+                }
+                self.run_unblocked(&file, None, ctx);
+            }
+            OpKind::Allocate(file) => {
                 // A file system that cannot preallocate has not failed.
                 let result = result.map(drop).or_else(|error| match error.kind() {
                     io::ErrorKind::Unsupported => Ok(()),
                     _ => Err(io_error(ALLOCATE, file.path().display(), &error)),
                 });
-                self.changed((seat, token), &file, result, tools);
+                self.on_modified((owner, token), &file, result, ctx);
             }
-            Kind::Truncate(file) => {
+            OpKind::Truncate(file) => {
                 let failed = |error| io_error(TRUNCATE, file.path().display(), &error);
-                self.changed((seat, token), &file, result.map(drop).map_err(failed), tools);
+                self.on_modified((owner, token), &file, result.map(drop).map_err(failed), ctx);
             }
-            Kind::Background => {}
+            OpKind::Background => {}
         }
     }
 
-    /// Takes the results of the disk threads, up to the next one of [`Self::open_to_send`], which
-    /// it returns. Call it in each turn until it returns `None`.
+    /// Handles the disk threads' results, and returns the next one of [`Self::open_to_send`]. Each
+    /// turn must call this until it returns `None`.
     pub(crate) fn poll<M>(
         &mut self,
-        tools: &mut Tools<'_, M>,
-    ) -> Option<((Seat, SocketId), io::Result<()>)> {
-        while let Some((queue, done)) = self.workers.next_done() {
-            self.workers.complete(queue, tools.ring, tools.now);
-            let seat = queue.owner;
+        ctx: &mut Context<'_, M>,
+    ) -> Option<(ConnectionKey, io::Result<()>)> {
+        while let Some((queue, done)) = self.workers.next_result() {
+            self.workers.complete(queue, ctx.ring, ctx.now);
+            let owner = queue.owner;
             match done {
-                Done::Outcome(token, outcome) => tools.answer(seat, token, outcome),
-                Done::Then(kind, job) => {
+                JobResult::Outcome(token, outcome) => ctx.complete(owner, token, outcome),
+                JobResult::Then(kind, job) => {
                     let queue = DiskQueue { kind, ..queue };
-                    self.workers.submit(queue, Work::Job(job), tools.ring, tools.now);
+                    self.workers.submit(queue, Work::Job(job), ctx.ring, ctx.now);
                 }
-                Done::Opened(effect, result) => self.on_opened(seat, effect, result, tools),
-                Done::OpenedToSend(socket, file, result) => {
-                    let result = result.map(|opened| self.register(&file, &opened, tools.now));
-                    return Some(((seat, socket), result.map_err(|it| unsendable(&file, &it))));
+                JobResult::Opened(effect, result) => self.on_opened(owner, effect, result, ctx),
+                JobResult::OpenedToSend(socket, file, result) => {
+                    let result = result.map(|opened| self.register(&file, &opened, ctx.now));
+                    return Some(((owner, socket), result.map_err(|it| unsendable(&file, &it))));
                 }
-                Done::Changed(token, file, result) => {
+                JobResult::Modified(token, file, result) => {
                     let result = result.map(|bytes| self.counters.file_written_bytes.add(bytes));
-                    self.changed((seat, token), &file, result, tools);
+                    self.on_modified((owner, token), &file, result, ctx);
                 }
-                Done::Renamed(token, result, replaced) => {
+                JobResult::Renamed(token, result, replaced) => {
                     if let Some(replaced) = replaced {
-                        let waiting = Waiting { seat, token: Token::NONE, kind: Kind::Background };
-                        self.start(queue.disk, waiting, Operation::close(replaced), tools);
+                        let waiting =
+                            PendingOp { owner, token: Token::NONE, kind: OpKind::Background };
+                        self.start(queue.disk, waiting, Operation::close(replaced), ctx);
                     }
-                    tools.done(seat, token, result);
+                    ctx.done(owner, token, result);
                 }
             }
         }
-        if self.check_at <= tools.now {
-            self.check_disks(tools.now);
+        if self.check_at <= ctx.now {
+            self.check_disks(ctx.now);
         }
         None
     }
 
-    /// Call it after the turn's last effect.
+    /// Must follow the turn's last effect.
     #[inline]
     pub(crate) fn end_of_turn(&mut self) {
         self.workers.end_of_turn();
@@ -484,54 +490,54 @@ impl Files {
 
     fn on_opened<M>(
         &mut self,
-        seat: Seat,
+        owner: MachineId,
         effect: FileEffect<Token>,
         result: io::Result<Opened>,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) {
         let file = file_of(&effect).expect("the effect is on a file").clone();
         self.busy_mut(&file).is_blocked = false;
         let opened = match result {
             Ok(opened) => opened,
             Err(error) => {
-                fail(seat, &effect, &error, tools);
-                return self.release(&file, None, tools);
+                fail(owner, &effect, &error, ctx);
+                return self.run_unblocked(&file, None, ctx);
             }
         };
-        self.register(&file, &opened, tools.now);
+        self.register(&file, &opened, ctx.now);
         match effect {
-            // Opening has just created the file, typically.
+            // The file is already empty, typically because opening created it.
             FileEffect::Truncate { token, length: 0, .. } if opened.is_unallocated => {
-                tools.done(seat, token, Ok(()));
+                ctx.done(owner, token, Ok(()));
             }
-            effect => self.perform_on(Arc::clone(&opened.handle), seat, effect, tools),
+            effect => self.perform_on(Arc::clone(&opened.handle), owner, effect, ctx),
         }
-        self.release(&file, Some(&opened.handle), tools);
+        self.run_unblocked(&file, Some(&opened.handle), ctx);
     }
 
-    fn changed<M>(
+    fn on_modified<M>(
         &mut self,
-        (seat, token): (Seat, Token),
+        (owner, token): (MachineId, Token),
         file: &FileRef,
         result: IoResult<()>,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) {
-        tools.done(seat, token, result);
+        ctx.done(owner, token, result);
         self.busy_mut(file).is_blocked = false;
-        self.release(file, None, tools);
+        self.run_unblocked(file, None, ctx);
     }
 
     /// Performs the effects on a file that no longer have to wait, on `open` if that is given.
-    fn release<M>(
+    fn run_unblocked<M>(
         &mut self,
         file: &FileRef,
         open: Option<&Arc<OpenFile>>,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) {
-        while let Some((seat, effect)) = self.busy_mut(file).next_ready() {
+        while let Some((owner, effect)) = self.busy_mut(file).next_ready() {
             match open {
-                Some(open) => self.perform_on(Arc::clone(open), seat, effect, tools),
-                None => self.open_and_perform(seat, effect, tools),
+                Some(open) => self.perform_on(Arc::clone(open), owner, effect, ctx),
+                None => self.open_and_perform(owner, effect, ctx),
             }
         }
         if self.busy_mut(file).is_idle() {
@@ -545,22 +551,22 @@ impl Files {
     /// Opens the file of a slice that a connection is to send next. [`Self::poll`] has the result.
     pub(crate) fn open_to_send(
         &mut self,
-        (seat, socket): (Seat, SocketId),
+        (owner, socket): ConnectionKey,
         file: FileRef,
-        ring: &mut Ring<Purpose>,
+        ring: &mut Ring<UserData>,
         now: Instant,
     ) {
-        let (queue, open) = self.prepare_open(seat, &file, false);
+        let (queue, open) = self.prepare_open(owner, &file, false);
         let job: Job = Box::new(move |shared| {
             let result = open.perform(&file, shared);
-            Done::OpenedToSend(socket, file, result)
+            JobResult::OpenedToSend(socket, file, result)
         });
         self.workers.submit(queue, Work::Job(job), ring, now);
     }
 
     /// The open file for a queued slice to hold, so that the send survives the file's removal.
-    /// `None` if it is not open, and once half of the node's open file limit is in use: responses
-    /// that nobody reads must not take the descriptors that everything else needs.
+    /// `None` if it is not open, and once half of the node's open file limit is in use: unread
+    /// responses must not exhaust the descriptors.
     pub(crate) fn pin(&self, file: &FileRef, now: Instant) -> Option<Arc<OpenFile>> {
         if self.open_count.load(Ordering::Relaxed) >= self.open_files_max / 2 {
             return None;
@@ -571,7 +577,7 @@ impl Files {
 
     /// Closes the least recently used quarter of the files that this core has opened. One in use
     /// stays open until that use ends.
-    pub(crate) fn close_idlest(&mut self) {
+    pub(crate) fn evict_lru(&mut self) {
         let mut open: Vec<(u64, FileRef)> = self
             .opened
             .drain(..)
@@ -589,9 +595,14 @@ impl Files {
         self.opened.extend(open.iter().map(|(_, file)| file.downgrade()));
     }
 
-    fn prepare_open(&mut self, seat: Seat, file: &FileRef, create: bool) -> (DiskQueue, Open) {
-        let queue = self.workers.queues.queue_of(seat, &file.path(), QueueKind::Names);
-        (queue, Open { create, disk: queue.disk, closes: self.workers.closes(queue) })
+    fn prepare_open(
+        &mut self,
+        owner: MachineId,
+        file: &FileRef,
+        create: bool,
+    ) -> (DiskQueue, Open) {
+        let queue = self.workers.queues.queue_of(owner, &file.path(), QueueKind::Paths);
+        (queue, Open { create, disk: queue.disk, close_queue: self.workers.close_queue(queue) })
     }
 
     fn register(&mut self, file: &FileRef, opened: &Opened, now: Instant) {
@@ -600,7 +611,7 @@ impl Files {
             return;
         }
         if self.open_count.load(Ordering::Relaxed) > self.open_files_max {
-            self.close_idlest();
+            self.evict_lru();
         }
         if self.opened.len() == self.opened.capacity() {
             // Each checkpoint leaves an entry, which would otherwise stay until the limit is hit.
@@ -611,10 +622,7 @@ impl Files {
     }
 }
 
-/// The open file of a slice that is sent now, or `None` if it must be opened first.
-///
-/// # Errors
-/// It was revoked.
+/// The open file of a slice, or `None` if it must be opened first. Fails if the file was revoked.
 pub(crate) fn handle_to_send(file: &FileRef, now: Instant) -> io::Result<Option<Arc<OpenFile>>> {
     let open = handle(file, now);
     if file.is_revoked() {
@@ -641,12 +649,17 @@ fn whole_pages(position: u64, length: u32) -> Option<u32> {
     (end > position).then(|| (end - position) as u32)
 }
 
-/// Ends an effect whose file cannot be opened for it.
-fn fail<M>(seat: Seat, effect: &FileEffect<Token>, error: &io::Error, tools: &mut Tools<'_, M>) {
+/// Completes an effect with the error from opening its file.
+fn fail<M>(
+    owner: MachineId,
+    effect: &FileEffect<Token>,
+    error: &io::Error,
+    ctx: &mut Context<'_, M>,
+) {
     let (token, file, action) = match effect {
         FileEffect::Read { token, file, .. } => {
             let result = Err(io_error(READ, file.path().display(), error));
-            return tools.answer(seat, *token, FileOutcome::Read(result));
+            return ctx.complete(owner, *token, FileOutcome::Read(result));
         }
         FileEffect::Write { token, file, .. } => (token, file, WRITE),
         FileEffect::Sync { token, file } => (token, file, SYNC),
@@ -656,7 +669,7 @@ fn fail<M>(seat: Seat, effect: &FileEffect<Token>, error: &io::Error, tools: &mu
         // Advice has no outcome.
         _ => return,
     };
-    tools.done(seat, *token, Err(io_error(action, file.path().display(), error)));
+    ctx.done(owner, *token, Err(io_error(action, file.path().display(), error)));
 }
 
 #[inline]

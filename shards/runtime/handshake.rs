@@ -11,16 +11,16 @@ use crate::tls_stream::{RECORD_BYTES, TlsBuffers, TlsStream, tls_error};
 
 #[derive(Debug)]
 pub(crate) struct Handshake {
-    /// The name that the server must prove; none on the server side.
+    /// The host name to verify in the server's certificate; `None` on the server side.
     host: Option<Arc<str>>,
     stream: Option<Box<TlsStream>>,
     has_received: bool,
 }
 
 pub(crate) enum Step {
-    /// It continues when the socket is readable, or at once if `has_more`.
+    /// Continue when the socket is readable, or at once if `has_more`.
     Read { handshake: Box<Handshake>, has_more: bool },
-    /// It continues when the socket is writable.
+    /// Continue when the socket is writable.
     Write(Box<Handshake>),
     /// `early` is application data that came with the peer's last message.
     Done { stream: Box<TlsStream>, principal: Option<Arc<str>>, early: Bytes },
@@ -33,7 +33,7 @@ impl Handshake {
         Self { host, stream: None, has_received: false }
     }
 
-    /// Whether it is a client's and has cost nothing yet.
+    /// Whether this is an inbound handshake that has not processed any data yet.
     pub(crate) fn is_new_inbound(&self) -> bool {
         self.host.is_none() && !self.has_received
     }
@@ -47,20 +47,20 @@ impl Handshake {
     ) -> io::Result<Step> {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
-            None => self.start(context).map_err(tls_error)?,
+            None => self.start(context)?,
         };
         let has_more = match stream.receive(socket, RECORD_BYTES, None, buffers) {
-            Ok(receipt) if !stream.session().is_handshaking() => {
+            Ok(read) if !stream.session().is_handshaking() => {
                 let principal = stream.session().principal().map_err(tls_error)?;
-                return Ok(Step::Done { stream, principal, early: receipt.bytes });
+                return Ok(Step::Done { stream, principal, early: read.bytes });
             }
-            Ok(receipt) if receipt.is_last && self.host.is_none() => return Ok(Step::Abandoned),
-            Ok(receipt) if receipt.is_last => {
+            Ok(read) if read.is_last && self.host.is_none() => return Ok(Step::Abandoned),
+            Ok(read) if read.is_last => {
                 return Err(tls_error("the peer disconnected; check its log and its protocol"));
             }
-            Ok(receipt) => {
+            Ok(read) => {
                 self.has_received = true;
-                receipt.is_full
+                read.is_full
             }
             Err(error) => match error.kind() {
                 io::ErrorKind::WouldBlock => false,
@@ -75,13 +75,14 @@ impl Handshake {
         Ok(if is_flushed { Step::Read { handshake: self, has_more } } else { Step::Write(self) })
     }
 
-    fn start(&self, context: Option<&Context>) -> Result<Box<TlsStream>, String> {
-        let context = context.ok_or("the listener's TLS settings are not loaded")?;
+    fn start(&self, context: Option<&Context>) -> io::Result<Box<TlsStream>> {
+        let context =
+            context.ok_or_else(|| tls_error("the listener's TLS settings are not loaded"))?;
         let mut session = match &self.host {
-            Some(host) => context.connect(host)?,
-            None => context.accept()?,
+            Some(host) => context.connect(host).map_err(tls_error)?,
+            None => context.accept().map_err(tls_error)?,
         };
-        session.receive(&mut [], &mut BytesMut::new())?;
+        session.receive(&mut [], &mut BytesMut::new()).map_err(tls_error)?;
         Ok(Box::new(TlsStream::new(session)))
     }
 }

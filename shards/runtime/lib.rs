@@ -1,17 +1,16 @@
-//! The driver of production: machines on pinned cores, one ring each.
+//! The production driver: a thread-per-core event loop that performs the state machines' I/O.
 //!
-//! [`run`] starts a thread for each core of a [`NodeSpec`], builds its machines there, and turns
-//! (see `api`) until all machines have stopped. A machine's files, sockets and messages are
-//! effects that this crate performs, each in the way that was measured to be the cheapest: what
-//! the page cache has is read, appended and sent inline, the disk is waited for in the ring or on
-//! disk threads.
+//! [`run`] starts a thread and a ring for each core of a [`NodeSpec`], builds its machines there,
+//! and runs until all have stopped. Reads, appends and sends that hit the page cache are inline.
+//! Operations that may wait for a disk run on the ring or on disk threads.
 //!
 //! Depends on: `api`, `base`, `uring` (the kernel), `mesh` (between cores), `tls`. Deliberately
-//! absent: any decision, anything of Kafka, and `unsafe`.
+//! absent: anything specific to Kafka, and `unsafe`.
 
 mod affinity;
 mod clock;
 mod connection;
+mod context;
 mod core;
 mod counters;
 mod current_shard;
@@ -20,11 +19,10 @@ mod files;
 mod handshake;
 mod links;
 mod load;
-mod lookups;
 mod monitor;
 mod network;
 mod node;
-mod purpose;
+mod resolver;
 mod sending;
 mod settings;
 mod shared;
@@ -43,4 +41,4 @@ pub use settings::Settings;
 pub use shared::RunError;
 pub use spin::Spin;
 pub use tls_workers::TlsWorkers;
-pub use uring::{Backend, Missing, Probe, SocketBuffers, probe};
+pub use uring::{Backend, BackendUnavailable, Probe, SocketBuffers, probe};

@@ -1,4 +1,4 @@
-//! How the machines of one core reach those of the others, and the connections handed between.
+//! The channels that carry messages and connections between the shards of a node.
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -11,73 +11,73 @@ use mesh::{Full, LaneReceiver, LaneSender, Senders, SlotReceiver, SlotSender, la
 use uring::Socket;
 
 use crate::connection::Connection;
-use crate::purpose::Seat;
+use crate::context::{Events, MachineId};
 use crate::settings::Settings;
 use crate::transport::Transport;
 
-/// Connections under way from one core to another; more wait on the side that hands them over.
+/// Connections in transit from one core to another. Further ones wait in the sender's backlog.
 const HAND_OVER_SLOTS: usize = 32;
 /// Lanes grow with the square of the threads, so above this count each gets fewer slots.
 const FULL_LANE_THREADS_MAX: usize = 8;
 
-/// A connection between two cores.
+/// A connection in transit between two shards.
 pub(crate) enum Transfer {
     Accepted(HandedOver),
     Moved(Box<Moved>),
 }
 
 impl Transfer {
-    pub(crate) fn seat(&self) -> Seat {
+    pub(crate) fn owner(&self) -> MachineId {
         match self {
-            Self::Accepted(given) => given.seat,
-            Self::Moved(moved) => moved.seat,
+            Self::Accepted(accepted) => accepted.owner,
+            Self::Moved(moved) => moved.owner,
         }
     }
 }
 
 /// An open connection with its machine's state.
 pub(crate) struct Moved {
-    pub(crate) seat: Seat,
-    /// None if it was closed before the move.
+    pub(crate) owner: MachineId,
+    /// `None` if the connection was closed before the move.
     pub(crate) connection: Option<Connection>,
     pub(crate) state: Box<dyn Any + Send>,
 }
 
-/// A connection on its way to the shard that will serve it.
+/// A newly accepted connection in transit to the shard that will serve it.
 #[derive(Debug)]
 pub(crate) struct HandedOver {
-    pub(crate) seat: Seat,
+    pub(crate) owner: MachineId,
     pub(crate) socket: Arc<Socket>,
     pub(crate) listener: u16,
     pub(crate) peer: SocketAddr,
     pub(crate) transport: Transport,
 }
 
-/// The way from one machine to another.
+/// The sending end of the channels from one machine to another.
 enum Link<M> {
-    /// To a machine of the same core: a queue until the next turn.
-    Near {
-        seat: Seat,
+    /// The receiver is on the same core, and gets the message in the next turn.
+    Local {
+        owner: MachineId,
         posted: Option<M>,
     },
-    Far {
+    Remote {
         thread: usize,
         requests: Outgoing<M>,
         replies: Outgoing<M>,
-        newest: SlotSender<M>,
+        latest: SlotSender<M>,
     },
 }
 
-/// The way that messages of one machine elsewhere come in.
+/// The receiving end of the channels from a machine on another core.
 struct Incoming<M> {
-    seat: Seat,
+    owner: MachineId,
     from: ShardId,
     requests: LaneReceiver<M>,
     replies: LaneReceiver<M>,
-    newest: SlotReceiver<M>,
+    latest: SlotReceiver<M>,
 }
 
-/// The way that connections go from this core to another.
+/// The lane that carries connections to another core.
 struct HandOverLane {
     thread: usize,
     lane: Outgoing<Transfer>,
@@ -118,45 +118,43 @@ impl<T> Outgoing<T> {
     }
 }
 
-/// Where a shard is served.
+/// The thread that runs a shard, and the shard's index on that thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct ShardLocation {
     pub(crate) thread: usize,
-    pub(crate) seat: Seat,
+    pub(crate) owner: MachineId,
 }
 
-/// All ways that lead to and from the machines of one core.
+/// One core's ends of all channels.
 pub(crate) struct Links<M> {
     thread: usize,
-    places: Arc<[Place]>,
+    locations: Arc<[ShardLocation]>,
     backlog_max: usize,
     has_backlog: bool,
-    /// By seat, then by the shard that a message goes to.
+    /// Indexed by the sending machine, then by the receiving shard.
     out: Vec<Vec<Link<M>>>,
-    /// By the sending thread.
+    /// Indexed by the sending thread.
     incoming: Vec<Vec<Incoming<M>>>,
     hand_over: Vec<HandOverLane>,
-    /// By the sending thread.
+    /// Indexed by the sending thread.
     handed_over: Vec<Option<LaneReceiver<Transfer>>>,
-    /// By the receiving thread.
+    /// Indexed by the receiving thread.
     senders: Arc<[Senders]>,
-    /// The cores that were sent something in this turn, with repetitions.
-    touched: Vec<usize>,
-    has_near_post: bool,
+    /// The threads that were sent something in this turn, with duplicates.
+    to_wake: Vec<usize>,
+    has_local_post: bool,
 }
 
-/// Lays the ways between all machines: one [`Links`] a core. `shards` are the machines of each.
-///
-/// # Panics
-/// If the shards are not numbered from 0 without a gap.
-pub(crate) fn lay<M: Send>(shards: &[Vec<ShardId>], settings: &Settings) -> Vec<Links<M>> {
-    let places = places(shards);
+/// Connects all machines, and returns one [`Links`] per thread. `shards` lists each thread's
+/// shards. Panics unless their ids are consecutive from 0.
+pub(crate) fn build_links<M: Send>(shards: &[Vec<ShardId>], settings: &Settings) -> Vec<Links<M>> {
+    let locations = locations(shards);
     let senders: Arc<[Senders]> = shards.iter().map(|_| Senders::new(shards.len())).collect();
     let slots = settings.lane_slots.div_ceil(shards.len().div_ceil(FULL_LANE_THREADS_MAX).max(1));
     let mut all: Vec<Links<M>> = (0..shards.len())
         .map(|thread| Links {
             thread,
-            places: Arc::clone(&places),
+            locations: Arc::clone(&locations),
             backlog_max: settings.lane_backlog_max,
             has_backlog: false,
             out: shards[thread].iter().map(|_| Vec::new()).collect(),
@@ -164,15 +162,15 @@ pub(crate) fn lay<M: Send>(shards: &[Vec<ShardId>], settings: &Settings) -> Vec<
             hand_over: Vec::new(),
             handed_over: shards.iter().map(|_| None).collect(),
             senders: Arc::clone(&senders),
-            touched: Vec::new(),
-            has_near_post: false,
+            to_wake: Vec::new(),
+            has_local_post: false,
         })
         .collect();
     for (thread, own) in shards.iter().enumerate() {
-        for (seat, from) in own.iter().enumerate() {
-            for to in places.iter() {
+        for (owner, from) in own.iter().enumerate() {
+            for to in locations.iter() {
                 let link = link(&mut all, *from, thread, *to, slots);
-                all[thread].out[seat].push(link);
+                all[thread].out[owner].push(link);
             }
         }
         for other in (0..shards.len()).filter(|other| *other != thread) {
@@ -184,69 +182,67 @@ pub(crate) fn lay<M: Send>(shards: &[Vec<ShardId>], settings: &Settings) -> Vec<
     all
 }
 
-fn places(shards: &[Vec<ShardId>]) -> Arc<[Place]> {
-    let mut places: Vec<(ShardId, Place)> = Vec::new();
+fn locations(shards: &[Vec<ShardId>]) -> Arc<[ShardLocation]> {
+    let mut locations: Vec<(ShardId, ShardLocation)> = Vec::new();
     for (thread, own) in shards.iter().enumerate() {
-        for (seat, shard) in own.iter().enumerate() {
-            let seat = Seat::try_from(seat).expect("a core has few machines");
-            places.push((*shard, Place { thread, seat }));
+        for (owner, shard) in own.iter().enumerate() {
+            let owner = MachineId::try_from(owner).expect("the machine index fits in a u16");
+            locations.push((*shard, ShardLocation { thread, owner }));
         }
     }
-    places.compact_sort_by_key(|(shard, _)| *shard);
-    let dense = places.iter().enumerate().all(|(index, (shard, _))| usize::from(shard.0) == index);
-    assert!(dense, "the shards of a node are numbered from 0 without a gap: {places:?}");
-    places.into_iter().map(|(_, place)| place).collect()
+    locations.compact_sort_by_key(|(shard, _)| *shard);
+    let dense =
+        locations.iter().enumerate().all(|(index, (shard, _))| usize::from(shard.0) == index);
+    assert!(dense, "shard ids must be consecutive from 0: {locations:?}");
+    locations.into_iter().map(|(_, location)| location).collect()
 }
 
 fn link<M: Send>(
     all: &mut [Links<M>],
     from: ShardId,
     thread: usize,
-    to: Place,
+    to: ShardLocation,
     slots: usize,
 ) -> Link<M> {
     if to.thread == thread {
-        return Link::Near { seat: to.seat, posted: None };
+        return Link::Local { owner: to.owner, posted: None };
     }
     let (requests, requests_in) = lane(slots);
     let (replies, replies_in) = lane(slots);
-    let (newest, newest_in) = slot();
+    let (latest, latest_in) = slot();
     all[to.thread].incoming[thread].push(Incoming {
-        seat: to.seat,
+        owner: to.owner,
         from,
         requests: requests_in,
         replies: replies_in,
-        newest: newest_in,
+        latest: latest_in,
     });
     let (requests, replies) = (Outgoing::new(requests), Outgoing::new(replies));
-    Link::Far { thread: to.thread, requests, replies, newest }
+    Link::Remote { thread: to.thread, requests, replies, latest }
 }
 
 impl<M> Links<M> {
-    /// Where `shard` is served.
-    ///
-    /// # Panics
-    /// If the node has no such shard: a bug of the machine that names it.
-    pub(crate) fn place(&self, shard: ShardId) -> Place {
-        let place = self.places.get(usize::from(shard.0));
-        *place.unwrap_or_else(|| panic!("this node has no shard {shard}"))
+    /// Panics if the node has no such shard, which is a bug in the sending machine.
+    pub(crate) fn location(&self, shard: ShardId) -> ShardLocation {
+        let location = self.locations.get(usize::from(shard.0));
+        *location.unwrap_or_else(|| panic!("this node has no shard {shard}"))
     }
 
-    /// Sends a message. One to a machine of this core goes to `near`, the events of the next turn.
+    /// Sends a message. One for this core is appended to `local`, the next turn's events.
     ///
     /// # Panics
     /// If the lane's backlog is full: the sender does not bound its requests.
     pub(crate) fn send(
         &mut self,
-        (seat, from): (Seat, ShardId),
+        (owner, from): (MachineId, ShardId),
         to: ShardId,
         which: Lane,
         message: M,
-        near: &mut Vec<(Seat, Event<M>)>,
+        local: &mut Events<M>,
     ) {
-        match &mut self.out[usize::from(seat)][usize::from(to.0)] {
-            Link::Near { seat, .. } => near.push((*seat, Event::Mesh { from, message })),
-            Link::Far { thread, requests, replies, .. } => {
+        match &mut self.out[usize::from(owner)][usize::from(to.0)] {
+            Link::Local { owner, .. } => local.push((*owner, Event::Mesh { from, message })),
+            Link::Remote { thread, requests, replies, .. } => {
                 let lane = if which == Lane::Request { requests } else { replies };
                 lane.push(message);
                 assert!(
@@ -254,74 +250,73 @@ impl<M> Links<M> {
                     "the {which:?} lane from shard {from} to shard {to} overflows"
                 );
                 self.has_backlog |= !lane.backlog.is_empty();
-                self.touched.push(*thread);
+                self.to_wake.push(*thread);
             }
         }
     }
 
     /// Puts a message into the latest-wins slot towards another machine.
-    pub(crate) fn post(&mut self, seat: Seat, to: ShardId, message: M) {
-        match &mut self.out[usize::from(seat)][usize::from(to.0)] {
-            Link::Near { posted, .. } => (*posted, self.has_near_post) = (Some(message), true),
-            Link::Far { thread, newest, .. } => {
-                newest.post(message);
-                self.touched.push(*thread);
+    pub(crate) fn post(&mut self, owner: MachineId, to: ShardId, message: M) {
+        match &mut self.out[usize::from(owner)][usize::from(to.0)] {
+            Link::Local { posted, .. } => (*posted, self.has_local_post) = (Some(message), true),
+            Link::Remote { thread, latest, .. } => {
+                latest.post(message);
+                self.to_wake.push(*thread);
             }
         }
     }
 
-    /// Hands a connection to a core. One for this core goes to `near`.
+    /// Passes a connection to a core. One for this core is appended to `local`.
     pub(crate) fn hand_over(
         &mut self,
         thread: usize,
         transfer: Transfer,
-        near: &mut Vec<Transfer>,
+        local: &mut Vec<Transfer>,
     ) {
-        let Some(far) = self.hand_over.iter_mut().find(|lane| lane.thread == thread) else {
-            return near.push(transfer);
+        let Some(remote) = self.hand_over.iter_mut().find(|lane| lane.thread == thread) else {
+            return local.push(transfer);
         };
-        far.lane.push(transfer);
-        self.has_backlog |= !far.lane.backlog.is_empty();
-        self.touched.push(thread);
+        remote.lane.push(transfer);
+        self.has_backlog |= !remote.lane.backlog.is_empty();
+        self.to_wake.push(thread);
     }
 
-    /// Ends a turn: what was posted near is an event of the next one, backlogs move into their
-    /// lanes, and `wake` is called for each core that was sent something.
+    /// Delivers local posts, flushes backlogs, and calls `wake` for each thread with new messages.
     pub(crate) fn end_of_turn(
         &mut self,
         shards: &[ShardId],
-        near: &mut Vec<(Seat, Event<M>)>,
+        local: &mut Events<M>,
         mut wake: impl FnMut(usize),
     ) {
-        if self.has_backlog || self.has_near_post {
-            self.flush(shards, near);
+        if self.has_backlog || self.has_local_post {
+            self.flush(shards, local);
         }
-        if self.touched.is_empty() {
+        if self.to_wake.is_empty() {
             return;
         }
-        self.touched.dedup();
-        if self.touched.len() > 1 {
-            self.touched.sort_unstable();
-            self.touched.dedup();
+        self.to_wake.dedup();
+        if self.to_wake.len() > 1 {
+            self.to_wake.sort_unstable();
+            self.to_wake.dedup();
         }
-        for thread in self.touched.drain(..) {
+        for thread in self.to_wake.drain(..) {
             self.senders[thread].mark(self.thread);
             wake(thread);
         }
     }
 
-    fn flush(&mut self, shards: &[ShardId], near: &mut Vec<(Seat, Event<M>)>) {
-        (self.has_backlog, self.has_near_post) = (false, false);
+    fn flush(&mut self, shards: &[ShardId], local: &mut Events<M>) {
+        (self.has_backlog, self.has_local_post) = (false, false);
         for (links, from) in self.out.iter_mut().zip(shards) {
             for link in links {
                 match link {
-                    Link::Near { seat, posted } => {
-                        let event = |message| (*seat, Event::Mesh { from: *from, message });
-                        near.extend(posted.take().map(event));
+                    Link::Local { owner, posted } => {
+                        let event = |message| (*owner, Event::Mesh { from: *from, message });
+                        local.extend(posted.take().map(event));
                     }
-                    Link::Far { thread, requests, replies, .. } => {
+                    Link::Remote { thread, requests, replies, .. } => {
                         for lane in [requests, replies] {
-                            self.touched.extend(lane.flush().then_some(*thread));
+                            self.to_wake.extend(lane.flush().then_some(*thread));
                             self.has_backlog |= !lane.backlog.is_empty();
                         }
                     }
@@ -329,7 +324,7 @@ impl<M> Links<M> {
             }
         }
         for HandOverLane { thread, lane } in &mut self.hand_over {
-            self.touched.extend(lane.flush().then_some(*thread));
+            self.to_wake.extend(lane.flush().then_some(*thread));
             self.has_backlog |= !lane.backlog.is_empty();
         }
     }
@@ -339,25 +334,25 @@ impl<M> Links<M> {
         self.has_backlog
     }
 
-    /// Whether nothing has come in.
+    /// Whether no incoming message or connection is pending.
     pub(crate) fn is_empty(&self) -> bool {
         self.senders[self.thread].is_empty()
     }
 
-    /// Takes the messages and connections that are there now.
+    /// Drains the incoming lanes, up to their current lengths.
     pub(crate) fn take_incoming(
         &mut self,
-        events: &mut Vec<(Seat, Event<M>)>,
+        events: &mut Events<M>,
         connections: &mut Vec<Transfer>,
     ) {
         self.senders[self.thread].drain(|thread| {
-            for Incoming { seat, from, requests, replies, newest } in &mut self.incoming[thread] {
+            for Incoming { owner, from, requests, replies, latest } in &mut self.incoming[thread] {
                 let mut arrived =
-                    |message| events.push((*seat, Event::Mesh { from: *from, message }));
+                    |message| events.push((*owner, Event::Mesh { from: *from, message }));
                 for lane in [replies, requests] {
                     (0..lane.len()).filter_map(|_| lane.take()).for_each(&mut arrived);
                 }
-                newest.take().into_iter().for_each(&mut arrived);
+                latest.take().into_iter().for_each(&mut arrived);
             }
             if let Some(lane) = &mut self.handed_over[thread] {
                 connections.extend((0..lane.len()).filter_map(|_| lane.take()));
@@ -365,7 +360,6 @@ impl<M> Links<M> {
         });
     }
 
-    /// The index of this core.
     pub(crate) fn thread(&self) -> usize {
         self.thread
     }

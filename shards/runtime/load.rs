@@ -1,4 +1,4 @@
-//! How busy a core is, from the clock readings that its loop takes anyway.
+//! Measures a core's busy time, from the clock readings that its loop takes anyway.
 
 use api::Instant;
 use base::Duration;
@@ -15,14 +15,14 @@ pub(crate) struct LoadMeter {
 }
 
 impl LoadMeter {
-    /// A turn starts. That ends the previous one, if the core has not rested since.
+    /// Also ends the previous turn, unless the core was idle in between.
     #[inline]
     pub(crate) fn start_turn(&mut self, now: Instant, counters: &Counters) {
         self.end_turn(now, counters);
         self.turn_started = Some(now);
     }
 
-    /// The core has run out of work.
+    /// Called when the core runs out of work.
     #[inline]
     pub(crate) fn end_turn(&mut self, now: Instant, counters: &Counters) {
         let Some(started) = self.turn_started.take() else { return };
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rest_is_not_busy_and_only_a_long_turn_is_a_stall() {
+    fn idle_time_is_not_busy_and_only_a_long_turn_is_a_stall() {
         let (mut meter, counters) = (LoadMeter::default(), Counters::default());
         let at = |ms| Instant::ZERO + Duration::from_millis(ms);
         meter.start_turn(at(10), &counters);

@@ -1,6 +1,6 @@
 //! The sockets of one core.
 
-mod securing;
+mod tls_handshake;
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,87 +15,79 @@ use bytes::{Bytes, BytesMut};
 use uring::{Bell, ChunkPool, Completion, Listener, Operation, OperationId, Ring, Socket};
 use uring::{DiskQueue, QueueKind, SocketBuffers, io_error};
 
-use crate::connection::{Connection, Sending, Stage};
+use crate::connection::{Connection, SendState, Stage};
+use crate::context::{ConnectionKey, Context, MachineId, UserData};
 use crate::counters::Counters;
 use crate::files::Files;
 use crate::links::{HandedOver, Moved};
-use crate::lookups::{Lookups, Wanted};
-use crate::purpose::{Next, Purpose, Seat};
-use crate::sending::{Budget, Pending, Source, Stopped};
+use crate::resolver::{Lookup, Resolver};
+use crate::sending::{Budget, Pending, SendStatus, Source};
 use crate::settings::Settings;
 use crate::tls_offload::TlsOffload;
-use crate::tls_stream::{Receipt, TlsBuffers};
+use crate::tls_stream::{ReadResult, TlsBuffers};
 use crate::transport::Transport;
 
-/// How long accepting pauses when the kernel cannot, as when no file descriptor is left.
+/// How long a listener pauses after `accept` fails, for example with `EMFILE`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How many connections share one turn's bytes of files; the others have their turn after them.
-const FILE_SENDERS_A_TURN_MAX: usize = 2;
+/// How many connections share a turn's budget of file bytes. Others follow in round-robin order.
+const TURN_FILE_SENDERS_MAX: usize = 2;
 
 struct Listening {
     number: u32,
-    seat: Seat,
+    owner: MachineId,
     token: Token,
     listener: Arc<Listener>,
     tls: Option<Arc<str>>,
-    /// There while it accepts.
+    /// The multishot accept, unless the listener is paused.
     accept: Option<OperationId>,
-    /// When it tries again, if it could not.
     paused_until: Option<Instant>,
-    /// The log says that it could not; it says so once until it can again.
-    pause_is_told: bool,
+    /// Limits the warning to one per series of failed accepts.
+    is_pause_logged: bool,
 }
 
-/// Every socket of the machines of one core.
+/// Performs the socket effects of one core's machines.
 pub(crate) struct Network {
     settings: Settings,
-    /// By seat.
+    /// Indexed by machine.
     connections: Vec<Slab<Connection>>,
     listening: Vec<Listening>,
-    listeners_so_far: u32,
-    /// No paused listener tries again earlier.
+    next_listener_number: u32,
+    /// The earliest time at which a paused listener resumes.
     accept_at: Instant,
-    lookups: Lookups,
-    /// Lookups that no connection follows.
-    resolutions: Lookups,
+    connect_resolver: Resolver,
+    /// Serves `Resolve` effects.
+    resolver: Resolver,
     tls: TlsOffload,
     tls_buffers: TlsBuffers,
     chunks: ChunkPool,
-    to_receive: VecDeque<(Seat, SocketId)>,
-    to_send: VecDeque<(Seat, SocketId)>,
-    /// Those whose next part is a file and whom only the turn's limit stopped.
-    to_send_files: VecDeque<(Seat, SocketId)>,
-    /// Received into, and copied from, while slices pin all chunks.
+    to_receive: VecDeque<ConnectionKey>,
+    to_send: VecDeque<ConnectionKey>,
+    /// Connections that wait for a share of a turn's budget of file bytes.
+    to_send_files: VecDeque<ConnectionKey>,
+    /// The receive buffer while all chunks are pinned. Its data is copied out.
     scratch: BytesMut,
     counters: Arc<Counters>,
 }
 
-/// What a step of the network works with.
-pub(crate) struct Tools<'a, M> {
-    pub(crate) ring: &'a mut Ring<Purpose>,
-    pub(crate) next: &'a mut Next<M>,
-    pub(crate) now: Instant,
-}
-
 impl Network {
-    /// The sockets of `seats` machines; `bell` wakes their core.
+    /// Helper threads wake the core through `eventfd`.
     pub(crate) fn new(
         settings: &Settings,
-        seats: usize,
+        machines: usize,
         counters: Arc<Counters>,
-        bell: Arc<Bell>,
+        eventfd: Arc<Bell>,
     ) -> Self {
         let limit = settings.connections_max;
         Self {
             settings: settings.clone(),
-            connections: (0..seats).map(|_| Slab::new(limit)).collect(),
+            connections: (0..machines).map(|_| Slab::new(limit)).collect(),
             listening: Vec::new(),
-            listeners_so_far: 0,
+            next_listener_number: 0,
             accept_at: Instant::FAR_FUTURE,
-            tls: TlsOffload::new(settings, Arc::clone(&bell)),
+            tls: TlsOffload::new(settings, Arc::clone(&eventfd)),
             tls_buffers: TlsBuffers::default(),
-            resolutions: Lookups::new(Arc::clone(&bell)),
-            lookups: Lookups::new(bell),
+            resolver: Resolver::new(Arc::clone(&eventfd)),
+            connect_resolver: Resolver::new(eventfd),
             chunks: ChunkPool::new(settings.receive_chunk_bytes, settings.receive_bytes_max),
             to_receive: VecDeque::new(),
             to_send: VecDeque::new(),
@@ -111,26 +103,26 @@ impl Network {
         !self.to_send_files.is_empty() || !self.to_receive.is_empty()
     }
 
-    /// When it must look again by itself, if at all.
+    /// The earliest handshake timeout or listener retry.
     #[inline]
-    pub(crate) fn look_again_at(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.tls.next_deadline().map_or(self.accept_at, |at| at.min(self.accept_at))
     }
 
-    /// Performs an effect of the machine at `seat`, except for those that the core handles.
+    /// Performs a socket effect, except for those that the event loop handles itself.
     pub(crate) fn perform<M>(
         &mut self,
-        seat: Seat,
+        owner: MachineId,
         effect: SocketEffect,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) {
         match effect {
             SocketEffect::Listen { token, address, backlog, tls } => {
-                let result = self.listen(seat, token, address, backlog, tls, tools);
-                tools.next.push((seat, Event::Listening { token, result }));
+                let result = self.listen(owner, token, address, backlog, tls, ctx);
+                ctx.events.push((owner, Event::Listening { token, result }));
             }
             SocketEffect::StopListening { token } => {
-                self.stop_listening(tools.ring, |other| other.seat == seat && other.token == token);
+                self.stop_listening(ctx.ring, |other| other.owner == owner && other.token == token);
             }
             SocketEffect::HandOver { .. }
             | SocketEffect::Move { .. }
@@ -140,76 +132,71 @@ impl Network {
             SocketEffect::Connect { token, to, tls } => {
                 let transport = Transport::new(tls, Some(Arc::clone(&to.host)));
                 match to.host.parse().map(|ip| SocketAddr::new(ip, to.port)) {
-                    Ok(address) => self.connect(seat, token, vec![address], transport, tools),
-                    Err(_) => self.lookups.start(Wanted { seat, token, to, transport }),
+                    Ok(address) => self.connect(owner, token, vec![address], transport, ctx),
+                    Err(_) => self.connect_resolver.start(Lookup { owner, token, to, transport }),
                 }
             }
             SocketEffect::ConfigureTls { token, update } => {
-                self.tls.submit_update(seat, token, update)
+                self.tls.submit_update(owner, token, update)
             }
             SocketEffect::Resolve { token, name } => {
-                self.resolutions.start(Wanted {
-                    seat,
-                    token,
-                    to: name,
-                    transport: Transport::Plain,
-                });
+                self.resolver.start(Lookup { owner, token, to: name, transport: Transport::Plain });
             }
 
-            SocketEffect::Close { socket, flush } => self.close(seat, socket, flush, tools),
+            SocketEffect::Close { socket, flush } => self.close(owner, socket, flush, ctx),
             SocketEffect::PauseRead { socket } => {
-                if let Some(connection) = self.connection(seat, socket) {
+                if let Some(connection) = self.connection(owner, socket) {
                     connection.paused = true;
                 }
             }
             SocketEffect::ResumeRead { socket } => {
-                if let Some(connection) = self.connection(seat, socket) {
+                if let Some(connection) = self.connection(owner, socket) {
                     connection.paused = false;
-                    self.list_to_receive(seat, socket);
+                    self.schedule_receive(owner, socket);
                 }
             }
         }
     }
 
     #[inline]
-    fn connection(&mut self, seat: Seat, socket: SocketId) -> Option<&mut Connection> {
-        self.connections[usize::from(seat)].get_mut(socket.0)
+    fn connection(&mut self, owner: MachineId, socket: SocketId) -> Option<&mut Connection> {
+        self.connections[usize::from(owner)].get_mut(socket.0)
     }
 
     fn listen<M>(
         &mut self,
-        seat: Seat,
+        owner: MachineId,
         token: Token,
         address: SocketAddr,
         backlog: i32,
         tls: Option<Arc<str>>,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) -> Result<SocketAddr, IoError> {
-        let refused = |error: io::Error| io_error("listen on", address, &error);
+        let failed = |error: io::Error| io_error("listen on", address, &error);
         let buffers = self.settings.socket_buffers;
-        let listener = Arc::new(Listener::open(address, backlog, buffers).map_err(refused)?);
-        let taken = listener.address().map_err(refused)?;
-        warn_of_capped_buffers(taken, buffers, listener.buffers());
-        let number = self.listeners_so_far;
-        self.listeners_so_far += 1;
+        let listener = Arc::new(Listener::open(address, backlog, buffers).map_err(failed)?);
+        let bound = listener.address().map_err(failed)?;
+        warn_of_capped_buffers(bound, buffers, listener.buffers());
+        let number = self.next_listener_number;
+        self.next_listener_number += 1;
         let operation = Operation::Accept(Arc::clone(&listener));
-        let accept = Some(tools.ring.start(operation, Purpose::Accept(number)));
+        let accept = Some(ctx.ring.start(operation, UserData::Accept(number)));
         self.listening.push(Listening {
             number,
-            seat,
+            owner,
             token,
             listener,
             tls,
             accept,
             paused_until: None,
-            pause_is_told: false,
+            is_pause_logged: false,
         });
-        Ok(taken)
+        Ok(bound)
     }
 
-    fn stop_listening(&mut self, ring: &mut Ring<Purpose>, which: impl Fn(&Listening) -> bool) {
+    fn stop_listening(&mut self, ring: &mut Ring<UserData>, matches: impl Fn(&Listening) -> bool) {
         self.listening.retain(|listening| {
-            let stop = which(listening);
+            let stop = matches(listening);
             if stop && let Some(accept) = listening.accept {
                 ring.cancel(accept);
             }
@@ -217,58 +204,58 @@ impl Network {
         });
     }
 
-    /// A client connected, or accepting has ended.
+    /// Handles a completion of a listener's multishot accept.
     #[inline(never)]
-    pub(crate) fn accepted<M>(
+    pub(crate) fn on_accepted<M>(
         &mut self,
         number: u32,
-        completion: Completion<Purpose>,
-        tools: &mut Tools<'_, M>,
+        completion: Completion<UserData>,
+        ctx: &mut Context<'_, M>,
     ) {
         let Some(listening) = self.listening.iter_mut().find(|other| other.number == number) else {
-            return; // It was stopped meanwhile; the connection is dropped.
+            return; // The listener was closed, so drop the connection.
         };
-        let (seat, token) = (listening.seat, listening.token);
+        let (owner, token) = (listening.owner, listening.token);
         let transport = Transport::new(listening.tls.clone(), None);
         if !completion.more {
             listening.accept = None;
-            listening.paused_until = Some(tools.now);
+            listening.paused_until = Some(ctx.now);
         }
         match &completion.result {
-            Ok(_) => listening.pause_is_told = false,
+            Ok(_) => listening.is_pause_logged = false,
             Err(error) => {
-                listening.paused_until = Some(tools.now + ACCEPT_PAUSE);
+                listening.paused_until = Some(ctx.now + ACCEPT_PAUSE);
                 self.counters.accept_paused.add(1);
-                if !std::mem::replace(&mut listening.pause_is_told, true) {
-                    tracing::warn!(%error, "accept failed, pausing the listener{}", advice(error));
+                if !std::mem::replace(&mut listening.is_pause_logged, true) {
+                    tracing::warn!(%error, "accept failed, pausing the listener{}", remedy(error));
                 }
             }
         }
         self.accept_at = listening.paused_until.map_or(self.accept_at, |at| at.min(self.accept_at));
         if let Some(descriptor) = completion.accepted
-            && let Some((socket, peer)) = self.adopt(seat, descriptor, transport)
+            && let Some((socket, peer)) = self.register_accepted(owner, descriptor, transport)
         {
-            tools.next.push((seat, Event::Accepted { token, socket, peer }));
+            ctx.events.push((owner, Event::Accepted { token, socket, peer }));
         }
     }
 
-    /// Takes an accepted descriptor; `None` if the peer is gone already, or there are too many.
-    fn adopt(
+    /// Registers an accepted descriptor. `None` if the peer has disconnected or the table is full.
+    fn register_accepted(
         &mut self,
-        seat: Seat,
+        owner: MachineId,
         descriptor: OwnedFd,
         transport: Transport,
     ) -> Option<(SocketId, SocketAddr)> {
         let socket = Socket::accepted(descriptor).ok()?;
         let peer = socket.peer().ok()?;
         let connection = Connection::new(Arc::new(socket), peer, Stage::Accepted, transport);
-        let socket = self.insert(seat, connection)?;
+        let socket = self.insert(owner, connection)?;
         self.counters.accepted.add(1);
         Some((socket, peer))
     }
 
-    fn insert(&mut self, seat: Seat, connection: Connection) -> Option<SocketId> {
-        match self.connections[usize::from(seat)].insert(connection) {
+    fn insert(&mut self, owner: MachineId, connection: Connection) -> Option<SocketId> {
+        match self.connections[usize::from(owner)].insert(connection) {
             Ok(token) => Some(SocketId(token)),
             Err(connection) => {
                 let limit = self.settings.connections_max;
@@ -281,127 +268,127 @@ impl Network {
 
     /// Advances paused listeners, name lookups and TLS handshakes.
     #[inline]
-    pub(crate) fn poll_setup<M>(&mut self, tools: &mut Tools<'_, M>) {
-        if self.accept_at <= tools.now {
-            self.accept_again(tools.ring, tools.now);
+    pub(crate) fn poll_setup<M>(&mut self, ctx: &mut Context<'_, M>) {
+        if self.accept_at <= ctx.now {
+            self.resume_listeners(ctx.ring, ctx.now);
         }
-        if !self.lookups.is_idle() || !self.resolutions.is_idle() {
-            self.connect_to_found(tools);
+        if !self.connect_resolver.is_idle() || !self.resolver.is_idle() {
+            self.poll_resolvers(ctx);
         }
         if !self.tls.is_idle() {
-            self.poll_tls(tools);
+            self.poll_tls(ctx);
         }
     }
 
-    /// Listeners that paused try again.
-    fn accept_again(&mut self, ring: &mut Ring<Purpose>, now: Instant) {
+    fn resume_listeners(&mut self, ring: &mut Ring<UserData>, now: Instant) {
         for listening in &mut self.listening {
             if listening.paused_until.is_some_and(|until| until <= now) {
                 listening.paused_until = None;
                 let operation = Operation::Accept(Arc::clone(&listening.listener));
-                listening.accept = Some(ring.start(operation, Purpose::Accept(listening.number)));
+                listening.accept = Some(ring.start(operation, UserData::Accept(listening.number)));
             }
         }
         let paused = self.listening.iter().filter_map(|listening| listening.paused_until);
         self.accept_at = paused.min().unwrap_or(Instant::FAR_FUTURE);
     }
 
-    /// Takes an accepted connection out, to be served elsewhere.
-    pub(crate) fn release(&mut self, seat: Seat, socket: SocketId) -> Option<Connection> {
-        let connections = &mut self.connections[usize::from(seat)];
+    /// Removes an accepted connection, to hand it over.
+    pub(crate) fn release(&mut self, owner: MachineId, socket: SocketId) -> Option<Connection> {
+        let connections = &mut self.connections[usize::from(owner)];
         let accepted = connections.get(socket.0)?.stage == Stage::Accepted;
         assert!(accepted, "{socket:?} is handed over a second time");
         connections.remove(socket.0)
     }
 
-    /// Takes a connection that was handed to the machine at its seat: it is read from now on.
-    pub(crate) fn take_over<M>(&mut self, given: HandedOver, tools: &mut Tools<'_, M>) {
-        let HandedOver { seat, socket, listener, peer, transport } = given;
+    /// Registers a connection that was handed over, and starts reading it.
+    pub(crate) fn receive_hand_over<M>(&mut self, accepted: HandedOver, ctx: &mut Context<'_, M>) {
+        let HandedOver { owner, socket, listener, peer, transport } = accepted;
         let is_handshaking = transport.is_handshaking();
         let connection = Connection::new(socket, peer, Stage::Open, transport);
-        if let Some(socket) = self.insert(seat, connection) {
-            tools.next.push((seat, Event::Opened { socket, listener, peer }));
+        if let Some(socket) = self.insert(owner, connection) {
+            ctx.events.push((owner, Event::Opened { socket, listener, peer }));
             if is_handshaking {
-                self.tls.set_deadline(tools.now, seat, socket);
+                self.tls.set_deadline(ctx.now, owner, socket);
             }
-            self.watch(seat, socket, tools.ring);
+            self.arm_read_poll(owner, socket, ctx.ring);
         } else {
             // The node has counted the connection against its limits.
             let socket = SocketId(Token::NONE);
-            tools.next.push((seat, Event::Opened { socket, listener, peer }));
-            tools.next.push((seat, Event::Closed { socket, reason: CloseReason::Asked }));
+            ctx.events.push((owner, Event::Opened { socket, listener, peer }));
+            ctx.events.push((owner, Event::Closed { socket, reason: CloseReason::Asked }));
         }
     }
 
     /// Takes a connection out of this core and its ring.
     pub(crate) fn detach(
         &mut self,
-        seat: Seat,
+        owner: MachineId,
         socket: SocketId,
-        ring: &mut Ring<Purpose>,
+        ring: &mut Ring<UserData>,
     ) -> Option<Connection> {
-        let mut connection = self.connections[usize::from(seat)].remove(socket.0)?;
-        if let Some(watch) = connection.watch.take() {
-            ring.cancel(watch);
+        let mut connection = self.connections[usize::from(owner)].remove(socket.0)?;
+        if let Some(read_poll) = connection.read_poll.take() {
+            ring.cancel(read_poll);
         }
-        if let Sending::Blocked(wait) = connection.sending {
+        if let SendState::Blocked(wait) = connection.sending {
             ring.cancel(wait);
         }
         Some(Connection {
-            sending: Sending::Ready,
-            listed_to_send: false,
-            listed_to_receive: false,
+            sending: SendState::Ready,
+            is_send_scheduled: false,
+            is_receive_scheduled: false,
             paused: false,
             ..connection
         })
     }
 
     /// Takes a connection that another shard has detached.
-    pub(crate) fn attach<M>(&mut self, moved: Moved, tools: &mut Tools<'_, M>) {
-        let Moved { seat, connection, state } = moved;
-        let socket = connection.and_then(|connection| self.insert(seat, connection));
-        tools.next.push((seat, Event::Moved { socket, state }));
+    pub(crate) fn attach<M>(&mut self, moved: Moved, ctx: &mut Context<'_, M>) {
+        let Moved { owner, connection, state } = moved;
+        let socket = connection.and_then(|connection| self.insert(owner, connection));
+        ctx.events.push((owner, Event::Moved { socket, state }));
         if let Some(socket) = socket {
-            self.watch(seat, socket, tools.ring);
-            self.list_to_receive(seat, socket);
-            self.list_to_send(seat, socket);
+            self.arm_read_poll(owner, socket, ctx.ring);
+            self.schedule_receive(owner, socket);
+            self.schedule_send(owner, socket);
         }
     }
 
     #[inline(never)]
-    fn watch(&mut self, seat: Seat, socket: SocketId, ring: &mut Ring<Purpose>) {
-        if let Some(connection) = self.connection(seat, socket) {
+    fn arm_read_poll(&mut self, owner: MachineId, socket: SocketId, ring: &mut Ring<UserData>) {
+        if let Some(connection) = self.connection(owner, socket) {
             let operation = Operation::WatchReadable(Arc::clone(&connection.socket));
-            connection.watch = Some(ring.start(operation, Purpose::Readable(seat, socket)));
+            connection.read_poll = Some(ring.start(operation, UserData::Readable(owner, socket)));
         }
     }
 
-    /// Hosts were found that a machine wants to connect to.
-    fn connect_to_found<M>(&mut self, tools: &mut Tools<'_, M>) {
-        while let Some((wanted, found)) = self.resolutions.next() {
-            let result = found.map_err(|error| io_error("resolve", &wanted.to.host, &error));
-            tools.next.push((wanted.seat, Event::Resolved { token: wanted.token, result }));
+    /// Handles completed DNS lookups.
+    fn poll_resolvers<M>(&mut self, ctx: &mut Context<'_, M>) {
+        while let Some((lookup, resolved)) = self.resolver.next() {
+            let result = resolved.map_err(|error| io_error("resolve", &lookup.to.host, &error));
+            ctx.events.push((lookup.owner, Event::Resolved { token: lookup.token, result }));
         }
-        while let Some((Wanted { seat, token, to, transport }, found)) = self.lookups.next() {
-            match found {
-                Ok(addresses) => self.connect(seat, token, addresses, transport, tools),
+        while let Some((Lookup { owner, token, to, transport }, resolved)) =
+            self.connect_resolver.next()
+        {
+            match resolved {
+                Ok(addresses) => self.connect(owner, token, addresses, transport, ctx),
                 Err(error) => {
                     let result = Err(io_error("resolve", to, &error));
-                    tools.next.push((seat, Event::Connected { token, result }));
+                    ctx.events.push((owner, Event::Connected { token, result }));
                 }
             }
         }
     }
 
-    /// Connects to the first of a host's addresses, of which there is at least one; the others are
-    /// tried one after the other where that fails.
+    /// Connects to the first of `addresses`, which is not empty. After a failure, tries the next.
     fn connect<M>(
         &mut self,
-        seat: Seat,
+        owner: MachineId,
         token: Token,
         mut addresses: Vec<SocketAddr>,
         transport: Transport,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) {
         let address = addresses.remove(0);
         let connecting = Socket::connect(address)
@@ -409,12 +396,12 @@ impl Network {
                 let stage = Stage::Connecting(token);
                 let socket = Arc::new(socket);
                 let connection = Connection::new(socket, address, stage, Transport::Plain);
-                Connection { others: std::mem::take(&mut addresses), ..connection }
+                Connection { fallbacks: std::mem::take(&mut addresses), ..connection }
             })
             .map_err(|error| io_error("connect to", address, &error));
         let inserted = connecting.and_then(|connection| {
             let socket = Arc::clone(&connection.socket);
-            let id = self.insert(seat, connection).ok_or_else(|| IoError {
+            let id = self.insert(owner, connection).ok_or_else(|| IoError {
                 kind: IoErrorKind::TooManyFiles,
                 action: "connect to",
                 subject: address.to_string(),
@@ -425,17 +412,17 @@ impl Network {
         match inserted {
             Ok((id, socket)) => {
                 let operation = Operation::AwaitWritable(socket);
-                let wait = tools.ring.start(operation, Purpose::Writable(seat, id));
-                if let Some(connection) = self.connection(seat, id) {
+                let wait = ctx.ring.start(operation, UserData::Writable(owner, id));
+                if let Some(connection) = self.connection(owner, id) {
                     connection.transport = transport;
-                    connection.sending = Sending::Blocked(wait);
+                    connection.sending = SendState::Blocked(wait);
                 }
             }
             Err(_) if !addresses.is_empty() => {
-                self.connect(seat, token, addresses, transport, tools)
+                self.connect(owner, token, addresses, transport, ctx)
             }
             Err(error) => {
-                tools.next.push((seat, Event::Connected { token, result: Err(error) }));
+                ctx.events.push((owner, Event::Connected { token, result: Err(error) }));
             }
         }
     }
@@ -444,13 +431,13 @@ impl Network {
     #[inline(always)]
     pub(crate) fn queue(
         &mut self,
-        seat: Seat,
+        owner: MachineId,
         socket: SocketId,
         mut parts: Vec<Part>,
         files: &Files,
         now: Instant,
     ) -> Vec<Part> {
-        let Some(connection) = self.connection(seat, socket).filter(|it| it.stage == Stage::Open)
+        let Some(connection) = self.connection(owner, socket).filter(|it| it.stage == Stage::Open)
         else {
             return parts;
         };
@@ -465,12 +452,18 @@ impl Network {
                 }
             }
         }
-        self.list_to_send(seat, socket);
+        self.schedule_send(owner, socket);
         parts
     }
 
-    fn close<M>(&mut self, seat: Seat, socket: SocketId, flush: bool, tools: &mut Tools<'_, M>) {
-        let Some(connection) = self.connection(seat, socket) else { return };
+    fn close<M>(
+        &mut self,
+        owner: MachineId,
+        socket: SocketId,
+        flush: bool,
+        ctx: &mut Context<'_, M>,
+    ) {
+        let Some(connection) = self.connection(owner, socket) else { return };
         if flush && connection.stage == Stage::Open && !connection.is_drained() {
             connection.stage = Stage::Flushing;
             return;
@@ -478,19 +471,19 @@ impl Network {
         if flush && connection.stage == Stage::Flushing {
             return;
         }
-        self.end(seat, socket, CloseReason::Asked, tools);
+        self.close_now(owner, socket, CloseReason::Asked, ctx);
     }
 
-    /// Ends a connection, and says so if its machine knew it as open.
+    /// Closes a connection now, and notifies its machine if it was established.
     #[inline(never)]
-    fn end<M>(
+    fn close_now<M>(
         &mut self,
-        seat: Seat,
+        owner: MachineId,
         socket: SocketId,
         reason: CloseReason,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) {
-        let Some(mut connection) = self.detach(seat, socket, tools.ring) else { return };
+        let Some(mut connection) = self.detach(owner, socket, ctx.ring) else { return };
         if let Transport::Tls(_, stream) = &mut connection.transport
             && !matches!(reason, CloseReason::Failed(_))
         {
@@ -500,11 +493,11 @@ impl Network {
         match connection.stage {
             Stage::Open | Stage::Flushing => {
                 self.counters.closed.add(1);
-                tools.next.push((seat, Event::Closed { socket, reason }));
+                ctx.events.push((owner, Event::Closed { socket, reason }));
             }
-            Stage::Securing(token) => {
+            Stage::Handshaking(token) => {
                 if let CloseReason::Failed(error) = reason {
-                    tools.next.push((seat, Event::Connected { token, result: Err(error) }));
+                    ctx.events.push((owner, Event::Connected { token, result: Err(error) }));
                 }
             }
             Stage::Accepted | Stage::Connecting(_) => {}
@@ -514,69 +507,69 @@ impl Network {
     #[inline(never)]
     fn fail<M>(
         &mut self,
-        seat: Seat,
+        owner: MachineId,
         socket: SocketId,
         action: &'static str,
         error: &io::Error,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) {
-        let Some(connection) = self.connections[usize::from(seat)].get(socket.0) else { return };
+        let Some(connection) = self.connections[usize::from(owner)].get(socket.0) else { return };
         if let Some(listener) = connection.transport.tls_listener()
             && (connection.transport.is_handshaking() || error.kind() == io::ErrorKind::InvalidData)
         {
-            self.tls.log_failure(tools.now, listener, connection.peer, error);
+            self.tls.log_failure(ctx.now, listener, connection.peer, error);
         }
-        let mut told = io_error(action, connection.peer, error);
-        if told.kind == IoErrorKind::NotFound {
-            told.kind = IoErrorKind::Other;
+        let mut failure = io_error(action, connection.peer, error);
+        if failure.kind == IoErrorKind::NotFound {
+            failure.kind = IoErrorKind::Other;
         }
-        self.end(seat, socket, CloseReason::Failed(told), tools);
+        self.close_now(owner, socket, CloseReason::Failed(failure), ctx);
     }
 
-    /// Something arrived on a connection, or its peer has ended it.
-    pub(crate) fn readable<M>(
+    /// Handles a completion of a connection's input poll.
+    pub(crate) fn on_readable<M>(
         &mut self,
-        (seat, socket): (Seat, SocketId),
-        completion: &Completion<Purpose>,
-        tools: &mut Tools<'_, M>,
+        (owner, socket): ConnectionKey,
+        completion: &Completion<UserData>,
+        ctx: &mut Context<'_, M>,
     ) {
-        let Some(connection) = self.connection(seat, socket) else { return };
+        let Some(connection) = self.connection(owner, socket) else { return };
         if !completion.more {
-            connection.watch = None;
+            connection.read_poll = None;
         }
         match &completion.result {
             Ok(mask) => {
                 connection.readable = true;
-                connection.ended |= mask & Operation::ENDED != 0;
-                let broken = mask & Operation::BROKEN != 0;
+                connection.is_peer_closed |= mask & Operation::POLL_PEER_CLOSED != 0;
+                let broken = mask & Operation::POLL_BROKEN != 0;
                 if broken && (connection.paused || connection.stage == Stage::Flushing) {
-                    // It will not be read, and nothing more reaches the peer.
+                    // The connection is not being read, so no receive would report the failure.
                     let error = match connection.socket.connect_result() {
                         Ok(()) => io::ErrorKind::ConnectionReset.into(),
                         Err(error) => error,
                     };
-                    return self.fail(seat, socket, "read from", &error, tools);
+                    return self.fail(owner, socket, "read from", &error, ctx);
                 }
-                self.list_to_receive(seat, socket);
+                self.schedule_receive(owner, socket);
             }
             // glommio reports a reset as an error. It may be the peer's reaction to a TLS alert,
             // whose cause the worker is about to return.
             Err(_) if matches!(connection.transport, Transport::Handshaking(_, None)) => {
-                (connection.readable, connection.ended) = (true, true);
+                (connection.readable, connection.is_peer_closed) = (true, true);
             }
-            Err(error) => return self.fail(seat, socket, "watch", error, tools),
+            Err(error) => return self.fail(owner, socket, "watch", error, ctx),
         }
         if !completion.more {
-            self.watch(seat, socket, tools.ring);
+            self.arm_read_poll(owner, socket, ctx.ring);
         }
     }
 
     #[inline]
-    fn list_to_receive(&mut self, seat: Seat, socket: SocketId) {
-        let Some(connection) = self.connection(seat, socket) else { return };
-        if connection.wants_to_receive() && !connection.listed_to_receive {
-            connection.listed_to_receive = true;
-            self.to_receive.push_back((seat, socket));
+    fn schedule_receive(&mut self, owner: MachineId, socket: SocketId) {
+        let Some(connection) = self.connection(owner, socket) else { return };
+        if connection.wants_to_receive() && !connection.is_receive_scheduled {
+            connection.is_receive_scheduled = true;
+            self.to_receive.push_back((owner, socket));
         }
     }
 
@@ -590,179 +583,180 @@ impl Network {
     /// Reading never pauses for lack of a chunk: the bytes that would free one may be next.
     pub(crate) fn receive<M>(
         &mut self,
-        tools: &mut Tools<'_, M>,
-        window: impl FnOnce(Seat, SocketId) -> usize,
-    ) -> Option<(Seat, Event<M>)> {
-        let (seat, socket) = self.to_receive.pop_front()?;
-        let connection = self.connections[usize::from(seat)].get_mut(socket.0)?;
-        connection.listed_to_receive = false;
+        ctx: &mut Context<'_, M>,
+        window: impl FnOnce(MachineId, SocketId) -> usize,
+    ) -> Option<(MachineId, Event<M>)> {
+        let (owner, socket) = self.to_receive.pop_front()?;
+        let connection = self.connections[usize::from(owner)].get_mut(socket.0)?;
+        connection.is_receive_scheduled = false;
         if !connection.wants_to_receive() {
             return None;
         }
-        let window = window(seat, socket).max(1);
-        let room = self.chunks.room();
-        if room.is_none() {
+        let window = window(owner, socket).max(1);
+        let chunk = self.chunks.buffer();
+        if chunk.is_none() {
             self.counters.receive_budget_reached.add(1);
         }
-        let receipt = match &mut connection.transport {
+        let read = match &mut connection.transport {
             Transport::Plain => {
                 let window = window.min(self.settings.receive_chunk_bytes);
-                receive_plain(&connection.socket, window, room, &mut self.scratch)
+                receive_plain(&connection.socket, window, chunk, &mut self.scratch)
             }
             Transport::Tls(_, stream) => {
-                stream.receive(&connection.socket, window, room, &mut self.tls_buffers)
+                stream.receive(&connection.socket, window, chunk, &mut self.tls_buffers)
             }
             Transport::Handshaking(..) => {
-                self.continue_handshake(seat, socket);
+                self.continue_handshake(owner, socket);
                 return None;
             }
         };
-        match receipt {
-            Ok(Receipt { bytes, wire_bytes, is_full, is_last }) => {
-                // A receive that filled less than its room took everything: what comes later is a
-                // new edge. The end of the stream that came before is not.
-                connection.readable = is_full || connection.ended;
+        match read {
+            Ok(ReadResult { bytes, wire_bytes, is_full, is_last }) => {
+                // A short read drained the socket, so later input triggers a new edge. An end of
+                // stream that was already signalled does not.
+                connection.readable = is_full || connection.is_peer_closed;
                 self.counters.received_bytes.add(wire_bytes as u64);
                 let has_more = connection.readable;
                 if is_last {
-                    self.end(seat, socket, CloseReason::PeerClosed, tools);
+                    self.close_now(owner, socket, CloseReason::PeerClosed, ctx);
                 } else if !connection.transport.is_drained() {
-                    self.list_to_send(seat, socket);
+                    self.schedule_send(owner, socket);
                 }
                 if has_more {
-                    self.list_to_receive(seat, socket);
+                    self.schedule_receive(owner, socket);
                 }
-                return (!bytes.is_empty()).then(|| (seat, Event::Received { socket, bytes }));
+                return (!bytes.is_empty()).then(|| (owner, Event::Received { socket, bytes }));
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => connection.readable = false,
-            Err(error) => self.fail(seat, socket, "read from", &error, tools),
+            Err(error) => self.fail(owner, socket, "read from", &error, ctx),
         }
         None
     }
 
     #[inline]
-    fn list_to_send(&mut self, seat: Seat, socket: SocketId) {
-        let Some(connection) = self.connection(seat, socket) else { return };
-        if connection.sending == Sending::Ready && !connection.listed_to_send {
-            connection.listed_to_send = true;
-            self.to_send.push_back((seat, socket));
+    fn schedule_send(&mut self, owner: MachineId, socket: SocketId) {
+        let Some(connection) = self.connection(owner, socket) else { return };
+        if connection.sending == SendState::Ready && !connection.is_send_scheduled {
+            connection.is_send_scheduled = true;
+            self.to_send.push_back((owner, socket));
         }
     }
 
-    /// The kernel takes more on a connection, or connecting has come to an end.
+    /// Handles free space in the send buffer, or the result of a connect.
     #[inline(never)]
-    pub(crate) fn writable<M>(
+    pub(crate) fn on_writable<M>(
         &mut self,
-        (seat, socket): (Seat, SocketId),
-        completion: Completion<Purpose>,
-        tools: &mut Tools<'_, M>,
+        (owner, socket): ConnectionKey,
+        completion: Completion<UserData>,
+        ctx: &mut Context<'_, M>,
     ) {
-        let Some(connection) = self.connection(seat, socket) else { return };
-        connection.sending = Sending::Ready;
+        let Some(connection) = self.connection(owner, socket) else { return };
+        connection.sending = SendState::Ready;
         let Stage::Connecting(token) = connection.stage else {
             if let Err(error) = &completion.result {
-                return self.fail(seat, socket, "write to", error, tools);
+                return self.fail(owner, socket, "write to", error, ctx);
             }
-            self.continue_handshake(seat, socket);
-            return self.list_to_send(seat, socket);
+            self.continue_handshake(owner, socket);
+            return self.schedule_send(owner, socket);
         };
         match completion.result.and_then(|_| connection.socket.connect_result()) {
             Ok(()) if connection.transport.is_handshaking() => {
-                connection.stage = Stage::Securing(token);
-                self.tls.set_deadline(tools.now, seat, socket);
-                self.continue_handshake(seat, socket);
-                self.watch(seat, socket, tools.ring);
+                connection.stage = Stage::Handshaking(token);
+                self.tls.set_deadline(ctx.now, owner, socket);
+                self.continue_handshake(owner, socket);
+                self.arm_read_poll(owner, socket, ctx.ring);
             }
             Ok(()) => {
                 connection.stage = Stage::Open;
-                tools.next.push((seat, Event::Connected { token, result: Ok(socket) }));
-                self.watch(seat, socket, tools.ring);
+                ctx.events.push((owner, Event::Connected { token, result: Ok(socket) }));
+                self.arm_read_poll(owner, socket, ctx.ring);
             }
             Err(error) => {
                 let error = io_error("connect to", connection.peer, &error);
-                let others = std::mem::take(&mut connection.others);
+                let fallbacks = std::mem::take(&mut connection.fallbacks);
                 let transport = std::mem::take(&mut connection.transport);
-                self.end(seat, socket, CloseReason::Asked, tools);
-                if others.is_empty() {
-                    tools.next.push((seat, Event::Connected { token, result: Err(error) }));
+                self.close_now(owner, socket, CloseReason::Asked, ctx);
+                if fallbacks.is_empty() {
+                    ctx.events.push((owner, Event::Connected { token, result: Err(error) }));
                 } else {
-                    self.connect(seat, token, others, transport, tools);
+                    self.connect(owner, token, fallbacks, transport, ctx);
                 }
             }
         }
     }
 
-    /// The next range of a file that is to be sent is in memory.
+    /// Resumes sending after a cold range was read.
     #[inline(never)]
-    pub(crate) fn warmed<M>(
+    pub(crate) fn on_prefetched<M>(
         &mut self,
-        (seat, socket): (Seat, SocketId),
-        completion: Completion<Purpose>,
-        tools: &mut Tools<'_, M>,
+        (owner, socket): ConnectionKey,
+        completion: Completion<UserData>,
+        ctx: &mut Context<'_, M>,
     ) {
-        let Some(connection) = self.connection(seat, socket) else { return };
-        connection.sending = Sending::Ready;
+        let Some(connection) = self.connection(owner, socket) else { return };
+        connection.sending = SendState::Ready;
         let buffer = completion.buffer.unwrap_or_default();
-        let read =
-            completion.result.and_then(|_| connection.queue.warmed(&connection.transport, buffer));
+        let read = completion
+            .result
+            .and_then(|_| connection.queue.on_prefetched(&connection.transport, buffer));
         match read {
-            Ok(()) => self.list_to_send(seat, socket),
-            Err(error) => self.fail(seat, socket, "read a file for", &error, tools),
+            Ok(()) => self.schedule_send(owner, socket),
+            Err(error) => self.fail(owner, socket, "read a file for", &error, ctx),
         }
     }
 
-    /// The file that is to be sent next is open now.
-    pub(crate) fn opened<M>(
+    /// Resumes sending after the next slice's file was opened.
+    pub(crate) fn on_file_opened<M>(
         &mut self,
-        (seat, socket): (Seat, SocketId),
+        (owner, socket): ConnectionKey,
         result: io::Result<()>,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) {
-        let Some(connection) = self.connection(seat, socket) else { return };
-        connection.sending = Sending::Ready;
+        let Some(connection) = self.connection(owner, socket) else { return };
+        connection.sending = SendState::Ready;
         match result {
-            Ok(()) => self.list_to_send(seat, socket),
-            Err(error) => self.fail(seat, socket, "write to", &error, tools),
+            Ok(()) => self.schedule_send(owner, socket),
+            Err(error) => self.fail(owner, socket, "write to", &error, ctx),
         }
     }
 
-    /// Sends: first what is in memory, then files, within the bytes of one turn.
-    pub(crate) fn send<M>(&mut self, files: &mut Files, tools: &mut Tools<'_, M>) {
-        while let Some((seat, socket)) = self.to_send.pop_front() {
-            self.send_on(seat, socket, 0, files, tools);
+    /// Sends in-memory data first, and then file slices within the turn's budget.
+    pub(crate) fn send<M>(&mut self, files: &mut Files, ctx: &mut Context<'_, M>) {
+        while let Some((owner, socket)) = self.to_send.pop_front() {
+            self.send_on(owner, socket, 0, files, ctx);
         }
         if self.to_send_files.is_empty() {
             return;
         }
         let mut left = self.settings.send_file_turn_bytes;
-        let sharing = self.to_send_files.len().clamp(1, FILE_SENDERS_A_TURN_MAX);
+        let sharing = self.to_send_files.len().clamp(1, TURN_FILE_SENDERS_MAX);
         let share = left / sharing;
         for _ in 0..self.to_send_files.len() {
             if left == 0 {
                 break;
             }
-            let Some((seat, socket)) = self.to_send_files.pop_front() else { break };
-            left -= self.send_on(seat, socket, share.min(left), files, tools);
+            let Some((owner, socket)) = self.to_send_files.pop_front() else { break };
+            left -= self.send_on(owner, socket, share.min(left), files, ctx);
         }
     }
 
-    /// Sends on one connection, and returns how many bytes of files that took.
+    /// Sends on one connection, and returns how much of the `file_bytes` budget it used.
     fn send_on<M>(
         &mut self,
-        seat: Seat,
+        owner: MachineId,
         socket: SocketId,
         file_bytes: usize,
         files: &mut Files,
-        tools: &mut Tools<'_, M>,
+        ctx: &mut Context<'_, M>,
     ) -> usize {
-        let Some(connection) = self.connections[usize::from(seat)].get_mut(socket.0) else {
+        let Some(connection) = self.connections[usize::from(owner)].get_mut(socket.0) else {
             return 0;
         };
-        connection.listed_to_send = false;
-        if connection.sending != Sending::Ready {
+        connection.is_send_scheduled = false;
+        if connection.sending != SendState::Ready {
             return 0;
         }
-        let (counters, now) = (&*self.counters, tools.now);
+        let (counters, now) = (&*self.counters, ctx.now);
         let mut budget = Budget { file_bytes, sent_bytes: 0, counters, now };
         let result = connection.queue.send(
             &connection.socket,
@@ -772,71 +766,70 @@ impl Network {
         );
         let used = file_bytes - budget.file_bytes;
         if budget.sent_bytes > 0 {
-            tools.next.push((seat, Event::Sent { socket, bytes: budget.sent_bytes }));
+            ctx.events.push((owner, Event::Sent { socket, bytes: budget.sent_bytes }));
         }
         match result {
-            Ok(Stopped::Empty) => {
+            Ok(SendStatus::Empty) => {
                 if connection.stage == Stage::Flushing {
-                    self.end(seat, socket, CloseReason::Asked, tools);
+                    self.close_now(owner, socket, CloseReason::Asked, ctx);
                 }
             }
-            Ok(Stopped::Blocked) => {
+            Ok(SendStatus::Blocked) => {
                 let operation = Operation::AwaitWritable(Arc::clone(&connection.socket));
-                let wait = tools.ring.start(operation, Purpose::Writable(seat, socket));
-                connection.sending = Sending::Blocked(wait);
+                let wait = ctx.ring.start(operation, UserData::Writable(owner, socket));
+                connection.sending = SendState::Blocked(wait);
             }
-            Ok(Stopped::FileTurn) => {
-                connection.listed_to_send = true;
-                self.to_send_files.push_back((seat, socket));
+            Ok(SendStatus::BudgetExhausted) => {
+                connection.is_send_scheduled = true;
+                self.to_send_files.push_back((owner, socket));
             }
-            Ok(Stopped::Unopened(file)) => {
-                files.open_to_send((seat, socket), file, tools.ring, now);
-                connection.sending = Sending::Warming;
+            Ok(SendStatus::Unopened(file)) => {
+                files.open_to_send((owner, socket), file, ctx.ring, now);
+                connection.sending = SendState::AwaitingFile;
             }
-            Ok(Stopped::Cold { disk, read, ahead }) => {
-                let queue = DiskQueue { owner: seat, disk, kind: QueueKind::Reads };
-                tools.ring.start_in(queue, read, Purpose::Warmed(seat, socket));
-                if let Some(ahead) = ahead {
-                    tools.ring.start_in(queue, ahead, Purpose::Nobody);
+            Ok(SendStatus::Cold { disk, read, readahead }) => {
+                let queue = DiskQueue { owner, disk, kind: QueueKind::Reads };
+                ctx.ring.start_in(queue, read, UserData::Prefetched(owner, socket));
+                if let Some(readahead) = readahead {
+                    ctx.ring.start_in(queue, readahead, UserData::Ignored);
                 }
-                connection.sending = Sending::Warming;
+                connection.sending = SendState::AwaitingFile;
             }
-            Err(error) => self.fail(seat, socket, "write to", &error, tools),
+            Err(error) => self.fail(owner, socket, "write to", &error, ctx),
         }
         used
     }
 
-    /// Chunks that nobody holds are used again.
     #[inline]
     pub(crate) fn reclaim_chunks(&mut self) {
         self.chunks.end_of_turn();
     }
 
-    /// The machine at `seat` has stopped: its sockets close, and nobody is told.
-    pub(crate) fn close_all<M>(&mut self, seat: Seat, tools: &mut Tools<'_, M>) {
-        self.stop_listening(tools.ring, |listening| listening.seat == seat);
-        self.lookups.forget(seat);
-        self.resolutions.forget(seat);
+    /// Closes the sockets of a machine that has stopped.
+    pub(crate) fn close_all<M>(&mut self, owner: MachineId, ctx: &mut Context<'_, M>) {
+        self.stop_listening(ctx.ring, |listening| listening.owner == owner);
+        self.connect_resolver.forget(owner);
+        self.resolver.forget(owner);
         let all: Vec<Token> =
-            self.connections[usize::from(seat)].iter().map(|(token, _)| token).collect();
+            self.connections[usize::from(owner)].iter().map(|(token, _)| token).collect();
         for token in all {
-            self.end(seat, SocketId(token), CloseReason::Asked, tools);
+            self.close_now(owner, SocketId(token), CloseReason::Asked, ctx);
         }
     }
 }
 
-/// Receives into `room`, or without one through `scratch`.
+/// Receives into `chunk`, or without one copies through `scratch`.
 #[inline]
 fn receive_plain(
     socket: &Socket,
     window: usize,
-    room: Option<&mut BytesMut>,
+    chunk: Option<&mut BytesMut>,
     scratch: &mut BytesMut,
-) -> io::Result<Receipt> {
-    let wanted = room.as_ref().map_or(window, |room| window.min(room.capacity()));
-    let bytes = if let Some(room) = room {
-        socket.receive_up_to(room, wanted)?;
-        room.split().freeze()
+) -> io::Result<ReadResult> {
+    let wanted = chunk.as_ref().map_or(window, |chunk| window.min(chunk.capacity()));
+    let bytes = if let Some(chunk) = chunk {
+        socket.receive_up_to(chunk, wanted)?;
+        chunk.split().freeze()
     } else {
         scratch.clear();
         scratch.reserve(wanted);
@@ -844,7 +837,7 @@ fn receive_plain(
         Bytes::copy_from_slice(scratch)
     };
     let wire_bytes = bytes.len();
-    Ok(Receipt { bytes, wire_bytes, is_full: wire_bytes == wanted, is_last: wire_bytes == 0 })
+    Ok(ReadResult { bytes, wire_bytes, is_full: wire_bytes == wanted, is_last: wire_bytes == 0 })
 }
 
 fn warn_of_capped_buffers(address: SocketAddr, wanted: SocketBuffers, granted: SocketBuffers) {
@@ -860,7 +853,7 @@ fn warn_of_capped_buffers(address: SocketAddr, wanted: SocketBuffers, granted: S
     }
 }
 
-fn advice(error: &io::Error) -> &'static str {
+fn remedy(error: &io::Error) -> &'static str {
     match io_error("accept", "", error).kind {
         IoErrorKind::TooManyFiles => "; raise the open file limit with `ulimit -n` or LimitNOFILE",
         _ => "",

@@ -1,4 +1,4 @@
-//! A node: its threads from start to end.
+//! Starts, stops and joins a node's threads.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -7,62 +7,59 @@ use std::thread::JoinHandle;
 
 use api::{Machine, ShardId};
 use base::CompactSort;
-use uring::{Backend, Ring, Signals, Waited};
+use uring::{Backend, Ring, Signals, WakeReason};
 
 use crate::affinity::Affinity;
 use crate::core::Core;
 use crate::counters::{CountersSnapshot, summary};
 use crate::current_shard::as_shard;
-use crate::links::{Links, lay};
+use crate::links::{Links, build_links};
 use crate::settings::Settings;
 use crate::shared::{RunError, Shared};
 
-/// The most descriptors that files of the data directories may take, of what the process may have:
-/// the rest is for connections.
+/// Data files may use this fraction of the open file limit. The rest is for connections.
 const OPEN_FILES_SHARE: usize = 2;
 
-/// Makes a machine, on the thread that will drive it.
+/// Constructs a machine on the thread that will run it.
 pub type MachineFactory<M> = Box<dyn FnOnce() -> Box<dyn Machine<Message = M>> + Send>;
 
-/// What is to be run.
+/// The threads and settings of a node.
 pub struct NodeSpec<M> {
-    /// The threads, one a core.
+    /// One thread per core.
     pub threads: Vec<ThreadSpec<M>>,
     /// Limits and modes.
     pub settings: Settings,
 }
 
-/// One thread.
+/// One event loop thread.
 pub struct ThreadSpec<M> {
-    /// Its name, for the operating system's tools; 15 bytes are shown.
+    /// The thread's name. Linux keeps its first 15 bytes.
     pub name: String,
-    /// The number of the CPU that it is pinned to, if to one; see [`cores`].
+    /// The CPU to pin the thread to, if any; see [`cores`].
     pub core: Option<usize>,
-    /// Its machines. The shards of all threads together are numbered from 0 without a gap.
+    /// The thread's machines. Shard ids are consecutive from 0 across all threads.
     pub machines: Vec<(ShardId, MachineFactory<M>)>,
 }
 
-/// A node that runs.
+/// A running node.
 pub struct Node {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// Runs a node until all its machines have stopped. SIGTERM, SIGINT and SIGHUP ask them to.
-///
-/// It is called before any other thread is started: a signal could end the process there.
+/// Runs a node until all its machines have stopped. SIGTERM, SIGINT and SIGHUP start the shutdown.
+/// Threads that already exist must block these signals, or a signal could kill the process.
 ///
 /// # Errors
-/// The node could not be started, or a machine has failed. Nothing was logged of it: the caller
-/// says it once and ends the process with exit code 1.
+/// The node could not start, or a machine failed. The caller logs the error and exits with code 1.
 pub fn run<M: Send + 'static>(spec: NodeSpec<M>) -> Result<(), RunError> {
     let failed = |error: std::io::Error| RunError::Signals { cause: error.to_string() };
     let signals = Signals::block().map_err(failed)?;
     let node = Node::start(spec)?;
-    while !node.shared.is_over() {
-        match signals.wait(node.shared.over()).map_err(failed)? {
-            Waited::Bell => break,
-            Waited::Signal => {
+    while !node.shared.is_terminated() {
+        match signals.wait(node.shared.termination()).map_err(failed)? {
+            WakeReason::Notified => break,
+            WakeReason::Signal => {
                 tracing::info!("received shutdown signal");
                 node.stop();
             }
@@ -75,15 +72,53 @@ pub fn run<M: Send + 'static>(spec: NodeSpec<M>) -> Result<(), RunError> {
 }
 
 impl Node {
-    /// Starts a node and returns.
+    /// Starts a node in the background.
     ///
     /// # Errors
-    /// The kernel or a limit does not allow it, or a thread cannot be started.
+    /// No I/O backend is usable, or a thread cannot be started.
     pub fn start<M: Send + 'static>(spec: NodeSpec<M>) -> Result<Self, RunError> {
-        start(spec)
+        // The probe warns if the limit stays low.
+        let _ = uring::raise_open_files_limit();
+        let probe = uring::probe(spec.settings.backend)?;
+        let backend = probe.backend;
+        match &probe.fallback_cause {
+            Some(cause) => tracing::warn!(%backend, %cause, "falling back to another I/O backend"),
+            None => tracing::info!(%backend, "selected the I/O backend"),
+        }
+        for message in &probe.advice {
+            tracing::warn!("{message}");
+        }
+        let shards: Vec<Vec<ShardId>> = spec
+            .threads
+            .iter()
+            .map(|thread| thread.machines.iter().map(|(shard, _)| *shard).collect())
+            .collect();
+        let files = usize::try_from(probe.open_files_max).unwrap_or(usize::MAX) / OPEN_FILES_SHARE;
+        let names = spec.threads.iter().map(|thread| thread.name.clone()).collect();
+        let shared = Arc::new(Shared::new(names, shards.iter().map(Vec::len).sum(), files)?);
+        if let Some(monitor) = &spec.settings.monitor {
+            monitor.attach(Arc::clone(&shared), shards.clone());
+        }
+        let cpus: Vec<usize> = spec.threads.iter().filter_map(|thread| thread.core).collect();
+        let mut threads = Vec::new();
+        for (thread, links) in spec.threads.into_iter().zip(build_links(&shards, &spec.settings)) {
+            let name = thread.name.clone();
+            let settings = spec.settings.clone();
+            match spawn(thread, cpus.clone(), backend, links, settings, Arc::clone(&shared)) {
+                Ok(handle) => threads.push(handle),
+                Err(error) => {
+                    let error = RunError::Thread { thread: name, cause: error.to_string() };
+                    shared.fail(error.clone());
+                    // The threads that were started end at once.
+                    let _ = Self { shared, threads }.wait();
+                    return Err(error);
+                }
+            }
+        }
+        Ok(Self { shared, threads })
     }
 
-    /// Asks all machines to stop, as a signal does.
+    /// Starts a graceful shutdown, as SIGTERM does.
     pub fn stop(&self) {
         self.shared.stop();
     }
@@ -96,7 +131,7 @@ impl Node {
     /// Waits until all machines have stopped.
     ///
     /// # Errors
-    /// A machine has failed, or a thread has panicked. It has been logged.
+    /// A machine failed, or a thread panicked.
     pub fn wait(self) -> Result<(), RunError> {
         for thread in self.threads {
             thread.join().expect("a thread of a node catches its panics");
@@ -131,48 +166,6 @@ pub fn cores() -> Vec<usize> {
     cores
 }
 
-fn start<M: Send + 'static>(spec: NodeSpec<M>) -> Result<Node, RunError> {
-    // What cannot be raised is advised about below.
-    let _ = uring::raise_open_files_limit();
-    let probe = uring::probe(spec.settings.backend)?;
-    let backend = probe.backend;
-    match &probe.fallback_cause {
-        Some(cause) => tracing::warn!(%backend, %cause, "falling back to another I/O backend"),
-        None => tracing::info!(%backend, "selected the I/O backend"),
-    }
-    for sentence in &probe.advice {
-        tracing::warn!("{sentence}");
-    }
-    let shards: Vec<Vec<ShardId>> = spec
-        .threads
-        .iter()
-        .map(|thread| thread.machines.iter().map(|(shard, _)| *shard).collect())
-        .collect();
-    let files = usize::try_from(probe.open_files_max).unwrap_or(usize::MAX) / OPEN_FILES_SHARE;
-    let names = spec.threads.iter().map(|thread| thread.name.clone()).collect();
-    let shared = Arc::new(Shared::new(names, shards.iter().map(Vec::len).sum(), files)?);
-    if let Some(monitor) = &spec.settings.monitor {
-        monitor.attach(Arc::clone(&shared), shards.clone());
-    }
-    let cpus: Vec<usize> = spec.threads.iter().filter_map(|thread| thread.core).collect();
-    let mut threads = Vec::new();
-    for (thread, links) in spec.threads.into_iter().zip(lay(&shards, &spec.settings)) {
-        let name = thread.name.clone();
-        let settings = spec.settings.clone();
-        match spawn(thread, cpus.clone(), backend, links, settings, Arc::clone(&shared)) {
-            Ok(handle) => threads.push(handle),
-            Err(error) => {
-                let error = RunError::Thread { thread: name, cause: error.to_string() };
-                shared.fail(error.clone());
-                // The threads that were started end at once.
-                let _ = Node { shared, threads }.wait();
-                return Err(error);
-            }
-        }
-    }
-    Ok(Node { shared, threads })
-}
-
 fn spawn<M: Send + 'static>(
     spec: ThreadSpec<M>,
     node_cpus: Vec<usize>,
@@ -188,7 +181,7 @@ fn spawn<M: Send + 'static>(
         let error = match catch_unwind(body) {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error,
-            Err(panic) => RunError::Panicked { thread: name, message: message_of(&*panic) },
+            Err(panic) => RunError::Panicked { thread: name, message: panic_message(&*panic) },
         };
         shared.fail(error);
     })
@@ -221,7 +214,7 @@ fn thread_main<M: Send + 'static>(
         .map_err(|error| RunError::Ring { cause: error.to_string() })
 }
 
-fn message_of(panic: &(dyn std::any::Any + Send)) -> String {
+fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     if let Some(message) = panic.downcast_ref::<String>() {
         return message.clone();
     }

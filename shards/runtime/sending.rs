@@ -1,4 +1,4 @@
-//! What a connection has yet to send, and how it leaves.
+//! A connection's send queue, drained with `send`, `sendfile` or TLS.
 
 mod gather;
 
@@ -15,32 +15,25 @@ use crate::files::handle_to_send;
 use crate::tls_stream::{BATCH_BYTES, Batch, RECORD_BYTES, TlsBuffers, TlsStream};
 use crate::transport::Transport;
 
-/// How far ahead the page cache is asked about at once.
+/// The range that one page cache residency check covers.
 const RESIDENT_WINDOW_BYTES: u64 = 1 << 20;
-/// How much of a file a ring read warms at once.
+/// The most that one ring read prefetches.
 const READ_BYTES_MAX: usize = 128 << 10;
-/// How far ahead of the next byte the disk is asked to read, once something was not in the page
-/// cache: what keeps it busy, and no more, since others' requests wait behind these.
-const AHEAD_BYTES: u64 = 2 << 20;
-/// What a TLS connection may encrypt at once. The rest waits for a share of a turn, as files do.
+/// The readahead after a cache miss. It keeps the disk busy; more would delay other requests.
+const READAHEAD_BYTES: u64 = 2 << 20;
+/// The bytes that a TLS connection may encrypt at once. The rest needs the turn's file budget.
 const IMMEDIATE_TLS_BYTES: usize = 2 * RECORD_BYTES;
 
-/// One part of what is to be sent.
 pub(crate) enum Pending {
     Bytes(Bytes),
-    /// A range of a file.
-    File {
-        file: Source,
-        position: u64,
-        left: u64,
-    },
+    File { file: Source, position: u64, left: u64 },
 }
 
 /// The file of a queued slice.
 pub(crate) enum Source {
-    /// It stays open until the slice is sent.
+    /// The file stays open until the slice is sent.
     Pinned(Arc<OpenFile>),
-    /// It needs a descriptor only while the socket takes bytes of it.
+    /// The file needs a descriptor only during each send call.
     Named(FileRef),
 }
 
@@ -58,34 +51,37 @@ impl Source {
 #[derive(Default)]
 pub(crate) struct SendQueue {
     parts: VecDeque<Pending>,
-    /// Up to here the file in front is known to be in the page cache.
+    /// The first slice's file is known to be cached up to this position.
     resident_until: u64,
-    /// Up to here the disk was asked to read ahead.
-    asked_until: u64,
+    /// Readahead was requested up to this position.
+    readahead_until: u64,
     /// The last cold range was of a remote file, where `sendfile` may wait even for cached pages.
     is_remote: bool,
 }
 
-/// Where sending stopped.
+/// Why sending stopped.
 #[derive(Debug)]
-pub(crate) enum Stopped {
-    /// Everything has left.
+pub(crate) enum SendStatus {
     Empty,
-    /// The kernel takes no more now.
+    /// The socket's send buffer is full.
     Blocked,
-    /// This turn has no bytes left for files and encryption.
-    FileTurn,
-    /// The next part is of this file, which is not open.
+    /// The turn's budget for file slices and encryption is exhausted.
+    BudgetExhausted,
+    /// The next slice's file must be opened first.
     Unopened(FileRef),
-    /// `read` must complete first. Nobody waits for `ahead`. Both go to `disk`.
-    Cold { disk: Option<usize>, read: Operation, ahead: Option<Operation> },
+    /// `read` must complete first, but `readahead` is not awaited. Both are queued on `disk`.
+    Cold {
+        disk: Option<usize>,
+        read: Operation,
+        readahead: Option<Operation>,
+    },
 }
 
-/// What sending may use, and what it did.
+/// One connection's send budget and progress in a turn.
 pub(crate) struct Budget<'a> {
-    /// How many bytes of files may still be sent by this connection now.
+    /// The remaining budget for file slices and encryption.
     pub(crate) file_bytes: usize,
-    /// How many bytes of the machine's the kernel took.
+    /// The plaintext bytes that the kernel has accepted.
     pub(crate) sent_bytes: u64,
     pub(crate) counters: &'a Counters,
     pub(crate) now: Instant,
@@ -107,10 +103,7 @@ impl SendQueue {
         self.parts.is_empty()
     }
 
-    /// Sends what can be sent now.
-    ///
-    /// # Errors
-    /// The connection has failed, or a file has fewer bytes than it was said to have.
+    /// Sends as much as possible without blocking. Also fails if a file is shorter than its slice.
     #[inline]
     pub(crate) fn send(
         &mut self,
@@ -118,61 +111,61 @@ impl SendQueue {
         transport: &mut Transport,
         buffers: &mut TlsBuffers,
         budget: &mut Budget<'_>,
-    ) -> io::Result<Stopped> {
+    ) -> io::Result<SendStatus> {
         match transport {
             Transport::Plain => self.send_plain(socket, budget),
-            Transport::Handshaking(..) => Ok(Stopped::Empty),
+            Transport::Handshaking(..) => Ok(SendStatus::Empty),
             Transport::Tls(_, stream) => {
-                let stopped = self.send_tls(socket, stream, buffers, budget);
+                let status = self.send_tls(socket, stream, buffers, budget);
                 let sent = stream.take_sent_bytes() as u64;
                 budget.sent_bytes += sent;
                 budget.counters.sent_bytes.add(sent);
-                stopped
+                status
             }
         }
     }
 
     #[inline]
-    fn send_plain(&mut self, socket: &Socket, budget: &mut Budget<'_>) -> io::Result<Stopped> {
+    fn send_plain(&mut self, socket: &Socket, budget: &mut Budget<'_>) -> io::Result<SendStatus> {
         // Most sends are one small response.
         if self.parts.len() == 1
             && let Some(Pending::Bytes(bytes)) = self.parts.front()
         {
             let result = socket.send_one(bytes);
-            return Ok(self.on_sent(result, budget)?.unwrap_or(Stopped::Empty));
+            return Ok(self.on_sent(result, budget)?.unwrap_or(SendStatus::Empty));
         }
         self.send_mixed(socket, budget)
     }
 
     #[inline(never)]
-    fn send_mixed(&mut self, socket: &Socket, budget: &mut Budget<'_>) -> io::Result<Stopped> {
+    fn send_mixed(&mut self, socket: &Socket, budget: &mut Budget<'_>) -> io::Result<SendStatus> {
         loop {
             match self.send_gathered(socket, budget)? {
                 Some(true) => continue,
-                Some(false) => return Ok(Stopped::Blocked),
+                Some(false) => return Ok(SendStatus::Blocked),
                 None => {}
             }
-            let stopped = match self.parts.front() {
-                None => return Ok(Stopped::Empty),
+            let status = match self.parts.front() {
+                None => return Ok(SendStatus::Empty),
                 // The header waits with its slice for a share of the turn.
                 Some(_) if budget.file_bytes == 0 && self.has_small_slice() => {
-                    Some(Stopped::FileTurn)
+                    Some(SendStatus::BudgetExhausted)
                 }
-                Some(Pending::Bytes(_)) => self.send_pieces(socket, budget)?,
+                Some(Pending::Bytes(_)) => self.send_buffers(socket, budget)?,
                 Some(Pending::File { .. }) => self.send_file(socket, budget)?,
             };
-            if let Some(stopped) = stopped {
-                return Ok(stopped);
+            if let Some(status) = status {
+                return Ok(status);
             }
         }
     }
 
-    /// Sends the bytes in front, up to the next file, in one call.
-    fn send_pieces(
+    /// Sends the leading in-memory parts in one call.
+    fn send_buffers(
         &mut self,
         socket: &Socket,
         budget: &mut Budget<'_>,
-    ) -> io::Result<Option<Stopped>> {
+    ) -> io::Result<Option<SendStatus>> {
         let pieces = self.parts.iter().map_while(|part| match part {
             Pending::Bytes(bytes) => Some(&bytes[..]),
             Pending::File { .. } => None,
@@ -181,17 +174,17 @@ impl SendQueue {
         self.on_sent(result, budget)
     }
 
-    /// Drops the bytes in front that a send has taken.
+    /// Removes the sent bytes from the queue.
     #[inline]
     fn on_sent(
         &mut self,
         result: io::Result<usize>,
         budget: &mut Budget<'_>,
-    ) -> io::Result<Option<Stopped>> {
+    ) -> io::Result<Option<SendStatus>> {
         let mut taken = match result {
             Ok(taken) => taken,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                return Ok(Some(Stopped::Blocked));
+                return Ok(Some(SendStatus::Blocked));
             }
             Err(error) => return Err(error),
         };
@@ -200,33 +193,33 @@ impl SendQueue {
         while let Some(Pending::Bytes(bytes)) = self.parts.front_mut()
             && taken > 0
         {
-            let here = taken.min(bytes.len());
-            bytes.advance(here);
-            taken -= here;
+            let count = taken.min(bytes.len());
+            bytes.advance(count);
+            taken -= count;
             if !bytes.is_empty() {
-                // The kernel's room ended within this piece.
-                return Ok(Some(Stopped::Blocked));
+                // A short send means that the send buffer is full.
+                return Ok(Some(SendStatus::Blocked));
             }
             self.parts.pop_front();
         }
         Ok(None)
     }
 
-    /// Sends from the file in front, as far as this turn and the page cache go.
+    /// Sends the first slice, as far as it is cached and the budget allows.
     fn send_file(
         &mut self,
         socket: &Socket,
         budget: &mut Budget<'_>,
-    ) -> io::Result<Option<Stopped>> {
+    ) -> io::Result<Option<SendStatus>> {
         let Some(Pending::File { file, position, left }) = self.parts.front_mut() else {
             return Ok(None);
         };
         if budget.file_bytes == 0 {
-            return Ok(Some(Stopped::FileTurn));
+            return Ok(Some(SendStatus::BudgetExhausted));
         }
         let file = &match file.handle(budget.now)? {
             Ok(open) => open,
-            Err(file) => return Ok(Some(Stopped::Unopened(file.clone()))),
+            Err(file) => return Ok(Some(SendStatus::Unopened(file.clone()))),
         };
         let mut wanted = usize::try_from(*left).unwrap_or(usize::MAX).min(budget.file_bytes);
         if self.resident_until <= *position {
@@ -235,17 +228,17 @@ impl SendQueue {
                 None => {
                     budget.counters.cold_ranges.add(1);
                     self.is_remote = file.is_remote();
-                    return Ok(Some(cold(file, *position, wanted, &mut self.asked_until)));
+                    return Ok(Some(cold(file, *position, wanted, &mut self.readahead_until)));
                 }
             }
         }
         let resident = usize::try_from(self.resident_until - *position).unwrap_or(usize::MAX);
         wanted = wanted.min(resident);
         let sent = match socket.send_file(file, *position, wanted) {
-            Ok(0) => return Err(shrunk()),
+            Ok(0) => return Err(unexpected_eof()),
             Ok(sent) => sent,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                return Ok(Some(Stopped::Blocked));
+                return Ok(Some(SendStatus::Blocked));
             }
             Err(error) => return Err(error),
         };
@@ -259,23 +252,24 @@ impl SendQueue {
             self.parts.pop_front();
             self.resident_until = 0;
         } else if sent < wanted {
-            return Ok(Some(Stopped::Blocked));
+            return Ok(Some(SendStatus::Blocked));
         }
         Ok(None)
     }
 
-    /// What was to be read of the file in front has been read.
-    ///
-    /// # Errors
-    /// The file has fewer bytes than it was said to have.
-    pub(crate) fn warmed(&mut self, transport: &Transport, buffer: BytesMut) -> io::Result<()> {
+    /// Handles a completed read of the first slice. Fails if the file is shorter than the slice.
+    pub(crate) fn on_prefetched(
+        &mut self,
+        transport: &Transport,
+        buffer: BytesMut,
+    ) -> io::Result<()> {
         let Some(Pending::File { position, .. }) = self.parts.front() else { return Ok(()) };
         if buffer.is_empty() {
-            return Err(shrunk());
+            return Err(unexpected_eof());
         }
         match transport {
-            // Once it was read it is sent without a further look: if memory is so short that it is
-            // gone again, then sending waits for the disk, but goes on.
+            // Residency is not checked again. If memory pressure has already evicted the range,
+            // `sendfile` blocks, but the connection makes progress.
             Transport::Plain if !self.is_remote => {
                 self.resident_until = *position + buffer.len() as u64;
             }
@@ -294,21 +288,21 @@ impl SendQueue {
         stream: &mut TlsStream,
         buffers: &mut TlsBuffers,
         budget: &mut Budget<'_>,
-    ) -> io::Result<Stopped> {
+    ) -> io::Result<SendStatus> {
         if !stream.flush(socket)? {
-            return Ok(Stopped::Blocked);
+            return Ok(SendStatus::Blocked);
         }
         while !self.parts.is_empty() {
             let mut batch = stream.batch(buffers);
-            let stopped = self.fill(&mut batch, budget)?;
+            let status = self.fill(&mut batch, budget)?;
             if !batch.send(socket)? {
-                return Ok(Stopped::Blocked);
+                return Ok(SendStatus::Blocked);
             }
-            if let Some(stopped) = stopped {
-                return Ok(stopped);
+            if let Some(status) = status {
+                return Ok(status);
             }
         }
-        Ok(Stopped::Empty)
+        Ok(SendStatus::Empty)
     }
 
     /// Moves parts into a batch. Returns why no further batch can follow now, if so.
@@ -316,11 +310,13 @@ impl SendQueue {
         &mut self,
         batch: &mut Batch<'_>,
         budget: &mut Budget<'_>,
-    ) -> io::Result<Option<Stopped>> {
+    ) -> io::Result<Option<SendStatus>> {
         let mut room = budget.file_bytes.clamp(IMMEDIATE_TLS_BYTES, BATCH_BYTES);
         while let Some(part) = self.parts.front() {
             let taken = match part {
-                _ if room == 0 => return Ok((budget.file_bytes == 0).then_some(Stopped::FileTurn)),
+                _ if room == 0 => {
+                    return Ok((budget.file_bytes == 0).then_some(SendStatus::BudgetExhausted));
+                }
                 Pending::Bytes(bytes) => {
                     let length = bytes.len().min(room);
                     batch.push(&bytes[..length])?;
@@ -329,14 +325,19 @@ impl SendQueue {
                 Pending::File { file, position, left } => {
                     let file = &match file.handle(budget.now)? {
                         Ok(open) => open,
-                        Err(file) => return Ok(Some(Stopped::Unopened(file.clone()))),
+                        Err(file) => return Ok(Some(SendStatus::Unopened(file.clone()))),
                     };
                     let left = usize::try_from(*left).unwrap_or(usize::MAX);
                     match file.read_cached(batch.gathered(), *position, left.min(room)) {
-                        Ok(0) => return Err(shrunk()),
+                        Ok(0) => return Err(unexpected_eof()),
                         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                             budget.counters.cold_ranges.add(1);
-                            return Ok(Some(cold(file, *position, left, &mut self.asked_until)));
+                            return Ok(Some(cold(
+                                file,
+                                *position,
+                                left,
+                                &mut self.readahead_until,
+                            )));
                         }
                         length => length?,
                     }
@@ -349,7 +350,7 @@ impl SendQueue {
         Ok(None)
     }
 
-    /// Drops the first `count` bytes of the part in front.
+    /// Drops `count` bytes from the start of the first part.
     fn advance(&mut self, count: usize) {
         self.parts.pop_front_if(|part| match part {
             Pending::Bytes(bytes) => {
@@ -365,8 +366,8 @@ impl SendQueue {
     }
 }
 
-/// Up to where the page cache has what comes next, if that is at least `wanted` bytes. It asks
-/// about a large window first, so that a cached file is asked about once a megabyte.
+/// The end of the cached range at `position`, if it has at least `wanted` bytes. A large window is
+/// checked first, so that a cached file needs only one check per megabyte.
 fn resident_until(file: &OpenFile, position: u64, left: u64, wanted: u64) -> Option<u64> {
     if file.is_remote() {
         return None;
@@ -379,7 +380,12 @@ fn resident_until(file: &OpenFile, position: u64, left: u64, wanted: u64) -> Opt
     resident.then_some(position + wanted)
 }
 
-fn cold(file: &Arc<OpenFile>, position: u64, wanted: usize, asked_until: &mut u64) -> Stopped {
+fn cold(
+    file: &Arc<OpenFile>,
+    position: u64,
+    wanted: usize,
+    readahead_until: &mut u64,
+) -> SendStatus {
     let length = wanted.min(READ_BYTES_MAX);
     let read = Operation::Read {
         file: Arc::clone(file),
@@ -387,23 +393,26 @@ fn cold(file: &Arc<OpenFile>, position: u64, wanted: usize, asked_until: &mut u6
         position,
         length: length as u32,
     };
-    Stopped::Cold { disk: file.disk(), read, ahead: read_ahead(file, position, asked_until) }
+    SendStatus::Cold {
+        disk: file.disk(),
+        read,
+        readahead: read_ahead(file, position, readahead_until),
+    }
 }
 
-/// What is to be read ahead of `position`, unless most of that was asked for already.
-fn read_ahead(file: &Arc<OpenFile>, position: u64, asked_until: &mut u64) -> Option<Operation> {
-    // Of another file nothing was asked for, most likely; if it is taken for this one, what is sent
-    // is warmed all the same.
-    let is_asked = position + AHEAD_BYTES / 2..=position + AHEAD_BYTES;
-    if is_asked.contains(asked_until) {
+/// The readahead for `position`, unless at least half of it was already requested.
+fn read_ahead(file: &Arc<OpenFile>, position: u64, readahead_until: &mut u64) -> Option<Operation> {
+    // `readahead_until` may belong to another file. A false match only skips a hint.
+    let covered = position + READAHEAD_BYTES / 2..=position + READAHEAD_BYTES;
+    if covered.contains(readahead_until) {
         return None;
     }
-    *asked_until = position + AHEAD_BYTES;
-    let (file, length) = (Arc::clone(file), AHEAD_BYTES);
+    *readahead_until = position + READAHEAD_BYTES;
+    let (file, length) = (Arc::clone(file), READAHEAD_BYTES);
     Some(Operation::Advise { file, position, length, advice: Advice::WillNeed })
 }
 
-fn shrunk() -> io::Error {
+fn unexpected_eof() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "unexpected end of file")
 }
 
@@ -414,26 +423,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_disk_is_asked_ahead_again_when_half_of_that_is_sent() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = OpenFile::open(&folder.path().join("f"), true, &OpenCount::default());
-        let (file, mut asked_until) = (Arc::new(file.expect("opens")), 0);
-        let mut asked_at = Vec::new();
+    fn readahead_is_renewed_after_half_of_it_is_sent() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = OpenFile::open(&dir.path().join("f"), true, &OpenCount::default());
+        let (file, mut readahead_until) = (Arc::new(file.expect("opens")), 0);
+        let mut requested_at = Vec::new();
         let step = READ_BYTES_MAX as u64;
         let sent = (0..32).map(|n| n * step);
-        // It goes on somewhere else, and begins anew.
+        // After the sequential reads, seek forward and then back to the start.
         for position in sent.chain([1 << 30, 0]) {
-            match read_ahead(&file, position, &mut asked_until) {
+            match read_ahead(&file, position, &mut readahead_until) {
                 None => {}
-                Some(Operation::Advise { position: from, length: AHEAD_BYTES, .. }) => {
+                Some(Operation::Advise { position: from, length: READAHEAD_BYTES, .. }) => {
                     assert_eq!(from, position);
-                    asked_at.push(from);
+                    requested_at.push(from);
                 }
                 Some(other) => panic!("{other:?}"),
             }
         }
-        let half = AHEAD_BYTES / 2;
+        let half = READAHEAD_BYTES / 2;
         let again = half + step;
-        assert_eq!(asked_at, [0, again, 2 * again, 3 * again, 1 << 30, 0]);
+        assert_eq!(requested_at, [0, again, 2 * again, 3 * again, 1 << 30, 0]);
     }
 }

@@ -14,32 +14,31 @@ pub struct Settings {
     pub backend: Option<Backend>,
     /// The kernel buffers of accepted connections.
     pub socket_buffers: SocketBuffers,
-    /// Messages in one lane between two machines, at most. More wait in the sender's backlog.
+    /// The capacity of a lane between two machines. Further messages wait in the sender's backlog.
     pub lane_slots: usize,
-    /// Messages in one backlog, at most. Request admission keeps a machine far below this, so
-    /// reaching it is a bug and ends the process.
+    /// The capacity of a backlog. Request admission keeps a machine far below this, so exceeding it
+    /// is a bug and aborts the process.
     pub lane_backlog_max: usize,
-    /// Sockets of one machine, at most; a connection beyond is dropped.
+    /// The limit of connections per machine. Further ones are closed.
     pub connections_max: usize,
-    /// The size of the chunks that a core receives into: two or three largest frames at least.
+    /// The size of a receive chunk. It should hold at least two or three large frames.
     pub receive_chunk_bytes: usize,
-    /// Bytes of such chunks on one core, at most: at that limit it copies what it receives.
+    /// A core's budget for receive chunks. At this limit, received data is copied.
     pub receive_bytes_max: usize,
-    /// Bytes of files that a core sends in one turn, over all connections. More costs less CPU,
-    /// and makes everything else of the core wait longer.
+    /// A core's budget of file bytes to send per turn. A larger one saves CPU and adds latency.
     pub send_file_turn_bytes: usize,
     /// Directories that may be on disks of their own. A slow one does not delay the others.
     pub disks: Vec<std::path::PathBuf>,
     /// A disk that completes nothing for this long, or holds an inline write for a fifth of it, is
     /// slow: disk threads take over its writes.
     pub slow_disk: Duration,
-    /// What a core does when it has nothing to do.
+    /// Whether an idle core busy-polls before it sleeps.
     pub spin: Spin,
-    /// Without them, every TLS connection fails.
+    /// The TLS threads. Without them, every TLS connection fails.
     pub tls: Option<TlsWorkers>,
     /// A connection whose TLS handshake takes longer is closed.
     pub handshake_timeout: Duration,
-    /// What gives the log of the process other levels, when a machine asks for it.
+    /// Performs [`api::Effect::SetLogLevels`].
     pub set_log_levels: fn(&LogLevels),
     /// Returns the calling thread's free memory to the kernel. A core calls it every few seconds,
     /// when it has nothing else to do.

@@ -1,4 +1,4 @@
-//! What the threads of a node share, and how a node ends.
+//! The state that a node's threads share, including shutdown and failure.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -10,92 +10,89 @@ use uring::{Bell, OpenCount, RingHandle};
 use crate::clock::Clock;
 use crate::counters::{Counters, CountersSnapshot};
 
-/// Why a node did not start, or ended other than in order.
+/// Why a node failed to start, or stopped abnormally.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RunError {
-    /// The kernel or a limit does not allow it; the sentences say how to.
+    /// No I/O backend is usable.
     #[error("{0}")]
-    Missing(#[from] uring::Missing),
-    /// A machine said that the node must not go on.
-    #[error("{sentence}")]
+    BackendUnavailable(#[from] uring::BackendUnavailable),
+    /// A machine emitted [`api::Effect::Fail`].
+    #[error("{message}")]
     Failed {
-        /// Its words.
-        sentence: String,
+        /// The machine's error message.
+        message: String,
     },
     /// A thread of the node panicked: a bug.
     #[error("thread {thread} panicked: {message}")]
     Panicked {
-        /// Which.
+        /// The thread's name.
         thread: String,
-        /// What it said.
+        /// The panic message.
         message: String,
     },
     /// A thread could not be started.
     #[error("cannot start thread {thread}: {cause}")]
     Thread {
-        /// Which.
+        /// The thread's name.
         thread: String,
-        /// In the words of the operating system.
+        /// The operating system's error message.
         cause: String,
     },
-    /// The ring of a thread cannot be made or used.
+    /// A thread's ring could not be created, or has failed.
     #[error("the I/O backend failed: {cause}")]
     Ring {
-        /// In the words of the operating system.
+        /// The operating system's error message.
         cause: String,
     },
-    /// Signals cannot be waited for.
+    /// The signalfd could not be created or read.
     #[error("cannot wait for signals: {cause}")]
     Signals {
-        /// In the words of the operating system.
+        /// The operating system's error message.
         cause: String,
     },
 }
 
-/// What the threads of a node share: next to nothing, and written next to never.
+/// The flags, counters and wake-up handles that a node's threads share.
 pub(crate) struct Shared {
     threads: Vec<SharedThread>,
     stopping: AtomicBool,
     /// Machines that have not stopped.
     running: AtomicUsize,
     failure: OnceLock<RunError>,
-    /// Rung when the node is over.
-    over: Bell,
+    /// Notified when all machines have stopped, or the node has failed.
+    termination: Bell,
     clock: Clock,
     open_count: OpenCount,
     open_files_max: usize,
-    /// How often a disk thread found no descriptor.
-    descriptors_wanted: AtomicU64,
-    /// When that may be logged again, in nanoseconds.
+    /// How often a disk thread ran out of descriptors.
+    descriptor_shortages: AtomicU64,
+    /// When a descriptor shortage may next be logged, in nanoseconds.
     warn_of_descriptors_at: AtomicU64,
 }
 
 struct SharedThread {
     name: String,
     sleep: SleepFlag,
-    bell: Arc<Bell>,
+    eventfd: Arc<Bell>,
     ring: OnceLock<Arc<RingHandle>>,
     counters: Arc<Counters>,
 }
 
 impl Shared {
-    /// What threads with these names share, that run so many machines.
-    ///
-    /// # Errors
-    /// When the process has as many open files as it may.
+    /// `names` has one entry per thread. Fails if the eventfds cannot be created.
     pub(crate) fn new(
         names: Vec<String>,
         machines: usize,
         open_files_max: usize,
     ) -> Result<Self, RunError> {
-        let bell = || Bell::new().map_err(|error| RunError::Ring { cause: error.to_string() });
+        let eventfd = || Bell::new().map_err(|error| RunError::Ring { cause: error.to_string() });
         let threads = names
             .into_iter()
             .map(|name| {
                 Ok(SharedThread {
                     name,
                     sleep: SleepFlag::new(),
-                    bell: Arc::new(bell()?),
+                    eventfd: Arc::new(eventfd()?),
                     ring: OnceLock::new(),
                     counters: Arc::default(),
                 })
@@ -106,11 +103,11 @@ impl Shared {
             stopping: AtomicBool::new(false),
             running: AtomicUsize::new(machines),
             failure: OnceLock::new(),
-            over: bell()?,
+            termination: eventfd()?,
             clock: Clock::start(),
             open_count: OpenCount::default(),
             open_files_max,
-            descriptors_wanted: AtomicU64::new(0),
+            descriptor_shortages: AtomicU64::new(0),
             warn_of_descriptors_at: AtomicU64::new(0),
         })
     }
@@ -126,17 +123,15 @@ impl Shared {
         self.threads.iter().map(|thread| thread.counters.file_written_bytes.read()).sum()
     }
 
-    /// Lets other threads wake this one by its ring.
+    /// Publishes the handle with which other threads wake this one.
     pub(crate) fn set_ring(&self, thread: usize, handle: Arc<RingHandle>) {
         self.threads[thread].ring.set(handle).expect("a thread makes its ring once");
     }
 
-    /// Rung when the node is over.
-    pub(crate) fn over(&self) -> &Bell {
-        &self.over
+    pub(crate) fn termination(&self) -> &Bell {
+        &self.termination
     }
 
-    /// Why the node has failed, if it has.
     #[inline]
     pub(crate) fn failure(&self) -> Option<&RunError> {
         self.failure.get()
@@ -146,11 +141,11 @@ impl Shared {
         Arc::clone(&self.threads[thread].counters)
     }
 
-    pub(crate) fn bell(&self, thread: usize) -> &Arc<Bell> {
-        &self.threads[thread].bell
+    pub(crate) fn eventfd(&self, thread: usize) -> &Arc<Bell> {
+        &self.threads[thread].eventfd
     }
 
-    pub(crate) fn ring(&self, thread: usize) -> Option<&Arc<RingHandle>> {
+    pub(crate) fn ring_handle(&self, thread: usize) -> Option<&Arc<RingHandle>> {
         self.threads[thread].ring.get()
     }
 
@@ -180,13 +175,13 @@ impl Shared {
         self.open_files_max
     }
 
-    /// Asks every core to close files that are idle.
-    pub(crate) fn want_descriptors(&self) {
-        self.descriptors_wanted.fetch_add(1, Ordering::Relaxed);
-        self.ring_all();
+    /// Makes every core close its least recently used files.
+    pub(crate) fn report_descriptor_shortage(&self) {
+        self.descriptor_shortages.fetch_add(1, Ordering::Relaxed);
+        self.wake_all();
     }
 
-    /// Limits the warnings about that to one in ten seconds.
+    /// Limits descriptor shortage warnings to one in ten seconds.
     pub(crate) fn may_warn_of_descriptors(&self) -> bool {
         let now = self.clock.mono();
         let next = (now + Duration::from_secs(10)).as_nanos();
@@ -196,10 +191,9 @@ impl Shared {
             .is_ok()
     }
 
-    /// How often a thread has asked for that.
     #[inline]
-    pub(crate) fn descriptors_wanted(&self) -> u64 {
-        self.descriptors_wanted.load(Ordering::Relaxed)
+    pub(crate) fn descriptor_shortages(&self) -> u64 {
+        self.descriptor_shortages.load(Ordering::Relaxed)
     }
 
     #[inline]
@@ -207,39 +201,37 @@ impl Shared {
         self.stopping.load(Ordering::SeqCst)
     }
 
-    /// Whether there is nothing more to run.
     #[inline]
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_terminated(&self) -> bool {
         self.running.load(Ordering::SeqCst) == 0 || self.failure.get().is_some()
     }
 
-    /// Asks all machines to stop.
+    /// Starts a graceful shutdown.
     pub(crate) fn stop(&self) {
         self.stopping.store(true, Ordering::SeqCst);
-        self.ring_all();
+        self.wake_all();
     }
 
     pub(crate) fn machine_stopped(&self) {
         if self.running.fetch_sub(1, Ordering::SeqCst) == 1 {
-            self.ring_all();
+            self.wake_all();
         }
     }
 
-    /// Ends the node at once; the first failure is the one that is told.
+    /// Terminates the node. Only the first failure is returned, since later ones follow from it.
     pub(crate) fn fail(&self, error: RunError) {
-        // A later failure follows from the first, which whoever waits for the node gets.
         if let Err(error) = self.failure.set(error) {
             tracing::debug!(%error, "additional error during shutdown");
         }
-        self.ring_all();
+        self.wake_all();
     }
 
-    fn ring_all(&self) {
+    fn wake_all(&self) {
         for thread in &self.threads {
-            thread.bell.ring();
+            thread.eventfd.notify();
         }
-        if self.is_over() {
-            self.over.ring();
+        if self.is_terminated() {
+            self.termination.notify();
         }
     }
 }

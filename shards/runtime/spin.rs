@@ -1,44 +1,44 @@
-//! Whether to look around for a while before sleeping.
+//! Adaptive busy-polling before a core sleeps.
 
 use std::time::Duration;
 
 use base::Instant;
 
-/// How long an adaptive spin lasts: what waking a sleeping core costs.
+/// The length of an adaptive spin, which is about the cost of waking a sleeping core.
 const SPIN: Duration = Duration::from_micros(30);
-/// So many more spins in vain than with success, and the core sleeps without.
+/// Spinning is disabled once misses exceed hits by this number.
 const MISSES_MAX: u32 = 4;
-/// A sleep shorter than this says that a spin would have paid.
+/// A shorter sleep means that a spin would have found work.
 const SHORT_SLEEP: Duration = Duration::from_micros(40);
-/// After repeated failures so many short sleeps in a row are wanted before spinning is tried again.
-const SHORT_SLEEPS_WANTED_MAX: u32 = 64;
+/// The cap on the backoff in `Spinner::short_sleeps_required`.
+const SHORT_SLEEPS_MAX: u32 = 64;
 
-/// What a core does when it has nothing to do.
+/// Whether an idle core busy-polls before it sleeps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Spin {
-    /// Spins for some 30 µs before it sleeps, as long as that pays.
+    /// Spins for 30 µs, as long as spins keep finding work.
     #[default]
     Adaptive,
     /// Sleeps at once.
     Never,
-    /// Spins so long before every sleep: a core is paid for latency.
+    /// Spins for this time before every sleep, which trades CPU for latency.
     Always(Duration),
 }
 
-/// Keeps account of whether spinning pays.
+/// Tracks whether spins find work.
 #[derive(Debug)]
 pub(crate) struct Spinner {
     spin: Spin,
     misses: u32,
     short_sleeps: u32,
-    /// How many short sleeps in a row bring spinning back: doubled each time that it failed.
-    short_sleeps_wanted: u32,
+    /// The consecutive short sleeps that enable spinning again. Doubles each time it is disabled.
+    short_sleeps_required: u32,
     is_contended: bool,
 }
 
 impl Spinner {
     pub(crate) fn new(spin: Spin) -> Self {
-        Self { spin, misses: 0, short_sleeps: 0, short_sleeps_wanted: 1, is_contended: false }
+        Self { spin, misses: 0, short_sleeps: 0, short_sleeps_required: 1, is_contended: false }
     }
 
     /// On a contended CPU, a spin delays the process whose request it waits for.
@@ -56,26 +56,26 @@ impl Spinner {
         }
     }
 
-    pub(crate) fn won(&mut self) {
+    pub(crate) fn record_hit(&mut self) {
         self.misses = self.misses.saturating_sub(1);
         if self.misses == 0 {
-            self.short_sleeps_wanted = 1;
+            self.short_sleeps_required = 1;
         }
     }
 
-    pub(crate) fn lost(&mut self) {
+    pub(crate) fn record_miss(&mut self) {
         self.misses = self.misses.saturating_add(1);
         if self.misses == MISSES_MAX {
-            self.short_sleeps_wanted = (self.short_sleeps_wanted * 2).min(SHORT_SLEEPS_WANTED_MAX);
+            self.short_sleeps_required = (self.short_sleeps_required * 2).min(SHORT_SLEEPS_MAX);
         }
     }
 
-    /// The core slept, without a spin before if spinning is off.
+    /// Records a sleep, and enables spinning again after enough short ones.
     #[inline]
-    pub(crate) fn slept(&mut self, from: Instant, to: Instant) {
+    pub(crate) fn record_sleep(&mut self, from: Instant, to: Instant) {
         let is_short = to < from + SHORT_SLEEP;
         self.short_sleeps = if is_short { self.short_sleeps + 1 } else { 0 };
-        if self.misses >= MISSES_MAX && self.short_sleeps >= self.short_sleeps_wanted {
+        if self.misses >= MISSES_MAX && self.short_sleeps >= self.short_sleeps_required {
             (self.misses, self.short_sleeps) = (0, 0);
         }
     }
@@ -86,27 +86,27 @@ mod tests {
     use super::*;
 
     fn sleep(spinner: &mut Spinner, micros: u64) {
-        spinner.slept(Instant::ZERO, Instant::ZERO + Duration::from_micros(micros));
+        spinner.record_sleep(Instant::ZERO, Instant::ZERO + Duration::from_micros(micros));
     }
 
     #[test]
-    fn spinning_stops_when_it_does_not_pay_and_begins_again_after_short_sleeps() {
+    fn spinning_stops_after_misses_and_resumes_after_short_sleeps() {
         let mut spinner = Spinner::new(Spin::Adaptive);
-        let mut wanted = 1;
+        let mut required = 1;
         for _ in 0..10 {
             for _ in 0..MISSES_MAX {
                 assert_eq!(spinner.time(), SPIN);
-                spinner.lost();
+                spinner.record_miss();
             }
-            wanted = (wanted * 2).min(SHORT_SLEEPS_WANTED_MAX);
+            required = (required * 2).min(SHORT_SLEEPS_MAX);
             sleep(&mut spinner, 41);
-            for _ in 0..wanted {
+            for _ in 0..required {
                 assert_eq!(spinner.time(), Duration::ZERO);
                 sleep(&mut spinner, 39);
             }
         }
-        spinner.won();
-        assert_eq!((spinner.time(), spinner.short_sleeps_wanted), (SPIN, 1));
+        spinner.record_hit();
+        assert_eq!((spinner.time(), spinner.short_sleeps_required), (SPIN, 1));
     }
 
     #[test]
@@ -119,11 +119,11 @@ mod tests {
     }
 
     #[test]
-    fn a_core_that_wins_as_often_as_it_loses_goes_on() {
+    fn equal_hits_and_misses_keep_spinning_enabled() {
         let mut spinner = Spinner::new(Spin::Adaptive);
         for _ in 0..100 {
-            spinner.lost();
-            spinner.won();
+            spinner.record_miss();
+            spinner.record_hit();
             assert_eq!(spinner.time(), SPIN);
         }
     }

@@ -11,11 +11,11 @@ use base::{Duration, SortedMap};
 use tls::Registry;
 use uring::{Bell, Socket};
 
+use crate::context::{ConnectionKey, MachineId};
 use crate::handshake::{Handshake, Step};
-use crate::purpose::Seat;
 use crate::settings::Settings;
 use crate::tls_stream::{TlsBuffers, tls_error};
-use crate::tls_workers::{Job, Lane, TlsWorkers};
+use crate::tls_workers::{Job, StepClass, TlsWorkers};
 
 /// Failures that a core logs per listener in one [`LOG_INTERVAL`].
 const LOG_LINES_MAX: u32 = 10;
@@ -28,22 +28,22 @@ pub(crate) enum Outcome {
 
 pub(crate) struct TlsOffload {
     workers: Option<TlsWorkers>,
-    bell: Arc<Bell>,
-    sender: Sender<(Seat, Outcome)>,
-    outcomes: Receiver<(Seat, Outcome)>,
+    eventfd: Arc<Bell>,
+    sender: Sender<(MachineId, Outcome)>,
+    outcomes: Receiver<(MachineId, Outcome)>,
     outstanding: usize,
     timeout: Duration,
-    deadlines: VecDeque<(Instant, Seat, SocketId)>,
+    deadlines: VecDeque<(Instant, MachineId, SocketId)>,
     /// The start of each listener's log interval, and its failures since.
     failures: SortedMap<Arc<str>, (Instant, u32)>,
 }
 
 impl TlsOffload {
-    pub(crate) fn new(settings: &Settings, bell: Arc<Bell>) -> Self {
+    pub(crate) fn new(settings: &Settings, eventfd: Arc<Bell>) -> Self {
         let (sender, outcomes) = channel();
         Self {
             workers: settings.tls.clone(),
-            bell,
+            eventfd,
             sender,
             outcomes,
             outstanding: 0,
@@ -55,15 +55,16 @@ impl TlsOffload {
 
     pub(crate) fn submit_step(
         &mut self,
-        (seat, id): (Seat, SocketId),
+        (owner, id): ConnectionKey,
         socket: &Arc<Socket>,
         listener: Arc<str>,
         handshake: Box<Handshake>,
     ) {
-        let lane = Lane { listener: listener.clone(), is_new_inbound: handshake.is_new_inbound() };
+        let class =
+            StepClass { listener: listener.clone(), is_new_inbound: handshake.is_new_inbound() };
         // A connection that closes meanwhile frees its descriptor and costs no signature.
         let socket = Arc::downgrade(socket);
-        let job = self.job(seat, move |registry| {
+        let job = self.job(owner, move |registry| {
             let step = match (registry, socket.upgrade()) {
                 (None, _) => Err(tls_error("too many pending handshakes")),
                 (_, None) => Ok(Step::Abandoned),
@@ -75,15 +76,16 @@ impl TlsOffload {
             Outcome::Step(id, step)
         });
         match &self.workers {
-            Some(workers) => workers.run_step(lane, job),
+            Some(workers) => workers.run_step(class, job),
             None => job(None),
         }
     }
 
-    pub(crate) fn submit_update(&mut self, seat: Seat, token: Token, update: Box<TlsUpdate>) {
-        let job = self.job(seat, move |registry| {
+    pub(crate) fn submit_update(&mut self, owner: MachineId, token: Token, update: Box<TlsUpdate>) {
+        let job = self.job(owner, move |registry| {
             let registry = registry.ok_or_else(|| "too many pending TLS updates".to_owned());
-            Outcome::Update(token, registry.and_then(|registry| registry.update(&update)))
+            let apply = |it: &Registry| it.update(&update).map_err(|error| error.to_string());
+            Outcome::Update(token, registry.and_then(apply))
         });
         match &self.workers {
             Some(workers) => workers.run_update(job),
@@ -95,15 +97,15 @@ impl TlsOffload {
         self.outstanding == 0 && self.deadlines.is_empty()
     }
 
-    pub(crate) fn next_outcome(&mut self) -> Option<(Seat, Outcome)> {
+    pub(crate) fn next_outcome(&mut self) -> Option<(MachineId, Outcome)> {
         if self.outstanding == 0 {
             return None;
         }
         self.outcomes.try_recv().ok().inspect(|_| self.outstanding -= 1)
     }
 
-    pub(crate) fn set_deadline(&mut self, now: Instant, seat: Seat, socket: SocketId) {
-        self.deadlines.push_back((now + self.timeout, seat, socket));
+    pub(crate) fn set_deadline(&mut self, now: Instant, owner: MachineId, socket: SocketId) {
+        self.deadlines.push_back((now + self.timeout, owner, socket));
     }
 
     #[inline]
@@ -115,10 +117,10 @@ impl TlsOffload {
     pub(crate) fn next_expired(
         &mut self,
         now: Instant,
-        is_pending: impl Fn(Seat, SocketId) -> bool,
-    ) -> Option<(Seat, SocketId)> {
-        while self.deadlines.pop_front_if(|(_, seat, id)| !is_pending(*seat, *id)).is_some() {}
-        self.deadlines.pop_front_if(|(at, ..)| *at <= now).map(|(_, seat, id)| (seat, id))
+        is_pending: impl Fn(MachineId, SocketId) -> bool,
+    ) -> Option<ConnectionKey> {
+        while self.deadlines.pop_front_if(|(_, owner, id)| !is_pending(*owner, *id)).is_some() {}
+        self.deadlines.pop_front_if(|(at, ..)| *at <= now).map(|(_, owner, id)| (owner, id))
     }
 
     pub(crate) fn log_failure(
@@ -145,15 +147,15 @@ impl TlsOffload {
 
     fn job(
         &mut self,
-        seat: Seat,
+        owner: MachineId,
         work: impl FnOnce(Option<&Registry>) -> Outcome + Send + 'static,
     ) -> Job {
         self.outstanding += 1;
-        let (sender, bell) = (self.sender.clone(), Arc::clone(&self.bell));
+        let (sender, eventfd) = (self.sender.clone(), Arc::clone(&self.eventfd));
         Box::new(move |registry| {
             // The core may have stopped.
-            let _ = sender.send((seat, work(registry)));
-            bell.ring();
+            let _ = sender.send((owner, work(registry)));
+            eventfd.notify();
         })
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct TlsStream {
 }
 
 /// The result of one read from a socket.
-pub(crate) struct Receipt {
+pub(crate) struct ReadResult {
     /// For the machine; empty if no record is complete.
     pub(crate) bytes: Bytes,
     pub(crate) wire_bytes: usize,
@@ -64,33 +64,33 @@ impl TlsStream {
         &mut self,
         socket: &Socket,
         window: usize,
-        room: Option<&mut BytesMut>,
+        chunk: Option<&mut BytesMut>,
         buffers: &mut TlsBuffers,
-    ) -> io::Result<Receipt> {
+    ) -> io::Result<ReadResult> {
         let wire = &mut buffers.received;
         wire.clear();
         wire.extend_from_slice(self.session.incomplete());
-        let room = room.filter(|room| room.capacity() > wire.len());
-        let space = room.as_ref().map_or(usize::MAX, |room| room.capacity() - wire.len());
+        let chunk = chunk.filter(|chunk| chunk.capacity() > wire.len());
+        let space = chunk.as_ref().map_or(usize::MAX, |chunk| chunk.capacity() - wire.len());
         let wanted = window.min(space).min(RECEIVE_BYTES_MAX);
         wire.reserve(wanted);
         let wire_bytes = socket.receive_up_to(wire, wanted)?;
-        let plain = match room {
-            Some(room) => room,
+        let plain = match chunk {
+            Some(chunk) => chunk,
             None => &mut BytesMut::with_capacity(wire.len()),
         };
         let result = self.session.receive(wire, plain);
         let bytes = plain.split().freeze();
         if let Err(cause) = result {
-            // The alert tells the peer why.
+            // Send the alert, so that the peer learns the cause.
             let _ = self.flush(socket);
             return Err(tls_error(cause));
         }
         let is_last = wire_bytes == 0 || self.session.is_peer_closed();
-        Ok(Receipt { bytes, wire_bytes, is_full: wire_bytes == wanted, is_last })
+        Ok(ReadResult { bytes, wire_bytes, is_full: wire_bytes == wanted, is_last })
     }
 
-    /// Sends pending ciphertext. Returns whether all of it has left.
+    /// Sends pending ciphertext. Returns whether all of it was sent.
     pub(crate) fn flush(&mut self, socket: &Socket) -> io::Result<bool> {
         while !self.is_drained() {
             if self.unsent.is_empty() {
@@ -108,14 +108,14 @@ impl TlsStream {
 
     /// Starts a batch. The stream must be drained.
     pub(crate) fn batch<'a>(&'a mut self, buffers: &'a mut TlsBuffers) -> Batch<'a> {
-        assert!(self.is_drained(), "records leave in order");
+        assert!(self.is_drained(), "TLS records must be sent in order");
         buffers.gathered.clear();
         buffers.gathered.reserve(BATCH_BYTES);
         buffers.encrypted.resize(BATCH_BYTES + BATCH_OVERHEAD_BYTES, 0);
         Batch { stream: self, buffers, encrypted_bytes: 0 }
     }
 
-    /// The plaintext that has left since the last call. It is exact once the stream is drained.
+    /// The plaintext bytes sent since the last call. The count is exact once the stream is drained.
     pub(crate) fn take_sent_bytes(&mut self) -> usize {
         let sent = self.unreported_bytes.saturating_sub(self.unsent.len());
         self.unreported_bytes -= sent;
@@ -141,7 +141,7 @@ pub(crate) struct Batch<'a> {
 }
 
 impl Batch<'_> {
-    /// Small parts share a record. Large ones are encrypted from where they are.
+    /// Small parts share a record. Large ones are encrypted without a copy.
     pub(crate) fn push(&mut self, plain: &[u8]) -> io::Result<()> {
         if plain.len() < RECORD_BYTES / 2 {
             self.buffers.gathered.extend_from_slice(plain);
@@ -165,7 +165,7 @@ impl Batch<'_> {
         Ok(self.stream.unsent.is_empty())
     }
 
-    /// Encrypts what was gathered, then `last`.
+    /// Encrypts the gathered parts, then `last`.
     fn encrypt(&mut self, last: &[u8]) -> io::Result<()> {
         let TlsBuffers { gathered, encrypted, .. } = self.buffers;
         for plain in [&gathered[..], last].into_iter().filter(|plain| !plain.is_empty()) {
@@ -178,8 +178,8 @@ impl Batch<'_> {
     }
 }
 
-pub(crate) fn tls_error(cause: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, cause.into())
+pub(crate) fn tls_error(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, cause)
 }
 
 fn send(socket: &Socket, wire: &[u8]) -> io::Result<usize> {

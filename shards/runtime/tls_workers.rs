@@ -11,11 +11,11 @@ use std::thread::Builder;
 
 use tls::Registry;
 
-/// Handshake steps that wait for a worker, per [`Lane`]. A connection beyond is closed.
-const LANE_STEPS_MAX: usize = 1 << 14;
-/// The same over all lanes, including steps that no worker has sorted into a lane yet.
+/// The limit of queued handshake steps per [`StepClass`]. Further connections are closed.
+const CLASS_STEPS_MAX: usize = 1 << 14;
+/// The limit over all classes, including steps that no worker has classified yet.
 const STEPS_MAX: usize = 1 << 17;
-/// Updates that wait to be loaded. One beyond is rejected.
+/// The limit of queued updates. Further ones are rejected.
 const UPDATES_MAX: usize = 256;
 /// A worker gets about a tenth of a CPU that a shard keeps busy, and all of an idle one.
 const NICENESS: i32 = 10;
@@ -23,10 +23,10 @@ const NICENESS: i32 = 10;
 /// Work for a thread. It gets no registry if it is rejected because a queue is full.
 pub(crate) type Job = Box<dyn FnOnce(Option<&Registry>) + Send>;
 
-/// Lanes take turns, so a flood of new clients delays neither other listeners nor the handshakes
-/// that are under way.
+/// A class of handshake steps. Classes are served round-robin, so a flood of new clients delays
+/// neither other listeners nor handshakes in progress.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Lane {
+pub(crate) struct StepClass {
     pub(crate) listener: Arc<str>,
     pub(crate) is_new_inbound: bool,
 }
@@ -34,7 +34,7 @@ pub(crate) struct Lane {
 /// A node's TLS threads. They end when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct TlsWorkers {
-    steps: Sender<(Lane, Job)>,
+    steps: Sender<(StepClass, Job)>,
     queued_steps: Arc<AtomicUsize>,
     updates: SyncSender<Job>,
 }
@@ -50,7 +50,8 @@ impl TlsWorkers {
         let _blocked = uring::Signals::block()?;
         let (registry, queued_steps) = (Arc::new(registry), Arc::<AtomicUsize>::default());
         let (steps, arrivals) = channel();
-        let queue = FairQueue { arrivals, lanes: VecDeque::new(), len: Arc::clone(&queued_steps) };
+        let queue =
+            FairQueue { arrivals, classes: VecDeque::new(), len: Arc::clone(&queued_steps) };
         let queue = Arc::new(Mutex::new(queue));
         for _ in 0..count {
             let (registry, queue) = (Arc::clone(&registry), Arc::clone(&queue));
@@ -67,12 +68,12 @@ impl TlsWorkers {
         Ok(Self { steps, queued_steps, updates })
     }
 
-    pub(crate) fn run_step(&self, lane: Lane, job: Job) {
+    pub(crate) fn run_step(&self, class: StepClass, job: Job) {
         if self.queued_steps.load(Ordering::Relaxed) >= STEPS_MAX {
             return job(None);
         }
         self.queued_steps.fetch_add(1, Ordering::Relaxed);
-        self.steps.send((lane, job)).expect("the workers outlive their handles");
+        self.steps.send((class, job)).expect("the workers outlive their handles");
     }
 
     /// Updates run one at a time, in order.
@@ -85,38 +86,38 @@ impl TlsWorkers {
 }
 
 struct FairQueue {
-    arrivals: Receiver<(Lane, Job)>,
-    /// None is empty. The first one is served next.
-    lanes: VecDeque<(Lane, VecDeque<Job>)>,
+    arrivals: Receiver<(StepClass, Job)>,
+    /// The non-empty queues, in the order of service.
+    classes: VecDeque<(StepClass, VecDeque<Job>)>,
     len: Arc<AtomicUsize>,
 }
 
 impl FairQueue {
     /// Waits for a job. Returns none once all senders are gone.
     fn next(&mut self) -> Option<Job> {
-        if self.lanes.is_empty() {
-            self.sort(self.arrivals.recv().ok()?);
+        if self.classes.is_empty() {
+            self.classify(self.arrivals.recv().ok()?);
         }
         while let Ok(arrival) = self.arrivals.try_recv() {
-            self.sort(arrival);
+            self.classify(arrival);
         }
-        let (lane, mut jobs) = self.lanes.pop_front()?;
+        let (class, mut jobs) = self.classes.pop_front()?;
         let job = jobs.pop_front();
         if !jobs.is_empty() {
-            self.lanes.push_back((lane, jobs));
+            self.classes.push_back((class, jobs));
         }
         self.len.fetch_sub(1, Ordering::Relaxed);
         job
     }
 
-    fn sort(&mut self, (lane, job): (Lane, Job)) {
-        match self.lanes.iter_mut().find(|(other, _)| *other == lane) {
-            Some((_, jobs)) if jobs.len() < LANE_STEPS_MAX => jobs.push_back(job),
+    fn classify(&mut self, (class, job): (StepClass, Job)) {
+        match self.classes.iter_mut().find(|(other, _)| *other == class) {
+            Some((_, jobs)) if jobs.len() < CLASS_STEPS_MAX => jobs.push_back(job),
             Some(_) => {
                 self.len.fetch_sub(1, Ordering::Relaxed);
                 job(None);
             }
-            None => self.lanes.push_back((lane, VecDeque::from([job]))),
+            None => self.classes.push_back((class, VecDeque::from([job]))),
         }
     }
 }
@@ -126,21 +127,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flooded_lane_is_limited_and_does_not_delay_the_others() {
+    fn flooded_class_is_bounded_and_does_not_delay_others() {
         let workers = TlsWorkers::start(Registry::default(), 1).unwrap();
-        let lane = |name: &str| Lane { listener: name.into(), is_new_inbound: true };
+        let class = |name: &str| StepClass { listener: name.into(), is_new_inbound: true };
         let ((done, results), (release, released)) = (channel(), sync_channel(0));
-        workers.run_step(lane("busy"), Box::new(move |_| released.iter().for_each(drop)));
+        workers.run_step(class("busy"), Box::new(move |_| released.iter().for_each(drop)));
         release.send(()).unwrap();
-        for name in std::iter::repeat_n("flood", LANE_STEPS_MAX + 1).chain(["nodes"]) {
+        for name in std::iter::repeat_n("flood", CLASS_STEPS_MAX + 1).chain(["nodes"]) {
             let done = done.clone();
             let job: Job = Box::new(move |registry| done.send((name, registry.is_some())).unwrap());
-            workers.run_step(lane(name), job);
+            workers.run_step(class(name), job);
         }
         drop((release, done));
         let results: Vec<_> = results.iter().collect();
         assert_eq!(results[..3], [("flood", false), ("flood", true), ("nodes", true)]);
-        assert_eq!(results.len(), LANE_STEPS_MAX + 2);
+        assert_eq!(results.len(), CLASS_STEPS_MAX + 2);
         assert_eq!(workers.queued_steps.load(Ordering::Relaxed), 0);
     }
 }

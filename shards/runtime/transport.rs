@@ -1,11 +1,10 @@
-//! What stands between a machine's bytes and the wire.
+//! A connection's transport: plaintext or TLS.
 
 use std::sync::Arc;
 
 use crate::handshake::Handshake;
 use crate::tls_stream::TlsStream;
 
-/// The transport of one connection.
 #[derive(Debug, Default)]
 pub(crate) enum Transport {
     #[default]
@@ -21,7 +20,6 @@ impl Transport {
         tls.map_or(Self::Plain, |it| Self::Handshaking(it, Some(Box::new(Handshake::new(host)))))
     }
 
-    /// The listener whose TLS settings it uses.
     pub(crate) fn tls_listener(&self) -> Option<&Arc<str>> {
         match self {
             Self::Plain => None,
@@ -33,7 +31,7 @@ impl Transport {
         matches!(self, Self::Handshaking(..))
     }
 
-    /// Whether everything that was given to it has left.
+    /// Whether no ciphertext waits to be sent.
     pub(crate) fn is_drained(&self) -> bool {
         match self {
             Self::Plain | Self::Handshaking(..) => true,

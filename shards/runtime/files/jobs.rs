@@ -1,5 +1,5 @@
 //! The calls that may wait for a disk and have no ring operation. They run on disk threads.
-#![allow(clippy::disallowed_methods)] // This crate is what performs the effects.
+#![allow(clippy::disallowed_methods)] // The driver performs the real I/O.
 
 use std::fs::File;
 use std::io;
@@ -12,13 +12,13 @@ use uring::{JobQueue, OpenFile, QueueKind, io_error};
 
 use crate::shared::Shared;
 
-/// How long a call waits for the cores to close idle files, at first and from then on.
+/// The first and the later delays while a call waits for the cores to close idle files.
 const DESCRIPTOR_RETRIES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(10)];
 
-pub(super) type Job = Box<dyn FnOnce(&Shared) -> Done + Send>;
+pub(super) type Job = Box<dyn FnOnce(&Shared) -> JobResult + Send>;
 
 /// The result of a job.
-pub(super) enum Done {
+pub(super) enum JobResult {
     Outcome(Token, FileOutcome),
     /// The effect continues with this job, in another queue of the same disk.
     Then(QueueKind, Job),
@@ -26,16 +26,16 @@ pub(super) enum Done {
     Opened(FileEffect<Token>, io::Result<Opened>),
     OpenedToSend(SocketId, FileRef, io::Result<Opened>),
     /// A write or truncation has ended. The result counts the written bytes.
-    Changed(Token, FileRef, IoResult<u64>),
-    /// With the file that was replaced, which is still open.
+    Modified(Token, FileRef, IoResult<u64>),
+    /// Includes the replaced file, which is still open.
     Renamed(Token, IoResult<()>, Option<File>),
 }
 
 pub(super) struct Opened {
     pub(super) handle: Arc<OpenFile>,
-    /// No other thread had opened it meanwhile.
+    /// False if another thread opened the file first.
     pub(super) is_new: bool,
-    /// It is known to have neither content nor preallocated space.
+    /// The file is known to have neither content nor preallocated space.
     pub(super) is_unallocated: bool,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Opened {
 pub(super) struct Open {
     pub(super) create: bool,
     pub(super) disk: Option<usize>,
-    pub(super) closes: JobQueue,
+    pub(super) close_queue: JobQueue,
 }
 
 impl Open {
@@ -51,8 +51,8 @@ impl Open {
         let (mut is_new, count) = (false, shared.open_count());
         let handle = file.handle_or_open(|path| {
             let mut open = with_descriptor(shared, || OpenFile::open(path, self.create, &count))?;
-            open.set_disk(self.disk, self.closes.clone());
-            open.read_nothing_ahead();
+            open.set_disk(self.disk, self.close_queue.clone());
+            open.disable_readahead();
             is_new = true;
             io::Result::Ok(Arc::new(open) as _)
         })?;
@@ -63,7 +63,7 @@ impl Open {
 
 /// The first job of an effect on a path, the queue for it, and that path.
 pub(super) fn on_path(effect: FileEffect<Token>) -> (PathBuf, QueueKind, Job) {
-    let done = move |token, result| Done::Outcome(token, FileOutcome::Done(result));
+    let done = move |token, result| JobResult::Outcome(token, FileOutcome::Done(result));
     let (path, job): (PathBuf, Job) = match effect {
         FileEffect::SyncDirectory { token, directory } => {
             (directory.clone(), Box::new(move |shared| sync_directory(token, directory, shared)))
@@ -71,10 +71,10 @@ pub(super) fn on_path(effect: FileEffect<Token>) -> (PathBuf, QueueKind, Job) {
         FileEffect::Rename { token, from, to, files } => {
             let path = from.clone();
             let job = move |_: &Shared| {
-                // While it is open, the replaced file is not freed within the call.
+                // Holding the replaced file open keeps `rename` from freeing its blocks.
                 let replaced = File::open(&to).ok();
                 let result = rename(&from, &to, &files).map_err(failed("rename", &from));
-                Done::Renamed(token, result, replaced)
+                JobResult::Renamed(token, result, replaced)
             };
             (path, Box::new(job))
         }
@@ -93,7 +93,7 @@ pub(super) fn on_path(effect: FileEffect<Token>) -> (PathBuf, QueueKind, Job) {
             let job = move |shared: &Shared| {
                 let result = with_descriptor(shared, || uring::list(&directory));
                 let result = result.map_err(failed("list", &directory));
-                Done::Outcome(token, FileOutcome::Listed(result))
+                JobResult::Outcome(token, FileOutcome::Listed(result))
             };
             (path, Box::new(job))
         }
@@ -101,13 +101,13 @@ pub(super) fn on_path(effect: FileEffect<Token>) -> (PathBuf, QueueKind, Job) {
             let first = path.clone();
             let job = move |_: &Shared| {
                 let result = uring::space(&path).map_err(failed("get the disk usage of", &path));
-                Done::Outcome(token, FileOutcome::Space(result))
+                JobResult::Outcome(token, FileOutcome::Space(result))
             };
             return (first, QueueKind::Reads, Box::new(job));
         }
-        other => unreachable!("{other:?} is about an open file"),
+        other => unreachable!("{other:?} is not a path operation"),
     };
-    (path, QueueKind::Names, job)
+    (path, QueueKind::Paths, job)
 }
 
 /// The first job of a removal. It leaves the file alone if `defer` takes it over.
@@ -123,15 +123,15 @@ pub(super) fn remove(
             true => Ok(()),
             false => with_descriptor(shared, || uring::remove(&path)),
         };
-        Done::Outcome(token, FileOutcome::Done(result.map_err(failed("remove", &path))))
+        JobResult::Outcome(token, FileOutcome::Done(result.map_err(failed("remove", &path))))
     };
-    // It follows earlier opens and renames, but takes too long to run among them.
-    Box::new(move |_| Done::Then(QueueKind::Removals, Box::new(remove)))
+    // A removal must follow earlier opens and renames, but is too slow for their serial queue.
+    Box::new(move |_| JobResult::Then(QueueKind::Removals, Box::new(remove)))
 }
 
 /// A failed sync or write-back. Its pages are no longer dirty, even if only space was missing, so
 /// no machine may retry it.
-pub(super) fn lost(action: &'static str, path: &Path, error: &io::Error) -> IoError {
+pub(super) fn sync_error(action: &'static str, path: &Path, error: &io::Error) -> IoError {
     IoError { kind: IoErrorKind::Other, ..io_error(action, path.display(), error) }
 }
 
@@ -139,15 +139,15 @@ fn failed(action: &'static str, path: &Path) -> impl Fn(io::Error) -> IoError {
     move |error| io_error(action, path.display(), &error)
 }
 
-/// Opens the directory in its turn among the renames, and syncs it in another queue.
-fn sync_directory(token: Token, directory: PathBuf, shared: &Shared) -> Done {
-    let done = move |result| Done::Outcome(token, FileOutcome::Done(result));
+/// Opens the directory in order with renames, and then syncs it in the sync queue.
+fn sync_directory(token: Token, directory: PathBuf, shared: &Shared) -> JobResult {
+    let done = move |result| JobResult::Outcome(token, FileOutcome::Done(result));
     match with_descriptor(shared, || File::open(&directory)) {
         Ok(open) => {
             let sync = move |_: &Shared| {
-                done(open.sync_all().map_err(|error| lost("sync", &directory, &error)))
+                done(open.sync_all().map_err(|error| sync_error("sync", &directory, &error)))
             };
-            Done::Then(QueueKind::Syncs, Box::new(sync))
+            JobResult::Then(QueueKind::Syncs, Box::new(sync))
         }
         Err(error) => done(Err(failed("sync", &directory)(error))),
     }
@@ -168,8 +168,8 @@ fn rename(from: &Path, to: &Path, files: &[FileRef]) -> io::Result<()> {
     Ok(())
 }
 
-/// Repeats `call` until the process has a descriptor for it: their lack is no fault of the disk.
-/// A core that runs a job itself, for lack of threads, cannot wait for its own files to close.
+/// Retries `call` on `EMFILE` and `ENFILE`, which must not take a log directory offline. A core
+/// that runs a job itself, for lack of threads, cannot wait for its own files to close.
 fn with_descriptor<R>(shared: &Shared, call: impl Fn() -> io::Result<R>) -> io::Result<R> {
     let mut delay = DESCRIPTOR_RETRIES[0];
     loop {
@@ -177,7 +177,7 @@ fn with_descriptor<R>(shared: &Shared, call: impl Fn() -> io::Result<R>) -> io::
             Err(error)
                 if io_error("", "", &error).kind == IoErrorKind::TooManyFiles
                     && uring::is_disk_thread()
-                    && !shared.is_over() => {}
+                    && !shared.is_terminated() => {}
             result => return result,
         }
         if delay == DESCRIPTOR_RETRIES[1] && shared.may_warn_of_descriptors() {
@@ -186,7 +186,7 @@ fn with_descriptor<R>(shared: &Shared, call: impl Fn() -> io::Result<R>) -> io::
                  LimitNOFILE"
             );
         }
-        shared.want_descriptors();
+        shared.report_descriptor_shortage();
         std::thread::sleep(delay);
         delay = DESCRIPTOR_RETRIES[1];
     }

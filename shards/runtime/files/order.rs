@@ -5,41 +5,41 @@ use std::ops::Range;
 
 use api::{FileEffect, IoResult, Token};
 
-use crate::purpose::Seat;
+use crate::context::MachineId;
 
 /// A file with operations in flight.
 #[derive(Default)]
-pub(super) struct Busy {
+pub(super) struct BusyFile {
     /// The ring's reads, by operation.
     pub(super) reads: Vec<(Token, Range<u64>)>,
-    /// It is being opened, written or resized, so every later effect waits.
+    /// The file is being opened, written or resized, so every later effect waits.
     pub(super) is_blocked: bool,
     /// The first effect that has to wait, and all later ones.
-    behind: VecDeque<(Seat, FileEffect<Token>)>,
+    waiting: VecDeque<(MachineId, FileEffect<Token>)>,
     write_backs: u32,
-    /// Syncs that have succeeded beside a write-back. The kernel reports a write error to only one
-    /// of the two, so they share its result.
-    synced: Vec<(Seat, Token)>,
+    /// Syncs that succeeded during a write-back. The kernel reports a write error to only one of
+    /// the two, so these await the write-back's result.
+    synced: Vec<(MachineId, Token)>,
 }
 
-impl Busy {
+impl BusyFile {
     /// Returns the effect if it may be performed now.
     pub(super) fn admit(
         &mut self,
-        seat: Seat,
+        owner: MachineId,
         effect: FileEffect<Token>,
     ) -> Option<FileEffect<Token>> {
-        if self.behind.is_empty() && !self.holds(&effect) {
+        if self.waiting.is_empty() && !self.must_wait(&effect) {
             return Some(effect);
         }
-        self.behind.push_back((seat, effect));
+        self.waiting.push_back((owner, effect));
         None
     }
 
     /// The oldest waiting effect, if it may be performed now.
-    pub(super) fn next_ready(&mut self) -> Option<(Seat, FileEffect<Token>)> {
-        let (_, effect) = self.behind.front()?;
-        if self.holds(effect) { None } else { self.behind.pop_front() }
+    pub(super) fn next_ready(&mut self) -> Option<(MachineId, FileEffect<Token>)> {
+        let (_, effect) = self.waiting.front()?;
+        if self.must_wait(effect) { None } else { self.waiting.pop_front() }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -51,22 +51,22 @@ impl Busy {
     }
 
     /// Returns the syncs that end with this result.
-    pub(super) fn on_written_back(&mut self, result: &IoResult<()>) -> Vec<(Seat, Token)> {
+    pub(super) fn on_written_back(&mut self, result: &IoResult<()>) -> Vec<(MachineId, Token)> {
         self.write_backs -= 1;
         let is_known = result.is_err() || self.write_backs == 0;
         if is_known { std::mem::take(&mut self.synced) } else { Vec::new() }
     }
 
     /// Returns whether a successful sync must wait for [`Self::on_written_back`].
-    pub(super) fn defers_sync(&mut self, seat: Seat, token: Token) -> bool {
+    pub(super) fn defers_sync(&mut self, owner: MachineId, token: Token) -> bool {
         if self.write_backs > 0 {
-            self.synced.push((seat, token));
+            self.synced.push((owner, token));
         }
         self.write_backs > 0
     }
 
     /// Whether the effect would overtake a change, or change what a read in flight returns.
-    fn holds(&self, effect: &FileEffect<Token>) -> bool {
+    fn must_wait(&self, effect: &FileEffect<Token>) -> bool {
         if self.is_blocked {
             return true;
         }
@@ -92,7 +92,7 @@ mod tests {
         let sync = (0, Token::from_bits(1));
         let failure = Err(uring::io_error("write back", "f", &std::io::Error::other("EIO")));
         for (first, expected) in [(Ok(()), [vec![], vec![sync]]), (failure, [vec![sync], vec![]])] {
-            let mut busy = Busy::default();
+            let mut busy = BusyFile::default();
             assert!(!busy.defers_sync(sync.0, sync.1));
             (0..2).for_each(|_| busy.on_write_back_started());
             assert!(busy.defers_sync(sync.0, sync.1) && !busy.is_idle());

@@ -2,7 +2,7 @@
 //!
 //! Freeing gigabytes at once keeps a disk busy with discards, and a core with the page cache. A
 //! file keeps its name until its turn, so that a killed process has little to free before it exits.
-#![allow(clippy::disallowed_methods)] // This crate is what performs the effects.
+#![allow(clippy::disallowed_methods)] // The driver performs the real I/O.
 
 use std::fs::{self, Metadata};
 use std::io;
@@ -24,7 +24,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A smaller file is removed at once, and so is any file beyond the limit of the queue.
 const FILE_BYTES_MIN: u64 = 1 << 20;
 const FILES_MAX: usize = 1 << 14;
-/// A disk with less than this free, or less than a twentieth, gets its space back at once.
+/// With less free space than this, or less than 5%, files are freed without pauses.
 const USABLE_BYTES_MIN: u64 = 4 << 30;
 /// A node that has written less than this since the last pause has no load to protect.
 const ACTIVITY_BYTES_MIN: u64 = 4 << 10;
@@ -49,26 +49,27 @@ impl Reclaimer {
     /// Queues a file or directory, or returns false if the caller must remove it. It may wait for
     /// the disk.
     pub(super) fn accept(self: &Arc<Self>, path: &Path, shared: &Arc<Shared>) -> bool {
-        let Ok(found) = fs::symlink_metadata(path) else { return false };
-        let is_directory = found.is_dir();
-        let mut files = if is_directory { entries(path) } else { vec![(path.to_owned(), found)] };
-        files.retain(|(_, found)| found.is_file() && found.len() >= FILE_BYTES_MIN);
-        if files.is_empty() || self.files.load(Relaxed) >= FILES_MAX || !has_room(path) {
+        let Ok(metadata) = fs::symlink_metadata(path) else { return false };
+        let is_directory = metadata.is_dir();
+        let mut files =
+            if is_directory { entries(path) } else { vec![(path.to_owned(), metadata)] };
+        files.retain(|(_, metadata)| metadata.is_file() && metadata.len() >= FILE_BYTES_MIN);
+        if files.is_empty() || self.files.load(Relaxed) >= FILES_MAX || !has_free_space(path) {
             return false;
         }
         self.files.fetch_add(files.len(), Relaxed);
-        self.bytes.fetch_add(files.iter().map(|(_, found)| found.len()).sum(), Relaxed);
+        self.bytes.fetch_add(files.iter().map(|(_, metadata)| metadata.len()).sum(), Relaxed);
         self.deadline_nanos.store((shared.clock().mono() + WINDOW).as_nanos(), Relaxed);
         let (this, path, shared) = (Arc::clone(self), path.to_owned(), Arc::clone(shared));
         self.jobs.submit(Box::new(move || {
-            for (path, found) in files {
-                let mut left = found.len();
-                report(&path, this.free(&path, &found, &mut left, &shared));
+            for (path, metadata) in files {
+                let mut left = metadata.len();
+                log_failure(&path, this.free(&path, &metadata, &mut left, &shared));
                 this.bytes.fetch_sub(left, Relaxed);
                 this.files.fetch_sub(1, Relaxed);
             }
-            if is_directory && !is_ending(&shared) {
-                report(&path, uring::remove(&path));
+            if is_directory && !is_shutting_down(&shared) {
+                log_failure(&path, uring::remove(&path));
             }
         }));
         true
@@ -77,17 +78,18 @@ impl Reclaimer {
     fn free(
         &self,
         path: &Path,
-        found: &Metadata,
+        metadata: &Metadata,
         left: &mut u64,
         shared: &Shared,
     ) -> io::Result<()> {
         let identity = |it: &Metadata| (it.ino(), it.len(), it.mtime(), it.mtime_nsec());
         // Another file may have taken the name.
-        if is_ending(shared) || identity(&fs::symlink_metadata(path)?) != identity(found) {
+        if is_shutting_down(shared) || identity(&fs::symlink_metadata(path)?) != identity(metadata)
+        {
             return Ok(());
         }
         let Some(mut file) = UnlinkedFile::unlink(path)? else { return Ok(()) };
-        while *left > 0 && !is_ending(shared) {
+        while *left > 0 && !is_shutting_down(shared) {
             let started = shared.clock().mono();
             let freed = file.free_piece()?.min(*left);
             *left -= freed;
@@ -106,8 +108,8 @@ impl Reclaimer {
         while let left = until.since(shared.clock().mono())
             && !left.is_zero()
             && shared.file_written_bytes() - self.written_bytes.load(Relaxed) >= ACTIVITY_BYTES_MIN
-            && !is_ending(shared)
-            && has_room(directory)
+            && !is_shutting_down(shared)
+            && has_free_space(directory)
         {
             self.written_bytes.store(shared.file_written_bytes(), Relaxed);
             std::thread::sleep(left.min(CHECK_INTERVAL));
@@ -120,7 +122,7 @@ fn entries(directory: &Path) -> Vec<(PathBuf, Metadata)> {
     entries.filter_map(|entry| Some((entry.path(), entry.metadata().ok()?))).collect()
 }
 
-fn report(path: &Path, result: io::Result<()>) {
+fn log_failure(path: &Path, result: io::Result<()>) {
     if let Some(error) = result.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
         let path = path.display();
         tracing::warn!(%path, %error, "cannot remove deleted files; the next start tries again");
@@ -132,15 +134,15 @@ fn share(time: Duration, freed: u64, queued: u64) -> Duration {
     time.mul_f64(freed as f64 / queued.max(freed) as f64)
 }
 
-fn is_ending(shared: &Shared) -> bool {
-    shared.is_stopping() || shared.is_over()
+fn is_shutting_down(shared: &Shared) -> bool {
+    shared.is_stopping() || shared.is_terminated()
 }
 
-fn has_room(path: &Path) -> bool {
-    uring::space(path).is_ok_and(is_roomy)
+fn has_free_space(path: &Path) -> bool {
+    uring::space(path).is_ok_and(is_above_reserve)
 }
 
-fn is_roomy(space: Space) -> bool {
+fn is_above_reserve(space: Space) -> bool {
     space.usable_bytes >= USABLE_BYTES_MIN.max(space.total_bytes / 20)
 }
 
@@ -160,10 +162,10 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_is_short_of_space_does_not_wait_for_it() {
+    fn low_free_space_disables_gradual_removal() {
         for (total, usable, expected) in [(10, 3, false), (10, 4, true), (900, 44, false)] {
             let space = Space { total_bytes: total << 30, usable_bytes: usable << 30 };
-            assert_eq!(is_roomy(space), expected, "{usable} of {total} GiB");
+            assert_eq!(is_above_reserve(space), expected, "{usable} of {total} GiB");
         }
     }
 }

@@ -9,16 +9,16 @@ use api::Token;
 use base::{Instant, SortedMap};
 use uring::{Bell, DiskPool, DiskQueue, JobQueue, Operation, QueueKind, Ring};
 
-use super::jobs::{Done, Job};
+use super::jobs::{Job, JobResult};
 use super::reclaimer::Reclaimer;
+use crate::context::{MachineId, UserData};
 use crate::disk_queues::DiskQueues;
-use crate::purpose::{Purpose, Seat};
 use crate::shared::Shared;
 
 pub(super) enum Work {
-    /// It completes with [`Purpose::File`] and this name.
+    /// Completes with [`UserData::File`] and this id.
     Ring(Token, Operation),
-    /// Its result comes from [`Workers::next_done`].
+    /// Completes through [`Workers::next_result`].
     Job(Job),
 }
 
@@ -26,22 +26,22 @@ pub(super) struct Workers {
     pub(super) queues: DiskQueues<Work>,
     pool: DiskPool,
     reclaimers: SortedMap<DiskQueue, Arc<Reclaimer>>,
-    sender: Sender<(DiskQueue, Done)>,
-    results: Receiver<(DiskQueue, Done)>,
+    sender: Sender<(DiskQueue, JobResult)>,
+    results: Receiver<(DiskQueue, JobResult)>,
     jobs_in_flight: usize,
-    /// The turn's jobs for queues of [`QueueKind::Names`]. Each is so short that its thread would
-    /// otherwise be woken, preempt the core and sleep again for every one.
-    lookups: Vec<(DiskQueue, Box<dyn FnOnce() + Send>)>,
+    /// The turn's jobs for queues of [`QueueKind::Paths`]. They are batched, because their thread
+    /// would otherwise wake up, preempt the core and sleep again for each short job.
+    path_jobs: Vec<(DiskQueue, Box<dyn FnOnce() + Send>)>,
     /// Wakes the core.
-    bell: Arc<Bell>,
-    /// Whether a job has rung the bell since the core last looked for results.
-    has_rung: Arc<AtomicBool>,
+    eventfd: Arc<Bell>,
+    /// Whether a job has notified the eventfd since the core last checked for results.
+    is_notified: Arc<AtomicBool>,
     shared: Arc<Shared>,
 }
 
 impl Workers {
     pub(super) fn new(queues: DiskQueues<Work>, shared: Arc<Shared>, thread: usize) -> Self {
-        let ((sender, results), bell) = (channel(), Arc::clone(shared.bell(thread)));
+        let ((sender, results), eventfd) = (channel(), Arc::clone(shared.eventfd(thread)));
         Self {
             queues,
             pool: DiskPool::default(),
@@ -49,9 +49,9 @@ impl Workers {
             sender,
             results,
             jobs_in_flight: 0,
-            lookups: Vec::new(),
-            bell,
-            has_rung: Arc::default(),
+            path_jobs: Vec::new(),
+            eventfd,
+            is_notified: Arc::default(),
             shared,
         }
     }
@@ -61,7 +61,7 @@ impl Workers {
         &mut self,
         queue: DiskQueue,
         work: Work,
-        ring: &mut Ring<Purpose>,
+        ring: &mut Ring<UserData>,
         now: Instant,
     ) {
         if let Some(work) = self.queues.admit(queue, work, now) {
@@ -69,8 +69,8 @@ impl Workers {
         }
     }
 
-    /// Work of this queue has ended.
-    pub(super) fn complete(&mut self, queue: DiskQueue, ring: &mut Ring<Purpose>, now: Instant) {
+    /// Records a completion in `queue`, and starts its next waiting operation.
+    pub(super) fn complete(&mut self, queue: DiskQueue, ring: &mut Ring<UserData>, now: Instant) {
         if let Some(work) = self.queues.complete(queue, now) {
             self.start(queue, work, ring);
         }
@@ -78,10 +78,10 @@ impl Workers {
 
     /// The result of a job. [`Self::complete`] must follow.
     #[inline]
-    pub(super) fn next_done(&mut self) -> Option<(DiskQueue, Done)> {
-        if self.has_rung.load(Ordering::Relaxed) {
-            // It acquires the results of the jobs that did not ring.
-            self.has_rung.swap(false, Ordering::AcqRel);
+    pub(super) fn next_result(&mut self) -> Option<(DiskQueue, JobResult)> {
+        if self.is_notified.load(Ordering::Relaxed) {
+            // The swap acquires the results of the jobs that skipped their notification.
+            self.is_notified.swap(false, Ordering::AcqRel);
         }
         if self.jobs_in_flight == 0 {
             return None;
@@ -92,44 +92,49 @@ impl Workers {
     /// Passes the turn's calls that take a path to their threads, in order.
     #[inline]
     pub(super) fn end_of_turn(&mut self) {
-        while let Some(&(queue, _)) = self.lookups.first() {
-            let jobs = self.lookups.extract_if(.., |(own, _)| *own == queue);
+        while let Some(&(queue, _)) = self.path_jobs.first() {
+            let jobs = self.path_jobs.extract_if(.., |(own, _)| *own == queue);
             self.pool.queue(queue).submit_all(jobs.map(|(_, job)| job));
         }
     }
 
-    /// Where the files that are opened in `queue` are closed.
-    pub(super) fn closes(&mut self, queue: DiskQueue) -> JobQueue {
+    /// The queue that closes the files opened in `queue`.
+    pub(super) fn close_queue(&mut self, queue: DiskQueue) -> JobQueue {
         self.pool.queue(DiskQueue { kind: QueueKind::Closes, ..queue })
     }
 
     /// Offers a file on the disk of `path` to [`Reclaimer::accept`].
-    pub(super) fn reclaims(&mut self, seat: Seat, path: &Path) -> impl Fn(&Path) -> bool + use<> {
-        let queue = self.queues.queue_of(seat, path, QueueKind::Reclaims);
+    pub(super) fn reclaims(
+        &mut self,
+        owner: MachineId,
+        path: &Path,
+    ) -> impl Fn(&Path) -> bool + use<> {
+        let queue = self.queues.queue_of(owner, path, QueueKind::Reclaims);
         let new = || Arc::new(Reclaimer::new(self.pool.queue(queue)));
         let reclaimer = Arc::clone(self.reclaimers.entry(queue).or_insert_with(new));
         let shared = Arc::clone(&self.shared);
         move |path| reclaimer.accept(path, &shared)
     }
 
-    fn start(&mut self, queue: DiskQueue, work: Work, ring: &mut Ring<Purpose>) {
+    fn start(&mut self, queue: DiskQueue, work: Work, ring: &mut Ring<UserData>) {
         match work {
-            Work::Ring(name, operation) => {
-                ring.start_in(queue, operation, Purpose::File(name));
+            Work::Ring(id, operation) => {
+                ring.start_in(queue, operation, UserData::File(id));
             }
             Work::Job(job) => {
                 self.jobs_in_flight += 1;
-                let (sender, bell) = (self.sender.clone(), Arc::clone(&self.bell));
-                let (shared, has_rung) = (Arc::clone(&self.shared), Arc::clone(&self.has_rung));
+                let (sender, eventfd) = (self.sender.clone(), Arc::clone(&self.eventfd));
+                let (shared, is_notified) =
+                    (Arc::clone(&self.shared), Arc::clone(&self.is_notified));
                 let run = move || {
                     // The core may have ended meanwhile.
                     let _ = sender.send((queue, job(&shared)));
-                    if !has_rung.swap(true, Ordering::AcqRel) {
-                        bell.ring();
+                    if !is_notified.swap(true, Ordering::AcqRel) {
+                        eventfd.notify();
                     }
                 };
                 match queue.kind {
-                    QueueKind::Names => self.lookups.push((queue, Box::new(run))),
+                    QueueKind::Paths => self.path_jobs.push((queue, Box::new(run))),
                     _ => self.pool.submit(queue, Box::new(run)),
                 }
             }

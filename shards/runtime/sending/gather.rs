@@ -77,13 +77,13 @@ impl SendQueue {
 
     fn consume(&mut self, mut bytes: usize, budget: &mut Budget<'_>) {
         while let Some(part) = self.parts.front().filter(|_| bytes > 0) {
-            let here = bytes.min(length_of(part));
-            bytes -= here;
+            let count = bytes.min(length_of(part));
+            bytes -= count;
             if matches!(part, Pending::File { .. }) {
-                budget.file_bytes -= here;
+                budget.file_bytes -= count;
                 self.resident_until = 0;
             }
-            self.advance(here);
+            self.advance(count);
         }
     }
 }

@@ -1,34 +1,21 @@
 //! Slices sent by a process with few file descriptors, and slices whose file goes away.
 
-#![allow(clippy::disallowed_methods)] // A test is the world around the machines.
+#![allow(clippy::disallowed_methods)] // These tests perform real I/O.
 
-mod world;
+mod fixture;
 
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::Command;
 
 use api::{Event, FileRef, FileSlice, Part, SocketEffect};
 use bytes::Bytes;
+use fixture::{listener, machine, next, start, stop, with_few_descriptors};
 use runtime::{Node, Settings};
-use world::{PATIENCE, listener, machine, next, start, stop};
 
 /// More than the socket buffers of both sides take.
 const RESPONSE_BYTES: usize = 30 << 20;
-
-/// Runs an ignored test in a process of its own with 100 descriptors.
-fn with_few_descriptors(test: &str) {
-    let output = Command::new("sh")
-        .args(["-c", "ulimit -n 100 && exec \"$0\" --exact \"$1\" --ignored"])
-        .arg(std::env::current_exe().expect("a path"))
-        .arg(test)
-        .output()
-        .expect("sh runs");
-    let printed = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && printed.contains("1 passed"), "{printed}");
-}
 
 /// Writes `count` files that make up one response. Returns them and their joined content.
 fn write_files(directory: &Path, count: usize) -> (Vec<FileRef>, Vec<u8>) {
@@ -49,7 +36,7 @@ fn server(files: &[FileRef]) -> (Node, SocketAddr) {
     let slice = |file: &FileRef| Part::File(FileSlice { file: file.clone(), position: 0, length });
     let slices: Vec<Part> = files.iter().map(slice).collect();
     let serve = move |event: &Event<u64>, effects: &mut api::Effects<u64>| {
-        world::echo(event, effects);
+        fixture::echo(event, effects);
         if let Event::Received { socket, bytes } = event
             && *bytes == Bytes::from_static(b"F")
         {
@@ -58,12 +45,12 @@ fn server(files: &[FileRef]) -> (Node, SocketAddr) {
         }
     };
     let (mut listen, address) = listener(2);
-    let serve_too = serve.clone();
+    let second_serve = serve.clone();
     let first = machine(move |now, event, effects| {
         serve(&event, effects);
         listen(now, event, effects);
     });
-    let second = machine(move |_, event, effects| serve_too(&event, effects));
+    let second = machine(move |_, event, effects| second_serve(&event, effects));
     (start(vec![vec![first], vec![second]], Settings::default()), next(&address))
 }
 
@@ -74,8 +61,7 @@ fn request(mut stream: &TcpStream, request: u8) {
 }
 
 fn connect(address: SocketAddr, first_request: u8) -> TcpStream {
-    let stream = TcpStream::connect(address).expect("connects");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    let stream = fixture::connect(address);
     request(&stream, first_request);
     stream
 }

@@ -1,20 +1,20 @@
 //! Echo over real sockets: many connections, frames small and big, slow readers, resets.
 
-#![allow(clippy::disallowed_methods)] // A test is the world around the machines.
+#![allow(clippy::disallowed_methods)] // These tests perform real I/O.
 
-mod world;
+mod fixture;
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::thread;
 use std::time::Duration;
 
+use fixture::{connect, echo, listener, machine, next, start, stop};
 use runtime::{Node, Settings, Spin};
-use world::{PATIENCE, echo, listener, machine, next, start, stop};
 
 /// A node whose first machine listens, and all of whose machines echo.
-fn echo_node(threads: u16, machines_a_thread: u16, settings: Settings) -> (Node, SocketAddr) {
-    let shards = threads * machines_a_thread;
+fn echo_node(threads: u16, machines_per_thread: u16, settings: Settings) -> (Node, SocketAddr) {
+    let shards = threads * machines_per_thread;
     let (mut listen, address) = listener(shards);
     let mut first = Some(machine(move |now, event, effects| {
         echo(&event, effects);
@@ -22,17 +22,11 @@ fn echo_node(threads: u16, machines_a_thread: u16, settings: Settings) -> (Node,
     }));
     let mut make =
         || first.take().unwrap_or_else(|| machine(|_, event, effects| echo(&event, effects)));
-    let threads = (0..threads).map(|_| (0..machines_a_thread).map(|_| make()).collect()).collect();
+    let threads =
+        (0..threads).map(|_| (0..machines_per_thread).map(|_| make()).collect()).collect();
     let node = start(threads, settings);
     let address = next(&address);
     (node, address)
-}
-
-fn connect(address: SocketAddr) -> TcpStream {
-    let stream = TcpStream::connect(address).expect("connects");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
-    stream
 }
 
 /// Bytes that differ at every position and by connection.
@@ -50,12 +44,12 @@ fn round_trips(address: SocketAddr, seed: usize, length: usize, count: usize) {
             scope.spawn(|| writer.write_all(&sent).expect("writes"));
             stream.read_exact(&mut received).expect("reads");
         });
-        assert!(sent == received, "what came back differs");
+        assert!(sent == received, "the echo differs");
     }
 }
 
 #[test]
-fn frames_of_every_size_come_back_whole_on_many_connections() {
+fn frames_of_every_size_are_echoed_on_many_connections() {
     for (threads, machines) in [(1, 1), (2, 1), (2, 2)] {
         let (node, address) = echo_node(threads, machines, Settings::default());
         thread::scope(|scope| {
@@ -73,8 +67,8 @@ fn frames_of_every_size_come_back_whole_on_many_connections() {
 }
 
 #[test]
-fn it_never_spins_if_told_so_and_always_if_told_so() {
-    // Long enough for an answer to come in time on a busy machine, too.
+fn spin_setting_controls_busy_polling() {
+    // The spin is long enough for the next request to arrive even on a busy host.
     for spin in [Spin::Never, Spin::Always(Duration::from_millis(50))] {
         let settings = Settings { spin, ..Settings::default() };
         let (node, address) = echo_node(1, 1, settings);

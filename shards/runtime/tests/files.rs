@@ -1,24 +1,24 @@
-//! Every file effect, on real file systems: done, refused, missing, full, cold, in order.
+//! File effects on real file systems: results, errors, cold reads and ordering.
 
-#![allow(clippy::disallowed_methods)] // A test is the world around the machines.
+#![allow(clippy::disallowed_methods)] // These tests perform real I/O.
 
-mod world;
+mod fixture;
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::mpsc::{Receiver, Sender};
+use std::sync::mpsc::{Receiver, Sender, channel};
 
 use api::{Advice, Event, FileEffect, FileOutcome, FileRef, IoErrorKind, Token};
 use bytes::Bytes;
+use fixture::{machine, next, start, stop};
 use runtime::{Node, Settings};
-use world::{machine, next, start, stop, told};
 
-/// A node whose one machine performs what the test asks for, and tells what came of it.
+/// A node with one machine, which performs the test's file effects and returns their outcomes.
 struct Disk {
     node: Node,
-    ask: Sender<Vec<FileEffect<Token>>>,
+    requests: Sender<Vec<FileEffect<Token>>>,
     outcomes: Receiver<(Token, FileOutcome)>,
 }
 
@@ -29,24 +29,24 @@ impl Disk {
     }
 
     fn with_slow_disk(slow_disk: base::Duration) -> Self {
-        let (ask, asked) = told::<Vec<FileEffect<Token>>>();
-        let (tell, outcomes) = told();
-        // Asked every millisecond: a test has no other way into a machine than time.
+        let (requests, requested) = channel::<Vec<FileEffect<Token>>>();
+        let (sender, outcomes) = channel();
+        // The test cannot send events to the machine, so it polls the channel every millisecond.
         let script = machine(move |now, event, effects| {
             if let Event::File { token, outcome } = event {
-                tell.send((token, outcome)).expect("the test listens");
+                sender.send((token, outcome)).expect("the test listens");
             }
-            for batch in asked.try_iter() {
+            for batch in requested.try_iter() {
                 batch.into_iter().for_each(|effect| effects.file(effect));
             }
             effects.push(api::Effect::WakeAt(now.mono + base::Duration::from_millis(1)));
         });
         let settings = Settings { slow_disk, ..Settings::default() };
-        Self { node: start(vec![vec![script]], settings), ask, outcomes }
+        Self { node: start(vec![vec![script]], settings), requests, outcomes }
     }
 
     fn batch(&self, effects: Vec<FileEffect<Token>>) {
-        self.ask.send(effects).expect("the machine runs");
+        self.requests.send(effects).expect("the machine runs");
     }
 
     fn perform(&self, effect: FileEffect<Token>) -> FileOutcome {
@@ -75,9 +75,9 @@ fn write(file: &FileRef, position: u64, bytes: &[u8]) -> FileEffect<Token> {
     FileEffect::Write { token: TOKEN, file: file.clone(), position, parts }
 }
 
-/// A folder on a disk, not on a tmpfs: that has nothing but the page cache.
-fn folder() -> tempfile::TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder")
+/// A directory on a real disk. The pages of a tmpfs cannot be evicted.
+fn disk_dir() -> tempfile::TempDir {
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory")
 }
 
 fn kind<R: std::fmt::Debug>(result: Result<R, api::IoError>) -> IoErrorKind {
@@ -85,9 +85,9 @@ fn kind<R: std::fmt::Debug>(result: Result<R, api::IoError>) -> IoErrorKind {
 }
 
 #[test]
-fn what_is_written_is_read_back_also_past_the_end_and_after_a_reopen() {
-    let (disk, folder) = (Disk::start(), folder());
-    let path = folder.path().join("a.log");
+fn reads_return_written_data_up_to_eof_and_after_a_reopen() {
+    let (disk, dir) = (Disk::start(), disk_dir());
+    let path = dir.path().join("a.log");
     let file = FileRef::new(&path);
     disk.write(&file, 0, b"hello world").expect("writes");
     disk.write(&file, 6, b"W").expect("writes");
@@ -99,34 +99,34 @@ fn what_is_written_is_read_back_also_past_the_end_and_after_a_reopen() {
     assert_eq!(disk.read(&again, 0, u32::MAX).expect("reads"), "hello World");
     let file = again.clone();
     disk.perform(FileEffect::Sync { token: TOKEN, file }).done().expect("syncs");
-    let directory = folder.path().to_owned();
+    let directory = dir.path().to_owned();
     disk.perform(FileEffect::SyncDirectory { token: TOKEN, directory }).done().expect("syncs");
     let file = again.clone();
-    let back = FileEffect::WriteBack { token: TOKEN, file, position: 0, length: 11 };
-    disk.perform(back).done().expect("writes back");
+    let write_back = FileEffect::WriteBack { token: TOKEN, file, position: 0, length: 11 };
+    disk.perform(write_back).done().expect("writes back");
     let nothing = FileEffect::Write { token: TOKEN, file: again, position: 3, parts: vec![] };
     disk.perform(nothing).done().expect("writes nothing");
     stop(disk.node);
-    assert_eq!(fs::read(path).expect("is there"), b"hello World");
+    assert_eq!(fs::read(path).expect("exists"), b"hello World");
 }
 
 #[test]
-fn space_is_allocated_and_given_back() {
-    let (disk, folder) = (Disk::start(), folder());
-    let path = folder.path().join("a.log");
+fn truncation_frees_preallocated_space() {
+    let (disk, dir) = (Disk::start(), disk_dir());
+    let path = dir.path().join("a.log");
     let file = FileRef::new(&path);
     let allocate =
         FileEffect::Allocate { token: TOKEN, file: file.clone(), position: 0, length: 4 << 20 };
     disk.perform(allocate).done().expect("allocates");
     disk.write(&file, 0, b"abcdef").expect("writes");
-    let metadata = fs::metadata(&path).expect("is there");
+    let metadata = fs::metadata(&path).expect("exists");
     assert_eq!(metadata.len(), 6);
     assert!(metadata.blocks() * 512 >= 4 << 20);
     disk.perform(FileEffect::Truncate { token: TOKEN, file, length: 3 }).done().expect("truncates");
-    let metadata = fs::metadata(&path).expect("is there");
+    let metadata = fs::metadata(&path).expect("exists");
     assert_eq!(metadata.len(), 3);
     assert!(metadata.blocks() * 512 < 4 << 20);
-    let path = folder.path().to_owned();
+    let path = dir.path().to_owned();
     match disk.perform(FileEffect::Space { token: TOKEN, path }) {
         FileOutcome::Space(Ok(space)) => assert!(space.total_bytes >= space.usable_bytes),
         other => panic!("unexpected {other:?}"),
@@ -135,9 +135,9 @@ fn space_is_allocated_and_given_back() {
 }
 
 #[test]
-fn what_is_not_there_is_not_found_and_not_created() {
-    let (disk, folder) = (Disk::start(), folder());
-    let path = folder.path().join("missing");
+fn missing_paths_fail_with_not_found_and_are_not_created() {
+    let (disk, dir) = (Disk::start(), disk_dir());
+    let path = dir.path().join("missing");
     let file = FileRef::new(&path);
     assert_eq!(kind(disk.read(&file, 0, 1)), IoErrorKind::NotFound);
     let sync = FileEffect::Sync { token: TOKEN, file: file.clone() };
@@ -146,7 +146,7 @@ fn what_is_not_there_is_not_found_and_not_created() {
     assert_eq!(kind(disk.perform(list).listed()), IoErrorKind::NotFound);
     let sync = FileEffect::SyncDirectory { token: TOKEN, directory: path.clone() };
     assert_eq!(kind(disk.perform(sync).done()), IoErrorKind::NotFound);
-    let to = folder.path().join("elsewhere");
+    let to = dir.path().join("elsewhere");
     let rename = FileEffect::Rename { token: TOKEN, from: path.clone(), to, files: vec![] };
     assert_eq!(kind(disk.perform(rename).done()), IoErrorKind::NotFound);
     let space = FileEffect::Space { token: TOKEN, path: path.clone() };
@@ -157,9 +157,10 @@ fn what_is_not_there_is_not_found_and_not_created() {
     assert!(!path.exists());
     let deep = FileRef::new(path.join("deep"));
     assert_eq!(kind(disk.write(&deep, 0, b"x")), IoErrorKind::NotFound);
-    let back = FileEffect::WriteBack { token: TOKEN, file: file.clone(), position: 0, length: 1 };
-    assert_eq!(kind(disk.perform(back).done()), IoErrorKind::NotFound);
-    // Removing what is not there is a success; a hint about it is no event.
+    let write_back =
+        FileEffect::WriteBack { token: TOKEN, file: file.clone(), position: 0, length: 1 };
+    assert_eq!(kind(disk.perform(write_back).done()), IoErrorKind::NotFound);
+    // Removing a missing file succeeds, and advice on it produces no event.
     let advise = FileEffect::Advise { file, position: 0, length: 0, advice: Advice::WillNeed };
     disk.batch(vec![advise, FileEffect::Remove { token: TOKEN, path, files: Vec::new() }]);
     next(&disk.outcomes).1.done().expect("is gone");
@@ -168,9 +169,9 @@ fn what_is_not_there_is_not_found_and_not_created() {
 
 #[test]
 fn directories_are_made_listed_renamed_and_removed_and_files_follow() {
-    let (disk, folder) = (Disk::start(), folder());
-    let old = folder.path().join("topic-0");
-    let new = folder.path().join("topic-0.deleted");
+    let (disk, dir) = (Disk::start(), disk_dir());
+    let old = dir.path().join("topic-0");
+    let new = dir.path().join("topic-0.deleted");
     for _ in 0..2 {
         let make = FileEffect::MakeDirectory { token: TOKEN, path: old.join("sub") };
         disk.perform(make).done().expect("makes");
@@ -205,39 +206,39 @@ fn directories_are_made_listed_renamed_and_removed_and_files_follow() {
     let remove = FileEffect::Remove { token: TOKEN, path: new.clone(), files: Vec::new() };
     disk.perform(remove).done().expect("removes");
     assert!(!new.exists());
-    // An open file can be read to its end though its name is gone.
+    // An open file stays readable after it is unlinked.
     assert_eq!(disk.read(&files[0], 0, 9).expect("reads"), "1234");
     stop(disk.node);
 }
 
 #[test]
 fn a_tree_is_removed_with_its_links_and_the_space_of_its_open_files() {
-    let (disk, folder) = (Disk::start(), folder());
-    let (tree, beside) = (folder.path().join("tree"), folder.path().join("beside"));
+    let (disk, dir) = (Disk::start(), disk_dir());
+    let (tree, outside) = (dir.path().join("tree"), dir.path().join("beside"));
     fs::create_dir_all(tree.join("a/b")).expect("makes");
-    fs::create_dir(&beside).expect("makes");
-    fs::write(beside.join("kept"), b"x").expect("writes");
-    std::os::unix::fs::symlink(&beside, tree.join("a/link")).expect("links");
+    fs::create_dir(&outside).expect("makes");
+    fs::write(outside.join("kept"), b"x").expect("writes");
+    std::os::unix::fs::symlink(&outside, tree.join("a/link")).expect("links");
     let files: Vec<_> = ["1", "a/2", "a/b/3"].map(|name| FileRef::new(tree.join(name))).into();
     for file in &files {
         disk.write(file, 0, b"1234").expect("writes");
     }
     let remove = FileEffect::Remove { token: TOKEN, path: tree.clone(), files: files.clone() };
     disk.perform(remove).done().expect("removes");
-    assert!(!tree.exists() && beside.join("kept").exists());
-    // Its handle was closed, so that nothing holds the space any more.
+    assert!(!tree.exists() && outside.join("kept").exists());
+    // An open handle would keep the space allocated.
     assert!(files.iter().all(|file| file.handle().is_none()));
     stop(disk.node);
 }
 
 #[test]
 fn discarded_files_of_any_size_disappear_and_a_reader_keeps_its_data() {
-    let (disk, folder) = (Disk::start(), folder());
+    let (disk, dir) = (Disk::start(), disk_dir());
     let mut readers = Vec::new();
-    fs::create_dir(folder.path().join("log")).expect("makes");
+    fs::create_dir(dir.path().join("log")).expect("makes");
     for (name, length) in [("small", 4), ("large", 40 << 20), ("read", 40 << 20), ("log", 9 << 20)]
     {
-        let path = folder.path().join(name);
+        let path = dir.path().join(name);
         let file = FileRef::new(if name == "log" { path.join("segment") } else { path.clone() });
         disk.write(&file, length - 4, b"1234").expect("writes");
         readers.extend((name == "read").then(|| fs::File::open(&*file.path()).expect("opens")));
@@ -245,7 +246,7 @@ fn discarded_files_of_any_size_disappear_and_a_reader_keeps_its_data() {
         disk.perform(discard).done().expect("discards");
     }
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    let directory = || FileEffect::List { token: TOKEN, directory: folder.path().into() };
+    let directory = || FileEffect::List { token: TOKEN, directory: dir.path().into() };
     while !disk.perform(directory()).listed().is_ok_and(|entries| entries.is_empty()) {
         assert!(std::time::Instant::now() < deadline, "the files stay");
     }
@@ -253,24 +254,22 @@ fn discarded_files_of_any_size_disappear_and_a_reader_keeps_its_data() {
     assert_eq!(readers[0].metadata().expect("is open").len(), 40 << 20);
 }
 
-/// Runs `test` without the rights of root, which may write anywhere. The thread of a node has the
-/// rights of the thread that started it, so the test is run again as another user's process.
-fn as_nobody(name: &str, folder: &Path) {
+/// Runs an ignored test in a process of an unprivileged user, since root bypasses permissions.
+fn run_unprivileged(name: &str, dir: &Path) {
     let status = Command::new("setpriv")
         .args(["--reuid=65534", "--regid=65534", "--clear-groups"])
-        .arg(copied_test(folder))
+        .arg(copied_test(dir))
         .args(["--exact", name, "--ignored", "--nocapture"])
-        .env("FOLDER", folder)
+        .env("TEST_DIR", dir)
         .status()
         .expect("setpriv runs");
     assert!(status.success(), "{status}");
 }
 
-/// This test program where another user can reach it. Another process copies it: a program that is
-/// open for writing cannot be run, and what other tests start holds for a moment what this one has
-/// open.
-fn copied_test(folder: &Path) -> PathBuf {
-    let copy = folder.join("program");
+/// Copies the test binary for another user. A subprocess does it: a concurrent fork could inherit a
+/// descriptor that is open for writing, and `exec` would then fail with `ETXTBSY`.
+fn copied_test(dir: &Path) -> PathBuf {
+    let copy = dir.join("program");
     let mut install = Command::new("install");
     install.args(["-m", "755"]).arg(std::env::current_exe().expect("a path")).arg(&copy);
     assert!(install.status().expect("install runs").success());
@@ -278,49 +277,49 @@ fn copied_test(folder: &Path) -> PathBuf {
 }
 
 #[test]
-fn missing_permissions_are_told_and_a_file_that_may_be_read_is_read() {
-    let folder = tempfile::tempdir().expect("a folder");
-    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).expect("permits");
-    fs::write(folder.path().join("readable"), b"words").expect("writes");
-    fs::write(folder.path().join("secret"), b"words").expect("writes");
-    fs::create_dir(folder.path().join("kept")).expect("makes");
-    fs::write(folder.path().join("kept/words"), b"words").expect("writes");
+fn permission_errors_are_reported_and_read_only_files_are_readable() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).expect("permits");
+    fs::write(dir.path().join("readable"), b"words").expect("writes");
+    fs::write(dir.path().join("secret"), b"words").expect("writes");
+    fs::create_dir(dir.path().join("kept")).expect("makes");
+    fs::write(dir.path().join("kept/words"), b"words").expect("writes");
     let secret = fs::Permissions::from_mode(0o600);
-    fs::set_permissions(folder.path().join("secret"), secret).expect("permits");
-    as_nobody("permissions_of_another_user", folder.path());
+    fs::set_permissions(dir.path().join("secret"), secret).expect("permits");
+    run_unprivileged("permissions_of_another_user", dir.path());
 }
 
 #[test]
 #[ignore = "run as another user by the test above"]
 fn permissions_of_another_user() {
-    let folder = PathBuf::from(std::env::var_os("FOLDER").expect("given"));
+    let dir = PathBuf::from(std::env::var_os("TEST_DIR").expect("given"));
     let disk = Disk::start();
-    let readable = FileRef::new(folder.join("readable"));
+    let readable = FileRef::new(dir.join("readable"));
     assert_eq!(disk.read(&readable, 0, 9).expect("may be read"), "words");
     assert_eq!(kind(disk.write(&readable, 0, b"x")), IoErrorKind::Permission);
     let sync = FileEffect::Sync { token: TOKEN, file: readable };
     disk.perform(sync).done().expect("syncs");
-    let secret = FileRef::new(folder.join("secret"));
+    let secret = FileRef::new(dir.join("secret"));
     assert_eq!(kind(disk.read(&secret, 0, 9)), IoErrorKind::Permission);
-    let remove = FileEffect::Remove { token: TOKEN, path: folder.join("kept"), files: Vec::new() };
+    let remove = FileEffect::Remove { token: TOKEN, path: dir.join("kept"), files: Vec::new() };
     assert_eq!(kind(disk.perform(remove).done()), IoErrorKind::Permission);
-    let new = FileRef::new(folder.join("new"));
+    let new = FileRef::new(dir.join("new"));
     assert_eq!(kind(disk.write(&new, 0, b"x")), IoErrorKind::Permission);
-    let make = FileEffect::MakeDirectory { token: TOKEN, path: folder.join("d") };
+    let make = FileEffect::MakeDirectory { token: TOKEN, path: dir.join("d") };
     assert_eq!(kind(disk.perform(make).done()), IoErrorKind::Permission);
     stop(disk.node);
 }
 
-/// A file system of 1 MiB in memory, as long as it is held.
+/// A tmpfs of 1 MiB, unmounted on drop.
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
     fn mount() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=1m", "none"]).arg(folder.path());
+        mount.args(["-t", "tmpfs", "-o", "size=1m", "none"]).arg(dir.path());
         assert!(mount.status().expect("mount runs").success(), "tests mount a tmpfs as root");
-        Self(folder)
+        Self(dir)
     }
 }
 
@@ -332,7 +331,7 @@ impl Drop for SmallDisk {
 }
 
 #[test]
-fn a_full_disk_is_told_and_what_was_there_stays_readable() {
+fn full_disk_reports_no_space_and_stays_readable() {
     let (disk, small) = (Disk::start(), SmallDisk::mount());
     let file = FileRef::new(small.0.path().join("a.log"));
     disk.write(&file, 0, &[1; 600 << 10]).expect("writes");
@@ -344,7 +343,7 @@ fn a_full_disk_is_told_and_what_was_there_stays_readable() {
     let truncate = FileEffect::Truncate { token: TOKEN, file: file.clone(), length: 0 };
     disk.perform(truncate).done().expect("truncates");
     disk.write(&file, 0, &[3; 900 << 10]).expect("there is room again");
-    // A file system in memory cannot be asked without waiting: the ring reads it.
+    // tmpfs lacks `RWF_NOWAIT`, so the ring performs this read.
     assert_eq!(disk.read(&file, 100, 800 << 10).expect("reads"), vec![3; 800 << 10]);
     stop(disk.node);
 }
@@ -352,20 +351,20 @@ fn a_full_disk_is_told_and_what_was_there_stays_readable() {
 #[test]
 fn a_cold_file_is_read_by_the_ring_and_later_effects_do_not_overtake() {
     const LENGTH: usize = 8 << 20;
-    let (disk, folder) = (Disk::start(), folder());
-    let file = FileRef::new(folder.path().join("a.log"));
+    let (disk, dir) = (Disk::start(), disk_dir());
+    let file = FileRef::new(dir.path().join("a.log"));
     let expected: Vec<u8> = (0..LENGTH).map(|n| (n / 1000) as u8).collect();
     for round in 0..10 {
         disk.write(&file, 0, &expected).expect("writes");
         disk.perform(FileEffect::Sync { token: TOKEN, file: file.clone() }).done().expect("syncs");
-        let forget = |length| FileEffect::Advise {
+        let evict = |length| FileEffect::Advise {
             file: file.clone(),
             position: 0,
             length,
             advice: Advice::DontNeed,
         };
-        // The advice is taken once something that came after it is answered.
-        disk.batch(vec![forget(0)]);
+        // Advice has no outcome, so await a later effect instead.
+        disk.batch(vec![evict(0)]);
         disk.read(&file, u64::from(u32::MAX), 1).expect("reads nothing");
         let read = |position, length| FileEffect::Read {
             token: TOKEN,
@@ -374,16 +373,16 @@ fn a_cold_file_is_read_by_the_ring_and_later_effects_do_not_overtake() {
             length,
         };
         let length = LENGTH as u32;
-        let asked = vec![
+        let requested = vec![
             read(0, length),
             write(&file, LENGTH as u64 / 2, b"changed"),
             read(LENGTH as u64 / 2, 7),
             FileEffect::Truncate { token: TOKEN, file: file.clone(), length: 10 },
             read(5, 100),
         ];
-        let named = asked.into_iter().zip(0..);
-        disk.batch(named.map(|(effect, n)| effect.map(|_| Token::from_bits(n))).collect());
-        // A write can be done before the end of a read that has read beyond it already.
+        let numbered = requested.into_iter().zip(0..);
+        disk.batch(numbered.map(|(effect, n)| effect.map(|_| Token::from_bits(n))).collect());
+        // A write can complete before a read that has already passed its range.
         let outcomes = (0..5).map(|_| next(&disk.outcomes));
         let outcomes: base::SortedMap<_, _> = outcomes.collect();
         let mut outcomes = outcomes.into_values();
@@ -398,14 +397,14 @@ fn a_cold_file_is_read_by_the_ring_and_later_effects_do_not_overtake() {
 }
 
 #[test]
-fn while_space_is_taken_or_given_back_what_comes_after_on_the_file_waits() {
-    let (disk, folder) = (Disk::start(), folder());
-    let [busy, other] = ["a.log", "b.log"].map(|name| FileRef::new(folder.path().join(name)));
+fn allocation_and_truncation_block_later_effects_on_the_file() {
+    let (disk, dir) = (Disk::start(), disk_dir());
+    let [busy, other] = ["a.log", "b.log"].map(|name| FileRef::new(dir.path().join(name)));
     // The first write of a file is never inline.
     [&busy, &other].into_iter().for_each(|file| disk.write(file, 0, b"x").expect("writes"));
     for round in 0..20 {
         let (file, position, length) = (busy.clone(), round << 20, 4 << 20);
-        let asked = vec![
+        let requested = vec![
             FileEffect::Allocate { token: TOKEN, file, position, length },
             write(&busy, round << 20, b"first"),
             FileEffect::Truncate { token: TOKEN, file: busy.clone(), length: (round << 20) + 3 },
@@ -413,8 +412,8 @@ fn while_space_is_taken_or_given_back_what_comes_after_on_the_file_waits() {
             write(&other, 0, b"else"),
             FileEffect::Sync { token: TOKEN, file: busy.clone() },
         ];
-        let named = asked.into_iter().zip(0..);
-        disk.batch(named.map(|(effect, n)| effect.map(|_| Token::from_bits(n))).collect());
+        let numbered = requested.into_iter().zip(0..);
+        disk.batch(numbered.map(|(effect, n)| effect.map(|_| Token::from_bits(n))).collect());
         let mut order = Vec::new();
         for _ in 0..6 {
             let (token, outcome) = next(&disk.outcomes);
@@ -431,8 +430,8 @@ fn while_space_is_taken_or_given_back_what_comes_after_on_the_file_waits() {
 #[test]
 fn writes_to_a_slow_disk_keep_their_order_on_disk_threads() {
     // Every inline write is too slow.
-    let (disk, folder) = (Disk::with_slow_disk(base::Duration::ZERO), folder());
-    let file = FileRef::new(folder.path().join("a.log"));
+    let (disk, dir) = (Disk::with_slow_disk(base::Duration::ZERO), disk_dir());
+    let file = FileRef::new(dir.path().join("a.log"));
     let read = FileEffect::Read { token: TOKEN, file: file.clone(), position: 0, length: 2 };
     let rounds = (0..200).flat_map(|round| [write(&file, 0, &[round; 2]), read.clone()]);
     disk.batch(rounds.collect());
@@ -445,10 +444,10 @@ fn writes_to_a_slow_disk_keep_their_order_on_disk_threads() {
 
 #[test]
 fn effects_on_paths_keep_their_order_with_opens() {
-    let (disk, folder) = (Disk::start(), folder());
+    let (disk, dir) = (Disk::start(), disk_dir());
     let token = TOKEN;
     for round in 0..50 {
-        let [from, to] = ["new", "renamed"].map(|it| folder.path().join(format!("{it}-{round}")));
+        let [from, to] = ["new", "renamed"].map(|it| dir.path().join(format!("{it}-{round}")));
         let file = FileRef::new(from.join("a.log"));
         disk.batch(vec![
             FileEffect::MakeDirectory { token, path: from.clone() },
@@ -458,28 +457,28 @@ fn effects_on_paths_keep_their_order_with_opens() {
             FileEffect::Sync { token, file },
         ]);
         (0..5).for_each(|_| next(&disk.outcomes).1.done().expect("its path exists"));
-        assert_eq!(fs::read(to.join("a.log")).expect("is there"), b"words");
+        assert_eq!(fs::read(to.join("a.log")).expect("exists"), b"words");
     }
     stop(disk.node);
 }
 
 #[test]
-fn what_a_rename_replaces_is_closed_and_its_space_is_back() {
-    let (disk, folder) = (Disk::start(), folder());
-    let [from, to] = ["a.tmp", "a"].map(|name| folder.path().join(name));
+fn file_replaced_by_a_rename_is_closed() {
+    let (disk, dir) = (Disk::start(), disk_dir());
+    let [from, to] = ["a.tmp", "a"].map(|name| dir.path().join(name));
     for round in 0..50 {
         disk.write(&FileRef::new(&from), 0, &[round; 4096]).expect("writes");
         let (from, to, files) = (from.clone(), to.clone(), Vec::new());
         disk.perform(FileEffect::Rename { token: TOKEN, from, to, files }).done().expect("renames");
-        assert_eq!(fs::read(folder.path().join("a")).expect("is there"), [round; 4096]);
+        assert_eq!(fs::read(dir.path().join("a")).expect("exists"), [round; 4096]);
     }
     let is_ours = |entry: std::io::Result<fs::DirEntry>| {
         let open = fs::read_link(entry.expect("listed").path()).unwrap_or_default();
-        open.starts_with(folder.path()) && open.to_string_lossy().ends_with("(deleted)")
+        open.starts_with(dir.path()) && open.to_string_lossy().ends_with("(deleted)")
     };
-    let deadline = std::time::Instant::now() + world::PATIENCE;
+    let deadline = std::time::Instant::now() + fixture::TIMEOUT;
     while fs::read_dir("/proc/self/fd").expect("Linux").any(is_ours) {
-        assert!(std::time::Instant::now() < deadline, "what was replaced stays open");
+        assert!(std::time::Instant::now() < deadline, "the replaced file stays open");
         std::thread::yield_now();
     }
     stop(disk.node);
@@ -487,38 +486,24 @@ fn what_a_rename_replaces_is_closed_and_its_space_is_back() {
 
 #[test]
 fn files_beyond_the_limit_are_closed_when_idle_and_opened_again() {
-    // In a process of its own, since the limit is the process's.
-    let folder = folder();
-    let status = Command::new("sh")
-        .args(["-c", "ulimit -n 100 && exec \"$0\" --exact few_open_files --ignored"])
-        .arg(std::env::current_exe().expect("a path"))
-        .env("FOLDER", folder.path())
-        .status()
-        .expect("sh runs");
-    assert!(status.success(), "{status}");
+    fixture::with_few_descriptors("few_open_files");
 }
 
 #[test]
-fn what_finds_no_descriptor_waits_and_is_done_in_order_when_there_are_some() {
-    let folder = folder();
-    let status = Command::new("sh")
-        .args(["-c", "ulimit -n 100 && exec \"$0\" --exact no_open_files --ignored"])
-        .arg(std::env::current_exe().expect("a path"))
-        .env("FOLDER", folder.path())
-        .status()
-        .expect("sh runs");
-    assert!(status.success(), "{status}");
+fn effects_wait_for_descriptors_and_keep_their_order() {
+    fixture::with_few_descriptors("no_open_files");
 }
 
 #[test]
 #[ignore = "run with few open files by the test above"]
 fn no_open_files() {
-    let folder = PathBuf::from(std::env::var_os("FOLDER").expect("given"));
+    let temp = disk_dir();
+    let dir = temp.path().to_owned();
     let disk = Disk::start();
-    let path = folder.join("a.log");
-    let (file, other) = (FileRef::new(&path), FileRef::new(folder.join("b.log")));
-    // The node is there and has all that it needs itself.
-    drop(disk.perform(FileEffect::Space { token: TOKEN, path: folder.clone() }));
+    let path = dir.join("a.log");
+    let (file, other) = (FileRef::new(&path), FileRef::new(dir.join("b.log")));
+    // Wait until the node has started and opened its own descriptors.
+    drop(disk.perform(FileEffect::Space { token: TOKEN, path: dir.clone() }));
     let mut taken = Vec::new();
     while let Ok(null) = fs::File::open("/dev/null") {
         taken.push(null);
@@ -526,13 +511,13 @@ fn no_open_files() {
     let name = Token::from_bits;
     disk.batch(vec![
         write(&file, 0, b"first"),
-        FileEffect::List { token: name(1), directory: folder.clone() },
+        FileEffect::List { token: name(1), directory: dir.clone() },
         write(&file, 0, b"later"),
         FileEffect::Read { token: name(2), file: file.clone(), position: 0, length: 9 },
         FileEffect::Sync { token: name(3), file: file.clone() },
         write(&other, 0, b"other"),
-        // This one needs no descriptor.
-        FileEffect::Space { token: name(4), path: folder.clone() },
+        // `statvfs` needs no descriptor.
+        FileEffect::Space { token: name(4), path: dir.clone() },
     ]);
     let (first, outcome) = next(&disk.outcomes);
     assert_eq!(first, name(4), "{outcome:?}");
@@ -553,10 +538,11 @@ fn no_open_files() {
 #[test]
 #[ignore = "run with few open files by the test above"]
 fn few_open_files() {
-    let folder = PathBuf::from(std::env::var_os("FOLDER").expect("given"));
+    let temp = disk_dir();
+    let dir = temp.path().to_owned();
     let disk = Disk::start();
     let files: Vec<FileRef> =
-        (0..500).map(|n| FileRef::new(folder.join(format!("{n}.log")))).collect();
+        (0..500).map(|n| FileRef::new(dir.join(format!("{n}.log")))).collect();
     for round in 0..3_u64 {
         for (n, file) in files.iter().enumerate() {
             disk.write(file, round * 10, format!("{n:10}").as_bytes()).expect("writes");
@@ -567,10 +553,10 @@ fn few_open_files() {
     }
     let open = fs::read_dir("/proc/self/fd").expect("a listing").count();
     assert!(open < 100, "{open} files are open");
-    // A file that nobody names any more is closed, by a disk thread.
+    // A disk thread closes a file once its last reference is dropped.
     drop(files);
-    disk.read(&FileRef::new(folder.join("0.log")), 0, 1).expect("reads");
-    let deadline = std::time::Instant::now() + world::PATIENCE;
+    disk.read(&FileRef::new(dir.join("0.log")), 0, 1).expect("reads");
+    let deadline = std::time::Instant::now() + fixture::TIMEOUT;
     while fs::read_dir("/proc/self/fd").expect("a listing").count() >= 30 {
         assert!(std::time::Instant::now() < deadline, "the files stay open");
         std::thread::yield_now();

@@ -1,20 +1,20 @@
 //! Slices of files sent to real sockets: cached and cold, plain and through TLS.
 
-#![allow(clippy::disallowed_methods)] // A test is the world around the machines.
+#![allow(clippy::disallowed_methods)] // These tests perform real I/O.
 
-mod world;
+mod fixture;
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 
 use api::{CloseReason, Event, FileRef, FileSlice, Part, SocketEffect};
 use bytes::Bytes;
+use fixture::{connect, listener_with, machine, next, secure, start, stop};
 use runtime::{Node, Settings};
-use world::{PATIENCE, listener_with, machine, next, secure, start, stop, told};
 
 const FILE_BYTES: usize = 24 << 20;
 
@@ -22,9 +22,8 @@ fn content() -> Vec<u8> {
     (0..FILE_BYTES).map(|n| ((n * 7) ^ (n >> 9) ^ (n >> 17)) as u8).collect()
 }
 
-/// A request is a byte: answered by a header that repeats it, and two slices of the file with
-/// something in between.
-fn answer(request: u8, file: &FileRef) -> Vec<Part> {
+/// The response to a one-byte request: that byte, and two file slices with bytes between them.
+fn response(request: u8, file: &FileRef) -> Vec<Part> {
     let (first, second) = ranges(request);
     let slice = |(position, length): (usize, usize)| {
         Part::File(FileSlice {
@@ -51,30 +50,30 @@ fn ranges(request: u8) -> ((usize, usize), (usize, usize)) {
 fn server(path: &Path, tls: bool) -> (Node, SocketAddr, Receiver<Event<u64>>) {
     let (mut listen, address) = listener_with(2, tls.then_some(secure::LISTENER));
     let file = FileRef::new(path);
-    let (tell, events) = told();
+    let (sender, events) = channel();
     let serve = {
         move |event: &Event<u64>, effects: &mut api::Effects<u64>| {
             if let Event::Received { socket, bytes } = event {
                 for request in bytes {
-                    let parts = answer(*request, &file);
+                    let parts = response(*request, &file);
                     effects.socket(SocketEffect::Send { socket: *socket, parts });
                 }
             }
         }
     };
-    let serve_too = serve.clone();
-    let tell_too = tell.clone();
+    let second_serve = serve.clone();
+    let second_sender = sender.clone();
     let first = machine(move |now, event, effects| {
         serve(&event, effects);
         match event {
-            Event::Sent { .. } | Event::Closed { .. } => drop(tell.send(event)),
+            Event::Sent { .. } | Event::Closed { .. } => drop(sender.send(event)),
             event => listen(now, event, effects),
         }
     });
     let second = machine(move |_, event, effects| {
-        serve_too(&event, effects);
+        second_serve(&event, effects);
         if let Event::Sent { .. } | Event::Closed { .. } = event {
-            drop(tell_too.send(event));
+            drop(second_sender.send(event));
         }
     });
     let settings = if tls { secure::settings() } else { Settings::default() };
@@ -83,18 +82,12 @@ fn server(path: &Path, tls: bool) -> (Node, SocketAddr, Receiver<Event<u64>>) {
     (node, address, events)
 }
 
-fn connect(address: SocketAddr) -> TcpStream {
-    let stream = TcpStream::connect(address).expect("connects");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    stream
-}
-
 fn request(mut stream: impl Read + Write + 'static, requests: &[u8]) -> Box<dyn Read> {
     stream.write_all(requests).expect("writes");
     Box::new(stream)
 }
 
-fn expect_answer(stream: &mut impl Read, request: u8, content: &[u8]) -> usize {
+fn expect_response(stream: &mut impl Read, request: u8, content: &[u8]) -> usize {
     let ((a, a_length), (b, b_length)) = ranges(request);
     let mut expected = vec![request];
     expected.extend_from_slice(&content[a..a + a_length]);
@@ -102,24 +95,24 @@ fn expect_answer(stream: &mut impl Read, request: u8, content: &[u8]) -> usize {
     expected.extend_from_slice(&content[b..b + b_length]);
     let mut received = vec![0; expected.len()];
     stream.read_exact(&mut received).expect("reads");
-    assert!(received == expected, "the answer to {request} differs");
+    assert!(received == expected, "the response to {request} differs");
     expected.len()
 }
 
-fn forget(path: &Path) {
+fn evict(path: &Path) {
     let mut dd = Command::new("dd");
     dd.arg(format!("of={}", path.display())).args(["oflag=nocache", "conv=notrunc,fdatasync"]);
     dd.args(["count=0", "status=none"]);
     assert!(dd.status().expect("dd runs").success());
 }
 
-/// Asks from many connections at once, some of which read slowly, with requests in a row.
+/// Pipelines requests on several connections, some of which read slowly.
 fn check(tls: bool) -> Node {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
-    let path = folder.path().join("a.log");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let path = dir.path().join("a.log");
     let content = content();
     std::fs::write(&path, &content).expect("writes");
-    forget(&path);
+    evict(&path);
     let (node, address, events) = server(&path, tls);
     let sent: usize = thread::scope(|scope| {
         let clients: Vec<_> = (0..8_u8)
@@ -132,74 +125,77 @@ fn check(tls: bool) -> Node {
                         false => request(connect(address), &requests),
                     };
                     if client % 4 == 0 {
-                        // The server's side fills up first.
+                        // Let the server's send buffer fill up.
                         thread::sleep(std::time::Duration::from_millis(100));
                     }
 
-                    requests.iter().map(|n| expect_answer(&mut reader, *n, content)).sum::<usize>()
+                    requests
+                        .iter()
+                        .map(|n| expect_response(&mut reader, *n, content))
+                        .sum::<usize>()
                 })
             })
             .collect();
         clients.into_iter().map(|client| client.join().expect("no panic")).sum()
     });
-    let (mut told, mut closed) = (0, 0);
+    let (mut reported, mut closed) = (0, 0);
     while closed < 8 {
         match next(&events) {
-            Event::Sent { bytes, .. } => told += bytes,
+            Event::Sent { bytes, .. } => reported += bytes,
             Event::Closed { .. } => closed += 1,
             other => panic!("unexpected {other:?}"),
         }
     }
-    assert_eq!(told, sent as u64, "what was told as sent is what the machines sent");
+    assert_eq!(reported, sent as u64, "Sent events cover every byte");
     node
 }
 
-fn counted(node: &Node, what: impl Fn(&runtime::CountersSnapshot) -> u64) -> u64 {
-    node.counters().iter().map(|(_, counters)| what(counters)).sum()
+fn total(node: &Node, counter: impl Fn(&runtime::CountersSnapshot) -> u64) -> u64 {
+    node.counters().iter().map(|(_, counters)| counter(counters)).sum()
 }
 
 #[test]
-fn slices_go_from_the_page_cache_to_the_socket_and_cold_ones_are_warmed_first() {
+fn slices_use_sendfile_and_cold_ranges_are_prefetched() {
     let node = check(false);
-    assert!(counted(&node, |counters| counters.cold_ranges) > 0);
-    assert!(counted(&node, |counters| counters.sent_file_bytes) > 100_000_000);
+    assert!(total(&node, |counters| counters.cold_ranges) > 0);
+    assert!(total(&node, |counters| counters.sent_file_bytes) > 100_000_000);
     stop(node);
 }
 
 #[test]
-fn the_same_answers_come_through_tls() {
+fn tls_sends_slices_without_sendfile() {
     let node = check(true);
-    assert!(counted(&node, |counters| counters.cold_ranges) > 0);
-    assert_eq!(counted(&node, |counters| counters.sent_file_bytes), 0);
+    assert!(total(&node, |counters| counters.cold_ranges) > 0);
+    assert_eq!(total(&node, |counters| counters.sent_file_bytes), 0);
     stop(node);
 }
 
 #[test]
 fn small_slices_are_copied_and_survive_a_full_socket() {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
-    let (path, content) = (folder.path().join("a.log"), content());
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let (path, content) = (dir.path().join("a.log"), content());
     std::fs::write(&path, &content).expect("writes");
     let (node, address, _events) = server(&path, false);
     let (mut stream, requests) = (connect(address), [1, 2, 3].repeat(200));
     // The first response opens the file.
     stream.write_all(&[1]).expect("writes");
-    expect_answer(&mut stream, 1, &content);
+    expect_response(&mut stream, 1, &content);
     for _ in 0..100 {
         stream.write_all(&[1]).expect("writes");
-        assert_eq!(world::peek(&stream, 2), 2, "the header does not come alone");
-        expect_answer(&mut stream, 1, &content);
+        assert_eq!(fixture::peek(&stream, 2), 2, "the header does not come alone");
+        expect_response(&mut stream, 1, &content);
     }
     stream.write_all(&requests).expect("writes");
-    let sent: usize = requests.iter().map(|n| expect_answer(&mut stream, *n, &content)).sum();
-    // A slice that exceeds what is left of a turn's bytes goes through sendfile.
-    assert!(counted(&node, |counters| counters.sent_file_bytes) < sent as u64 / 2);
+    let sent: usize = requests.iter().map(|n| expect_response(&mut stream, *n, &content)).sum();
+    // A slice that exceeds the turn's remaining budget goes through sendfile.
+    assert!(total(&node, |counters| counters.sent_file_bytes) < sent as u64 / 2);
     stop(node);
 }
 
 #[test]
 fn a_slice_of_a_file_that_is_gone_or_too_short_closes_the_connection() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("a.log");
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("a.log");
     let (node, address, events) = server(&path, false);
     for short in [false, true] {
         if short {
@@ -208,7 +204,7 @@ fn a_slice_of_a_file_that_is_gone_or_too_short_closes_the_connection() {
         let mut stream = connect(address);
         stream.write_all(&[10]).expect("writes");
         let mut received = Vec::new();
-        stream.read_to_end(&mut received).expect("an end in order");
+        stream.read_to_end(&mut received).expect("a graceful close");
         assert!(received.len() <= 1 + 60_000);
         let reason = loop {
             match next(&events) {

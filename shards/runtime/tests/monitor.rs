@@ -1,21 +1,22 @@
 //! Observing a node from another thread.
 
-#![allow(clippy::disallowed_methods)] // A test is the world around the machines.
+#![allow(clippy::disallowed_methods)] // These tests perform real I/O.
 
-mod world;
+mod fixture;
 
 use std::sync::Arc;
+use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use api::{Effect, Effects, Event, ShardId};
+use fixture::{machine, next, start, stop};
 use runtime::{Monitor, Settings};
-use world::{machine, next, start, stop, told};
 
 const STALL: Duration = Duration::from_millis(60);
 
 #[test]
 fn the_latest_report_stays_readable_while_its_core_stalls() {
-    let ((tell, stalled), (resume, resumed)) = (told(), told());
+    let ((sender, stalled), (resume, resumed)) = (channel(), channel());
     let reporter = machine(move |now, event, effects: &mut Effects<u64>| match event {
         Event::Started => {
             (1..=3_u32).for_each(|number| effects.push(Effect::Report(Arc::new(number))));
@@ -23,7 +24,7 @@ fn the_latest_report_stays_readable_while_its_core_stalls() {
         }
         Event::WakeUp => {
             std::thread::sleep(STALL);
-            tell.send(()).expect("the test waits");
+            sender.send(()).expect("the test waits");
             next::<()>(&resumed);
         }
         _ => {}

@@ -1,48 +1,49 @@
-//! Machines among themselves, their timers, and how a node starts and ends.
+//! Messages between machines, timers, and node startup and shutdown.
 
-#![allow(clippy::disallowed_methods)] // A test is the world around the machines.
+#![allow(clippy::disallowed_methods)] // These tests perform real I/O.
 
-mod world;
+mod fixture;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
 
 use api::{Effect, Effects, Event, Instant, ShardId};
+use fixture::{TIMEOUT, listener, machine, next, start, stop};
 use runtime::{Backend, MachineFactory, Node, NodeSpec, RunError, Settings, ThreadSpec, cores};
-use world::{PATIENCE, listener, machine, next, start, stop, told};
 
 /// Both machines on one thread, and each on its own.
-fn arrangements(
+fn placements(
     make: impl Fn() -> [MachineFactory<u64>; 2],
 ) -> impl Iterator<Item = Vec<Vec<MachineFactory<u64>>>> {
-    [false, true].into_iter().map(move |apart| {
+    [false, true].into_iter().map(move |is_split| {
         let [one, other] = make();
-        if apart { vec![vec![one], vec![other]] } else { vec![vec![one, other]] }
+        if is_split { vec![vec![one], vec![other]] } else { vec![vec![one, other]] }
     })
 }
 
 #[test]
 fn requests_and_replies_keep_their_order_through_full_lanes() {
     const COUNT: u64 = 20_000;
-    let (tell, done) = told();
+    let (sender, done) = channel();
     let make = move || {
-        let tell = tell.clone();
-        let (mut asked, mut answered) = (0, 0);
+        let sender = sender.clone();
+        let (mut requested, mut replied) = (0, 0);
         let client = machine(move |_, event, effects: &mut Effects<u64>| {
             if let Event::Mesh { from, message } = event {
-                assert_eq!((from, message), (ShardId(1), answered * 2));
-                answered += 1;
+                assert_eq!((from, message), (ShardId(1), replied * 2));
+                replied += 1;
             }
             // More in flight than the lane has slots.
-            while asked < COUNT && asked - answered < 100 {
-                effects.request(ShardId(1), asked);
-                asked += 1;
+            while requested < COUNT && requested - replied < 100 {
+                effects.request(ShardId(1), requested);
+                requested += 1;
             }
-            if answered == COUNT {
-                tell.send(()).expect("the test waits");
-                answered += 1;
+            if replied == COUNT {
+                sender.send(()).expect("the test waits");
+                replied += 1;
             }
         });
         let server = machine(|_, event, effects: &mut Effects<u64>| {
@@ -52,7 +53,7 @@ fn requests_and_replies_keep_their_order_through_full_lanes() {
         });
         [client, server]
     };
-    for threads in arrangements(make) {
+    for threads in placements(make) {
         let node = start(threads, Settings { lane_slots: 8, ..Settings::default() });
         next(&done);
         stop(node);
@@ -67,13 +68,13 @@ fn a_backlog_that_overflows_ends_the_node() {
                 (0..1_000).for_each(|n| effects.request(ShardId(1), n));
             }
         });
-        // Whatever it takes, it is busy with it for longer than the rest takes to be sent.
+        // The receiver is too slow to drain the lane during the burst.
         let receiver = machine(|_, _, _: &mut Effects<u64>| {
             thread::sleep(Duration::from_millis(10));
         });
         [sender, receiver]
     };
-    for threads in arrangements(make).filter(|threads| threads.len() > 1) {
+    for threads in placements(make).filter(|threads| threads.len() > 1) {
         let node =
             start(threads, Settings { lane_slots: 4, lane_backlog_max: 4, ..Settings::default() });
         match node.wait() {
@@ -86,10 +87,10 @@ fn a_backlog_that_overflows_ends_the_node() {
 }
 
 #[test]
-fn of_what_is_posted_the_newest_arrives() {
-    let (tell, seen) = told();
+fn latest_posted_message_is_delivered() {
+    let (sender, seen) = channel();
     let make = move || {
-        let tell = tell.clone();
+        let sender = sender.clone();
         let poster = machine(|_, event, effects: &mut Effects<u64>| {
             if let Event::Started = event {
                 (1..=100).for_each(|n| effects.push(Effect::Post { to: ShardId(1), message: n }));
@@ -97,12 +98,12 @@ fn of_what_is_posted_the_newest_arrives() {
         });
         let receiver = machine(move |_, event, _: &mut Effects<u64>| {
             if let Event::Mesh { from: ShardId(0), message } = event {
-                tell.send(message).expect("the test waits");
+                sender.send(message).expect("the test waits");
             }
         });
         [poster, receiver]
     };
-    for threads in arrangements(make) {
+    for threads in placements(make) {
         let node = start(threads, Settings::default());
         let mut last = 0;
         while last < 100 {
@@ -116,17 +117,17 @@ fn of_what_is_posted_the_newest_arrives() {
 }
 
 #[test]
-fn a_machine_wakes_at_its_time_and_once() {
-    let (tell, woken) = told();
+fn timer_fires_once_at_its_deadline() {
+    let (sender, woken) = channel();
     let script = machine(move |now, event, effects: &mut Effects<u64>| match event {
         Event::Started => {
             effects.push(Effect::WakeAt(now.mono + Duration::from_secs(3600)));
             // The later call replaces the earlier one.
             effects.push(Effect::WakeAt(now.mono + Duration::from_millis(30)));
-            tell.send(now.mono).expect("the test waits");
+            sender.send(now.mono).expect("the test waits");
         }
         Event::WakeUp => {
-            tell.send(now.mono).expect("the test waits");
+            sender.send(now.mono).expect("the test waits");
             effects.push(Effect::WakeAt(now.mono + Duration::from_millis(20)));
             effects.push(Effect::WakeAt(Instant::FAR_FUTURE));
         }
@@ -146,9 +147,9 @@ fn a_machine_wakes_at_its_time_and_once() {
 #[test]
 fn a_connection_that_moves_after_every_read_loses_no_byte() {
     let (mut listen, address) = listener(1);
-    let (tell, ended) = told();
+    let (sender, ended) = channel();
     let mover = |to| {
-        let (tell, mut stream) = (tell.clone(), Vec::new());
+        let (sender, mut stream) = (sender.clone(), Vec::new());
         move |event: &mut Event<u64>, effects: &mut api::Effects<u64>| match event {
             Event::Received { socket, bytes } => {
                 stream.extend_from_slice(bytes);
@@ -156,7 +157,7 @@ fn a_connection_that_moves_after_every_read_loses_no_byte() {
                 effects.socket(api::SocketEffect::Move { socket: *socket, to: ShardId(to), state });
             }
             Event::Moved { state, .. } => stream.append(state.downcast_mut().unwrap()),
-            Event::Closed { .. } => tell.send(stream.clone()).unwrap(),
+            Event::Closed { .. } => sender.send(stream.clone()).unwrap(),
             _ => {}
         }
     };
@@ -177,7 +178,7 @@ fn a_connection_that_moves_after_every_read_loses_no_byte() {
 #[test]
 fn a_connection_handed_to_a_full_shard_is_reported_as_closed() {
     let (mut listen, address) = listener(1);
-    let (tell, events) = told();
+    let (sender, events) = channel();
     let first = machine(move |now, event, effects| match event {
         Event::Accepted { socket, .. } => {
             effects.socket(api::SocketEffect::HandOver { socket, to: ShardId(1), listener: 3 });
@@ -185,8 +186,8 @@ fn a_connection_handed_to_a_full_shard_is_reported_as_closed() {
         event => listen(now, event, effects),
     });
     let second = machine(move |_, event, _| match event {
-        Event::Opened { .. } => tell.send("opened").unwrap(),
-        Event::Closed { .. } => tell.send("closed").unwrap(),
+        Event::Opened { .. } => sender.send("opened").unwrap(),
+        Event::Closed { .. } => sender.send("closed").unwrap(),
         _ => {}
     });
     let settings = Settings { connections_max: 1, ..Settings::default() };
@@ -202,7 +203,7 @@ fn a_connection_handed_to_a_full_shard_is_reported_as_closed() {
 #[test]
 fn connections_are_handed_to_another_thread_and_stay_there() {
     let (mut listen, address) = listener(2);
-    let (tell, opened) = told();
+    let (sender, opened) = channel();
     let first = machine(move |now, event, effects| match event {
         Event::Opened { .. } => panic!("connection {event:?} belongs to shard 1"),
         Event::Accepted { socket, .. } => {
@@ -213,9 +214,9 @@ fn connections_are_handed_to_another_thread_and_stay_there() {
     });
     let second = machine(move |_, event, effects| {
         if let Event::Opened { socket, peer, listener } = event {
-            tell.send((socket, peer, listener)).expect("the test waits");
+            sender.send((socket, peer, listener)).expect("the test waits");
         }
-        world::echo(&event, effects);
+        fixture::echo(&event, effects);
     });
     let node = start(vec![vec![first], vec![second]], Settings::default());
     let address = next(&address);
@@ -224,49 +225,49 @@ fn connections_are_handed_to_another_thread_and_stay_there() {
         (0..600).map(|_| TcpStream::connect(address).expect("connects")).collect();
     let mut sockets: Vec<_> = streams.iter().map(|_| next(&opened)).collect();
     for stream in &mut streams {
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         stream.write_all(b"hello").expect("writes");
-        let mut back = [0; 5];
-        stream.read_exact(&mut back).expect("reads");
-        assert_eq!(&back, b"hello");
+        let mut echoed = [0; 5];
+        stream.read_exact(&mut echoed).expect("reads");
+        assert_eq!(&echoed, b"hello");
     }
     let peers: Vec<_> = streams.iter().map(|s| s.local_addr().expect("an address")).collect();
     assert!(sockets.iter().all(|(_, peer, listener)| peers.contains(peer) && *listener == 3));
     sockets.dedup_by_key(|(socket, ..)| *socket);
     assert_eq!(sockets.len(), 600);
     stop(node);
-    let end = world::peek(&streams[0], 1);
+    let end = fixture::peek(&streams[0], 1);
     assert_eq!(end, 0, "a node that has stopped closes its connections");
 }
 
 #[test]
-fn a_machine_that_fails_ends_the_node_with_its_sentence() {
+fn fail_effect_stops_the_node_with_its_message() {
     let make = || {
         let failing = machine(|_, event, effects: &mut Effects<u64>| {
             if let Event::Started = event {
                 effects.push(Effect::Fail { sentence: "The disk is broken.".to_owned() });
-                // What it asks for beside is not done any more.
+                // The other effects of the failing turn must be dropped.
                 effects.request(ShardId(1), 1);
             }
         });
         let other = machine(|_, event, _| assert!(!matches!(event, Event::Mesh { .. })));
         [failing, other]
     };
-    for threads in arrangements(make) {
-        let error = start(threads, Settings::default()).wait().expect_err("it failed");
-        assert_eq!(error, RunError::Failed { sentence: "The disk is broken.".to_owned() });
+    for threads in placements(make) {
+        let error = start(threads, Settings::default()).wait().expect_err("a failure");
+        assert_eq!(error, RunError::Failed { message: "The disk is broken.".to_owned() });
     }
 }
 
 #[test]
-fn a_panic_ends_the_node_and_is_told() {
+fn panic_stops_the_node_and_is_reported() {
     let make = || {
         let panicking = machine(|_, event, _: &mut Effects<u64>| {
             assert!(!matches!(event, Event::Started), "a bug");
         });
         [panicking, machine(|_, _, _| {})]
     };
-    for threads in arrangements(make) {
+    for threads in placements(make) {
         match start(threads, Settings::default()).wait() {
             Err(RunError::Panicked { thread, message }) => {
                 assert_eq!((&thread[..], &message[..]), ("test-0", "a bug"));
@@ -277,7 +278,7 @@ fn a_panic_ends_the_node_and_is_told() {
 }
 
 #[test]
-fn nodes_start_and_end_many_times_and_leave_nothing_open() {
+fn repeated_restarts_leak_no_threads() {
     let open = || std::fs::read_dir("/proc/self/task").expect("a listing").count();
     let threads_before = open();
     for _ in 0..30 {
@@ -285,24 +286,24 @@ fn nodes_start_and_end_many_times_and_leave_nothing_open() {
         let node: Node = start(threads, Settings::default());
         stop(node);
     }
-    // Other tests run beside this one; without a leak it is far below thirty times four.
+    // Other tests start threads concurrently, but a leak would add 120.
     assert!(open() < threads_before + 60);
 }
 
 #[test]
 fn threads_are_pinned() {
     let core = *cores().last().expect("there is a core");
-    let (tell, pinned) = told();
+    let (sender, pinned) = channel();
     let script = machine(move |_, event, _: &mut Effects<u64>| {
         if let Event::Started = event {
             let status = std::fs::read_to_string("/proc/thread-self/status").expect("a status");
             let line = status.lines().find(|line| line.starts_with("Cpus_allowed_list:"));
-            tell.send(line.expect("there").to_owned()).expect("the test waits");
+            sender.send(line.expect("present").to_owned()).expect("the test waits");
         }
     });
     let name = "pinned".to_owned();
     let threads = vec![ThreadSpec { name, core: Some(core), machines: vec![(ShardId(0), script)] }];
-    let settings = Settings { backend: Some(world::backend()), ..Settings::default() };
+    let settings = Settings { backend: Some(fixture::backend()), ..Settings::default() };
     let node = Node::start(NodeSpec { threads, settings }).expect("starts");
     assert_eq!(next(&pinned), format!("Cpus_allowed_list:\t{core}"));
     stop(node);
@@ -310,14 +311,15 @@ fn threads_are_pinned() {
 
 #[test]
 fn a_node_runs_on_the_backend_that_it_is_given() {
-    let (tell, started) = told();
-    let script = machine(move |_, _, _: &mut Effects<u64>| tell.send(()).expect("the test waits"));
+    let (sender, started) = channel();
+    let script =
+        machine(move |_, _, _: &mut Effects<u64>| sender.send(()).expect("the test waits"));
     let node = start(vec![vec![script]], Settings::default());
     next(&started);
     let entries = std::fs::read_dir("/proc/self/fd").expect("a listing").flatten();
     let open: Vec<_> = entries.flat_map(|entry| std::fs::read_link(entry.path())).collect();
     let has = |name| open.iter().any(|path| path.ends_with(name));
-    let expected = match world::backend() {
+    let expected = match fixture::backend() {
         Backend::IoUring => [false, true],
         Backend::Epoll => [true, false],
         Backend::Glommio => [true, true],
@@ -331,11 +333,11 @@ fn an_idle_core_releases_memory_but_not_after_every_turn() {
     use std::sync::atomic::{AtomicU32, Ordering};
 
     static RELEASES: AtomicU32 = AtomicU32::new(0);
-    let ((tell, woken), mut wakes) = (told(), 0);
+    let ((sender, woken), mut wakes) = (channel(), 0);
     let sleeper = machine(move |now, event, effects: &mut Effects<u64>| {
         wakes += u32::from(matches!(event, Event::WakeUp));
         match event {
-            Event::WakeUp if wakes == 100 => tell.send(()).expect("the test waits"),
+            Event::WakeUp if wakes == 100 => sender.send(()).expect("the test waits"),
             Event::Started | Event::WakeUp => {
                 effects.push(Effect::WakeAt(now.mono + Duration::from_micros(500)));
             }

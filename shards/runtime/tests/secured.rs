@@ -1,24 +1,24 @@
 //! TLS connections on real sockets.
 
-#![allow(clippy::disallowed_methods)] // A test is the world around the machines.
+#![allow(clippy::disallowed_methods)] // These tests perform real I/O.
 
-mod world;
+mod fixture;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, channel};
 
 use api::{CloseReason, Event, Part, SocketEffect, Token};
 use base::{Duration, HostPort};
+use fixture::{echo, listener_with, machine, next, secure, start, stop};
 use runtime::{Node, Settings};
-use world::{PATIENCE, echo, listener_with, machine, next, secure, start, stop, told};
 
 /// An echo server that reports principals and close reasons.
 fn server(listener: &'static str, settings: Settings) -> (Node, SocketAddr, Receiver<String>) {
-    let ((mut listen, address), (tell, events)) = (listener_with(1, Some(listener)), told());
+    let ((mut listen, address), (sender, events)) = (listener_with(1, Some(listener)), channel());
     let server = machine(move |now, event, effects| {
         echo(&event, effects);
-        let _ = tell.send(match event {
+        let _ = sender.send(match event {
             Event::Secured { principal, .. } => principal.unwrap_or_default().to_string(),
             Event::Closed { reason: CloseReason::Failed(error), .. } => error.cause,
             Event::Closed { reason, .. } => format!("{reason:?}"),
@@ -29,15 +29,14 @@ fn server(listener: &'static str, settings: Settings) -> (Node, SocketAddr, Rece
 }
 
 fn connect(address: SocketAddr) -> TcpStream {
-    let socket = TcpStream::connect(address).expect("connects");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    let socket = fixture::connect(address);
     socket.set_nodelay(true).expect("no delay");
     socket
 }
 
 /// The response to a machine's "ping", or why it could not connect.
 fn ping(host: &'static str, port: u16, settings: Settings) -> String {
-    let (tell, outcome) = told();
+    let (sender, outcome) = channel();
     let client = machine(move |_, event, effects| match event {
         Event::Started => {
             let (to, tls) = (HostPort::new(host, port), Some(secure::LISTENER.into()));
@@ -46,8 +45,8 @@ fn ping(host: &'static str, port: u16, settings: Settings) -> String {
         Event::Connected { result: Ok(socket), .. } => {
             effects.socket(SocketEffect::Send { socket, parts: vec![Part::Bytes("ping".into())] });
         }
-        Event::Connected { result: Err(error), .. } => drop(tell.send(error.cause)),
-        Event::Received { bytes, .. } => drop(tell.send(String::from_utf8_lossy(&bytes).into())),
+        Event::Connected { result: Err(error), .. } => drop(sender.send(error.cause)),
+        Event::Received { bytes, .. } => drop(sender.send(String::from_utf8_lossy(&bytes).into())),
         _ => {}
     });
     let node = start(vec![vec![client]], settings);
@@ -61,7 +60,7 @@ fn data_survives_backpressure_pinned_chunks_and_key_updates() {
     let settings = Settings { receive_bytes_max: 1 << 20, ..secure::settings() };
     let (node, address, events) = server(secure::LISTENER, settings);
     let mut client = secure::client(connect(address));
-    // It leaves together with the last handshake message.
+    // This data is sent together with the last handshake message.
     client.conn.writer().write_all(b"early").unwrap();
     let mut early = [0; 5];
     client.read_exact(&mut early).unwrap();
@@ -107,7 +106,7 @@ fn bad_input_closes_the_connection_with_its_cause() {
 }
 
 #[test]
-fn a_listener_without_settings_serves_nobody() {
+fn listener_without_tls_settings_rejects_connections() {
     let (node, address, events) = server("UNKNOWN", secure::settings());
     connect(address).write_all(b"ping").unwrap();
     assert!(next(&events).contains("not loaded"));

@@ -1,16 +1,16 @@
-//! Signals end a node in order. A program without the test harness, since a signal that a thread of
-//! the harness may take would end the process.
+//! Graceful shutdown on signals. The test harness is not used, because its threads do not block
+//! signals, so one could kill the process.
 
-#![allow(clippy::disallowed_methods, clippy::print_stdout)] // A test is the world of the machines.
+#![allow(clippy::disallowed_methods, clippy::print_stdout)] // This test performs real I/O.
 
-mod world;
+mod fixture;
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, ExitCode, Stdio};
 
 use api::{Effect, Effects, Event, ShardId};
+use fixture::machine;
 use runtime::{Backend, NodeSpec, RunError, Settings, ThreadSpec, run};
-use world::machine;
 
 fn main() -> ExitCode {
     if let Some(role) = std::env::args().nth(1).filter(|argument| argument.starts_with("node-")) {
@@ -26,10 +26,10 @@ fn main() -> ExitCode {
     }
     for backend in Backend::ALL.into_iter().filter(|it| it.is_built()) {
         for signal in ["TERM", "INT", "HUP"] {
-            signal_ends_a_node_in_order(backend, signal);
+            signal_stops_the_node_gracefully(backend, signal);
         }
-        a_limit_of_the_file_size_ends_no_node(backend);
-        a_failure_is_an_error_of_run(backend);
+        sigxfsz_is_ignored(backend);
+        run_returns_a_machine_failure(backend);
     }
     println!("signals: ok");
     ExitCode::SUCCESS
@@ -39,7 +39,7 @@ fn node(role: &str) -> ExitCode {
     let fails = role == "node-fails";
     let script = machine(move |_, event, effects: &mut Effects<u64>| match event {
         Event::Started if fails => {
-            effects.push(Effect::Fail { sentence: "It must not go on.".to_owned() });
+            effects.push(Effect::Fail { sentence: "Fatal error.".to_owned() });
         }
         Event::Started => println!("started"),
         Event::Stop => println!("stopping"),
@@ -47,11 +47,11 @@ fn node(role: &str) -> ExitCode {
     });
     let name = "data-0".to_owned();
     let threads = vec![ThreadSpec { name, core: None, machines: vec![(ShardId(0), script)] }];
-    let settings = Settings { backend: Some(world::backend()), ..world::secure::settings() };
+    let settings = Settings { backend: Some(fixture::backend()), ..fixture::secure::settings() };
     match run(NodeSpec { threads, settings }) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(RunError::Failed { sentence }) => {
-            println!("{sentence}");
+        Err(RunError::Failed { message }) => {
+            println!("{message}");
             ExitCode::FAILURE
         }
         Err(other) => panic!("{other}"),
@@ -60,13 +60,13 @@ fn node(role: &str) -> ExitCode {
 
 fn child(backend: Backend, role: &str) -> (std::process::Child, impl Iterator<Item = String>) {
     let mut command = Command::new(std::env::current_exe().expect("a path"));
-    command.env(world::BACKEND_VARIABLE, backend.name());
+    command.env(fixture::BACKEND_VARIABLE, backend.name());
     let mut child = command.arg(role).stdout(Stdio::piped()).spawn().expect("starts");
     let stdout = child.stdout.take().expect("piped");
     (child, BufReader::new(stdout).lines().map_while(Result::ok))
 }
 
-fn signal_ends_a_node_in_order(backend: Backend, signal: &str) {
+fn signal_stops_the_node_gracefully(backend: Backend, signal: &str) {
     let (mut child, mut lines) = child(backend, "node-runs");
     assert_eq!(lines.next().as_deref(), Some("started"));
     let pid = child.id().to_string();
@@ -75,7 +75,7 @@ fn signal_ends_a_node_in_order(backend: Backend, signal: &str) {
     assert!(child.wait().expect("ends").success(), "SIG{signal} ended the process");
 }
 
-fn a_limit_of_the_file_size_ends_no_node(backend: Backend) {
+fn sigxfsz_is_ignored(backend: Backend) {
     let (mut child, mut lines) = child(backend, "node-runs");
     assert_eq!(lines.next().as_deref(), Some("started"));
     let pid = child.id().to_string();
@@ -86,8 +86,8 @@ fn a_limit_of_the_file_size_ends_no_node(backend: Backend) {
     assert!(child.wait().expect("ends").success(), "SIGXFSZ ended the process");
 }
 
-fn a_failure_is_an_error_of_run(backend: Backend) {
+fn run_returns_a_machine_failure(backend: Backend) {
     let (mut child, mut lines) = child(backend, "node-fails");
-    assert_eq!(lines.next().as_deref(), Some("It must not go on."));
+    assert_eq!(lines.next().as_deref(), Some("Fatal error."));
     assert_eq!(child.wait().expect("ends").code(), Some(1));
 }

@@ -1,29 +1,28 @@
-//! What a socket does besides echoing: ends of every kind, pauses, slow and silent peers, limits.
+//! Socket effects: closing, resets, backpressure, slow peers and limits.
 
-#![allow(clippy::disallowed_methods)] // A test is the world around the machines.
+#![allow(clippy::disallowed_methods)] // These tests perform real I/O.
 
-mod world;
+mod fixture;
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
 use api::{CloseReason, Effects, Event, IoErrorKind, Part, SocketEffect, SocketId, Token};
 use base::HostPort;
 use bytes::Bytes;
+use fixture::{LISTENER, TIMEOUT, connect, listener, machine, next, start, stop};
 use runtime::{Node, Settings, SocketBuffers};
-use world::{LISTENER, PATIENCE, listener, machine, next, start, stop, told};
 
-/// A node of one machine that listens, tells the test what happens to its sockets, and does what
-/// `react` adds.
+/// A node with one listening machine, which calls `react` and forwards socket events to the test.
 fn node(
     settings: Settings,
     mut react: impl FnMut(&Event<u64>, &mut Effects<u64>) + Send + 'static,
 ) -> (Node, SocketAddr, Receiver<Event<u64>>) {
     let (mut listen, address) = listener(1);
-    let (tell, events) = told();
+    let (sender, events) = channel();
     let script = machine(move |now, event, effects| {
         react(&event, effects);
         match event {
@@ -32,8 +31,8 @@ fn node(
             | Event::Sent { .. }
             | Event::Closed { .. }
             | Event::Connected { .. } => {
-                // A test that has seen enough listens no more.
-                let _ = tell.send(event);
+                // The test may have dropped its receiver.
+                let _ = sender.send(event);
             }
             event => listen(now, event, effects),
         }
@@ -43,21 +42,13 @@ fn node(
     (node, address, events)
 }
 
-fn connect(address: SocketAddr) -> TcpStream {
-    let stream = TcpStream::connect(address).expect("connects");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
-    stream
-}
-
-/// Makes the end of `stream` a reset.
-fn at(address: SocketAddr) -> HostPort {
+fn host_port(address: SocketAddr) -> HostPort {
     HostPort::new(address.ip().to_string(), address.port())
 }
 
 fn reset(stream: TcpStream, address: SocketAddr) {
     // Closing with unread bytes makes the kernel send a reset.
-    assert_eq!(world::peek(&stream, 1), 1);
+    assert_eq!(fixture::peek(&stream, 1), 1);
     assert_eq!(stream.peer_addr().expect("a peer"), address);
     drop(stream);
 }
@@ -69,7 +60,7 @@ fn opened(events: &Receiver<Event<u64>>) -> SocketId {
     }
 }
 
-/// The reason of the end of `expected`, skipping what was received and sent before.
+/// Awaits the `Closed` event of `expected`, skipping `Received` and `Sent`.
 fn closed(events: &Receiver<Event<u64>>, expected: SocketId) -> CloseReason {
     loop {
         match next(events) {
@@ -95,7 +86,7 @@ fn the_end_of_a_stream_comes_after_its_bytes_and_once() {
         let socket = opened(&events);
         let bytes = vec![7; 1 + round * 5_000];
         stream.write_all(&bytes).expect("writes");
-        // Sometimes both are there at once, sometimes the end comes by itself.
+        // Vary whether the FIN arrives with the data or after it.
         if round % 2 == 0 {
             thread::yield_now();
         }
@@ -127,7 +118,7 @@ fn a_reset_is_a_failure_also_while_reading_is_paused() {
         }
         _ => {}
     });
-    for words in ["go on", "pause"] {
+    for words in ["continue", "pause"] {
         let mut stream = connect(address);
         let socket = opened(&events);
         stream.write_all(words.as_bytes()).expect("writes");
@@ -161,7 +152,7 @@ fn closing_with_flush_sends_everything_first_and_without_ends_at_once() {
         let mut received = Vec::new();
         let end = stream.read_to_end(&mut received);
         if word == "flush" {
-            end.expect("an end in order");
+            end.expect("a graceful close");
             assert_eq!(received.len(), BYTES);
             assert!(received.iter().all(|byte| *byte == 5));
         } else {
@@ -173,14 +164,14 @@ fn closing_with_flush_sends_everything_first_and_without_ends_at_once() {
 }
 
 #[test]
-fn a_client_that_never_reads_stalls_nobody_and_what_was_sent_is_told() {
+fn stalled_reader_blocks_no_other_client_and_sent_bytes_are_reported() {
     let (node, address, events) = node(Settings::default(), |event, effects| match event {
         Event::Received { socket, bytes } if bytes[0] == b'!' => {
             for _ in 0..64 {
                 send(effects, *socket, vec![9; 1 << 20]);
             }
         }
-        event => world::echo(event, effects),
+        event => fixture::echo(event, effects),
     });
     let mut silent = connect(address);
     let socket = opened(&events);
@@ -190,15 +181,15 @@ fn a_client_that_never_reads_stalls_nobody_and_what_was_sent_is_told() {
     let mut other = connect(address);
     for _ in 0..100 {
         other.write_all(b"hello").expect("writes");
-        let mut back = [0; 5];
-        other.read_exact(&mut back).expect("reads");
+        let mut echoed = [0; 5];
+        other.read_exact(&mut echoed).expect("reads");
     }
     drop(other);
     let turns_before = node.counters()[0].1.turns;
     thread::sleep(Duration::from_millis(200));
     let turns = node.counters()[0].1.turns - turns_before;
     assert!(turns < 20, "{turns} turns in which nothing could be done");
-    // In the end it reads after all, and gets everything.
+    // The stalled client finally reads, and gets all data.
     let mut received = vec![0; 64 << 20];
     silent.read_exact(&mut received).expect("reads");
     assert!(received.iter().all(|byte| *byte == 9));
@@ -211,8 +202,8 @@ fn a_client_that_never_reads_stalls_nobody_and_what_was_sent_is_told() {
             _ => {}
         }
     }
-    // The first of them was taken from the list above.
-    assert!(sent_bytes > 60 << 20 && sent_bytes < 64 << 20, "{sent_bytes} bytes told");
+    // The first `Sent` event was consumed above.
+    assert!(sent_bytes > 60 << 20 && sent_bytes < 64 << 20, "{sent_bytes} bytes reported");
     stop(node);
 }
 
@@ -239,16 +230,16 @@ fn a_small_send_buffer_takes_little_at_a_time_and_loses_nothing() {
 
 #[test]
 fn a_paused_connection_is_not_read_until_it_is_resumed() {
-    let (mut paused, (resume_now, resume)) = (None, told::<()>());
+    let (mut paused, (resume_now, resume)) = (None, channel::<()>());
     let (node, address, events) = node(Settings::default(), move |event, effects| match event {
         Event::Opened { socket, .. } if paused.is_none() => {
             paused = Some(*socket);
             effects.socket(SocketEffect::PauseRead { socket: *socket });
         }
-        // The second connection tells when.
+        // The second connection triggers the resume.
         Event::Opened { .. } => {
-            resume.recv_timeout(PATIENCE).expect("the test says so");
-            let socket = paused.expect("it came first");
+            resume.recv_timeout(TIMEOUT).expect("the resume signal");
+            let socket = paused.expect("a paused connection");
             effects.socket(SocketEffect::ResumeRead { socket });
         }
         _ => {}
@@ -256,7 +247,7 @@ fn a_paused_connection_is_not_read_until_it_is_resumed() {
     let mut stream = connect(address);
     let socket = opened(&events);
     stream.set_write_timeout(Some(Duration::from_millis(300))).expect("a timeout");
-    // It takes what the two kernels' buffers hold, and no more.
+    // Writes block once the send and receive buffers are full.
     let mut written = 0;
     let chunk = vec![1; 1 << 20];
     loop {
@@ -312,21 +303,29 @@ fn reading_continues_while_slices_pin_every_chunk() {
 }
 
 #[test]
-fn connecting_reaches_a_listener_and_says_why_not() {
-    let there = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = there.local_addr().expect("an address");
-    // One that is never given to who asks for any.
-    let nobody = "127.0.0.1:1".parse().expect("an address");
+fn connect_succeeds_or_reports_connection_refused() {
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = server.local_addr().expect("an address");
+    // Port 1 is outside the ephemeral range, so no other test can be assigned it.
+    let closed_port = "127.0.0.1:1".parse().expect("an address");
     let tokens = (Token::from_bits(1), Token::from_bits(2));
     let (node, _, events) = node(Settings::default(), move |event, effects| match event {
         Event::Started => {
-            effects.socket(SocketEffect::Connect { token: tokens.0, to: at(address), tls: None });
-            effects.socket(SocketEffect::Connect { token: tokens.1, to: at(nobody), tls: None });
+            effects.socket(SocketEffect::Connect {
+                token: tokens.0,
+                to: host_port(address),
+                tls: None,
+            });
+            effects.socket(SocketEffect::Connect {
+                token: tokens.1,
+                to: host_port(closed_port),
+                tls: None,
+            });
         }
         Event::Connected { result: Ok(socket), .. } => send(effects, *socket, "hello"),
-        event => world::echo(event, effects),
+        event => fixture::echo(event, effects),
     });
-    let (mut accepted, _) = there.accept().expect("accepts");
+    let (mut accepted, _) = server.accept().expect("accepts");
     let mut word = [0; 5];
     accepted.read_exact(&mut word).expect("reads");
     assert_eq!(&word, b"hello");
@@ -340,23 +339,23 @@ fn connecting_reaches_a_listener_and_says_why_not() {
         }
     }
     assert_eq!(results[0], Some(Ok(())));
-    let refused = results[1].take().expect("there").expect_err("nobody listens");
+    let refused = results[1].take().expect("present").expect_err("the port is closed");
     assert_eq!(refused.kind, IoErrorKind::Refused);
-    assert!(refused.to_string().contains(&nobody.to_string()), "{refused}");
+    assert!(refused.to_string().contains(&closed_port.to_string()), "{refused}");
     stop(node);
 }
 
 #[test]
-fn hosts_are_found_by_their_names() {
-    // Where `localhost` has an address of IPv6 too, it may be the first: nobody listens there.
-    let there = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let port = there.local_addr().expect("an address").port();
+fn connect_resolves_host_names() {
+    // `localhost` may resolve to `::1` first, where the connection is refused.
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = server.local_addr().expect("an address").port();
     let tokens = (Token::from_bits(1), Token::from_bits(2));
     let (node, _, events) = node(Settings::default(), move |event, effects| {
         if let Event::Started = event {
             let to = HostPort::new("localhost", port);
             effects.socket(SocketEffect::Connect { token: tokens.0, to, tls: None });
-            // No name server is asked for what cannot be a name.
+            // A malformed name fails without a DNS query.
             let to = HostPort::new("no..such-host", port);
             effects.socket(SocketEffect::Connect { token: tokens.1, to, tls: None });
         }
@@ -368,14 +367,14 @@ fn hosts_are_found_by_their_names() {
         }
     }
     assert_eq!(results[0], Some(Ok(())));
-    let unknown = results[1].take().expect("there").expect_err("it has no address");
+    let unknown = results[1].take().expect("present").expect_err("an invalid name");
     assert!(unknown.to_string().contains("no..such-host"), "{unknown}");
     stop(node);
 }
 
 #[test]
-fn a_port_in_use_is_said_and_a_listener_that_stopped_refuses() {
-    let (tell, heard) = told();
+fn port_in_use_is_reported_and_stopped_listener_refuses_connections() {
+    let (sender, results) = channel();
     let script = machine(move |_, event, effects| match event {
         Event::Started => effects.socket(SocketEffect::Listen {
             token: LISTENER,
@@ -387,21 +386,21 @@ fn a_port_in_use_is_said_and_a_listener_that_stopped_refuses() {
             let address = result.expect("a free port");
             let token = Token::from_bits(9);
             effects.socket(SocketEffect::Listen { token, address, backlog: 10, tls: None });
-            tell.send(Ok(address)).expect("the test listens");
+            sender.send(Ok(address)).expect("the test listens");
         }
         Event::Listening { result, .. } => {
             effects.socket(SocketEffect::StopListening { token: LISTENER });
-            tell.send(result).expect("the test listens");
+            sender.send(result).expect("the test listens");
         }
         _ => {}
     });
     let node = start(vec![vec![script]], Settings::default());
-    let address = next(&heard).expect("listens");
-    let error = next(&heard).expect_err("the port is in use");
+    let address = next(&results).expect("listens");
+    let error = next(&results).expect_err("the port is in use");
     assert_eq!(error.kind, IoErrorKind::AddressInUse);
-    let deadline = std::time::Instant::now() + PATIENCE;
+    let deadline = std::time::Instant::now() + TIMEOUT;
     while TcpStream::connect(address).is_ok() {
-        assert!(std::time::Instant::now() < deadline, "it still accepts");
+        assert!(std::time::Instant::now() < deadline, "still accepting");
         thread::yield_now();
     }
     stop(node);
@@ -410,13 +409,13 @@ fn a_port_in_use_is_said_and_a_listener_that_stopped_refuses() {
 #[test]
 fn a_machine_has_no_more_connections_than_its_limit() {
     let settings = Settings { connections_max: 3, ..Settings::default() };
-    let (node, address, events) = node(settings, world::echo);
+    let (node, address, events) = node(settings, fixture::echo);
     let streams: Vec<TcpStream> = (0..3).map(|_| connect(address)).collect();
     for _ in &streams {
         opened(&events);
     }
     let fourth = connect(address);
-    assert_eq!(world::peek(&fourth, 1), 0);
+    assert_eq!(fixture::peek(&fourth, 1), 0);
     drop(streams);
     for _ in 0..3 {
         while !matches!(next(&events), Event::Closed { .. }) {}
@@ -427,13 +426,12 @@ fn a_machine_has_no_more_connections_than_its_limit() {
     stop(node);
 }
 
-/// What the process with few descriptors says before the address it listens at.
+/// The child process prints this before its listener's address.
 const LISTENS_AT: &str = "listens at ";
 
 #[test]
-fn without_descriptors_accepting_pauses_and_goes_on_later() {
-    // The node has a process of its own, since the limit is the process's, and since descriptors
-    // of clients would count, too.
+fn accept_pauses_at_the_open_file_limit_and_resumes() {
+    // The node runs in its own process, so that the clients' descriptors do not count.
     let mut child = std::process::Command::new("sh")
         .args(["-c", "ulimit -n 100 && exec \"$0\" --exact few_descriptors --ignored --nocapture"])
         .arg(std::env::current_exe().expect("a path"))
@@ -441,23 +439,23 @@ fn without_descriptors_accepting_pauses_and_goes_on_later() {
         .stdout(std::process::Stdio::piped())
         .spawn()
         .expect("sh runs");
-    let mut said = BufReader::new(child.stdout.take().expect("a pipe")).lines();
-    let address: SocketAddr = said
+    let mut output = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+    let address: SocketAddr = output
         .find_map(|line| Some(line.expect("text").split_once(LISTENS_AT)?.1.parse()))
-        .expect("it says where it listens")
+        .expect("the child prints its address")
         .expect("an address");
     let mut first = connect(address);
     assert_served(&mut first);
-    // More than 100 cannot be served at once, with what the process has open itself; some can.
+    // Only some of these connections fit into the limit of 100 descriptors.
     let mut streams: Vec<TcpStream> = (0..160).map(|_| connect(address)).collect();
     streams[..20].iter_mut().for_each(assert_served);
     drop(streams.drain(..140));
-    // Clients are accepted in their order: none of these was before.
+    // Connections are accepted in order, so these were still in the backlog.
     streams.iter_mut().for_each(assert_served);
     assert_served(&mut first);
     drop(child.stdin.take());
-    said.for_each(drop);
-    let status = child.wait().expect("it ends");
+    output.for_each(drop);
+    let status = child.wait().expect("the child exits");
     assert!(status.success(), "{status}");
 }
 
@@ -469,10 +467,10 @@ fn assert_served(stream: &mut TcpStream) {
 #[test]
 #[ignore = "run with few descriptors by the test above"]
 fn few_descriptors() {
-    let (node, address, _events) = node(Settings::default(), world::echo);
+    let (node, address, _events) = node(Settings::default(), fixture::echo);
     println!("{LISTENS_AT}{address}");
-    // The test above closes the input when it has seen enough.
+    // The parent test closes stdin when it is done.
     std::io::stdin().read_to_end(&mut Vec::new()).expect("an end");
-    assert!(node.counters()[0].1.accept_paused > 0, "it had enough descriptors");
+    assert!(node.counters()[0].1.accept_paused > 0, "the listener never paused");
     stop(node);
 }

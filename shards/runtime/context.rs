@@ -1,0 +1,34 @@
+//! The types that connect the event loop to its file and socket operations.
+
+use api::{Event, Instant, SocketId, Token};
+use uring::Ring;
+
+/// The index of a machine on its thread.
+pub(crate) type MachineId = u16;
+/// Identifies a connection within one core.
+pub(crate) type ConnectionKey = (MachineId, SocketId);
+/// The events of the next turn, each with its receiver.
+pub(crate) type Events<M> = Vec<(MachineId, Event<M>)>;
+
+/// Routes a ring completion to its handler.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum UserData {
+    /// The core's eventfd was notified.
+    Notified,
+    /// A client connected to the listener with this number.
+    Accept(u32),
+    Readable(MachineId, SocketId),
+    /// The send buffer has space, or a connect has completed.
+    Writable(MachineId, SocketId),
+    /// A cold range of a file slice was read.
+    Prefetched(MachineId, SocketId),
+    File(Token),
+    Ignored,
+}
+
+/// The parts of the event loop that file and socket operations borrow.
+pub(crate) struct Context<'a, M> {
+    pub(crate) ring: &'a mut Ring<UserData>,
+    pub(crate) events: &'a mut Events<M>,
+    pub(crate) now: Instant,
+}
