@@ -21,7 +21,8 @@ impl ReloadingTls {
     /// # Errors
     /// A message that names the setting and the cause.
     pub fn load(properties: SortedMap<String, String>, interval: Duration) -> Result<Self, String> {
-        let loaded = Mutex::new((Instant::now(), tls::server_config(&properties)?));
+        let config = tls::server_config(&properties).map_err(|error| error.to_string())?;
+        let loaded = Mutex::new((Instant::now(), config));
         Ok(Self { properties, interval, loaded })
     }
 

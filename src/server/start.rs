@@ -49,10 +49,10 @@ pub(crate) struct Prepared {
 /// Runs every validation of a start that needs neither the data directories nor a socket. It
 /// changes nothing outside the process, so `check` uses it too.
 pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Prepared, String> {
-    let sasl = login::node(&config)?;
+    let sasl = login::node(&config).map_err(|it| it.to_string())?;
     let layout = layout(&runtime::cores(), &config.simple, config.roles.broker)?;
     layout.apply()?;
-    let tls = tls::Registry::load(config::tls_listeners(&config))?;
+    let tls = tls::Registry::load(config::tls_listeners(&config)).map_err(|it| it.to_string())?;
     let listeners = listeners(&config)?;
     admin_address(&config)?;
     let settings = Settings {
