@@ -175,8 +175,8 @@ pub fn points(changes: &[Change], all: bool) -> Vec<CrashPoint> {
             // A kill leaves all that was performed.
             let rests = match crash {
                 _ if !all => &[Rest::Nothing][..],
-                Crash::Process => &[Rest::Nothing, Rest::Drawn],
-                Crash::Machine => &[Rest::Nothing, Rest::Names, Rest::Bytes, Rest::Drawn],
+                Crash::Process => &[Rest::Nothing, Rest::Random],
+                Crash::Machine => &[Rest::Nothing, Rest::Names, Rest::Bytes, Rest::Random],
             };
             let moments = match (all, crash, kind) {
                 (true, _, Change::Write) => &[Moment::Before, Moment::Within, Moment::After][..],
@@ -269,7 +269,7 @@ impl<N: Node> SingleRun<N> {
         self.start(NODE)?;
         let crash = [Crash::Process, Crash::Machine][self.env.random.below(2) as usize];
         let change = self.env.random.below(STARTS_WITH_CHANGES);
-        let (moment, rest) = (Moment::Within, Rest::Drawn);
+        let (moment, rest) = (Moment::Within, Rest::Random);
         self.env.world.watch_changes(NODE, Some(CrashPoint { change, moment, crash, rest }));
         self.work_on(WORKS_ON_FOR)?;
         self.env.world.watched_changes(NODE);

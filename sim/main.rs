@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Parser, ValueEnum};
-use fakeworld::{CrashPoint, Moment, Planted, Rest};
+use fakeworld::{CrashPoint, DriverBug, Moment, Rest};
 use sim::boundaries::{Course, changes, crash_at, points};
 use sim::cluster::{self, Focus};
 use sim::history::Counts;
@@ -78,10 +78,14 @@ impl Arguments {
 /// The values of `--plant`, each with the options that select it.
 fn plants() -> impl Iterator<Item = (PossibleValue, Options)> {
     let driver_bugs = [
-        (Planted::SkipSync, "skip-sync", "A sync completes without effect"),
-        (Planted::SendBeforeWrite, "send-before-write", "A write completes before it is performed"),
-        (Planted::LoseMesh, "lose-mesh", "A message between shards is dropped"),
-        (Planted::LoseCuts, "lose-cuts", "A truncation has no effect"),
+        (DriverBug::SkipSync, "skip-sync", "A sync completes without effect"),
+        (
+            DriverBug::SendBeforeWrite,
+            "send-before-write",
+            "A write completes before it is performed",
+        ),
+        (DriverBug::DropMeshMessage, "lose-mesh", "A message between shards is dropped"),
+        (DriverBug::SkipTruncation, "lose-cuts", "A truncation has no effect"),
     ];
     let driver_bugs = driver_bugs.into_iter().map(|(planted, name, help)| {
         (
@@ -176,7 +180,7 @@ fn run_boundaries(arguments: &Arguments) -> ExitCode {
             let is_first = seed == arguments.seeds.start;
             let mut points = points(&changes, true);
             points.retain(|point| {
-                is_first || point.rest == Rest::Drawn || point.moment == Moment::Within
+                is_first || point.rest == Rest::Random || point.moment == Moment::Within
             });
             (all_changes, crashes) = (all_changes + changes.len(), crashes + points.len());
             for point in points {

@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use base::{Duration, Instant, Random};
-use fakeworld::{Crash, Exit, FaultPlan, Planted, World, WorldEvent, WorldOptions};
+use fakeworld::{Crash, DriverBug, Exit, FaultPlan, World, WorldEvent, WorldOptions};
 
 use crate::checkers::sends;
 use crate::fault::Fault;
@@ -27,7 +27,7 @@ pub struct Options {
     /// Everything follows from it.
     pub seed: u64,
     /// A bug in the driver that is to be found.
-    pub planted: Option<Planted>,
+    pub planted: Option<DriverBug>,
     /// A falsification of responses that is to be found.
     pub lie: Option<Lie>,
     /// Lines of the trace that are kept.

@@ -1,47 +1,43 @@
-//! The bytes of one file: what a reader sees, and what a loss of power leaves of it.
+//! The data of one file, in the page cache and on the disk.
 
 use std::collections::BTreeSet;
 
 use base::Random;
 
-/// The unit that a disk writes whole or not at all, in bytes.
+/// The unit of atomic writes.
 const SECTOR_BYTES: usize = 512;
-/// Sectors of one page of the cache, which the kernel writes back together.
+/// The kernel writes back the sectors of a page together.
 const PAGE_SECTORS: u32 = 8;
 
-/// How much of what was not synced a loss of power leaves.
+/// How much dirty data reached the disk before a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Left {
-    /// Nothing: the kernel had written nothing back.
+pub(crate) enum Flushed {
     Nothing,
-    /// Everything: it had written all of it back.
     Everything,
-    /// Some pages, some of them torn between two sectors, and a length that may not fit.
+    /// Random pages, some torn at a sector boundary. The file length may not match them.
     Torn,
 }
 
 #[derive(Debug)]
-struct SyncUnderWay {
+struct PendingSync {
     id: u64,
     sectors: BTreeSet<u32>,
     length: usize,
 }
 
-/// The bytes of one file.
 #[derive(Debug, Default)]
 pub(crate) struct Content {
     current: Vec<u8>,
     durable: Vec<u8>,
     dirty: BTreeSet<u32>,
-    syncs: Vec<SyncUnderWay>,
-    /// The newest sync that has ended well: it covers what older ones cover.
+    syncs: Vec<PendingSync>,
+    /// The id of the latest successful sync, which covers all earlier ones.
     synced: u64,
-    /// Bytes from the start of the file that have disk space.
+    /// The length of the preallocated prefix.
     allocated: u64,
 }
 
 impl Content {
-    /// A file that is durable as it is.
     pub(crate) fn durable(bytes: Vec<u8>) -> Self {
         Self { durable: bytes.clone(), current: bytes, ..Self::default() }
     }
@@ -56,12 +52,10 @@ impl Content {
         &self.durable
     }
 
-    /// Disk space that it takes.
     pub(crate) fn space_bytes(&self) -> u64 {
         self.allocated.max(self.current.len() as u64)
     }
 
-    /// Takes space up to `end`.
     pub(crate) fn allocate(&mut self, end: u64) {
         self.allocated = self.allocated.max(end);
     }
@@ -72,34 +66,33 @@ impl Content {
         if bytes.is_empty() {
             return;
         }
-        // A hole before the position is written too: as zeros.
+        // A hole before the position is dirtied as zeros.
         let from = position.min(self.current.len());
         if self.current.len() < end {
             self.current.resize(end, 0);
         }
         self.current[position..end].copy_from_slice(bytes);
-        self.touch(from, end);
+        self.mark_dirty(from, end);
     }
 
-    /// Sets the length.
     pub(crate) fn truncate(&mut self, length: usize) {
         let before = self.current.len();
         self.current.resize(length, 0);
         self.allocated = self.allocated.min(length as u64);
-        self.touch(before.min(length), before.max(length));
+        self.mark_dirty(before.min(length), before.max(length));
     }
 
-    /// Begins to make durable what is written by now. A later sync has a greater id.
-    pub(crate) fn sync_begins(&mut self, id: u64) {
+    /// Starts a sync of all earlier writes. Ids must increase.
+    pub(crate) fn begin_sync(&mut self, id: u64) {
         let mut sectors = std::mem::take(&mut self.dirty);
-        for under_way in &self.syncs {
-            sectors.extend(&under_way.sectors);
+        for pending in &self.syncs {
+            sectors.extend(&pending.sectors);
         }
-        self.syncs.push(SyncUnderWay { id, sectors, length: self.current.len() });
+        self.syncs.push(PendingSync { id, sectors, length: self.current.len() });
     }
 
-    /// What was written when sync `id` began is durable from now on.
-    pub(crate) fn sync_ends(&mut self, id: u64) {
+    /// Makes the writes that preceded sync `id` durable.
+    pub(crate) fn complete_sync(&mut self, id: u64) {
         let Some(done) = self.take_sync(id).filter(|_| id > self.synced) else { return };
         self.synced = id;
         let length = done.length.min(self.current.len());
@@ -109,41 +102,40 @@ impl Content {
         }
     }
 
-    /// Sync `id` failed: its pages count as clean, yet the disk does not have them.
-    pub(crate) fn sync_fails(&mut self, id: u64) {
+    /// Leaves the sync's pages clean but unwritten, as Linux does after a failed fsync.
+    pub(crate) fn fail_sync(&mut self, id: u64) {
         self.take_sync(id);
     }
 
-    /// Sync `id` never took place: its pages are as dirty as before.
-    pub(crate) fn sync_skipped(&mut self, id: u64) {
+    /// Marks the sync's pages dirty again.
+    pub(crate) fn cancel_sync(&mut self, id: u64) {
         if let Some(skipped) = self.take_sync(id) {
             self.dirty.extend(skipped.sectors);
         }
     }
 
-    /// The power is lost.
-    pub(crate) fn lose_power(&mut self, left: Left, random: &mut Random) {
+    pub(crate) fn lose_power(&mut self, flushed: Flushed, random: &mut Random) {
         let mut unsynced = std::mem::take(&mut self.dirty);
-        for under_way in std::mem::take(&mut self.syncs) {
-            unsynced.extend(under_way.sectors);
+        for pending in std::mem::take(&mut self.syncs) {
+            unsynced.extend(pending.sectors);
         }
         self.allocated = 0;
-        let length = match left {
-            Left::Nothing => self.durable.len(),
-            // A change of length without any dirty sector was lost by a sync that failed.
+        let length = match flushed {
+            Flushed::Nothing => self.durable.len(),
+            // A failed sync also loses the length change.
             _ if unsynced.is_empty() => self.durable.len(),
-            Left::Everything => self.current.len(),
-            Left::Torn => self.torn_length(random),
+            Flushed::Everything => self.current.len(),
+            Flushed::Torn => self.torn_length(random),
         };
         self.durable.resize(length, 0);
         let mut kept = 0..0;
         for &sector in &unsynced {
             if !kept.contains(&sector) && sector >= kept.end {
                 let page = sector - sector % PAGE_SECTORS;
-                kept = match left {
-                    Left::Nothing => page..page,
-                    Left::Everything => page..page + PAGE_SECTORS,
-                    Left::Torn => torn_page(page, random),
+                kept = match flushed {
+                    Flushed::Nothing => page..page,
+                    Flushed::Everything => page..page + PAGE_SECTORS,
+                    Flushed::Torn => torn_page(page, random),
                 };
             }
             if kept.contains(&sector) {
@@ -165,18 +157,18 @@ impl Content {
         }
     }
 
-    fn touch(&mut self, from: usize, end: usize) {
+    fn mark_dirty(&mut self, from: usize, end: usize) {
         self.dirty.extend(sector_of(from)..=sector_of(end.max(from + 1) - 1));
     }
 
-    fn take_sync(&mut self, id: u64) -> Option<SyncUnderWay> {
+    fn take_sync(&mut self, id: u64) -> Option<PendingSync> {
         let index = self.syncs.iter().position(|sync| sync.id == id)?;
         Some(self.syncs.remove(index))
     }
 }
 
-/// The sectors of the page that starts at `page` that reached the disk. The sectors of one page
-/// are looked at in order, so that the range's end also marks the page as decided.
+/// The sectors of a page that reached the disk. The caller visits sectors in order, and draws again
+/// only after the end of the range.
 fn torn_page(page: u32, random: &mut Random) -> std::ops::Range<u32> {
     let end = page + PAGE_SECTORS;
     match random.below(4) {
@@ -184,8 +176,7 @@ fn torn_page(page: u32, random: &mut Random) -> std::ops::Range<u32> {
         1 => page..end,
         2 => page + random.below(u64::from(PAGE_SECTORS)) as u32..end,
         _ => {
-            // The first sectors only. The rest of the page is decided anew, sector by sector,
-            // which tears it in more than one place.
+            // The caller draws again for the later sectors, so a page can tear more than once.
             page..page + 1 + random.below(u64::from(PAGE_SECTORS)) as u32
         }
     }
@@ -207,71 +198,71 @@ fn copy_sector(from: &[u8], to: &mut [u8], sector: u32) {
 mod tests {
     use super::*;
 
-    fn after_power_loss(mut content: Content, left: Left) -> Vec<u8> {
-        content.lose_power(left, &mut Random::new(1));
+    fn after_power_loss(mut content: Content, flushed: Flushed) -> Vec<u8> {
+        content.lose_power(flushed, &mut Random::new(1));
         content.bytes().to_vec()
     }
 
     fn half_synced() -> Content {
         let mut content = Content::default();
         content.write(0, b"synced ");
-        content.sync_begins(1);
+        content.begin_sync(1);
         content.write(7, b"and not");
-        content.sync_ends(1);
+        content.complete_sync(1);
         content
     }
 
     #[test]
-    fn a_sync_covers_what_was_written_before_it_began() {
-        assert_eq!(after_power_loss(half_synced(), Left::Nothing), b"synced ");
-        assert_eq!(after_power_loss(half_synced(), Left::Everything), b"synced and not");
+    fn a_sync_covers_only_earlier_writes() {
+        assert_eq!(after_power_loss(half_synced(), Flushed::Nothing), b"synced ");
+        assert_eq!(after_power_loss(half_synced(), Flushed::Everything), b"synced and not");
     }
 
     #[test]
-    fn a_later_sync_covers_what_an_earlier_one_has_under_way() {
+    fn a_sync_covers_the_pages_of_pending_syncs() {
         let mut content = Content::default();
         content.write(0, b"one");
-        content.sync_begins(1);
-        content.sync_begins(2);
-        content.sync_ends(2);
-        assert_eq!(after_power_loss(content, Left::Nothing), b"one");
+        content.begin_sync(1);
+        content.begin_sync(2);
+        content.complete_sync(2);
+        assert_eq!(after_power_loss(content, Flushed::Nothing), b"one");
     }
 
     #[test]
-    fn an_earlier_sync_that_ends_later_takes_nothing_back() {
+    fn syncs_that_complete_out_of_order_lose_no_data() {
         let mut content = Content::default();
         content.write(0, b"one");
-        content.sync_begins(1);
+        content.begin_sync(1);
         content.write(3, b" two");
-        content.sync_begins(2);
-        content.sync_ends(2);
-        content.sync_ends(1);
-        assert_eq!(after_power_loss(content, Left::Nothing), b"one two");
+        content.begin_sync(2);
+        content.complete_sync(2);
+        content.complete_sync(1);
+        assert_eq!(after_power_loss(content, Flushed::Nothing), b"one two");
     }
 
     #[test]
     fn pages_of_a_failed_sync_are_lost_although_a_later_one_succeeds() {
         let mut content = Content::default();
         content.write(0, &[1; 600]);
-        content.sync_begins(1);
-        content.sync_fails(1);
+        content.begin_sync(1);
+        content.fail_sync(1);
         content.write(600, &[2; 600]);
-        content.sync_begins(2);
-        content.sync_ends(2);
-        let bytes = after_power_loss(content, Left::Nothing);
+        content.begin_sync(2);
+        content.complete_sync(2);
+        let bytes = after_power_loss(content, Flushed::Nothing);
         assert_eq!((bytes[0], bytes[1100]), (0, 2));
     }
 
     #[test]
-    fn a_torn_file_keeps_what_was_synced_and_differs_from_seed_to_seed() {
+    fn torn_writes_preserve_synced_data_and_vary_by_seed() {
         let mut results = BTreeSet::new();
         for seed in 0..100 {
             let mut content = Content::default();
             content.write(0, &[1; 5_000]);
-            content.sync_begins(1);
-            content.sync_ends(1);
+            content.begin_sync(1);
+            content.complete_sync(1);
             content.write(5_000, &[2; 20_000]);
-            content.lose_power(Left::Torn, &mut Random::new(seed));
+            content.lose_power(Flushed::Torn, &mut Random::new(seed));
             let bytes = content.bytes().to_vec();
             assert_eq!(bytes[..5_000], [1; 5_000]);
             assert!((5_000..=25_000).contains(&bytes.len()));
@@ -281,15 +272,15 @@ mod tests {
     }
 
     #[test]
-    fn an_unsynced_truncation_can_come_undone() {
+    fn a_power_loss_can_undo_an_unsynced_truncation() {
         let mut content = Content::durable(vec![7; 2_000]);
         content.truncate(10);
-        content.sync_begins(1);
-        assert_eq!(after_power_loss(content, Left::Nothing).len(), 2_000);
+        content.begin_sync(1);
+        assert_eq!(after_power_loss(content, Flushed::Nothing).len(), 2_000);
         let mut content = Content::durable(vec![7; 2_000]);
         content.truncate(10);
-        content.sync_begins(1);
-        content.sync_ends(1);
-        assert_eq!(after_power_loss(content, Left::Torn), [7; 10]);
+        content.begin_sync(1);
+        content.complete_sync(1);
+        assert_eq!(after_power_loss(content, Flushed::Torn), [7; 10]);
     }
 }

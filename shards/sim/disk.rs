@@ -1,6 +1,6 @@
-//! The file system of one node: names and files, and what of them is durable.
+//! One node's file system, with a cached and a durable version of each file and directory.
 //!
-//! It takes no time and draws no errors: that is for whoever performs the effects of a machine.
+//! Operations are instantaneous. `storage` adds latency and random errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
@@ -9,19 +9,19 @@ use std::sync::{Arc, Weak};
 use api::{DirectoryEntry, IoError, IoErrorKind, IoResult, Space};
 use base::Random;
 
-use crate::content::{Content, Left};
+use crate::content::{Content, Flushed};
 use crate::fault::Rest;
 
-/// Unreachable files are dropped whenever this many were made since the last time.
+/// Unreachable inodes are freed after this many allocations.
 const SWEEP_EVERY_INODES: usize = 256;
 
-/// A file that is open: it stays readable after its name is gone.
+/// An open file, which stays readable after it is unlinked.
 #[derive(Debug)]
 pub(crate) struct OpenFile {
     pub(crate) inode: Inode,
 }
 
-/// The number of a file or directory, never used twice in the life of a disk.
+/// An inode number. It is never reused.
 pub(crate) type Inode = u32;
 
 const ROOT: Inode = 0;
@@ -31,44 +31,43 @@ const ROOT: Inode = 0;
 pub struct Disk {
     nodes: BTreeMap<Inode, Node>,
     next_inode: Inode,
-    made_since_sweep: usize,
-    pending: Vec<NameChange>,
+    created_since_sweep: usize,
+    pending: Vec<EntryChange>,
     capacity_bytes: u64,
 }
 
 #[derive(Debug)]
 enum Node {
     File { content: Content, open: Weak<OpenFile>, modified_ms: i64 },
-    Directory { now: BTreeMap<String, Inode>, durable: BTreeMap<String, Inode>, modified_ms: i64 },
+    Directory { live: BTreeMap<String, Inode>, durable: BTreeMap<String, Inode>, modified_ms: i64 },
 }
 
 type Name = (Inode, String);
 
-/// A change of names that the disk does not have yet.
+/// A change of directory entries that is not yet durable.
 #[derive(Clone, Debug)]
-enum NameChange {
+enum EntryChange {
     Link { name: Name, inode: Inode },
     Unlink { name: Name },
-    Move { from: Name, to: Name, inode: Inode },
+    Rename { from: Name, to: Name, inode: Inode },
 }
 
-impl NameChange {
+impl EntryChange {
     fn names(&self) -> impl Iterator<Item = &Name> {
         let (first, second) = match self {
-            NameChange::Link { name, .. } | NameChange::Unlink { name } => (name, None),
-            NameChange::Move { from, to, .. } => (from, Some(to)),
+            EntryChange::Link { name, .. } | EntryChange::Unlink { name } => (name, None),
+            EntryChange::Rename { from, to, .. } => (from, Some(to)),
         };
         std::iter::once(first).chain(second)
     }
 }
 
 impl Disk {
-    /// An empty disk of this size.
     pub(crate) fn new(capacity_bytes: u64) -> Self {
         let mut disk = Self {
             nodes: BTreeMap::new(),
             next_inode: ROOT + 1,
-            made_since_sweep: 0,
+            created_since_sweep: 0,
             pending: Vec::new(),
             capacity_bytes,
         };
@@ -76,41 +75,40 @@ impl Disk {
         disk
     }
 
-    /// Puts a durable file on the disk, with the directories above it, as if it had been there
-    /// before the simulation began.
+    /// Creates a durable file and its parent directories, for test setup.
     ///
     /// # Panics
-    /// If a file is in the way of a directory.
+    /// If a parent is not a directory.
     pub fn install(&mut self, path: &Path, bytes: &[u8]) {
         if let Some(parent) = path.parent() {
             self.install_directory(parent);
         }
-        let inode = self.make(Node::File {
+        let inode = self.add_inode(Node::File {
             content: Content::durable(bytes.to_vec()),
             open: Weak::new(),
             modified_ms: 0,
         });
-        let name = self.name_of(path, "install").expect("its directory was just made");
+        let name = self.name_of(path, "install").expect("the parent directory exists");
         self.link(name, inode, 0);
-        self.sync_all_names();
+        self.sync_all_entries();
     }
 
-    /// Takes a file or a whole directory off the disk, as somebody may while the node is down.
+    /// Durably removes a file or a directory tree, as an operator might while the node is down.
     ///
     /// # Panics
-    /// If it is the root.
+    /// If `path` is the root.
     pub fn uninstall(&mut self, path: &Path) {
-        self.remove(path, 0).expect("it has a name");
-        self.sync_all_names();
+        self.remove(path, 0).expect("the path is not the root");
+        self.sync_all_entries();
     }
 
-    /// Puts a durable directory on the disk, with those above it.
+    /// Creates a durable directory and its parents, for test setup.
     ///
     /// # Panics
-    /// If a file is in the way.
+    /// If a component of `path` is a file.
     pub fn install_directory(&mut self, path: &Path) {
-        self.make_directory(path, 0).expect("nothing is in the way");
-        self.sync_all_names();
+        self.make_directory(path, 0).expect("no component is a file");
+        self.sync_all_entries();
     }
 
     /// The bytes of a file as a reader would see them now, for tests and checkers.
@@ -142,12 +140,12 @@ impl Disk {
         files
     }
 
-    /// Sets how many bytes the disk has, for a disk that fills up.
+    /// Sets the size of the disk. Writes beyond it fail with ENOSPC.
     pub fn set_capacity_bytes(&mut self, capacity_bytes: u64) {
         self.capacity_bytes = capacity_bytes;
     }
 
-    /// How many bytes are taken. A deleted file frees its space once it is closed.
+    /// The space in use. An unlinked file frees its space once it is closed.
     pub fn used_bytes(&self) -> u64 {
         let mut named = BTreeSet::new();
         let mut unvisited = vec![ROOT];
@@ -166,18 +164,18 @@ impl Disk {
         sizes.sum()
     }
 
-    /// Flips one bit of a file that the disk has, as a worn disk does. Nothing notices.
+    /// Silently corrupts one bit of a file.
     ///
     /// # Panics
     /// If there is no such byte.
     pub fn flip_bit(&mut self, path: &Path, position: usize) {
-        let inode = self.find(path).expect("the file is there");
+        let inode = self.find(path).expect("the file exists");
         let content = self.content(inode);
         let byte = content.bytes()[position] ^ 1;
         content.write(position, &[byte]);
     }
 
-    /// Opens the file at `path`; makes it if there is none and `create` says so.
+    /// Opens a file. `create` acts like `O_CREAT`.
     pub(crate) fn open(
         &mut self,
         path: &Path,
@@ -190,7 +188,7 @@ impl Disk {
                 let name = self.name_of(path, "open")?;
                 let content = Content::default();
                 let inode =
-                    self.make(Node::File { content, open: Weak::new(), modified_ms: wall_ms });
+                    self.add_inode(Node::File { content, open: Weak::new(), modified_ms: wall_ms });
                 self.link(name, inode, wall_ms);
                 inode
             }
@@ -209,7 +207,7 @@ impl Disk {
     /// Reads up to `length` bytes of an open file.
     pub(crate) fn read(&self, inode: Inode, position: u64, length: usize) -> &[u8] {
         let Some(Node::File { content, .. }) = self.nodes.get(&inode) else {
-            panic!("file {inode} is open and gone");
+            panic!("open inode {inode} was freed");
         };
         let bytes = content.bytes();
         let start = usize::try_from(position).map_or(bytes.len(), |start| start.min(bytes.len()));
@@ -221,7 +219,7 @@ impl Disk {
         matches!(self.nodes.get(&inode), Some(Node::File { .. }))
     }
 
-    /// Writes into an open file, as much as fits on the disk; `path` is for the error.
+    /// A full disk causes a short write and an error. `path` is only for the error message.
     pub(crate) fn write(
         &mut self,
         inode: Inode,
@@ -232,41 +230,39 @@ impl Disk {
     ) -> IoResult<()> {
         let end = position + bytes.len() as u64;
         let missing = end.saturating_sub(self.content(inode).space_bytes());
-        let too_much = if missing == 0 { 0 } else { missing.saturating_sub(self.room_bytes()) };
+        let excess = if missing == 0 { 0 } else { missing.saturating_sub(self.free_bytes()) };
         let fits =
-            bytes.len() - usize::try_from(too_much).map_or(bytes.len(), |n| n.min(bytes.len()));
+            bytes.len() - usize::try_from(excess).map_or(bytes.len(), |n| n.min(bytes.len()));
         let start = usize::try_from(position).expect("files of a simulation fit in memory");
         self.content(inode).write(start, &bytes[..fits]);
         self.touch(inode, wall_ms);
         if fits < bytes.len() { Err(no_space("write to", path)) } else { Ok(()) }
     }
 
-    /// Takes space of the disk for a range of an open file.
+    /// Preallocates a file up to `end`, like `fallocate`.
     pub(crate) fn allocate(&mut self, inode: Inode, end: u64, path: &Path) -> IoResult<()> {
         let missing = end.saturating_sub(self.content(inode).space_bytes());
-        if missing > self.room_bytes() {
+        if missing > self.free_bytes() {
             return Err(no_space("allocate space for", path));
         }
         self.content(inode).allocate(end);
         Ok(())
     }
 
-    /// Sets the length of an open file.
     pub(crate) fn truncate(&mut self, inode: Inode, length: u64, wall_ms: i64) {
         let length = usize::try_from(length).expect("files of a simulation fit in memory");
         self.content(inode).truncate(length);
         self.touch(inode, wall_ms);
     }
 
-    /// The bytes of an open file, to begin and end syncs.
     pub(crate) fn content(&mut self, inode: Inode) -> &mut Content {
         match self.nodes.get_mut(&inode) {
             Some(Node::File { content, .. }) => content,
-            _ => panic!("file {inode} is open and gone"),
+            _ => panic!("open inode {inode} was freed"),
         }
     }
 
-    /// Makes all changes of names in a directory durable, with those that they build on.
+    /// Makes a directory's pending entry changes durable, and the earlier ones that they depend on.
     pub(crate) fn sync_directory(&mut self, path: &Path) -> IoResult<()> {
         let directory = self.find(path).ok_or_else(|| not_found("sync", path))?;
         let pending = std::mem::take(&mut self.pending);
@@ -288,7 +284,6 @@ impl Disk {
         Ok(())
     }
 
-    /// Renames a file or directory.
     pub(crate) fn rename(&mut self, from: &Path, to: &Path, wall_ms: i64) -> IoResult<()> {
         let inode = self.find(from).ok_or_else(|| not_found("rename", from))?;
         let from = self.name_of(from, "rename")?;
@@ -302,11 +297,11 @@ impl Disk {
         self.entries_mut(to_name.0).insert(to_name.1.clone(), inode);
         self.touch(from.0, wall_ms);
         self.touch(to_name.0, wall_ms);
-        self.pending.push(NameChange::Move { from, to: to_name, inode });
+        self.pending.push(EntryChange::Rename { from, to: to_name, inode });
         Ok(())
     }
 
-    /// Removes a file, or a directory with all that is in it.
+    /// Removes a file or a directory tree. A missing path is not an error.
     pub(crate) fn remove(&mut self, path: &Path, wall_ms: i64) -> IoResult<()> {
         let Some(inode) = self.find(path) else { return Ok(()) };
         let children: Vec<String> = self
@@ -319,11 +314,11 @@ impl Disk {
         let name = self.name_of(path, "remove")?;
         self.entries_mut(name.0).remove(&name.1);
         self.touch(name.0, wall_ms);
-        self.pending.push(NameChange::Unlink { name });
+        self.pending.push(EntryChange::Unlink { name });
         Ok(())
     }
 
-    /// Makes a directory and those above it.
+    /// Creates a directory and its parents.
     pub(crate) fn make_directory(&mut self, path: &Path, wall_ms: i64) -> IoResult<()> {
         let mut at = ROOT;
         for name in names(path) {
@@ -331,7 +326,7 @@ impl Disk {
             at = match entries.get(name) {
                 Some(&inode) => inode,
                 None => {
-                    let inode = self.make(empty_directory(wall_ms));
+                    let inode = self.add_inode(empty_directory(wall_ms));
                     self.link((at, name.to_owned()), inode, wall_ms);
                     inode
                 }
@@ -364,64 +359,63 @@ impl Disk {
         Ok(entries.iter().map(describe).collect())
     }
 
-    /// The size of the disk.
     pub(crate) fn space(&self) -> Space {
-        Space { total_bytes: self.capacity_bytes, usable_bytes: self.room_bytes() }
+        Space { total_bytes: self.capacity_bytes, usable_bytes: self.free_bytes() }
     }
 
-    /// The power is lost: what was synced stays, and of the rest what is said or drawn.
-    pub(crate) fn lose_power(&mut self, rest: Rest, random: &mut Random) {
+    /// Discards the unsynced state, except for `survivors`.
+    pub(crate) fn lose_power(&mut self, survivors: Rest, random: &mut Random) {
         let pending = std::mem::take(&mut self.pending);
-        let way = match rest {
+        let mode = match survivors {
             Rest::Nothing | Rest::Bytes => 0,
             Rest::Names => 1,
-            Rest::Drawn => random.below(4),
+            Rest::Random => random.below(4),
         };
         let prefix = random.below(pending.len() as u64 + 1) as usize;
         for (index, change) in pending.iter().enumerate() {
-            let kept = match way {
+            let kept = match mode {
                 0 => false,
                 1 => true,
-                // A journal: everything up to some moment.
+                // A journaling file system keeps a prefix of the changes.
                 2 => index < prefix,
-                // No order at all, which is all that POSIX promises.
+                // POSIX guarantees no order.
                 _ => random.chance(50),
             };
             if kept {
                 self.make_durable(change);
             }
         }
-        let left = match rest {
-            Rest::Nothing | Rest::Names => Left::Nothing,
-            Rest::Bytes => Left::Everything,
-            Rest::Drawn => {
-                let all = [Left::Nothing, Left::Everything, Left::Torn, Left::Torn];
+        let flushed = match survivors {
+            Rest::Nothing | Rest::Names => Flushed::Nothing,
+            Rest::Bytes => Flushed::Everything,
+            Rest::Random => {
+                let all = [Flushed::Nothing, Flushed::Everything, Flushed::Torn, Flushed::Torn];
                 all[random.below(4) as usize]
             }
         };
         for node in self.nodes.values_mut() {
             match node {
                 Node::File { content, open, .. } => {
-                    content.lose_power(left, random);
+                    content.lose_power(flushed, random);
                     *open = Weak::new();
                 }
-                Node::Directory { now, durable, .. } => now.clone_from(durable),
+                Node::Directory { live, durable, .. } => live.clone_from(durable),
             }
         }
         self.sweep();
     }
 
-    fn room_bytes(&self) -> u64 {
+    fn free_bytes(&self) -> u64 {
         match self.capacity_bytes {
-            // A disk that never fills up need not be counted.
+            // Avoids scanning all inodes on every write.
             u64::MAX => u64::MAX,
             capacity_bytes => capacity_bytes.saturating_sub(self.used_bytes()),
         }
     }
 
-    fn make(&mut self, node: Node) -> Inode {
-        self.made_since_sweep += 1;
-        if self.made_since_sweep > SWEEP_EVERY_INODES {
+    fn add_inode(&mut self, node: Node) -> Inode {
+        self.created_since_sweep += 1;
+        if self.created_since_sweep > SWEEP_EVERY_INODES {
             self.sweep();
         }
         let inode = self.next_inode;
@@ -430,26 +424,26 @@ impl Disk {
         inode
     }
 
-    /// Drops every file that has no name, no durable name and no one who holds it open.
+    /// Frees the inodes that are neither linked, in the cache or on the disk, nor open.
     fn sweep(&mut self) {
-        self.made_since_sweep = 0;
+        self.created_since_sweep = 0;
         let mut reachable = BTreeSet::new();
-        let mut open_ends = vec![ROOT];
+        let mut unvisited = vec![ROOT];
         for change in &self.pending {
             match change {
-                NameChange::Link { inode, .. } | NameChange::Move { inode, .. } => {
-                    open_ends.push(*inode);
+                EntryChange::Link { inode, .. } | EntryChange::Rename { inode, .. } => {
+                    unvisited.push(*inode);
                 }
-                NameChange::Unlink { .. } => {}
+                EntryChange::Unlink { .. } => {}
             }
-            open_ends.extend(change.names().map(|name| name.0));
+            unvisited.extend(change.names().map(|name| name.0));
         }
-        while let Some(inode) = open_ends.pop() {
+        while let Some(inode) = unvisited.pop() {
             if !reachable.insert(inode) {
                 continue;
             }
-            if let Some(Node::Directory { now, durable, .. }) = self.nodes.get(&inode) {
-                open_ends.extend(now.values().chain(durable.values()));
+            if let Some(Node::Directory { live, durable, .. }) = self.nodes.get(&inode) {
+                unvisited.extend(live.values().chain(durable.values()));
             }
         }
         self.nodes.retain(|inode, node| {
@@ -461,23 +455,23 @@ impl Disk {
     fn link(&mut self, name: Name, inode: Inode, wall_ms: i64) {
         self.entries_mut(name.0).insert(name.1.clone(), inode);
         self.touch(name.0, wall_ms);
-        self.pending.push(NameChange::Link { name, inode });
+        self.pending.push(EntryChange::Link { name, inode });
     }
 
-    fn make_durable(&mut self, change: &NameChange) {
+    fn make_durable(&mut self, change: &EntryChange) {
         match change {
-            NameChange::Link { name, inode } => self.durable_entry(name, Some(*inode)),
-            NameChange::Unlink { name } => self.durable_entry(name, None),
-            NameChange::Move { from, to, inode } => {
-                self.durable_entry(from, None);
-                self.durable_entry(to, Some(*inode));
+            EntryChange::Link { name, inode } => self.set_durable_entry(name, Some(*inode)),
+            EntryChange::Unlink { name } => self.set_durable_entry(name, None),
+            EntryChange::Rename { from, to, inode } => {
+                self.set_durable_entry(from, None);
+                self.set_durable_entry(to, Some(*inode));
             }
         }
     }
 
-    fn durable_entry(&mut self, name: &Name, inode: Option<Inode>) {
+    fn set_durable_entry(&mut self, name: &Name, inode: Option<Inode>) {
         let Some(Node::Directory { durable, .. }) = self.nodes.get_mut(&name.0) else {
-            // The directory itself is gone: nothing in it can be found again.
+            // The directory was freed, so its entries are unreachable.
             return;
         };
         match inode {
@@ -486,7 +480,7 @@ impl Disk {
         };
     }
 
-    fn sync_all_names(&mut self) {
+    fn sync_all_entries(&mut self) {
         for change in std::mem::take(&mut self.pending) {
             self.make_durable(&change);
         }
@@ -496,7 +490,7 @@ impl Disk {
         names(path).try_fold(ROOT, |at, name| self.entries(at)?.get(name).copied())
     }
 
-    /// The directory that `path` is in, and its name there.
+    /// The parent directory's inode and the last component of `path`.
     fn name_of(&self, path: &Path, action: &'static str) -> IoResult<Name> {
         let name = names(path).next_back().ok_or_else(|| not_found(action, path))?;
         let parent = path.parent().ok_or_else(|| not_found(action, path))?;
@@ -509,15 +503,15 @@ impl Disk {
 
     fn entries(&self, inode: Inode) -> Option<&BTreeMap<String, Inode>> {
         match self.nodes.get(&inode) {
-            Some(Node::Directory { now, .. }) => Some(now),
+            Some(Node::Directory { live, .. }) => Some(live),
             _ => None,
         }
     }
 
     fn entries_mut(&mut self, inode: Inode) -> &mut BTreeMap<String, Inode> {
         match self.nodes.get_mut(&inode) {
-            Some(Node::Directory { now, .. }) => now,
-            _ => panic!("{inode} was found to be a directory before"),
+            Some(Node::Directory { live, .. }) => live,
+            _ => panic!("inode {inode} is not a directory"),
         }
     }
 
@@ -543,7 +537,7 @@ impl Disk {
 }
 
 fn empty_directory(modified_ms: i64) -> Node {
-    Node::Directory { now: BTreeMap::new(), durable: BTreeMap::new(), modified_ms }
+    Node::Directory { live: BTreeMap::new(), durable: BTreeMap::new(), modified_ms }
 }
 
 fn names(path: &Path) -> impl DoubleEndedIterator<Item = &str> {
@@ -580,23 +574,23 @@ mod tests {
     fn write(disk: &mut Disk, at: &str, bytes: &[u8]) -> Inode {
         let file = disk.open(path(at), true, 0).expect("opens");
         disk.write(file.inode, 0, bytes, 0, path(at)).expect("fits");
-        disk.content(file.inode).sync_begins(1);
-        disk.content(file.inode).sync_ends(1);
+        disk.content(file.inode).begin_sync(1);
+        disk.content(file.inode).complete_sync(1);
         file.inode
     }
 
-    /// Whether a file can be there and can be missing after a loss of power.
-    fn fates(make: impl Fn() -> Disk, at: &str) -> (bool, bool) {
-        let mut fates = (false, false);
+    /// Whether some power loss keeps the file, and whether some power loss loses it.
+    fn outcomes(make: impl Fn() -> Disk, at: &str) -> (bool, bool) {
+        let mut outcomes = (false, false);
         for seed in 0..50 {
             let mut disk = make();
-            disk.lose_power(Rest::Drawn, &mut Random::new(seed));
+            disk.lose_power(Rest::Random, &mut Random::new(seed));
             match disk.peek(path(at)) {
-                Some(_) => fates.0 = true,
-                None => fates.1 = true,
+                Some(_) => outcomes.0 = true,
+                None => outcomes.1 = true,
             }
         }
-        fates
+        outcomes
     }
 
     #[test]
@@ -606,40 +600,40 @@ mod tests {
             disk.install_directory(path("/data"));
             write(&mut disk, "/data/a", b"abc");
             if sync {
-                disk.sync_directory(path("/data")).expect("is there");
+                disk.sync_directory(path("/data")).expect("the path exists");
             }
             disk
         };
-        assert_eq!(fates(|| make(false), "/data/a"), (true, true));
-        assert_eq!(fates(|| make(true), "/data/a"), (true, false));
+        assert_eq!(outcomes(|| make(false), "/data/a"), (true, true));
+        assert_eq!(outcomes(|| make(true), "/data/a"), (true, false));
     }
 
     #[test]
-    fn a_rename_is_whole_or_not_there() {
+    fn a_rename_is_atomic() {
         let make = || {
             let mut disk = Disk::new(1 << 20);
             disk.install(path("/data/final"), b"old");
             write(&mut disk, "/data/new", b"new");
-            disk.rename(path("/data/new"), path("/data/final"), 0).expect("is there");
+            disk.rename(path("/data/new"), path("/data/final"), 0).expect("the path exists");
             disk
         };
         for seed in 0..50 {
             let mut disk = make();
-            disk.lose_power(Rest::Drawn, &mut Random::new(seed));
+            disk.lose_power(Rest::Random, &mut Random::new(seed));
             let bytes = disk.peek(path("/data/final")).map(<[u8]>::to_vec);
             assert!(matches!(bytes.as_deref(), Some(b"old" | b"new")), "{bytes:?}");
         }
     }
 
     #[test]
-    fn syncing_a_directory_brings_along_what_a_rename_builds_on() {
+    fn a_directory_sync_includes_the_dependencies_of_a_rename() {
         let mut disk = Disk::new(1 << 20);
         disk.install_directory(path("/a"));
         disk.install_directory(path("/b"));
         write(&mut disk, "/a/x", b"x");
-        disk.rename(path("/a/x"), path("/b/x"), 0).expect("is there");
-        disk.sync_directory(path("/b")).expect("is there");
-        disk.lose_power(Rest::Drawn, &mut Random::new(1));
+        disk.rename(path("/a/x"), path("/b/x"), 0).expect("the path exists");
+        disk.sync_directory(path("/b")).expect("the path exists");
+        disk.lose_power(Rest::Random, &mut Random::new(1));
         assert_eq!(disk.files(), [PathBuf::from("/b/x")]);
     }
 
@@ -647,9 +641,9 @@ mod tests {
     fn an_open_file_outlives_its_name() {
         let mut disk = Disk::new(1 << 20);
         disk.install(path("/f"), b"still here");
-        let file = disk.open(path("/f"), false, 0).expect("is there");
-        disk.remove(path("/f"), 0).expect("is there");
-        disk.sync_directory(path("/")).expect("is there");
+        let file = disk.open(path("/f"), false, 0).expect("the path exists");
+        disk.remove(path("/f"), 0).expect("the path exists");
+        disk.sync_directory(path("/")).expect("the path exists");
         disk.sweep();
         assert_eq!(disk.read(file.inode, 0, 100), b"still here");
         drop(file);
@@ -658,13 +652,14 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_takes_a_part_of_a_write() {
+    fn a_full_disk_causes_a_short_write() {
         let mut disk = Disk::new(100);
         let file = disk.open(path("/f"), true, 0).expect("opens");
-        let refused = disk.write(file.inode, 0, &[1; 150], 0, path("/f")).expect_err("too much");
-        assert_eq!(refused.kind, IoErrorKind::NoSpace);
+        let error =
+            disk.write(file.inode, 0, &[1; 150], 0, path("/f")).expect_err("the disk is full");
+        assert_eq!(error.kind, IoErrorKind::NoSpace);
         assert_eq!(disk.space(), Space { total_bytes: 100, usable_bytes: 0 });
-        disk.write(file.inode, 0, &[2; 100], 0, path("/f")).expect("rewrites what it has");
+        disk.write(file.inode, 0, &[2; 100], 0, path("/f")).expect("an overwrite needs no space");
     }
 
     #[test]

@@ -1,13 +1,13 @@
-//! What the world does to those who live in it.
+//! The fault model: latencies, error rates, crashes and planted driver bugs.
 
 use base::{Duration, Instant, Random};
 
-/// A range of time to draw from.
+/// A uniformly distributed delay.
 #[derive(Clone, Copy, Debug)]
 pub struct Delay {
-    /// The shortest, in microseconds.
+    /// The minimum, in microseconds.
     pub min_us: u64,
-    /// The longest, in microseconds.
+    /// The maximum, in microseconds.
     pub max_us: u64,
 }
 
@@ -27,89 +27,88 @@ impl Delay {
     }
 }
 
-/// Draws whether something that happens `per_million` times in a million happens now.
-pub(crate) fn strikes(per_million: u32, random: &mut Random) -> bool {
+/// A rate of 0 consumes no randomness.
+pub(crate) fn occurs(per_million: u32, random: &mut Random) -> bool {
     per_million > 0 && random.below(1_000_000) < u64::from(per_million)
 }
 
-/// Everything that can go slow or wrong by itself. Crashes are no part of it: whoever drives the
-/// world orders them, since it has to start the node again.
+/// Latencies and the rates of random faults. The caller injects crashes itself, because it has to
+/// restart the node.
 #[derive(Clone, Debug)]
 pub struct FaultPlan {
-    /// What disks do.
+    /// Applies to every node's disk.
     pub disk: DiskFaults,
-    /// What connections do.
+    /// Applies to every connection.
     pub network: NetworkFaults,
-    /// How long a message between two machines of a node takes.
+    /// The latency of a message between two shards.
     pub mesh_delay: Delay,
     /// How long a turn takes.
     pub turn: Delay,
-    /// How long a core is away when the kernel gives it to somebody else.
+    /// How long a preempted core stalls.
     pub core_stall: Delay,
-    /// How often that happens, in a million turns.
+    /// Preemptions per million turns.
     pub core_stalls_per_million: u32,
-    /// How late a timer is.
+    /// How late a timer fires.
     pub timer_delay: Delay,
 }
 
-/// What disks do.
+/// Disk latencies and error rates.
 #[derive(Clone, Debug)]
 pub struct DiskFaults {
     /// How long a read takes.
     pub read: Delay,
-    /// How long a write takes that is not performed inline.
+    /// How long an asynchronous write takes.
     pub write: Delay,
-    /// How many of 100 writes are performed inline, within the turn that asked for them.
+    /// The share of writes that execute inline, in the turn that submits them.
     pub writes_inline_percent: u64,
     /// How long a sync takes.
     pub sync: Delay,
-    /// How long everything else takes (names, space).
+    /// How long directory operations, allocations and truncations take.
     pub names: Delay,
-    /// Reads that fail, of a million.
+    /// The rate of failed reads.
     pub read_errors_per_million: u32,
-    /// Writes that fail, of a million. A part of the bytes may have been written.
+    /// The rate of failed writes. A failed write may have written a prefix.
     pub write_errors_per_million: u32,
-    /// Syncs that fail, of a million. The pages count as clean afterwards, as in Linux: a later
-    /// sync succeeds without making them durable.
+    /// The rate of failed syncs. As in Linux, the pages are then clean, so a later sync succeeds
+    /// without making them durable.
     pub sync_errors_per_million: u32,
 }
 
-/// What a directory of a disk does, as if it were a disk of its own. Whoever drives the world says
-/// when it begins and ends.
+/// A fault of one directory tree, as if it were on a separate disk.
 #[derive(Clone, Copy, Debug)]
 pub enum Trouble {
-    /// Everything fails: the disk under it is dead.
+    /// Every operation fails with EIO.
     Broken,
-    /// Nothing that takes space can be written.
+    /// Writes, allocations and new directories fail with ENOSPC.
     Full,
-    /// Syncs take this long.
+    /// File syncs and write-back take this long.
     SlowSyncs(Delay),
-    /// Syncs of folders take this long, and nothing elsewhere waits for them.
+    /// Directory syncs take this long, without delaying other directory operations.
     SlowFolderSyncs(Delay),
 }
 
-/// What connections do.
+/// Network latencies and error rates.
 #[derive(Clone, Debug)]
 pub struct NetworkFaults {
-    /// How long a packet travels.
+    /// The one-way latency.
     pub latency: Delay,
-    /// The largest of the small pieces that a stream is chopped into now and then, in bytes.
-    pub piece_bytes_max: u64,
-    /// How many bytes fit between two ends before the sender has to wait.
+    /// The size limit of the small packets that randomly fragment a stream.
+    pub small_packet_bytes_max: u64,
+    /// The unread bytes per direction at which the sender blocks.
     pub window_bytes: usize,
-    /// Pieces that are held up, of a million; what was sent behind them waits with them.
+    /// The rate of stalled packets. Later packets of the stream wait behind them.
     pub stalls_per_million: u32,
-    /// How long they are held up.
+    /// How long a packet stalls.
     pub stall: Delay,
-    /// Pieces at which the connection breaks, of a million.
+    /// The rate of packets that reset their connection.
     pub resets_per_million: u32,
-    /// How long the addresses at which a process listened stay taken once it has gone: the kernel
-    /// lets go of the sockets of a ring a moment later.
+    /// How long listening ports stay bound after a process exits, because the kernel tears down an
+    /// io_uring asynchronously.
     pub linger: Delay,
 }
 
 impl FaultPlan {
-    /// A world in which nothing goes wrong and nothing takes long.
+    /// Low latencies and no errors.
     pub fn calm() -> Self {
         Self {
             disk: DiskFaults {
@@ -124,7 +123,7 @@ impl FaultPlan {
             },
             network: NetworkFaults {
                 latency: Delay::us(10, 60),
-                piece_bytes_max: 256 * 1024,
+                small_packet_bytes_max: 256 * 1024,
                 window_bytes: 512 * 1024,
                 stalls_per_million: 0,
                 stall: Delay::us(0, 0),
@@ -139,8 +138,7 @@ impl FaultPlan {
         }
     }
 
-    /// A world in which everything can be slow and nothing fails: streams come in small pieces
-    /// and late, disks take their time, cores are taken away. What it does follows from `random`.
+    /// Random latencies, fragmentation, stalls, preemption and connection resets. No disk errors.
     pub fn rough(random: &mut Random) -> Self {
         let mut plan = Self::calm();
         plan.disk.writes_inline_percent = [0, 50, 100][random.below(3) as usize];
@@ -149,7 +147,8 @@ impl FaultPlan {
         plan.disk.sync = Delay::us(200, 1_000 + random.below(30_000));
         plan.disk.names = Delay::us(10, 50 + random.below(5_000));
         plan.network.latency = Delay::us(10, 60 + random.below(3_000));
-        plan.network.piece_bytes_max = [7, 100, 1_500, 65_536, 262_144][random.below(5) as usize];
+        plan.network.small_packet_bytes_max =
+            [7, 100, 1_500, 65_536, 262_144][random.below(5) as usize];
         plan.network.window_bytes = [4_096, 65_536, 524_288][random.below(3) as usize];
         plan.network.stalls_per_million = [0, 2_000, 20_000][random.below(3) as usize];
         plan.network.stall = Delay::us(100, 30_000);
@@ -163,63 +162,61 @@ impl FaultPlan {
     }
 }
 
-/// A fault of the driver, planted to see whether the checkers find it. Never set otherwise.
+/// A deliberate bug in the driver, which tests that the checkers detect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Planted {
-    /// One sync in two is answered without being performed.
+pub enum DriverBug {
+    /// Half of the file syncs complete without effect.
     SkipSync,
-    /// Writes are answered before they are performed, so that a reply leaves before its write; a
-    /// crash in between loses them.
+    /// Writes complete before they execute, so a crash can lose acknowledged data.
     SendBeforeWrite,
-    /// One message in a hundred between two machines vanishes.
-    LoseMesh,
-    /// A file that is cut somewhere keeps what it had behind that.
-    LoseCuts,
+    /// 1% of the messages between shards are dropped.
+    DropMeshMessage,
+    /// Truncations to a nonzero length have no effect.
+    SkipTruncation,
 }
 
-/// What ends a node without asking it.
+/// An unclean end of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// The process is killed. The page cache survives: every write that was performed is there.
+    /// The process is killed. The page cache survives.
     Process,
-    /// The machine loses power. What was synced survives, with a part of the rest.
+    /// The host loses power. Synced data survives, and possibly some unsynced data.
     Machine,
 }
 
-/// A crash at one change of a disk, for whoever goes through all of them. A change is a write, an
-/// allocation, a cut, a sync that ends, or a change of names or its sync, as it is performed.
+/// A crash at one [`Change`](crate::Change) of a disk, for exhaustive crash testing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CrashPoint {
-    /// At which change, from 0.
+    /// The index of the change.
     pub change: u64,
-    /// At which moment of it.
+    /// Whether the change executes.
     pub moment: Moment,
-    /// In which way.
+    /// A kill or a power loss.
     pub crash: Crash,
-    /// What is left of the rest.
+    /// The unsynced state that survives.
     pub rest: Rest,
 }
 
-/// The moment of a change.
+/// The time of a crash relative to a disk change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// It is not performed.
+    /// The change does not execute.
     Before,
-    /// A write is performed up to some byte; other changes are not.
+    /// A write executes partially, and other changes not at all.
     Within,
-    /// It is performed, and nobody has heard of it.
+    /// The change executes, but its completion is not delivered.
     After,
 }
 
-/// What a crash leaves of changes that were under way, and a loss of power of what was not synced.
+/// The pending operations that survive a crash, and the unsynced state that survives a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rest {
-    /// Nothing.
+    /// No pending operation and no unsynced state.
     Nothing,
-    /// Of what was not synced all names, and no bytes.
+    /// All unsynced directory entries, but no unsynced file data.
     Names,
-    /// Of what was not synced all bytes, and no names.
+    /// All unsynced file data, but no unsynced directory entries.
     Bytes,
-    /// What is drawn.
-    Drawn,
+    /// A random subset.
+    Random,
 }

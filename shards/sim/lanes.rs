@@ -1,14 +1,14 @@
-//! The lanes between the machines of one node: bounded, in order, and a slot for the latest.
+//! One node's mesh: bounded FIFO lanes and a latest-wins slot for each pair of shards.
 
 use std::collections::BTreeMap;
 
 use api::Lane;
 use base::{Duration, Instant, ShardId};
 
-/// How much later a message arrives that found its lane full.
+/// The extra latency of a message whose lane is full.
 const BACKLOG_DELAY: Duration = Duration::from_micros(200);
 
-/// From one machine to another.
+/// The sender and the receiver.
 pub(crate) type Pair = (ShardId, ShardId);
 
 #[derive(Debug, Default)]
@@ -17,7 +17,6 @@ struct LaneState {
     last_arrival: Instant,
 }
 
-/// All lanes of one node.
 #[derive(Debug)]
 pub(crate) struct Lanes<M> {
     slots: usize,
@@ -26,13 +25,11 @@ pub(crate) struct Lanes<M> {
 }
 
 impl<M> Lanes<M> {
-    /// Lanes of `slots` messages each.
     pub(crate) fn new(slots: usize) -> Self {
         Self { slots, lanes: BTreeMap::new(), posts: BTreeMap::new() }
     }
 
-    /// Takes a slot for a message that would arrive at `at`; when it does, behind those before it.
-    /// A full lane delays it.
+    /// Occupies a slot. Returns the arrival time, which is `at` unless earlier messages delay it.
     pub(crate) fn send(&mut self, pair: Pair, lane: Lane, at: Instant) -> Instant {
         let state = self.lanes.entry((pair, lane == Lane::Reply)).or_default();
         let at = if state.used_slots < self.slots { at } else { at + BACKLOG_DELAY };
@@ -41,18 +38,17 @@ impl<M> Lanes<M> {
         state.last_arrival
     }
 
-    /// A message was taken out at the other end: its slot is free.
-    pub(crate) fn taken(&mut self, pair: Pair, lane: Lane) {
+    /// Frees the slot of a message that was received.
+    pub(crate) fn free_slot(&mut self, pair: Pair, lane: Lane) {
         let state = self.lanes.entry((pair, lane == Lane::Reply)).or_default();
         state.used_slots -= 1;
     }
 
-    /// Puts a message into the latest-wins slot. True if nothing was waiting in it.
+    /// Replaces the message in the latest-wins slot. Returns whether the slot was empty.
     pub(crate) fn post(&mut self, pair: Pair, message: M) -> bool {
         self.posts.insert(pair, message).is_none()
     }
 
-    /// Takes what waits in the latest-wins slot.
     pub(crate) fn take_post(&mut self, pair: Pair) -> Option<M> {
         self.posts.remove(&pair)
     }
@@ -70,7 +66,7 @@ mod tests {
         let late = Instant::from_nanos(9);
         assert_eq!(lanes.send(PAIR, Lane::Request, late), late);
         assert_eq!(lanes.send(PAIR, Lane::Reply, Instant::ZERO), Instant::ZERO);
-        lanes.taken(PAIR, Lane::Request);
+        lanes.free_slot(PAIR, Lane::Request);
         assert_eq!(lanes.send(PAIR, Lane::Request, Instant::from_nanos(3)), late);
     }
 

@@ -1,13 +1,12 @@
-//! The other driver of [`api::Machine`]: the loop of `shards/runtime` in a fake world.
+//! The simulated driver of [`api::Machine`]: a deterministic counterpart of `shards/runtime`.
 //!
-//! A [`World`] has nodes, each with its machines, cores, clock and disk, and clients that whoever
-//! drives the world plays. Clock, disk, network and mesh are faked at their lowest: bytes at an
-//! offset, a sync, a packet, a timer, a slot of a lane. Whatever is slow, torn, lost or out of
-//! order follows from one seed, so that a run can be repeated; [`Trace::hash`] says whether two
-//! runs were the same.
+//! A [`World`] has nodes, each with state machines, cores, clocks and a disk, and client sockets
+//! that the caller operates. Only the lowest layer is simulated: file bytes, syncs, packets, timers
+//! and mesh slots. One seed determines all latencies and faults, and [`Trace::hash`] shows whether
+//! two runs were identical.
 //!
-//! Depends on: `api`, `base`, and `bytes` for payload. Deliberately absent: everything of Kafka,
-//! clients, workloads and checkers (crate `sim` has those), real time, real I/O and threads.
+//! Depends on `api`, `base` and `bytes`. It uses no real time, I/O or threads, and knows nothing of
+//! Kafka: clients, workloads and checkers are in the crate `sim`.
 
 mod content;
 mod disk;
@@ -23,7 +22,8 @@ mod world;
 
 pub use disk::Disk;
 pub use fault::{
-    Crash, CrashPoint, Delay, DiskFaults, FaultPlan, Moment, NetworkFaults, Planted, Rest, Trouble,
+    Crash, CrashPoint, Delay, DiskFaults, DriverBug, FaultPlan, Moment, NetworkFaults, Rest,
+    Trouble,
 };
 pub use network::{ClientSocket, Direction, Route};
 pub use process::{Exit, Seat};

@@ -1,7 +1,7 @@
-//! Connections: byte streams between clients and nodes, chopped, held up, slow and broken.
+//! Simulated TCP: listeners, and flow-controlled streams with fragmentation, delays and resets.
 //!
-//! The kernel's part is played here: listening sockets, a bounded window between two ends, bytes
-//! that wait because their reader does. What an end is told comes out of [`Network::told`].
+//! Side 0 of a connection connected, and side 1 accepted. [`Network::pop_event`] returns the events
+//! for both.
 
 use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
@@ -11,42 +11,39 @@ use api::{CloseReason, FileSlice, IoError, IoErrorKind, IoResult, Part, SocketId
 use base::{HostPort, Instant, Random, ShardId, Slab, Token};
 use bytes::Bytes;
 
-use crate::fault::{NetworkFaults, strikes};
+use crate::fault::{NetworkFaults, occurs};
 use crate::queue::Queue;
 use crate::sendfile::{Mark, Pages};
 use crate::storage::Storage;
 
-/// Sockets that one shard has at most.
 const SOCKETS_PER_SHARD_MAX: usize = 1 << 20;
-/// The first port that is given out where a listener asks for any.
+/// The first port assigned to a listener that binds port 0.
 const EPHEMERAL_PORT_MIN: u16 = 40_000;
 
-/// How many of 100 pieces are as small as the plan has it.
-const SMALL_PIECES_PERCENT: u64 = 40;
-/// The largest of the others, in bytes.
-const PIECE_BYTES_MAX: u64 = 128 * 1024;
+/// The share of packets that [`NetworkFaults::small_packet_bytes_max`] limits.
+const SMALL_PACKETS_PERCENT: u64 = 40;
+/// The size limit of the other packets.
+const PACKET_BYTES_MAX: u64 = 128 * 1024;
 
-/// Names a connection of a client for the whole simulation.
+/// A client's connection. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientSocket(pub u64);
 
-/// One machine of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct ShardAddr {
     pub(crate) node: usize,
     pub(crate) shard: ShardId,
 }
 
-/// Whom something is told.
+/// The recipient of a [`NetEvent`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Listener {
+pub(crate) enum Recipient {
     Client(ClientSocket),
-    Shard(Place),
+    Shard(ShardAddr),
 }
 
-/// What it is told.
 #[derive(Debug)]
-pub(crate) enum Told {
+pub(crate) enum NetEvent {
     Accepted { token: Token, socket: SocketId, peer: SocketAddr },
     Opened { socket: SocketId, listener: u16, peer: SocketAddr },
     Connected { token: Token, result: IoResult<SocketId> },
@@ -88,72 +85,70 @@ pub(crate) trait Disks {
 
 #[derive(Debug)]
 enum Arrival {
-    Knock { connection: u64, to: SocketAddr },
-    Refusal { connection: u64 },
-    Welcome { connection: u64 },
-    HandedOver { connection: u64, to: Place, listener: u16 },
-    Moved { connection: u64, to: Place, state: Box<dyn Any + Send> },
+    Syn { connection: u64, to: SocketAddr },
+    Refused { connection: u64 },
+    SynAck { connection: u64 },
+    HandedOver { connection: u64, to: ShardAddr, listener: u16 },
+    Moved { connection: u64, to: ShardAddr, state: Box<dyn Any + Send> },
     Bytes { connection: u64, side: usize, bytes: Bytes, pages: Option<Pages> },
     End { connection: u64, side: usize, reason: CloseReason },
-    Pump { connection: u64, side: usize },
+    Transmit { connection: u64, side: usize },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Owner {
-    /// A client.
+    /// A client of the caller.
     Client(ClientSocket),
-    /// A machine that asked for the connection and was not told yet.
-    Connecting { place: Place, token: Token },
-    /// A machine that was told of it, and does not read it.
-    Accepted { place: Place, socket: SocketId },
-    /// On its way from one shard to another.
+    /// A shard whose connect is in progress.
+    Connecting { shard: ShardAddr, token: Token },
+    /// A shard that has accepted the socket and not yet handed it over.
+    Accepted { shard: ShardAddr, socket: SocketId },
+    /// The socket is moving to another shard.
     BetweenShards { node: usize },
-    /// A machine that reads it.
-    Shard { place: Place, socket: SocketId },
-    /// Nobody: this side is closed.
-    Gone,
+    /// The shard that reads the socket.
+    Shard { shard: ShardAddr, socket: SocketId },
+    /// This side is closed.
+    Closed,
 }
 
 impl Owner {
     fn node(self) -> Option<usize> {
         match self {
-            Owner::Connecting { place, .. }
-            | Owner::Accepted { place, .. }
-            | Owner::Shard { place, .. } => Some(place.node),
+            Owner::Connecting { shard, .. }
+            | Owner::Accepted { shard, .. }
+            | Owner::Shard { shard, .. } => Some(shard.node),
             Owner::BetweenShards { node } => Some(node),
-            Owner::Client(_) | Owner::Gone => None,
+            Owner::Client(_) | Owner::Closed => None,
         }
     }
 }
 
-/// How a side ends once everything it sends has left.
+/// The directions to shut down, as in shutdown(2).
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Ending {
-    /// It sends no more.
-    Half,
-    /// It neither sends nor reads.
-    Whole,
+enum Shutdown {
+    Write,
+    Both,
 }
 
 #[derive(Debug)]
 struct Side {
     owner: Owner,
     address: SocketAddr,
-    /// What this side sends and the kernel has not taken.
+    /// The send queue, before the kernel's socket buffer.
     outgoing: VecDeque<(Part, Mark)>,
-    when_sent: Option<Ending>,
-    pump_is_due: bool,
-    /// Bytes that the kernel took from this side and the other has not read.
-    under_way_bytes: usize,
-    /// When the last of them arrives.
+    pending_shutdown: Option<Shutdown>,
+    transmit_is_due: bool,
+    /// Bytes that this side has transmitted and the peer has not read.
+    in_flight_bytes: usize,
+    /// The arrival time of the last transmitted packet. Later ones must not overtake it.
     last_arrival: Instant,
     paused: bool,
-    /// Its machine was told that there is something to read.
+    /// Whether a `Readable` event is outstanding.
     read_is_due: bool,
-    /// What arrived for this side and was not read.
-    arrived: VecDeque<Bytes>,
-    /// That the other side is gone arrived too, behind those bytes.
-    ended: Option<CloseReason>,
+    /// The receive buffer.
+    received: VecDeque<Bytes>,
+    /// A FIN or RST from the peer, which is reported once the receive buffer is empty.
+    peer_close: Option<CloseReason>,
 }
 
 impl Side {
@@ -162,25 +157,24 @@ impl Side {
             owner,
             address,
             outgoing: VecDeque::new(),
-            when_sent: None,
-            pump_is_due: false,
-            under_way_bytes: 0,
+            pending_shutdown: None,
+            transmit_is_due: false,
+            in_flight_bytes: 0,
             last_arrival: Instant::ZERO,
             paused: false,
             read_is_due: false,
-            arrived: VecDeque::new(),
-            ended: None,
+            received: VecDeque::new(),
+            peer_close: None,
         }
     }
 }
 
 #[derive(Debug)]
 struct Listening {
-    place: Place,
+    shard: ShardAddr,
     token: Token,
 }
 
-/// All connections of the world.
 #[derive(Debug)]
 pub(crate) struct Network {
     pub(crate) faults: NetworkFaults,
@@ -189,16 +183,16 @@ pub(crate) struct Network {
     connections: BTreeMap<u64, [Side; 2]>,
     next_connection: u64,
     clients: BTreeMap<ClientSocket, u64>,
-    sockets: BTreeMap<Place, Slab<(u64, usize)>>,
+    sockets: BTreeMap<ShardAddr, Slab<(u64, usize)>>,
     listening: BTreeMap<(usize, u16), Listening>,
-    /// Ports of processes that have gone, with the time until which they stay taken.
+    /// The ports of exited processes, and until when each stays bound.
     lingering: BTreeMap<(usize, u16), Instant>,
-    cut_until: BTreeMap<usize, Instant>,
+    isolated_until: BTreeMap<usize, Instant>,
     paused_until: BTreeMap<usize, Instant>,
     delayed_until: BTreeMap<Route, Instant>,
     /// By the node that connects and the node that listens.
     rejected_until: BTreeMap<[Option<usize>; 2], Instant>,
-    told: VecDeque<(Listener, Told)>,
+    events: VecDeque<(Recipient, NetEvent)>,
 }
 
 impl Network {
@@ -213,15 +207,14 @@ impl Network {
             sockets: BTreeMap::new(),
             listening: BTreeMap::new(),
             lingering: BTreeMap::new(),
-            cut_until: BTreeMap::new(),
+            isolated_until: BTreeMap::new(),
             paused_until: BTreeMap::new(),
             delayed_until: BTreeMap::new(),
             rejected_until: BTreeMap::new(),
-            told: VecDeque::new(),
+            events: VecDeque::new(),
         }
     }
 
-    /// The address of a node.
     pub(crate) fn node_ip(node: usize) -> IpAddr {
         let last = u8::try_from(node + 1).expect("a simulated cluster has fewer than 255 nodes");
         IpAddr::V4(Ipv4Addr::new(10, 0, 0, last))
@@ -237,40 +230,38 @@ impl Network {
         }
     }
 
-    /// When something arrives next.
     pub(crate) fn next_at(&self) -> Option<Instant> {
         self.arrivals.next_at()
     }
 
-    /// What was told since the last call, in order.
-    pub(crate) fn told(&mut self) -> Option<(Listener, Told)> {
-        self.told.pop_front()
+    pub(crate) fn pop_event(&mut self) -> Option<(Recipient, NetEvent)> {
+        self.events.pop_front()
     }
 
-    /// Lets the next thing arrive.
-    pub(crate) fn arrive(&mut self, disks: &mut impl Disks) {
-        let Some((now, arrival)) = self.arrivals.take() else { return };
+    /// Processes the earliest scheduled arrival.
+    pub(crate) fn advance(&mut self, disks: &mut impl Disks) {
+        let Some((now, arrival)) = self.arrivals.pop() else { return };
         match arrival {
-            Arrival::Knock { connection, to } => self.knock(now, connection, to),
-            Arrival::Refusal { connection } => self.refuse(connection),
-            Arrival::Welcome { connection } => self.welcome(now, connection),
+            Arrival::Syn { connection, to } => self.on_syn(now, connection, to),
+            Arrival::Refused { connection } => self.on_refused(connection),
+            Arrival::SynAck { connection } => self.on_syn_ack(now, connection),
             Arrival::HandedOver { connection, to, listener } => {
-                self.open(now, connection, to, |socket, peer| Told::Opened {
+                self.open(now, connection, to, |socket, peer| NetEvent::Opened {
                     socket,
                     listener,
                     peer,
                 });
             }
             Arrival::Moved { connection, to, state } => {
-                self.open(now, connection, to, |it, _| Told::Moved { socket: Some(it), state });
+                self.open(now, connection, to, |it, _| NetEvent::Moved { socket: Some(it), state });
             }
             Arrival::Bytes { connection, side, mut bytes, pages } => {
                 if let Some(pages) = pages {
                     bytes = disks.of(pages.node).deliver(pages, bytes);
                 }
                 if let Some(receiver) = self.side(connection, side) {
-                    receiver.arrived.push_back(bytes);
-                    self.hand_up(now, connection, side);
+                    receiver.received.push_back(bytes);
+                    self.notify_owner(now, connection, side);
                 }
             }
             Arrival::End { connection, side, reason } => {
@@ -278,32 +269,32 @@ impl Network {
                     if matches!(reason, CloseReason::Failed(_)) && receiver.paused {
                         // A reset does not wait until the bytes before it are read.
                         receiver.paused = false;
-                        receiver.arrived.clear();
+                        receiver.received.clear();
                     }
-                    receiver.ended.get_or_insert(reason);
-                    self.hand_up(now, connection, side);
+                    receiver.peer_close.get_or_insert(reason);
+                    self.notify_owner(now, connection, side);
                 }
             }
-            Arrival::Pump { connection, side } => self.pump(now, connection, side, disks),
+            Arrival::Transmit { connection, side } => self.transmit(now, connection, side, disks),
         }
     }
 
-    // What machines ask for.
+    // Socket effects of shards.
 
     pub(crate) fn listen(
         &mut self,
         now: Instant,
-        place: Place,
+        shard: ShardAddr,
         token: Token,
         address: SocketAddr,
     ) -> IoResult<SocketAddr> {
         self.lingering.retain(|_, until| *until > now);
         let taken = |port: u16| {
-            let at = (place.node, port);
+            let at = (shard.node, port);
             self.listening.contains_key(&at) || self.lingering.contains_key(&at)
         };
         let port = match address.port() {
-            0 => (EPHEMERAL_PORT_MIN..).find(|&port| !taken(port)).expect("ports are left"),
+            0 => (EPHEMERAL_PORT_MIN..).find(|&port| !taken(port)).expect("a port is free"),
             port if taken(port) => {
                 return Err(IoError {
                     kind: IoErrorKind::AddressInUse,
@@ -314,80 +305,78 @@ impl Network {
             }
             port => port,
         };
-        self.listening.insert((place.node, port), Listening { place, token });
+        self.listening.insert((shard.node, port), Listening { shard, token });
         Ok(SocketAddr::new(address.ip(), port))
     }
 
-    pub(crate) fn stop_listening(&mut self, place: Place, token: Token) {
-        self.listening.retain(|_, listening| listening.place != place || listening.token != token);
+    pub(crate) fn stop_listening(&mut self, shard: ShardAddr, token: Token) {
+        self.listening.retain(|_, listening| listening.shard != shard || listening.token != token);
     }
 
-    pub(crate) fn resolve(&mut self, place: Place, token: Token, name: &HostPort) {
-        let told = Told::Resolved { token, result: Err(unknown_host(name)) };
-        self.told.push_back((Listener::Shard(place), told));
+    pub(crate) fn resolve(&mut self, shard: ShardAddr, token: Token, name: &HostPort) {
+        self.emit(shard, NetEvent::Resolved { token, result: Err(unknown_host(name)) });
     }
 
-    /// Hosts have no names in this world: nobody is found by one.
-    pub(crate) fn connect(&mut self, now: Instant, place: Place, token: Token, to: &HostPort) {
+    /// There is no DNS, so only IP addresses can be reached.
+    pub(crate) fn connect(&mut self, now: Instant, shard: ShardAddr, token: Token, to: &HostPort) {
         let Ok(ip) = to.host.parse() else {
-            let told = Told::Connected { token, result: Err(unknown_host(to)) };
-            return self.told.push_back((Listener::Shard(place), told));
+            return self.emit(shard, NetEvent::Connected { token, result: Err(unknown_host(to)) });
         };
         let to = SocketAddr::new(ip, to.port);
         let port = 10_000 + (self.next_connection % 50_000) as u16;
-        let from = SocketAddr::new(Self::node_ip(place.node), port);
-        self.knock_at(now, Owner::Connecting { place, token }, from, to);
+        let from = SocketAddr::new(Self::node_ip(shard.node), port);
+        self.send_syn(now, Owner::Connecting { shard, token }, from, to);
     }
 
     pub(crate) fn hand_over(
         &mut self,
         now: Instant,
-        place: Place,
+        shard: ShardAddr,
         socket: SocketId,
-        to: Place,
+        to: ShardAddr,
         listener: u16,
     ) {
-        let Some((connection, side)) = self.end_of(place, socket) else { return };
+        let Some((connection, side)) = self.end_of(shard, socket) else { return };
         let Some(end) = self.side(connection, side) else { return };
         assert!(
             matches!(end.owner, Owner::Accepted { .. }),
-            "{place:?} hands over socket {socket:?}, which it did not just accept"
+            "{shard:?} hands over socket {socket:?}, which it did not just accept"
         );
-        end.owner = Owner::BetweenShards { node: place.node };
-        self.forget_socket(place, socket);
+        end.owner = Owner::BetweenShards { node: shard.node };
+        self.release_socket(shard, socket);
         let at = self.faults.latency.after(now, &mut self.random);
-        self.arrivals.put(at, Arrival::HandedOver { connection, to, listener });
+        self.arrivals.push(at, Arrival::HandedOver { connection, to, listener });
     }
 
     pub(crate) fn move_socket(
         &mut self,
         now: Instant,
-        place: Place,
+        shard: ShardAddr,
         socket: SocketId,
-        to: Place,
+        to: ShardAddr,
         state: Box<dyn Any + Send>,
     ) {
-        let Some((connection, side)) = self.end_of(place, socket) else {
-            return self.told.push_back((Listener::Shard(to), Told::Moved { socket: None, state }));
+        let Some((connection, side)) = self.end_of(shard, socket) else {
+            return self.emit(to, NetEvent::Moved { socket: None, state });
         };
         let end = self.side(connection, side).expect("an open socket has a connection");
-        assert!(side == 1 && end.outgoing.is_empty(), "{place:?} moves {socket:?}, which is busy");
-        end.owner = Owner::BetweenShards { node: place.node };
+        assert!(side == 1 && end.outgoing.is_empty(), "{shard:?} moves {socket:?}, which is busy");
+        end.owner = Owner::BetweenShards { node: shard.node };
         (end.paused, end.read_is_due) = (false, false);
-        self.forget_socket(place, socket);
+        self.release_socket(shard, socket);
         let at = self.faults.latency.after(now, &mut self.random);
-        self.arrivals.put(at, Arrival::Moved { connection, to, state });
+        self.arrivals.push(at, Arrival::Moved { connection, to, state });
     }
 
     pub(crate) fn send(
         &mut self,
         now: Instant,
-        place: Place,
+        shard: ShardAddr,
         socket: SocketId,
         parts: Vec<Part>,
         requested: Mark,
     ) {
-        let Some((connection, side)) = self.end_of(place, socket) else { return };
+        let Some((connection, side)) = self.end_of(shard, socket) else { return };
         self.queue_parts(now, connection, side, parts, requested);
     }
 
@@ -395,11 +384,11 @@ impl Network {
     pub(crate) fn receive(
         &mut self,
         now: Instant,
-        place: Place,
+        shard: ShardAddr,
         socket: SocketId,
         bytes_max: usize,
     ) -> Option<Bytes> {
-        let (connection, side) = self.end_of(place, socket)?;
+        let (connection, side) = self.end_of(shard, socket)?;
         let end = self.side(connection, side)?;
         end.read_is_due = false;
         if end.paused {
@@ -407,42 +396,42 @@ impl Network {
         }
         let mut bytes = Vec::new();
         while bytes.len() < bytes_max
-            && let Some(mut piece) = end.arrived.pop_front()
+            && let Some(mut packet) = end.received.pop_front()
         {
-            bytes.extend_from_slice(&piece.split_to(piece.len().min(bytes_max - bytes.len())));
-            if !piece.is_empty() {
-                end.arrived.push_front(piece);
+            bytes.extend_from_slice(&packet.split_to(packet.len().min(bytes_max - bytes.len())));
+            if !packet.is_empty() {
+                end.received.push_front(packet);
             }
         }
-        self.side(connection, 1 - side)?.under_way_bytes -= bytes.len();
-        self.pump_soon(now, connection, 1 - side);
-        self.hand_up(now, connection, side);
+        self.side(connection, 1 - side)?.in_flight_bytes -= bytes.len();
+        self.schedule_transmit(now, connection, 1 - side);
+        self.notify_owner(now, connection, side);
         (!bytes.is_empty()).then(|| bytes.into())
     }
 
-    pub(crate) fn close(&mut self, now: Instant, place: Place, socket: SocketId, flush: bool) {
-        let Some((connection, side)) = self.end_of(place, socket) else { return };
-        self.end_side(now, connection, side, Ending::Whole, flush);
+    pub(crate) fn close(&mut self, now: Instant, shard: ShardAddr, socket: SocketId, flush: bool) {
+        let Some((connection, side)) = self.end_of(shard, socket) else { return };
+        self.shut_down(now, connection, side, Shutdown::Both, flush);
     }
 
     pub(crate) fn set_paused(
         &mut self,
         now: Instant,
-        place: Place,
+        shard: ShardAddr,
         socket: SocketId,
         paused: bool,
     ) {
-        let Some((connection, side)) = self.end_of(place, socket) else { return };
+        let Some((connection, side)) = self.end_of(shard, socket) else { return };
         self.set_side_paused(now, connection, side, paused);
     }
 
-    // What clients ask for.
+    // Client sockets.
 
     pub(crate) fn client_connect(&mut self, now: Instant, to: SocketAddr) -> ClientSocket {
         let client = ClientSocket(self.next_connection);
         let port = 10_000 + (self.next_connection % 50_000) as u16;
         let from = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1)), port);
-        let connection = self.knock_at(now, Owner::Client(client), from, to);
+        let connection = self.send_syn(now, Owner::Client(client), from, to);
         self.clients.insert(client, connection);
         client
     }
@@ -455,13 +444,13 @@ impl Network {
 
     pub(crate) fn client_close(&mut self, now: Instant, client: ClientSocket, flush: bool) {
         if let Some(&connection) = self.clients.get(&client) {
-            self.end_side(now, connection, 0, Ending::Whole, flush);
+            self.shut_down(now, connection, 0, Shutdown::Both, flush);
         }
     }
 
     pub(crate) fn client_half_close(&mut self, now: Instant, client: ClientSocket) {
         if let Some(&connection) = self.clients.get(&client) {
-            self.end_side(now, connection, 0, Ending::Half, true);
+            self.shut_down(now, connection, 0, Shutdown::Write, true);
         }
     }
 
@@ -477,11 +466,11 @@ impl Network {
         }
     }
 
-    // What befalls a node.
+    // Faults and exits of nodes.
 
-    /// Nothing travels to or from a node until then; what is sent waits.
-    pub(crate) fn cut(&mut self, node: usize, until: Instant) {
-        self.cut_until.insert(node, until);
+    /// Delays all packets to and from a node until `until`.
+    pub(crate) fn isolate(&mut self, node: usize, until: Instant) {
+        self.isolated_until.insert(node, until);
     }
 
     /// Resets the connections from one node to another, and refuses new ones until then.
@@ -508,7 +497,7 @@ impl Network {
         self.paused_until.get(&node).copied().filter(|until| *until > now)
     }
 
-    /// What is sent on a route from now on arrives no earlier than `until`.
+    /// Packets sent on `route` from now on arrive no earlier than `until`.
     pub(crate) fn delay_route(&mut self, route: Route, until: Instant) {
         self.delayed_until.insert(route, until);
     }
@@ -524,18 +513,18 @@ impl Network {
         }
     }
 
-    /// A machine has stopped: its sockets are closed, once what it sent has left.
-    pub(crate) fn shard_is_gone(&mut self, now: Instant, place: Place) {
-        self.listening.retain(|_, listening| listening.place != place);
-        let Some(slab) = self.sockets.remove(&place) else { return };
+    /// Flushes and closes the sockets of a stopped shard.
+    pub(crate) fn on_shard_stopped(&mut self, now: Instant, shard: ShardAddr) {
+        self.listening.retain(|_, listening| listening.shard != shard);
+        let Some(slab) = self.sockets.remove(&shard) else { return };
         let ends: Vec<(u64, usize)> = slab.iter().map(|(_, &end)| end).collect();
         for (connection, side) in ends {
-            self.end_side(now, connection, side, Ending::Whole, true);
+            self.shut_down(now, connection, side, Shutdown::Both, true);
         }
     }
 
-    /// The node is gone: everyone connected to it learns of it behind the bytes under way.
-    pub(crate) fn node_is_gone(&mut self, now: Instant, node: usize) {
+    /// Resets the connections of an exited process, after the bytes in flight.
+    pub(crate) fn on_process_exit(&mut self, now: Instant, node: usize) {
         self.listening.retain(|&(at, port), _| {
             if at == node {
                 let linger = self.faults.linger.draw(&mut self.random);
@@ -544,7 +533,7 @@ impl Network {
             at != node
         });
         self.paused_until.remove(&node);
-        self.sockets.retain(|place, _| place.node != node);
+        self.sockets.retain(|shard, _| shard.node != node);
         let touched: Vec<(u64, usize)> = self
             .connections
             .iter()
@@ -554,75 +543,74 @@ impl Network {
             .collect();
         for (connection, side) in touched {
             if let Some(end) = self.side(connection, side) {
-                end.owner = Owner::Gone;
+                end.owner = Owner::Closed;
                 end.outgoing.clear();
             }
-            self.end_other_side(now, connection, side, CloseReason::Failed(broken()));
-            self.drop_if_gone(connection);
+            self.send_close(now, connection, side, CloseReason::Failed(reset_error()));
+            self.remove_if_closed(connection);
         }
     }
 
-    // The connections themselves.
+    // Handshake, transmission and teardown.
 
-    fn knock_at(&mut self, now: Instant, owner: Owner, from: SocketAddr, to: SocketAddr) -> u64 {
+    fn send_syn(&mut self, now: Instant, owner: Owner, from: SocketAddr, to: SocketAddr) -> u64 {
         let connection = self.next_connection;
         self.next_connection += 1;
-        self.connections.insert(connection, [Side::new(owner, from), Side::new(Owner::Gone, to)]);
+        self.connections.insert(connection, [Side::new(owner, from), Side::new(Owner::Closed, to)]);
         let at = self.arrival_time(now, connection, Self::node_at(to.ip()));
-        self.arrivals.put(at, Arrival::Knock { connection, to });
+        self.arrivals.push(at, Arrival::Syn { connection, to });
         connection
     }
 
-    fn knock(&mut self, now: Instant, connection: u64, to: SocketAddr) {
+    fn on_syn(&mut self, now: Instant, connection: u64, to: SocketAddr) {
         let rejected_until = self.rejected_until.get(&self.nodes_of(connection));
         let listening = Self::node_at(to.ip())
             .filter(|_| rejected_until.is_none_or(|until| *until <= now))
             .and_then(|node| self.listening.get(&(node, to.port())))
-            .map(|listening| (listening.place, listening.token));
+            .map(|listening| (listening.shard, listening.token));
         let back_at = self.faults.latency.after(now, &mut self.random);
-        let Some((place, token)) = listening else {
-            self.arrivals.put(back_at, Arrival::Refusal { connection });
+        let Some((shard, token)) = listening else {
+            self.arrivals.push(back_at, Arrival::Refused { connection });
             return;
         };
         let Some(peer) = self.side(connection, 0).map(|side| side.address) else { return };
-        let socket = self.new_socket(place, connection, 1);
+        let socket = self.new_socket(shard, connection, 1);
         if let Some(end) = self.side(connection, 1) {
-            end.owner = Owner::Accepted { place, socket };
+            end.owner = Owner::Accepted { shard, socket };
         }
-        self.told.push_back((Listener::Shard(place), Told::Accepted { token, socket, peer }));
-        self.arrivals.put(back_at, Arrival::Welcome { connection });
+        self.emit(shard, NetEvent::Accepted { token, socket, peer });
+        self.arrivals.push(back_at, Arrival::SynAck { connection });
     }
 
-    fn refuse(&mut self, connection: u64) {
+    fn on_refused(&mut self, connection: u64) {
         let Some([connector, _]) = self.connections.remove(&connection) else { return };
         match connector.owner {
-            Owner::Connecting { place, token } => {
-                let told = Told::Connected { token, result: Err(refused()) };
-                self.told.push_back((Listener::Shard(place), told));
+            Owner::Connecting { shard, token } => {
+                self.emit(shard, NetEvent::Connected { token, result: Err(refused_error()) });
             }
             Owner::Client(client) => {
                 self.clients.remove(&client);
-                let told = Told::Closed { socket: None, reason: CloseReason::Failed(broken()) };
-                self.told.push_back((Listener::Client(client), told));
+                let event =
+                    NetEvent::Closed { socket: None, reason: CloseReason::Failed(reset_error()) };
+                self.events.push_back((Recipient::Client(client), event));
             }
             _ => {}
         }
     }
 
-    fn welcome(&mut self, now: Instant, connection: u64) {
+    fn on_syn_ack(&mut self, now: Instant, connection: u64) {
         let Some(owner) = self.side(connection, 0).map(|side| side.owner) else { return };
         match owner {
             Owner::Client(client) => {
-                self.told.push_back((Listener::Client(client), Told::ClientConnected));
+                self.events.push_back((Recipient::Client(client), NetEvent::ClientConnected));
             }
-            Owner::Connecting { place, token } => {
-                let socket = self.new_socket(place, connection, 0);
+            Owner::Connecting { shard, token } => {
+                let socket = self.new_socket(shard, connection, 0);
                 if let Some(end) = self.side(connection, 0) {
-                    end.owner = Owner::Shard { place, socket };
+                    end.owner = Owner::Shard { shard, socket };
                 }
-                let told = Told::Connected { token, result: Ok(socket) };
-                self.told.push_back((Listener::Shard(place), told));
-                self.hand_up(now, connection, 0);
+                self.emit(shard, NetEvent::Connected { token, result: Ok(socket) });
+                self.notify_owner(now, connection, 0);
             }
             _ => {}
         }
@@ -632,8 +620,8 @@ impl Network {
         &mut self,
         now: Instant,
         connection: u64,
-        to: Place,
-        event: impl FnOnce(SocketId, SocketAddr) -> Told,
+        to: ShardAddr,
+        make_event: impl FnOnce(SocketId, SocketAddr) -> NetEvent,
     ) {
         let Some(end) = self.side(connection, 1) else { return };
         if !matches!(end.owner, Owner::BetweenShards { .. }) {
@@ -641,10 +629,10 @@ impl Network {
         }
         let socket = self.new_socket(to, connection, 1);
         let Some([connector, end]) = self.connections.get_mut(&connection) else { return };
-        end.owner = Owner::Shard { place: to, socket };
-        let told = event(socket, connector.address);
-        self.told.push_back((Listener::Shard(to), told));
-        self.hand_up(now, connection, 1);
+        end.owner = Owner::Shard { shard: to, socket };
+        let event = make_event(socket, connector.address);
+        self.emit(to, event);
+        self.notify_owner(now, connection, 1);
     }
 
     fn queue_parts(
@@ -656,78 +644,77 @@ impl Network {
         requested: Mark,
     ) {
         let Some(end) = self.side(connection, side) else { return };
-        if end.owner == Owner::Gone || end.when_sent.is_some() {
+        if end.owner == Owner::Closed || end.pending_shutdown.is_some() {
             return;
         }
         let parts = parts.into_iter().filter(|part| !part.is_empty());
         end.outgoing.extend(parts.map(|part| (part, requested)));
-        self.pump_soon(now, connection, side);
+        self.schedule_transmit(now, connection, side);
     }
 
-    fn pump_soon(&mut self, now: Instant, connection: u64, side: usize) {
+    fn schedule_transmit(&mut self, now: Instant, connection: u64, side: usize) {
         let Some(end) = self.side(connection, side) else { return };
-        if !end.pump_is_due && !end.outgoing.is_empty() {
-            end.pump_is_due = true;
-            self.arrivals.put(now, Arrival::Pump { connection, side });
+        if !end.transmit_is_due && !end.outgoing.is_empty() {
+            end.transmit_is_due = true;
+            self.arrivals.push(now, Arrival::Transmit { connection, side });
         }
     }
 
-    /// The kernel takes one piece of what a side sends, if there is room between the two ends.
-    fn pump(&mut self, now: Instant, connection: u64, side: usize, disks: &mut impl Disks) {
+    /// Transmits one packet from a side's send queue, if the window has room.
+    fn transmit(&mut self, now: Instant, connection: u64, side: usize, disks: &mut impl Disks) {
         if let Some(at) = self.owner_resumes_at(now, connection, side) {
-            return self.arrivals.put(at, Arrival::Pump { connection, side });
+            return self.arrivals.push(at, Arrival::Transmit { connection, side });
         }
         let window_bytes = self.faults.window_bytes;
         let Some(end) = self.side(connection, side) else { return };
-        end.pump_is_due = false;
-        let room = window_bytes.saturating_sub(end.under_way_bytes);
-        if room == 0 || end.outgoing.is_empty() || end.owner == Owner::Gone {
+        end.transmit_is_due = false;
+        let room = window_bytes.saturating_sub(end.in_flight_bytes);
+        if room == 0 || end.outgoing.is_empty() || end.owner == Owner::Closed {
             return;
         }
-        if strikes(self.faults.resets_per_million, &mut self.random) {
+        if occurs(self.faults.resets_per_million, &mut self.random) {
             self.reset(connection);
             return;
         }
-        // Small pieces now and then: a large stream in nothing else would take all the time.
-        let is_small = self.random.chance(SMALL_PIECES_PERCENT);
-        let bytes_max = if is_small { self.faults.piece_bytes_max } else { PIECE_BYTES_MAX };
-        let piece_bytes = 1 + self.random.below(bytes_max) as usize;
-        let piece = self.take_piece(connection, side, piece_bytes.min(room), disks);
-        let Some((bytes, pages)) = piece else {
-            // The file that was to be sent is shorter than the machine said: the connection
-            // cannot go on, as with a real sendfile.
+        // Only some packets are small, or large streams would dominate the run time.
+        let is_small = self.random.chance(SMALL_PACKETS_PERCENT);
+        let bytes_max =
+            if is_small { self.faults.small_packet_bytes_max } else { PACKET_BYTES_MAX };
+        let packet_bytes = 1 + self.random.below(bytes_max) as usize;
+        let packet = self.take_packet(connection, side, packet_bytes.min(room), disks);
+        let Some((bytes, pages)) = packet else {
+            // The file is missing or shorter than the slice, which also fails a real sendfile.
             self.reset(connection);
             return;
         };
         let length = bytes.len();
         let mut at = self.arrival_time(now, connection, None);
         at = at.max(self.route_opens_at(connection, side).unwrap_or(at));
-        if strikes(self.faults.stalls_per_million, &mut self.random) {
+        if occurs(self.faults.stalls_per_million, &mut self.random) {
             at = self.faults.stall.after(at, &mut self.random);
         }
         let Some(end) = self.side(connection, side) else { return };
-        end.under_way_bytes += length;
+        end.in_flight_bytes += length;
         at = at.max(end.last_arrival);
         end.last_arrival = at;
         let owner = end.owner;
-        let (all_sent, ending) = (end.outgoing.is_empty(), end.when_sent);
-        self.arrivals.put(at, Arrival::Bytes { connection, side: 1 - side, bytes, pages });
-        if let Owner::Shard { place, socket } = owner {
-            let told = Told::Sent { socket, bytes: length as u64 };
-            self.told.push_back((Listener::Shard(place), told));
+        let (all_sent, shutdown) = (end.outgoing.is_empty(), end.pending_shutdown);
+        self.arrivals.push(at, Arrival::Bytes { connection, side: 1 - side, bytes, pages });
+        if let Owner::Shard { shard, socket } = owner {
+            self.emit(shard, NetEvent::Sent { socket, bytes: length as u64 });
         }
         if !all_sent {
             let soon = now + base::Duration::from_nanos(100 + self.random.below(2_000));
             if let Some(end) = self.side(connection, side) {
-                end.pump_is_due = true;
+                end.transmit_is_due = true;
             }
-            self.arrivals.put(soon, Arrival::Pump { connection, side });
-        } else if let Some(ending) = ending {
-            self.end_side(now, connection, side, ending, false);
+            self.arrivals.push(soon, Arrival::Transmit { connection, side });
+        } else if let Some(shutdown) = shutdown {
+            self.shut_down(now, connection, side, shutdown, false);
         }
     }
 
-    fn take_piece(
+    fn take_packet(
         &mut self,
         connection: u64,
         side: usize,
@@ -739,66 +726,66 @@ impl Network {
         let (part, requested) = end.outgoing.pop_front()?;
         match part {
             Part::Bytes(mut bytes) => {
-                let piece = bytes.split_to(bytes_max.min(bytes.len()));
+                let packet = bytes.split_to(bytes_max.min(bytes.len()));
                 if !bytes.is_empty() {
                     end.outgoing.push_front((Part::Bytes(bytes), requested));
                 }
-                Some((piece, None))
+                Some((packet, None))
             }
             Part::File(mut slice) => {
                 let length = bytes_max.min(slice.length as usize);
                 let first = FileSlice { length: length as u32, ..slice.clone() };
-                let (inode, piece) = disks.of(node?).read_slice(&first)?;
+                let (inode, packet) = disks.of(node?).read_slice(&first)?;
                 let pages = Pages { node: node?, inode, position: slice.position, requested };
                 slice.position += length as u64;
                 slice.length -= length as u32;
                 if slice.length > 0 {
                     end.outgoing.push_front((Part::File(slice), requested));
                 }
-                (piece.len() == length).then_some((piece, Some(pages)))
+                (packet.len() == length).then_some((packet, Some(pages)))
             }
         }
     }
 
-    /// Gives a side what arrived for it, if it reads.
-    fn hand_up(&mut self, now: Instant, connection: u64, side: usize) {
+    /// Reports received data and the end of the stream to a side's owner, unless it is paused.
+    fn notify_owner(&mut self, now: Instant, connection: u64, side: usize) {
         let Some(end) = self.side(connection, side) else { return };
-        let (listener, socket) = match end.owner {
-            Owner::Client(client) => (Listener::Client(client), None),
-            Owner::Shard { place, socket } => (Listener::Shard(place), Some(socket)),
-            Owner::Gone => return self.discard_unread(now, connection, side),
+        let (recipient, socket) = match end.owner {
+            Owner::Client(client) => (Recipient::Client(client), None),
+            Owner::Shard { shard, socket } => (Recipient::Shard(shard), Some(socket)),
+            Owner::Closed => return self.discard_unread(now, connection, side),
             _ => return,
         };
         if end.paused {
             return;
         }
         if let Some(socket) = socket
-            && !end.arrived.is_empty()
+            && !end.received.is_empty()
         {
             if !std::mem::replace(&mut end.read_is_due, true) {
-                self.told.push_back((listener, Told::Readable { socket }));
+                self.events.push_back((recipient, NetEvent::Readable { socket }));
             }
             return;
         }
-        let arrived = std::mem::take(&mut end.arrived);
-        let ended = end.ended.clone();
-        if ended.is_some() {
-            end.owner = Owner::Gone;
+        let received = std::mem::take(&mut end.received);
+        let peer_close = end.peer_close.clone();
+        if peer_close.is_some() {
+            end.owner = Owner::Closed;
             end.outgoing.clear();
         }
-        let read: usize = arrived.iter().map(Bytes::len).sum();
-        for bytes in arrived {
-            self.told.push_back((listener, Told::ClientReceived { bytes }));
+        let read: usize = received.iter().map(Bytes::len).sum();
+        for bytes in received {
+            self.events.push_back((recipient, NetEvent::ClientReceived { bytes }));
         }
         if let Some(sender) = self.side(connection, 1 - side) {
-            sender.under_way_bytes -= read;
+            sender.in_flight_bytes -= read;
         }
-        self.pump_soon(now, connection, 1 - side);
-        if let Some(reason) = ended {
-            self.told.push_back((listener, Told::Closed { socket, reason }));
-            self.forget(listener, socket);
-            self.end_other_side(now, connection, side, CloseReason::PeerClosed);
-            self.drop_if_gone(connection);
+        self.schedule_transmit(now, connection, 1 - side);
+        if let Some(reason) = peer_close {
+            self.events.push_back((recipient, NetEvent::Closed { socket, reason }));
+            self.release(recipient, socket);
+            self.send_close(now, connection, side, CloseReason::PeerClosed);
+            self.remove_if_closed(connection);
         }
     }
 
@@ -806,100 +793,99 @@ impl Network {
         if let Some(end) = self.side(connection, side) {
             end.paused = paused;
             if !paused {
-                self.hand_up(now, connection, side);
+                self.notify_owner(now, connection, side);
             }
         }
     }
 
-    /// A side ends, at once or when everything it sends has left.
-    fn end_side(
+    /// With `flush`, the shutdown waits until the send queue is empty.
+    fn shut_down(
         &mut self,
         now: Instant,
         connection: u64,
         side: usize,
-        ending: Ending,
+        shutdown: Shutdown,
         flush: bool,
     ) {
         let Some(end) = self.side(connection, side) else { return };
         if flush && !end.outgoing.is_empty() {
-            end.when_sent = Some(ending);
+            end.pending_shutdown = Some(shutdown);
             return;
         }
-        match ending {
-            Ending::Whole => self.close_side(now, connection, side),
-            Ending::Half => self.end_other_side(now, connection, side, CloseReason::PeerClosed),
+        match shutdown {
+            Shutdown::Both => self.close_side(now, connection, side),
+            Shutdown::Write => self.send_close(now, connection, side, CloseReason::PeerClosed),
         }
     }
 
-    /// The owner of a side closes it.
     fn close_side(&mut self, now: Instant, connection: u64, side: usize) {
         let Some(end) = self.side(connection, side) else { return };
-        let owner = std::mem::replace(&mut end.owner, Owner::Gone);
+        let owner = std::mem::replace(&mut end.owner, Owner::Closed);
         end.outgoing.clear();
         self.discard_unread(now, connection, side);
         match owner {
-            Owner::Shard { place, socket } => {
-                let told = Told::Closed { socket: Some(socket), reason: CloseReason::Asked };
-                self.told.push_back((Listener::Shard(place), told));
-                self.forget_socket(place, socket);
+            Owner::Shard { shard, socket } => {
+                self.emit(
+                    shard,
+                    NetEvent::Closed { socket: Some(socket), reason: CloseReason::Asked },
+                );
+                self.release_socket(shard, socket);
             }
-            Owner::Accepted { place, socket } => self.forget_socket(place, socket),
+            Owner::Accepted { shard, socket } => self.release_socket(shard, socket),
             Owner::Client(client) => {
                 self.clients.remove(&client);
             }
             _ => {}
         }
-        self.end_other_side(now, connection, side, CloseReason::PeerClosed);
-        self.drop_if_gone(connection);
+        self.send_close(now, connection, side, CloseReason::PeerClosed);
+        self.remove_if_closed(connection);
     }
 
-    /// A closed socket answers unread responses with a reset, so that their sender does not wait
-    /// for buffer space forever.
+    /// Closing with unread responses sends a reset, so that their sender does not wait for buffer
+    /// space forever.
     fn discard_unread(&mut self, now: Instant, connection: u64, side: usize) {
         let Some(end) = self.side(connection, side) else { return };
-        if !std::mem::take(&mut end.arrived).is_empty() && side == 0 {
-            self.end_other_side(now, connection, side, CloseReason::Failed(broken()));
+        if !std::mem::take(&mut end.received).is_empty() && side == 0 {
+            self.send_close(now, connection, side, CloseReason::Failed(reset_error()));
         }
     }
 
-    /// Lets the other side learn, behind all bytes, that this one is gone.
-    fn end_other_side(&mut self, now: Instant, connection: u64, side: usize, reason: CloseReason) {
+    /// Sends a FIN or RST, which arrives after the bytes in flight.
+    fn send_close(&mut self, now: Instant, connection: u64, side: usize, reason: CloseReason) {
         let at = self.arrival_time(now, connection, None);
         let Some(end) = self.side(connection, side) else { return };
         let at = at.max(end.last_arrival);
         end.last_arrival = at;
-        self.arrivals.put(at, Arrival::End { connection, side: 1 - side, reason });
+        self.arrivals.push(at, Arrival::End { connection, side: 1 - side, reason });
     }
 
-    /// The connection breaks, and what is under way is lost.
+    /// Aborts both sides at once, and discards the bytes in flight.
     fn reset(&mut self, connection: u64) {
         let Some(sides) = self.connections.remove(&connection) else { return };
         for side in sides {
-            let reason = CloseReason::Failed(broken());
+            let reason = CloseReason::Failed(reset_error());
             match side.owner {
                 Owner::Client(client) => {
                     self.clients.remove(&client);
-                    let told = Told::Closed { socket: None, reason };
-                    self.told.push_back((Listener::Client(client), told));
+                    let event = NetEvent::Closed { socket: None, reason };
+                    self.events.push_back((Recipient::Client(client), event));
                 }
-                Owner::Shard { place, socket } => {
-                    let told = Told::Closed { socket: Some(socket), reason };
-                    self.told.push_back((Listener::Shard(place), told));
-                    self.forget_socket(place, socket);
+                Owner::Shard { shard, socket } => {
+                    self.emit(shard, NetEvent::Closed { socket: Some(socket), reason });
+                    self.release_socket(shard, socket);
                 }
-                Owner::Accepted { place, socket } => self.forget_socket(place, socket),
-                Owner::Connecting { place, token } => {
-                    let told = Told::Connected { token, result: Err(broken()) };
-                    self.told.push_back((Listener::Shard(place), told));
+                Owner::Accepted { shard, socket } => self.release_socket(shard, socket),
+                Owner::Connecting { shard, token } => {
+                    self.emit(shard, NetEvent::Connected { token, result: Err(reset_error()) });
                 }
-                Owner::BetweenShards { .. } | Owner::Gone => {}
+                Owner::BetweenShards { .. } | Owner::Closed => {}
             }
         }
     }
 
-    fn drop_if_gone(&mut self, connection: u64) {
-        let gone = |sides: &[Side; 2]| sides.iter().all(|side| side.owner == Owner::Gone);
-        if self.connections.get(&connection).is_some_and(gone) {
+    fn remove_if_closed(&mut self, connection: u64) {
+        let is_closed = |sides: &[Side; 2]| sides.iter().all(|side| side.owner == Owner::Closed);
+        if self.connections.get(&connection).is_some_and(is_closed) {
             self.connections.remove(&connection);
         }
     }
@@ -908,7 +894,7 @@ impl Network {
         let at = self.faults.latency.after(now, &mut self.random);
         let sides = self.connections.get(&connection);
         let nodes = sides.into_iter().flatten().filter_map(|side| side.owner.node()).chain(to);
-        nodes.filter_map(|node| self.cut_until.get(&node)).fold(at, |at, &until| at.max(until))
+        nodes.filter_map(|node| self.isolated_until.get(&node)).fold(at, |at, &until| at.max(until))
     }
 
     fn owner_resumes_at(&self, now: Instant, connection: u64, side: usize) -> Option<Instant> {
@@ -926,41 +912,45 @@ impl Network {
         self.delayed_until.get(&route).copied()
     }
 
+    fn emit(&mut self, shard: ShardAddr, event: NetEvent) {
+        self.events.push_back((Recipient::Shard(shard), event));
+    }
+
     fn side(&mut self, connection: u64, side: usize) -> Option<&mut Side> {
         self.connections.get_mut(&connection).map(|sides| &mut sides[side])
     }
 
-    fn end_of(&self, place: Place, socket: SocketId) -> Option<(u64, usize)> {
-        self.sockets.get(&place)?.get(socket.0).copied()
+    fn end_of(&self, shard: ShardAddr, socket: SocketId) -> Option<(u64, usize)> {
+        self.sockets.get(&shard)?.get(socket.0).copied()
     }
 
-    fn new_socket(&mut self, place: Place, connection: u64, side: usize) -> SocketId {
-        let slab = self.sockets.entry(place).or_insert_with(|| Slab::new(SOCKETS_PER_SHARD_MAX));
-        SocketId(slab.insert((connection, side)).expect("a simulation has fewer sockets"))
+    fn new_socket(&mut self, shard: ShardAddr, connection: u64, side: usize) -> SocketId {
+        let slab = self.sockets.entry(shard).or_insert_with(|| Slab::new(SOCKETS_PER_SHARD_MAX));
+        SocketId(slab.insert((connection, side)).expect("the socket table has room"))
     }
 
-    fn forget(&mut self, listener: Listener, socket: Option<SocketId>) {
-        match (listener, socket) {
-            (Listener::Shard(place), Some(socket)) => self.forget_socket(place, socket),
-            (Listener::Client(client), _) => {
+    fn release(&mut self, recipient: Recipient, socket: Option<SocketId>) {
+        match (recipient, socket) {
+            (Recipient::Shard(shard), Some(socket)) => self.release_socket(shard, socket),
+            (Recipient::Client(client), _) => {
                 self.clients.remove(&client);
             }
-            (Listener::Shard(_), None) => {}
+            (Recipient::Shard(_), None) => {}
         }
     }
 
-    fn forget_socket(&mut self, place: Place, socket: SocketId) {
-        if let Some(slab) = self.sockets.get_mut(&place) {
+    fn release_socket(&mut self, shard: ShardAddr, socket: SocketId) {
+        if let Some(slab) = self.sockets.get_mut(&shard) {
             slab.remove(socket.0);
         }
     }
 }
 
-fn broken() -> IoError {
+fn reset_error() -> IoError {
     failure(IoErrorKind::Connection, "Connection reset by peer")
 }
 
-fn refused() -> IoError {
+fn refused_error() -> IoError {
     failure(IoErrorKind::Refused, "Connection refused")
 }
 

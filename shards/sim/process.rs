@@ -1,4 +1,4 @@
-//! One running process of a node: its machines, on which cores they sit, and what waits for them.
+//! A node's running process: its shards, their cores and their pending inputs.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -26,17 +26,17 @@ impl<M> fmt::Debug for Seat<M> {
 /// How a process ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// In order: every machine answered `Stopped`.
+    /// Gracefully: every machine emitted `Effect::Stopped`.
     Stopped,
-    /// By itself, with this sentence (`Effect::Fail`).
+    /// A machine emitted `Effect::Fail` with this error message.
     Failed(String),
-    /// It was crashed.
+    /// By an injected crash.
     Crashed(Crash),
 }
 
-/// What waits for a turn.
+/// An input for a shard's next turn.
 #[derive(Debug)]
-pub(crate) enum Waiting<M> {
+pub(crate) enum Input<M> {
     Event(Event<M>),
     /// Bytes wait in the buffer of this socket.
     Readable(SocketId),
@@ -46,14 +46,14 @@ pub(crate) enum Waiting<M> {
         lane: Lane,
         message: M,
     },
-    /// Something stands in the latest-wins slot.
+    /// The latest-wins slot has a message.
     Post {
         from: ShardId,
     },
 }
 
 pub(crate) struct Core<M> {
-    pub(crate) inbox: VecDeque<(ShardId, Waiting<M>)>,
+    pub(crate) inbox: VecDeque<(ShardId, Input<M>)>,
     pub(crate) turn_is_due: bool,
     pub(crate) busy_until: Instant,
 }
@@ -63,20 +63,19 @@ pub(crate) struct Shard<M> {
     pub(crate) machine: Box<dyn Machine<Message = M>>,
     pub(crate) effects: Effects<M>,
     pub(crate) wake_at: Instant,
-    /// Counts the calls of `WakeAt`: a timer of an earlier one is void.
-    pub(crate) wake_count: u64,
+    /// Incremented by each `WakeAt`, which cancels the previous timer.
+    pub(crate) timer_generation: u64,
     pub(crate) stopped: bool,
     pub(crate) report: Option<Report>,
 }
 
-/// One running process of a node.
 pub(crate) struct Process<M> {
-    /// Counts the processes of the world, so that what was under way to an earlier one is void.
+    /// Unique in the world, so that events for an earlier process can be dropped.
     pub(crate) number: u64,
     pub(crate) shards: Vec<Shard<M>>,
     pub(crate) cores: Vec<Core<M>>,
     pub(crate) lanes: Lanes<M>,
-    /// How many more effects are performed before this process crashes, and in which way.
+    /// An armed crash, and the number of effects that execute before it.
     pub(crate) effects_before_crash: Option<(u64, Crash)>,
 }
 
@@ -87,29 +86,28 @@ impl<M> fmt::Debug for Process<M> {
 }
 
 impl<M> Process<M> {
-    pub(crate) fn new(number: u64, seats: Vec<Seat<M>>, lane_slots: usize) -> Self {
-        let core_count = seats.iter().map(|seat| seat.core + 1).max().unwrap_or(0);
+    pub(crate) fn new(number: u64, machines: Vec<Seat<M>>, lane_slots: usize) -> Self {
+        let core_count = machines.iter().map(|pinned| pinned.core + 1).max().unwrap_or(0);
         let core =
             |_| Core { inbox: VecDeque::new(), turn_is_due: false, busy_until: Instant::ZERO };
-        let shard = |seat: Seat<M>| Shard {
-            core: seat.core,
-            machine: seat.machine,
+        let shard = |pinned: Seat<M>| Shard {
+            core: pinned.core,
+            machine: pinned.machine,
             effects: Effects::new(),
             wake_at: Instant::FAR_FUTURE,
-            wake_count: 0,
+            timer_generation: 0,
             stopped: false,
             report: None,
         };
         Self {
             number,
-            shards: seats.into_iter().map(shard).collect(),
+            shards: machines.into_iter().map(shard).collect(),
             cores: (0..core_count).map(core).collect(),
             lanes: Lanes::new(lane_slots),
             effects_before_crash: None,
         }
     }
 
-    /// Whether every machine has stopped.
     pub(crate) fn has_stopped(&self) -> bool {
         self.shards.iter().all(|shard| shard.stopped)
     }

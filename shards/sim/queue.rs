@@ -1,43 +1,38 @@
-//! What will happen, in order of time.
+//! The queue of scheduled events.
 
 use std::collections::BTreeMap;
 
 use base::Instant;
 
-/// Things to come. Two things of one instant come out in the order they were put in.
+/// Ordered by time, then by insertion, so that ties are deterministic.
 #[derive(Debug)]
 pub(crate) struct Queue<T> {
-    things: BTreeMap<(Instant, u64), T>,
-    put: u64,
+    entries: BTreeMap<(Instant, u64), T>,
+    sequence: u64,
 }
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Self { things: BTreeMap::new(), put: 0 }
+        Self { entries: BTreeMap::new(), sequence: 0 }
     }
 }
 
 impl<T> Queue<T> {
-    /// Lets `thing` come out at `at`.
-    pub(crate) fn put(&mut self, at: Instant, thing: T) {
-        self.put += 1;
-        self.things.insert((at, self.put), thing);
+    pub(crate) fn push(&mut self, at: Instant, entry: T) {
+        self.sequence += 1;
+        self.entries.insert((at, self.sequence), entry);
     }
 
-    /// When the next thing comes out.
     pub(crate) fn next_at(&self) -> Option<Instant> {
-        self.things.first_key_value().map(|(&(at, _), _)| at)
+        self.entries.first_key_value().map(|(&(at, _), _)| at)
     }
 
-    /// Takes the next thing out.
-    pub(crate) fn take(&mut self) -> Option<(Instant, T)> {
-        self.things.pop_first().map(|((at, _), thing)| (at, thing))
+    pub(crate) fn pop(&mut self) -> Option<(Instant, T)> {
+        self.entries.pop_first().map(|((at, _), entry)| (at, entry))
     }
 
-    /// Takes out all things that `wanted` says yes to, in order.
-    pub(crate) fn take_all(&mut self, wanted: impl Fn(&T) -> bool) -> Vec<T> {
-        let keys: Vec<_> =
-            self.things.iter().filter(|(_, thing)| wanted(thing)).map(|(&key, _)| key).collect();
-        keys.iter().filter_map(|key| self.things.remove(key)).collect()
+    /// Removes all entries, in order.
+    pub(crate) fn take_all(&mut self) -> Vec<T> {
+        std::mem::take(&mut self.entries).into_values().collect()
     }
 }

@@ -43,7 +43,7 @@ impl Truncations {
         self.entries.push(Entry::Truncated { inode, length });
     }
 
-    /// What is in flight during a crash has left the node, and no longer changes with its files.
+    /// Bytes in flight at a crash have left the node, and no longer change with its files.
     pub(crate) fn crashed(&mut self) {
         self.entries.push(Entry::Crashed);
     }

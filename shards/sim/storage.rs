@@ -1,5 +1,4 @@
-//! Performs the file effects of one node on its disk: late, in order for each file, and with the
-//! errors that the plan has.
+//! Executes one node's file effects with random latencies and errors, in order for each file.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -13,33 +12,35 @@ use base::{Instant, Map, Random, ShardId, Token};
 use bytes::Bytes;
 
 use crate::disk::{Disk, Inode, OpenFile, error, no_space};
-use crate::fault::{Crash, CrashPoint, Delay, DiskFaults, Moment, Planted, Rest, Trouble, strikes};
+use crate::fault::{
+    Crash, CrashPoint, Delay, DiskFaults, DriverBug, Moment, Rest, Trouble, occurs,
+};
 use crate::queue::Queue;
 use crate::sendfile::{Pages, Truncations};
 
-/// Files whose order is remembered before those that are idle are forgotten.
-const FILES_IN_ORDER_MAX: usize = 4_096;
+/// The size of `file_busy_until` above which idle files are evicted.
+const TRACKED_FILES_MAX: usize = 4_096;
 /// Repeats of one truncation at which a machine counts as stuck in a loop.
 const TRUNCATION_REPEATS_MAX: u32 = 100;
-/// How late a write is performed that was answered before, in microseconds.
+/// The delay of a write under [`DriverBug::SendBeforeWrite`].
 const WRITE_BEHIND: Delay = Delay::us(1_000, 40_000);
 
 #[derive(Debug)]
 struct Step {
     shard: ShardId,
-    what: What,
+    action: Action,
 }
 
 #[derive(Debug)]
-enum What {
+enum Action {
     Perform(FileEffect<Token>),
-    /// The effect was answered already, which is a planted fault.
-    PerformAnswered(FileEffect<Token>),
-    SyncBegins {
+    /// [`DriverBug::SendBeforeWrite`] has already reported the completion.
+    PerformCompleted(FileEffect<Token>),
+    BeginSync {
         token: Token,
         file: FileRef,
     },
-    SyncEnds {
+    CompleteSync {
         token: Token,
         file: Arc<OpenFile>,
         path: Arc<Path>,
@@ -54,13 +55,13 @@ pub enum Change {
     Write,
     /// A sync of a file or a directory has ended.
     Sync,
-    /// Something else: a file was cut or got space, or a name was made, changed or removed.
+    /// A truncation, an allocation, or a change of directory entries.
     Other,
 }
 
-/// Where changes of a disk are counted, and the crash that is to happen at one of them.
+/// The recorded disk changes, and the crash that is armed for one of them.
 #[derive(Debug)]
-struct Watch {
+struct Recording {
     changes: Vec<Change>,
     point: Option<CrashPoint>,
 }
@@ -76,36 +77,36 @@ impl fmt::Debug for ChangeObserver {
     }
 }
 
-/// The disk of a node with what is under way to it.
+/// A node's disk and its pending operations.
 #[derive(Debug)]
 pub(crate) struct Storage {
-    watch: Option<Watch>,
+    recording: Option<Recording>,
     pub(crate) observer: Option<ChangeObserver>,
-    /// The crash that is to happen now, and the effect that it interrupts.
-    crash_now: Option<(CrashPoint, Option<FileEffect<Token>>)>,
+    /// A crash that is due, and the effect that it interrupts.
+    due_crash: Option<(CrashPoint, Option<FileEffect<Token>>)>,
     pub(crate) disk: Disk,
     pub(crate) truncations: Truncations,
     pub(crate) faults: DiskFaults,
-    pub(crate) planted: Option<Planted>,
+    pub(crate) planted: Option<DriverBug>,
     random: Random,
     steps: Queue<Step>,
-    /// When the last effect asked for takes place, for each file by the identity of its reference,
-    /// which no other file gets while that is held.
+    /// When each file's last submitted effect executes, by `FileRef::identity`. The weak reference
+    /// prevents reuse of that identity.
     file_busy_until: Map<usize, (WeakFileRef, Instant)>,
-    names_busy_until: Instant,
+    metadata_busy_until: Instant,
     syncs: u64,
     /// How often each file was to be truncated to each length above zero.
     truncation_counts: BTreeMap<(Arc<Path>, u64), u32>,
-    troubles: BTreeMap<PathBuf, Trouble>,
-    done: VecDeque<(ShardId, Token, FileOutcome)>,
+    directory_faults: BTreeMap<PathBuf, Trouble>,
+    completions: VecDeque<(ShardId, Token, FileOutcome)>,
 }
 
 impl Storage {
     pub(crate) fn new(capacity_bytes: u64, faults: DiskFaults, random: Random) -> Self {
         Self {
-            watch: None,
+            recording: None,
             observer: None,
-            crash_now: None,
+            due_crash: None,
             disk: Disk::new(capacity_bytes),
             truncations: Truncations::default(),
             faults,
@@ -113,43 +114,39 @@ impl Storage {
             random,
             steps: Queue::default(),
             file_busy_until: Map::default(),
-            names_busy_until: Instant::ZERO,
+            metadata_busy_until: Instant::ZERO,
             syncs: 0,
             truncation_counts: BTreeMap::new(),
-            troubles: BTreeMap::new(),
-            done: VecDeque::new(),
+            directory_faults: BTreeMap::new(),
+            completions: VecDeque::new(),
         }
     }
 
-    /// A directory is in trouble from now on, or no more.
-    pub(crate) fn set_trouble(&mut self, directory: &Path, trouble: Option<Trouble>) {
-        match trouble {
-            Some(trouble) => drop(self.troubles.insert(directory.to_owned(), trouble)),
-            None => drop(self.troubles.remove(directory)),
+    pub(crate) fn set_directory_fault(&mut self, directory: &Path, fault: Option<Trouble>) {
+        match fault {
+            Some(fault) => drop(self.directory_faults.insert(directory.to_owned(), fault)),
+            None => drop(self.directory_faults.remove(directory)),
         }
     }
 
-    /// Counts the changes from now on, up to the crash that is to happen at one of them.
-    pub(crate) fn watch(&mut self, point: Option<CrashPoint>) {
-        self.watch = Some(Watch { changes: Vec::new(), point });
+    pub(crate) fn record_changes(&mut self, point: Option<CrashPoint>) {
+        self.recording = Some(Recording { changes: Vec::new(), point });
     }
 
-    /// Ends counting: the changes so far.
-    pub(crate) fn watched(&mut self) -> Vec<Change> {
-        self.watch.take().map(|watch| watch.changes).unwrap_or_default()
+    pub(crate) fn take_changes(&mut self) -> Vec<Change> {
+        self.recording.take().map(|recording| recording.changes).unwrap_or_default()
     }
 
-    /// The crash that is to happen now, with the effect that it interrupts.
-    pub(crate) fn crash_now(&mut self) -> Option<(CrashPoint, Option<FileEffect<Token>>)> {
-        self.crash_now.take()
+    pub(crate) fn take_due_crash(&mut self) -> Option<(CrashPoint, Option<FileEffect<Token>>)> {
+        self.due_crash.take()
     }
 
-    /// Counts a change. The crash that is to happen at it.
+    /// Records a change, and returns the crash that is armed for it.
     fn count(&mut self, change: Change) -> Option<CrashPoint> {
-        let watch = self.watch.as_mut()?;
-        let number = watch.changes.len() as u64;
-        watch.changes.push(change);
-        watch.point.filter(|point| point.change == number)
+        let recording = self.recording.as_mut()?;
+        let number = recording.changes.len() as u64;
+        recording.changes.push(change);
+        recording.point.filter(|point| point.change == number)
     }
 
     /// Shows a change to the observer, which may order a crash after it.
@@ -158,23 +155,21 @@ impl Storage {
             && change_of(effect).is_some()
             && let Some(crash) = observe(&self.disk, effect)
         {
-            let point = CrashPoint { change: 0, moment: Moment::After, crash, rest: Rest::Drawn };
-            self.crash_now = Some((point, None));
+            let point = CrashPoint { change: 0, moment: Moment::After, crash, rest: Rest::Random };
+            self.due_crash = Some((point, None));
         }
     }
 
-    /// When something takes place next.
     pub(crate) fn next_at(&self) -> Option<Instant> {
         self.steps.next_at()
     }
 
-    /// What was done since the last call, in order.
-    pub(crate) fn done(&mut self) -> Option<(ShardId, Token, FileOutcome)> {
-        self.done.pop_front()
+    pub(crate) fn pop_completion(&mut self) -> Option<(ShardId, Token, FileOutcome)> {
+        self.completions.pop_front()
     }
 
-    /// Takes an effect on. One that is inline takes place at once.
-    pub(crate) fn ask(
+    /// Schedules an effect, or executes it at once if it is an inline write.
+    pub(crate) fn submit(
         &mut self,
         now: Instant,
         wall_ms: i64,
@@ -183,64 +178,64 @@ impl Storage {
     ) {
         match effect {
             FileEffect::Write { token, ref file, .. } => {
-                if self.planted == Some(Planted::SendBeforeWrite) {
-                    self.done.push_back((shard, token, FileOutcome::Done(Ok(()))));
-                    let at = self.in_order(now, file, WRITE_BEHIND);
-                    let what = What::PerformAnswered(effect);
-                    self.steps.put(at, Step { shard, what });
+                if self.planted == Some(DriverBug::SendBeforeWrite) {
+                    self.completions.push_back((shard, token, FileOutcome::Done(Ok(()))));
+                    let at = self.schedule_on_file(now, file, WRITE_BEHIND);
+                    let action = Action::PerformCompleted(effect);
+                    self.steps.push(at, Step { shard, action });
                 } else if self.random.below(100) < self.faults.writes_inline_percent
                     && self.is_idle(now, file)
                 {
                     self.perform(wall_ms, shard, effect);
                 } else {
-                    let at = self.in_order(now, file, self.faults.write);
-                    self.steps.put(at, Step { shard, what: What::Perform(effect) });
+                    let at = self.schedule_on_file(now, file, self.faults.write);
+                    self.steps.push(at, Step { shard, action: Action::Perform(effect) });
                 }
             }
             FileEffect::Read { ref file, .. } => {
-                let at = self.in_order(now, file, self.faults.read);
-                self.steps.put(at, Step { shard, what: What::Perform(effect) });
+                let at = self.schedule_on_file(now, file, self.faults.read);
+                self.steps.push(at, Step { shard, action: Action::Perform(effect) });
             }
             FileEffect::Sync { token, file } => {
-                let at = self.in_order(now, &file, Delay::us(0, 0));
-                self.steps.put(at, Step { shard, what: What::SyncBegins { token, file } });
+                let at = self.schedule_on_file(now, &file, Delay::us(0, 0));
+                self.steps.push(at, Step { shard, action: Action::BeginSync { token, file } });
             }
             FileEffect::WriteBack { ref file, .. } => {
                 let at = self.sync_delay(&file.path()).after(now, &mut self.random);
-                self.steps.put(at, Step { shard, what: What::Perform(effect) });
+                self.steps.push(at, Step { shard, action: Action::Perform(effect) });
             }
             FileEffect::Allocate { ref file, .. } | FileEffect::Truncate { ref file, .. } => {
-                let at = self.in_order(now, file, self.faults.names);
-                self.steps.put(at, Step { shard, what: What::Perform(effect) });
+                let at = self.schedule_on_file(now, file, self.faults.names);
+                self.steps.push(at, Step { shard, action: Action::Perform(effect) });
             }
             FileEffect::Advise { .. } => {}
-            names => self.ask_names(now, shard, names),
+            other => self.submit_directory_op(now, shard, other),
         }
     }
 
-    /// Lets the next thing take place.
-    pub(crate) fn arrive(&mut self, wall_ms: i64) {
-        let Some((now, Step { shard, what })) = self.steps.take() else { return };
-        match what {
-            What::Perform(effect) => self.perform(wall_ms, shard, effect),
-            What::PerformAnswered(effect) => {
+    /// Executes the earliest scheduled step.
+    pub(crate) fn advance(&mut self, wall_ms: i64) {
+        let Some((now, Step { shard, action })) = self.steps.pop() else { return };
+        match action {
+            Action::Perform(effect) => self.perform(wall_ms, shard, effect),
+            Action::PerformCompleted(effect) => {
                 self.perform(wall_ms, shard, effect);
-                self.done.pop_back();
+                self.completions.pop_back();
             }
-            What::SyncBegins { token, file } => self.sync_begins(now, shard, token, &file),
-            What::SyncEnds { token, file, path, sync } => {
+            Action::BeginSync { token, file } => self.begin_sync(now, shard, token, &file),
+            Action::CompleteSync { token, file, path, sync } => {
                 let point = self.count(Change::Sync);
-                self.crash_now = point.map(|point| (point, None));
+                self.due_crash = point.map(|point| (point, None));
                 if point.is_some_and(|point| point.moment != Moment::After) {
-                    return self.disk.content(file.inode).sync_skipped(sync);
+                    return self.disk.content(file.inode).cancel_sync(sync);
                 }
-                let result = self.sync_ends(&file, &path, sync);
-                self.done.push_back((shard, token, FileOutcome::Done(result)));
+                let result = self.complete_sync(&file, &path, sync);
+                self.completions.push_back((shard, token, FileOutcome::Done(result)));
             }
         }
     }
 
-    /// The bytes of a slice; fewer if the file is shorter or gone.
+    /// The read is short if the file is. `None` if the file is missing or revoked.
     pub(crate) fn read_slice(&mut self, slice: &FileSlice) -> Option<(Inode, Bytes)> {
         if slice.file.is_revoked() {
             return None;
@@ -250,7 +245,7 @@ impl Storage {
         Some((inode, Bytes::copy_from_slice(bytes)))
     }
 
-    /// What has become of the bytes of [`Self::read_slice`] by the time they are delivered.
+    /// Applies the truncations and writes since [`Self::read_slice`] to its bytes.
     pub(crate) fn deliver(&mut self, pages: Pages, taken: Bytes) -> Bytes {
         if !self.disk.has_file(pages.inode) {
             return taken;
@@ -259,53 +254,53 @@ impl Storage {
         self.truncations.deliver(pages, taken, current)
     }
 
-    /// The process, or the whole machine, ends now. What was under way may have been performed up
-    /// to some point, and the last write of it in part; `cut` is a write that was being performed.
+    /// Ends the process. A prefix of the pending operations may still execute, the last one
+    /// partially. `interrupted` is the effect that was executing.
     pub(crate) fn crash(
         &mut self,
         wall_ms: i64,
         crash: Crash,
-        rest: Rest,
-        cut: Option<FileEffect<Token>>,
+        survivors: Rest,
+        interrupted: Option<FileEffect<Token>>,
     ) {
-        (self.watch, self.crash_now) = (None, None);
+        (self.recording, self.due_crash) = (None, None);
         self.truncations.crashed();
         self.truncation_counts.clear();
-        let under_way = self.steps.take_all(|_| true);
-        if let Some(effect) = cut {
-            self.perform_in_part(wall_ms, effect);
+        let pending = self.steps.take_all();
+        if let Some(effect) = interrupted {
+            self.perform_partially(wall_ms, effect);
         }
-        let planted = self.planted == Some(Planted::SendBeforeWrite);
-        let mut goes_on = !planted && rest == Rest::Drawn;
-        for step in under_way {
-            match step.what {
-                What::Perform(effect) if goes_on => {
-                    goes_on = self.random.chance(50);
-                    if goes_on {
+        let planted = self.planted == Some(DriverBug::SendBeforeWrite);
+        let mut continues = !planted && survivors == Rest::Random;
+        for step in pending {
+            match step.action {
+                Action::Perform(effect) if continues => {
+                    continues = self.random.chance(50);
+                    if continues {
                         self.perform(wall_ms, step.shard, effect);
                     } else {
-                        self.perform_in_part(wall_ms, effect);
+                        self.perform_partially(wall_ms, effect);
                     }
                 }
-                What::SyncEnds { file, sync, .. } => {
-                    self.disk.content(file.inode).sync_skipped(sync);
+                Action::CompleteSync { file, sync, .. } => {
+                    self.disk.content(file.inode).cancel_sync(sync);
                 }
                 _ => {}
             }
         }
-        self.crash_now = None;
-        self.done.clear();
+        self.due_crash = None;
+        self.completions.clear();
         self.file_busy_until.clear();
-        self.names_busy_until = Instant::ZERO;
+        self.metadata_busy_until = Instant::ZERO;
         if crash == Crash::Machine {
-            self.disk.lose_power(rest, &mut self.random);
+            self.disk.lose_power(survivors, &mut self.random);
         }
     }
 
-    fn ask_names(&mut self, now: Instant, shard: ShardId, effect: FileEffect<Token>) {
-        let mut at = self.faults.names.after(now, &mut self.random).max(self.names_busy_until);
+    fn submit_directory_op(&mut self, now: Instant, shard: ShardId, effect: FileEffect<Token>) {
+        let mut at = self.faults.names.after(now, &mut self.random).max(self.metadata_busy_until);
         if let FileEffect::Rename { ref files, .. } = effect {
-            // A rename is an effect on the files that it moves: it keeps its place among them.
+            // A rename is ordered with the other effects on the files that it moves.
             for file in files {
                 at = at.max(self.busy_until(file));
             }
@@ -314,16 +309,16 @@ impl Storage {
             }
         }
         if let FileEffect::SyncDirectory { directory, .. } = &effect
-            && let Some(Trouble::SlowFolderSyncs(delay)) = self.trouble(directory)
+            && let Some(Trouble::SlowFolderSyncs(delay)) = self.fault(directory)
         {
             let at = delay.after(at, &mut self.random);
-            return self.steps.put(at, Step { shard, what: What::Perform(effect) });
+            return self.steps.push(at, Step { shard, action: Action::Perform(effect) });
         }
         if let FileEffect::SyncDirectory { .. } = effect {
             at = self.faults.sync.after(at, &mut self.random);
         }
-        self.names_busy_until = at;
-        self.steps.put(at, Step { shard, what: What::Perform(effect) });
+        self.metadata_busy_until = at;
+        self.steps.push(at, Step { shard, action: Action::Perform(effect) });
     }
 
     fn busy_until(&self, file: &FileRef) -> Instant {
@@ -334,9 +329,9 @@ impl Storage {
         self.busy_until(file) < now
     }
 
-    /// When an effect on `file` takes place that takes this long, behind all earlier ones.
-    fn in_order(&mut self, now: Instant, file: &FileRef, delay: Delay) -> Instant {
-        if self.file_busy_until.len() > FILES_IN_ORDER_MAX {
+    /// Returns the time of a new effect on `file`: after `delay` and after all earlier effects.
+    fn schedule_on_file(&mut self, now: Instant, file: &FileRef, delay: Delay) -> Instant {
+        if self.file_busy_until.len() > TRACKED_FILES_MAX {
             self.file_busy_until.retain(|_, (_, until)| *until >= now);
         }
         let at = delay.after(now, &mut self.random).max(self.busy_until(file));
@@ -344,29 +339,27 @@ impl Storage {
         at
     }
 
-    fn trouble(&self, path: &Path) -> Option<Trouble> {
-        let mut troubles = self.troubles.iter();
-        troubles.find(|(directory, _)| path.starts_with(directory)).map(|(_, trouble)| *trouble)
+    fn fault(&self, path: &Path) -> Option<Trouble> {
+        let mut directory_faults = self.directory_faults.iter();
+        directory_faults.find(|(directory, _)| path.starts_with(directory)).map(|(_, fault)| *fault)
     }
 
-    /// Fails for what lies on a dead disk.
-    fn check(&self, action: &'static str, path: &Path) -> IoResult<()> {
-        match self.trouble(path) {
-            Some(Trouble::Broken) => Err(broken(action, path)),
+    fn check_online(&self, action: &'static str, path: &Path) -> IoResult<()> {
+        match self.fault(path) {
+            Some(Trouble::Broken) => Err(io_error(action, path)),
             _ => Ok(()),
         }
     }
 
-    /// Fails for what lies on a dead disk, or takes space on a full one.
     fn check_space(&self, action: &'static str, path: &Path) -> IoResult<()> {
-        match self.trouble(path) {
+        match self.fault(path) {
             Some(Trouble::Full) => Err(no_space(action, path)),
-            _ => self.check(action, path),
+            _ => self.check_online(action, path),
         }
     }
 
     fn open(&mut self, file: &FileRef, create: bool, wall_ms: i64) -> IoResult<Arc<OpenFile>> {
-        self.check("open", &file.path())?;
+        self.check_online("open", &file.path())?;
         let disk = &mut self.disk;
         let handle =
             file.handle_or_open(|path| disk.open(path, create, wall_ms).map(|file| file as _))?;
@@ -386,12 +379,11 @@ impl Storage {
 
     fn perform(&mut self, wall_ms: i64, shard: ShardId, effect: FileEffect<Token>) {
         if let Some(point) = change_of(&effect).and_then(|change| self.count(change)) {
-            let interrupted = match point.moment {
-                Moment::Before => return self.crash_now = Some((point, None)),
-                Moment::Within => return self.crash_now = Some((point, Some(effect))),
-                Moment::After => None,
-            };
-            self.crash_now = Some((point, interrupted));
+            match point.moment {
+                Moment::Before => return self.due_crash = Some((point, None)),
+                Moment::Within => return self.due_crash = Some((point, Some(effect))),
+                Moment::After => self.due_crash = Some((point, None)),
+            }
         }
         self.observe(&effect);
         self.count_truncation(&effect);
@@ -416,7 +408,7 @@ impl Storage {
                 (token, FileOutcome::Done(result))
             }
             FileEffect::Truncate { token, length, .. }
-                if self.planted == Some(Planted::LoseCuts) && length > 0 =>
+                if self.planted == Some(DriverBug::SkipTruncation) && length > 0 =>
             {
                 (token, FileOutcome::Done(Ok(())))
             }
@@ -427,35 +419,39 @@ impl Storage {
                 });
                 (token, FileOutcome::Done(result))
             }
-            // It gives no promise, so that a loss of power may take what it covered.
+            // Write-back does not guarantee durability, so the pages stay dirty.
             FileEffect::WriteBack { token, file, .. } => {
-                let checked = self.check("write back", &file.path());
+                let checked = self.check_online("write back", &file.path());
                 let result = checked.and_then(|()| self.open(&file, false, wall_ms).map(drop));
                 (token, FileOutcome::Done(result))
             }
-            names => self.perform_names(wall_ms, names),
+            other => self.perform_directory_op(wall_ms, other),
         };
-        self.done.push_back((shard, token, outcome));
+        self.completions.push_back((shard, token, outcome));
     }
 
-    fn perform_names(&mut self, wall_ms: i64, effect: FileEffect<Token>) -> (Token, FileOutcome) {
+    fn perform_directory_op(
+        &mut self,
+        wall_ms: i64,
+        effect: FileEffect<Token>,
+    ) -> (Token, FileOutcome) {
         match effect {
             FileEffect::SyncDirectory { token, directory } => {
-                let checked = self.check("sync", &directory);
+                let checked = self.check_online("sync", &directory);
                 let result = checked.and_then(|()| self.disk.sync_directory(&directory));
                 (token, FileOutcome::Done(result))
             }
             FileEffect::Rename { token, from, to, files } => {
-                let checked = self.check("rename", &from);
+                let checked = self.check_online("rename", &from);
                 let result = checked.and_then(|()| self.disk.rename(&from, &to, wall_ms));
                 if result.is_ok() {
-                    files.iter().for_each(|file| follow(file, &from, &to));
+                    files.iter().for_each(|file| update_path(file, &from, &to));
                 }
                 (token, FileOutcome::Done(result))
             }
             // The driver does not delay small files either.
             FileEffect::Remove { token, path, .. } | FileEffect::Discard { token, path, .. } => {
-                let checked = self.check("remove", &path);
+                let checked = self.check_online("remove", &path);
                 let result = checked.and_then(|()| self.disk.remove(&path, wall_ms));
                 (token, FileOutcome::Done(result))
             }
@@ -465,20 +461,20 @@ impl Storage {
                 (token, FileOutcome::Done(result))
             }
             FileEffect::List { token, directory } => {
-                let checked = self.check("list", &directory);
+                let checked = self.check_online("list", &directory);
                 let result = checked.and_then(|()| self.disk.list(&directory));
                 (token, FileOutcome::Listed(result))
             }
             FileEffect::Space { token, path } => {
-                let checked = self.check("get the disk usage of", &path);
+                let checked = self.check_online("get the disk usage of", &path);
                 (token, FileOutcome::Space(checked.map(|()| self.space(&path))))
             }
-            other => panic!("{other:?} is an effect on a file, not on names"),
+            other => panic!("{other:?} is not a directory operation"),
         }
     }
 
     fn space(&self, path: &Path) -> Space {
-        match self.trouble(path) {
+        match self.fault(path) {
             Some(Trouble::Full) => Space { usable_bytes: 0, ..self.disk.space() },
             _ => self.disk.space(),
         }
@@ -486,8 +482,8 @@ impl Storage {
 
     fn read(&mut self, file: &FileRef, position: u64, length: u32) -> IoResult<Bytes> {
         let open = self.open(file, false, 0)?;
-        if strikes(self.faults.read_errors_per_million, &mut self.random) {
-            return Err(broken("read from", &file.path()));
+        if occurs(self.faults.read_errors_per_million, &mut self.random) {
+            return Err(io_error("read from", &file.path()));
         }
         Ok(Bytes::copy_from_slice(self.disk.read(open.inode, position, length as usize)))
     }
@@ -495,16 +491,16 @@ impl Storage {
     fn write(&mut self, wall_ms: i64, file: &FileRef, position: u64, bytes: &[u8]) -> IoResult<()> {
         let open = self.open(file, true, wall_ms)?;
         self.check_space("write to", &file.path())?;
-        if strikes(self.faults.write_errors_per_million, &mut self.random) {
+        if occurs(self.faults.write_errors_per_million, &mut self.random) {
             let part = self.random.below(bytes.len() as u64 + 1) as usize;
             self.disk.write(open.inode, position, &bytes[..part], wall_ms, &file.path())?;
-            return Err(broken("write to", &file.path()));
+            return Err(io_error("write to", &file.path()));
         }
         self.disk.write(open.inode, position, bytes, wall_ms, &file.path())
     }
 
-    /// The process ended within the effect: a write may have come to any byte.
-    fn perform_in_part(&mut self, wall_ms: i64, effect: FileEffect<Token>) {
+    /// Writes a random prefix of an interrupted write. Other interrupted effects do nothing.
+    fn perform_partially(&mut self, wall_ms: i64, effect: FileEffect<Token>) {
         if matches!(effect, FileEffect::Write { .. }) {
             self.observe(&effect);
         }
@@ -513,55 +509,54 @@ impl Storage {
             let part = self.random.below(bytes.len() as u64 + 1) as usize;
             if let Ok(open) = self.open(&file, true, wall_ms) {
                 let path = file.path();
-                // A full disk cuts it shorter still, and nobody is left to be told.
+                // The process is dead, so ENOSPC only shortens the write further.
                 let _ = self.disk.write(open.inode, position, &bytes[..part], wall_ms, &path);
             }
         }
     }
 
-    fn sync_begins(&mut self, now: Instant, shard: ShardId, token: Token, file: &FileRef) {
+    fn begin_sync(&mut self, now: Instant, shard: ShardId, token: Token, file: &FileRef) {
         match self.open(file, false, 0) {
             Ok(open) => {
                 self.syncs += 1;
                 let sync = self.syncs;
-                self.disk.content(open.inode).sync_begins(sync);
+                self.disk.content(open.inode).begin_sync(sync);
                 let at = self.sync_delay(&file.path()).after(now, &mut self.random);
-                let what = What::SyncEnds { token, file: open, path: file.path(), sync };
-                self.steps.put(at, Step { shard, what });
+                let action = Action::CompleteSync { token, file: open, path: file.path(), sync };
+                self.steps.push(at, Step { shard, action });
             }
-            Err(error) => self.done.push_back((shard, token, FileOutcome::Done(Err(error)))),
+            Err(error) => self.completions.push_back((shard, token, FileOutcome::Done(Err(error)))),
         }
     }
 
-    /// How long the disk takes to get what was written to a file.
     fn sync_delay(&self, path: &Path) -> Delay {
-        match self.trouble(path) {
+        match self.fault(path) {
             Some(Trouble::SlowSyncs(delay)) => delay,
             _ => self.faults.sync,
         }
     }
 
-    fn sync_ends(&mut self, file: &OpenFile, path: &Path, sync: u64) -> IoResult<()> {
-        let checked = self.check("sync", path);
+    fn complete_sync(&mut self, file: &OpenFile, path: &Path, sync: u64) -> IoResult<()> {
+        let checked = self.check_online("sync", path);
         let content = self.disk.content(file.inode);
         if let Err(error) = checked {
-            content.sync_fails(sync);
+            content.fail_sync(sync);
             return Err(error);
         }
-        if self.planted == Some(Planted::SkipSync) && self.random.chance(50) {
-            content.sync_skipped(sync);
+        if self.planted == Some(DriverBug::SkipSync) && self.random.chance(50) {
+            content.cancel_sync(sync);
             return Ok(());
         }
-        if strikes(self.faults.sync_errors_per_million, &mut self.random) {
-            content.sync_fails(sync);
-            return Err(broken("sync", path));
+        if occurs(self.faults.sync_errors_per_million, &mut self.random) {
+            content.fail_sync(sync);
+            return Err(io_error("sync", path));
         }
-        content.sync_ends(sync);
+        content.complete_sync(sync);
         Ok(())
     }
 }
 
-/// What an effect changes, if anything; syncs of files count when they end.
+/// File syncs are not included, because they count on completion.
 fn change_of(effect: &FileEffect<Token>) -> Option<Change> {
     match effect {
         FileEffect::Write { .. } => Some(Change::Write),
@@ -576,7 +571,7 @@ fn change_of(effect: &FileEffect<Token>) -> Option<Change> {
     }
 }
 
-fn follow(file: &FileRef, from: &Path, to: &Path) {
+fn update_path(file: &FileRef, from: &Path, to: &Path) {
     let path = file.path();
     if let Ok(rest) = path.strip_prefix(from) {
         let moved: PathBuf =
@@ -585,6 +580,6 @@ fn follow(file: &FileRef, from: &Path, to: &Path) {
     }
 }
 
-fn broken(action: &'static str, path: &Path) -> IoError {
+fn io_error(action: &'static str, path: &Path) -> IoError {
     error(IoErrorKind::Other, action, path, "Input/output error")
 }

@@ -1,18 +1,17 @@
-//! What happened, as one number that two equal runs agree on, and as text for people.
+//! The event trace: a hash that detects nondeterminism, and text for debugging.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
 
 use base::Instant;
 
-/// How much of the text of one thing is looked at, in bytes: a message that carries records would
-/// be written out letter by letter otherwise.
+/// Limits the text of one event, because a message can carry whole record batches.
 const TEXT_BYTES_MAX: usize = 400;
 
 /// How many lines of text are kept at most.
 pub const TRACE_LINES_MAX: usize = 100_000;
 
-/// The running hash over everything that happened, and the last lines of it if they are asked for.
+/// A running hash of all events, and optionally the text of the latest ones.
 ///
 /// The hash covers the time and payload of every event. It covers the text only if lines are kept,
 /// because formatting costs more than running the machines.
@@ -26,8 +25,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// A trace that keeps the last `lines_max` lines, at most [`TRACE_LINES_MAX`]. Keeping lines
-    /// costs time: a run that is to be fast keeps none, and is repeated with lines when it failed.
+    /// Keeps the last `lines_max` lines. Sweeps keep none, and rerun a failing seed with lines.
     pub(crate) fn new(lines_max: usize) -> Self {
         let lines_max = lines_max.min(TRACE_LINES_MAX);
         Self {
@@ -39,8 +37,7 @@ impl Trace {
         }
     }
 
-    /// Takes down one thing that happened, with the payload that belongs to it.
-    pub(crate) fn note(&mut self, at: Instant, what: fmt::Arguments<'_>, payload: &[u8]) {
+    pub(crate) fn note(&mut self, at: Instant, description: fmt::Arguments<'_>, payload: &[u8]) {
         self.count += 1;
         self.hash.word(at.as_nanos());
         self.hash.bytes(payload);
@@ -49,31 +46,31 @@ impl Trace {
         }
         let mut text = std::mem::take(&mut self.text);
         text.bytes.clear();
-        // An error says that the text is cut at its limit, and saves the making of the rest.
-        let is_whole = text.write_fmt(what).is_ok();
+        // `Text` fails at its limit, which skips formatting the remainder.
+        let is_complete = text.write_fmt(description).is_ok();
         self.hash.bytes(text.bytes.as_slice());
-        self.keep_line(at, &text, is_whole, payload);
+        self.keep_line(at, &text, is_complete, payload);
         self.text = text;
     }
 
-    fn keep_line(&mut self, at: Instant, text: &Text, is_whole: bool, payload: &[u8]) {
+    fn keep_line(&mut self, at: Instant, text: &Text, is_complete: bool, payload: &[u8]) {
         if self.lines.len() == self.lines_max {
             self.lines.pop_front();
         }
         let nanos = at.as_nanos();
         let (ms, rest) = (nanos / 1_000_000, nanos % 1_000_000);
         let bytes = if payload.is_empty() { String::new() } else { describe(payload) };
-        let more = if is_whole { "" } else { " …" };
+        let more = if is_complete { "" } else { " …" };
         let text = String::from_utf8_lossy(&text.bytes);
         self.lines.push_back(format!("{ms:>6}.{rest:06} {text}{more}{bytes}"));
     }
 
-    /// The hash over everything so far.
+    /// The hash of all events so far.
     pub fn hash(&self) -> u64 {
         self.hash.state
     }
 
-    /// How many things happened.
+    /// The number of events so far.
     pub fn count(&self) -> u64 {
         self.count
     }
@@ -118,7 +115,7 @@ impl Hash {
     }
 }
 
-/// A text that is cut where it gets too long.
+/// A buffer that truncates at [`TEXT_BYTES_MAX`].
 #[derive(Debug, Default)]
 struct Text {
     bytes: Vec<u8>,

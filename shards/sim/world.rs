@@ -1,4 +1,4 @@
-//! The loop: time passes, turns are taken, effects are performed, nodes crash and start again.
+//! The event loop: advances time, runs turns, executes effects, and starts and crashes nodes.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -10,44 +10,44 @@ use base::{Duration, Instant, Now, Random, ShardId, Token};
 use bytes::Bytes;
 
 use crate::disk::Disk;
-use crate::fault::{Crash, CrashPoint, FaultPlan, Planted, Rest, Trouble, strikes};
-use crate::network::{ClientSocket, Disks, Listener, Network, Place, Route, Told};
-use crate::process::{Exit, Process, Seat, Waiting};
+use crate::fault::{Crash, CrashPoint, DriverBug, FaultPlan, Rest, Trouble, occurs};
+use crate::network::{ClientSocket, Disks, NetEvent, Network, Recipient, Route, ShardAddr};
+use crate::process::{Exit, Input, Process, Seat};
 use crate::queue::Queue;
 use crate::storage::{Change, ChangeObserver, Storage};
 use crate::trace::Trace;
 
-/// A node of the world, from 0.
+/// The index of a node.
 pub type NodeId = usize;
 
 /// The date at which every simulation begins: 2026-01-01 UTC, in milliseconds since 1970.
 const WALL_START_MS: i64 = 1_767_225_600_000;
-/// How far the clock of a machine is when the world begins, at most, in milliseconds.
-const BOOT_MS_MAX: u64 = 1_000_000;
+/// The largest offset of a node's monotonic clock from simulated time.
+const UPTIME_MS_MAX: u64 = 1_000_000;
 
-/// What a world is made of.
+/// The parameters of a [`World`].
 #[derive(Clone, Debug)]
 pub struct WorldOptions {
-    /// Everything random follows from it.
+    /// Determines every random choice.
     pub seed: u64,
-    /// What goes slow and wrong.
+    /// The initial latencies and error rates.
     pub faults: FaultPlan,
-    /// A fault of the driver, planted to see whether it is found.
-    pub planted: Option<Planted>,
+    /// A bug that the checkers are expected to detect.
+    pub planted: Option<DriverBug>,
     /// Slots of each lane between two machines.
     pub lane_slots: usize,
     /// How many lines of text the trace keeps.
     pub trace_lines: usize,
 }
 
-/// What whoever drives the world is told.
+/// An event for the caller of [`World::next_event`].
 #[derive(Debug)]
 pub enum WorldEvent {
-    /// A connection of a client is there.
+    /// A client's connection is established.
     Connected(ClientSocket),
     /// A client received bytes.
     Received(ClientSocket, Bytes),
-    /// A connection of a client is gone, or was never made. The last event of it.
+    /// A client's connection has ended or was refused. This is its last event.
     Closed(ClientSocket, CloseReason),
     /// A timer of [`World::wake_at`] is due.
     Timer(u64),
@@ -58,7 +58,7 @@ pub enum WorldEvent {
 enum Item<M> {
     Turn { node: NodeId, process: u64, core: usize },
     Wake { node: NodeId, process: u64, shard: ShardId, count: u64 },
-    Arrive { node: NodeId, process: u64, to: ShardId, what: Waiting<M> },
+    Arrive { node: NodeId, process: u64, to: ShardId, input: Input<M> },
     Timer(u64),
 }
 
@@ -66,7 +66,7 @@ struct Node<M> {
     process: Option<Process<M>>,
     storage: Storage,
     /// The monotonic clock of the node is this far ahead of the world's.
-    boot: Duration,
+    uptime: Duration,
     wall_skew_ms: i64,
 }
 
@@ -86,7 +86,7 @@ struct Streams {
     planted: Random,
 }
 
-/// The fake world; `M` is what the machines of a node say to each other.
+/// The simulated nodes, network and clock. `M` is the type of the messages between shards.
 pub struct World<M> {
     now: Instant,
     faults: FaultPlan,
@@ -138,8 +138,8 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         let random = Random::new(self.options.seed).fork("disk").fork(&node.to_string());
         let mut storage = Storage::new(u64::MAX, self.faults.disk.clone(), random);
         storage.planted = self.options.planted;
-        let boot = Duration::from_millis(self.streams.node.below(BOOT_MS_MAX));
-        self.nodes.push(Node { process: None, storage, boot, wall_skew_ms: 0 });
+        let uptime = Duration::from_millis(self.streams.node.below(UPTIME_MS_MAX));
+        self.nodes.push(Node { process: None, storage, uptime, wall_skew_ms: 0 });
         node
     }
 
@@ -148,12 +148,12 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         SocketAddr::new(Network::node_ip(node), port)
     }
 
-    /// The disk of a node, to put files on it and to look at it.
+    /// A node's disk, for setup and fault injection.
     pub fn disk(&mut self, node: NodeId) -> &mut Disk {
         &mut self.nodes[node].storage.disk
     }
 
-    /// The disk of a node, only to look at it.
+    /// A node's disk, for checkers.
     pub fn peek_disk(&self, node: NodeId) -> &Disk {
         &self.nodes[node].storage.disk
     }
@@ -162,15 +162,15 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
     ///
     /// # Panics
     /// If one is running already.
-    pub fn start(&mut self, node: NodeId, seats: Vec<Seat<M>>) {
+    pub fn start(&mut self, node: NodeId, machines: Vec<Seat<M>>) {
         assert!(self.nodes[node].process.is_none(), "node {node} is running");
         self.processes += 1;
-        let shards = seats.len();
+        let shards = machines.len();
         self.note(format_args!("n{node} starts with {shards} machines"), &[]);
-        let process = Process::new(self.processes, seats, self.options.lane_slots);
+        let process = Process::new(self.processes, machines, self.options.lane_slots);
         self.nodes[node].process = Some(process);
         for shard in 0..shards {
-            self.deliver(place(node, shard), Waiting::Event(Event::Started));
+            self.deliver(shard_addr(node, shard), Input::Event(Event::Started));
         }
     }
 
@@ -179,82 +179,79 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.nodes[node].process.is_some()
     }
 
-    /// Asks the process of a node to stop in order, as a signal does.
+    /// Requests a graceful shutdown, like SIGTERM.
     pub fn stop(&mut self, node: NodeId) {
         let shards = self.nodes[node].process.as_ref().map_or(0, |process| process.shards.len());
         for shard in 0..shards {
-            self.deliver(place(node, shard), Waiting::Event(Event::Stop));
+            self.deliver(shard_addr(node, shard), Input::Event(Event::Stop));
         }
     }
 
-    /// Crashes a node between two turns. A machine can lose its power while no process runs, too.
+    /// Crashes a node between two turns. A power loss also applies if no process is running.
     pub fn crash(&mut self, node: NodeId, crash: Crash) {
         if self.is_running(node) {
-            self.end_process(node, Exit::Crashed(crash), Rest::Drawn, None);
+            self.end_process(node, Exit::Crashed(crash), Rest::Random, None);
         } else if crash == Crash::Machine {
-            self.note(format_args!("n{node} loses its power"), &[]);
+            self.note(format_args!("n{node} loses power"), &[]);
             let wall_ms = self.clock_of(node).wall_ms;
-            self.nodes[node].storage.crash(wall_ms, crash, Rest::Drawn, None);
+            self.nodes[node].storage.crash(wall_ms, crash, Rest::Random, None);
         }
     }
 
-    /// Crashes a node when it has performed this many more effects, which is mostly within a turn
-    /// and can be within a write.
+    /// Crashes a node after `effects` more effects, possibly within a turn or a write.
     pub fn crash_after_effects(&mut self, node: NodeId, effects: u64, crash: Crash) {
         if let Some(process) = &mut self.nodes[node].process {
             process.effects_before_crash = Some((effects, crash));
         }
     }
 
-    /// Counts the changes of a node's disk from now on, and crashes the node at one of them, if a
-    /// point is given.
+    /// Starts recording a node's disk changes, and arms a crash at `point`.
     pub fn watch_changes(&mut self, node: NodeId, point: Option<CrashPoint>) {
-        self.nodes[node].storage.watch(point);
+        self.nodes[node].storage.record_changes(point);
     }
 
-    /// Ends counting: what was changed since, in order. A crash that was to come does not.
+    /// Stops recording, disarms the crash point and returns the changes in order.
     pub fn watched_changes(&mut self, node: NodeId) -> Vec<Change> {
-        self.nodes[node].storage.watched()
+        self.nodes[node].storage.take_changes()
     }
 
-    /// Crashes a node whose disk has come to the change at which it is to.
     fn crash_if_due(&mut self, node: NodeId) {
-        if let Some((point, cut)) = self.nodes[node].storage.crash_now() {
-            self.end_process(node, Exit::Crashed(point.crash), point.rest, cut);
+        if let Some((point, interrupted)) = self.nodes[node].storage.take_due_crash() {
+            self.end_process(node, Exit::Crashed(point.crash), point.rest, interrupted);
         }
     }
 
-    /// Cuts a node off for a while: what is sent to and from it arrives afterwards.
-    pub fn cut(&mut self, node: NodeId, how_long: Duration) {
-        self.note(format_args!("n{node} is cut off for {how_long:?}"), &[]);
-        self.network.cut(node, self.now + how_long);
+    /// Partitions a node from the network. Its packets are delayed until the partition heals.
+    pub fn cut(&mut self, node: NodeId, duration: Duration) {
+        self.note(format_args!("n{node} is isolated for {duration:?}"), &[]);
+        self.network.isolate(node, self.now + duration);
     }
 
     /// A firewall resets the connections that `client` has opened to `server`, and refuses new ones
     /// for a while.
-    pub fn reject(&mut self, client: NodeId, server: NodeId, how_long: Duration) {
-        self.note(format_args!("n{client} is rejected by n{server} for {how_long:?}"), &[]);
-        self.network.reject([client, server], self.now + how_long);
-        self.hear_network();
+    pub fn reject(&mut self, client: NodeId, server: NodeId, duration: Duration) {
+        self.note(format_args!("n{client} is rejected by n{server} for {duration:?}"), &[]);
+        self.network.reject([client, server], self.now + duration);
+        self.dispatch_network_events();
     }
 
     /// Pauses the process of a node, as SIGSTOP does: it takes no turns, and its socket buffers
     /// fill up. Its clocks keep running.
-    pub fn pause(&mut self, node: NodeId, how_long: Duration) {
-        self.note(format_args!("n{node} is paused for {how_long:?}"), &[]);
-        self.network.pause(node, self.now + how_long);
+    pub fn pause(&mut self, node: NodeId, duration: Duration) {
+        self.note(format_args!("n{node} is paused for {duration:?}"), &[]);
+        self.network.pause(node, self.now + duration);
     }
 
-    /// Holds back what is sent on a route for a while, on new connections too.
-    pub fn delay_route(&mut self, route: Route, how_long: Duration) {
-        self.note(format_args!("{route:?} is delayed for {how_long:?}"), &[]);
-        self.network.delay_route(route, self.now + how_long);
+    /// Delays the packets of a route, on new connections too.
+    pub fn delay_route(&mut self, route: Route, duration: Duration) {
+        self.note(format_args!("{route:?} is delayed for {duration:?}"), &[]);
+        self.network.delay_route(route, self.now + duration);
     }
 
-    /// Holds back one direction of one random connection between two nodes for a while.
-    pub fn delay_connection(&mut self, how_long: Duration) {
-        self.note(format_args!("a connection is delayed for {how_long:?}"), &[]);
-        self.network.delay_connection(self.now + how_long);
+    /// Delays one direction of one random connection between two nodes.
+    pub fn delay_connection(&mut self, duration: Duration) {
+        self.note(format_args!("a connection is delayed for {duration:?}"), &[]);
+        self.network.delay_connection(self.now + duration);
     }
 
     /// The gauges of [`api::Machine::held`] that are not zero, for each machine of a node.
@@ -298,7 +295,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.nodes[node].wall_skew_ms = skew_ms;
     }
 
-    /// Replaces the faults: from here on it is this plan that holds.
+    /// Replaces the latencies and error rates.
     pub fn set_faults(&mut self, faults: FaultPlan) {
         self.note(format_args!("faults change"), &[]);
         self.network.faults = faults.network.clone();
@@ -308,37 +305,37 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.faults = faults;
     }
 
-    /// A directory of a node's disk, with all that is in it, is in trouble from now on, or no more.
-    pub fn set_trouble(&mut self, node: NodeId, directory: &Path, trouble: Option<Trouble>) {
-        self.note(format_args!("n{node} {}: {trouble:?}", directory.display()), &[]);
-        self.nodes[node].storage.set_trouble(directory, trouble);
+    /// Sets or clears the fault of a directory tree.
+    pub fn set_trouble(&mut self, node: NodeId, directory: &Path, fault: Option<Trouble>) {
+        self.note(format_args!("n{node} {}: {fault:?}", directory.display()), &[]);
+        self.nodes[node].storage.set_directory_fault(directory, fault);
     }
 
-    /// The time of the world.
+    /// The simulated time.
     pub fn now(&self) -> Instant {
         self.now
     }
 
-    /// What the clocks of a node show.
+    /// A node's monotonic and wall clocks.
     pub fn clock_of(&self, node: NodeId) -> Now {
         let node = &self.nodes[node];
         let wall = i64::try_from(self.now.as_nanos() / 1_000_000).expect("a short simulation");
-        Now { mono: self.now + node.boot, wall_ms: WALL_START_MS + node.wall_skew_ms + wall }
+        Now { mono: self.now + node.uptime, wall_ms: WALL_START_MS + node.wall_skew_ms + wall }
     }
 
-    /// What happened so far.
+    /// The trace of the run so far.
     pub fn trace(&self) -> &Trace {
         &self.trace
     }
 
-    /// Takes down something that whoever drives the world did or saw.
-    pub fn note(&mut self, what: fmt::Arguments<'_>, payload: &[u8]) {
-        self.trace.note(self.now, what, payload);
+    /// Adds an event of the caller to the trace.
+    pub fn note(&mut self, text: fmt::Arguments<'_>, payload: &[u8]) {
+        self.trace.note(self.now, text, payload);
     }
 
-    /// Asks for [`WorldEvent::Timer`] at this time.
+    /// Schedules a [`WorldEvent::Timer`].
     pub fn wake_at(&mut self, at: Instant, timer: u64) {
-        self.queue.put(at.max(self.now), Item::Timer(timer));
+        self.queue.push(at.max(self.now), Item::Timer(timer));
     }
 
     /// Connects a client; [`WorldEvent::Connected`] or [`WorldEvent::Closed`] follows.
@@ -348,40 +345,39 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         client
     }
 
-    /// Sends bytes of a client. Without effect on a connection that is gone.
+    /// Sends on a client's connection, unless it is closed.
     pub fn send(&mut self, client: ClientSocket, bytes: Bytes) {
         self.note(format_args!("c{} sends", client.0), &bytes);
         self.network.client_send(self.now, client, bytes);
     }
 
-    /// Closes a connection of a client, at once or after all it sent has left. No event follows.
+    /// Closes a client's connection, with `flush` after its queued bytes. No event follows.
     pub fn close(&mut self, client: ClientSocket, flush: bool) {
         self.note(format_args!("c{} closes", client.0), &[]);
         self.network.client_close(self.now, client, flush);
-        self.hear_network();
+        self.dispatch_network_events();
     }
 
-    /// Ends what a client sends; it still reads.
+    /// Shuts down a client's sending side.
     pub fn half_close(&mut self, client: ClientSocket) {
-        self.note(format_args!("c{} sends no more", client.0), &[]);
+        self.note(format_args!("c{} half-closes", client.0), &[]);
         self.network.client_half_close(self.now, client);
     }
 
-    /// Breaks a connection of a client: what is under way is lost.
+    /// Resets a client's connection, and discards the bytes in flight.
     pub fn reset(&mut self, client: ClientSocket) {
         self.note(format_args!("c{} is reset", client.0), &[]);
         self.network.client_reset(client);
-        self.hear_network();
+        self.dispatch_network_events();
     }
 
-    /// Lets a client stop reading, or read again.
+    /// Pauses or resumes a client's reads.
     pub fn set_paused(&mut self, client: ClientSocket, paused: bool) {
         self.network.client_set_paused(self.now, client, paused);
-        self.hear_network();
+        self.dispatch_network_events();
     }
 
-    /// What whoever drives the world is told next, letting time pass until there is something;
-    /// nothing when nothing happens before `until`, which it is then.
+    /// Runs until the next event for the caller. Returns `None` once the time is `until`.
     pub fn next_event(&mut self, until: Instant) -> Option<WorldEvent> {
         loop {
             if let Some(event) = self.events.pop_front() {
@@ -394,7 +390,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         }
     }
 
-    /// Lets the next thing happen, unless that is after `until`. False if nothing did.
+    /// Processes the earliest internal event. Returns false if none is due by `until`.
     fn advance(&mut self, until: Instant) -> bool {
         let storage = self.nodes.iter().enumerate().filter_map(|(node, state)| {
             state.storage.next_at().map(|at| (at, Source::Storage(node)))
@@ -410,40 +406,40 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         match source {
             Source::Queue => self.advance_queue(),
             Source::Network => {
-                self.network.arrive(&mut self.nodes);
-                self.hear_network();
+                self.network.advance(&mut self.nodes);
+                self.dispatch_network_events();
             }
             Source::Storage(node) => {
                 let wall_ms = self.clock_of(node).wall_ms;
-                self.nodes[node].storage.arrive(wall_ms);
+                self.nodes[node].storage.advance(wall_ms);
                 self.crash_if_due(node);
-                self.hear_storage(node);
+                self.dispatch_completions(node);
             }
         }
         true
     }
 
     fn advance_queue(&mut self) {
-        let Some((_, item)) = self.queue.take() else { return };
+        let Some((_, item)) = self.queue.pop() else { return };
         match item {
             Item::Timer(timer) => self.events.push_back(WorldEvent::Timer(timer)),
             Item::Turn { node, process, core } if self.is_current(node, process) => {
                 match self.network.resumes_at(self.now, node) {
-                    Some(at) => self.queue.put(at, Item::Turn { node, process, core }),
+                    Some(at) => self.queue.push(at, Item::Turn { node, process, core }),
                     None => self.turn(node, core),
                 }
             }
             Item::Wake { node, process, shard, count } if self.is_current(node, process) => {
                 let state = self.process(node).shard(shard);
-                if state.wake_count == count {
+                if state.timer_generation == count {
                     state.wake_at = Instant::FAR_FUTURE;
-                    self.deliver(Place { node, shard }, Waiting::Event(Event::WakeUp));
+                    self.deliver(ShardAddr { node, shard }, Input::Event(Event::WakeUp));
                 }
             }
-            Item::Arrive { node, process, to, what } if self.is_current(node, process) => {
-                self.deliver(Place { node, shard: to }, what);
+            Item::Arrive { node, process, to, input } if self.is_current(node, process) => {
+                self.deliver(ShardAddr { node, shard: to }, input);
             }
-            // It was on its way to a process that is gone.
+            // The target process has exited.
             Item::Turn { .. } | Item::Wake { .. } | Item::Arrive { .. } => {}
         }
     }
@@ -453,34 +449,34 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
     }
 
     fn process(&mut self, node: NodeId) -> &mut Process<M> {
-        self.nodes[node].process.as_mut().expect("it was found running")
+        self.nodes[node].process.as_mut().expect("the node is running")
     }
 
-    /// Puts something before a machine, and makes sure that its core takes a turn.
-    fn deliver(&mut self, to: Place, what: Waiting<M>) {
+    /// Queues an input for a shard, and schedules a turn of its core.
+    fn deliver(&mut self, to: ShardAddr, input: Input<M>) {
         let now = self.now;
         let Some(process) = &mut self.nodes[to.node].process else { return };
         let number = process.number;
         let shard = process.shard(to.shard);
         if shard.stopped {
-            // A machine that has stopped is told nothing more; messages to it pile up unread.
+            // A stopped machine receives no events, so its lanes are never drained.
             return;
         }
         let core_index = shard.core;
         let core = &mut process.cores[core_index];
-        core.inbox.push_back((to.shard, what));
+        core.inbox.push_back((to.shard, input));
         if !core.turn_is_due {
             core.turn_is_due = true;
             let at = now.max(core.busy_until);
-            self.queue.put(at, Item::Turn { node: to.node, process: number, core: core_index });
+            self.queue.push(at, Item::Turn { node: to.node, process: number, core: core_index });
         }
     }
 
-    /// One turn of a core: everything that waits is stepped, then the effects are performed.
+    /// Delivers a core's pending inputs, then executes the resulting effects.
     fn turn(&mut self, node: NodeId, core: usize) {
         let now = self.clock_of(node);
         let mut busy = self.faults.turn.draw(&mut self.streams.turn);
-        if strikes(self.faults.core_stalls_per_million, &mut self.streams.turn) {
+        if occurs(self.faults.core_stalls_per_million, &mut self.streams.turn) {
             busy += self.faults.core_stall.draw(&mut self.streams.turn);
         }
         let busy_until = self.now + busy;
@@ -489,11 +485,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         state.turn_is_due = false;
         let inbox = std::mem::take(&mut state.inbox);
         let mut stepped = Vec::new();
-        for (shard, waiting) in inbox {
+        for (shard, input) in inbox {
             if self.process(node).shard(shard).stopped {
                 continue;
             }
-            let Some(event) = self.take_out(node, shard, waiting) else { continue };
+            let Some(event) = self.receive(node, shard, input) else { continue };
             self.note_event(node, shard, &event);
             let state = self.process(node).shard(shard);
             state.machine.step(now, event, &mut state.effects);
@@ -511,20 +507,24 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
     }
 
     /// Takes a message out of its slot, or bytes out of their socket.
-    fn take_out(&mut self, node: NodeId, to: ShardId, waiting: Waiting<M>) -> Option<Event<M>> {
-        match waiting {
-            Waiting::Event(event) => Some(event),
-            Waiting::Readable(socket) => {
+    fn receive(&mut self, node: NodeId, to: ShardId, input: Input<M>) -> Option<Event<M>> {
+        match input {
+            Input::Event(event) => Some(event),
+            Input::Readable(socket) => {
                 let window = self.process(node).shard(to).machine.receive_window(socket).max(1);
-                let bytes =
-                    self.network.receive(self.now, Place { node, shard: to }, socket, window)?;
+                let bytes = self.network.receive(
+                    self.now,
+                    ShardAddr { node, shard: to },
+                    socket,
+                    window,
+                )?;
                 Some(Event::Received { socket, bytes })
             }
-            Waiting::Message { from, lane, message } => {
-                self.process(node).lanes.taken((from, to), lane);
+            Input::Message { from, lane, message } => {
+                self.process(node).lanes.free_slot((from, to), lane);
                 Some(Event::Mesh { from, message })
             }
-            Waiting::Post { from } => {
+            Input::Post { from } => {
                 let message = self.process(node).lanes.take_post((from, to))?;
                 Some(Event::Mesh { from, message })
             }
@@ -532,43 +532,41 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
     }
 
     /// Performs the effects of a turn: files, then the mesh, then sockets, then the rest.
-    fn perform_all(&mut self, node: NodeId, effects: Vec<(ShardId, Effect<M>)>) {
-        let rank = |effect: &Effect<M>| match effect {
+    fn perform_all(&mut self, node: NodeId, mut effects: Vec<(ShardId, Effect<M>)>) {
+        effects.sort_by_key(|(_, effect)| match effect {
             Effect::File(_) => 0,
             Effect::Mesh { .. } | Effect::Post { .. } => 1,
             Effect::Socket(_) => 2,
             _ => 3,
-        };
-        let mut effects = effects;
-        effects.sort_by_key(|(_, effect)| rank(effect));
+        });
         for (shard, effect) in effects {
             self.note_effect(node, shard, &effect);
             if let Some((left, crash)) = &mut self.process(node).effects_before_crash {
                 if *left == 0 {
                     let crash = *crash;
-                    let cut = match effect {
+                    let interrupted = match effect {
                         Effect::File(effect) => Some(effect),
                         _ => None,
                     };
-                    self.end_process(node, Exit::Crashed(crash), Rest::Drawn, cut);
+                    self.end_process(node, Exit::Crashed(crash), Rest::Random, interrupted);
                     return;
                 }
                 *left -= 1;
             }
-            self.perform(Place { node, shard }, effect);
+            self.perform(ShardAddr { node, shard }, effect);
             if !self.is_running(node) {
                 return;
             }
         }
-        self.hear_network();
-        self.hear_storage(node);
+        self.dispatch_network_events();
+        self.dispatch_completions(node);
     }
 
-    fn perform(&mut self, from: Place, effect: Effect<M>) {
+    fn perform(&mut self, from: ShardAddr, effect: Effect<M>) {
         match effect {
             Effect::File(effect) => {
                 let wall_ms = self.clock_of(from.node).wall_ms;
-                self.nodes[from.node].storage.ask(self.now, wall_ms, from.shard, effect);
+                self.nodes[from.node].storage.submit(self.now, wall_ms, from.shard, effect);
                 self.crash_if_due(from.node);
             }
             Effect::Socket(effect) => self.perform_socket(from, effect),
@@ -580,33 +578,31 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 let (node, number) = (from.node, self.process(from.node).number);
                 let at = self.faults.mesh_delay.after(self.now, &mut self.streams.mesh);
                 if self.process(node).lanes.post((from.shard, to), message) {
-                    let what = Waiting::Post { from: from.shard };
-                    self.queue.put(at, Item::Arrive { node, process: number, to, what });
+                    let input = Input::Post { from: from.shard };
+                    self.queue.push(at, Item::Arrive { node, process: number, to, input });
                 }
             }
             Effect::WakeAt(at) => self.set_timer(from, at),
-            // Its nodes share the log of their process.
+            // All simulated nodes share one logger.
             Effect::SetLogLevels(_) => {}
             Effect::Report(report) => {
                 self.process(from.node).shard(from.shard).report = Some(report)
             }
             Effect::Stopped => {
-                let process = self.process(from.node);
-                process.shard(from.shard).stopped = true;
-                self.network.shard_is_gone(self.now, from);
-                let process = self.process(from.node);
-                if process.has_stopped() {
-                    self.end_process(from.node, Exit::Stopped, Rest::Drawn, None);
+                self.process(from.node).shard(from.shard).stopped = true;
+                self.network.on_shard_stopped(self.now, from);
+                if self.process(from.node).has_stopped() {
+                    self.end_process(from.node, Exit::Stopped, Rest::Random, None);
                 }
             }
             Effect::Fail { sentence } => {
-                self.end_process(from.node, Exit::Failed(sentence), Rest::Drawn, None);
+                self.end_process(from.node, Exit::Failed(sentence), Rest::Random, None);
             }
         }
     }
 
-    fn send_message(&mut self, from: Place, to: ShardId, lane: Lane, message: M) {
-        let loses = self.options.planted == Some(Planted::LoseMesh);
+    fn send_message(&mut self, from: ShardAddr, to: ShardId, lane: Lane, message: M) {
+        let loses = self.options.planted == Some(DriverBug::DropMeshMessage);
         if loses && self.streams.planted.chance(1) {
             return;
         }
@@ -614,12 +610,12 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         let process = self.process(from.node);
         let number = process.number;
         let at = process.lanes.send((from.shard, to), lane, at);
-        let what = Waiting::Message { from: from.shard, lane, message };
-        self.queue.put(at, Item::Arrive { node: from.node, process: number, to, what });
+        let input = Input::Message { from: from.shard, lane, message };
+        self.queue.push(at, Item::Arrive { node: from.node, process: number, to, input });
     }
 
-    fn set_timer(&mut self, from: Place, at: Instant) {
-        let boot = self.nodes[from.node].boot;
+    fn set_timer(&mut self, from: ShardAddr, at: Instant) {
+        let uptime = self.nodes[from.node].uptime;
         let now = self.now;
         let late = self.faults.timer_delay.draw(&mut self.streams.timer);
         let process = self.process(from.node);
@@ -629,37 +625,43 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
             return;
         }
         state.wake_at = at;
-        state.wake_count += 1;
-        let count = state.wake_count;
+        state.timer_generation += 1;
+        let count = state.timer_generation;
         if at == Instant::FAR_FUTURE {
             return;
         }
-        let in_world = Instant::ZERO + at.since(Instant::ZERO + boot);
+        let in_world = Instant::ZERO + at.since(Instant::ZERO + uptime);
         let (node, shard) = (from.node, from.shard);
         let item = Item::Wake { node, process: number, shard, count };
-        self.queue.put(in_world.max(now) + late, item);
+        self.queue.push(in_world.max(now) + late, item);
     }
 
-    fn perform_socket(&mut self, from: Place, effect: SocketEffect) {
+    fn perform_socket(&mut self, from: ShardAddr, effect: SocketEffect) {
         let (now, network) = (self.now, &mut self.network);
         match effect {
             SocketEffect::Listen { token, address, .. } => {
                 let result = network.listen(now, from, token, address);
-                self.deliver(from, Waiting::Event(Event::Listening { token, result }));
+                self.deliver(from, Input::Event(Event::Listening { token, result }));
             }
             SocketEffect::Resolve { token, name } => network.resolve(from, token, &name),
             SocketEffect::StopListening { token } => network.stop_listening(from, token),
             SocketEffect::HandOver { socket, to, listener } => {
-                let to = Place { node: from.node, shard: to };
+                let to = ShardAddr { node: from.node, shard: to };
                 network.hand_over(now, from, socket, to, listener);
             }
             SocketEffect::Move { socket, to, state } => {
-                network.move_socket(now, from, socket, Place { node: from.node, shard: to }, state);
+                network.move_socket(
+                    now,
+                    from,
+                    socket,
+                    ShardAddr { node: from.node, shard: to },
+                    state,
+                );
             }
             SocketEffect::Connect { token, to, .. } => network.connect(now, from, token, &to),
             // The simulated network carries plaintext and has no stores to load.
             SocketEffect::ConfigureTls { token, .. } => {
-                self.deliver(from, Waiting::Event(Event::TlsConfigured { token, result: Ok(()) }));
+                self.deliver(from, Input::Event(Event::TlsConfigured { token, result: Ok(()) }));
             }
             SocketEffect::Send { socket, parts } => {
                 let requested = self.nodes[from.node].storage.truncations.mark();
@@ -671,43 +673,42 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         }
     }
 
-    /// Passes on what the network told.
-    fn hear_network(&mut self) {
-        while let Some((listener, told)) = self.network.told() {
-            match listener {
-                Listener::Client(client) => self.tell_client(client, told),
-                Listener::Shard(to) => {
-                    let event = match told {
-                        Told::Accepted { token, socket, peer } => {
+    fn dispatch_network_events(&mut self) {
+        while let Some((recipient, event)) = self.network.pop_event() {
+            match recipient {
+                Recipient::Client(client) => self.notify_client(client, event),
+                Recipient::Shard(to) => {
+                    let event = match event {
+                        NetEvent::Accepted { token, socket, peer } => {
                             Event::Accepted { token, socket, peer }
                         }
-                        Told::Opened { socket, listener, peer } => {
+                        NetEvent::Opened { socket, listener, peer } => {
                             Event::Opened { socket, listener, peer }
                         }
-                        Told::Moved { socket, state } => Event::Moved { socket, state },
-                        Told::Connected { token, result } => Event::Connected { token, result },
-                        Told::Resolved { token, result } => Event::Resolved { token, result },
-                        Told::Readable { socket } => {
-                            self.deliver(to, Waiting::Readable(socket));
+                        NetEvent::Moved { socket, state } => Event::Moved { socket, state },
+                        NetEvent::Connected { token, result } => Event::Connected { token, result },
+                        NetEvent::Resolved { token, result } => Event::Resolved { token, result },
+                        NetEvent::Readable { socket } => {
+                            self.deliver(to, Input::Readable(socket));
                             continue;
                         }
-                        Told::Sent { socket, bytes } => Event::Sent { socket, bytes },
-                        Told::Closed { socket: Some(socket), reason } => {
+                        NetEvent::Sent { socket, bytes } => Event::Sent { socket, bytes },
+                        NetEvent::Closed { socket: Some(socket), reason } => {
                             Event::Closed { socket, reason }
                         }
                         client => panic!("{client:?} is for clients"),
                     };
-                    self.deliver(to, Waiting::Event(event));
+                    self.deliver(to, Input::Event(event));
                 }
             }
         }
     }
 
-    fn tell_client(&mut self, client: ClientSocket, told: Told) {
-        let event = match told {
-            Told::ClientConnected => WorldEvent::Connected(client),
-            Told::ClientReceived { bytes } => WorldEvent::Received(client, bytes),
-            Told::Closed { reason, .. } => WorldEvent::Closed(client, reason),
+    fn notify_client(&mut self, client: ClientSocket, event: NetEvent) {
+        let event = match event {
+            NetEvent::ClientConnected => WorldEvent::Connected(client),
+            NetEvent::ClientReceived { bytes } => WorldEvent::Received(client, bytes),
+            NetEvent::Closed { reason, .. } => WorldEvent::Closed(client, reason),
             machine => panic!("{machine:?} is for machines"),
         };
         match &event {
@@ -719,10 +720,9 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.events.push_back(event);
     }
 
-    /// Passes on what the disk of a node did.
-    fn hear_storage(&mut self, node: NodeId) {
-        while let Some((shard, token, outcome)) = self.nodes[node].storage.done() {
-            self.deliver(Place { node, shard }, Waiting::Event(Event::File { token, outcome }));
+    fn dispatch_completions(&mut self, node: NodeId) {
+        while let Some((shard, token, outcome)) = self.nodes[node].storage.pop_completion() {
+            self.deliver(ShardAddr { node, shard }, Input::Event(Event::File { token, outcome }));
         }
     }
 
@@ -730,8 +730,8 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         &mut self,
         node: NodeId,
         exit: Exit,
-        rest: Rest,
-        cut: Option<FileEffect<Token>>,
+        survivors: Rest,
+        interrupted: Option<FileEffect<Token>>,
     ) {
         if self.nodes[node].process.is_none() {
             return;
@@ -742,14 +742,13 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
             Exit::Crashed(crash) => *crash,
             Exit::Stopped | Exit::Failed(_) => Crash::Process,
         };
-        self.network.node_is_gone(self.now, node);
+        self.network.on_process_exit(self.now, node);
         let state = &mut self.nodes[node];
         state.process = None;
-        state.storage.crash(wall_ms, crash, rest, cut);
+        state.storage.crash(wall_ms, crash, survivors, interrupted);
         if crash == Crash::Machine {
-            // The machine boots: its monotonic clock begins anew.
-            let boot_ms = self.streams.node.below(BOOT_MS_MAX);
-            state.boot = Duration::from_millis(boot_ms);
+            // A reboot changes the origin of the monotonic clock.
+            state.uptime = Duration::from_millis(self.streams.node.below(UPTIME_MS_MAX));
         }
         self.events.push_back(WorldEvent::Exited(node, exit));
     }
@@ -774,8 +773,8 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         match effect {
             Effect::File(FileEffect::Write { token, file, position, parts }) => {
                 let token = token.to_bits();
-                let what = format_args!("n{node}.{shard} > write {token:x} {file:?} at {position}");
-                trace.note(now, what, &parts.concat());
+                let text = format_args!("n{node}.{shard} > write {token:x} {file:?} at {position}");
+                trace.note(now, text, &parts.concat());
             }
             Effect::Socket(SocketEffect::Send { socket, parts }) => {
                 let socket = socket.index();
@@ -799,6 +798,6 @@ enum Source {
     Storage(NodeId),
 }
 
-fn place(node: NodeId, shard: usize) -> Place {
-    Place { node, shard: ShardId(u16::try_from(shard).expect("a node has few machines")) }
+fn shard_addr(node: NodeId, shard: usize) -> ShardAddr {
+    ShardAddr { node, shard: ShardId(u16::try_from(shard).expect("the shard id fits in u16")) }
 }

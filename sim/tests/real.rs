@@ -1,6 +1,6 @@
 //! The node as it ships, in its fake world.
 
-use fakeworld::Planted;
+use fakeworld::DriverBug;
 use sim::cluster;
 use sim::lie::Lie;
 use sim::runner::{Options, Report};
@@ -12,7 +12,7 @@ const SEEDS: u64 = 50;
 /// The same for clusters of several nodes.
 const CLUSTER_SEEDS: u64 = 10;
 
-fn run_node(seed: u64, planted: Option<Planted>) -> Report {
+fn run_node(seed: u64, planted: Option<DriverBug>) -> Report {
     run(Scenario::node, Options { seed, planted, ..Options::default() })
 }
 
@@ -63,7 +63,7 @@ fn one_seed_is_one_run() {
 
 #[test]
 fn planted_faults_are_found() {
-    for planted in [Planted::SkipSync, Planted::SendBeforeWrite, Planted::LoseMesh] {
+    for planted in [DriverBug::SkipSync, DriverBug::SendBeforeWrite, DriverBug::DropMeshMessage] {
         let found = (0..SEEDS).find_map(|seed| run_node(seed, Some(planted)).outcome.err());
         println!("{planted:?}: {}", found.expect("a planted fault is found"));
     }
@@ -71,7 +71,12 @@ fn planted_faults_are_found() {
 
 #[test]
 fn planted_faults_are_found_in_clusters() {
-    let all = [Planted::SkipSync, Planted::SendBeforeWrite, Planted::LoseMesh, Planted::LoseCuts];
+    let all = [
+        DriverBug::SkipSync,
+        DriverBug::SendBeforeWrite,
+        DriverBug::DropMeshMessage,
+        DriverBug::SkipTruncation,
+    ];
     for planted in all {
         let options = |seed| Options { seed, planted: Some(planted), ..Options::default() };
         let found = (0..SEEDS).find_map(|seed| {

@@ -2,7 +2,7 @@
 //! the storage workload, and ends with its checks of progress.
 
 use fakeworld::Crash::{Machine, Process};
-use fakeworld::Planted;
+use fakeworld::DriverBug;
 use sim::cluster::storage::Library::{Java, Librdkafka};
 use sim::cluster::storage::ProducerKind::{Idempotent, LeaderOnly, Plain, Transactional};
 use sim::cluster::storage::Step::{
@@ -366,7 +366,7 @@ fn records_fetched_beside_a_sync_survive_a_power_loss_on_all_brokers() {
 #[test]
 fn an_acknowledgement_of_an_unsynced_record_is_found() {
     let (setup, steps) = overlapping_syncs();
-    let options = Options { planted: Some(Planted::SkipSync), ..Options::default() };
+    let options = Options { planted: Some(DriverBug::SkipSync), ..Options::default() };
     let violation = run_script(setup, steps, options).outcome.unwrap_err().to_string();
     assert!(violation.starts_with("unsynced record"), "{violation}");
 }

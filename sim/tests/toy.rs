@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use api::{Effect, Effects, Event, FileEffect, FileRef, Machine, Part, SocketEffect, SocketId};
 use base::{Duration, Now, Offset, Random, ShardId, Token, TopicId};
 use bytes::{Buf, Bytes};
-use fakeworld::{Disk, Planted, Seat, World};
+use fakeworld::{Disk, DriverBug, Seat, World};
 use protocol::create_topics_response::CreatableTopicResult;
 use protocol::fetch_response::{FetchableTopicResponse, PartitionData};
 use protocol::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
@@ -435,7 +435,7 @@ impl Node for ToyNode {
     }
 }
 
-fn run_toy(seed: u64, planted: Option<Planted>) -> Report {
+fn run_toy(seed: u64, planted: Option<DriverBug>) -> Report {
     run(|_| ToyNode, Options { seed, planted, ..Options::default() })
 }
 
@@ -465,7 +465,7 @@ fn one_seed_is_one_run() {
 
 #[test]
 fn planted_faults_are_found() {
-    for planted in [Planted::SkipSync, Planted::LoseMesh] {
+    for planted in [DriverBug::SkipSync, DriverBug::DropMeshMessage] {
         let found = (0..60).find_map(|seed| run_toy(seed, Some(planted)).outcome.err());
         println!("{planted:?}: {}", found.expect("a planted fault is found"));
     }

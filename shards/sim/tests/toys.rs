@@ -1,4 +1,4 @@
-//! The fake world tried with machines that are small enough to be known.
+//! Tests the driver with minimal state machines.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use api::{
 use base::{Instant, Now, Random, ShardId, Token};
 use bytes::Bytes;
 use fakeworld::{
-    ClientSocket, Crash, Exit, FaultPlan, Planted, Seat, World, WorldEvent, WorldOptions,
+    ClientSocket, Crash, DriverBug, Exit, FaultPlan, Seat, World, WorldEvent, WorldOptions,
 };
 
 const PORT: u16 = 9092;
 const LOG: &str = "/data/log";
-/// Every line that the log takes has this many bytes; the last one is a newline.
+/// The size of every line, including its newline.
 const LINE_BYTES: usize = 32;
 const ACK: &[u8] = b"ok\n";
 const LISTEN: Token = Token::from_bits(1);
@@ -24,13 +24,13 @@ enum Message {
     Appended { socket: SocketId },
 }
 
-/// Accepts, hands every connection to shard 0 and sends each whole line on to the log.
+/// Accepts connections on shard 0, and forwards each complete line to the log.
 #[derive(Default)]
-struct Front {
+struct Frontend {
     pending: BTreeMap<SocketId, Vec<u8>>,
 }
 
-impl Front {
+impl Frontend {
     fn received(&mut self, socket: SocketId, bytes: &[u8], effects: &mut Effects<Message>) {
         let pending = self.pending.entry(socket).or_default();
         pending.extend_from_slice(bytes);
@@ -41,7 +41,7 @@ impl Front {
     }
 }
 
-impl Machine for Front {
+impl Machine for Frontend {
     type Message = Message;
 
     fn step(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
@@ -54,7 +54,7 @@ impl Machine for Front {
             }),
             Event::Listening { result: Ok(_), .. } => {}
             Event::Listening { result: Err(error), .. } => {
-                // A process that crashed a moment ago still has it.
+                // The port of a crashed process stays bound briefly.
                 assert_eq!(error.kind, api::IoErrorKind::AddressInUse);
                 effects.push(Effect::WakeAt(now.mono + base::Duration::from_millis(10)));
             }
@@ -75,7 +75,7 @@ impl Machine for Front {
     }
 }
 
-/// Appends lines to one file and answers what is written, or what is durable if it syncs.
+/// Appends lines to one file. It acknowledges after the write, or with `syncs` after the sync.
 struct Log {
     syncs: bool,
     file: FileRef,
@@ -83,15 +83,15 @@ struct Log {
     length: u64,
     waiting: Vec<(ShardId, SocketId)>,
     lines: Vec<Bytes>,
-    under_way: Vec<(ShardId, SocketId)>,
+    in_flight: Vec<(ShardId, SocketId)>,
 }
 
 #[derive(Debug, PartialEq)]
 enum Stage {
-    Making,
+    CreatingDirectory,
     SyncingRoot,
     Reading,
-    Cutting,
+    Truncating,
     SyncingDirectory,
     Idle,
     Writing,
@@ -103,11 +103,11 @@ impl Log {
         Self {
             syncs,
             file: FileRef::new(LOG),
-            stage: Stage::Making,
+            stage: Stage::CreatingDirectory,
             length: 0,
             waiting: Vec::new(),
             lines: Vec::new(),
-            under_way: Vec::new(),
+            in_flight: Vec::new(),
         }
     }
 
@@ -116,7 +116,7 @@ impl Log {
         let file = self.file.clone();
         let directory = |path: &str| FileEffect::SyncDirectory { token, directory: path.into() };
         self.stage = match self.stage {
-            Stage::Making => {
+            Stage::CreatingDirectory => {
                 outcome.done().expect("no faults");
                 effects.file(directory("/"));
                 Stage::SyncingRoot
@@ -131,9 +131,9 @@ impl Log {
                 let whole = bytes.chunks_exact(LINE_BYTES).take_while(|line| line[31] == b'\n');
                 self.length = (whole.count() * LINE_BYTES) as u64;
                 effects.file(FileEffect::Truncate { token, file, length: self.length });
-                Stage::Cutting
+                Stage::Truncating
             }
-            Stage::Cutting => {
+            Stage::Truncating => {
                 outcome.done().expect("no faults");
                 effects.file(directory("/data"));
                 Stage::SyncingDirectory
@@ -146,12 +146,12 @@ impl Log {
             }
             Stage::Writing | Stage::Syncing => {
                 outcome.done().expect("no faults");
-                for (shard, socket) in self.under_way.drain(..) {
+                for (shard, socket) in self.in_flight.drain(..) {
                     effects.reply(shard, Message::Appended { socket });
                 }
                 Stage::Idle
             }
-            Stage::Idle => panic!("nothing is under way"),
+            Stage::Idle => panic!("no file operation is pending"),
         };
     }
 }
@@ -177,7 +177,7 @@ impl Machine for Log {
     fn end_of_turn(&mut self, _now: Now, effects: &mut Effects<Message>) {
         if self.stage == Stage::Idle && !self.lines.is_empty() {
             self.stage = Stage::Writing;
-            self.under_way = std::mem::take(&mut self.waiting);
+            self.in_flight = std::mem::take(&mut self.waiting);
             let parts = std::mem::take(&mut self.lines);
             let (file, position) = (self.file.clone(), self.length);
             self.length += (parts.len() * LINE_BYTES) as u64;
@@ -186,14 +186,14 @@ impl Machine for Log {
     }
 }
 
-fn seats(syncs: bool) -> Vec<Seat<Message>> {
+fn machines(syncs: bool) -> Vec<Seat<Message>> {
     vec![
-        Seat { core: 0, machine: Box::new(Front::default()) },
+        Seat { core: 0, machine: Box::new(Frontend::default()) },
         Seat { core: 1, machine: Box::new(Log::new(syncs)) },
     ]
 }
 
-fn world(seed: u64, planted: Option<Planted>) -> World<Message> {
+fn world(seed: u64, planted: Option<DriverBug>) -> World<Message> {
     let faults = FaultPlan::rough(&mut Random::new(seed).fork("plan"));
     let options = WorldOptions { seed, faults, planted, lane_slots: 4_096, trace_lines: 0 };
     let mut world = World::new(options);
@@ -201,7 +201,6 @@ fn world(seed: u64, planted: Option<Planted>) -> World<Message> {
     world
 }
 
-/// What a run came to.
 #[derive(Debug, PartialEq)]
 struct Run {
     hash: u64,
@@ -210,11 +209,11 @@ struct Run {
     stuck: bool,
 }
 
-/// One client that sends lines, waits for each answer and connects again after every crash.
+/// A client with one line in flight. It reconnects after every crash.
 struct Writer {
     socket: Option<ClientSocket>,
     sent: u32,
-    answer: Vec<u8>,
+    response: Vec<u8>,
     acknowledged: Vec<String>,
 }
 
@@ -236,11 +235,12 @@ impl Writer {
     }
 }
 
-fn run(seed: u64, syncs: bool, crash: Crash, planted: Option<Planted>) -> Run {
+fn run(seed: u64, syncs: bool, crash: Crash, planted: Option<DriverBug>) -> Run {
     let mut world = world(seed, planted);
     let mut random = Random::new(seed).fork("crashes");
-    world.start(0, seats(syncs));
-    let mut writer = Writer { socket: None, sent: 0, answer: Vec::new(), acknowledged: Vec::new() };
+    world.start(0, machines(syncs));
+    let mut writer =
+        Writer { socket: None, sent: 0, response: Vec::new(), acknowledged: Vec::new() };
     world.wake_at(Instant::from_nanos(1_000_000), RECONNECT);
     world.wake_at(Instant::from_nanos(random.below(400_000_000)), CRASH);
     let until = Instant::from_nanos(20_000_000_000);
@@ -248,9 +248,9 @@ fn run(seed: u64, syncs: bool, crash: Crash, planted: Option<Planted>) -> Run {
         match event {
             WorldEvent::Connected(_) => writer.send(&mut world),
             WorldEvent::Received(_, bytes) => {
-                writer.answer.extend_from_slice(&bytes);
-                if writer.answer == ACK {
-                    writer.answer.clear();
+                writer.response.extend_from_slice(&bytes);
+                if writer.response == ACK {
+                    writer.response.clear();
                     writer.acknowledged.push(writer.line());
                     if writer.acknowledged.len() == LINES_MAX {
                         break;
@@ -259,13 +259,13 @@ fn run(seed: u64, syncs: bool, crash: Crash, planted: Option<Planted>) -> Run {
                 }
             }
             WorldEvent::Closed(..) => {
-                writer.answer.clear();
+                writer.response.clear();
                 writer.socket = None;
                 world.wake_at(world.now() + base::Duration::from_millis(5), RECONNECT);
             }
             WorldEvent::Timer(RECONNECT) => writer.socket = Some(world.connect(0, PORT)),
             WorldEvent::Timer(CRASH) => world.crash_after_effects(0, random.below(20), crash),
-            WorldEvent::Timer(_) => world.start(0, seats(syncs)),
+            WorldEvent::Timer(_) => world.start(0, machines(syncs)),
             WorldEvent::Exited(..) => {
                 world.wake_at(world.now() + base::Duration::from_millis(3), RESTART);
                 if random.chance(70) {
@@ -284,7 +284,7 @@ fn run(seed: u64, syncs: bool, crash: Crash, planted: Option<Planted>) -> Run {
 }
 
 #[test]
-fn a_log_that_syncs_loses_nothing_whatever_crashes() {
+fn synced_lines_survive_power_losses_and_written_lines_survive_kills() {
     for seed in 0..25 {
         for (syncs, crash) in
             [(true, Crash::Process), (true, Crash::Machine), (false, Crash::Process)]
@@ -296,7 +296,7 @@ fn a_log_that_syncs_loses_nothing_whatever_crashes() {
 }
 
 #[test]
-fn one_seed_is_one_run() {
+fn a_seed_is_reproducible() {
     for seed in 0..5 {
         assert_eq!(run(seed, true, Crash::Machine, None), run(seed, true, Crash::Machine, None));
     }
@@ -304,34 +304,35 @@ fn one_seed_is_one_run() {
 }
 
 #[test]
-fn planted_faults_show() {
+fn driver_bugs_lose_data_or_stall_the_writer() {
     let lost = |syncs, crash, planted| -> usize {
         (0..25).map(|seed| run(seed, syncs, crash, planted).lost).sum()
     };
-    assert!(lost(true, Crash::Machine, Some(Planted::SkipSync)) > 0);
-    assert_eq!(lost(true, Crash::Process, Some(Planted::SkipSync)), 0, "the page cache stays");
-    assert!(lost(false, Crash::Process, Some(Planted::SendBeforeWrite)) > 0);
+    assert!(lost(true, Crash::Machine, Some(DriverBug::SkipSync)) > 0);
+    assert_eq!(lost(true, Crash::Process, Some(DriverBug::SkipSync)), 0, "the page cache stays");
+    assert!(lost(false, Crash::Process, Some(DriverBug::SendBeforeWrite)) > 0);
     assert!(lost(false, Crash::Machine, None) > 0, "nothing is durable without a sync");
-    let stuck = |seed: &u64| run(*seed, true, Crash::Process, Some(Planted::LoseMesh)).stuck;
+    let stuck =
+        |seed: &u64| run(*seed, true, Crash::Process, Some(DriverBug::DropMeshMessage)).stuck;
     assert!((0..25).filter(stuck).count() > 0);
 }
 
-/// Sends the whole of a file to whoever connects, removes it meanwhile, and closes.
-struct Giver;
+/// Sends a file to each client, unlinks it during the send, and closes the connection.
+struct FileServer;
 
-impl Machine for Giver {
+impl Machine for FileServer {
     type Message = Message;
 
     fn step(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
         match event {
             Event::Started => effects.push(Effect::WakeAt(now.mono + base::Duration::from_secs(1))),
-            Event::WakeUp => Front::default().step(now, Event::Started, effects),
+            Event::WakeUp => Frontend::default().step(now, Event::Started, effects),
             Event::Accepted { socket, .. } => {
                 effects.socket(SocketEffect::HandOver { socket, to: ShardId(0), listener: 3 });
             }
             Event::Opened { socket, listener, .. } => {
                 assert_eq!(listener, 3);
-                let file = FileRef::new("/data/gift");
+                let file = FileRef::new("/data/payload");
                 let length = 100_000;
                 let slice = Part::File(FileSlice { file: file.clone(), position: 0, length });
                 let parts = vec![Part::Bytes(Bytes::from_static(b"head")), slice];
@@ -341,7 +342,7 @@ impl Machine for Giver {
                 effects.file(FileEffect::Read { token, file, position: 0, length: 1 });
             }
             Event::File { outcome: api::FileOutcome::Read(_), .. } => {
-                let path = "/data/gift".into();
+                let path = "/data/payload".into();
                 effects.file(FileEffect::Remove { token: Token::NONE, path, files: Vec::new() });
             }
             Event::Closed { reason, .. } => assert_eq!(reason, api::CloseReason::Asked),
@@ -352,14 +353,14 @@ impl Machine for Giver {
 }
 
 #[test]
-fn a_slice_is_sent_to_its_end_though_the_reader_is_slow_and_the_file_is_removed() {
+fn a_slow_reader_receives_the_whole_slice_of_an_unlinked_file() {
     let faults = FaultPlan::calm();
     let options = WorldOptions { seed: 1, faults, planted: None, lane_slots: 4, trace_lines: 9 };
     let mut world = World::new(options);
     let node = world.add_node();
-    let gift: Vec<u8> = (0..100_000_u32).map(|n| (n % 251) as u8).collect();
-    world.disk(node).install("/data/gift".as_ref(), &gift);
-    world.start(node, vec![Seat { core: 0, machine: Box::new(Giver) }]);
+    let payload: Vec<u8> = (0..100_000_u32).map(|n| (n % 251) as u8).collect();
+    world.disk(node).install("/data/payload".as_ref(), &payload);
+    world.start(node, vec![Seat { core: 0, machine: Box::new(FileServer) }]);
     let mut faults = FaultPlan::calm();
     faults.network.window_bytes = 1_000;
     world.set_faults(faults);
@@ -377,7 +378,7 @@ fn a_slice_is_sent_to_its_end_though_the_reader_is_slow_and_the_file_is_removed(
             }
             WorldEvent::Timer(client) => {
                 assert!(got.is_empty());
-                assert!(world.disk(node).files().is_empty(), "the file has no name any more");
+                assert!(world.disk(node).files().is_empty(), "the file is unlinked");
                 world.set_paused(ClientSocket(client - 1), false);
             }
             WorldEvent::Received(_, bytes) => got.extend_from_slice(&bytes),
@@ -386,7 +387,7 @@ fn a_slice_is_sent_to_its_end_though_the_reader_is_slow_and_the_file_is_removed(
         }
     }
     assert_eq!(got.len(), 100_004);
-    assert!(got[4..] == gift[..]);
+    assert!(got[4..] == payload[..]);
     assert_eq!(exit, Some(Exit::Stopped));
     assert_eq!(world.trace().lines().count(), 9);
 }
