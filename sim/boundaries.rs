@@ -1,6 +1,6 @@
-//! Crashes that are not left to chance: a short course of a node in a calm world, once for each
-//! change of its disk, with a crash before it, within it or after it.
-#![allow(clippy::disallowed_types, reason = "a subscriber is shared, if by one thread only")]
+//! Exhaustive crash points: runs a short case without other faults once for each disk change, with
+//! a crash before, during or after that change.
+#![allow(clippy::disallowed_types, reason = "a tracing subscriber must be Sync")]
 
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -11,62 +11,53 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
-use crate::history::{History, PartitionHistory, Place, TopicHistory, Violation, ensure};
-use crate::node::{Node, NodeSpec};
+use crate::history::{History, PartitionHistory, TopicHistory};
+use crate::ids::TopicPartition;
+use crate::node::{FIRST_DIRECTORY, Node, NodeSpec, SECOND_DIRECTORY};
 use crate::operations::{
     CreateTopic, DeleteRecords, DeleteTopic, MoveReplica, NODE, Operation, Produce,
 };
 use crate::runner::{Options, Report};
-use crate::scenario::{DiskTrouble, Scenario};
+use crate::scenario::{DiskFault, Scenario};
 use crate::single::SingleRun;
-use crate::terms::{FIRST_DIRECTORY, SECOND_DIRECTORY};
+use crate::violation::{Violation, ensure};
 
-/// How long the node works on by itself after the last request of a course.
-const WORKS_ON_FOR: Duration = Duration::from_millis(400);
-/// Between two requests, so long that a segment is full of age.
+/// The time for background work after a request.
+const BACKGROUND_TIME: Duration = Duration::from_millis(400);
+/// Exceeds `segment.ms`, so that the next append rolls.
 const SEGMENT_TIME: Duration = Duration::from_millis(25);
-/// So many changes of its disk a start of the node makes at least, mostly.
-const STARTS_WITH_CHANGES: u64 = 40;
-/// How long after its second start the node may take to remove what was deleted.
-const TIDIES_WITHIN: Duration = Duration::from_millis(600);
+/// A typical lower bound on the disk changes during startup.
+const STARTUP_CHANGES: u64 = 40;
+/// The time to remove deleted files after the second start.
+const CLEANUP_TIME: Duration = Duration::from_millis(600);
 
-/// What a node does while it crashes.
+/// The activity that a crash interrupts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Course {
+pub enum CrashCase {
     /// Segments are rolled, with and without syncs, with and without producers.
     Roll,
-    /// A log is cleaned, several times, and its segments are replaced.
-    Cleaning,
-    /// Topics are made, and the metadata log has snapshots and is cut.
+    /// A log is compacted several times, and its segments are swapped.
+    #[value(alias = "cleaning")]
+    Compaction,
+    /// Topics are created, and the metadata log is snapshotted and trimmed.
     Metadata,
     /// Segments are deleted by size.
     Retention,
-    /// Records are deleted as somebody asks for it.
+    /// DeleteRecords advances the log start offset.
     DeleteRecords,
     /// A log moves to another directory and back.
     Move,
-    /// A topic is deleted and made again.
+    /// A topic is deleted and recreated.
     Deletion,
 }
 
-impl Course {
-    /// All of them.
-    pub const ALL: &[Self] = &[
-        Self::Roll,
-        Self::Cleaning,
-        Self::Metadata,
-        Self::Retention,
-        Self::DeleteRecords,
-        Self::Move,
-        Self::Deletion,
-    ];
-
+impl CrashCase {
     fn topics(self) -> Vec<TopicHistory> {
         let synced = topic("synced", true, &[]);
         let unsynced = topic("unsynced", false, &[]);
         match self {
             Self::Roll => vec![synced, unsynced],
-            Self::Cleaning => {
+            Self::Compaction => {
                 let mut cleaned = topic(
                     "cleaned",
                     true,
@@ -81,20 +72,20 @@ impl Course {
             }
             Self::Metadata => vec![synced, topic("one", true, &[]), topic("two", true, &[])],
             Self::Retention => {
-                let mut cut = topic("cut", true, &[("retention.bytes", "600")]);
-                cut.is_cut = true;
-                cut.partitions[0].start_max = i64::MAX;
-                cut.partitions[0].retention_bytes = Some(600);
-                vec![cut]
+                let mut trimmed = topic("cut", true, &[("retention.bytes", "600")]);
+                trimmed.deletes_records = true;
+                trimmed.partitions[0].start_max = i64::MAX;
+                trimmed.partitions[0].retention_bytes = Some(600);
+                vec![trimmed]
             }
             Self::DeleteRecords => {
-                let cut = |topic: TopicHistory| TopicHistory { is_cut: true, ..topic };
-                vec![cut(synced), cut(unsynced)]
+                let trimmed = |topic: TopicHistory| TopicHistory { deletes_records: true, ..topic };
+                vec![trimmed(synced), trimmed(unsynced)]
             }
             Self::Move => vec![synced],
             Self::Deletion => {
-                let doomed = TopicHistory { may_be_deleted: true, ..unsynced };
-                vec![synced, doomed]
+                let deletable = TopicHistory { may_be_deleted: true, ..unsynced };
+                vec![synced, deletable]
             }
         }
     }
@@ -111,9 +102,9 @@ impl Course {
             ("offsets.topic.num.partitions", "1"),
             ("offsets.topic.replication.factor", "1"),
         ];
-        let is_needed =
-            |name: &str| self == Self::Metadata || !name.contains("metadata") && !name.is_empty();
-        let needed = all.into_iter().filter(|(name, _)| is_needed(name));
+        let needed = all
+            .into_iter()
+            .filter(|(name, _)| self == Self::Metadata || !name.contains("metadata"));
         needed.map(|(name, value)| (name, value.to_owned())).collect()
     }
 }
@@ -128,52 +119,45 @@ fn topic(name: &str, is_synced: bool, more: &[(&'static str, &str)]) -> TopicHis
     configs.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
     TopicHistory {
         name: name.to_owned(),
-        id: None,
-        exists: false,
-        may_be_deleted: false,
-        is_cut: false,
-        is_doomed: false,
-        incarnation: 0,
-        past_ids: Vec::new(),
         configs,
         partitions: vec![PartitionHistory { is_synced, ..PartitionHistory::default() }],
+        ..TopicHistory::default()
     }
 }
 
-/// Goes through a course without a crash: the changes of the disk that it makes.
+/// Runs a case without a crash, and returns its disk changes.
 ///
 /// # Errors
-/// What must not happen, and did.
+/// The violated rule.
 pub fn changes<N: Node>(
     make_node: impl FnOnce(&Scenario) -> N,
-    course: Course,
+    case: CrashCase,
     options: Options,
 ) -> Result<Vec<Change>, Violation> {
-    let (report, changes) = run(make_node, course, None, options);
+    let (report, changes) = run(make_node, case, None, options);
     report.outcome.map(|_| changes)
 }
 
-/// Goes through a course up to a crash, starts the node twice, and sees each time that all is
-/// there, and the second time that nothing is amiss. With an odd seed it crashes once more while it
-/// starts.
+/// Runs a case up to a crash, then starts and audits the node twice. The second start must log no
+/// warning and leave no temporary file. Odd seeds also crash during recovery.
 pub fn crash_at<N: Node>(
     make_node: impl FnOnce(&Scenario) -> N,
-    course: Course,
+    case: CrashCase,
     point: CrashPoint,
     options: Options,
 ) -> Report {
-    run(make_node, course, Some(point), options).0
+    run(make_node, case, Some(point), options).0
 }
 
-/// The crashes at the boundaries of these changes: with `all` in every way, else one for each state
-/// of the disk. A kill leaves the same before and after a sync; a loss of power that keeps nothing
-/// leaves the same before and after everything else.
+/// The crash points of `changes`: with `all` every variant, otherwise one for each distinct disk
+/// state. A sync makes no difference to a kill, and only a sync makes one to a power loss that
+/// keeps nothing unsynced.
 pub fn points(changes: &[Change], all: bool) -> Vec<CrashPoint> {
     let mut points = Vec::new();
     for (number, &kind) in (0..).zip(changes) {
         for crash in [Crash::Process, Crash::Machine] {
-            // A kill leaves all that was performed.
-            let rests = match crash {
+            // A kill preserves the page cache, so only pending operations vary.
+            let survivors = match crash {
                 _ if !all => &[Rest::Nothing][..],
                 Crash::Process => &[Rest::Nothing, Rest::Random],
                 Crash::Machine => &[Rest::Nothing, Rest::Names, Rest::Bytes, Rest::Random],
@@ -187,8 +171,8 @@ pub fn points(changes: &[Change], all: bool) -> Vec<CrashPoint> {
                 (false, ..) => &[],
             };
             for &moment in moments {
-                let point = |&rest| CrashPoint { change: number, moment, crash, rest };
-                points.extend(rests.iter().map(point));
+                let point = |&it| CrashPoint { change: number, moment, crash, rest: it };
+                points.extend(survivors.iter().map(point));
             }
         }
     }
@@ -197,222 +181,220 @@ pub fn points(changes: &[Change], all: bool) -> Vec<CrashPoint> {
 
 fn run<N: Node>(
     make_node: impl FnOnce(&Scenario) -> N,
-    course: Course,
+    case: CrashCase,
     point: Option<CrashPoint>,
     options: Options,
 ) -> (Report, Vec<Change>) {
     let scenario = Scenario {
         length: Duration::from_secs(1),
         faults: FaultPlan::calm(),
-        trouble: DiskTrouble::None,
-        has_second_directory: course == Course::Move,
+        disk_fault: DiskFault::None,
+        has_second_directory: case == CrashCase::Move,
         schedule: Vec::new(),
         restart_after_failure: None,
         clients: Vec::new(),
         spec: NodeSpec::new(true, true),
-        settings: course.settings(),
+        settings: case.settings(),
         last_crash: None,
     };
     let history = History {
-        topics: course.topics(),
-        is_whole: true,
+        topics: case.topics(),
+        has_all_apis: true,
         has_second_directory: scenario.has_second_directory,
         ..History::default()
     };
-    let (heard, mut changes) = (Heard::default(), Vec::new());
+    let (log, mut changes) = (WarningLog::default(), Vec::new());
     let report = SingleRun::of(make_node(&scenario), &scenario, history, options).run(|run| {
-        changes = heard.listen(|| run.go_through(course, point, options.seed, &heard))?;
+        changes = log.capture(|| run.run_case(case, point, options.seed, &log))?;
         Ok(run.workload.history.counts)
     });
     (report, changes)
 }
 
 impl<N: Node> SingleRun<N> {
-    fn go_through(
+    fn run_case(
         &mut self,
-        course: Course,
+        case: CrashCase,
         point: Option<CrashPoint>,
         seed: u64,
-        heard: &Heard,
+        log: &WarningLog,
     ) -> Result<Vec<Change>, Violation> {
         self.start(NODE)?;
         let client = self.auditor()?;
-        if course != Course::Metadata {
-            self.find_topics(client)?;
+        if case != CrashCase::Metadata {
+            self.await_leaders(client)?;
         }
-        self.workload.history.is_calm = course != Course::Metadata;
+        self.workload.history.faults_ended = case != CrashCase::Metadata;
         self.env.world.watch_changes(NODE, point);
-        self.walk(course, client)?;
+        self.send_requests(case, client)?;
         let changes = self.env.world.watched_changes(NODE);
         ensure(self.exit(NODE).is_some() == point.is_some(), || {
-            format!("it was to crash at {point:?} and came to {:?}", self.exit(NODE))
+            format!("expected a crash at {point:?}, but the exit is {:?}", self.exit(NODE))
         })?;
         if point.is_some() && seed % 2 == 1 {
-            self.crash_while_it_starts()?;
+            self.crash_during_startup()?;
         }
         self.start(NODE)?;
         self.audit()?;
         self.shut_down()?;
-        heard.forget();
+        log.clear();
         self.start(NODE)?;
-        self.run_for(TIDIES_WITHIN)?;
-        self.is_tidy(course)?;
+        self.run_for(CLEANUP_TIME)?;
+        self.check_no_leftovers(case)?;
         self.audit()?;
-        let mut complaints = heard.take();
-        complaints.retain(|it| !(course == Course::Deletion && it.contains("-stray")));
-        ensure(complaints.is_empty(), || format!("its second start says: {complaints:?}"))?;
+        let mut warnings = log.take();
+        warnings.retain(|it| !(case == CrashCase::Deletion && it.contains("-stray")));
+        ensure(warnings.is_empty(), || format!("warnings at the second start: {warnings:?}"))?;
         Ok(changes)
     }
 
-    /// Starts the node, which crashes at a change of its disk that is drawn, if it comes so far.
-    fn crash_while_it_starts(&mut self) -> Result<(), Violation> {
+    /// Starts the node with a crash armed at a random disk change, which it may never reach.
+    fn crash_during_startup(&mut self) -> Result<(), Violation> {
         self.start(NODE)?;
         let crash = [Crash::Process, Crash::Machine][self.env.random.below(2) as usize];
-        let change = self.env.random.below(STARTS_WITH_CHANGES);
-        let (moment, rest) = (Moment::Within, Rest::Random);
-        self.env.world.watch_changes(NODE, Some(CrashPoint { change, moment, crash, rest }));
-        self.work_on(WORKS_ON_FOR)?;
+        let change = self.env.random.below(STARTUP_CHANGES);
+        let point = CrashPoint { change, moment: Moment::Within, crash, rest: Rest::Random };
+        self.env.world.watch_changes(NODE, Some(point));
+        self.run_until_crash(BACKGROUND_TIME)?;
         self.env.world.watched_changes(NODE);
         Ok(())
     }
 
-    /// The requests of a course, up to the crash.
-    fn walk(&mut self, course: Course, client: usize) -> Result<(), Violation> {
-        let both: &[Place] = &[(0, 0), (1, 0)];
-        match course {
-            Course::Roll => {
+    /// Sends the requests of a case, up to the crash.
+    fn send_requests(&mut self, case: CrashCase, client: usize) -> Result<(), Violation> {
+        let both: &[TopicPartition] = &[(0, 0), (1, 0)];
+        match case {
+            CrashCase::Roll => {
                 self.produce(client, both)?;
-                self.produce_again(client)?;
+                self.produce_idempotent(client)?;
                 self.produce(client, both)?;
             }
-            Course::Cleaning | Course::Retention => {
+            CrashCase::Compaction | CrashCase::Retention => {
                 for _ in 0..5 {
                     self.produce(client, &both[..1])?;
                 }
             }
-            Course::Metadata => {
+            CrashCase::Metadata => {
                 while self.exit(NODE).is_none()
                     && self.workload.history.topics.iter().any(|it| !it.exists)
                 {
                     let create = CreateTopic::sample(&mut self.env.random, &self.workload.history);
-                    self.ask(client, Operation::CreateTopic(create))?;
+                    self.send(client, Operation::CreateTopic(create))?;
                 }
             }
-            Course::DeleteRecords => {
+            CrashCase::DeleteRecords => {
                 for before in [1, 4] {
                     self.produce(client, both)?;
                     self.produce(client, &both[..1])?;
-                    let places = both.iter().map(|&place| (place, before));
-                    let delete =
-                        DeleteRecords::new(&mut self.workload.history, 2, places.collect());
-                    self.ask(client, Operation::DeleteRecords(delete))?;
+                    let tps = both.iter().map(|&tp| (tp, before));
+                    let delete = DeleteRecords::new(&mut self.workload.history, 2, tps.collect());
+                    self.send(client, Operation::DeleteRecords(delete))?;
                 }
             }
-            Course::Move => {
+            CrashCase::Move => {
                 for directory in [SECOND_DIRECTORY, FIRST_DIRECTORY] {
                     self.produce(client, &both[..1])?;
                     let names = vec![(self.workload.history.topics[0].name.clone(), 0)];
                     let to = MoveReplica::new(2, names, directory);
-                    self.ask(client, Operation::MoveReplica(to))?;
-                    self.work_on(WORKS_ON_FOR)?;
+                    self.send(client, Operation::MoveReplica(to))?;
+                    self.run_until_crash(BACKGROUND_TIME)?;
                 }
             }
-            Course::Deletion => {
+            CrashCase::Deletion => {
                 self.produce(client, both)?;
                 if let Some(id) =
                     self.workload.history.topics[1].id.filter(|_| self.exit(NODE).is_none())
                 {
                     let delete = DeleteTopic::new(&mut self.workload.history, 1, id);
-                    self.ask(client, Operation::DeleteTopic(delete))?;
+                    self.send(client, Operation::DeleteTopic(delete))?;
                 }
                 self.produce(client, &both[..1])?;
                 if self.exit(NODE).is_none() {
                     let create = CreateTopic::sample(&mut self.env.random, &self.workload.history);
-                    self.ask(client, Operation::CreateTopic(create))?;
+                    self.send(client, Operation::CreateTopic(create))?;
                 }
             }
         }
-        self.work_on(WORKS_ON_FOR)
+        self.run_until_crash(BACKGROUND_TIME)
     }
 
-    /// Appends a batch to each of these partitions, and waits until its segment is full of age.
-    fn produce(&mut self, client: usize, places: &[Place]) -> Result<(), Violation> {
+    /// Appends a batch to each partition, and waits until `segment.ms` has passed.
+    fn produce(&mut self, client: usize, tps: &[TopicPartition]) -> Result<(), Violation> {
         if self.exit(NODE).is_some() {
             return Ok(());
         }
         let connection = self.workload.users[client].connection;
         let (random, history) = (&mut self.env.random, &mut self.workload.history);
-        let produce = Produce::new(random, history, connection, places, 9, -1);
-        self.ask(client, Operation::Produce(produce))?;
-        self.work_on(SEGMENT_TIME)
+        let produce = Produce::new(random, history, connection, tps, 9, -1);
+        self.send(client, Operation::Produce(produce))?;
+        self.run_until_crash(SEGMENT_TIME)
     }
 
-    /// Appends what an idempotent producer sends.
-    fn produce_again(&mut self, client: usize) -> Result<(), Violation> {
-        // The first request asks for its id.
+    fn produce_idempotent(&mut self, client: usize) -> Result<(), Violation> {
+        // The first request is InitProducerId.
         for _ in 0..3 {
             if self.exit(NODE).is_some() {
                 return Ok(());
             }
             if let Some(operation) = self.workload.idempotent(client, &mut self.env.random) {
-                self.ask(client, operation)?;
+                self.send(client, operation)?;
             }
         }
-        self.work_on(SEGMENT_TIME)
+        self.run_until_crash(SEGMENT_TIME)
     }
 
-    /// Sends an operation, and waits for its answer or the crash.
-    fn ask(&mut self, client: usize, operation: Operation) -> Result<(), Violation> {
-        if self.exit(NODE).is_some() { Ok(()) } else { self.call_or_crash(client, operation) }
+    /// Sends an operation, and waits for its response or the crash.
+    fn send(&mut self, client: usize, operation: Operation) -> Result<(), Violation> {
+        if self.exit(NODE).is_some() { Ok(()) } else { self.execute_or_crash(client, operation) }
     }
 
-    /// Lets time pass, up to the crash.
-    fn work_on(&mut self, time: Duration) -> Result<(), Violation> {
+    fn run_until_crash(&mut self, time: Duration) -> Result<(), Violation> {
         self.run_until(time, |run| run.exit(NODE).is_some()).map(drop)
     }
 
-    /// Sees that the folders hold logs, and nothing that is half done.
-    fn is_tidy(&mut self, course: Course) -> Result<(), Violation> {
-        let endings = [".log", ".index", ".timeindex", ".txnindex", ".snapshot"];
+    /// Checks that partition directories have no files of unfinished operations.
+    fn check_no_leftovers(&mut self, case: CrashCase) -> Result<(), Violation> {
+        let suffixes = [".log", ".index", ".timeindex", ".txnindex", ".snapshot"];
         for path in self.env.world.disk(NODE).files() {
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let folder = path.parent().unwrap_or(&path).to_string_lossy().into_owned();
-            let is_log = folder.split('/').count() > 2 && !folder.contains("__cluster_metadata");
-            let is_of_segment = endings
+            let directory = path.parent().unwrap_or(&path).to_string_lossy().into_owned();
+            let is_log =
+                directory.split('/').count() > 2 && !directory.contains("__cluster_metadata");
+            let is_of_segment = suffixes
                 .iter()
-                .any(|ending| name.len() == 20 + ending.len() && name.ends_with(ending));
+                .any(|suffix| name.len() == 20 + suffix.len() && name.ends_with(suffix));
             let is_known =
                 ["partition.metadata", "leader-epoch-checkpoint"].contains(&name.as_str());
-            // Records behind a gap are kept (docs/decisions/0013).
-            let is_behind_gap = name.contains(".log.") && name.ends_with("-stray");
-            // A log of no topic is kept, as in Kafka.
-            let is_good = (is_of_segment || is_known || is_behind_gap) && !folder.contains('.')
-                || folder.ends_with("-stray") && course == Course::Deletion;
-            ensure(is_good || !is_log, || format!("{} is left", path.display()))?;
+            // Segments after an offset gap are kept (docs/decisions/0013).
+            let is_after_gap = name.contains(".log.") && name.ends_with("-stray");
+            // A stray log is kept, as in Kafka.
+            let is_good = (is_of_segment || is_known || is_after_gap) && !directory.contains('.')
+                || directory.ends_with("-stray") && case == CrashCase::Deletion;
+            ensure(is_good || !is_log, || format!("leftover file {}", path.display()))?;
         }
         Ok(())
     }
 }
 
-/// What the node warns of.
+/// Collects the warnings and errors that the node logs.
 #[derive(Clone, Debug, Default)]
-struct Heard(Arc<Mutex<Vec<String>>>);
+struct WarningLog(Arc<Mutex<Vec<String>>>);
 
-impl Heard {
-    fn listen<T>(&self, body: impl FnOnce() -> T) -> T {
+impl WarningLog {
+    fn capture<T>(&self, body: impl FnOnce() -> T) -> T {
         tracing::subscriber::with_default(self.clone(), body)
     }
 
-    fn forget(&self) {
+    fn clear(&self) {
         self.take();
     }
 
     fn take(&self) -> Vec<String> {
-        std::mem::take(&mut *self.0.lock().expect("one thread listens"))
+        std::mem::take(&mut *self.0.lock().expect("the lock is not poisoned"))
     }
 }
 
-impl Subscriber for Heard {
+impl Subscriber for WarningLog {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         *metadata.level() <= Level::WARN
     }
@@ -426,9 +408,9 @@ impl Subscriber for Heard {
     fn record_follows_from(&self, _: &Id, _: &Id) {}
 
     fn event(&self, event: &Event<'_>) {
-        let mut sentence = Sentence(String::new());
-        event.record(&mut sentence);
-        self.0.lock().expect("one thread listens").push(sentence.0);
+        let mut message = LogLine(String::new());
+        event.record(&mut message);
+        self.0.lock().expect("the lock is not poisoned").push(message.0);
     }
 
     fn enter(&self, _: &Id) {}
@@ -436,9 +418,9 @@ impl Subscriber for Heard {
     fn exit(&self, _: &Id) {}
 }
 
-struct Sentence(String);
+struct LogLine(String);
 
-impl Visit for Sentence {
+impl Visit for LogLine {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         self.0.push_str(&format!("{field}={value:?} "));
     }

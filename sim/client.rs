@@ -1,5 +1,5 @@
 //! The Kafka client under every workload. It connects, pipelines requests, frames responses and
-//! matches them to their requests. It can also misbehave. The workload decides what is sent when.
+//! matches them to their requests. It can also misbehave. The workload chooses the requests.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use fakeworld::{ClientSocket, World};
 
 use crate::node::PORT;
-use crate::terms::{Violation, ensure};
+use crate::violation::{Violation, ensure};
 use crate::workload::SocketEvent;
 
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -39,7 +39,7 @@ struct Connection<T> {
 /// How a client ends its connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Disconnect {
-    /// What has not left the socket is discarded.
+    /// Discards unsent bytes.
     Close,
     CloseAfterFlush,
     /// It shuts down its sending side first.

@@ -1,90 +1,86 @@
-//! What a group has committed for a partition is what it finds: commits take effect between
-//! request and answer, one that was refused never, and what was acknowledged is not lost while the
-//! machine keeps its power, or was synced.
+//! Offset commits are linearizable: each takes effect between its request and its response, and a
+//! rejected one never does. Only a power loss may lose a commit, and only an unsynced one.
 
-use crate::terms::{Life, Violation, ensure};
+use crate::ids::PowerCycle;
+use crate::violation::{Violation, ensure};
 
-/// Counts requests and answers of groups.
-pub type Clock = u64;
+/// A logical clock that orders the requests and responses of groups.
+pub(crate) type Clock = u64;
 
-/// One commit.
 #[derive(Clone, Copy, Debug)]
 struct Commit {
     number: u64,
     offset: i64,
     sent: Clock,
-    /// When it was acknowledged, or first found.
+    /// When the commit was acknowledged or first fetched.
     done: Option<Clock>,
-    /// The life in which that was last known.
-    life: Life,
-    is_refused: bool,
+    /// The last power cycle in which the commit was observed.
+    cycle: PowerCycle,
+    is_rejected: bool,
 }
 
 /// The commits of one group for one partition.
 #[derive(Clone, Debug, Default)]
-pub struct Commits {
+pub(crate) struct Commits {
     commits: Vec<Commit>,
 }
 
 impl Commits {
-    /// A commit is sent.
-    pub fn sent(&mut self, number: u64, offset: i64, now: Clock, life: Life) {
-        let commit = Commit { number, offset, sent: now, done: None, life, is_refused: false };
+    pub(crate) fn sent(&mut self, number: u64, offset: i64, now: Clock, cycle: PowerCycle) {
+        let commit = Commit { number, offset, sent: now, done: None, cycle, is_rejected: false };
         self.commits.push(commit);
     }
 
-    /// It was acknowledged in this life.
-    pub fn acknowledged(&mut self, number: u64, now: Clock, life: Life) {
+    pub(crate) fn acknowledged(&mut self, number: u64, now: Clock, cycle: PowerCycle) {
         if let Some(commit) = self.find(number) {
             commit.done = Some(commit.done.map_or(now, |done| done.min(now)));
-            commit.life = commit.life.max(life);
+            commit.cycle = commit.cycle.max(cycle);
         }
     }
 
-    /// It was refused: it must not be found.
-    pub fn refused(&mut self, number: u64) {
+    pub(crate) fn on_rejected(&mut self, number: u64) {
         if let Some(commit) = self.find(number) {
-            commit.is_refused = true;
+            commit.is_rejected = true;
         }
     }
 
-    /// The first one that was acknowledged, for those who want to lie.
-    pub fn oldest(&self) -> Option<(u64, i64)> {
+    /// The first acknowledged commit, for a planted fault.
+    pub(crate) fn oldest(&self) -> Option<(u64, i64)> {
         let commit = self.commits.iter().find(|commit| commit.done.is_some())?;
         Some((commit.number, commit.offset))
     }
 
-    /// A request that was sent at `sent`, in this life, found this commit, or none.
-    pub fn found(
+    /// Checks the commit number and offset returned by an OffsetFetch that was sent at `sent`.
+    pub(crate) fn found(
         &mut self,
         found: Option<(u64, i64)>,
         sent: Clock,
         now: Clock,
-        life: Life,
+        cycle: PowerCycle,
         is_synced: bool,
     ) -> Result<(), Violation> {
-        let binds = |commit: &&Commit| {
-            commit.done.is_some_and(|done| done <= sent) && (is_synced || commit.life >= life)
+        let applies = |commit: &&Commit| {
+            commit.done.is_some_and(|done| done <= sent) && (is_synced || commit.cycle >= cycle)
         };
         let Some((number, offset)) = found else {
-            let lost = self.commits.iter().find(binds);
-            return ensure(lost.is_none(), || format!("nothing is committed, and was: {lost:?}"));
+            let lost = self.commits.iter().find(applies);
+            return ensure(lost.is_none(), || format!("lost offset commit: {lost:?}"));
         };
         let Some(commit) = self.commits.iter().find(|commit| commit.number == number).copied()
         else {
             return Err(Violation(format!("commit {number} was never sent")));
         };
-        ensure(commit.offset == offset && !commit.is_refused, || {
-            format!("offset {offset} was found, and what was sent is {commit:?}")
+        ensure(commit.offset == offset && !commit.is_rejected, || {
+            format!("offset {offset} was fetched for {commit:?}")
         })?;
         if let Some(done) = commit.done {
-            let mut binding = self.commits.iter().filter(binds);
-            let newer = binding.find(|newer| newer.sent > done);
+            let mut applicable = self.commits.iter().filter(applies);
+            let newer = applicable.find(|newer| newer.sent > done);
             ensure(newer.is_none(), || {
-                format!("{commit:?} was found, and {newer:?} was committed after it")
+                format!("{commit:?} was fetched, but {newer:?} was committed after it")
             })?;
         }
-        self.acknowledged(number, now, life);
+        self.acknowledged(number, now, cycle);
         Ok(())
     }
 
@@ -106,40 +102,40 @@ mod tests {
     }
 
     #[test]
-    fn commits_take_effect_between_request_and_answer() {
+    fn commits_take_effect_between_request_and_response() {
         let (first, second) = (Some((1, 10)), Some((2, 20)));
         let check = |commits: &Commits, found, sent| {
             commits.clone().found(found, sent, sent + 1, 0, false).map_err(|violation| violation.0)
         };
         let mut commits = two();
         for either in [first, second] {
-            check(&commits, either, 4).expect("it is on its way");
+            check(&commits, either, 4).expect("the second is in flight");
         }
         check(&commits, None, 4).expect_err("the first was acknowledged");
-        check(&commits, None, 1).expect("it was not when this was asked");
+        check(&commits, None, 1).expect("the fetch preceded the acknowledgement");
         check(&commits, Some((1, 11)), 4).expect_err("another offset");
-        check(&commits, Some((3, 30)), 4).expect_err("nobody sent it");
+        check(&commits, Some((3, 30)), 4).expect_err("never sent");
         commits.acknowledged(2, 5, 0);
         check(&commits, first, 6).expect_err("went back");
-        check(&commits, first, 4).expect("asked before");
+        check(&commits, first, 4).expect("a concurrent fetch");
         check(&commits, second, 6).expect("the newest");
-        commits.refused(2);
-        check(&commits, second, 6).expect_err("it was refused");
+        commits.on_rejected(2);
+        check(&commits, second, 6).expect_err("the commit was rejected");
     }
 
     #[test]
-    fn what_was_found_is_known_from_then_on() {
+    fn a_fetched_commit_counts_as_acknowledged() {
         let mut commits = two();
-        commits.found(Some((2, 20)), 4, 5, 0, false).expect("it is on its way");
+        commits.found(Some((2, 20)), 4, 5, 0, false).expect("the second is in flight");
         commits.found(Some((1, 10)), 6, 7, 0, false).expect_err("went back");
     }
 
     #[test]
-    fn a_loss_of_power_takes_what_was_not_synced() {
+    fn a_power_loss_may_lose_only_unsynced_commits() {
         let mut commits = two();
         commits.acknowledged(2, 4, 0);
         commits.clone().found(Some((1, 10)), 5, 6, 1, true).expect_err("it was synced");
         commits.found(Some((1, 10)), 5, 6, 1, false).expect("the power was lost");
-        commits.found(None, 7, 8, 1, false).expect_err("and has been there since");
+        commits.found(None, 7, 8, 1, false).expect_err("the first survived the power loss");
     }
 }

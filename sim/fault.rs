@@ -1,4 +1,4 @@
-//! The faults that a script can schedule. Those that strike at random are in `FaultPlan`.
+//! The faults that a script can schedule. Random ones are in `FaultPlan`.
 
 use base::Duration;
 use fakeworld::{Crash, Route, Trouble};
@@ -17,22 +17,22 @@ pub enum Fault {
         /// How long it stays down.
         down: Duration,
     },
-    /// Nothing reaches or leaves the node.
-    Cut(usize, Duration),
+    /// A network partition: no packet reaches or leaves the node.
+    Isolate(usize, Duration),
     /// A firewall rejects connections between the node and the others, so it appears to have
     /// exited. Clients still reach it.
     Reject(usize, Duration),
     /// The process takes no turns.
     Pause(usize, Duration),
-    /// The node's wall clock is skewed by so many milliseconds.
+    /// Sets the skew of the node's wall clock, in milliseconds.
     Clock(usize, i64),
     /// One direction of all connections between two nodes is delayed.
     DelayRoute(Route, Duration),
     /// One direction of a random connection is delayed.
     DelayConnection(Duration),
-    /// The node's disk has only so many free bytes. `None` lifts the limit.
+    /// Limits the free bytes of the node's disk. `None` lifts the limit.
     FreeSpace(usize, Option<u64>),
-    /// A directory of the node is in trouble. `None` repairs it.
+    /// Sets or clears the fault of one of the node's directories.
     Directory(usize, &'static str, Option<Trouble>),
 }
 
@@ -40,7 +40,7 @@ impl Fault {
     /// How long it takes to end by itself. Zero for those that take effect once.
     pub(crate) fn duration(self) -> Duration {
         match self {
-            Self::Cut(_, duration)
+            Self::Isolate(_, duration)
             | Self::Reject(_, duration)
             | Self::Pause(_, duration)
             | Self::DelayRoute(_, duration)

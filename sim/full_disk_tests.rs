@@ -26,7 +26,7 @@ use crate::cluster::requests;
 use crate::fault::Fault;
 use crate::node::{Node, NodeSpec, RealNode};
 use crate::runner::{Options, Runner};
-use crate::terms::Violation;
+use crate::violation::Violation;
 use crate::workload::{Env, Event, Workload};
 
 const RESERVE_BYTES: u64 = 256 << 10;
@@ -35,12 +35,12 @@ const FULL: ErrorCode = ErrorCode::KAFKA_STORAGE_ERROR;
 
 /// One connection, and its latest response.
 #[derive(Default)]
-struct Caller {
+struct SingleClient {
     client: Client<()>,
     response: Option<Bytes>,
 }
 
-impl Workload<Message> for Caller {
+impl Workload<Message> for SingleClient {
     fn handle(&mut self, env: &mut Env<Message>, event: &Event) -> Result<(), Violation> {
         if let Event::Socket(socket, event) = event
             && self.client.owns(*socket)
@@ -51,13 +51,13 @@ impl Workload<Message> for Caller {
     }
 }
 
-struct Cluster(Runner<Caller>);
+struct Cluster(Runner<SingleClient>);
 
 impl Cluster {
     /// With the topic `t`, which node 0 leads.
     fn start(reserve_bytes: u64) -> Self {
-        let (options, caller) = (Options::default(), Caller::default());
-        let mut runner = Runner::new(options, FaultPlan::calm(), RealNode::LANE_SLOTS, caller);
+        let (options, workload) = (Options::default(), SingleClient::default());
+        let mut runner = Runner::new(options, FaultPlan::calm(), RealNode::LANE_SLOTS, workload);
         let specs = [NodeSpec { data_shards: 2, ..NodeSpec::new(true, true) }; 3];
         for node in 0..3 {
             let settings = [("corelane.log.dir.reserve.bytes", reserve_bytes.to_string())];
@@ -82,12 +82,12 @@ impl Cluster {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        assert_eq!(self.call(0, 5, &request).expect("a response").topics[0].error_code, OK);
+        assert_eq!(self.execute(0, 5, &request).expect("a response").topics[0].error_code, OK);
         self.run(500);
     }
 
     fn run(&mut self, ms: u64) {
-        self.0.run_for(Duration::from_millis(ms)).expect("no node gives up");
+        self.0.run_for(Duration::from_millis(ms)).expect("no node fails");
     }
 
     fn set_free(&mut self, node: usize, bytes: Option<u64>) {
@@ -96,7 +96,12 @@ impl Cluster {
     }
 
     /// `None` if the node closes the connection.
-    fn call<R: Request>(&mut self, node: usize, version: i16, request: &R) -> Option<R::Response> {
+    fn execute<R: Request>(
+        &mut self,
+        node: usize,
+        version: i16,
+        request: &R,
+    ) -> Option<R::Response> {
         let (now, Runner { env, workload, .. }) = (self.0.now(), &mut self.0);
         if workload.client.peer() != Some(node) {
             workload.client.connect(&mut env.world, node);
@@ -104,7 +109,7 @@ impl Cluster {
         let frame = encode_request(1, None, version, request).expect("the request is valid");
         workload.client.enqueue(now, &frame.into_bytes(), Some(()));
         workload.client.flush(&mut env.world);
-        let is_done = |runner: &Runner<Caller>| runner.workload.client.in_flight() == 0;
+        let is_done = |runner: &Runner<SingleClient>| runner.workload.client.in_flight() == 0;
         assert_eq!(self.0.run_until(Duration::from_secs(10), is_done), Ok(true));
         let mut reader = Reader::new(self.0.workload.response.take()?);
         let header_version = R::API_KEY.response_header_version(version);
@@ -128,7 +133,7 @@ impl Cluster {
             vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
         let request =
             ProduceRequest { acks: -1, timeout_ms: 1_000, topic_data, ..Default::default() };
-        let response = self.call(node, 9, &request).expect("a response");
+        let response = self.execute(node, 9, &request).expect("a response");
         response.responses[0].partition_responses[0].error_code
     }
 
@@ -136,13 +141,13 @@ impl Cluster {
         let partitions = vec![ListOffsetsPartition { timestamp: -1, ..Default::default() }];
         let topics = vec![ListOffsetsTopic { name: "t".into(), partitions, ..Default::default() }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-        self.call(node, 7, &request).expect("a response").topics[0].partitions[0].offset
+        self.execute(node, 7, &request).expect("a response").topics[0].partitions[0].offset
     }
 
     fn partition(&self, topic: &str) -> Arc<Partition> {
         let image = self.0.env.image();
         let topic = image.topic_by_name(topic).expect("the topic exists");
-        Partition::clone(topic.partition(PartitionIndex(0)).expect("it has a partition")).into()
+        Partition::clone(topic.partition(PartitionIndex(0)).expect("partition 0 exists")).into()
     }
 
     fn leader(&self, topic: &str) -> usize {
@@ -157,12 +162,12 @@ impl Cluster {
     }
 
     fn controller(&mut self) -> usize {
-        let response = self.call(0, 0, &requests::describe_quorum()).expect("a response");
+        let response = self.execute(0, 0, &requests::describe_quorum()).expect("a response");
         usize::try_from(response.topics[0].partitions[0].leader_id - 1).expect("there is a leader")
     }
 
     fn is_fenced(&self, node: i32) -> bool {
-        self.0.env.image().broker(NodeId(node + 1)).expect("it has registered").fenced
+        self.0.env.image().broker(NodeId(node + 1)).expect("the broker is registered").fenced
     }
 }
 
@@ -225,14 +230,14 @@ fn when_all_disks_fill_reads_and_commits_continue_and_nothing_flaps() {
 
     // A restart takes a member out of the coordinator's ISR.
     let restarted = cluster.leader("__consumer_offsets");
-    cluster.0.stop(&[restarted], Duration::from_secs(30)).expect("it stops");
+    cluster.0.stop(&[restarted], Duration::from_secs(30)).expect("the node stops");
     cluster.0.start(restarted).expect("the node is formatted");
     cluster.run(8_000);
     let partitions = vec![OffsetCommitRequestPartition::default()];
     let topics =
         vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
     let commit = OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() };
-    let response = cluster.call(cluster.leader("__consumer_offsets"), 8, &commit);
+    let response = cluster.execute(cluster.leader("__consumer_offsets"), 8, &commit);
     assert_eq!(response.expect("a response").topics[0].partitions[0].error_code, OK);
 
     let leader = cluster.leader("t");
@@ -283,13 +288,13 @@ fn deleting_records_or_the_topic_frees_a_full_follower() {
         let error = if deletes_topic {
             let request =
                 DeleteTopicsRequest { topic_names: vec!["t".into()], ..Default::default() };
-            cluster.call(0, 5, &request).expect("a response").responses[0].error_code
+            cluster.execute(0, 5, &request).expect("a response").responses[0].error_code
         } else {
             let partitions = vec![DeleteRecordsPartition { offset: -1, ..Default::default() }];
             let topics =
                 vec![DeleteRecordsTopic { name: "t".into(), partitions, ..Default::default() }];
             let request = DeleteRecordsRequest { topics, timeout_ms: 1_000, ..Default::default() };
-            cluster.call(0, 2, &request).expect("a response").topics[0].partitions[0].error_code
+            cluster.execute(0, 2, &request).expect("a response").topics[0].partitions[0].error_code
         };
         assert_eq!(error, OK);
         cluster.run(3_000);
@@ -300,7 +305,7 @@ fn deleting_records_or_the_topic_frees_a_full_follower() {
 #[test]
 fn a_node_starts_on_a_full_disk_with_its_reserve() {
     let mut cluster = Cluster::start(RESERVE_BYTES);
-    cluster.0.crash(2, Crash::Process).expect("no node gives up");
+    cluster.0.crash(2, Crash::Process).expect("no node fails");
     cluster.set_free(2, Some(0));
     cluster.run(2_000);
     cluster.0.start(2).expect("the node is formatted");
@@ -312,8 +317,9 @@ fn a_node_starts_on_a_full_disk_with_its_reserve() {
 fn a_broker_that_cannot_write_metadata_is_fenced_and_drops_its_clients() {
     for node in 0..3 {
         let mut cluster = Cluster::start(0);
-        let is_served =
-            |cluster: &mut Cluster| cluster.call(node, 12, &MetadataRequest::default()).is_some();
+        let is_served = |cluster: &mut Cluster| {
+            cluster.execute(node, 12, &MetadataRequest::default()).is_some()
+        };
         cluster.set_free(node, Some(0));
         cluster.run(8_000);
         assert!(!cluster.is_fenced(node as i32) && is_served(&mut cluster), "node {node}");

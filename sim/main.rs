@@ -1,42 +1,41 @@
 //! The simulator on the command line: `cargo xtask sim --seed N`, `--seeds A..B`.
-#![allow(clippy::print_stdout, reason = "it talks to a person")]
+#![allow(clippy::print_stdout, reason = "this is a command-line tool")]
 
 use std::ops::Range;
 use std::process::ExitCode;
 
-use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Parser, ValueEnum};
-use fakeworld::{CrashPoint, DriverBug, Moment, Rest};
-use sim::boundaries::{Course, changes, crash_at, points};
+use fakeworld::{CrashPoint, Moment, Rest};
+use sim::boundaries::{CrashCase, changes, crash_at, points};
 use sim::cluster::{self, Focus};
 use sim::history::Counts;
-use sim::lie::Lie;
+use sim::planted_faults::PlantedFault;
 use sim::runner::{Options, Report};
 use sim::scenario::Scenario;
 use sim::single;
 
-/// Lines of the trace that are shown of a run that failed, unless others are asked for.
+/// The default of `--trace`.
 const TAIL_LINES: usize = 60;
 
-/// Runs whole nodes in a fake world, each run from one seed.
+/// Runs complete nodes in a deterministic simulation, one run per seed.
 #[derive(Debug, Parser)]
 #[command(name = "sim")]
 struct Arguments {
     /// Run this seed, twice, and compare the two runs.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Run the seeds from A to B, without B.
+    /// Run the seeds from A to B, excluding B.
     #[arg(long, value_name = "A..B", value_parser = parse_range, default_value = "0..100")]
     seeds: Range<u64>,
-    /// Plant a fault into the driver or into the broker's answers, and expect that it is found.
-    #[arg(long, value_parser = PossibleValuesParser::new(plants().map(|(value, _)| value)))]
-    plant: Option<String>,
-    /// Crash a short course of the node at every change of its disk, in all ways, instead.
+    /// Plant a bug in the driver or in the broker's responses, and expect a violation.
+    #[arg(long)]
+    plant: Option<PlantedFault>,
+    /// Crash a node at every disk change of several short cases.
     #[arg(long, conflicts_with = "plant")]
     boundaries: bool,
-    /// With --boundaries, run only these courses [default: all].
-    #[arg(long, value_delimiter = ',', requires = "boundaries")]
-    course: Vec<Course>,
+    /// With --boundaries, run only these cases [default: all].
+    #[arg(long, alias = "course", value_delimiter = ',', requires = "boundaries")]
+    case: Vec<CrashCase>,
     /// Run clusters of several nodes.
     #[arg(long, conflicts_with = "boundaries")]
     cluster: bool,
@@ -55,7 +54,7 @@ struct Arguments {
     /// Print one line for each failing seed and continue.
     #[arg(long, conflicts_with_all = ["boundaries", "plant"])]
     keep_going: bool,
-    /// How many lines of the trace to show of a run that failed.
+    /// How many trace lines to show for a failed run.
     #[arg(long, value_name = "LINES", default_value_t = TAIL_LINES)]
     trace: usize,
 }
@@ -75,35 +74,12 @@ impl Arguments {
     }
 }
 
-/// The values of `--plant`, each with the options that select it.
-fn plants() -> impl Iterator<Item = (PossibleValue, Options)> {
-    let driver_bugs = [
-        (DriverBug::SkipSync, "skip-sync", "A sync completes without effect"),
-        (
-            DriverBug::SendBeforeWrite,
-            "send-before-write",
-            "A write completes before it is performed",
-        ),
-        (DriverBug::DropMeshMessage, "lose-mesh", "A message between shards is dropped"),
-        (DriverBug::SkipTruncation, "lose-cuts", "A truncation has no effect"),
-    ];
-    let driver_bugs = driver_bugs.into_iter().map(|(planted, name, help)| {
-        (
-            PossibleValue::new(name).help(help),
-            Options { planted: Some(planted), ..Options::default() },
-        )
-    });
-    driver_bugs.chain(Lie::value_variants().iter().filter_map(|&lie| {
-        Some((lie.to_possible_value()?, Options { lie: Some(lie), ..Options::default() }))
-    }))
-}
-
 fn parse_range(text: &str) -> Result<Range<u64>, String> {
     let parse = || {
         let (from, to) = text.split_once("..")?;
         Some(from.parse().ok()?..to.parse().ok()?)
     };
-    parse().ok_or_else(|| format!("'{text}' is no range of seeds like 0..1000"))
+    parse().ok_or_else(|| format!("'{text}' is not a range of seeds like 0..1000"))
 }
 
 fn main() -> ExitCode {
@@ -141,7 +117,7 @@ fn main() -> ExitCode {
             }
         }
         if arguments.seed.is_some() && run_seed(seed, &arguments, lines).hash != report.hash {
-            println!("seed {seed}: two runs of it differ, so something is random that must not be");
+            println!("seed {seed}: nondeterministic, two runs have different traces");
             return ExitCode::FAILURE;
         }
         if arguments.seed.is_some() {
@@ -163,17 +139,18 @@ fn main() -> ExitCode {
     if plant.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Goes through every course, once for each crash, with each seed. What is not drawn is left out
-/// but for the first of them.
+/// Runs every crash point of every case. After the first seed, only randomized points repeat.
 fn run_boundaries(arguments: &Arguments) -> ExitCode {
-    for &course in if arguments.course.is_empty() { Course::ALL } else { &arguments.course } {
+    let cases =
+        if arguments.case.is_empty() { CrashCase::value_variants() } else { &arguments.case };
+    for &case in cases {
         let (mut all_changes, mut crashes) = (0, 0);
         for seed in arguments.seeds.clone() {
             let options = Options { seed, ..Options::default() };
-            let changes = match changes(Scenario::node, course, options) {
+            let changes = match changes(Scenario::node, case, options) {
                 Ok(changes) => changes,
                 Err(violation) => {
-                    println!("{course:?}, seed {seed}, without a crash: {violation}");
+                    println!("{case:?}, seed {seed}, without a crash: {violation}");
                     return ExitCode::FAILURE;
                 }
             };
@@ -184,40 +161,38 @@ fn run_boundaries(arguments: &Arguments) -> ExitCode {
             });
             (all_changes, crashes) = (all_changes + changes.len(), crashes + points.len());
             for point in points {
-                if !survives(course, point, options, arguments.trace) {
+                if !survives(case, point, options, arguments.trace) {
                     return ExitCode::FAILURE;
                 }
             }
         }
-        println!("{course:?}: {crashes} crashes at {all_changes} changes, nothing found");
+        println!("{case:?}: {crashes} crashes at {all_changes} changes, nothing found");
     }
     ExitCode::SUCCESS
 }
 
-/// Crashes a course once; says what was found, if anything.
-fn survives(course: Course, point: CrashPoint, options: Options, trace: usize) -> bool {
-    let Err(violation) = crash_at(Scenario::node, course, point, options).outcome else {
+/// Runs one crash point, and prints the trace if it violates a rule.
+fn survives(case: CrashCase, point: CrashPoint, options: Options, trace: usize) -> bool {
+    let Err(violation) = crash_at(Scenario::node, case, point, options).outcome else {
         return true;
     };
     let options = Options { trace_lines: trace.max(1), ..options };
-    for line in crash_at(Scenario::node, course, point, options).lines {
+    for line in crash_at(Scenario::node, case, point, options).lines {
         println!("{line}");
     }
-    println!("{course:?}, seed {}, {point:?}: {violation}", options.seed);
+    println!("{case:?}, seed {}, {point:?}: {violation}", options.seed);
     false
 }
 
 fn run_seed(seed: u64, arguments: &Arguments, trace_lines: usize) -> Report {
-    let plant = plants().find(|(value, _)| arguments.plant.as_deref() == Some(value.get_name()));
-    let options = plant.map(|(_, options)| options).unwrap_or_default();
-    let options = Options { seed, trace_lines, ..options };
+    let options = Options { seed, planted: arguments.plant, trace_lines };
     match arguments.cluster_focus(seed) {
         Some(focus) => cluster::run_with(focus, options),
         None => single::run(Scenario::node, options),
     }
 }
 
-/// Repeats a run that failed with its trace, and says how to do it again.
+/// Reruns a failed seed, and prints its trace and the command that replays it.
 fn show(seed: u64, arguments: &Arguments) {
     let report = run_seed(seed, arguments, arguments.trace.max(1));
     for line in &report.lines {
@@ -227,10 +202,11 @@ fn show(seed: u64, arguments: &Arguments) {
         println!("{}", cluster::describe(focus, seed));
     }
     match report.outcome {
-        Ok(_) => println!("seed {seed}: passed when it was repeated: something is random"),
+        Ok(_) => println!("seed {seed}: nondeterministic, the rerun passed"),
         Err(violation) => println!("seed {seed}: {violation}"),
     }
-    let plant = arguments.plant.as_ref().map(|name| format!(" --plant {name}")).unwrap_or_default();
+    let plant = arguments.plant.and_then(|fault| fault.to_possible_value());
+    let plant = plant.map(|value| format!(" --plant {}", value.get_name())).unwrap_or_default();
     let cluster = match arguments.cluster_focus(seed) {
         Some(Focus::Transactions) => " --transactions",
         Some(Focus::Groups) => " --groups",

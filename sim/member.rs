@@ -2,63 +2,59 @@
 
 use protocol::Str;
 
-use crate::history::{History, Place};
-use crate::lie::Lie;
+use crate::history::History;
+use crate::ids::TopicPartition;
+use crate::planted_faults::PlantedFault;
 
 /// One member, which has one request in flight at a time.
 #[derive(Clone, Debug)]
-pub struct Member {
-    /// Its group.
-    pub group: usize,
-    /// The id that the coordinator gave it; empty before.
-    pub id: Str,
-    /// The generation that it belongs to.
-    pub generation: i32,
-    /// How far it is.
-    pub stage: Stage,
-    /// What it was assigned.
-    pub assigned: Vec<Place>,
+pub(crate) struct Member {
+    pub(crate) group: usize,
+    /// Empty until the coordinator assigns one.
+    pub(crate) id: Str,
+    pub(crate) generation: i32,
+    pub(crate) stage: Stage,
+    pub(crate) assigned: Vec<TopicPartition>,
 }
 
-/// How far a member is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Stage {
-    /// It looks for the coordinator.
-    Finding,
-    /// It joins the next generation.
+pub(crate) enum Stage {
+    FindingCoordinator,
     Joining,
-    /// It asks for its assignment; the leader brings those of all.
-    Syncing(Vec<(Str, Vec<Place>)>),
-    /// It consumes.
+    /// Only the leader has the members' assignments.
+    Syncing(Vec<(Str, Vec<TopicPartition>)>),
     Stable,
 }
 
 impl Member {
-    /// Somebody who wants to be a member of this group.
-    pub fn new(group: usize) -> Self {
+    pub(crate) fn new(group: usize) -> Self {
         let (id, assigned) = (Str::default(), Vec::new());
-        Self { group, id, generation: -1, stage: Stage::Finding, assigned }
+        Self { group, id, generation: -1, stage: Stage::FindingCoordinator, assigned }
     }
 
-    /// It is the leader of a new generation: who gets what.
-    pub fn plan(&self, history: &History, members: &[Str]) -> Vec<(Str, Vec<Place>)> {
-        let places = &history.groups[self.group].places;
+    /// Computes a round-robin assignment, as the leader of a generation.
+    pub(crate) fn plan(
+        &self,
+        history: &History,
+        members: &[Str],
+    ) -> Vec<(Str, Vec<TopicPartition>)> {
+        let tps = &history.groups[self.group].tps;
         let share = |number: usize| {
-            let of_all = history.lie == Some(Lie::AssignedTwice);
-            let mine = places.iter().enumerate();
+            let of_all = history.planted == Some(PlantedFault::AssignedTwice);
+            let mine = tps.iter().enumerate();
             let mine = mine.filter(|(index, _)| of_all || index % members.len() == number);
-            mine.map(|(_, place)| *place).collect()
+            mine.map(|(_, tp)| *tp).collect()
         };
         members.iter().enumerate().map(|(number, id)| (id.clone(), share(number))).collect()
     }
 
-    /// It is no member any more, or not of this generation.
-    pub fn begins_anew(&mut self) {
+    /// Rejoins without a member id.
+    pub(crate) fn reset(&mut self) {
         *self = Self { stage: Stage::Joining, ..Self::new(self.group) };
     }
 
-    /// The connection was lost: what it asked for last has an unknown fate.
-    pub fn lost_connection(&mut self) {
+    /// The outcome of a pending SyncGroup is unknown, so the member rejoins.
+    pub(crate) fn on_disconnect(&mut self) {
         if matches!(self.stage, Stage::Syncing(_)) {
             self.stage = Stage::Joining;
         }

@@ -1,4 +1,4 @@
-//! The node as it ships: the machines that the server starts, made by the same builder.
+//! Formats a simulated node and builds its state machines with the server's own builder.
 
 use std::fmt;
 use std::path::Path;
@@ -17,19 +17,23 @@ use telemetry::REPORT_INTERVAL;
 pub const PORT: u16 = 9092;
 /// The port of a controller's listener.
 pub const CONTROLLER_PORT: u16 = 9093;
+/// The first log directory, which has the metadata log as well.
+pub const FIRST_DIRECTORY: &str = "/data";
+/// The second log directory of a node that has one.
+pub const SECOND_DIRECTORY: &str = "/more";
 const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0ZQ";
 /// The date of formatting, in milliseconds since 1970, and as `meta.properties` has it.
 const FORMATTED_AT_MS: i64 = 1_767_225_600_000;
 const FORMATTED_AT: &str = "Thu Jan 01 00:00:00 UTC 2026";
 
-/// Makes the machines of a node.
+/// Builds the state machines of a node.
 pub trait Node {
-    /// What they send to each other.
+    /// The type of the messages between its shards.
     type Message: fmt::Debug + Send + 'static;
-    /// Slots of a lane between two of them.
+    /// The capacity of each lane between two shards.
     const LANE_SLOTS: usize;
     /// Whether the node supports every operation, or only those of a plain log.
-    const IS_WHOLE: bool = true;
+    const HAS_ALL_APIS: bool = true;
 
     /// Formats the disk of a new node.
     fn format(&mut self, disk: &mut Disk, random: &mut Random);
@@ -37,8 +41,8 @@ pub trait Node {
     /// The machines of a process that starts on this disk.
     ///
     /// # Errors
-    /// The message with which a real process would refuse the disk.
-    fn seats(
+    /// The startup error that a real process would report.
+    fn machines(
         &mut self,
         disk: &mut Disk,
         random: &mut Random,
@@ -57,7 +61,7 @@ pub struct NodeSpec {
     pub is_broker: bool,
     /// Whether it is a voter.
     pub is_controller: bool,
-    /// Zero for a controller that is no broker.
+    /// Zero for a dedicated controller.
     pub data_shards: u16,
     /// With fewer cores than machines, some share one.
     pub cores: usize,
@@ -70,10 +74,10 @@ impl NodeSpec {
     }
 }
 
-/// A node.
+/// A node with the production state machines.
 #[derive(Debug)]
 pub struct RealNode {
-    /// Its place in the world.
+    /// The node's index in the world.
     index: usize,
     config: Arc<BrokerConfig>,
     directories: &'static [&'static str],
@@ -103,10 +107,10 @@ impl Default for NodeLimits {
 }
 
 impl RealNode {
-    /// Node `index` of `cluster`. `settings` override those that follow from its place there.
+    /// Node `index` of `cluster`. `settings` override the derived roles, id and listeners.
     ///
     /// # Panics
-    /// If its settings are refused.
+    /// If the settings are invalid.
     pub fn new(
         cluster: &[NodeSpec],
         index: usize,
@@ -177,7 +181,7 @@ impl Node for RealNode {
         }
     }
 
-    fn seats(
+    fn machines(
         &mut self,
         disk: &mut Disk,
         random: &mut Random,
@@ -214,11 +218,11 @@ impl Node for RealNode {
             seed: random.next_u64(),
         };
         let machines = node::machines(&plan)?;
-        let seat = |(index, machine): (usize, node::NodeMachine)| Seat {
+        let pin = |(index, machine): (usize, node::NodeMachine)| Seat {
             core: index % self.cores,
             machine: (machine.build)(),
         };
-        Ok(machines.into_iter().enumerate().map(seat).collect())
+        Ok(machines.into_iter().enumerate().map(pin).collect())
     }
 
     fn published(message: &Message) -> Option<&Arc<Image>> {
@@ -229,7 +233,7 @@ impl Node for RealNode {
 
 fn log_directory(disk: &Disk, path: &str) -> Result<LogDirectorySetup, String> {
     let path = Path::new(path);
-    let text = disk.peek(&path.join("meta.properties")).ok_or("meta.properties is gone")?;
+    let text = disk.peek(&path.join("meta.properties")).ok_or("meta.properties is missing")?;
     let properties = MetaProperties::parse(&String::from_utf8_lossy(text))
         .map_err(|error| format!("meta.properties: {error}"))?;
     let id = properties.directory_id.ok_or("meta.properties has no directory id")?;

@@ -1,8 +1,8 @@
-//! Idempotent producers: each client has one, which sends again, in order, what was not answered.
+//! The state of a client's idempotent producer.
 //!
-//! It does what Kafka's producer does: at most five batches of a partition are in flight; after an
-//! error or a lost connection it sends again from the first one that is not acknowledged; and when
-//! the broker has lost what it had acknowledged, it goes on under another id.
+//! Like Kafka's producer, it has at most five batches in flight per partition, and after an error
+//! or a disconnect retries from the first unacknowledged one. It gets a new producer id if the
+//! broker has lost its state.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,82 +10,73 @@ use base::Random;
 use bytes::Bytes;
 
 use crate::checkers::watermark::Floor;
-use crate::history::{BatchId, Life, PartitionHistory, Place};
+use crate::history::PartitionHistory;
+use crate::ids::{BatchId, PowerCycle, TopicPartition};
 
-/// Batches of a partition in flight.
+/// The limit per partition.
 const IN_FLIGHT_MAX: usize = 5;
-/// Added to a producer's number, so that it is not taken for that of a connection.
+/// Separates the sender numbers of producers from connection numbers.
 const SENDER_BASE: u64 = 1 << 40;
 
 /// A batch that is not acknowledged.
 #[derive(Clone, Debug)]
-pub struct Pending {
-    /// Its name.
-    pub batch: BatchId,
-    /// How it was sent first, and is sent again.
-    pub bytes: Bytes,
-    /// What was known when it was sent first.
-    pub floor: Floor,
+pub(crate) struct Pending {
+    pub(crate) batch: BatchId,
+    /// A retry sends the same bytes.
+    pub(crate) bytes: Bytes,
+    /// From the first attempt.
+    pub(crate) floor: Floor,
 }
 
-/// One partition that a producer writes to.
 #[derive(Clone, Debug)]
-pub struct Lane {
+pub(crate) struct PartitionQueue {
     /// The sequence of the next new record.
-    pub next_sequence: i32,
-    /// The newest batch.
-    pub newest: Option<BatchId>,
+    pub(crate) next_sequence: i32,
+    pub(crate) newest: Option<BatchId>,
     pending: VecDeque<Pending>,
-    /// How many of those were sent since the last failure.
+    /// How many pending batches were sent since the last failure.
     sent: usize,
     in_flight: usize,
-    /// Something failed: all that is pending is sent again once nothing is in flight.
+    /// If set, all pending batches are retried once none is in flight.
     has_failed: bool,
-    /// The life in which the last acknowledgement was given.
-    acknowledged_in: Option<Life>,
+    /// The power cycle of the last acknowledgement.
+    acknowledged_in: Option<PowerCycle>,
 }
 
-/// One producer.
 #[derive(Clone, Debug)]
-pub struct Producer {
+pub(crate) struct Producer {
     client: usize,
-    /// Its id, once it has one.
-    pub id: Option<i64>,
-    /// Counts the ids that it had.
+    pub(crate) id: Option<i64>,
+    /// How often the producer id was replaced.
     generation: u64,
-    /// The connection that it asks for an id on.
-    asks_on: Option<u64>,
+    /// The connection of the pending InitProducerId.
+    init_connection: Option<u64>,
     connection: u64,
-    lanes: BTreeMap<Place, Lane>,
+    queues: BTreeMap<TopicPartition, PartitionQueue>,
 }
 
-/// What a producer does next.
 #[derive(Debug)]
-pub enum Next {
-    /// It asks for an id.
-    AskForId,
-    /// It sends this batch again.
-    Again(Pending),
-    /// It sends a new batch.
+pub(crate) enum Next {
+    InitProducerId,
+    Retry(Pending),
     New,
-    /// It waits.
     Wait,
 }
 
-/// What a refusal of a batch means.
+/// The explanation of an OUT_OF_ORDER_SEQUENCE_NUMBER error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
-    /// A batch before it was not taken, or it is of an earlier id: it is sent again.
+pub(crate) enum SequenceError {
+    /// An earlier batch has failed, or the batch has an old producer id.
     Expected,
-    /// The broker may have lost what it had acknowledged, or know only of a later batch.
-    Excused,
-    /// The broker has lost track.
-    Wrong,
+    /// A crash may have lost acknowledged batches, or the state of all but the last.
+    StateLost,
+    /// A bug in the broker.
+    Unexplained,
 }
 
-impl Lane {
+impl PartitionQueue {
     fn new(random: &mut Random) -> Self {
-        // Some begin close to where sequences begin anew.
+        // Half of the partitions exercise sequence wraparound.
         let near_end = i32::MAX - random.below(40) as i32;
         Self {
             next_sequence: if random.chance(50) { 0 } else { near_end },
@@ -104,122 +95,129 @@ impl Lane {
 }
 
 impl Producer {
-    /// The producer of a client; it has no id yet.
-    pub fn new(client: usize) -> Self {
-        let lanes = BTreeMap::new();
-        Self { client, id: None, generation: 0, asks_on: None, connection: 0, lanes }
+    pub(crate) fn new(client: usize) -> Self {
+        let queues = BTreeMap::new();
+        Self { client, id: None, generation: 0, init_connection: None, connection: 0, queues }
     }
 
-    /// Who sends its batches, in the place of a connection: their order is the order of their
-    /// numbers, whatever connection they come by.
-    pub fn sender(&self) -> u64 {
+    /// Replaces the connection number in the history, because order holds across connections.
+    pub(crate) fn sender(&self) -> u64 {
         SENDER_BASE + self.generation * 1_000 + self.client as u64
     }
 
-    /// Its lane to a partition.
-    pub fn lane(&mut self, random: &mut Random, place: Place) -> &mut Lane {
-        self.lanes.entry(place).or_insert_with(|| Lane::new(random))
+    pub(crate) fn queue(&mut self, random: &mut Random, tp: TopicPartition) -> &mut PartitionQueue {
+        self.queues.entry(tp).or_insert_with(|| PartitionQueue::new(random))
     }
 
-    /// What it does on a connection for a partition; that it is done is taken down.
-    pub fn next(&mut self, random: &mut Random, connection: u64, place: Place, life: Life) -> Next {
+    /// Chooses the next request for a partition. The caller must send it.
+    pub(crate) fn next(
+        &mut self,
+        random: &mut Random,
+        connection: u64,
+        tp: TopicPartition,
+        cycle: PowerCycle,
+    ) -> Next {
         if self.connection != connection {
             self.connection = connection;
-            self.lanes.values_mut().for_each(Lane::restart);
+            self.queues.values_mut().for_each(PartitionQueue::restart);
         }
         if self.id.is_none() {
-            if self.asks_on == Some(connection) {
+            if self.init_connection == Some(connection) {
                 return Next::Wait;
             }
-            self.asks_on = Some(connection);
-            return Next::AskForId;
+            self.init_connection = Some(connection);
+            return Next::InitProducerId;
         }
-        let lane = self.lane(random, place);
-        if lane.has_failed && lane.in_flight == 0 {
-            lane.restart();
+        let queue = self.queue(random, tp);
+        if queue.has_failed && queue.in_flight == 0 {
+            queue.restart();
         }
-        // Of a producer that it does not know a broker takes any sequence: before the first
-        // acknowledgement a second batch could overtake the first.
-        let is_known = lane.acknowledged_in == Some(life);
+        // A broker accepts any sequence from an unknown producer, so a second batch could overtake
+        // the first.
+        let is_known = queue.acknowledged_in == Some(cycle);
         let room = if is_known { IN_FLIGHT_MAX } else { 1 };
-        if lane.has_failed || lane.in_flight >= room {
+        if queue.has_failed || queue.in_flight >= room {
             return Next::Wait;
         }
-        if let Some(pending) = lane.pending.get(lane.sent) {
-            (lane.sent, lane.in_flight) = (lane.sent + 1, lane.in_flight + 1);
-            return Next::Again(pending.clone());
+        if let Some(pending) = queue.pending.get(queue.sent) {
+            (queue.sent, queue.in_flight) = (queue.sent + 1, queue.in_flight + 1);
+            return Next::Retry(pending.clone());
         }
-        if lane.pending.len() < room { Next::New } else { Next::Wait }
+        if queue.pending.len() < room { Next::New } else { Next::Wait }
     }
 
-    /// A new batch is sent.
-    pub fn sent(&mut self, place: Place, pending: Pending) {
-        let lane = self.lanes.get_mut(&place).expect("it was made for the batch");
-        lane.newest = Some(pending.batch);
-        lane.pending.push_back(pending);
-        (lane.sent, lane.in_flight) = (lane.sent + 1, lane.in_flight + 1);
+    pub(crate) fn sent(&mut self, tp: TopicPartition, pending: Pending) {
+        let queue = self.queues.get_mut(&tp).expect("the partition has a queue");
+        queue.newest = Some(pending.batch);
+        queue.pending.push_back(pending);
+        (queue.sent, queue.in_flight) = (queue.sent + 1, queue.in_flight + 1);
     }
 
-    /// It asked for an id and got one, or none.
-    pub fn take_id(&mut self, id: Option<i64>) {
-        self.asks_on = None;
+    pub(crate) fn on_initialized(&mut self, id: Option<i64>) {
+        self.init_connection = None;
         self.id = id;
     }
 
-    /// A batch that was sent under `id` in `life` is acknowledged. Whether it is the oldest one
-    /// that was not: a broker takes no other.
-    pub fn acknowledged(&mut self, id: i64, place: Place, batch: BatchId, life: Life) -> bool {
-        let Some(lane) = self.lane_of(id, place) else { return true };
-        lane.in_flight -= 1;
-        lane.acknowledged_in = Some(life);
-        let is_oldest = lane.pending.front().is_some_and(|oldest| oldest.batch == batch);
+    /// Returns whether the batch was the oldest pending one, as it must be.
+    pub(crate) fn acknowledged(
+        &mut self,
+        id: i64,
+        tp: TopicPartition,
+        batch: BatchId,
+        cycle: PowerCycle,
+    ) -> bool {
+        let Some(queue) = self.queue_of(id, tp) else { return true };
+        queue.in_flight -= 1;
+        queue.acknowledged_in = Some(cycle);
+        let is_oldest = queue.pending.front().is_some_and(|oldest| oldest.batch == batch);
         if is_oldest {
-            lane.pending.pop_front();
-            lane.sent -= 1;
+            queue.pending.pop_front();
+            queue.sent -= 1;
         }
         is_oldest
     }
 
-    /// A batch is refused with an error that is tried again.
-    pub fn refused(&mut self, id: i64, place: Place) {
-        if let Some(lane) = self.lane_of(id, place) {
-            lane.in_flight -= 1;
-            lane.has_failed = true;
+    /// Handles a retriable error.
+    pub(crate) fn on_rejected(&mut self, id: i64, tp: TopicPartition) {
+        if let Some(queue) = self.queue_of(id, tp) {
+            queue.in_flight -= 1;
+            queue.has_failed = true;
         }
     }
 
-    /// A batch is refused because of its sequence.
-    pub fn out_of_order(
+    /// Handles OUT_OF_ORDER_SEQUENCE_NUMBER.
+    pub(crate) fn out_of_order(
         &mut self,
         id: i64,
-        place: Place,
+        tp: TopicPartition,
         batch: BatchId,
-        life: Life,
+        cycle: PowerCycle,
         partition: &PartitionHistory,
-    ) -> Refusal {
-        let Some(lane) = self.lane_of(id, place) else { return Refusal::Expected };
-        lane.in_flight -= 1;
-        if lane.pending.front().is_some_and(|oldest| oldest.batch != batch) {
-            lane.has_failed = true;
-            return Refusal::Expected;
+    ) -> SequenceError {
+        let Some(queue) = self.queue_of(id, tp) else { return SequenceError::Expected };
+        queue.in_flight -= 1;
+        if queue.pending.front().is_some_and(|oldest| oldest.batch != batch) {
+            queue.has_failed = true;
+            return SequenceError::Expected;
         }
-        let is_of_earlier_life = lane.acknowledged_in.is_some_and(|known| known != life);
-        let may_be_lost = is_of_earlier_life && !partition.is_synced;
-        // It may stand in the log, with a later one that a snapshot names in its place: both were
-        // sent before the node was started anew.
-        let was_there = |pending: &Pending| pending.floor.is_of_earlier_boot(partition);
-        let may_be_forgotten = lane.pending.len() > 1 && lane.pending.iter().take(2).all(was_there);
+        let predates_power_loss = queue.acknowledged_in.is_some_and(|known| known != cycle);
+        let may_be_lost = predates_power_loss && !partition.is_synced;
+        // A producer snapshot keeps only the last batch, so after a restart the broker may not
+        // recognise the retry of an earlier one.
+        let predates_restart = |pending: &Pending| pending.floor.predates_restart(partition);
+        let may_be_forgotten =
+            queue.pending.len() > 1 && queue.pending.iter().take(2).all(predates_restart);
         if !may_be_lost && !may_be_forgotten {
-            return Refusal::Wrong;
+            return SequenceError::Unexplained;
         }
-        // It begins anew. What it waited for may be in the log or not.
+        // The outcome of the pending batches stays unknown.
         self.id = None;
         self.generation += 1;
-        self.lanes.clear();
-        Refusal::Excused
+        self.queues.clear();
+        SequenceError::StateLost
     }
 
-    fn lane_of(&mut self, id: i64, place: Place) -> Option<&mut Lane> {
-        if self.id == Some(id) { self.lanes.get_mut(&place) } else { None }
+    fn queue_of(&mut self, id: i64, tp: TopicPartition) -> Option<&mut PartitionQueue> {
+        if self.id == Some(id) { self.queues.get_mut(&tp) } else { None }
     }
 }

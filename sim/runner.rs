@@ -7,13 +7,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use base::{Duration, Instant, Random};
-use fakeworld::{Crash, DriverBug, Exit, FaultPlan, World, WorldEvent, WorldOptions};
+use fakeworld::{Crash, Exit, FaultPlan, World, WorldEvent, WorldOptions};
 
 use crate::checkers::sends;
 use crate::fault::Fault;
-use crate::history::{Counts, Violation, ensure};
-use crate::lie::Lie;
+use crate::history::Counts;
 use crate::node::{Node, RealNode};
+use crate::planted_faults::PlantedFault;
+use crate::violation::{Violation, ensure};
 use crate::workload::{Env, Event, SocketEvent, Timers, Workload};
 
 /// The interval of [`Event::Tick`].
@@ -21,15 +22,13 @@ pub(crate) const TICK: Duration = Duration::from_millis(20);
 /// Several times the events of the heaviest seeds.
 const EVENTS_MAX: u64 = 20_000_000;
 
-/// What selects a run.
+/// The parameters of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// Everything follows from it.
+    /// Determines every random choice.
     pub seed: u64,
-    /// A bug in the driver that is to be found.
-    pub planted: Option<DriverBug>,
-    /// A falsification of responses that is to be found.
-    pub lie: Option<Lie>,
+    /// A bug that the checkers are expected to detect.
+    pub planted: Option<PlantedFault>,
     /// Lines of the trace that are kept.
     pub trace_lines: usize,
 }
@@ -37,7 +36,7 @@ pub struct Options {
 /// The result of a run.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Report {
-    /// What happened, or the violated rule.
+    /// The run's activity, or the violated rule.
     pub outcome: Result<Counts, Violation>,
     /// The hash of the trace: equal for equal runs.
     pub hash: u64,
@@ -72,7 +71,7 @@ struct Host<N> {
     downtime: Option<Duration>,
     /// Whether the script has ended its process, so that only the script starts it again.
     stays_down: bool,
-    troubled_directories: BTreeSet<&'static str>,
+    faulty_directories: BTreeSet<&'static str>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +90,8 @@ impl<W, N: Node> fmt::Debug for Runner<W, N> {
 impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
     /// A world without nodes.
     pub fn new(options: Options, faults: FaultPlan, lane_slots: usize, workload: W) -> Self {
-        let Options { seed, planted, trace_lines, .. } = options;
+        let Options { seed, planted, trace_lines } = options;
+        let planted = planted.and_then(PlantedFault::driver_bug);
         let random = Random::new(seed);
         let seed = random.fork("world").next_u64();
         let world = World::new(WorldOptions { seed, faults, planted, lane_slots, trace_lines });
@@ -133,7 +133,7 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
             exit: None,
             downtime: None,
             stays_down: false,
-            troubled_directories: BTreeSet::new(),
+            faulty_directories: BTreeSet::new(),
         });
         let number = self.env.world.add_node();
         self.format(number);
@@ -168,11 +168,12 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
         }
         let at = self.now().as_nanos().to_string();
         let mut random = self.env.random.fork(&format!("start {node}")).fork(&at);
-        let seats = self.hosts[node].node.seats(self.env.world.disk(node), &mut random);
-        let seats = seats.map_err(|error| Violation(format!("n{node} does not start: {error}")))?;
+        let machines = self.hosts[node].node.machines(self.env.world.disk(node), &mut random);
+        let machines =
+            machines.map_err(|error| Violation(format!("n{node} does not start: {error}")))?;
         self.hosts[node].exit = None;
         self.hosts[node].stays_down = false;
-        self.env.world.start(node, seats);
+        self.env.world.start(node, machines);
         self.notify(&Event::Started(node))
     }
 
@@ -195,7 +196,7 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
                 self.hosts[node].downtime = Some(down);
                 world.crash_after_effects(node, after_effects, crash);
             }
-            Fault::Cut(node, duration) => world.cut(node, duration),
+            Fault::Isolate(node, duration) => world.cut(node, duration),
             Fault::Reject(node, duration) => {
                 for other in (0..self.hosts.len()).filter(|other| *other != node) {
                     world.reject(node, other, duration);
@@ -211,9 +212,9 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
                 let capacity_bytes = free_bytes.map_or(u64::MAX, |free| disk.used_bytes() + free);
                 disk.set_capacity_bytes(capacity_bytes);
             }
-            Fault::Directory(node, directory, trouble) => {
-                self.hosts[node].troubled_directories.insert(directory);
-                world.set_trouble(node, Path::new(directory), trouble);
+            Fault::Directory(node, directory, directory_fault) => {
+                self.hosts[node].faulty_directories.insert(directory);
+                world.set_trouble(node, Path::new(directory), directory_fault);
             }
         }
         Ok(())
@@ -226,7 +227,7 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
         self.run_for(Duration::ZERO)
     }
 
-    /// Asks a node to shut down gracefully. It stays down.
+    /// Starts a graceful shutdown. The node stays down.
     pub fn begin_stop(&mut self, node: usize) {
         self.hosts[node].stays_down = true;
         self.env.world.stop(node);
@@ -248,12 +249,12 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
         self.env.world.note(format_args!("faults are over"), &[]);
         self.env.world.set_faults(FaultPlan::calm());
         self.timers.cancel(|timer| !matches!(timer, Timer::Tick));
-        self.notify(&Event::Calm)?;
+        self.notify(&Event::FaultsEnded)?;
         for node in 0..self.hosts.len() {
             let world = &mut self.env.world;
             world.crash_after_effects(node, u64::MAX, Crash::Process);
             world.disk(node).set_capacity_bytes(u64::MAX);
-            for directory in std::mem::take(&mut self.hosts[node].troubled_directories) {
+            for directory in std::mem::take(&mut self.hosts[node].faulty_directories) {
                 world.set_trouble(node, Path::new(directory), None);
             }
             self.start(node)?;
@@ -266,7 +267,7 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
         self.run_until(duration, |_| false).map(drop)
     }
 
-    /// Lets time pass until `is_done`, which is asked after each event. False after a timeout.
+    /// Runs until `is_done`, which is evaluated after each event. Returns false on timeout.
     pub fn run_until(
         &mut self,
         timeout: Duration,
@@ -315,7 +316,7 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
             Exit::Crashed(crash) => (Some(*crash), planned.or(self.restart_after_crash)),
             Exit::Failed(error) => {
                 let downtime = self.restart_after_failure;
-                ensure(downtime.is_some(), || format!("n{node} gave up: {error}"))?;
+                ensure(downtime.is_some(), || format!("n{node} failed: {error}"))?;
                 self.env.world.crash(node, Crash::Machine);
                 (Some(Crash::Machine), downtime)
             }

@@ -4,11 +4,12 @@
 use base::{Duration, Random};
 use fakeworld::Crash;
 
-use crate::history::{History, Violation, ensure};
+use crate::history::History;
 use crate::node::Node;
 use crate::operations::{ClientPlan, NODE, Operation, Operations};
 use crate::runner::{Options, Report, Runner};
-use crate::scenario::{DiskTrouble, Scenario};
+use crate::scenario::{DiskFault, Scenario};
+use crate::violation::{Violation, ensure};
 
 /// The limit for a connection, a response or a graceful shutdown after the faults.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -17,7 +18,7 @@ pub(crate) type SingleRun<N> = Runner<Operations, N>;
 
 /// Runs one seed.
 pub fn run<N: Node>(make_node: impl FnOnce(&Scenario) -> N, options: Options) -> Report {
-    let (scenario, history) = Scenario::draw(&Random::new(options.seed), N::IS_WHOLE);
+    let (scenario, history) = Scenario::draw(&Random::new(options.seed), N::HAS_ALL_APIS);
     SingleRun::of(make_node(&scenario), &scenario, history, options).run(|run| {
         run.run_faults(&scenario)?;
         run.audit()?;
@@ -34,7 +35,7 @@ pub fn run<N: Node>(make_node: impl FnOnce(&Scenario) -> N, options: Options) ->
 impl<N: Node> SingleRun<N> {
     /// A formatted node that is not running, and no clients.
     pub(crate) fn of(node: N, scenario: &Scenario, history: History, options: Options) -> Self {
-        let workload = Operations::new(History { lie: options.lie, ..history });
+        let workload = Operations::new(History { planted: options.planted, ..history });
         let mut run = Self::new(options, scenario.faults.clone(), N::LANE_SLOTS, workload);
         run.add_node(node);
         run
@@ -53,7 +54,7 @@ impl<N: Node> SingleRun<N> {
         let pending = self.workload.pending();
         ensure(pending.is_none(), || format!("no response after the faults: {pending:?}"))?;
         // After a disk error, logs may be offline and the page cache is undefined.
-        if scenario.trouble != DiskTrouble::None {
+        if scenario.disk_fault != DiskFault::None {
             self.crash(NODE, Crash::Machine)?;
         }
         // Until here the node may still have been exiting because of an earlier error.
@@ -81,13 +82,13 @@ impl<N: Node> SingleRun<N> {
     }
 
     /// Sends an operation and waits for its response, which is checked.
-    pub(crate) fn call(&mut self, user: usize, operation: Operation) -> Result<(), Violation> {
-        self.call_or_crash(user, operation)?;
+    pub(crate) fn execute(&mut self, user: usize, operation: Operation) -> Result<(), Violation> {
+        self.execute_or_crash(user, operation)?;
         ensure(self.exit(NODE).is_none(), || format!("the node exited: {:?}", self.exit(NODE)))
     }
 
-    /// Like [`Self::call`], but the node may crash instead of responding.
-    pub(crate) fn call_or_crash(
+    /// Like [`Self::execute`], but the node may crash instead of responding.
+    pub(crate) fn execute_or_crash(
         &mut self,
         user: usize,
         operation: Operation,

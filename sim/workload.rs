@@ -13,7 +13,7 @@ use fakeworld::{ClientSocket, Crash, World};
 use metadata::Image;
 
 use crate::fault::Fault;
-use crate::terms::Violation;
+use crate::violation::Violation;
 
 /// Clients, and the checkers of what they observe. `M` is the message type of the nodes.
 ///
@@ -39,7 +39,7 @@ impl<M, A: Workload<M>, B: Workload<M>> Workload<M> for (A, B) {
     }
 }
 
-/// What a workload is told.
+/// An input of a workload.
 #[derive(Debug)]
 pub enum Event {
     /// Something happened to a client's socket.
@@ -55,7 +55,7 @@ pub enum Event {
     /// A node's process has crashed, or with `None` has shut down.
     Exited(usize, Option<Crash>),
     /// The faults are over.
-    Calm,
+    FaultsEnded,
 }
 
 /// What can happen to a client's socket.

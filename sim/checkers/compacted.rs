@@ -1,50 +1,50 @@
-//! A log that is compacted keeps the newest record of each key where it was. Only one that deletes
-//! the key may be gone, once its time is over and nothing older of the key is left; and nothing
-//! older comes back.
+//! Compaction keeps each key's latest record at its offset. It may remove a tombstone only after
+//! `delete.retention.ms` and with all older records of the key, which must never reappear.
 
 use std::collections::BTreeMap;
 
-use crate::history::{PartitionHistory, RecordId, Violation, ensure};
+use crate::history::{PartitionHistory, RecordId};
+use crate::violation::{Violation, ensure};
 
-/// Compares what is known to have been in a log with the whole of it as it is now, and forgets what
-/// had to make room: how many records.
-///
-/// What has the log in `partition` has been taken down before.
-pub fn check(partition: &mut PartitionHistory, log: &[(i64, RecordId)]) -> Result<u64, Violation> {
+/// Compares the history with the whole log, which must already have been observed. Removes the
+/// compacted records from the history, and returns their number.
+pub(crate) fn check(
+    partition: &mut PartitionHistory,
+    log: &[(i64, RecordId)],
+) -> Result<u64, Violation> {
     let before = partition.log.iter().map(|(offset, seen)| (*offset, seen.record));
     let before: Vec<(i64, RecordId)> = before.collect();
-    none_is_back(partition, log)?;
-    let gone = is_left(partition, &before, log)?;
-    partition.deleted.extend(gone);
+    check_none_reappeared(partition, log)?;
+    let removed = check_retained(partition, &before, log)?;
+    partition.deleted.extend(removed);
     let now: BTreeMap<i64, RecordId> = log.iter().copied().collect();
     partition.log.retain(|offset, _| now.contains_key(offset));
     Ok((before.len() - partition.log.len()) as u64)
 }
 
-/// Checks that nothing is in a log that is older than a tombstone of its key which has gone.
-pub fn none_is_back(
+/// No record may precede a removed tombstone of its key.
+pub(crate) fn check_none_reappeared(
     partition: &PartitionHistory,
     log: &[(i64, RecordId)],
 ) -> Result<(), Violation> {
     for (offset, record) in log {
         let deleted = partition.deleted.get(&record.key());
         ensure(deleted.is_none_or(|deleted| deleted < offset), || {
-            format!("{record:?} at {offset} is back, whose key was deleted at {deleted:?}")
+            format!("{record:?} at {offset} reappeared after the tombstone at {deleted:?}")
         })?;
     }
     Ok(())
 }
 
-/// Checks that `after` has all of `before`, but for records that have a newer one of their key, and
-/// for tombstones that need not be kept once nothing is left that they delete: the keys of those,
-/// and their offsets.
-pub fn is_left(
+/// `after` must have all of `before`, except for superseded records and expired tombstones. Returns
+/// the offsets of the removed tombstones by key.
+pub(crate) fn check_retained(
     partition: &PartitionHistory,
     before: &[(i64, RecordId)],
     after: &[(i64, RecordId)],
 ) -> Result<BTreeMap<u64, i64>, Violation> {
-    let perhaps_deleted = partition.perhaps_deleted();
-    let mut gone = BTreeMap::new();
+    let possibly_deleted = partition.possibly_deleted();
+    let mut removed = BTreeMap::new();
     let now: BTreeMap<i64, RecordId> = after.iter().copied().collect();
     let mut newest: BTreeMap<u64, (i64, RecordId)> = BTreeMap::new();
     for &(offset, record) in before.iter().chain(after) {
@@ -58,30 +58,30 @@ pub fn is_left(
         }
         if record.is_tombstone() {
             ensure(!partition.keeps_tombstones, || {
-                format!("{record:?} at {offset} deletes key {key}, is to be kept, and is gone")
+                format!("tombstone removed early: {record:?} at {offset}, key {key}")
             })?;
-            gone.insert(key, offset);
+            removed.insert(key, offset);
             let older = after.iter().find(|(_, older)| older.key() == key);
             ensure(older.is_none(), || {
-                format!("{record:?} at {offset} deleted {older:?} of key {key}, and is gone")
+                format!("{older:?} of key {key} outlived its tombstone {record:?} at {offset}")
             })?;
-        } else if !perhaps_deleted.contains(&key) {
+        } else if !possibly_deleted.contains(&key) {
             return Err(Violation(format!(
-                "offset {offset} had {record:?}, the newest of key {key}, which is gone"
+                "lost the latest record of key {key}: {record:?} at {offset}"
             )));
         }
     }
-    Ok(gone)
+    Ok(removed)
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::history::{Fate, Seen, SentBatch};
+    use crate::history::{Outcome, Seen, SentBatch};
 
     use super::*;
 
     #[test]
-    fn only_what_has_a_newer_record_of_its_key_may_go() {
+    fn only_superseded_records_may_be_removed() {
         let one = |batch| RecordId { batch, index: 0, count: 1 };
         let other = |batch| (0..).find(|other| one(*other).key() != one(batch).key());
         let (a, newer_a) = (one(1), RecordId { batch: 0, index: 1, count: 2 });
@@ -89,7 +89,7 @@ mod tests {
         let b = one(other(1).expect("there are several keys"));
         let mut partition = PartitionHistory { is_compacted: true, ..PartitionHistory::default() };
         for (offset, record) in [(0, a), (1, b), (2, newer_a)] {
-            partition.log.insert(offset, Seen { record, first_life: 0, last_life: 0 });
+            partition.log.insert(offset, Seen { record, first_cycle: 0, last_cycle: 0 });
         }
         let all = [(0, a), (1, b), (2, newer_a)];
         assert_eq!(check(&mut partition.clone(), &all), Ok(0));
@@ -99,35 +99,35 @@ mod tests {
     }
 
     #[test]
-    fn a_tombstone_goes_with_what_it_deletes_and_not_before() {
+    fn a_tombstone_must_outlast_older_records_of_its_key() {
         let tombstone = RecordId { batch: 3, index: 1, count: 2 };
         let older = RecordId { batch: 4, index: 0, count: 1 };
         assert!(tombstone.is_tombstone() && !older.is_tombstone());
         assert_eq!(tombstone.key(), older.key());
         let both = [(0, older), (1, tombstone)];
         let mut log = PartitionHistory { is_compacted: true, ..PartitionHistory::default() };
-        is_left(&log, &both, &both[1..]).expect("what it deletes goes first");
-        is_left(&log, &both, &[]).expect("then it goes");
-        is_left(&log, &both, &both[..1]).expect_err("it comes back");
-        is_left(&log, &both[..1], &[]).expect_err("nothing deletes it");
+        check_retained(&log, &both, &both[1..]).expect("the value is removed first");
+        check_retained(&log, &both, &[]).expect("then the tombstone is removed");
+        check_retained(&log, &both, &both[..1]).expect_err("the value outlives the tombstone");
+        check_retained(&log, &both[..1], &[]).expect_err("there was no tombstone");
         let keeps = PartitionHistory { keeps_tombstones: true, ..log.clone() };
-        is_left(&keeps, &both, &both[1..]).expect("the tombstone is there");
-        is_left(&keeps, &both, &[]).expect_err("its time is not over");
-        let sent = SentBatch { count: 2, connection: 0, after: None, fate: Fate::Unknown };
+        check_retained(&keeps, &both, &both[1..]).expect("the tombstone is there");
+        check_retained(&keeps, &both, &[]).expect_err("the tombstone has not expired");
+        let sent = SentBatch { count: 2, connection: 0, after: None, outcome: Outcome::Unknown };
         log.batches.insert(tombstone.batch, sent);
-        is_left(&log, &both[..1], &[]).expect("something may have deleted it");
+        check_retained(&log, &both[..1], &[]).expect("a tombstone may have been written");
     }
 
     #[test]
-    fn what_was_deleted_does_not_come_back() {
+    fn a_deleted_record_must_not_reappear() {
         let tombstone = RecordId { batch: 3, index: 1, count: 2 };
         let older = RecordId { batch: 4, index: 0, count: 1 };
         let mut log = PartitionHistory { is_compacted: true, ..PartitionHistory::default() };
         for (offset, record) in [(0, older), (1, tombstone)] {
-            log.log.insert(offset, Seen { record, first_life: 0, last_life: 0 });
+            log.log.insert(offset, Seen { record, first_cycle: 0, last_cycle: 0 });
         }
         assert_eq!(check(&mut log, &[]), Ok(2), "both are gone");
-        check(&mut log.clone(), &[(2, older)]).expect("it is written again");
-        check(&mut log, &[(0, older)]).expect_err("it is back");
+        check(&mut log.clone(), &[(2, older)]).expect("the key is written again");
+        check(&mut log, &[(0, older)]).expect_err("the old record reappears");
     }
 }

@@ -1,8 +1,8 @@
-//! What must hold, each rule in a file of its own.
+//! The invariants of a single node, one per file.
 
-pub mod compacted;
-pub mod dense;
-pub mod lasting;
-pub mod order;
+pub(crate) mod compacted;
+pub(crate) mod contiguity;
+pub(crate) mod durability;
+pub(crate) mod order;
 pub(crate) mod sends;
-pub mod watermark;
+pub(crate) mod watermark;

@@ -1,20 +1,25 @@
-//! Batches of one connection, or of one idempotent producer, stand in the log in the order they
-//! were sent, each of them once; those of a producer without a gap.
+//! The batches of one connection or idempotent producer are stored at most once and in send order.
+//! An idempotent producer's batches also have no gaps.
 
 use std::collections::BTreeMap;
 
-use crate::history::{BatchId, PartitionHistory, RecordId, Violation, ensure};
+use crate::history::{PartitionHistory, RecordId};
+use crate::ids::BatchId;
+use crate::violation::{Violation, ensure};
 
 /// Checks the whole log of a partition.
-pub fn check(partition: &PartitionHistory, log: &[(i64, RecordId)]) -> Result<(), Violation> {
+pub(crate) fn check(
+    partition: &PartitionHistory,
+    log: &[(i64, RecordId)],
+) -> Result<(), Violation> {
     let mut offsets: BTreeMap<BatchId, i64> = BTreeMap::new();
     let mut last_of_connection: BTreeMap<u64, (BatchId, i64)> = BTreeMap::new();
     for &(offset, record) in log {
-        // Compaction may have taken the first records of a batch.
+        // Compaction may have removed the first records of a batch.
         let offset = offset - i64::from(record.index);
         if let Some(first) = offsets.insert(record.batch, offset) {
             let batch = record.batch;
-            ensure(first == offset, || format!("batch {batch} stands at {first} and at {offset}"))?;
+            ensure(first == offset, || format!("batch {batch} is at {first} and at {offset}"))?;
             continue;
         }
         let Some(sent) = partition.batches.get(&record.batch) else { continue };
@@ -34,19 +39,19 @@ pub fn check(partition: &PartitionHistory, log: &[(i64, RecordId)]) -> Result<()
 
 #[cfg(test)]
 mod tests {
-    use crate::history::{Fate, SentBatch};
+    use crate::history::{Outcome, SentBatch};
 
     use super::*;
 
     #[test]
-    fn order_and_doubles() {
+    fn reordering_duplicates_and_sequence_gaps_are_violations() {
         let mut partition = PartitionHistory::default();
         for (batch, connection) in [(1, 7), (2, 7), (3, 8)] {
-            let sent = SentBatch { count: 1, connection, after: None, fate: Fate::Unknown };
+            let sent = SentBatch { count: 1, connection, after: None, outcome: Outcome::Unknown };
             partition.batches.insert(batch, sent);
         }
         for (batch, after) in [(4, None), (5, Some(4)), (6, Some(5))] {
-            let sent = SentBatch { count: 1, connection: 9, after, fate: Fate::Unknown };
+            let sent = SentBatch { count: 1, connection: 9, after, outcome: Outcome::Unknown };
             partition.batches.insert(batch, sent);
         }
         let log = |batches: &[u64]| -> Vec<(i64, RecordId)> {
@@ -58,7 +63,7 @@ mod tests {
         check(&partition, &log(&[2, 3, 1])).expect_err("out of order");
         check(&partition, &log(&[1, 1])).expect_err("twice");
         check(&partition, &log(&[4, 1, 5, 2, 6])).expect("none of the producer's is missing");
-        check(&partition, &log(&[5, 6])).expect("the first was lost with what was known of it");
+        check(&partition, &log(&[5, 6])).expect("the first was lost with the producer state");
         check(&partition, &log(&[4, 6])).expect_err("a gap");
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 
 use fakeworld::World;
 
-use crate::history::{Violation, ensure};
+use crate::violation::{Violation, ensure};
 
 pub(crate) fn check<M: Debug + Send + 'static>(
     world: &World<M>,

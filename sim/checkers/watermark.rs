@@ -1,105 +1,105 @@
-//! The end of a log that was shown never goes back while the machine keeps its power, and its
-//! start never while the node runs.
+//! The high watermark decreases only through a power loss of an unsynced log, and the log start
+//! offset only through a restart.
 
-use crate::history::{Boot, Incarnation, Life, PartitionHistory, Violation, ensure};
+use crate::history::PartitionHistory;
+use crate::ids::{Incarnation, PowerCycle, ProcessEpoch};
+use crate::violation::{Violation, ensure};
 
-/// What was known when a request was sent.
+/// A partition's known offsets when a request was sent: lower bounds for its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Floor {
-    life: Life,
-    boot: Boot,
+pub(crate) struct Floor {
+    cycle: PowerCycle,
+    process_epoch: ProcessEpoch,
     incarnation: Incarnation,
     start: i64,
     end: i64,
 }
 
 impl Floor {
-    /// What is known of a partition now.
-    pub fn of(partition: &PartitionHistory) -> Self {
+    pub(crate) fn of(partition: &PartitionHistory) -> Self {
         Self {
-            life: partition.life,
-            boot: partition.boot,
+            cycle: partition.cycle,
+            process_epoch: partition.process_epoch,
             incarnation: partition.incarnation,
             start: partition.start,
-            end: partition.end_shown,
+            end: partition.high_watermark,
         }
     }
 
-    /// Whether the topic was deleted since, or may have been: nobody knows which one an answer
-    /// speaks of.
-    pub fn is_of_another_topic(self, partition: &PartitionHistory) -> bool {
-        self.incarnation != partition.incarnation || partition.is_doomed
+    /// Whether the topic may have been deleted since, so that a response may describe its
+    /// successor.
+    pub(crate) fn may_be_recreated(self, partition: &PartitionHistory) -> bool {
+        self.incarnation != partition.incarnation || partition.is_deleting
     }
 
-    /// Whether the node was started anew since.
-    pub fn is_of_earlier_boot(self, partition: &PartitionHistory) -> bool {
-        self.boot != partition.boot
+    pub(crate) fn predates_restart(self, partition: &PartitionHistory) -> bool {
+        self.process_epoch != partition.process_epoch
     }
 
-    /// The end of the log that answers must not fall behind, if there is one.
-    pub fn end(self, partition: &PartitionHistory) -> Option<i64> {
-        self.binds(partition).then_some(self.end)
+    /// The lowest valid high watermark, unless a power loss may have lowered it.
+    pub(crate) fn end(self, partition: &PartitionHistory) -> Option<i64> {
+        self.applies(partition).then_some(self.end)
     }
 
-    /// Takes down the start of the log that an answer shows. True if it has moved.
-    pub fn check_start(
+    /// Checks and records a response's log start offset. Returns whether it has advanced.
+    pub(crate) fn check_start(
         self,
         partition: &mut PartitionHistory,
         start: i64,
     ) -> Result<bool, Violation> {
         let start_max = partition.start_max;
-        ensure(start <= start_max || partition.may_begin_later(), || {
+        ensure(start <= start_max || partition.may_have_lost_prefix(), || {
             format!("the log begins at {start}, and nothing was deleted from {start_max} on")
         })?;
-        if self.boot != partition.boot {
+        if self.process_epoch != partition.process_epoch {
             return Ok(false);
         }
         ensure(start >= self.start, || {
-            format!("the log began at {} and begins at {start} now", self.start)
+            format!("the log start offset fell from {} to {start}", self.start)
         })?;
         let moved = start > partition.start;
         partition.start = partition.start.max(start);
         Ok(moved)
     }
 
-    /// Takes down the end of the log that an answer shows.
-    pub fn check(self, partition: &mut PartitionHistory, end: i64) -> Result<(), Violation> {
-        let binds = self.binds(partition);
-        ensure(!binds || end >= self.end, || {
-            format!("the log was shown up to {} and ends at {end} now", self.end)
+    /// Checks and records a response's high watermark.
+    pub(crate) fn check(self, partition: &mut PartitionHistory, end: i64) -> Result<(), Violation> {
+        let applies = self.applies(partition);
+        ensure(!applies || end >= self.end, || {
+            format!("the high watermark fell from {} to {end}", self.end)
         })?;
-        if binds {
-            partition.end_shown = partition.end_shown.max(end);
+        if applies {
+            partition.high_watermark = partition.high_watermark.max(end);
         }
         Ok(())
     }
 
-    /// Checks that a broker may say that `offset` is not in the log.
-    pub fn check_out_of_range(
+    /// Checks that OFFSET_OUT_OF_RANGE is a valid response for `offset`.
+    pub(crate) fn check_out_of_range(
         self,
         partition: &PartitionHistory,
         offset: i64,
     ) -> Result<(), Violation> {
-        // The start of the log may have been deleted, or lost with the power.
-        let is_gone = offset < partition.start_max || partition.may_begin_later();
-        ensure(is_gone || !self.binds(partition) || offset > self.end, || {
-            format!("offset {offset} is out of range, and the log was shown up to {}", self.end)
+        // A deletion or a power loss may have removed the start of the log.
+        let is_gone = offset < partition.start_max || partition.may_have_lost_prefix();
+        ensure(is_gone || !self.applies(partition) || offset > self.end, || {
+            format!("offset {offset} is out of range, but the high watermark was {}", self.end)
         })
     }
 
-    /// Checks that a new batch was appended behind everything that was shown.
-    pub fn check_new(
+    /// A new batch must not be below the known high watermark.
+    pub(crate) fn check_new(
         self,
         partition: &PartitionHistory,
         base_offset: i64,
     ) -> Result<(), Violation> {
-        ensure(!self.binds(partition) || base_offset >= self.end, || {
-            format!("a new batch is at {base_offset}, and the log was shown up to {}", self.end)
+        ensure(!self.applies(partition) || base_offset >= self.end, || {
+            format!("a new batch is at {base_offset}, but the high watermark was {}", self.end)
         })
     }
 
-    fn binds(self, partition: &PartitionHistory) -> bool {
-        partition.is_synced || self.life == partition.life
+    fn applies(self, partition: &PartitionHistory) -> bool {
+        partition.is_synced || self.cycle == partition.cycle
     }
 }
 
@@ -108,28 +108,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_start_goes_back_only_with_the_node_and_moves_only_where_it_may() {
+    fn the_log_start_offset_is_bounded_and_monotonic_until_a_restart() {
         let mut log = PartitionHistory { start_max: 5, ..PartitionHistory::default() };
         let floor = Floor::of(&log);
-        floor.check_start(&mut log, 6).expect_err("nobody deleted that much");
+        floor.check_start(&mut log, 6).expect_err("beyond the requested deletion");
         assert_eq!(floor.check_start(&mut log, 5), Ok(true));
         floor.check_out_of_range(&log, 4).expect("it was deleted");
-        assert_eq!(floor.check_start(&mut log, 4), Ok(false), "it was asked for before");
+        assert_eq!(floor.check_start(&mut log, 4), Ok(false), "the request is older");
         let floor = Floor::of(&log);
         floor.check_start(&mut log, 4).expect_err("went back");
-        (log.boot, log.start) = (1, 0);
-        floor.check_start(&mut log, 4).expect("is said of an earlier boot");
+        (log.process_epoch, log.start) = (1, 0);
+        floor.check_start(&mut log, 4).expect("the response is from an earlier process");
         assert_eq!(log.start, 0);
     }
 
     #[test]
-    fn the_end_goes_back_only_with_the_power_and_without_syncs() {
-        let mut unsynced = PartitionHistory { end_shown: 5, ..PartitionHistory::default() };
+    fn only_a_power_loss_of_an_unsynced_log_lowers_the_high_watermark() {
+        let mut unsynced = PartitionHistory { high_watermark: 5, ..PartitionHistory::default() };
         let floor = Floor::of(&unsynced);
         floor.check(&mut unsynced, 4).expect_err("went back");
         floor.check_out_of_range(&unsynced, 5).expect_err("5 is the end");
-        floor.check_out_of_range(&unsynced, 6).expect("is behind the end");
-        unsynced.life = 1;
+        floor.check_out_of_range(&unsynced, 6).expect("6 is beyond the end");
+        unsynced.cycle = 1;
         floor.check(&mut unsynced, 4).expect("the power was lost");
         let mut synced = PartitionHistory { is_synced: true, ..unsynced };
         floor.check(&mut synced, 4).expect_err("it was synced");

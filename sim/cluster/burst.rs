@@ -7,13 +7,14 @@ use protocol::{
     ListGroupsRequest, MetadataRequest, OffsetFetchRequest, Request,
 };
 
-use crate::cluster::book::Book;
+use crate::cluster::expected_state::ExpectedState;
 use crate::cluster::limits::pick;
 use crate::cluster::requests::{
     self, CREATE_VERSION, FETCH_VERSION, GROUP, METADATA_VERSION, PRODUCE_VERSION, Write,
 };
-use crate::history::{Place, Violation};
-use crate::operations::{frame, reply};
+use crate::ids::TopicPartition;
+use crate::operations::{decode_response, frame};
+use crate::violation::Violation;
 
 /// How long a broker waits for the controller on behalf of a client.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,7 +45,7 @@ impl Mix {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Burst {
     pub(crate) mix: Mix,
-    pub(crate) place: Place,
+    pub(crate) tp: TopicPartition,
     /// The broker to connect to; by default the partition's leader or the group's coordinator.
     pub(crate) node: Option<usize>,
     pub(crate) clients: u64,
@@ -65,7 +66,7 @@ pub(crate) enum Expected {
         writes: Vec<Write>,
     },
     Fetch {
-        place: Place,
+        tp: TopicPartition,
         from: i64,
     },
     /// It only has to be well-formed.
@@ -77,7 +78,7 @@ pub(crate) enum Expected {
 
 /// A request of a burst.
 #[derive(Debug)]
-pub(crate) struct Call {
+pub(crate) struct BurstRequest {
     pub(crate) api: &'static str,
     pub(crate) frame: Bytes,
     /// How long the broker may park it.
@@ -87,30 +88,36 @@ pub(crate) struct Call {
 
 impl Burst {
     /// A client's request number `id`, for a broker that leads the partitions `led`.
-    pub(crate) fn call(&self, id: i32, led: &[Place], book: &mut Book, dice: &mut Random) -> Call {
-        let place = self.place;
+    pub(crate) fn request(
+        &self,
+        id: i32,
+        led: &[TopicPartition],
+        state: &mut ExpectedState,
+        rng: &mut Random,
+    ) -> BurstRequest {
+        let tp = self.tp;
         // A client ends with a request that has a response, so that it knows when to disconnect.
         let is_last = id + 1 == self.requests;
         let mix = match self.mix {
-            Mix::Data if dice.chance(60) => Mix::Produce(pick(dice, &[-1, -1, 1, 0])),
+            Mix::Data if rng.chance(60) => Mix::Produce(pick(rng, &[-1, -1, 1, 0])),
             mix => mix,
         };
         match mix {
-            Mix::Produce(0) if is_last => self.produce(id, 1, led, book, dice),
-            Mix::Produce(acks) => self.produce(id, acks, led, book, dice),
-            Mix::Data => read(id, place, book, dice),
-            Mix::Groups => group(id, place, book, dice),
-            Mix::Admin => admin(id, book, dice),
-            Mix::MoveLeader(order) if id == 0 => call(
+            Mix::Produce(0) if is_last => self.produce(id, 1, led, state, rng),
+            Mix::Produce(acks) => self.produce(id, acks, led, state, rng),
+            Mix::Data => read(id, tp, state, rng),
+            Mix::Groups => group(id, tp, state, rng),
+            Mix::Admin => admin(id, state, rng),
+            Mix::MoveLeader(order) if id == 0 => encode(
                 id,
                 0,
-                &requests::reassign(&book.topics[place.0].name, place.1, &order),
+                &requests::reassign(&state.topics[tp.0].name, tp.1, &order),
                 CONTROLLER_TIMEOUT,
             ),
-            Mix::MoveLeader(_) => call(
+            Mix::MoveLeader(_) => encode(
                 id,
                 2,
-                &requests::elect_preferred(&book.topics[place.0].name, place.1),
+                &requests::elect_preferred(&state.topics[tp.0].name, tp.1),
                 CONTROLLER_TIMEOUT,
             ),
         }
@@ -120,75 +127,80 @@ impl Burst {
         &self,
         id: i32,
         acks: i16,
-        led: &[Place],
-        book: &mut Book,
-        dice: &mut Random,
-    ) -> Call {
-        let places = if !led.is_empty() && dice.chance(50) { led } else { &[self.place] };
-        let batches: Vec<_> = places.iter().map(|at| requests::batch(book, dice, *at)).collect();
+        led: &[TopicPartition],
+        state: &mut ExpectedState,
+        rng: &mut Random,
+    ) -> BurstRequest {
+        let tps = if !led.is_empty() && rng.chance(50) { led } else { &[self.tp] };
+        let batches: Vec<_> = tps.iter().map(|at| requests::batch(state, rng, *at)).collect();
         let writes = batches.iter().map(|(write, _)| *write).collect();
-        let request = requests::produce(book, batches, acks, self.produce_timeout);
+        let request = requests::produce(state, batches, acks, self.produce_timeout);
         let expected = Expected::Produce { acks, writes };
-        Call { expected, ..call(id, PRODUCE_VERSION, &request, self.produce_timeout) }
+        BurstRequest { expected, ..encode(id, PRODUCE_VERSION, &request, self.produce_timeout) }
     }
 }
 
-fn call<R: Request>(correlation_id: i32, version: i16, request: &R, timeout: Duration) -> Call {
+fn encode<R: Request>(
+    correlation_id: i32,
+    version: i16,
+    request: &R,
+    timeout: Duration,
+) -> BurstRequest {
     let frame = frame(correlation_id, version, request);
-    let decode = |bytes: &Bytes, version| reply::<R>(bytes, version).map(drop);
+    let decode = |bytes: &Bytes, version| decode_response::<R>(bytes, version).map(drop);
     let expected = Expected::Decodes { version, decode };
-    Call { api: R::NAME, frame, timeout, expected }
+    BurstRequest { api: R::NAME, frame, timeout, expected }
 }
 
-fn read(id: i32, place: Place, book: &Book, dice: &mut Random) -> Call {
-    match dice.below(4) {
-        0 => call(id, 6, &requests::latest_offset(book, place), Duration::ZERO),
+fn read(id: i32, tp: TopicPartition, state: &ExpectedState, rng: &mut Random) -> BurstRequest {
+    match rng.below(4) {
+        0 => encode(id, 6, &requests::latest_offset(state, tp), Duration::ZERO),
         1 => {
             let request = MetadataRequest { topics: None, ..Default::default() };
-            call(id, METADATA_VERSION, &request, Duration::ZERO)
+            encode(id, METADATA_VERSION, &request, Duration::ZERO)
         }
         _ => {
-            let end = book.topics[place.0].partitions[place.1].high_watermark;
-            let from = (end - pick(dice, &[0, 1, 50])).max(0);
-            let wait = Duration::from_millis(dice.below(300));
+            let end = state.topics[tp.0].partitions[tp.1].high_watermark;
+            let from = (end - pick(rng, &[0, 1, 50])).max(0);
+            let wait = Duration::from_millis(rng.below(300));
             let request = FetchRequest {
-                min_bytes: pick(dice, &[1, 1, 10_000]),
-                max_bytes: pick(dice, &[1, 2_000, 20_000]),
-                ..requests::fetch(book, place, from, wait)
+                min_bytes: pick(rng, &[1, 1, 10_000]),
+                max_bytes: pick(rng, &[1, 2_000, 20_000]),
+                ..requests::fetch(state, tp, from, wait)
             };
-            let expected = Expected::Fetch { place, from };
-            Call { expected, ..call(id, FETCH_VERSION, &request, wait) }
+            let expected = Expected::Fetch { tp, from };
+            BurstRequest { expected, ..encode(id, FETCH_VERSION, &request, wait) }
         }
     }
 }
 
-fn group(id: i32, place: Place, book: &Book, dice: &mut Random) -> Call {
-    match dice.below(4) {
+fn group(id: i32, tp: TopicPartition, state: &ExpectedState, rng: &mut Random) -> BurstRequest {
+    match rng.below(4) {
         _ if id == 0 => {
             let request = FindCoordinatorRequest { key: GROUP.into(), ..Default::default() };
-            call(id, 3, &request, COORDINATOR_TIMEOUT)
+            encode(id, 3, &request, COORDINATOR_TIMEOUT)
         }
-        0 => call(id, 4, &ListGroupsRequest::default(), Duration::ZERO),
+        0 => encode(id, 4, &ListGroupsRequest::default(), Duration::ZERO),
         1 => {
             let request =
                 OffsetFetchRequest { group_id: GROUP.into(), topics: None, ..Default::default() };
-            call(id, 7, &request, Duration::ZERO)
+            encode(id, 7, &request, Duration::ZERO)
         }
-        _ => call(id, 8, &requests::commit(book, place), COORDINATOR_TIMEOUT),
+        _ => encode(id, 8, &requests::commit(state, tp), COORDINATOR_TIMEOUT),
     }
 }
 
-fn admin(id: i32, book: &Book, dice: &mut Random) -> Call {
-    match dice.below(5) {
-        0 => call(id, 1, &requests::describe_quorum(), CONTROLLER_TIMEOUT),
+fn admin(id: i32, state: &ExpectedState, rng: &mut Random) -> BurstRequest {
+    match rng.below(5) {
+        0 => encode(id, 1, &requests::describe_quorum(), CONTROLLER_TIMEOUT),
         1 => {
             let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-            call(id, 4, &request, CONTROLLER_TIMEOUT)
+            encode(id, 4, &request, CONTROLLER_TIMEOUT)
         }
         _ => {
-            let request = requests::create_topic("validated", book.topics[0].plan);
+            let request = requests::create_topic("validated", state.topics[0].plan);
             let request = CreateTopicsRequest { validate_only: true, ..request };
-            call(id, CREATE_VERSION, &request, CONTROLLER_TIMEOUT)
+            encode(id, CREATE_VERSION, &request, CONTROLLER_TIMEOUT)
         }
     }
 }

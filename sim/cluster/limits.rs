@@ -5,29 +5,29 @@ use base::Random;
 use crate::node::NodeLimits;
 
 /// One of `choices`.
-pub(crate) fn pick<T: Copy>(dice: &mut Random, choices: &[T]) -> T {
-    choices[dice.below(choices.len() as u64) as usize]
+pub(crate) fn pick<T: Copy>(rng: &mut Random, choices: &[T]) -> T {
+    choices[rng.below(choices.len() as u64) as usize]
 }
 
-pub(crate) fn of_node(dice: &mut Random) -> NodeLimits {
+pub(crate) fn of_node(rng: &mut Random) -> NodeLimits {
     let default = NodeLimits::default();
-    if dice.chance(30) {
+    if rng.chance(30) {
         return default;
     }
     NodeLimits {
-        lane_slots: pick(dice, &[1, 2, 4, 16, 64, default.lane_slots]),
-        memory_bytes: pick(dice, &[0, 64 << 10, 1 << 20, 8 << 20, default.memory_bytes]),
-        dirty_bytes_max: pick(dice, &[1, 64 << 10, default.dirty_bytes_max]),
+        lane_slots: pick(rng, &[1, 2, 4, 16, 64, default.lane_slots]),
+        memory_bytes: pick(rng, &[0, 64 << 10, 1 << 20, 8 << 20, default.memory_bytes]),
+        dirty_bytes_max: pick(rng, &[1, 64 << 10, default.dirty_bytes_max]),
     }
 }
 
 /// The limits that are settings. With `must_keep_up`, replication stays fast enough that a burst
 /// is no reason for a timeout.
-pub(crate) fn settings(dice: &mut Random, must_keep_up: bool) -> Vec<(&'static str, String)> {
+pub(crate) fn settings(rng: &mut Random, must_keep_up: bool) -> Vec<(&'static str, String)> {
     let mut settings = vec![
-        ("metadata.log.max.record.bytes.between.snapshots", 1 + dice.below(20_000)),
-        ("metadata.max.retention.bytes", 1 + dice.below(40_000)),
-        ("internal.metadata.log.segment.bytes", 8_000 + dice.below(20_000)),
+        ("metadata.log.max.record.bytes.between.snapshots", 1 + rng.below(20_000)),
+        ("metadata.max.retention.bytes", 1 + rng.below(40_000)),
+        ("internal.metadata.log.segment.bytes", 8_000 + rng.below(20_000)),
     ];
     let fetch_bytes_min = if must_keep_up { 32 << 10 } else { 1 };
     for (name, min, max) in [
@@ -39,9 +39,9 @@ pub(crate) fn settings(dice: &mut Random, must_keep_up: bool) -> Vec<(&'static s
         ("controller.quorum.fetch.snapshot.max.bytes", 100, 4_096),
         ("log.index.interval.bytes", 0, 4_096),
     ] {
-        match dice.below(10) {
+        match rng.below(10) {
             0 => settings.push((name, min)),
-            1 | 2 => settings.push((name, min + dice.below(max - min))),
+            1 | 2 => settings.push((name, min + rng.below(max - min))),
             _ => {}
         }
     }

@@ -10,18 +10,19 @@ use metadata::Image;
 use node::Message;
 use protocol::{ErrorCode, FetchRequest, ProduceRequest, Records};
 
-use crate::checkers::dense;
+use crate::checkers::contiguity;
 use crate::client::{Client, Disconnect};
 use crate::cluster::actors::{OFFSETS_TOPIC, leader};
-use crate::cluster::book::Book;
-use crate::cluster::burst::{Burst, Call, Expected, Mix};
+use crate::cluster::burst::{Burst, BurstRequest, Expected, Mix};
 use crate::cluster::checkers::deadlines::Deadlines;
 use crate::cluster::checkers::overload::Overload;
+use crate::cluster::expected_state::ExpectedState;
 use crate::cluster::limits::pick;
 use crate::cluster::plan::{Focus, Plan};
 use crate::cluster::requests::{FETCH_VERSION, PRODUCE_VERSION, Write};
-use crate::history::{Place, Violation, ensure};
-use crate::operations::reply;
+use crate::ids::TopicPartition;
+use crate::operations::decode_response;
+use crate::violation::{Violation, ensure};
 use crate::workload::SocketEvent;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -34,11 +35,11 @@ enum Behaviour {
 
 #[derive(Debug)]
 struct User {
-    client: Client<Call>,
+    client: Client<BurstRequest>,
     burst: Burst,
     node: usize,
     /// The partitions of the burst's topic that the node led when the burst began.
-    led: Vec<Place>,
+    led: Vec<TopicPartition>,
     behaviour: Behaviour,
     /// When it disconnects, whatever is in flight or half sent.
     leaves_at: Option<Instant>,
@@ -49,7 +50,7 @@ struct User {
 
 impl User {
     fn occupy(&self, deadlines: &mut Deadlines, now: Instant) {
-        let timeout = self.client.oldest().map_or(Duration::ZERO, |call| call.timeout);
+        let timeout = self.client.oldest().map_or(Duration::ZERO, |request| request.timeout);
         deadlines.occupied(self.node, self.burst.mix, now + timeout);
     }
 }
@@ -58,17 +59,17 @@ impl User {
 pub(crate) struct Load {
     users: BTreeMap<ClientSocket, User>,
     brokers: Vec<usize>,
-    dice: Random,
+    rng: Random,
     pub(crate) deadlines: Deadlines,
     overload: Overload,
 }
 
 impl Load {
-    pub(crate) fn new(plan: &Plan, dice: Random) -> Self {
+    pub(crate) fn new(plan: &Plan, rng: Random) -> Self {
         Self {
             users: BTreeMap::new(),
             brokers: plan.brokers(),
-            dice,
+            rng,
             deadlines: Deadlines::new(plan),
             overload: Overload::new(plan.focus == Focus::Overload),
         }
@@ -78,8 +79,8 @@ impl Load {
         self.users.is_empty()
     }
 
-    pub(crate) fn check_stored(&self, book: &Book) -> Result<(), Violation> {
-        self.overload.check_stored(book)
+    pub(crate) fn check_stored(&self, state: &ExpectedState) -> Result<(), Violation> {
+        self.overload.check_stored(state)
     }
 
     /// Connects the clients of a burst.
@@ -87,27 +88,27 @@ impl Load {
         &mut self,
         world: &mut World<Message>,
         image: &Image,
-        book: &Book,
+        state: &ExpectedState,
         burst: Burst,
     ) {
         world.note(format_args!("{burst:?}"), &[]);
-        let (dice, now, topic) = (&mut self.dice, world.now(), &book.topics[burst.place.0]);
+        let (rng, now, topic) = (&mut self.rng, world.now(), &state.topics[burst.tp.0]);
         let responsible = match burst.mix {
             Mix::Groups => leader(image, (OFFSETS_TOPIC, 0)),
-            _ => leader(image, (&topic.name, burst.place.1 as i32)),
+            _ => leader(image, (&topic.name, burst.tp.1 as i32)),
         };
-        let node = burst.node.or(responsible).unwrap_or_else(|| pick(dice, &self.brokers));
-        let led: Vec<Place> = (0..topic.partitions.len())
+        let node = burst.node.or(responsible).unwrap_or_else(|| pick(rng, &self.brokers));
+        let led: Vec<TopicPartition> = (0..topic.partitions.len())
             .filter(|index| leader(image, (&topic.name, *index as i32)) == Some(node))
-            .map(|index| (burst.place.0, index))
+            .map(|index| (burst.tp.0, index))
             .collect();
         for _ in 0..burst.clients {
-            let (behaviour, stays_ms) = match dice.below(4) {
-                _ if !dice.chance(burst.misbehaving_percent) => (Behaviour::Normal, None),
-                0 => (Behaviour::Normal, Some(dice.below(100))),
+            let (behaviour, stays_ms) = match rng.below(4) {
+                _ if !rng.chance(burst.misbehaving_percent) => (Behaviour::Normal, None),
+                0 => (Behaviour::Normal, Some(rng.below(100))),
                 1 => (Behaviour::SendsSlowly, None),
-                2 => (Behaviour::SendsSlowly, Some(dice.below(200))),
-                _ => (Behaviour::NeverReads, Some(dice.below(4_000))),
+                2 => (Behaviour::SendsSlowly, Some(rng.below(200))),
+                _ => (Behaviour::NeverReads, Some(rng.below(4_000))),
             };
             let mut client = Client::default();
             let socket = client.connect(world, node);
@@ -129,15 +130,15 @@ impl Load {
     pub(crate) fn handle(
         &mut self,
         world: &mut World<Message>,
-        book: &mut Book,
+        state: &mut ExpectedState,
         socket: ClientSocket,
         event: &SocketEvent,
     ) -> Result<(), Violation> {
         let Some(mut user) = self.users.remove(&socket) else { return Ok(()) };
         user.active_at = world.now();
         user.occupy(&mut self.deadlines, world.now());
-        for (call, response) in user.client.handle(world, event)? {
-            let checked = self.check_response(book, call, &response);
+        for (request, response) in user.client.handle(world, event)? {
+            let checked = self.check_response(state, request, &response);
             checked.map_err(|it| Violation(format!("c{} at n{}: {it}", socket.0, user.node)))?;
         }
         match event {
@@ -148,7 +149,7 @@ impl Load {
             SocketEvent::Closed(_) if user.leaves_at.is_some() => return Ok(()),
             SocketEvent::Closed(_) => return self.overload.disconnected(socket),
         }
-        self.fill_pipeline(book, &mut user, world.now());
+        self.fill_pipeline(state, &mut user, world.now());
         if user.behaviour != Behaviour::SendsSlowly {
             user.client.flush(world);
         }
@@ -160,13 +161,14 @@ impl Load {
         Ok(())
     }
 
-    /// Lets slow clients send and impatient ones leave, and checks the deadlines of the others.
+    /// Sends for slow clients, disconnects those that leave early, and checks the others'
+    /// deadlines.
     pub(crate) fn tick(&mut self, world: &mut World<Message>) -> Result<(), Violation> {
         let now = world.now();
         self.deadlines.set_in_flight(self.users.values().map(|it| it.client.in_flight()).sum());
         let leaves = |_: &_, user: &mut User| user.leaves_at.is_some_and(|at| at <= now);
         for (_, mut user) in self.users.extract_if(.., leaves) {
-            let how = if self.dice.chance(50) { Disconnect::Reset } else { Disconnect::Close };
+            let how = if self.rng.chance(50) { Disconnect::Reset } else { Disconnect::Close };
             user.client.disconnect(world, how);
         }
         for (&socket, user) in &mut self.users {
@@ -174,9 +176,9 @@ impl Load {
                 user.occupy(&mut self.deadlines, now);
             }
             if user.client.has_unsent() {
-                user.client.flush_partly(world, &mut self.dice);
+                user.client.flush_partly(world, &mut self.rng);
                 user.active_at = now;
-            } else if let Some(call) = user.client.oldest()
+            } else if let Some(request) = user.client.oldest()
                 && user.behaviour != Behaviour::NeverReads
             {
                 self.deadlines.check(
@@ -184,7 +186,7 @@ impl Load {
                     user.node,
                     socket,
                     user.burst.mix,
-                    call,
+                    request,
                     user.active_at,
                 )?;
             }
@@ -192,54 +194,55 @@ impl Load {
         Ok(())
     }
 
-    fn fill_pipeline(&mut self, book: &mut Book, user: &mut User, now: Instant) {
+    fn fill_pipeline(&mut self, state: &mut ExpectedState, user: &mut User, now: Instant) {
         let depth =
             if user.behaviour == Behaviour::NeverReads { usize::MAX } else { user.burst.depth };
         while user.sent < user.burst.requests && user.client.in_flight() < depth {
-            let call = user.burst.call(user.sent, &user.led, book, &mut self.dice);
+            let request = user.burst.request(user.sent, &user.led, state, &mut self.rng);
             user.sent += 1;
-            book.requests += 1;
-            if let Expected::Produce { writes, .. } = &call.expected
+            state.requests += 1;
+            if let Expected::Produce { writes, .. } = &request.expected
                 && user.leaves_at.is_none()
             {
                 self.overload.sent(writes);
             }
-            let has_response = !matches!(call.expected, Expected::Produce { acks: 0, .. });
-            user.client.enqueue(now, &call.frame.clone(), has_response.then_some(call));
+            let has_response = !matches!(request.expected, Expected::Produce { acks: 0, .. });
+            user.client.enqueue(now, &request.frame.clone(), has_response.then_some(request));
         }
     }
 
     fn check_response(
         &self,
-        book: &mut Book,
-        call: Call,
+        state: &mut ExpectedState,
+        request: BurstRequest,
         response: &Bytes,
     ) -> Result<(), Violation> {
-        match call.expected {
-            Expected::Produce { acks, writes } => self.check_produce(book, acks, &writes, response),
-            Expected::Fetch { place, from } => self.check_fetch(book, place, from, response),
+        match request.expected {
+            Expected::Produce { acks, writes } => {
+                self.check_produce(state, acks, &writes, response)
+            }
+            Expected::Fetch { tp, from } => self.check_fetch(state, tp, from, response),
             Expected::Decodes { version, decode } => decode(response, version),
         }
     }
 
     fn check_produce(
         &self,
-        book: &mut Book,
+        state: &mut ExpectedState,
         acks: i16,
         writes: &[Write],
         response: &Bytes,
     ) -> Result<(), Violation> {
-        let response = reply::<ProduceRequest>(response, PRODUCE_VERSION)?;
-        for &Write { place, batch, count } in writes {
+        let response = decode_response::<ProduceRequest>(response, PRODUCE_VERSION)?;
+        for &Write { tp, batch, count } in writes {
             let mut results = response.responses.iter().flat_map(|it| &it.partition_responses);
-            let result = results.find(|result| result.index as usize == place.1);
-            let result =
-                result.ok_or_else(|| Violation(format!("no {place:?} in {response:?}")))?;
+            let result = results.find(|result| result.index as usize == tp.1);
+            let result = result.ok_or_else(|| Violation(format!("no {tp:?} in {response:?}")))?;
             if result.error_code != ErrorCode::NONE {
                 self.check_error("Produce", result.error_code)?;
             } else if acks == -1 {
-                book.acknowledged += 1;
-                let known = &mut book.topics[place.0].partitions[place.1];
+                state.acknowledged += 1;
+                let known = state.partition(tp);
                 known.acknowledge(result.base_offset, batch, count)?;
             }
         }
@@ -248,20 +251,20 @@ impl Load {
 
     fn check_fetch(
         &self,
-        book: &mut Book,
-        place: Place,
+        state: &mut ExpectedState,
+        tp: TopicPartition,
         from: i64,
         response: &Bytes,
     ) -> Result<(), Violation> {
-        let response = reply::<FetchRequest>(response, FETCH_VERSION)?;
+        let response = decode_response::<FetchRequest>(response, FETCH_VERSION)?;
         let Some(result) = response.responses.first().and_then(|it| it.partitions.first()) else {
             return self.check_error("Fetch", response.error_code);
         };
         match (result.error_code, &result.records) {
             (ErrorCode::NONE, Some(Records::Bytes(records))) => {
-                let found = dense::read(from, records, false)?;
-                book.read += found.records.len() as u64;
-                book.topics[place.0].partitions[place.1].read(from, found.next, &found.records)
+                let found = contiguity::read(from, records, false)?;
+                state.read += found.records.len() as u64;
+                state.partition(tp).read(from, found.next, &found.records)
             }
             (ErrorCode::NONE, _) => Ok(()),
             // A deposed leader that does not know it yet may have a shorter log.

@@ -1,6 +1,5 @@
-//! Compares the metadata logs of all nodes: where two have a batch of the same epoch at the same
-//! offset, they are equal up to there (Raft's log matching). What one node made of them, which its
-//! snapshots say, is what any log gives when it is replayed.
+//! Checks the metadata logs of all nodes. Two logs with the same epoch at an offset are equal up to
+//! it (Raft's log matching), and every snapshot equals a replay of any log.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,8 +13,8 @@ use node::Message;
 use quorum::{OfflineLog, SnapshotId};
 use records::Batches;
 
-use crate::history::{Violation, ensure};
-use crate::terms::FIRST_DIRECTORY;
+use crate::node::FIRST_DIRECTORY;
+use crate::violation::{Violation, ensure};
 
 /// The batches of a log by offset, each with its epoch and its checksum.
 type Log = BTreeMap<i64, (i32, u32)>;
@@ -28,7 +27,7 @@ pub(crate) fn compare(world: &mut World<Message>, nodes: usize) -> Result<(), Vi
                 other.get(*offset).is_some_and(|(known, _)| known == epoch)
             };
             let Some((&last, _)) = one.iter().rev().find(is_shared) else { continue };
-            // Either may begin later, behind a snapshot.
+            // Either log may have been trimmed after a snapshot.
             let start = one.keys().next().max(other.keys().next()).copied().unwrap_or(last);
             let differs = one.range(start..=last).zip(other.range(start..=last));
             let mut differs = differs.filter(|(one, other)| one != other);
@@ -41,8 +40,7 @@ pub(crate) fn compare(world: &mut World<Message>, nodes: usize) -> Result<(), Vi
     Ok(())
 }
 
-/// Replays the log of every node, and compares what comes of it with the snapshots that any node
-/// has taken there. Returns how often it did.
+/// Compares a replay of each node's log with all snapshots. Returns the number of comparisons.
 pub(crate) fn compare_snapshots(
     world: &mut World<Message>,
     nodes: usize,
@@ -51,7 +49,7 @@ pub(crate) fn compare_snapshots(
     for node in 0..nodes {
         for (path, bytes) in files_of(world, node, "checkpoint") {
             let name = path.file_name().and_then(|name| name.to_str());
-            let id = name.and_then(SnapshotId::of_file_name).expect("it has an id");
+            let id = name.and_then(SnapshotId::of_file_name).expect("a valid snapshot name");
             snapshots.entry(id).or_default().push((node, bytes));
         }
     }
@@ -61,11 +59,11 @@ pub(crate) fn compare_snapshots(
         let batches = segments.flat_map(|bytes| Batches::new(bytes).map_while(Result::ok));
         let mut batches = batches.peekable();
         let Some(start) = batches.peek().map(|batch| batch.header().base_offset) else { continue };
-        // What lies before the log is in a snapshot.
+        // A trimmed log is replayed on top of a snapshot.
         let mut replayed = OfflineLog::default();
         if start > Offset(0) {
             let first = snapshots.iter().find(|(id, _)| id.end_offset >= start);
-            let (id, taken) = first.expect("the log is cut behind a snapshot");
+            let (id, taken) = first.expect("a snapshot covers the trimmed prefix");
             replayed = read_snapshot(*id, &taken[0])?;
         }
         for batch in batches {
@@ -92,7 +90,7 @@ fn read_snapshot(id: SnapshotId, (node, bytes): &(usize, Bytes)) -> Result<Offli
     read.map_err(|error| Violation(format!("the snapshot {id:?} of n{node}: {error}")))
 }
 
-/// What is known of the cluster, whoever said so when.
+/// The image without its provenance, which differs between snapshots and logs.
 fn state(log: &OfflineLog) -> Image {
     let mut image = Image::clone(log.image());
     image.set_provenance(Provenance::default());
@@ -103,7 +101,7 @@ fn state(log: &OfflineLog) -> Image {
 fn difference(one: Image, other: Image) -> String {
     let [one, other] = [one, other].map(|image| ImageRecords::new(Arc::new(image)).flatten());
     let differs = one.zip(other).find(|(one, other)| one != other);
-    differs.map_or("nothing of what is written".to_owned(), |differs| format!("{differs:?}"))
+    differs.map_or("no record differs".to_owned(), |differs| format!("{differs:?}"))
 }
 
 fn log_of(world: &mut World<Message>, node: usize) -> Log {
@@ -128,11 +126,11 @@ pub(crate) fn partition_files(
     partition: &str,
     suffix: &str,
 ) -> Vec<(PathBuf, Bytes)> {
-    let folder = Path::new(FIRST_DIRECTORY).join(partition);
+    let directory = Path::new(FIRST_DIRECTORY).join(partition);
     let disk = world.disk(node);
     let mut paths = disk.files();
     paths.retain(|path| {
-        path.parent() == Some(&folder) && path.extension().is_some_and(|own| own == suffix)
+        path.parent() == Some(&directory) && path.extension().is_some_and(|own| own == suffix)
     });
     paths.sort();
     let read = |path: PathBuf| {

@@ -1,17 +1,14 @@
-//! A cluster of several nodes in one world: controllers that elect a leader, and brokers that
-//! replicate.
+//! Simulates clusters of controllers and replicating brokers.
 //!
-//! Clients create topics, and write to and read from every partition with acks=all, while nodes
-//! crash, lose their power and are cut off, at times all of them. Then faults end: within a while
-//! topics can be created, every partition can be written, read from its start, and has all its
-//! replicas in sync, and every broker knows of all that. What was acknowledged or read is there.
-//! At last the logs of all nodes are compared. Each seed has a [`Focus`], which selects its faults
-//! and its bursts of pipelining clients.
+//! Clients create topics, produce with `acks=all` and consume, while nodes crash, lose power and
+//! are partitioned. After the faults, every partition must become writable, regain its full ISR and
+//! return every acknowledged or consumed record. Finally the logs of all nodes are compared. A
+//! seed's [`Focus`] selects its faults and its bursts of pipelining clients.
 
 mod actors;
-mod book;
 mod burst;
 mod checkers;
+mod expected_state;
 mod groups;
 mod incidents;
 mod limits;

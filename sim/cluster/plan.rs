@@ -1,4 +1,4 @@
-//! What a cluster is made of and what happens to it, drawn from its seed.
+//! Draws a cluster's nodes, topics, settings and fault rates from a seed.
 
 mod groups;
 mod storage;
@@ -9,8 +9,7 @@ use fakeworld::FaultPlan;
 
 pub(crate) use self::groups::GroupSettings;
 use crate::cluster::limits::{self, pick};
-use crate::node::{NodeLimits, NodeSpec, RealNode};
-use crate::terms::FIRST_DIRECTORY;
+use crate::node::{FIRST_DIRECTORY, NodeLimits, NodeSpec, RealNode};
 
 /// The partitions of each topic of the transactional and group workloads, internal ones included.
 pub(crate) const WORKLOAD_PARTITIONS: i32 = 3;
@@ -44,7 +43,7 @@ pub enum Focus {
 }
 
 impl Focus {
-    /// The focus of a seed. Any ten consecutive seeds cover all but `Transactions` and `Groups`.
+    /// The focus of a `--cluster` seed. Any ten consecutive seeds cover all values of `--focus`.
     pub fn of(seed: u64) -> Self {
         match seed % 10 {
             0..4 => Self::Faults,
@@ -61,14 +60,12 @@ impl Focus {
     }
 }
 
-/// One topic.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TopicPlan {
     pub(crate) partitions: usize,
     pub(crate) replicas: i16,
-    pub(crate) min_in_sync: usize,
-    /// Whether every batch is durable before it is acknowledged: where power may be lost, and with
-    /// it what no disk has.
+    pub(crate) min_isr: usize,
+    /// Whether `flush.messages` is 1, as it must be in a run with power losses.
     pub(crate) is_synced: bool,
     /// The size of every record, if all batches are alike. A refilled file then has its batch
     /// boundaries where the old ones were, so that no checksum reveals a mix of the two.
@@ -76,7 +73,6 @@ pub(crate) struct TopicPlan {
     pub(crate) segment_bytes: u32,
 }
 
-/// One run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) focus: Focus,
@@ -98,24 +94,24 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn draw(random: &Random, focus: Focus) -> Self {
-        let mut dice = random.fork("cluster");
-        let members = members(&mut dice, focus);
+        let mut rng = random.fork("cluster");
+        let members = members(&mut rng, focus);
         let brokers = members.iter().filter(|member| member.is_broker).count();
-        let loses_power = focus.has_random_faults() && dice.chance(40);
-        let topics = (0..1 + dice.below(3)).map(|_| topic(&mut dice, focus, brokers, loses_power));
+        let loses_power = focus.has_random_faults() && rng.chance(40);
+        let topics = (0..1 + rng.below(3)).map(|_| topic(&mut rng, focus, brokers, loses_power));
         let topics = topics.collect();
-        let mut faults = match dice.chance(if focus.has_random_faults() { 40 } else { 70 }) {
+        let mut faults = match rng.chance(if focus.has_random_faults() { 40 } else { 70 }) {
             true => FaultPlan::calm(),
             false => FaultPlan::rough(&mut random.fork("faults")),
         };
-        faults.network.window_bytes = pick(&mut dice, &[4 << 10, 64 << 10, 512 << 10]);
+        faults.network.window_bytes = pick(&mut rng, &[4 << 10, 64 << 10, 512 << 10]);
         let mut settings = limits::settings(&mut random.fork("settings"), focus == Focus::Overload);
         let lag_ms = if focus == Focus::Overload {
             faults.network.resets_per_million = 0;
             30_000
         } else {
-            settings.extend(timeouts(&mut dice, focus));
-            500 + dice.below(5_000)
+            settings.extend(timeouts(&mut rng, focus));
+            500 + rng.below(5_000)
         };
         settings.extend([
             ("replica.lag.time.max.ms", lag_ms.to_string()),
@@ -125,12 +121,12 @@ impl Plan {
         let mut features = Vec::new();
         let groups = GroupSettings::draw(&mut random.fork("group settings"));
         if focus == Focus::Transactions {
-            let own = transaction_settings(&mut dice);
-            settings.extend(coordinator_settings(own, &mut dice, loses_power));
-            features.push((TRANSACTION_VERSION.to_owned(), pick(&mut dice, &[0, 1, 2, 2])));
+            let own = transaction_settings(&mut rng);
+            settings.extend(coordinator_settings(own, &mut rng, loses_power));
+            features.push((TRANSACTION_VERSION.to_owned(), pick(&mut rng, &[0, 1, 2, 2])));
         } else if focus == Focus::Groups {
-            let own = groups.broker_settings(&mut dice);
-            settings.extend(coordinator_settings(own, &mut dice, loses_power));
+            let own = groups.broker_settings(&mut rng);
+            settings.extend(coordinator_settings(own, &mut rng, loses_power));
         } else {
             settings.push(("offsets.topic.num.partitions", "1".to_owned()));
         }
@@ -169,17 +165,17 @@ impl Plan {
     }
 }
 
-/// One, three or five controllers, which are brokers too or have some beside them.
-fn members(dice: &mut Random, focus: Focus) -> Vec<NodeSpec> {
-    let controllers = [1, 3, 3, 3, 5][dice.below(5) as usize];
-    let are_brokers = dice.chance(50);
-    let others = if are_brokers { dice.below(2) } else { 1 + dice.below(3) };
+/// One, three or five controllers, with combined or separate brokers.
+fn members(rng: &mut Random, focus: Focus) -> Vec<NodeSpec> {
+    let controllers = [1, 3, 3, 3, 5][rng.below(5) as usize];
+    let are_brokers = rng.chance(50);
+    let others = if are_brokers { rng.below(2) } else { 1 + rng.below(3) };
     let brokers_min: u64 = if focus == Focus::Faults { 1 } else { 3 };
     let others = others.max(brokers_min.saturating_sub(if are_brokers { controllers } else { 0 }));
-    let shards_max = pick(dice, &[2, 2, 4, 4, 16]);
+    let shards_max = pick(rng, &[2, 2, 4, 4, 16]);
     let mut member = |is_broker, is_controller| {
-        let data_shards = if is_broker { 1 + dice.below(shards_max) as u16 } else { 0 };
-        let cores = 1 + dice.below(u64::from(data_shards) + 1) as usize;
+        let data_shards = if is_broker { 1 + rng.below(shards_max) as u16 } else { 0 };
+        let cores = 1 + rng.below(u64::from(data_shards) + 1) as usize;
         NodeSpec { is_broker, is_controller, data_shards, cores }
     };
     let mut members: Vec<NodeSpec> = (0..controllers).map(|_| member(are_brokers, true)).collect();
@@ -187,64 +183,64 @@ fn members(dice: &mut Random, focus: Focus) -> Vec<NodeSpec> {
     members
 }
 
-fn topic(dice: &mut Random, focus: Focus, brokers: usize, loses_power: bool) -> TopicPlan {
+fn topic(rng: &mut Random, focus: Focus, brokers: usize, loses_power: bool) -> TopicPlan {
     let replicas = match focus {
         Focus::Failover | Focus::Transactions | Focus::Groups => 3,
-        Focus::StalledFollowers => pick(dice, &[2, 3]),
-        _ => pick(dice, &[1, 2, 3, 3]).min(brokers),
+        Focus::StalledFollowers => pick(rng, &[2, 3]),
+        _ => pick(rng, &[1, 2, 3, 3]).min(brokers),
     };
     let record_bytes = match focus {
-        Focus::Failover => Some(pick(dice, &[2_000, 5_000, 9_000])),
-        Focus::Faults => pick(dice, &[None, None, Some(100), Some(5_000)]),
-        _ => pick(dice, &[None, Some(30), Some(100), Some(1_000)]),
+        Focus::Failover => Some(pick(rng, &[2_000, 5_000, 9_000])),
+        Focus::Faults => pick(rng, &[None, None, Some(100), Some(5_000)]),
+        _ => pick(rng, &[None, Some(30), Some(100), Some(1_000)]),
     };
     TopicPlan {
-        partitions: 1 + dice.below(3) as usize,
+        partitions: 1 + rng.below(3) as usize,
         replicas: replicas as i16,
-        min_in_sync: replicas.min(2),
-        is_synced: loses_power || dice.chance(10),
+        min_isr: replicas.min(2),
+        is_synced: loses_power || rng.chance(10),
         record_bytes,
-        segment_bytes: pick(dice, &[100_000, 1 << 30, 1 << 30]),
+        segment_bytes: pick(rng, &[100_000, 1 << 30, 1 << 30]),
     }
 }
 
-/// Times short enough that much happens in a run.
-fn timeouts(dice: &mut Random, focus: Focus) -> Vec<(&'static str, String)> {
-    // A Fetch waits for half a second, which is to fit into the time.
-    let fetch_timeout = 1_000 + dice.below(2_000);
-    let heartbeat = 50 + dice.below(400);
+/// Short timeouts, so that elections and fencing happen within a run.
+fn timeouts(rng: &mut Random, focus: Focus) -> Vec<(&'static str, String)> {
+    // Must exceed the 500 ms for which a quorum Fetch can be delayed.
+    let fetch_timeout = 1_000 + rng.below(2_000);
+    let heartbeat = 50 + rng.below(400);
     // With a long session, a stalled broker leaves the ISR without being fenced.
-    let is_long = dice.chance(if focus.has_random_faults() { 10 } else { 70 });
-    let session = heartbeat * 4 + dice.below(3_000) + if is_long { 10_000 } else { 0 };
+    let is_long = rng.chance(if focus.has_random_faults() { 10 } else { 70 });
+    let session = heartbeat * 4 + rng.below(3_000) + if is_long { 10_000 } else { 0 };
     vec![
-        ("controller.quorum.election.timeout.ms", (100 + dice.below(1_000)).to_string()),
+        ("controller.quorum.election.timeout.ms", (100 + rng.below(1_000)).to_string()),
         ("controller.quorum.fetch.timeout.ms", fetch_timeout.to_string()),
-        ("controller.quorum.election.backoff.max.ms", (50 + dice.below(1_000)).to_string()),
+        ("controller.quorum.election.backoff.max.ms", (50 + rng.below(1_000)).to_string()),
         ("broker.heartbeat.interval.ms", heartbeat.to_string()),
         ("broker.session.timeout.ms", session.to_string()),
-        ("replica.fetch.wait.max.ms", pick(dice, &[100, 500, 500]).to_string()),
-        ("replica.fetch.backoff.ms", pick(dice, &[50, 200, 1_000]).to_string()),
+        ("replica.fetch.wait.max.ms", pick(rng, &[100, 500, 500]).to_string()),
+        ("replica.fetch.backoff.ms", pick(rng, &[50, 200, 1_000]).to_string()),
     ]
 }
 
-fn transaction_settings(dice: &mut Random) -> Vec<(&'static str, i32)> {
+fn transaction_settings(rng: &mut Random) -> Vec<(&'static str, i32)> {
     vec![
         ("transaction.state.log.num.partitions", WORKLOAD_PARTITIONS),
-        ("transaction.abort.timed.out.transaction.cleanup.interval.ms", pick(dice, &[100, 1_000])),
+        ("transaction.abort.timed.out.transaction.cleanup.interval.ms", pick(rng, &[100, 1_000])),
     ]
 }
 
 /// Adds what every workload of coordinators needs.
 fn coordinator_settings(
     mut settings: Vec<(&'static str, i32)>,
-    dice: &mut Random,
+    rng: &mut Random,
     loses_power: bool,
 ) -> Vec<(&'static str, String)> {
     settings.push(("offsets.topic.num.partitions", WORKLOAD_PARTITIONS));
     if loses_power {
         settings.push(("log.flush.interval.messages", 1));
     }
-    if dice.chance(50) {
+    if rng.chance(50) {
         // Coordinators then reload from compacted logs.
         settings.extend([("log.roll.ms", 1_500), ("log.cleaner.backoff.ms", 500)]);
     }

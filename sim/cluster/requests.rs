@@ -17,9 +17,10 @@ use protocol::{
 };
 use records::{BatchBuilder, Compression, NewRecord};
 
-use crate::cluster::book::Book;
+use crate::cluster::expected_state::ExpectedState;
 use crate::cluster::plan::TopicPlan;
-use crate::history::{BatchId, Place, RecordId};
+use crate::history::RecordId;
+use crate::ids::{BatchId, TopicPartition};
 use crate::operations;
 
 pub(crate) const CREATE_VERSION: i16 = 5;
@@ -33,21 +34,25 @@ const PADDINGS: u64 = 26;
 /// One batch of a Produce request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Write {
-    pub(crate) place: Place,
+    pub(crate) tp: TopicPartition,
     pub(crate) batch: BatchId,
     pub(crate) count: u32,
 }
 
 /// A new batch in the shape that its topic has.
-pub(crate) fn batch(book: &mut Book, dice: &mut Random, place: Place) -> (Write, Bytes) {
-    let Some(bytes) = book.topics[place.0].plan.record_bytes else {
-        let (batch, count) = (book.next_batch, 1 + dice.below(4) as u32);
-        book.next_batch += 1;
-        let records = operations::produce::batch(dice, PRODUCE_VERSION, batch, count, None);
-        return (Write { place, batch, count }, records);
+pub(crate) fn batch(
+    state: &mut ExpectedState,
+    rng: &mut Random,
+    tp: TopicPartition,
+) -> (Write, Bytes) {
+    let Some(bytes) = state.topics[tp.0].plan.record_bytes else {
+        let (batch, count) = (state.next_batch, 1 + rng.below(4) as u32);
+        state.next_batch += 1;
+        let records = operations::produce::batch(rng, PRODUCE_VERSION, batch, count, None);
+        return (Write { tp, batch, count }, records);
     };
-    let batch = book.next_batch.next_multiple_of(PADDINGS);
-    book.next_batch = batch + 1;
+    let batch = state.next_batch.next_multiple_of(PADDINGS);
+    state.next_batch = batch + 1;
     let record = RecordId { batch, index: 0, count: 1 };
     let mut builder = BatchBuilder::new(Offset(0), Compression::None);
     builder.append(&NewRecord {
@@ -56,19 +61,19 @@ pub(crate) fn batch(book: &mut Book, dice: &mut Random, place: Place) -> (Write,
         value: Some(&record.value(bytes)),
         headers: &[],
     });
-    (Write { place, batch, count: 1 }, builder.build().bytes().clone())
+    (Write { tp, batch, count: 1 }, builder.build().bytes().clone())
 }
 
 /// Writes batches to partitions of one topic.
 pub(crate) fn produce(
-    book: &Book,
+    state: &ExpectedState,
     batches: Vec<(Write, Bytes)>,
     acks: i16,
     timeout: Duration,
 ) -> ProduceRequest {
-    let name = book.topics[batches[0].0.place.0].name.as_str().into();
+    let name = state.topics[batches[0].0.tp.0].name.as_str().into();
     let partitions = batches.into_iter().map(|(write, records)| PartitionProduceData {
-        index: write.place.1 as i32,
+        index: write.tp.1 as i32,
         records: Some(Records::Bytes(records)),
         ..Default::default()
     });
@@ -78,14 +83,19 @@ pub(crate) fn produce(
     ProduceRequest { acks, timeout_ms, topic_data: vec![topic], ..Default::default() }
 }
 
-pub(crate) fn fetch(book: &Book, place: Place, from: i64, wait: Duration) -> FetchRequest {
+pub(crate) fn fetch(
+    state: &ExpectedState,
+    tp: TopicPartition,
+    from: i64,
+    wait: Duration,
+) -> FetchRequest {
     let partitions = vec![FetchPartition {
-        partition: place.1 as i32,
+        partition: tp.1 as i32,
         fetch_offset: from,
         partition_max_bytes: 1 << 20,
         ..Default::default()
     }];
-    let topic = book.topics[place.0].name.as_str().into();
+    let topic = state.topics[tp.0].name.as_str().into();
     let topics = vec![FetchTopic { topic, partitions, ..Default::default() }];
     FetchRequest {
         max_wait_ms: wait.as_millis() as i32,
@@ -95,26 +105,26 @@ pub(crate) fn fetch(book: &Book, place: Place, from: i64, wait: Duration) -> Fet
     }
 }
 
-pub(crate) fn latest_offset(book: &Book, place: Place) -> ListOffsetsRequest {
-    let partition_index = place.1 as i32;
+pub(crate) fn latest_offset(state: &ExpectedState, tp: TopicPartition) -> ListOffsetsRequest {
+    let partition_index = tp.1 as i32;
     let partitions =
         vec![ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() }];
-    let name = book.topics[place.0].name.as_str().into();
+    let name = state.topics[tp.0].name.as_str().into();
     let topics = vec![ListOffsetsTopic { name, partitions, ..Default::default() }];
     ListOffsetsRequest { replica_id: -1, topics, ..Default::default() }
 }
 
-pub(crate) fn commit(book: &Book, place: Place) -> OffsetCommitRequest {
-    let partition_index = place.1 as i32;
+pub(crate) fn commit(state: &ExpectedState, tp: TopicPartition) -> OffsetCommitRequest {
+    let partition_index = tp.1 as i32;
     let partitions = vec![OffsetCommitRequestPartition { partition_index, ..Default::default() }];
-    let name = book.topics[place.0].name.as_str().into();
+    let name = state.topics[tp.0].name.as_str().into();
     let topics = vec![OffsetCommitRequestTopic { name, partitions, ..Default::default() }];
     OffsetCommitRequest { group_id: GROUP.into(), topics, ..Default::default() }
 }
 
 pub(crate) fn create_topic(name: &str, plan: TopicPlan) -> CreateTopicsRequest {
     let configs = [
-        ("min.insync.replicas", plan.min_in_sync.to_string()),
+        ("min.insync.replicas", plan.min_isr.to_string()),
         ("flush.messages", if plan.is_synced { "1" } else { "1000000" }.to_owned()),
         ("internal.segment.bytes", plan.segment_bytes.to_string()),
     ];

@@ -11,8 +11,9 @@ use crate::cluster::incidents::{self, Action, Script};
 use crate::cluster::logs;
 use crate::cluster::plan::{Focus, Plan};
 use crate::cluster::traffic::Traffic;
-use crate::history::{Counts, Violation, ensure};
+use crate::history::Counts;
 use crate::runner::{Options, Runner, TICK};
+use crate::violation::{Violation, ensure};
 use crate::workload::Workload;
 
 /// How long a cluster may take to recover after the faults.
@@ -36,7 +37,7 @@ impl<W: Workload<Message>> Runner<W> {
         }
     }
 
-    /// Stops the brokers, then the controllers, which brokers need to leave.
+    /// Stops the brokers first, because a controlled shutdown needs the controllers.
     pub(crate) fn stop_nodes(&mut self, plan: &Plan) -> Result<(), Violation> {
         let (controllers, brokers): (Vec<usize>, Vec<usize>) =
             (0..plan.members.len()).partition(|node| plan.members[*node].is_controller);
@@ -60,11 +61,11 @@ impl<W: Workload<Message>> ClusterRun<W> {
 
     /// Runs the faults and bursts of the seed's focus, and then ends the faults.
     pub(crate) fn run_incidents(&mut self, plan: &Plan) -> Result<(), Violation> {
-        self.workload.1.book.is_calm = false;
-        let mut dice = self.env.random.fork("incidents");
-        for _ in 0..incidents::count(plan.focus, &mut dice) {
+        self.workload.1.state.faults_ended = false;
+        let mut rng = self.env.random.fork("incidents");
+        for _ in 0..incidents::count(plan.focus, &mut rng) {
             let before = self.env.image();
-            let script = Script::draw(plan, &before, &self.traffic().book, &mut dice);
+            let script = Script::draw(plan, &before, &self.traffic().state, &mut rng);
             for &(delay, action) in script.actions() {
                 match action {
                     Action::Fault(fault) => self.schedule(delay, fault),
@@ -80,16 +81,16 @@ impl<W: Workload<Message>> ClusterRun<W> {
         self.end_faults()
     }
 
-    /// Reads everything back, lets the cluster come to rest, and compares its replicas.
+    /// Reads everything back, waits until the cluster is idle, and compares its replicas.
     pub(crate) fn audit_cluster(&mut self) -> Result<(), Violation> {
         self.await_bursts()?;
         self.await_progress()?;
-        // Once more from the start, by whoever leads now.
+        // Reads again from the start, on the current leaders.
         self.await_progress()?;
-        self.traffic().load.check_stored(&self.traffic().book)?;
+        self.traffic().load.check_stored(&self.traffic().state)?;
         self.await_idle()?;
         let image = self.env.image();
-        replicas::check(&mut self.env.world, &image, &self.workload.1.book)
+        replicas::check(&mut self.env.world, &image, &self.workload.1.state)
     }
 
     /// Stops the nodes, compares their metadata logs, and returns the counts of the traffic.
@@ -118,11 +119,11 @@ impl<W: Workload<Message>> ClusterRun<W> {
         ensure(stalled.is_none(), || format!("the cluster does not recover: {stalled:?}"))
     }
 
-    /// Disconnects the last clients and waits for the cluster to come to rest.
+    /// Disconnects the last clients, and waits for resources to be released and metadata to settle.
     fn await_idle(&mut self) -> Result<(), Violation> {
         self.workload.1.stop_workers(&mut self.env);
         let mut resources = Resources::new(&self.env.world, self.node_count());
-        while !resources.have_returned(&self.env.world)? {
+        while !resources.are_released(&self.env.world)? {
             self.run_for(TICK)?;
         }
         self.run_until(RECOVERY_TIMEOUT, |run| run.traffic().quiet.is_quiet(run.now()))?;
@@ -135,7 +136,7 @@ impl<L> ClusterRun<Clients<L>> {
         &mut self.workload.0
     }
 
-    /// Waits until `is_done`, which is asked after each event.
+    /// Waits until `is_done`, which is evaluated after each event.
     pub(crate) fn await_clients(
         &mut self,
         failure: &str,

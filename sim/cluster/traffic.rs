@@ -4,14 +4,15 @@ use base::{Duration, Random};
 use node::Message;
 
 use crate::client::Disconnect;
-use crate::cluster::book::Book;
 use crate::cluster::burst::Burst;
 use crate::cluster::checkers::quiet::Quiet;
+use crate::cluster::expected_state::ExpectedState;
 use crate::cluster::load::Load;
 use crate::cluster::plan::{Focus, Plan};
 use crate::cluster::worker::Worker;
 use crate::fault::Fault;
-use crate::history::{Counts, Violation};
+use crate::history::Counts;
+use crate::violation::Violation;
 use crate::workload::{Env, Event, SocketEvent, Timers, Workload};
 
 /// The longest time between two steps of a worker, in microseconds.
@@ -19,7 +20,7 @@ const PACE_US_MAX: u64 = 60_000;
 
 #[derive(Debug)]
 pub(crate) struct Traffic {
-    pub(crate) book: Book,
+    pub(crate) state: ExpectedState,
     pub(crate) load: Load,
     pub(crate) quiet: Quiet,
     workers: Vec<Worker>,
@@ -35,19 +36,19 @@ enum Timer {
 
 impl Traffic {
     pub(crate) fn new(plan: &Plan, random: Random) -> Self {
-        let mut book = Book::default();
+        let mut state = ExpectedState::default();
         let brokers = plan.brokers();
         let mut workers = vec![Worker::administrator(brokers.clone())];
         for &topic in &plan.topics {
-            let topic_index = book.add_topic(topic);
-            let places = (0..topic.partitions).map(|partition| (topic_index, partition));
-            workers.extend(places.map(|place| Worker::user(place, brokers.clone())));
+            let topic_index = state.add_topic(topic);
+            let tps = (0..topic.partitions).map(|partition| (topic_index, partition));
+            workers.extend(tps.map(|tp| Worker::producer_consumer(tp, brokers.clone())));
         }
-        workers.extend(brokers.into_iter().map(Worker::onlooker));
+        workers.extend(brokers.into_iter().map(Worker::metadata_poller));
         // With any other focus, the workers are background.
         let slowdown = if plan.focus == Focus::Faults { 1 } else { 5 };
         Self {
-            book,
+            state,
             load: Load::new(plan, random),
             quiet: Quiet::new(plan.replica_lag_max),
             workers,
@@ -75,31 +76,31 @@ impl Traffic {
 
     /// Every worker has to succeed again, and the administrator gets another topic to create.
     pub(crate) fn reset_progress(&mut self) {
-        self.book.is_calm = true;
-        self.workers.iter_mut().for_each(Worker::begin_anew);
-        self.book.add_topic(self.book.topics[0].plan);
+        self.state.faults_ended = true;
+        self.workers.iter_mut().for_each(Worker::reset_progress);
+        self.state.add_topic(self.state.topics[0].plan);
     }
 
     /// A worker that has not succeeded since [`Self::reset_progress`].
     pub(crate) fn stalled_worker(&self) -> Option<&Worker> {
-        self.workers.iter().find(|worker| !worker.is_content)
+        self.workers.iter().find(|worker| !worker.has_succeeded)
     }
 
     pub(crate) fn counts(&self) -> Counts {
-        let Book { requests, acknowledged, read, .. } = self.book;
+        let ExpectedState { requests, acknowledged, read, .. } = self.state;
         Counts { requests, acknowledged, read, ..Counts::default() }
     }
 
     fn on_timer(&mut self, env: &mut Env<Message>, timer: Timer) {
         match timer {
             Timer::Step(worker) => {
-                self.workers[worker].go_on(&mut env.world, &mut self.book, &mut env.random);
+                self.workers[worker].poll(&mut env.world, &mut self.state, &mut env.random);
                 let pace = Duration::from_micros(100 + env.random.below(self.pace_us_max));
                 self.timers.set(env, pace, timer);
             }
             Timer::Burst(burst) => {
                 let image = env.image();
-                self.load.start(&mut env.world, &image, &self.book, burst);
+                self.load.start(&mut env.world, &image, &self.state, burst);
             }
         }
     }
@@ -114,13 +115,13 @@ impl Traffic {
         if matches!(event, SocketEvent::Closed(_)) {
             worker.forget_leader();
         }
-        for (asked, response) in worker.client.handle(&mut env.world, event)? {
+        for (pending, response) in worker.client.handle(&mut env.world, event)? {
             if let Some(node) = worker.client.peer() {
                 self.load.deadlines.serving(node, env.world.now());
             }
-            worker.answered(asked, &response, &mut self.book)?;
-            if worker.is_behind && self.book.is_calm {
-                worker.go_on(&mut env.world, &mut self.book, &mut env.random);
+            worker.on_response(pending, &response, &mut self.state)?;
+            if worker.is_behind && self.state.faults_ended {
+                worker.poll(&mut env.world, &mut self.state, &mut env.random);
             }
         }
         Ok(())
@@ -134,7 +135,7 @@ impl Workload<Message> for Traffic {
             Event::Socket(socket, ref event) => {
                 match self.workers.iter().position(|worker| worker.client.owns(socket)) {
                     Some(worker) => self.on_worker_socket(env, worker, event)?,
-                    None => self.load.handle(&mut env.world, &mut self.book, socket, event)?,
+                    None => self.load.handle(&mut env.world, &mut self.state, socket, event)?,
                 }
             }
             Event::Timer(id) => {
@@ -146,11 +147,11 @@ impl Workload<Message> for Traffic {
                 self.quiet.observe(now, env.image())?;
                 self.load.tick(&mut env.world)?;
             }
-            Event::Fault(Fault::Cut(node, duration) | Fault::Pause(node, duration)) => {
+            Event::Fault(Fault::Isolate(node, duration) | Fault::Pause(node, duration)) => {
                 self.load.deadlines.unreachable(node, now + duration);
             }
             Event::Exited(node, _) => self.load.deadlines.down(node),
-            Event::Calm => self.book.is_calm = true,
+            Event::FaultsEnded => self.state.faults_ended = true,
             Event::Fault(_) | Event::Started(_) => {}
         }
         Ok(())

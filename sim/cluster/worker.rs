@@ -1,5 +1,5 @@
-//! Who uses a cluster: one who creates topics, one who writes and reads for each partition, and one
-//! who looks at the metadata for each broker.
+//! A cluster's background clients: one creates topics, one per partition produces and consumes, and
+//! one per broker polls its metadata.
 
 use base::{Duration, Random};
 use bytes::Bytes;
@@ -11,62 +11,59 @@ use protocol::{
     CreateTopicsRequest, ErrorCode, FetchRequest, MetadataRequest, ProduceRequest, Records,
 };
 
-use crate::checkers::dense;
+use crate::checkers::contiguity;
 use crate::client::{Client, Disconnect};
-use crate::cluster::book::Book;
+use crate::cluster::expected_state::ExpectedState;
 use crate::cluster::requests::{
     self, CREATE_VERSION, FETCH_VERSION, METADATA_VERSION, PRODUCE_VERSION,
 };
-use crate::history::{BatchId, Place, Violation, ensure};
-use crate::operations::{frame, reply};
+use crate::ids::{BatchId, TopicPartition};
+use crate::operations::{decode_response, frame};
+use crate::violation::{Violation, ensure};
 
 /// How long a worker waits for a connection or a response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(3);
 const FETCH_WAIT: Duration = Duration::from_millis(100);
-/// Topics that the administrator makes, at most.
 const TOPICS_MAX: usize = 12;
 
-/// What a worker does.
 #[derive(Debug)]
 enum Task {
-    /// Creates topics, one after the other.
     Create,
-    /// Writes to a partition and reads it.
-    Use {
-        place: Place,
-        /// The node that leads it, as far as is known.
+    ProduceConsume {
+        tp: TopicPartition,
+        /// Cached until an error.
         leader: Option<usize>,
         position: i64,
     },
-    /// Asks one broker what it knows.
-    Look { at: usize },
+    PollMetadata {
+        at: usize,
+    },
 }
 
-/// What was asked.
+/// The request in flight.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Asked {
+pub(crate) enum Pending {
     Create(usize),
     Leader,
     Produce { batch: BatchId, count: u32 },
     Fetch { from: i64 },
-    Everything,
+    AllTopics,
 }
 
-/// One worker.
 #[derive(Debug)]
 pub(crate) struct Worker {
     task: Task,
-    pub(crate) client: Client<Asked>,
+    pub(crate) client: Client<Pending>,
     brokers: Vec<usize>,
-    /// What it has achieved since that was last forgotten: a topic, a batch that was acknowledged
-    /// and read, or a look at metadata that lack nothing.
-    pub(crate) is_content: bool,
+    /// Whether, since the last reset, the worker has created a topic, read back its own write, or
+    /// seen full ISRs.
+    pub(crate) has_succeeded: bool,
     has_written: bool,
     /// Whether its last Fetch made progress and left more to read.
     pub(crate) is_behind: bool,
-    /// What it was last refused with.
-    pub(crate) refusal: String,
+    /// For the report of a stalled worker.
+    pub(crate) last_error: String,
 }
 
 impl Worker {
@@ -75,10 +72,10 @@ impl Worker {
             task,
             client: Client::default(),
             brokers,
-            is_content: false,
+            has_succeeded: false,
             has_written: false,
             is_behind: false,
-            refusal: String::new(),
+            last_error: String::new(),
         }
     }
 
@@ -86,25 +83,30 @@ impl Worker {
         Self::new(Task::Create, brokers)
     }
 
-    pub(crate) fn user(place: Place, brokers: Vec<usize>) -> Self {
-        Self::new(Task::Use { place, leader: None, position: 0 }, brokers)
+    pub(crate) fn producer_consumer(tp: TopicPartition, brokers: Vec<usize>) -> Self {
+        Self::new(Task::ProduceConsume { tp, leader: None, position: 0 }, brokers)
     }
 
-    pub(crate) fn onlooker(at: usize) -> Self {
-        Self::new(Task::Look { at }, vec![at])
+    pub(crate) fn metadata_poller(at: usize) -> Self {
+        Self::new(Task::PollMetadata { at }, vec![at])
     }
 
-    /// From now on it has to achieve something again; a reader begins at the start.
-    pub(crate) fn begin_anew(&mut self) {
-        self.is_content = false;
+    /// Requires another success, and rewinds a consumer to offset 0.
+    pub(crate) fn reset_progress(&mut self) {
+        self.has_succeeded = false;
         self.has_written = false;
-        if let Task::Use { position, .. } = &mut self.task {
+        if let Task::ProduceConsume { position, .. } = &mut self.task {
             *position = 0;
         }
     }
 
-    /// Connects or asks, if it is not waiting for something.
-    pub(crate) fn go_on(&mut self, world: &mut World<Message>, book: &mut Book, dice: &mut Random) {
+    /// Connects or sends a request, unless either is in progress.
+    pub(crate) fn poll(
+        &mut self,
+        world: &mut World<Message>,
+        state: &mut ExpectedState,
+        rng: &mut Random,
+    ) {
         if self.client.has_timed_out(world.now(), REQUEST_TIMEOUT) {
             self.client.disconnect(world, Disconnect::Close);
             self.forget_leader();
@@ -113,207 +115,225 @@ impl Worker {
             return;
         }
         let wanted = match self.task {
-            Task::Use { leader, .. } => leader,
-            Task::Look { at } => Some(at),
+            Task::ProduceConsume { leader, .. } => leader,
+            Task::PollMetadata { at } => Some(at),
             Task::Create => None,
         };
         let peer = self.client.peer();
         let Some(node) = peer.filter(|node| wanted.is_none_or(|wanted| wanted == *node)) else {
-            let any = self.brokers[dice.below(self.brokers.len() as u64) as usize];
+            let any = self.brokers[rng.below(self.brokers.len() as u64) as usize];
             self.client.connect(world, wanted.unwrap_or(any));
             return;
         };
-        let Some((asked, frame)) = self.next_question(book, dice) else { return };
-        book.requests += 1;
-        world.note(format_args!("{:?} asks n{node}: {asked:?}", self.task), &[]);
-        self.client.enqueue(world.now(), &frame, Some(asked));
+        let Some((pending, frame)) = self.next_request(state, rng) else { return };
+        state.requests += 1;
+        world.note(format_args!("{:?} sends to n{node}: {pending:?}", self.task), &[]);
+        self.client.enqueue(world.now(), &frame, Some(pending));
         self.client.flush(world);
     }
 
     pub(crate) fn forget_leader(&mut self) {
-        if let Task::Use { leader, .. } = &mut self.task {
+        if let Task::ProduceConsume { leader, .. } = &mut self.task {
             *leader = None;
         }
     }
 
-    fn next_question(&mut self, book: &mut Book, dice: &mut Random) -> Option<(Asked, Bytes)> {
+    fn next_request(
+        &mut self,
+        state: &mut ExpectedState,
+        rng: &mut Random,
+    ) -> Option<(Pending, Bytes)> {
         match &self.task {
-            Task::Create => create(book, dice),
-            Task::Look { .. } => {
+            Task::Create => create(state, rng),
+            Task::PollMetadata { .. } => {
                 let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
-                Some((Asked::Everything, frame(1, METADATA_VERSION, &request)))
+                Some((Pending::AllTopics, frame(1, METADATA_VERSION, &request)))
             }
-            Task::Use { place, .. } if !book.topics[place.0].exists => None,
-            Task::Use { place, leader: None, .. } => {
+            Task::ProduceConsume { tp, .. } if !state.topics[tp.0].exists => None,
+            Task::ProduceConsume { tp, leader: None, .. } => {
                 let topic = MetadataRequestTopic {
-                    name: Some(book.topics[place.0].name.as_str().into()),
+                    name: Some(state.topics[tp.0].name.as_str().into()),
                     ..MetadataRequestTopic::default()
                 };
                 let topics = Some(vec![topic]);
                 let request = MetadataRequest { topics, ..MetadataRequest::default() };
-                Some((Asked::Leader, frame(1, METADATA_VERSION, &request)))
+                Some((Pending::Leader, frame(1, METADATA_VERSION, &request)))
             }
-            Task::Use { place, position, .. } => {
-                let wants_to_write = if book.is_calm { !self.has_written } else { dice.chance(60) };
+            Task::ProduceConsume { tp, position, .. } => {
+                let wants_to_write =
+                    if state.faults_ended { !self.has_written } else { rng.chance(60) };
                 Some(match wants_to_write {
-                    true => write(book, dice, *place),
+                    true => write(state, rng, *tp),
                     false => {
-                        let request = requests::fetch(book, *place, *position, FETCH_WAIT);
-                        (Asked::Fetch { from: *position }, frame(1, FETCH_VERSION, &request))
+                        let request = requests::fetch(state, *tp, *position, FETCH_WAIT);
+                        (Pending::Fetch { from: *position }, frame(1, FETCH_VERSION, &request))
                     }
                 })
             }
         }
     }
 
-    /// Judges an answer.
-    pub(crate) fn answered(
+    pub(crate) fn on_response(
         &mut self,
-        asked: Asked,
+        pending: Pending,
         bytes: &Bytes,
-        book: &mut Book,
+        state: &mut ExpectedState,
     ) -> Result<(), Violation> {
         self.is_behind = false;
-        match asked {
-            Asked::Create(topic) => self.created(bytes, book, topic),
-            Asked::Leader => self.found_leader(bytes),
-            Asked::Everything => self.looked(bytes, book),
-            Asked::Produce { batch, count } => self.written(bytes, book, batch, count),
-            Asked::Fetch { from } => self.fetched(bytes, book, from),
+        match pending {
+            Pending::Create(topic) => self.on_created(bytes, state, topic),
+            Pending::Leader => self.on_leader(bytes),
+            Pending::AllTopics => self.on_metadata(bytes, state),
+            Pending::Produce { batch, count } => self.on_produced(bytes, state, batch, count),
+            Pending::Fetch { from } => self.on_fetched(bytes, state, from),
         }
     }
 
-    fn refused(&mut self, what: &str, code: ErrorCode) -> Result<(), Violation> {
-        self.refusal = format!("{what} was answered with {} ({})", code.name(), code.0);
+    fn on_rejected(&mut self, api: &str, code: ErrorCode) -> Result<(), Violation> {
+        self.last_error = format!("{api} failed with {} ({})", code.name(), code.0);
         self.forget_leader();
-        // A cluster that has just begun has fewer brokers than it will have.
-        let is_passing = code.is_retriable()
+        // During startup, too few brokers may have registered.
+        let is_transient = code.is_retriable()
             || [ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::INVALID_REPLICATION_FACTOR]
                 .contains(&code);
-        ensure(is_passing, || self.refusal.clone())
+        ensure(is_transient, || self.last_error.clone())
     }
 
-    fn created(&mut self, bytes: &Bytes, book: &mut Book, topic: usize) -> Result<(), Violation> {
-        let response = reply::<CreateTopicsRequest>(bytes, CREATE_VERSION)?;
+    fn on_created(
+        &mut self,
+        bytes: &Bytes,
+        state: &mut ExpectedState,
+        topic: usize,
+    ) -> Result<(), Violation> {
+        let response = decode_response::<CreateTopicsRequest>(bytes, CREATE_VERSION)?;
         let code = response.topics.first().map_or(ErrorCode::NONE, |topic| topic.error_code);
         match code {
             ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS => {
-                book.topics[topic].exists = true;
-                self.is_content = true;
+                state.topics[topic].exists = true;
+                self.has_succeeded = true;
                 Ok(())
             }
-            code => self.refused("CreateTopics", code),
+            code => self.on_rejected("CreateTopics", code),
         }
     }
 
-    fn found_leader(&mut self, bytes: &Bytes) -> Result<(), Violation> {
-        let response = reply::<MetadataRequest>(bytes, METADATA_VERSION)?;
-        let Task::Use { place, leader, .. } = &mut self.task else { return Ok(()) };
+    fn on_leader(&mut self, bytes: &Bytes) -> Result<(), Violation> {
+        let response = decode_response::<MetadataRequest>(bytes, METADATA_VERSION)?;
+        let Task::ProduceConsume { tp, leader, .. } = &mut self.task else { return Ok(()) };
         let partitions = response.topics.first().map(|topic| &topic.partitions[..]);
         let partition = partitions.unwrap_or_default().iter();
-        let mut partition = partition.filter(|it| it.partition_index as usize == place.1);
+        let mut partition = partition.filter(|it| it.partition_index as usize == tp.1);
         let found = partition.next().filter(|partition| partition.leader_id > 0);
         *leader = found.map(|partition| partition.leader_id as usize - 1);
         if leader.is_none() {
-            self.refusal = format!("nobody leads {place:?}: {response:?}");
+            self.last_error = format!("{tp:?} has no leader: {response:?}");
         }
         Ok(())
     }
 
-    fn written(
+    fn on_produced(
         &mut self,
         bytes: &Bytes,
-        book: &mut Book,
+        state: &mut ExpectedState,
         batch: BatchId,
         count: u32,
     ) -> Result<(), Violation> {
-        let response = reply::<ProduceRequest>(bytes, PRODUCE_VERSION)?;
-        let Task::Use { place, .. } = self.task else { return Ok(()) };
+        let response = decode_response::<ProduceRequest>(bytes, PRODUCE_VERSION)?;
+        let Task::ProduceConsume { tp, .. } = self.task else { return Ok(()) };
         let partition = response.responses.first().and_then(|it| it.partition_responses.first());
         let partition = partition.ok_or_else(|| Violation(format!("an empty {response:?}")))?;
         if partition.error_code != ErrorCode::NONE {
-            return self.refused("Produce", partition.error_code);
+            return self.on_rejected("Produce", partition.error_code);
         }
-        book.acknowledged += 1;
+        state.acknowledged += 1;
         self.has_written = true;
-        let known = &mut book.topics[place.0].partitions[place.1];
-        known.acknowledge(partition.base_offset, batch, count).map_err(|it| at(place, it))
+        let known = state.partition(tp);
+        known.acknowledge(partition.base_offset, batch, count).map_err(|it| at(tp, it))
     }
 
-    fn fetched(&mut self, bytes: &Bytes, book: &mut Book, from: i64) -> Result<(), Violation> {
-        let response = reply::<FetchRequest>(bytes, FETCH_VERSION)?;
-        let Task::Use { place, position, .. } = &mut self.task else { return Ok(()) };
-        let place = *place;
+    fn on_fetched(
+        &mut self,
+        bytes: &Bytes,
+        state: &mut ExpectedState,
+        from: i64,
+    ) -> Result<(), Violation> {
+        let response = decode_response::<FetchRequest>(bytes, FETCH_VERSION)?;
+        let Task::ProduceConsume { tp, position, .. } = &mut self.task else { return Ok(()) };
+        let tp = *tp;
         let partition = response.responses.first().and_then(|it| it.partitions.first());
         let Some(partition) = partition else {
-            return self.refused("Fetch", response.error_code);
+            return self.on_rejected("Fetch", response.error_code);
         };
         if partition.error_code != ErrorCode::NONE {
-            return self.refused("Fetch", partition.error_code);
+            return self.on_rejected("Fetch", partition.error_code);
         }
         let records = match &partition.records {
             Some(Records::Bytes(bytes)) => bytes.clone(),
             _ => Bytes::new(),
         };
-        let found = dense::read(from, &records, false).map_err(|it| at(place, it))?;
+        let found = contiguity::read(from, &records, false).map_err(|it| at(tp, it))?;
         // A reader that was rewound meanwhile stays at the start.
         if *position == from {
             *position = found.next;
         }
         self.is_behind = *position < partition.high_watermark && found.next > from;
-        book.read += found.records.len() as u64;
-        let known = &mut book.topics[place.0].partitions[place.1];
-        self.is_content |= self.has_written && *position >= known.acknowledged_to;
+        state.read += found.records.len() as u64;
+        let known = state.partition(tp);
+        self.has_succeeded |= self.has_written && *position >= known.acknowledged_to;
         known.high_watermark = known.high_watermark.max(partition.high_watermark);
-        known.read(from, found.next, &found.records).map_err(|it| at(place, it))
+        known.read(from, found.next, &found.records).map_err(|it| at(tp, it))
     }
 
-    /// Every topic that was promised is there; and once all is calm, whole.
-    fn looked(&mut self, bytes: &Bytes, book: &Book) -> Result<(), Violation> {
-        let response = reply::<MetadataRequest>(bytes, METADATA_VERSION)?;
-        let lacks = book.topics.iter().filter(|topic| topic.exists).find_map(|topic| {
+    /// Succeeds if every created topic is listed with leaders and full ISRs.
+    fn on_metadata(&mut self, bytes: &Bytes, state: &ExpectedState) -> Result<(), Violation> {
+        let response = decode_response::<MetadataRequest>(bytes, METADATA_VERSION)?;
+        let problem = state.topics.iter().filter(|topic| topic.exists).find_map(|topic| {
             let found = response.topics.iter().find(|it| it.name.as_deref() == Some(&*topic.name));
             match found {
                 None => Some(format!("{} is missing", topic.name)),
                 Some(found) => {
-                    let partition = found.partitions.iter().find(|partition| !is_whole(partition));
+                    let partition =
+                        found.partitions.iter().find(|partition| !is_fully_replicated(partition));
                     partition.map(|partition| format!("{} has {partition:?}", topic.name))
                 }
             }
         });
-        self.is_content = lacks.is_none();
-        self.refusal = lacks.unwrap_or_default();
+        self.has_succeeded = problem.is_none();
+        self.last_error = problem.unwrap_or_default();
         Ok(())
     }
 }
 
-fn at((topic, partition): Place, violation: Violation) -> Violation {
+fn at((topic, partition): TopicPartition, violation: Violation) -> Violation {
     Violation(format!("topic{topic}-{partition}: {violation}"))
 }
 
 /// Whether a partition has a leader, and all its replicas in sync.
-fn is_whole(partition: &MetadataResponsePartition) -> bool {
+fn is_fully_replicated(partition: &MetadataResponsePartition) -> bool {
     partition.leader_id > 0
         && partition.isr_nodes.len() == partition.replica_nodes.len()
         && partition.offline_replicas.is_empty()
 }
 
-fn create(book: &mut Book, dice: &mut Random) -> Option<(Asked, Bytes)> {
-    let missing = book.topics.iter().position(|topic| !topic.exists);
+fn create(state: &mut ExpectedState, rng: &mut Random) -> Option<(Pending, Bytes)> {
+    let missing = state.topics.iter().position(|topic| !topic.exists);
     let topic = match missing {
         Some(topic) => topic,
-        None if book.topics.len() < TOPICS_MAX => {
-            let plan = book.topics[dice.below(book.topics.len() as u64) as usize].plan;
-            book.add_topic(plan)
+        None if state.topics.len() < TOPICS_MAX => {
+            let plan = state.topics[rng.below(state.topics.len() as u64) as usize].plan;
+            state.add_topic(plan)
         }
         None => return None,
     };
-    let request = requests::create_topic(&book.topics[topic].name, book.topics[topic].plan);
-    Some((Asked::Create(topic), frame(1, CREATE_VERSION, &request)))
+    let request = requests::create_topic(&state.topics[topic].name, state.topics[topic].plan);
+    Some((Pending::Create(topic), frame(1, CREATE_VERSION, &request)))
 }
 
-fn write(book: &mut Book, dice: &mut Random, place: Place) -> (Asked, Bytes) {
-    let (write, records) = requests::batch(book, dice, place);
-    let request = requests::produce(book, vec![(write, records)], -1, PRODUCE_TIMEOUT);
-    (Asked::Produce { batch: write.batch, count: write.count }, frame(1, PRODUCE_VERSION, &request))
+fn write(state: &mut ExpectedState, rng: &mut Random, tp: TopicPartition) -> (Pending, Bytes) {
+    let (write, records) = requests::batch(state, rng, tp);
+    let request = requests::produce(state, vec![(write, records)], -1, PRODUCE_TIMEOUT);
+    (
+        Pending::Produce { batch: write.batch, count: write.count },
+        frame(1, PRODUCE_VERSION, &request),
+    )
 }

@@ -1,26 +1,23 @@
-//! ApiVersions: what the broker speaks.
+//! ApiVersions, in a random version.
 
 use base::Random;
 use bytes::Bytes;
 use protocol::{ApiVersionsRequest, ErrorCode};
 
-use super::{frame, reply, version};
-use crate::history::{Violation, ensure};
+use super::{decode_response, frame, version};
+use crate::violation::{Violation, ensure};
 
-/// One request.
 #[derive(Clone, Debug)]
-pub struct ApiVersions {
+pub(crate) struct ApiVersions {
     version: i16,
 }
 
 impl ApiVersions {
-    /// Draws one.
-    pub fn sample(random: &mut Random) -> Self {
+    pub(crate) fn sample(random: &mut Random) -> Self {
         Self { version: version(random, 0..=4) }
     }
 
-    /// The frame of the request.
-    pub fn build(&self, correlation_id: i32) -> Bytes {
+    pub(crate) fn build(&self, correlation_id: i32) -> Bytes {
         let request = ApiVersionsRequest {
             client_software_name: "sim".into(),
             client_software_version: "1".into(),
@@ -29,11 +26,10 @@ impl ApiVersions {
         frame(correlation_id, self.version, &request)
     }
 
-    /// Judges the reply.
-    pub fn classify(&self, bytes: &Bytes) -> Result<(), Violation> {
-        let response = reply::<ApiVersionsRequest>(bytes, self.version)?;
+    pub(crate) fn classify(&self, bytes: &Bytes) -> Result<(), Violation> {
+        let response = decode_response::<ApiVersionsRequest>(bytes, self.version)?;
         ensure(response.error_code == ErrorCode::NONE && !response.api_keys.is_empty(), || {
-            format!("ApiVersions was answered with {response:?}")
+            format!("ApiVersions returned {response:?}")
         })
     }
 }

@@ -6,9 +6,11 @@ use api::CloseReason;
 use base::{Duration, Random};
 use fakeworld::{Crash, World};
 
-use super::{FetchSession, Memory, Operation, idempotent};
+use super::{ClientState, FetchSession, Operation, idempotent};
 use crate::client::{Client, Disconnect};
-use crate::history::{History, Place, Violation, ensure};
+use crate::history::History;
+use crate::ids::TopicPartition;
+use crate::violation::{Violation, ensure};
 use crate::workload::{Env, Event, SocketEvent, Timers, Workload};
 
 /// The broker that all clients use. `History` models a single copy of each log.
@@ -16,17 +18,17 @@ pub(crate) const NODE: usize = 0;
 
 /// How a client behaves.
 #[derive(Clone, Debug, Default)]
-pub struct ClientPlan {
-    /// Requests that it has in flight at most.
-    pub depth: usize,
-    /// The longest time between two of its requests, in microseconds.
-    pub pace_us_max: u64,
-    /// How often it drops its connection, in a thousand steps.
-    pub drops_per_thousand: u64,
-    /// How often it stops reading for a while, in a thousand steps.
-    pub pauses_per_thousand: u64,
-    /// The group that it is a member of, if it is one.
-    pub group: Option<usize>,
+pub(crate) struct ClientPlan {
+    /// The limit of requests in flight.
+    pub(crate) depth: usize,
+    /// The longest time between two requests.
+    pub(crate) pace_us_max: u64,
+    /// Disconnects per thousand steps.
+    pub(crate) drops_per_thousand: u64,
+    /// Read pauses per thousand steps.
+    pub(crate) pauses_per_thousand: u64,
+    /// The classic group that the client joins.
+    pub(crate) group: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -47,14 +49,13 @@ enum Timer {
     ResumeReading,
 }
 
-/// A client and what it remembers.
 #[derive(Debug)]
 pub(crate) struct User {
     pub(crate) client: Client<Operation>,
     /// The number of its latest connection. Batches keep their order within one.
     pub(crate) connection: u64,
     plan: ClientPlan,
-    memory: Memory,
+    state: ClientState,
     next_correlation_id: i32,
     /// Whether this connection had a request with `acks=0`, whose failure closes it.
     may_be_closed: bool,
@@ -72,7 +73,7 @@ impl Operations {
         self.users.push(User {
             client: Client::default(),
             connection: 0,
-            memory: Memory::new(number, plan.group),
+            state: ClientState::new(number, plan.group),
             plan,
             next_correlation_id: 0,
             may_be_closed: false,
@@ -110,25 +111,25 @@ impl Operations {
         let user = &mut self.users[number];
         let id = user.next_correlation_id;
         user.next_correlation_id = id.wrapping_add(1);
-        user.may_be_closed |= !operation.has_reply();
+        user.may_be_closed |= !operation.has_response();
         self.history.counts.requests += 1;
-        world.note(format_args!("client {number} asks {id}: {operation:?}"), &[]);
+        world.note(format_args!("client {number} sends {id}: {operation:?}"), &[]);
         let frame = operation.build(id);
-        user.client.enqueue(world.now(), &frame, Some(operation).filter(Operation::has_reply));
+        user.client.enqueue(world.now(), &frame, Some(operation).filter(Operation::has_response));
         user.client.flush(world);
     }
 
-    /// What the idempotent producer of a user sends next, if anything.
+    /// The next request of a user's idempotent producer.
     pub(crate) fn idempotent(&mut self, user: usize, random: &mut Random) -> Option<Operation> {
-        let User { client, memory, connection, .. } = &mut self.users[user];
+        let User { client, state, connection, .. } = &mut self.users[user];
         client.peer()?;
-        idempotent::sample(random, &mut self.history, &mut memory.producer, *connection)
+        idempotent::sample(random, &mut self.history, &mut state.producer, *connection)
     }
 
     /// The next request of a user's fetch session for these partitions.
-    pub(crate) fn session_fetch(&mut self, user: usize, places: &[Place]) -> Operation {
-        let User { memory, connection, .. } = &mut self.users[user];
-        Operation::FetchSession(FetchSession::next(&self.history, memory, places, *connection))
+    pub(crate) fn session_fetch(&mut self, user: usize, tps: &[TopicPartition]) -> Operation {
+        let User { state, connection, .. } = &mut self.users[user];
+        Operation::FetchSession(FetchSession::next(&self.history, state, tps, *connection))
     }
 
     fn on_timer<M: Debug + Send + 'static>(&mut self, env: &mut Env<M>, user: usize, timer: Timer) {
@@ -151,14 +152,14 @@ impl Operations {
     /// Mostly sends a request, if the pipeline has room.
     fn step<M: Debug + Send + 'static>(&mut self, env: &mut Env<M>, user: usize) {
         let User { client, plan, .. } = &mut self.users[user];
-        let dice = env.random.below(1_000);
-        if dice < plan.drops_per_thousand {
-            let ways = [Disconnect::Close, Disconnect::CloseAfterFlush, Disconnect::HalfClose];
-            client.disconnect(&mut env.world, ways[env.random.below(3) as usize]);
+        let roll = env.random.below(1_000);
+        if roll < plan.drops_per_thousand {
+            let kinds = [Disconnect::Close, Disconnect::CloseAfterFlush, Disconnect::HalfClose];
+            client.disconnect(&mut env.world, kinds[env.random.below(3) as usize]);
             let delay = up_to_us(&mut env.random, 10_000);
             return self.timers.set(env, delay, (user, Timer::Reconnect));
         }
-        let pauses = dice >= 1_000 - plan.pauses_per_thousand;
+        let pauses = roll >= 1_000 - plan.pauses_per_thousand;
         if client.in_flight() < plan.depth {
             let operation = self.sample(user, &mut env.random);
             self.send(&mut env.world, user, operation);
@@ -177,8 +178,8 @@ impl Operations {
         {
             return operation;
         }
-        let User { memory, connection, .. } = &mut self.users[user];
-        Operation::sample(random, &mut self.history, memory, *connection)
+        let User { state, connection, .. } = &mut self.users[user];
+        Operation::sample(random, &mut self.history, state, *connection)
     }
 
     fn on_socket<M: Debug + Send + 'static>(
@@ -192,7 +193,7 @@ impl Operations {
             SocketEvent::Connected => {
                 self.connections += 1;
                 (user.connection, user.may_be_closed) = (self.connections, false);
-                user.memory.lost_connection();
+                user.state.on_disconnect();
             }
             // After the faults the node is also shut down, which closes its connections.
             SocketEvent::Closed(reason) if self.is_running => {
@@ -208,7 +209,7 @@ impl Operations {
             SocketEvent::Closed(_) | SocketEvent::Received(_) => {}
         }
         for (operation, response) in user.client.handle(&mut env.world, event)? {
-            operation.classify(&response, &mut self.history, &mut user.memory)?;
+            operation.classify(&response, &mut self.history, &mut user.state)?;
         }
         Ok(())
     }
@@ -227,9 +228,9 @@ impl<M: Debug + Send + 'static> Workload<M> for Operations {
                     self.on_timer(env, user, timer);
                 }
             }
-            Event::Started(_) => self.history.node_starts(),
-            Event::Exited(_, Some(Crash::Machine)) => self.history.power_is_lost(),
-            Event::Calm => {
+            Event::Started(_) => self.history.on_node_started(),
+            Event::Exited(_, Some(Crash::Machine)) => self.history.on_power_loss(),
+            Event::FaultsEnded => {
                 self.is_running = false;
                 self.timers.cancel(|_| true);
                 for user in &self.users {

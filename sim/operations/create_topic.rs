@@ -5,12 +5,13 @@ use bytes::Bytes;
 use protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use protocol::{CreateTopicsRequest, ErrorCode};
 
-use super::{frame, reply, tolerate, version};
-use crate::history::{History, Incarnation, Violation, ensure};
+use super::{decode_response, frame, tolerate, version};
+use crate::history::History;
+use crate::ids::Incarnation;
+use crate::violation::{Violation, ensure};
 
-/// One request.
 #[derive(Clone, Debug)]
-pub struct CreateTopic {
+pub(crate) struct CreateTopic {
     version: i16,
     topic: usize,
     incarnation: Incarnation,
@@ -22,7 +23,7 @@ impl CreateTopic {
     ///
     /// # Panics
     /// If all of them exist.
-    pub fn sample(random: &mut Random, history: &History) -> Self {
+    pub(crate) fn sample(random: &mut Random, history: &History) -> Self {
         let missing: Vec<usize> =
             (0..history.topics.len()).filter(|&topic| !history.topics[topic].exists).collect();
         let topic = missing[random.below(missing.len() as u64) as usize];
@@ -48,24 +49,21 @@ impl CreateTopic {
         Self { version: version(random, 2..=7), topic, incarnation, request }
     }
 
-    /// The frame of the request.
-    pub fn build(&self, correlation_id: i32) -> Bytes {
+    pub(crate) fn build(&self, correlation_id: i32) -> Bytes {
         frame(correlation_id, self.version, &self.request)
     }
 
-    /// Judges the reply: the topic exists from now on, or already did.
-    pub fn classify(&self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
-        let response = reply::<CreateTopicsRequest>(bytes, self.version)?;
+    pub(crate) fn classify(&self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
+        let response = decode_response::<CreateTopicsRequest>(bytes, self.version)?;
         let [result] = &response.topics[..] else {
-            return Err(Violation(format!("one topic was created, and answered: {response:?}")));
+            return Err(Violation(format!("expected one topic in {response:?}")));
         };
         let topic = &mut history.topics[self.topic];
         ensure(*result.name == *topic.name, || format!("another topic was created: {result:?}"))?;
         match result.error_code {
-            // The topic was deleted since, or will be; which may have been this one or an earlier
-            // one.
+            // After a concurrent deletion, the response may describe either incarnation.
             ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS
-                if topic.incarnation != self.incarnation || topic.is_doomed =>
+                if topic.incarnation != self.incarnation || topic.is_deleting =>
             {
                 Ok(())
             }

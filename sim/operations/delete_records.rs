@@ -1,50 +1,55 @@
-//! DeleteRecords: the start of some logs moves up.
+//! DeleteRecords: advances the log start offsets of random partitions.
 
 use base::Random;
 use bytes::Bytes;
 use protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use protocol::{DeleteRecordsRequest, ErrorCode};
 
-use super::{by_topic, frame, reply, sample_places, tolerate, version};
+use super::{by_topic, decode_response, frame, sample_matching, tolerate, version};
 use crate::checkers::watermark::Floor;
-use crate::history::{History, Place, TopicHistory, Violation, ensure};
+use crate::history::{History, TopicHistory};
+use crate::ids::TopicPartition;
+use crate::violation::{Violation, ensure};
 
-/// One request.
 #[derive(Clone, Debug)]
-pub struct DeleteRecords {
+pub(crate) struct DeleteRecords {
     version: i16,
-    partitions: Vec<(Place, i64, Floor)>,
+    partitions: Vec<(TopicPartition, i64, Floor)>,
     request: DeleteRecordsRequest,
 }
 
 impl DeleteRecords {
-    /// Draws partitions and offsets of records that were shown; they are taken down as doomed.
-    pub fn sample(random: &mut Random, history: &mut History) -> Self {
+    /// Draws offsets up to the known high watermarks.
+    pub(crate) fn sample(random: &mut Random, history: &mut History) -> Self {
         // The request can only name topics by name.
-        let fits = |topic: &TopicHistory| topic.incarnation == 0 && topic.is_cut;
-        let places = sample_places(random, history, 2, fits).into_iter();
-        let partitions = places.map(|place| {
-            let partition = history.partition(place);
-            let from = partition.start.min(partition.end_shown);
-            let room = (partition.end_shown - from) as u64;
-            (place, from + random.below(room + 1) as i64)
+        let is_eligible = |topic: &TopicHistory| topic.incarnation == 0 && topic.deletes_records;
+        let tps = sample_matching(random, history, 2, is_eligible).into_iter();
+        let partitions = tps.map(|tp| {
+            let partition = history.partition(tp);
+            let from = partition.start.min(partition.high_watermark);
+            let room = (partition.high_watermark - from) as u64;
+            (tp, from + random.below(room + 1) as i64)
         });
         let partitions = partitions.collect();
         let version = version(random, 0..=2);
         Self::new(history, version, partitions)
     }
 
-    /// Deletes what lies before these offsets; it is taken down as doomed.
-    pub fn new(history: &mut History, version: i16, places: Vec<(Place, i64)>) -> Self {
-        let partitions = places.iter().map(|&(place, before)| {
-            let partition = history.partition(place);
+    /// Records the deletions in the history as pending.
+    pub(crate) fn new(
+        history: &mut History,
+        version: i16,
+        tps: Vec<(TopicPartition, i64)>,
+    ) -> Self {
+        let partitions = tps.iter().map(|&(tp, before)| {
+            let partition = history.partition(tp);
             partition.start_max = partition.start_max.max(before);
-            partition.cuts_under_way.push(before);
+            partition.pending_deletions.push(before);
             partition.retention_bytes = None;
-            (place, before, Floor::of(partition))
+            (tp, before, Floor::of(partition))
         });
-        let partitions: Vec<(Place, i64, Floor)> = partitions.collect();
-        let topics = by_topic(places).into_iter().map(|(topic, partitions)| DeleteRecordsTopic {
+        let partitions: Vec<(TopicPartition, i64, Floor)> = partitions.collect();
+        let topics = by_topic(tps).into_iter().map(|(topic, partitions)| DeleteRecordsTopic {
             name: history.topics[topic].name.as_str().into(),
             partitions: partitions
                 .into_iter()
@@ -64,32 +69,30 @@ impl DeleteRecords {
         Self { version, partitions, request }
     }
 
-    /// The frame of the request.
-    pub fn build(&self, correlation_id: i32) -> Bytes {
+    pub(crate) fn build(&self, correlation_id: i32) -> Bytes {
         frame(correlation_id, self.version, &self.request)
     }
 
-    /// Judges the reply: the log begins no earlier than was asked for.
-    pub fn classify(&self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
-        let response = reply::<DeleteRecordsRequest>(bytes, self.version)?;
-        let mut open = self.partitions.clone();
+    /// Each low watermark must have reached the requested offset.
+    pub(crate) fn classify(&self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
+        let response = decode_response::<DeleteRecordsRequest>(bytes, self.version)?;
+        let mut remaining = self.partitions.clone();
         for topic in &response.topics {
             let index = history.by_name(&topic.name);
             for partition in &topic.partitions {
-                let place = index.map(|topic| (topic, partition.partition_index as usize));
-                let asked = open.iter().position(|(asked, ..)| Some(*asked) == place);
-                let Some(asked) = asked else {
-                    return Err(Violation(format!("{partition:?} was not asked for")));
+                let tp = index.map(|topic| (topic, partition.partition_index as usize));
+                let requested = remaining.iter().position(|(requested, ..)| Some(*requested) == tp);
+                let Some(requested) = requested else {
+                    return Err(Violation(format!("{partition:?} was not requested")));
                 };
-                let (place, before, floor) = open.swap_remove(asked);
+                let (tp, before, floor) = remaining.swap_remove(requested);
                 let low_watermark = partition.low_watermark;
-                let name = history.name(place);
-                let known = history.partition(place);
-                let end = floor.end(known).filter(|_| !floor.is_of_another_topic(known));
+                let name = history.name(tp);
+                let known = history.partition(tp);
+                let end = floor.end(known).filter(|_| !floor.may_be_recreated(known));
                 match partition.error_code {
                     ErrorCode::NONE => {}
-                    // The end may have been lost with the power, or with the topic, since it was
-                    // shown.
+                    // A power loss or a topic deletion may have lowered the high watermark.
                     ErrorCode::OFFSET_OUT_OF_RANGE if end.is_none_or(|end| end < before) => {
                         continue;
                     }
@@ -98,21 +101,21 @@ impl DeleteRecords {
                         continue;
                     }
                 }
-                let known = history.partition(place);
-                let done = known.cuts_under_way.iter().position(|cut| *cut == before);
-                done.map(|done| known.cuts_under_way.swap_remove(done));
-                if floor.is_of_another_topic(known) {
+                let known = history.partition(tp);
+                let done = known.pending_deletions.iter().position(|offset| *offset == before);
+                done.map(|done| known.pending_deletions.swap_remove(done));
+                if floor.may_be_recreated(known) {
                     continue;
                 }
                 ensure(low_watermark >= before, || {
-                    format!("{name} was cut to {before} and begins at {low_watermark}")
+                    format!("{name} begins at {low_watermark} after a deletion up to {before}")
                 })?;
                 let moved = floor
                     .check_start(known, low_watermark)
                     .map_err(|violation| Violation(format!("{name}: {violation}")))?;
-                history.counts.starts_moved += u64::from(moved);
+                history.counts.start_advances += u64::from(moved);
             }
         }
-        ensure(open.is_empty(), || format!("DeleteRecords left {open:?} unanswered"))
+        ensure(remaining.is_empty(), || format!("DeleteRecords omits {remaining:?}"))
     }
 }

@@ -5,25 +5,25 @@ use bytes::Bytes;
 use protocol::delete_topics_request::DeleteTopicState;
 use protocol::{DeleteTopicsRequest, ErrorCode};
 
-use super::{frame, reply, tolerate};
-use crate::history::{History, Incarnation, Violation, ensure};
+use super::{decode_response, frame, tolerate};
+use crate::history::History;
+use crate::ids::Incarnation;
+use crate::violation::{Violation, ensure};
 
 /// The first version that names topics by id. A repeated request must not hit the next topic of
 /// the same name.
 const VERSION: i16 = 6;
 
-/// One request.
 #[derive(Clone, Debug)]
-pub struct DeleteTopic {
+pub(crate) struct DeleteTopic {
     topic: usize,
     incarnation: Incarnation,
     request: DeleteTopicsRequest,
 }
 
 impl DeleteTopic {
-    /// Draws a topic whose id is known, if there is one that may be deleted. Nothing else is done
-    /// with it from here on.
-    pub fn sample(random: &mut Random, history: &mut History) -> Option<Self> {
+    /// Draws a deletable topic whose id is known.
+    pub(crate) fn sample(random: &mut Random, history: &mut History) -> Option<Self> {
         let topics = history.topics.iter().enumerate();
         let candidates = topics.filter(|(_, topic)| topic.exists && topic.may_be_deleted);
         let candidates = candidates.filter_map(|(topic, plan)| Some((topic, plan.id?)));
@@ -35,11 +35,11 @@ impl DeleteTopic {
         Some(Self::new(history, topic, id))
     }
 
-    /// Asks for the end of a topic.
-    pub fn new(history: &mut History, topic: usize, topic_id: TopicId) -> Self {
-        history.topics[topic].is_doomed = true;
+    /// Marks the topic as being deleted, so that clients stop using it.
+    pub(crate) fn new(history: &mut History, topic: usize, topic_id: TopicId) -> Self {
+        history.topics[topic].is_deleting = true;
         for partition in &mut history.topics[topic].partitions {
-            partition.is_doomed = true;
+            partition.is_deleting = true;
         }
         let state = DeleteTopicState { topic_id, name: None, ..DeleteTopicState::default() };
         let request = DeleteTopicsRequest {
@@ -50,16 +50,14 @@ impl DeleteTopic {
         Self { topic, incarnation: history.topics[topic].incarnation, request }
     }
 
-    /// The frame of the request.
-    pub fn build(&self, correlation_id: i32) -> Bytes {
+    pub(crate) fn build(&self, correlation_id: i32) -> Bytes {
         frame(correlation_id, VERSION, &self.request)
     }
 
-    /// Judges the reply: the topic is gone, or was gone already.
-    pub fn classify(&self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
-        let response = reply::<DeleteTopicsRequest>(bytes, VERSION)?;
+    pub(crate) fn classify(&self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
+        let response = decode_response::<DeleteTopicsRequest>(bytes, VERSION)?;
         let [result] = &response.responses[..] else {
-            return Err(Violation(format!("one topic was deleted, and answered: {response:?}")));
+            return Err(Violation(format!("expected one topic in {response:?}")));
         };
         ensure(result.topic_id == self.request.topics[0].topic_id, || {
             format!("another topic was deleted: {result:?}")
@@ -67,7 +65,7 @@ impl DeleteTopic {
         match result.error_code {
             ErrorCode::NONE | ErrorCode::UNKNOWN_TOPIC_ID => {
                 if history.topics[self.topic].incarnation == self.incarnation {
-                    history.topic_is_gone(self.topic);
+                    history.on_topic_deleted(self.topic);
                 }
                 Ok(())
             }

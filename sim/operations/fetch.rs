@@ -1,4 +1,4 @@
-//! Fetch: some partitions, each from where the client stands, from the start or from the end.
+//! Fetch without a session, from the client's position, the log start or the high watermark.
 
 use std::collections::BTreeMap;
 
@@ -8,41 +8,41 @@ use protocol::fetch_request::{FetchPartition, FetchTopic};
 use protocol::fetch_response::PartitionData;
 use protocol::{ErrorCode, FetchRequest, Records};
 
-use super::{by_topic, frame, reply, sample_partitions, tolerate};
+use super::{by_topic, decode_response, frame, sample_partitions, tolerate};
 use crate::checkers::watermark::Floor;
-use crate::checkers::{dense, lasting};
-use crate::history::{Fate, History, Life, Place, RecordId, Violation, ensure};
-use crate::lie::Lie;
+use crate::checkers::{contiguity, durability};
+use crate::history::{History, Outcome, RecordId};
+use crate::ids::{PowerCycle, TopicPartition};
+use crate::planted_faults::PlantedFault;
+use crate::violation::{Violation, ensure};
 
-/// The first version whose answers say where a log begins.
+/// The first version whose response has the log start offset.
 const LOG_START_FIRST_VERSION: i16 = 5;
 
 /// The next offset that a client reads, for each partition that it reads.
-pub type Positions = BTreeMap<Place, i64>;
+pub(crate) type Positions = BTreeMap<TopicPartition, i64>;
 
-/// One request, outside of a session.
 #[derive(Clone, Debug)]
-pub struct Fetch {
+pub(crate) struct Fetch {
     version: i16,
-    life: Life,
-    partitions: Vec<(Place, i64, Floor)>,
+    cycle: PowerCycle,
+    partitions: Vec<(TopicPartition, i64, Floor)>,
     request: FetchRequest,
 }
 
 impl Fetch {
-    /// Draws partitions and positions.
-    pub fn sample(random: &mut Random, history: &History, positions: &Positions) -> Self {
-        let (places, naming) = sample_partitions(random, history, 4);
-        let from = places.into_iter().map(|place| {
-            let partition = &history.topics[place.0].partitions[place.1];
+    pub(crate) fn sample(random: &mut Random, history: &History, positions: &Positions) -> Self {
+        let (tps, naming) = sample_partitions(random, history, 4);
+        let from = tps.into_iter().map(|tp| {
+            let partition = &history.topics[tp.0].partitions[tp.1];
             let offset = match random.below(10) {
                 0 => partition.start,
-                1 => partition.end_shown,
-                _ => positions.get(&place).copied().unwrap_or(partition.start),
+                1 => partition.high_watermark,
+                _ => positions.get(&tp).copied().unwrap_or(partition.start),
             };
-            (place, offset)
+            (tp, offset)
         });
-        let from: Vec<(Place, i64)> = from.collect();
+        let from: Vec<(TopicPartition, i64)> = from.collect();
         let version = naming.version(random, 4..=18, 12);
         let wait_ms = [0, 10, 100, 500][random.below(4) as usize];
         let bytes_min = [0, 1, 1, 5_000][random.below(4) as usize];
@@ -53,17 +53,16 @@ impl Fetch {
         fetch
     }
 
-    /// A request of this version from these positions, waiting so long for a first byte.
-    pub fn new(
+    pub(crate) fn new(
         history: &History,
-        from: &[(Place, i64)],
+        from: &[(TopicPartition, i64)],
         version: i16,
         wait_ms: i32,
         bytes_max: i32,
     ) -> Self {
-        let partitions = from.iter().map(|&(place, offset)| {
-            let partition = &history.topics[place.0].partitions[place.1];
-            (place, offset, Floor::of(partition))
+        let partitions = from.iter().map(|&(tp, offset)| {
+            let partition = &history.topics[tp.0].partitions[tp.1];
+            (tp, offset, Floor::of(partition))
         });
         let topics = by_topic(from.to_vec()).into_iter().map(|(topic, partitions)| FetchTopic {
             topic: history.topics[topic].name.as_str().into(),
@@ -85,123 +84,114 @@ impl Fetch {
             topics: topics.collect(),
             ..FetchRequest::default()
         };
-        Self { version, life: history.life, partitions: partitions.collect(), request }
+        Self { version, cycle: history.cycle, partitions: partitions.collect(), request }
     }
 
-    /// The frame of the request.
-    pub fn build(&self, correlation_id: i32) -> Bytes {
+    pub(crate) fn build(&self, correlation_id: i32) -> Bytes {
         frame(correlation_id, self.version, &self.request)
     }
 
-    /// Judges the reply: each partition is answered once, with records that fit what is known.
-    pub fn classify(
+    /// Each partition must appear once, with records that match the history.
+    pub(crate) fn classify(
         &self,
         bytes: &Bytes,
         history: &mut History,
         positions: &mut Positions,
     ) -> Result<(), Violation> {
-        let response = reply::<FetchRequest>(bytes, self.version)?;
+        let response = decode_response::<FetchRequest>(bytes, self.version)?;
         if response.error_code != ErrorCode::NONE {
             return tolerate(history, "Fetch", response.error_code);
         }
-        let mut open = self.partitions.clone();
+        let mut remaining = self.partitions.clone();
         for topic in &response.responses {
             let index = history.by_name_or_id(self.version >= 13, &topic.topic, topic.topic_id);
             for data in &topic.partitions {
-                let place = index.map(|topic| (topic, data.partition_index as usize));
-                let asked = open.iter().position(|(asked, ..)| Some(*asked) == place);
-                let Some(asked) = asked else {
-                    return Err(Violation(format!("{data:?} was not asked for")));
+                let tp = index.map(|topic| (topic, data.partition_index as usize));
+                let requested = remaining.iter().position(|(requested, ..)| Some(*requested) == tp);
+                let Some(requested) = requested else {
+                    return Err(Violation(format!("{data:?} was not requested")));
                 };
-                let (place, offset, floor) = open.swap_remove(asked);
-                let next = classify_partition(
-                    self.version,
-                    self.life,
-                    data,
-                    history,
-                    place,
-                    offset,
-                    floor,
-                )?;
+                let (tp, offset, floor) = remaining.swap_remove(requested);
+                let next =
+                    classify_partition(self.version, self.cycle, data, history, tp, offset, floor)?;
                 match next {
                     Next::Offset(next) => {
-                        let position = positions.entry(place).or_insert(next);
+                        let position = positions.entry(tp).or_insert(next);
                         *position = next.max(*position);
                     }
-                    Next::Lost => {
-                        positions.remove(&place);
+                    Next::Reset => {
+                        positions.remove(&tp);
                     }
-                    Next::Same => {}
+                    Next::Unchanged => {}
                 }
             }
         }
-        ensure(open.is_empty(), || format!("Fetch left {open:?} unanswered"))
+        ensure(remaining.is_empty(), || format!("Fetch omits {remaining:?}"))
     }
 }
 
-/// Where a reader goes on.
+/// A consumer's position after a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// Behind what it got.
     Offset(i64),
-    /// Where it was: it was refused.
-    Same,
-    /// Its place is not in the log.
-    Lost,
+    /// The fetch failed with a retriable error.
+    Unchanged,
+    /// The offset is out of range, or the topic may have been deleted.
+    Reset,
 }
 
-/// Judges what came of one partition, and takes it down.
+/// Checks one partition of a response, and records it in the history.
 pub(super) fn classify_partition(
     version: i16,
-    life: Life,
+    cycle: PowerCycle,
     data: &PartitionData,
     history: &mut History,
-    place: Place,
+    tp: TopicPartition,
     offset: i64,
     floor: Floor,
 ) -> Result<Next, Violation> {
-    let name = history.name(place);
-    classify_data(version, life, data, history, place, offset, floor)
+    let name = history.name(tp);
+    classify_data(version, cycle, data, history, tp, offset, floor)
         .map_err(|violation| Violation(format!("{name}: {violation}")))
 }
 
 fn classify_data(
     version: i16,
-    life: Life,
+    cycle: PowerCycle,
     data: &PartitionData,
     history: &mut History,
-    place: Place,
+    tp: TopicPartition,
     offset: i64,
     floor: Floor,
 ) -> Result<Next, Violation> {
-    if floor.is_of_another_topic(history.partition(place)) {
-        return Ok(Next::Lost);
+    if floor.may_be_recreated(history.partition(tp)) {
+        return Ok(Next::Reset);
     }
     match data.error_code {
         ErrorCode::NONE => {}
         ErrorCode::OFFSET_OUT_OF_RANGE => {
-            floor.check_out_of_range(history.partition(place), offset)?;
-            return Ok(Next::Lost);
+            floor.check_out_of_range(history.partition(tp), offset)?;
+            return Ok(Next::Reset);
         }
-        code => return tolerate(history, "Fetch", code).map(|()| Next::Same),
+        code => return tolerate(history, "Fetch", code).map(|()| Next::Unchanged),
     }
     let records = match &data.records {
         Some(Records::Bytes(bytes)) => bytes.clone(),
         _ => Bytes::new(),
     };
-    let is_compacted = history.partition(place).is_compacted;
-    let mut found = dense::read(offset, &records, is_compacted)?;
+    let is_compacted = history.partition(tp).is_compacted;
+    let mut found = contiguity::read(offset, &records, is_compacted)?;
     history.counts.read += found.records.len() as u64;
     if history.collected.is_some() && is_compacted {
-        falsify(history, place, offset, &mut found.records);
+        falsify(history, tp, offset, &mut found.records);
     }
     if let Some(collected) = &mut history.collected {
-        let read = collected.entry(place).or_default();
-        read.bytes += dense::whole_bytes(&records);
+        let read = collected.entry(tp).or_default();
+        read.bytes += contiguity::complete_bytes(&records);
         read.records.extend(&found.records);
         read.next = found.next;
     }
-    let partition = history.partition(place);
+    let partition = history.partition(tp);
     if version >= LOG_START_FIRST_VERSION {
         floor.check_start(partition, data.log_start_offset)?;
     }
@@ -211,15 +201,15 @@ fn classify_data(
         format!("records up to {next} were sent, past the high watermark {data:?}")
     })?;
     for &(at, record) in &found.records {
-        lasting::observe(partition, life, at, record)?;
+        durability::observe(partition, cycle, at, record)?;
     }
     Ok(Next::Offset(next))
 }
 
-/// Does to what an audit reads of a compacted log from an offset on what a bad cleaner would.
-fn falsify(history: &mut History, place: Place, from: i64, found: &mut Vec<(i64, RecordId)>) {
-    match history.lie {
-        Some(Lie::NewestIsGone) => {
+/// Applies a planted compaction bug to the records that an audit has read.
+fn falsify(history: &mut History, tp: TopicPartition, from: i64, found: &mut Vec<(i64, RecordId)>) {
+    match history.planted {
+        Some(PlantedFault::LatestRecordLost) => {
             // Other rules cover tombstones and the first record of a response.
             if let [_, .., (_, last)] = found[..]
                 && !last.is_tombstone()
@@ -227,9 +217,11 @@ fn falsify(history: &mut History, place: Place, from: i64, found: &mut Vec<(i64,
                 found.pop();
             }
         }
-        Some(Lie::TombstoneIsGone) => found.retain(|(_, record)| !record.is_tombstone()),
-        Some(Lie::OldComesBack) => {
-            let partition = history.partition(place);
+        Some(PlantedFault::TombstoneRemovedEarly) => {
+            found.retain(|(_, record)| !record.is_tombstone())
+        }
+        Some(PlantedFault::DeletedRecordReappears) => {
+            let partition = history.partition(tp);
             let newest =
                 |record: RecordId| found.iter().rev().find(|it| it.1.key() == record.key());
             let mut tombstones = found.iter().filter(|it| it.1.is_tombstone());
@@ -238,7 +230,7 @@ fn falsify(history: &mut History, place: Place, from: i64, found: &mut Vec<(i64,
                 return;
             };
             let acknowledged = partition.batches.iter().filter_map(|(&batch, sent)| {
-                let Fate::Acknowledged { base_offset, .. } = sent.fate else { return None };
+                let Outcome::Acknowledged { base_offset, .. } = sent.outcome else { return None };
                 Some((batch, sent.count, base_offset))
             });
             let mut records = acknowledged.flat_map(|(batch, count, base)| {

@@ -1,4 +1,4 @@
-//! Fetch in a session: after the first request only what changed is said, and only news answered.
+//! Incremental fetch sessions (KIP-227): requests and responses list only changed partitions.
 
 use std::collections::BTreeMap;
 
@@ -9,84 +9,81 @@ use protocol::fetch_response::PartitionData;
 use protocol::{ErrorCode, FetchRequest, Records};
 
 use super::fetch::{Next, classify_partition};
-use super::{Memory, by_topic, frame, reply, sample_partitions, tolerate};
+use super::{ClientState, by_topic, decode_response, frame, sample_partitions, tolerate};
 use crate::checkers::watermark::Floor;
-use crate::history::{History, Incarnation, Life, Place, Violation, ensure};
-use crate::lie::Lie;
+use crate::history::History;
+use crate::ids::{Incarnation, PowerCycle, TopicPartition};
+use crate::planted_faults::PlantedFault;
+use crate::violation::{Violation, ensure};
 
 /// The last version that names topics by name.
 const LAST_BY_NAME: i16 = 12;
-/// Bytes that one request may have for each partition.
 const PARTITION_BYTES_MAX: i32 = 1 << 20;
 
-/// A session as its client knows it.
+/// The client's state of a session.
 #[derive(Clone, Debug)]
-pub struct Session {
+pub(crate) struct Session {
     id: i32,
     epoch: i32,
-    /// The connection that it was made on: another one may belong to another shard, which does not
-    /// know it.
+    /// The connection that created the session. Another may reach a shard that does not know it.
     connection: u64,
     version: i16,
-    readings: BTreeMap<Place, Reading>,
+    partitions: BTreeMap<TopicPartition, SessionPartition>,
 }
 
-/// Where a session reads a partition.
 #[derive(Clone, Copy, Debug)]
-struct Reading {
+struct SessionPartition {
     incarnation: Incarnation,
     offset: i64,
-    /// The offset that the broker was told.
-    said: i64,
-    /// The end of the log that the client was told.
-    told: i64,
-    /// Whether its place was not in the log: it goes on from where the log is known to begin when
-    /// it asks next.
-    is_lost: bool,
+    /// The last fetch offset sent to the broker.
+    sent_offset: i64,
+    /// The last high watermark received from the broker.
+    high_watermark: i64,
+    /// Whether the next request resets the offset to the log start offset.
+    needs_reset: bool,
 }
 
-/// One request.
 #[derive(Clone, Debug)]
-pub struct FetchSession {
+pub(crate) struct FetchSession {
     version: i16,
-    life: Life,
+    cycle: PowerCycle,
     connection: u64,
     is_full: bool,
-    asked: Vec<(Place, i64, Floor)>,
+    requested: Vec<(TopicPartition, i64, Floor)>,
     request: FetchRequest,
 }
 
 impl FetchSession {
-    /// Goes on with the session of a client, or begins one; nothing where there is nothing to read.
-    pub fn sample(
+    /// Continues or opens the client's session. `None` if there is no partition to read.
+    pub(crate) fn sample(
         random: &mut Random,
         history: &History,
-        memory: &mut Memory,
+        state: &mut ClientState,
         connection: u64,
     ) -> Option<Self> {
-        let is_current = |(place, reading): (&Place, &Reading)| {
-            let topic = &history.topics[place.0];
-            topic.incarnation == reading.incarnation && topic.exists && !topic.is_doomed
+        let is_current = |(tp, cached): (&TopicPartition, &SessionPartition)| {
+            let topic = &history.topics[tp.0];
+            topic.incarnation == cached.incarnation && topic.exists && !topic.is_deleting
         };
-        let old = memory.session.take();
-        let old = old.filter(|it| it.readings.iter().all(is_current) && !random.chance(3));
+        let old = state.session.take();
+        let old = old.filter(|it| it.partitions.iter().all(is_current) && !random.chance(3));
         let mut fetch = match old {
             Some(mut session) => {
-                let forgotten = session.readings.keys().next().copied();
-                let forgotten = forgotten.filter(|_| session.readings.len() > 1);
+                let forgotten = session.partitions.keys().next().copied();
+                let forgotten = forgotten.filter(|_| session.partitions.len() > 1);
                 let forgotten = forgotten.filter(|_| random.chance(5));
-                if let Some(place) = forgotten {
-                    session.readings.remove(&place);
+                if let Some(tp) = forgotten {
+                    session.partitions.remove(&tp);
                 }
-                Self::go_on(history, memory, session, connection, forgotten)
+                Self::next_request(history, state, session, connection, forgotten)
             }
             None => {
-                let (places, naming) = sample_partitions(random, history, 6);
-                if places.is_empty() {
+                let (tps, naming) = sample_partitions(random, history, 6);
+                if tps.is_empty() {
                     return None;
                 }
                 let version = naming.version(random, 7..=18, LAST_BY_NAME);
-                Self::begin(history, memory, &places, version, connection)
+                Self::begin(history, state, &tps, version, connection)
             }
         };
         fetch.request.max_wait_ms = [0, 10, 100, 500][random.below(4) as usize];
@@ -95,51 +92,63 @@ impl FetchSession {
     }
 
     /// The next request of an auditor's session about these partitions.
-    pub fn next(history: &History, memory: &mut Memory, places: &[Place], connection: u64) -> Self {
-        match memory.session.take() {
-            Some(session) => Self::go_on(history, memory, session, connection, None),
-            None => Self::begin(history, memory, places, LAST_BY_NAME, connection),
+    pub(crate) fn next(
+        history: &History,
+        state: &mut ClientState,
+        tps: &[TopicPartition],
+        connection: u64,
+    ) -> Self {
+        match state.session.take() {
+            Some(session) => Self::next_request(history, state, session, connection, None),
+            None => Self::begin(history, state, tps, LAST_BY_NAME, connection),
         }
     }
 
     fn begin(
         history: &History,
-        memory: &mut Memory,
-        places: &[Place],
+        state: &mut ClientState,
+        tps: &[TopicPartition],
         version: i16,
         connection: u64,
     ) -> Self {
-        let readings = places.iter().map(|&place| {
-            let topic = &history.topics[place.0];
-            let offset = topic.partitions[place.1].start;
+        let partitions = tps.iter().map(|&tp| {
+            let topic = &history.topics[tp.0];
+            let offset = topic.partitions[tp.1].start;
             let incarnation = topic.incarnation;
-            (place, Reading { incarnation, offset, said: -1, told: -1, is_lost: false })
+            let cached = SessionPartition {
+                incarnation,
+                offset,
+                sent_offset: -1,
+                high_watermark: -1,
+                needs_reset: false,
+            };
+            (tp, cached)
         });
-        let readings = readings.collect();
-        let session = Session { id: 0, epoch: 0, connection, version, readings };
-        Self::go_on(history, memory, session, connection, None)
+        let partitions = partitions.collect();
+        let session = Session { id: 0, epoch: 0, connection, version, partitions };
+        Self::next_request(history, state, session, connection, None)
     }
 
-    fn go_on(
+    fn next_request(
         history: &History,
-        memory: &mut Memory,
+        state: &mut ClientState,
         mut session: Session,
         connection: u64,
-        forgotten: Option<Place>,
+        forgotten: Option<TopicPartition>,
     ) -> Self {
-        for (&(topic, partition), reading) in &mut session.readings {
-            if std::mem::take(&mut reading.is_lost) {
-                reading.offset = history.topics[topic].partitions[partition].start;
+        for (&(topic, partition), cached) in &mut session.partitions {
+            if std::mem::take(&mut cached.needs_reset) {
+                cached.offset = history.topics[topic].partitions[partition].start;
             }
         }
-        let asked = session.readings.iter().map(|(&place, reading)| {
-            (place, reading.offset, Floor::of(&history.topics[place.0].partitions[place.1]))
+        let requested = session.partitions.iter().map(|(&tp, cached)| {
+            (tp, cached.offset, Floor::of(&history.topics[tp.0].partitions[tp.1]))
         });
-        let asked: Vec<(Place, i64, Floor)> = asked.collect();
-        let changed = session.readings.iter_mut().filter(|(_, it)| it.offset != it.said);
-        let changed = changed.map(|(&place, reading)| {
-            reading.said = reading.offset;
-            (place, reading.offset)
+        let requested: Vec<(TopicPartition, i64, Floor)> = requested.collect();
+        let changed = session.partitions.iter_mut().filter(|(_, it)| it.offset != it.sent_offset);
+        let changed = changed.map(|(&tp, cached)| {
+            cached.sent_offset = cached.offset;
+            (tp, cached.offset)
         });
         let changed = by_topic(changed.collect()).into_iter();
         let topics = changed.map(|(topic, partitions)| FetchTopic {
@@ -171,101 +180,95 @@ impl FetchSession {
             ..FetchRequest::default()
         };
         let is_full = session.epoch == 0;
-        let (version, life) = (session.version, history.life);
-        memory.session = Some(session);
-        memory.session_is_asked = true;
-        Self { version, life, connection, is_full, asked, request }
+        let (version, cycle) = (session.version, history.cycle);
+        state.session = Some(session);
+        state.session_in_flight = true;
+        Self { version, cycle, connection, is_full, requested, request }
     }
 
-    /// The frame of the request.
-    pub fn build(&self, correlation_id: i32) -> Bytes {
+    pub(crate) fn build(&self, correlation_id: i32) -> Bytes {
         frame(correlation_id, self.version, &self.request)
     }
 
-    /// Judges the reply: what is named fits what is known, and what is not named is no news.
-    pub fn classify(
+    /// Listed partitions must match the history, and omitted ones must be unchanged.
+    pub(crate) fn classify(
         &self,
         bytes: &Bytes,
         history: &mut History,
-        memory: &mut Memory,
+        state: &mut ClientState,
     ) -> Result<(), Violation> {
-        memory.session_is_asked = false;
-        let Some(mut session) = memory.session.take() else {
-            return Err(Violation("a session was answered that nobody has".to_owned()));
+        state.session_in_flight = false;
+        let Some(mut session) = state.session.take() else {
+            return Err(Violation("a response for an unknown fetch session".to_owned()));
         };
-        let mut response = reply::<FetchRequest>(bytes, self.version)?;
+        let mut response = decode_response::<FetchRequest>(bytes, self.version)?;
         match response.error_code {
             ErrorCode::NONE => {}
             ErrorCode::FETCH_SESSION_ID_NOT_FOUND => {
                 return ensure(session.connection != self.connection, || {
-                    format!("session {} was made on this connection and is gone", session.id)
+                    format!("session {} was lost on the connection that created it", session.id)
                 });
             }
             code => return tolerate(history, "Fetch in a session", code),
         }
-        history.counts.session_answers += 1;
-        if history.lie == Some(Lie::SessionIsSilent) && !self.is_full {
+        history.counts.session_fetches += 1;
+        if history.planted == Some(PlantedFault::SessionOmitsPartition) && !self.is_full {
             let partitions = response.responses.iter_mut().flat_map(|one| &mut one.partitions);
             partitions.filter(|data| has_records(data)).for_each(|data| data.partition_index = -1);
         }
-        let mut open = self.asked.clone();
+        let mut remaining = self.requested.clone();
         for topic in &response.responses {
             let by_id = self.version > LAST_BY_NAME;
             let index = history.by_name_or_id(by_id, &topic.topic, topic.topic_id);
             for data in topic.partitions.iter().filter(|data| data.partition_index >= 0) {
-                let place = index.map(|topic| (topic, data.partition_index as usize));
-                let asked = open.iter().position(|(asked, ..)| Some(*asked) == place);
-                let Some(asked) = asked else {
+                let tp = index.map(|topic| (topic, data.partition_index as usize));
+                let requested = remaining.iter().position(|(requested, ..)| Some(*requested) == tp);
+                let Some(requested) = requested else {
                     return Err(Violation(format!("{data:?} is not in the session")));
                 };
-                let (place, offset, floor) = open.swap_remove(asked);
-                let next = classify_partition(
-                    self.version,
-                    self.life,
-                    data,
-                    history,
-                    place,
-                    offset,
-                    floor,
-                )?;
-                let Some(reading) = session.readings.get_mut(&place) else { continue };
-                reading.told = if data.error_code.is_error() { -1 } else { data.high_watermark };
+                let (tp, offset, floor) = remaining.swap_remove(requested);
+                let next =
+                    classify_partition(self.version, self.cycle, data, history, tp, offset, floor)?;
+                let Some(cached) = session.partitions.get_mut(&tp) else { continue };
+                cached.high_watermark =
+                    if data.error_code.is_error() { -1 } else { data.high_watermark };
                 match next {
-                    Next::Offset(next) => reading.offset = next,
-                    Next::Lost => reading.is_lost = true,
-                    Next::Same => {}
+                    Next::Offset(next) => cached.offset = next,
+                    Next::Reset => cached.needs_reset = true,
+                    Next::Unchanged => {}
                 }
             }
         }
-        self.check_silence(history, &session, &open)?;
+        self.check_omitted(history, &session, &remaining)?;
         if response.session_id != 0 {
             session.id = response.session_id;
             session.epoch += 1;
-            memory.session = Some(session);
+            state.session = Some(session);
         }
         Ok(())
     }
 
-    /// A partition that is not named has no end that the client has not been told.
-    fn check_silence(
+    /// The client must already have the high watermark of each omitted partition.
+    fn check_omitted(
         &self,
         history: &mut History,
         session: &Session,
-        open: &[(Place, i64, Floor)],
+        remaining: &[(TopicPartition, i64, Floor)],
     ) -> Result<(), Violation> {
-        ensure(open.is_empty() || !self.is_full, || {
-            format!("a full request left {open:?} unanswered")
+        ensure(remaining.is_empty() || !self.is_full, || {
+            format!("a full fetch omits {remaining:?}")
         })?;
-        for (place, _, floor) in open {
-            let name = history.name(*place);
-            let partition = history.partition(*place);
-            if floor.is_of_another_topic(partition) {
+        for (tp, _, floor) in remaining {
+            let name = history.name(*tp);
+            let partition = history.partition(*tp);
+            if floor.may_be_recreated(partition) {
                 continue;
             }
-            let told = session.readings.get(place).map_or(-1, |reading| reading.told);
+            let high_watermark =
+                session.partitions.get(tp).map_or(-1, |cached| cached.high_watermark);
             let end = floor.end(partition).unwrap_or(0);
-            ensure(told >= end, || {
-                format!("{name} ends at {end} and the session, told of {told}, keeps quiet")
+            ensure(high_watermark >= end, || {
+                format!("a session omits {name}, which grew from {high_watermark} to {end}")
             })?;
         }
         Ok(())

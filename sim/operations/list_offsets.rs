@@ -1,4 +1,4 @@
-//! ListOffsets: the start and the end of some logs.
+//! ListOffsets: the earliest or latest offsets of random partitions.
 
 use base::Random;
 use bytes::Bytes;
@@ -6,53 +6,49 @@ use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::list_offsets_response::ListOffsetsPartitionResponse;
 use protocol::{ErrorCode, ListOffsetsRequest};
 
-use super::{by_topic, frame, reply, sample_places, tolerate, version};
+use super::{by_topic, decode_response, frame, sample_matching, tolerate, version};
 use crate::checkers::watermark::Floor;
-use crate::history::{History, Place, Violation, ensure};
-use crate::lie::Lie;
+use crate::history::History;
+use crate::ids::TopicPartition;
+use crate::planted_faults::PlantedFault;
+use crate::violation::{Violation, ensure};
 
-/// Which offset is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Which {
+enum OffsetSpec {
     Latest = -1,
     Earliest = -2,
 }
 
-/// One request.
 #[derive(Clone, Debug)]
-pub struct ListOffsets {
+pub(crate) struct ListOffsets {
     version: i16,
-    which: Which,
-    partitions: Vec<(Place, Floor)>,
+    spec: OffsetSpec,
+    partitions: Vec<(TopicPartition, Floor)>,
     request: ListOffsetsRequest,
 }
 
 impl ListOffsets {
-    /// Draws partitions.
-    pub fn sample(random: &mut Random, history: &History) -> Self {
-        let places = sample_places(random, history, 3, |topic| topic.incarnation == 0);
-        let which = if random.chance(70) { Which::Latest } else { Which::Earliest };
-        Self::new(history, places, version(random, 1..=10), which)
+    pub(crate) fn sample(random: &mut Random, history: &History) -> Self {
+        let tps = sample_matching(random, history, 3, |topic| topic.incarnation == 0);
+        let spec = if random.chance(70) { OffsetSpec::Latest } else { OffsetSpec::Earliest };
+        Self::new(history, tps, version(random, 1..=10), spec)
     }
 
-    /// Asks where the log of a partition begins.
-    pub fn start_of(history: &History, place: Place) -> Self {
-        Self::new(history, vec![place], 5, Which::Earliest)
+    pub(crate) fn start_of(history: &History, tp: TopicPartition) -> Self {
+        Self::new(history, vec![tp], 5, OffsetSpec::Earliest)
     }
 
-    fn new(history: &History, places: Vec<Place>, version: i16, which: Which) -> Self {
-        let partitions: Vec<(Place, Floor)> = places
-            .iter()
-            .map(|&place| (place, Floor::of(&history.topics[place.0].partitions[place.1])))
-            .collect();
-        let list = by_topic(places.into_iter().map(|place| (place, ())).collect());
+    fn new(history: &History, tps: Vec<TopicPartition>, version: i16, spec: OffsetSpec) -> Self {
+        let partitions: Vec<(TopicPartition, Floor)> =
+            tps.iter().map(|&tp| (tp, Floor::of(&history.topics[tp.0].partitions[tp.1]))).collect();
+        let list = by_topic(tps.into_iter().map(|tp| (tp, ())).collect());
         let topics = list.into_iter().map(|(topic, partitions)| ListOffsetsTopic {
             name: history.topics[topic].name.as_str().into(),
             partitions: partitions
                 .into_iter()
                 .map(|(partition, ())| ListOffsetsPartition {
                     partition_index: partition as i32,
-                    timestamp: which as i64,
+                    timestamp: spec as i64,
                     ..ListOffsetsPartition::default()
                 })
                 .collect(),
@@ -63,56 +59,59 @@ impl ListOffsets {
             topics: topics.collect(),
             ..ListOffsetsRequest::default()
         };
-        Self { version, which, partitions, request }
+        Self { version, spec, partitions, request }
     }
 
-    /// The frame of the request.
-    pub fn build(&self, correlation_id: i32) -> Bytes {
+    pub(crate) fn build(&self, correlation_id: i32) -> Bytes {
         frame(correlation_id, self.version, &self.request)
     }
 
-    /// Judges the reply: no log has lost its start, or an end that was shown.
-    pub fn classify(&self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
-        let response = reply::<ListOffsetsRequest>(bytes, self.version)?;
-        let mut open = self.partitions.clone();
+    /// Each offset must respect the partition's [`Floor`].
+    pub(crate) fn classify(&self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
+        let response = decode_response::<ListOffsetsRequest>(bytes, self.version)?;
+        let mut remaining = self.partitions.clone();
         for topic in &response.topics {
             let index = history.by_name(&topic.name);
             for partition in &topic.partitions {
-                let place = index.map(|topic| (topic, partition.partition_index as usize));
-                let asked = open.iter().position(|(asked, _)| Some(*asked) == place);
-                let Some(asked) = asked else {
-                    return Err(Violation(format!("{partition:?} was not asked for")));
+                let tp = index.map(|topic| (topic, partition.partition_index as usize));
+                let requested = remaining.iter().position(|(requested, _)| Some(*requested) == tp);
+                let Some(requested) = requested else {
+                    return Err(Violation(format!("{partition:?} was not requested")));
                 };
-                let (place, floor) = open.swap_remove(asked);
-                let name = history.name(place);
-                self.classify_partition(history, place, floor, partition)
+                let (tp, floor) = remaining.swap_remove(requested);
+                let name = history.name(tp);
+                self.classify_partition(history, tp, floor, partition)
                     .map_err(|violation| Violation(format!("{name}: {violation}")))?;
             }
         }
-        ensure(open.is_empty(), || format!("ListOffsets left {open:?} unanswered"))
+        ensure(remaining.is_empty(), || format!("ListOffsets omits {remaining:?}"))
     }
 
     fn classify_partition(
         &self,
         history: &mut History,
-        place: Place,
+        tp: TopicPartition,
         floor: Floor,
-        answer: &ListOffsetsPartitionResponse,
+        result: &ListOffsetsPartitionResponse,
     ) -> Result<(), Violation> {
-        if answer.error_code != ErrorCode::NONE {
-            return tolerate(history, "ListOffsets", answer.error_code);
+        if result.error_code != ErrorCode::NONE {
+            return tolerate(history, "ListOffsets", result.error_code);
         }
-        let lie = history.lie;
-        let partition = history.partition(place);
-        if floor.is_of_another_topic(partition) {
+        let planted = history.planted;
+        let partition = history.partition(tp);
+        if floor.may_be_recreated(partition) {
             return Ok(());
         }
-        match self.which {
-            Which::Latest => floor.check(partition, answer.offset),
-            Which::Earliest => {
-                let offset = if lie == Some(Lie::StartGoesBack) { 0 } else { answer.offset };
+        match self.spec {
+            OffsetSpec::Latest => floor.check(partition, result.offset),
+            OffsetSpec::Earliest => {
+                let offset = if planted == Some(PlantedFault::LogStartRegresses) {
+                    0
+                } else {
+                    result.offset
+                };
                 let moved = floor.check_start(partition, offset)?;
-                history.counts.starts_moved += u64::from(moved);
+                history.counts.start_advances += u64::from(moved);
                 Ok(())
             }
         }

@@ -1,5 +1,4 @@
-//! What a member asks of its coordinator to be and stay a member: FindCoordinator, JoinGroup,
-//! SyncGroup, Heartbeat and LeaveGroup.
+//! The classic group protocol: FindCoordinator, JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
 
 use base::Random;
 use bytes::Bytes;
@@ -11,26 +10,27 @@ use protocol::{
     SyncGroupRequest,
 };
 
-use super::{Operation, frame, reply, tolerate, version};
-use crate::history::{Boot, History, Life, Place, Violation, ensure};
+use super::{Operation, decode_response, frame, tolerate, version};
+use crate::history::History;
+use crate::ids::{PowerCycle, ProcessEpoch, TopicPartition};
 use crate::member::{Member, Stage};
+use crate::violation::{Violation, ensure};
 
 const PROTOCOL_TYPE: &str = "consumer";
 const PROTOCOL: &str = "roundrobin";
-/// The first version of FindCoordinator that asks about several groups.
+/// The first version of FindCoordinator with several keys.
 const FIND_MANY_VERSION: i16 = 4;
 /// The first version of LeaveGroup that names several members.
 const LEAVE_MANY_VERSION: i16 = 3;
-/// The first version of SyncGroup that repeats what was agreed on.
+/// The first version of SyncGroup with the protocol type and name.
 const PROTOCOL_VERSION: i16 = 5;
 
-/// One request.
 #[derive(Clone, Debug)]
-pub struct Membership {
+pub(crate) struct Membership {
     group: usize,
     version: i16,
-    life: Life,
-    boot: Boot,
+    cycle: PowerCycle,
+    process_epoch: ProcessEpoch,
     step: Step,
 }
 
@@ -51,11 +51,10 @@ impl From<Membership> for Operation {
 
 impl Membership {
     fn new(history: &History, group: usize, version: i16, step: Step) -> Self {
-        Self { group, version, life: history.life, boot: history.boot, step }
+        Self { group, version, cycle: history.cycle, process_epoch: history.process_epoch, step }
     }
 
-    /// Asks for the coordinator of a group.
-    pub fn find(random: &mut Random, history: &History, group: usize) -> Self {
+    pub(crate) fn find(random: &mut Random, history: &History, group: usize) -> Self {
         let version = version(random, 0..=6);
         let name = Str::from(history.groups[group].name.as_str());
         let mut request = FindCoordinatorRequest::default();
@@ -66,8 +65,7 @@ impl Membership {
         Self::new(history, group, version, Step::Find(request))
     }
 
-    /// Joins a group, or its next generation.
-    pub fn join(random: &mut Random, history: &History, member: &Member) -> Self {
+    pub(crate) fn join(random: &mut Random, history: &History, member: &Member) -> Self {
         let protocol = JoinGroupRequestProtocol { name: PROTOCOL.into(), ..Default::default() };
         let request = JoinGroupRequest {
             group_id: history.groups[member.group].name.as_str().into(),
@@ -81,16 +79,16 @@ impl Membership {
         Self::new(history, member.group, version(random, 0..=9), Step::Join(request))
     }
 
-    /// Asks for the assignment of a generation, and brings those of all if it is the leader's.
-    pub fn sync(
+    /// `plan` is empty unless the member is the leader.
+    pub(crate) fn sync(
         random: &mut Random,
         history: &History,
         member: &Member,
-        plan: &[(Str, Vec<Place>)],
+        plan: &[(Str, Vec<TopicPartition>)],
     ) -> Self {
-        let assignments = plan.iter().map(|(member_id, places)| SyncGroupRequestAssignment {
+        let assignments = plan.iter().map(|(member_id, tps)| SyncGroupRequestAssignment {
             member_id: member_id.clone(),
-            assignment: text_of(places).into(),
+            assignment: encode_assignment(tps).into(),
             ..Default::default()
         });
         let version = version(random, 0..=5);
@@ -107,8 +105,7 @@ impl Membership {
         Self::new(history, member.group, version, Step::Sync(request))
     }
 
-    /// Says that the member is alive.
-    pub fn heartbeat(random: &mut Random, history: &History, member: &Member) -> Self {
+    pub(crate) fn heartbeat(random: &mut Random, history: &History, member: &Member) -> Self {
         let request = HeartbeatRequest {
             group_id: history.groups[member.group].name.as_str().into(),
             generation_id: member.generation,
@@ -118,8 +115,7 @@ impl Membership {
         Self::new(history, member.group, version(random, 0..=4), Step::Heartbeat(request))
     }
 
-    /// Leaves.
-    pub fn leave(random: &mut Random, history: &History, member: &Member) -> Self {
+    pub(crate) fn leave(random: &mut Random, history: &History, member: &Member) -> Self {
         let version = version(random, 0..=5);
         let group_id = history.groups[member.group].name.as_str().into();
         let mut request = LeaveGroupRequest { group_id, ..Default::default() };
@@ -133,8 +129,7 @@ impl Membership {
         Self::new(history, member.group, version, Step::Leave(request))
     }
 
-    /// The frame of the request.
-    pub fn build(&self, correlation_id: i32) -> Bytes {
+    pub(crate) fn build(&self, correlation_id: i32) -> Bytes {
         match &self.step {
             Step::Find(request) => frame(correlation_id, self.version, request),
             Step::Join(request) => frame(correlation_id, self.version, request),
@@ -144,30 +139,30 @@ impl Membership {
         }
     }
 
-    /// Judges the reply, and takes the member on. An auditor is none.
-    pub fn classify(
+    /// Checks the response and advances the member. An auditor passes `None`.
+    pub(crate) fn classify(
         &self,
         bytes: &Bytes,
         history: &mut History,
         member: Option<&mut Member>,
     ) -> Result<(), Violation> {
-        let mut nobody = Member::new(self.group);
-        let member = member.unwrap_or(&mut nobody);
+        let mut placeholder = Member::new(self.group);
+        let member = member.unwrap_or(&mut placeholder);
         match &self.step {
             Step::Find(_) => self.found(bytes, history, member),
             Step::Join(_) => self.joined(bytes, history, member),
             Step::Sync(_) => self.synced(bytes, history, member),
             Step::Heartbeat(_) => {
-                let response = reply::<HeartbeatRequest>(bytes, self.version)?;
-                heed(history, member, "Heartbeat", response.error_code)
+                let response = decode_response::<HeartbeatRequest>(bytes, self.version)?;
+                handle_error(history, member, "Heartbeat", response.error_code)
             }
             Step::Leave(_) => {
-                let response = reply::<LeaveGroupRequest>(bytes, self.version)?;
+                let response = decode_response::<LeaveGroupRequest>(bytes, self.version)?;
                 let code = response.members.first().map_or(ErrorCode::NONE, |one| one.error_code);
                 let code = if response.error_code.is_error() { response.error_code } else { code };
-                heed(history, member, "LeaveGroup", code)?;
+                handle_error(history, member, "LeaveGroup", code)?;
                 if !code.is_error() {
-                    member.begins_anew();
+                    member.reset();
                 }
                 Ok(())
             }
@@ -180,9 +175,9 @@ impl Membership {
         history: &mut History,
         member: &mut Member,
     ) -> Result<(), Violation> {
-        let response = reply::<FindCoordinatorRequest>(bytes, self.version)?;
+        let response = decode_response::<FindCoordinatorRequest>(bytes, self.version)?;
         let code = response.coordinators.first().map_or(response.error_code, |one| one.error_code);
-        heed(history, member, "FindCoordinator", code)?;
+        handle_error(history, member, "FindCoordinator", code)?;
         if !code.is_error() {
             member.stage = Stage::Joining;
         }
@@ -195,18 +190,19 @@ impl Membership {
         history: &mut History,
         member: &mut Member,
     ) -> Result<(), Violation> {
-        let response = reply::<JoinGroupRequest>(bytes, self.version)?;
+        let response = decode_response::<JoinGroupRequest>(bytes, self.version)?;
         if response.error_code == ErrorCode::MEMBER_ID_REQUIRED {
             member.id = response.member_id;
             return ensure(!member.id.is_empty(), || "a member was given no id".to_owned());
         }
         if response.error_code.is_error() {
-            return heed(history, member, "JoinGroup", response.error_code);
+            return handle_error(history, member, "JoinGroup", response.error_code);
         }
         let group = &mut history.groups[self.group];
-        if self.boot == history.boot && !group.may_forget {
+        if self.process_epoch == history.process_epoch && !group.may_roll_back {
             let generations = &mut group.generations;
-            let is_new = generations.led_by(self.boot, response.generation_id, &response.leader)?;
+            let is_new =
+                generations.led_by(self.process_epoch, response.generation_id, &response.leader)?;
             history.counts.generations += u64::from(is_new);
         }
         member.id = response.member_id;
@@ -214,7 +210,10 @@ impl Membership {
         let leads = member.id == response.leader;
         let members: Vec<Str> = response.members.into_iter().map(|one| one.member_id).collect();
         ensure(leads == members.contains(&member.id), || {
-            format!("{} of {members:?} was told that {} leads", member.id, response.leader)
+            format!(
+                "{} got the members {members:?}, but the leader is {}",
+                member.id, response.leader
+            )
         })?;
         let plan = if leads { member.plan(history, &members) } else { Vec::new() };
         member.stage = Stage::Syncing(plan);
@@ -227,54 +226,53 @@ impl Membership {
         history: &mut History,
         member: &mut Member,
     ) -> Result<(), Violation> {
-        let response = reply::<SyncGroupRequest>(bytes, self.version)?;
+        let response = decode_response::<SyncGroupRequest>(bytes, self.version)?;
         if response.error_code.is_error() {
-            return heed(history, member, "SyncGroup", response.error_code);
+            return handle_error(history, member, "SyncGroup", response.error_code);
         }
-        let places = places_of(&response.assignment)?;
-        if self.life == history.life {
+        let tps = decode_assignment(&response.assignment)?;
+        if self.cycle == history.cycle {
             let generations = &mut history.groups[self.group].generations;
-            for &place in &places {
-                generations.assigned(self.life, member.generation, place, &member.id)?;
+            for &tp in &tps {
+                generations.assigned(self.cycle, member.generation, tp, &member.id)?;
             }
         }
-        (member.assigned, member.stage) = (places, Stage::Stable);
+        (member.assigned, member.stage) = (tps, Stage::Stable);
         Ok(())
     }
 }
 
-/// What a member does about an error; other errors pass, or are none that it may get.
-pub(super) fn heed(
+/// Rejoins after a membership error. Any other error must be retriable.
+pub(super) fn handle_error(
     history: &mut History,
     member: &mut Member,
-    what: &str,
+    api: &str,
     code: ErrorCode,
 ) -> Result<(), Violation> {
     match code {
         ErrorCode::NONE => {}
         ErrorCode::REBALANCE_IN_PROGRESS => member.stage = Stage::Joining,
-        // A group that was lost with the power is not known at all.
+        // A power loss can remove the whole group.
         ErrorCode::ILLEGAL_GENERATION
         | ErrorCode::UNKNOWN_MEMBER_ID
-        | ErrorCode::GROUP_ID_NOT_FOUND => member.begins_anew(),
-        code => tolerate(history, what, code)?,
+        | ErrorCode::GROUP_ID_NOT_FOUND => member.reset(),
+        code => tolerate(history, api, code)?,
     }
     Ok(())
 }
 
-fn text_of(places: &[Place]) -> String {
-    let text = places.iter().map(|(topic, partition)| format!("{topic}:{partition}"));
+fn encode_assignment(tps: &[TopicPartition]) -> String {
+    let text = tps.iter().map(|(topic, partition)| format!("{topic}:{partition}"));
     text.collect::<Vec<_>>().join(",")
 }
 
-fn places_of(text: &[u8]) -> Result<Vec<Place>, Violation> {
+fn decode_assignment(text: &[u8]) -> Result<Vec<TopicPartition>, Violation> {
     let text = String::from_utf8_lossy(text);
-    let place = |one: &str| {
+    let tp = |one: &str| {
         let (topic, partition) = one.split_once(':')?;
         Some((topic.parse().ok()?, partition.parse().ok()?))
     };
-    let places = text.split(',').filter(|one| !one.is_empty()).map(place);
-    places
-        .collect::<Option<Vec<Place>>>()
-        .ok_or_else(|| Violation(format!("nobody made the assignment '{text}'")))
+    let tps = text.split(',').filter(|one| !one.is_empty()).map(tp);
+    tps.collect::<Option<Vec<TopicPartition>>>()
+        .ok_or_else(|| Violation(format!("invalid assignment '{text}'")))
 }

@@ -1,33 +1,32 @@
-//! AlterReplicaLogDirs: some partitions are wanted in another log directory.
+//! AlterReplicaLogDirs: moves random partitions between log directories.
 
 use base::Random;
 use bytes::Bytes;
 use protocol::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use protocol::{AlterReplicaLogDirsRequest, ErrorCode};
 
-use super::{frame, reply, sample_places, tolerate, version};
-use crate::history::{History, TopicHistory, Violation, ensure};
-use crate::terms::{FIRST_DIRECTORY, SECOND_DIRECTORY};
+use super::{decode_response, frame, sample_matching, tolerate, version};
+use crate::history::{History, TopicHistory};
+use crate::node::{FIRST_DIRECTORY, SECOND_DIRECTORY};
+use crate::violation::{Violation, ensure};
 
-/// The topic that groups are kept in. Its partitions move too.
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// One request.
 #[derive(Clone, Debug)]
-pub struct MoveReplica {
+pub(crate) struct MoveReplica {
     version: i16,
-    /// By name, in order.
+    /// Sorted by topic name and index.
     partitions: Vec<(String, i32)>,
     request: AlterReplicaLogDirsRequest,
 }
 
 impl MoveReplica {
-    /// Draws partitions and a directory, which may be the one that they are in.
-    pub fn sample(random: &mut Random, history: &History) -> Self {
+    /// The destination may be a partition's current directory.
+    pub(crate) fn sample(random: &mut Random, history: &History) -> Self {
         // The request can only name topics by name.
-        let fits = |topic: &TopicHistory| topic.incarnation == 0;
-        let places = sample_places(random, history, 2, fits).into_iter();
-        let mut partitions: Vec<(String, i32)> = places
+        let is_eligible = |topic: &TopicHistory| topic.incarnation == 0;
+        let tps = sample_matching(random, history, 2, is_eligible).into_iter();
+        let mut partitions: Vec<(String, i32)> = tps
             .map(|(topic, partition)| (history.topics[topic].name.clone(), partition as i32))
             .collect();
         if random.chance(30) {
@@ -37,8 +36,7 @@ impl MoveReplica {
         Self::new(version(random, 1..=2), partitions, directory)
     }
 
-    /// Asks for these partitions, by name, in a directory.
-    pub fn new(version: i16, mut partitions: Vec<(String, i32)>, directory: &str) -> Self {
+    pub(crate) fn new(version: i16, mut partitions: Vec<(String, i32)>, directory: &str) -> Self {
         let topics = partitions.iter().map(|(name, partition)| AlterReplicaLogDirTopic {
             name: name.as_str().into(),
             partitions: vec![*partition],
@@ -54,30 +52,28 @@ impl MoveReplica {
         Self { version, partitions, request }
     }
 
-    /// The frame of the request.
-    pub fn build(&self, correlation_id: i32) -> Bytes {
+    pub(crate) fn build(&self, correlation_id: i32) -> Bytes {
         frame(correlation_id, self.version, &self.request)
     }
 
-    /// Judges the reply: each partition has its outcome. What becomes of the logs is told by
-    /// everything that is read of them.
-    pub fn classify(&self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
-        let response = reply::<AlterReplicaLogDirsRequest>(bytes, self.version)?;
-        let mut answered = Vec::new();
+    /// Each partition must have a result. Later fetches check the moved logs.
+    pub(crate) fn classify(&self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
+        let response = decode_response::<AlterReplicaLogDirsRequest>(bytes, self.version)?;
+        let mut returned = Vec::new();
         for topic in &response.results {
             for partition in &topic.partitions {
-                answered.push((topic.topic_name.to_string(), partition.partition_index));
+                returned.push((topic.topic_name.to_string(), partition.partition_index));
                 match partition.error_code {
                     ErrorCode::NONE => history.counts.moves += 1,
-                    // It is not made yet, or not open.
+                    // The log is not yet created or open.
                     ErrorCode::REPLICA_NOT_AVAILABLE | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {}
                     code => tolerate(history, "AlterReplicaLogDirs", code)?,
                 }
             }
         }
-        answered.sort();
-        ensure(answered == self.partitions, || {
-            format!("of {:?} AlterReplicaLogDirs answered {answered:?}", self.partitions)
+        returned.sort();
+        ensure(returned == self.partitions, || {
+            format!("AlterReplicaLogDirs for {:?} returned {returned:?}", self.partitions)
         })
     }
 }

@@ -1,4 +1,4 @@
-//! OffsetFetch: what a group has committed.
+//! OffsetFetch: reads a group's committed offsets.
 
 use base::Random;
 use bytes::Bytes;
@@ -7,30 +7,29 @@ use protocol::offset_fetch_request::{
 };
 use protocol::{ErrorCode, OffsetFetchRequest, Str};
 
-use super::{by_topic, frame, reply, tolerate, version};
+use super::{by_topic, decode_response, frame, tolerate, version};
 use crate::commits::Clock;
-use crate::history::{History, Life, Place, Violation, ensure};
-use crate::lie::Lie;
+use crate::history::History;
+use crate::ids::{PowerCycle, TopicPartition};
+use crate::planted_faults::PlantedFault;
+use crate::violation::{Violation, ensure};
 
-/// The first version that asks about several groups.
+/// The first version with several groups.
 const MANY_VERSION: i16 = 8;
 
-/// One request.
 #[derive(Clone, Debug)]
-pub struct OffsetFetch {
+pub(crate) struct OffsetFetch {
     group: usize,
     version: i16,
     sent: Clock,
-    life: Life,
-    places: Vec<Place>,
+    cycle: PowerCycle,
+    tps: Vec<TopicPartition>,
     request: OffsetFetchRequest,
 }
 
-/// Answers by topic.
-type Topics = Vec<(Str, Vec<Answer>)>;
+type Topics = Vec<(Str, Vec<PartitionResult>)>;
 
-/// An answer about one partition.
-struct Answer {
+struct PartitionResult {
     partition: i32,
     offset: i64,
     metadata: Option<Str>,
@@ -38,11 +37,15 @@ struct Answer {
 }
 
 impl OffsetFetch {
-    /// Asks for the offsets of some partitions.
-    pub fn new(random: &mut Random, history: &mut History, group: usize, places: &[Place]) -> Self {
+    pub(crate) fn new(
+        random: &mut Random,
+        history: &mut History,
+        group: usize,
+        tps: &[TopicPartition],
+    ) -> Self {
         let version = version(random, 1..=9);
         let group_id = Str::from(history.groups[group].name.as_str());
-        let list = by_topic(places.iter().map(|place| (*place, ())).collect()).into_iter();
+        let list = by_topic(tps.iter().map(|tp| (*tp, ())).collect()).into_iter();
         let topics = list.map(|(topic, partitions)| {
             let name = Str::from(history.topics[topic].name.as_str());
             let indexes = partitions.into_iter().map(|(partition, ())| partition as i32);
@@ -67,93 +70,92 @@ impl OffsetFetch {
             (request.group_id, request.topics) = (group_id, Some(topics.collect()));
         }
         let sent = history.tick();
-        Self { group, version, sent, life: history.life, places: places.to_vec(), request }
+        Self { group, version, sent, cycle: history.cycle, tps: tps.to_vec(), request }
     }
 
-    /// The frame of the request.
-    pub fn build(&self, correlation_id: i32) -> Bytes {
+    pub(crate) fn build(&self, correlation_id: i32) -> Bytes {
         frame(correlation_id, self.version, &self.request)
     }
 
-    /// Judges the reply: every partition has what was committed last.
-    pub fn classify(&self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
+    /// Each partition must have its latest commit, or a concurrent one.
+    pub(crate) fn classify(&self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
         let now = history.tick();
-        let (code, topics) = self.answers(bytes)?;
+        let (code, topics) = self.results(bytes)?;
         if code.is_error() {
             return tolerate(history, "OffsetFetch", code);
         }
-        let mut open = self.places.clone();
-        for (name, answers) in topics {
+        let mut remaining = self.tps.clone();
+        for (name, results) in topics {
             let index = history.by_name(&name);
-            for answer in answers {
-                let place = index.map(|topic| (topic, answer.partition as usize));
-                let asked = open.iter().position(|asked| Some(*asked) == place);
-                let Some(asked) = asked else {
+            for result in results {
+                let tp = index.map(|topic| (topic, result.partition as usize));
+                let requested = remaining.iter().position(|requested| Some(*requested) == tp);
+                let Some(requested) = requested else {
                     return Err(Violation(format!(
-                        "{name}-{} was not asked for",
-                        answer.partition
+                        "{name}-{} was not requested",
+                        result.partition
                     )));
                 };
-                let place = open.swap_remove(asked);
-                if answer.code.is_error() {
-                    tolerate(history, "OffsetFetch", answer.code)?;
+                let tp = remaining.swap_remove(requested);
+                if result.code.is_error() {
+                    tolerate(history, "OffsetFetch", result.code)?;
                     continue;
                 }
-                self.classify_answer(history, place, &answer, now)?;
+                self.classify_partition(history, tp, &result, now)?;
             }
         }
-        ensure(open.is_empty(), || format!("OffsetFetch left {open:?} unanswered"))
+        ensure(remaining.is_empty(), || format!("OffsetFetch omits {remaining:?}"))
     }
 
-    fn classify_answer(
+    fn classify_partition(
         &self,
         history: &mut History,
-        place: Place,
-        answer: &Answer,
+        tp: TopicPartition,
+        result: &PartitionResult,
         now: Clock,
     ) -> Result<(), Violation> {
-        let name = format!("{} of {}", history.groups[self.group].name, history.name(place));
-        let lie = history.lie;
+        let name = format!("{} of {}", history.groups[self.group].name, history.name(tp));
+        let planted = history.planted;
         let group = &mut history.groups[self.group];
-        let commits = group.commits.entry(place).or_default();
-        let number = answer.metadata.as_deref().and_then(|text| text.parse().ok());
-        let mut found = number.map(|number| (number, answer.offset));
-        ensure(found.is_some() == (answer.offset >= 0), || {
-            format!("{name}: offset {} has no metadata of ours", answer.offset)
+        let commits = group.commits.entry(tp).or_default();
+        let number = result.metadata.as_deref().and_then(|text| text.parse().ok());
+        let mut found = number.map(|number| (number, result.offset));
+        ensure(found.is_some() == (result.offset >= 0), || {
+            format!("{name}: offset {} has unexpected metadata", result.offset)
         })?;
-        if lie == Some(Lie::CommitGoesBack) {
+        if planted == Some(PlantedFault::StaleOffset) {
             found = commits.oldest().or(found);
         }
         commits
-            .found(found, self.sent, now, self.life, group.is_synced)
+            .found(found, self.sent, now, self.cycle, group.is_synced)
             .map_err(|violation| Violation(format!("{name}: {violation}")))
     }
 
-    fn answers(&self, bytes: &Bytes) -> Result<(ErrorCode, Topics), Violation> {
-        let response = reply::<OffsetFetchRequest>(bytes, self.version)?;
+    fn results(&self, bytes: &Bytes) -> Result<(ErrorCode, Topics), Violation> {
+        let response = decode_response::<OffsetFetchRequest>(bytes, self.version)?;
         if self.version < MANY_VERSION {
             let topics = response.topics.into_iter().map(|topic| {
-                let answers = topic.partitions.into_iter().map(|one| Answer {
+                let results = topic.partitions.into_iter().map(|one| PartitionResult {
                     partition: one.partition_index,
                     offset: one.committed_offset,
                     metadata: one.metadata,
                     code: one.error_code,
                 });
-                (topic.name, answers.collect())
+                (topic.name, results.collect())
             });
             return Ok((response.error_code, topics.collect()));
         }
         let Some(group) = response.groups.into_iter().next() else {
-            return Err(Violation("OffsetFetch has no answer for its group".to_owned()));
+            return Err(Violation("OffsetFetch omits the group".to_owned()));
         };
         let topics = group.topics.into_iter().map(|topic| {
-            let answers = topic.partitions.into_iter().map(|one| Answer {
+            let results = topic.partitions.into_iter().map(|one| PartitionResult {
                 partition: one.partition_index,
                 offset: one.committed_offset,
                 metadata: one.metadata,
                 code: one.error_code,
             });
-            (topic.name, answers.collect())
+            (topic.name, results.collect())
         });
         Ok((group.error_code, topics.collect()))
     }

@@ -6,56 +6,55 @@ use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{ErrorCode, ProduceRequest, Records};
 use records::{BatchBuilder, Compression, NewRecord, RecordHeader};
 
-use super::{by_topic, frame, reply, sample_partitions, tolerate};
-use crate::checkers::lasting;
+use super::{by_topic, decode_response, frame, sample_partitions, tolerate};
+use crate::checkers::durability;
 use crate::checkers::watermark::Floor;
-use crate::history::{
-    BatchId, Fate, History, Life, Place, RecordId, SentBatch, Violation, deletes, ensure,
-};
+use crate::history::{History, Outcome, RecordId, SentBatch, has_tombstones};
+use crate::ids::{BatchId, PowerCycle, TopicPartition};
+use crate::violation::{Violation, ensure};
 
-/// One request.
 #[derive(Clone, Debug)]
-pub struct Produce {
+pub(crate) struct Produce {
     version: i16,
     acks: i16,
-    life: Life,
-    batches: Vec<(Place, BatchId, Floor)>,
+    cycle: PowerCycle,
+    batches: Vec<(TopicPartition, BatchId, Floor)>,
     request: ProduceRequest,
 }
 
 impl Produce {
-    /// Draws partitions and batches; they are taken down as sent.
-    pub fn sample(random: &mut Random, history: &mut History, connection: u64) -> Self {
-        let (places, naming) = sample_partitions(random, history, 3);
+    /// Draws batches, and records them in the history as sent.
+    pub(crate) fn sample(random: &mut Random, history: &mut History, connection: u64) -> Self {
+        let (tps, naming) = sample_partitions(random, history, 3);
         let version = naming.version(random, 3..=13, 12);
         let acks = [0, 1, 1, 1, -1, -1][random.below(6) as usize];
-        Self::new(random, history, connection, &places, version, acks)
+        Self::new(random, history, connection, &tps, version, acks)
     }
 
-    /// A request of this version and these acks with a batch for each partition.
-    pub fn new(
+    pub(crate) fn new(
         random: &mut Random,
         history: &mut History,
         connection: u64,
-        places: &[Place],
+        tps: &[TopicPartition],
         version: i16,
         acks: i16,
     ) -> Self {
         let mut batches = Vec::new();
         let mut data = Vec::new();
-        for &place in places {
-            // Without an answer nobody knows whether a tombstone was written.
-            let is_unfit = acks == 0 && deletes(history.next_batch);
-            let id = history.next_batch + u64::from(is_unfit);
+        for &tp in tps {
+            // With `acks=0`, the checkers could not know whether a tombstone was written.
+            let skips_id = acks == 0 && has_tombstones(history.next_batch);
+            let id = history.next_batch + u64::from(skips_id);
             history.next_batch = id + 1;
             let count_max = if random.chance(20) { 40 } else { 4 };
             let count = 1 + random.below(count_max) as u32;
-            let partition = history.partition(place);
-            batches.push((place, id, Floor::of(partition)));
-            partition
-                .batches
-                .insert(id, SentBatch { count, connection, after: None, fate: Fate::Unknown });
-            data.push((place, batch(random, version, id, count, None)));
+            let partition = history.partition(tp);
+            batches.push((tp, id, Floor::of(partition)));
+            partition.batches.insert(
+                id,
+                SentBatch { count, connection, after: None, outcome: Outcome::Unknown },
+            );
+            data.push((tp, batch(random, version, id, count, None)));
         }
         let topics = by_topic(data).into_iter().map(|(topic, partitions)| TopicProduceData {
             name: history.topics[topic].name.as_str().into(),
@@ -76,63 +75,61 @@ impl Produce {
             topic_data: topics.collect(),
             ..ProduceRequest::default()
         };
-        Self { version, acks, life: history.life, batches, request }
+        Self { version, acks, cycle: history.cycle, batches, request }
     }
 
-    /// Whether a reply follows.
-    pub fn has_reply(&self) -> bool {
+    pub(crate) fn has_response(&self) -> bool {
         self.acks != 0
     }
 
-    /// The frame of the request.
-    pub fn build(&self, correlation_id: i32) -> Bytes {
+    pub(crate) fn build(&self, correlation_id: i32) -> Bytes {
         frame(correlation_id, self.version, &self.request)
     }
 
-    /// Judges the reply: each partition is answered once, and what is acknowledged has its offset.
-    pub fn classify(&self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
-        let response = reply::<ProduceRequest>(bytes, self.version)?;
-        let mut open = self.batches.clone();
+    /// Each partition must appear once. Acknowledged offsets must match the history.
+    pub(crate) fn classify(&self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
+        let response = decode_response::<ProduceRequest>(bytes, self.version)?;
+        let mut remaining = self.batches.clone();
         for topic in &response.responses {
             let index = history.by_name_or_id(self.version >= 13, &topic.name, topic.topic_id);
             for partition in &topic.partition_responses {
-                let place = index.map(|topic| (topic, partition.index as usize));
-                let asked = open.iter().position(|(asked, ..)| Some(*asked) == place);
-                let Some(asked) = asked else {
-                    return Err(Violation(format!("{partition:?} was not asked for")));
+                let tp = index.map(|topic| (topic, partition.index as usize));
+                let requested = remaining.iter().position(|(requested, ..)| Some(*requested) == tp);
+                let Some(requested) = requested else {
+                    return Err(Violation(format!("{partition:?} was not requested")));
                 };
-                let (place, batch, floor) = open.swap_remove(asked);
+                let (tp, batch, floor) = remaining.swap_remove(requested);
                 if partition.error_code == ErrorCode::NONE {
-                    self.acknowledged(history, place, batch, floor, partition.base_offset)?;
+                    self.acknowledged(history, tp, batch, floor, partition.base_offset)?;
                 } else {
                     tolerate(history, "Produce", partition.error_code)?;
                 }
             }
         }
-        ensure(open.is_empty(), || format!("Produce left {open:?} unanswered: {response:?}"))
+        ensure(remaining.is_empty(), || format!("Produce omits {remaining:?}: {response:?}"))
     }
 
     fn acknowledged(
         &self,
         history: &mut History,
-        place: Place,
+        tp: TopicPartition,
         batch: BatchId,
         floor: Floor,
         base_offset: i64,
     ) -> Result<(), Violation> {
         history.counts.acknowledged += 1;
-        let name = history.name(place);
+        let name = history.name(tp);
         let at = |violation: Violation| Violation(format!("{name}: {violation}"));
-        let partition = history.partition(place);
-        if floor.is_of_another_topic(partition) {
+        let partition = history.partition(tp);
+        if floor.may_be_recreated(partition) {
             return Ok(());
         }
         floor.check_new(partition, base_offset).map_err(at)?;
-        lasting::acknowledge(partition, self.life, batch, base_offset).map_err(at)
+        durability::acknowledge(partition, self.cycle, batch, base_offset).map_err(at)
     }
 }
 
-/// The bytes of a batch; of an idempotent producer with its id, its epoch and the sequence.
+/// Encodes a batch. `producer` has an idempotent producer's id, epoch and base sequence.
 pub(crate) fn batch(
     random: &mut Random,
     version: i16,

@@ -62,15 +62,15 @@ impl Cluster {
     }
 
     fn spawn(&mut self, node: usize) {
-        self.runner.start(node).expect("it was formatted");
+        self.runner.start(node).expect("the node is formatted");
     }
 
     fn kill(&mut self, node: usize) {
-        self.runner.crash(node, Crash::Process).expect("no node gives up");
+        self.runner.crash(node, Crash::Process).expect("no node fails");
     }
 
     fn run(&mut self, ms: u64) {
-        self.runner.run_for(Duration::from_millis(ms)).expect("no node gives up");
+        self.runner.run_for(Duration::from_millis(ms)).expect("no node fails");
     }
 
     fn reject_heartbeats(&mut self, ms: u64) {
@@ -87,7 +87,7 @@ impl Cluster {
 
     fn broker(&self, node: usize) -> Arc<Broker> {
         let id = NodeId(node as i32 + 1);
-        Arc::clone(self.observed.borrow().image.broker(id).expect("it has registered"))
+        Arc::clone(self.observed.borrow().image.broker(id).expect("the broker is registered"))
     }
 
     fn leader(&self) -> usize {
@@ -126,7 +126,7 @@ fn node(index: usize, is_enabled: bool) -> RealNode {
 fn a_killed_node_is_fenced_and_rejoins_long_before_its_session_expires() {
     for seed in SEEDS {
         let mut cluster = Cluster::start(seed);
-        // Enough elections that some voters stand at the same moment.
+        // Enough elections that some have simultaneous candidates.
         for round in 0..16 {
             let victim = match round {
                 0 => BROKER,
@@ -178,7 +178,7 @@ fn a_firewall_that_keeps_rejecting_fences_once_and_admits_no_duplicate() {
 }
 
 #[test]
-fn partial_evidence_fences_nobody() {
+fn partial_evidence_fences_no_broker() {
     type Fault = fn(&mut Cluster);
     let cases: [(&str, Fault); 4] = [
         ("the advertised address always refuses", |cluster| {

@@ -2,7 +2,7 @@
 
 use sim::cluster::{Focus, run_with};
 use sim::history::Counts;
-use sim::lie::Lie;
+use sim::planted_faults::PlantedFault;
 use sim::runner::Options;
 
 /// `cargo xtask sim --groups` runs more.
@@ -33,16 +33,16 @@ fn groups_keep_their_guarantees_under_faults() {
 
 #[test]
 fn planted_faults_break_their_rules() {
-    for (lie, rule) in [
-        (Lie::AssignedTwice, "two owners"),
-        (Lie::CommitGoesBack, "lost offset"),
-        (Lie::AcknowledgementIsLost, "redelivered"),
-        (Lie::LockExpiresEarly, "two locks"),
+    for (planted, rule) in [
+        (PlantedFault::AssignedTwice, "two owners"),
+        (PlantedFault::StaleOffset, "lost offset"),
+        (PlantedFault::AcknowledgementIsLost, "redelivered"),
+        (PlantedFault::LockExpiresEarly, "two locks"),
     ] {
-        let options = |seed| Options { seed, lie: Some(lie), ..Options::default() };
+        let options = |seed| Options { seed, planted: Some(planted), ..Options::default() };
         let found =
             (0..SEEDS).find_map(|seed| run_with(Focus::Groups, options(seed)).outcome.err());
-        let violation = found.unwrap_or_else(|| panic!("{lie:?} is not found"));
-        assert!(violation.0.starts_with(rule), "{lie:?}: {violation}");
+        let violation = found.unwrap_or_else(|| panic!("{planted:?} is not found"));
+        assert!(violation.0.starts_with(rule), "{planted:?}: {violation}");
     }
 }

@@ -2,7 +2,6 @@
 //! the storage workload, and ends with its checks of progress.
 
 use fakeworld::Crash::{Machine, Process};
-use fakeworld::DriverBug;
 use sim::cluster::storage::Library::{Java, Librdkafka};
 use sim::cluster::storage::ProducerKind::{Idempotent, LeaderOnly, Plain, Transactional};
 use sim::cluster::storage::Step::{
@@ -10,9 +9,10 @@ use sim::cluster::storage::Step::{
     Pause, Produce, RepairDisk, Sleep, SlowSyncs, Start, Stop,
 };
 use sim::cluster::storage::{
-    Admin, Aim, Batch, ProducerKind, Setup, Step, Trigger, run_script, settings,
+    Admin, Batch, ProducerKind, Setup, Step, Trigger, TriggeredCrash, run_script, settings,
 };
 use sim::cluster::{Focus, run_with};
+use sim::planted_faults::PlantedFault;
 use sim::runner::Options;
 
 const TOPIC: usize = 0;
@@ -71,7 +71,7 @@ fn a_seed_is_reproducible() {
 }
 
 #[test]
-fn a_small_batch_does_not_overtake_a_refused_first_batch() {
+fn a_small_batch_does_not_overtake_a_rejected_first_batch() {
     for kind in [Idempotent(Librdkafka), Idempotent(Java), Transactional(Librdkafka)] {
         check(
             Setup { pacing_percent: 100, ..setup(kind) },
@@ -90,7 +90,7 @@ fn a_small_batch_does_not_overtake_a_refused_first_batch() {
 }
 
 #[test]
-fn a_batch_behind_a_refused_one_causes_no_epoch_bump_and_no_duplicate() {
+fn a_batch_behind_a_rejected_one_causes_no_epoch_bump_and_no_duplicate() {
     check(
         Setup { pacing_percent: 100, ..setup(Idempotent(Librdkafka)) },
         [
@@ -237,9 +237,14 @@ fn aborted_records_stay_hidden_after_a_kill_between_roll_and_sealing() {
         [Trigger::Roll, Trigger::Checkpoint, Trigger::Checkpoint, Trigger::Checkpoint];
     let mut steps = vec![create(&[0], &[SMALL_SEGMENTS]), Produce(PLAIN, vec![large(0)])];
     for triggers in [2, 3, 4, 2, 3, 4] {
-        let aim = Aim { after: &AFTER_ROLL[..triggers], changes: 0, crash: Process };
+        let armed = TriggeredCrash { after: &AFTER_ROLL[..triggers], changes: 0, crash: Process };
         steps.extend([Flush, Produce(SUBJECT, vec![small(1)]), Abort(SUBJECT), Flush, Sleep(50)]);
-        steps.extend([Step::Aim(0, aim), Produce(PLAIN, vec![large(0)]), AwaitCrashes, Heal]);
+        steps.extend([
+            Step::ArmCrash(0, armed),
+            Produce(PLAIN, vec![large(0)]),
+            AwaitCrashes,
+            Heal,
+        ]);
     }
     let settings = settings(&[(CHECKPOINT_INTERVAL, "1")]);
     check(Setup { settings, is_synced: true, ..setup(Transactional(Java)) }, steps);
@@ -366,7 +371,7 @@ fn records_fetched_beside_a_sync_survive_a_power_loss_on_all_brokers() {
 #[test]
 fn an_acknowledgement_of_an_unsynced_record_is_found() {
     let (setup, steps) = overlapping_syncs();
-    let options = Options { planted: Some(DriverBug::SkipSync), ..Options::default() };
+    let options = Options { planted: Some(PlantedFault::SkipSync), ..Options::default() };
     let violation = run_script(setup, steps, options).outcome.unwrap_err().to_string();
     assert!(violation.starts_with("unsynced record"), "{violation}");
 }

@@ -1,12 +1,12 @@
-//! The workload and its checkers tried against a broker that is small enough to be known: one
-//! journal for all topics, synced before anything is answered.
+//! Tests the workload and its checkers against a minimal broker, which has one journal for all
+//! topics and syncs it before every response.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use api::{Effect, Effects, Event, FileEffect, FileRef, Machine, Part, SocketEffect, SocketId};
 use base::{Duration, Now, Offset, Random, ShardId, Token, TopicId};
 use bytes::{Buf, Bytes};
-use fakeworld::{Disk, DriverBug, Seat, World};
+use fakeworld::{Disk, Seat, World};
 use protocol::create_topics_response::CreatableTopicResult;
 use protocol::fetch_response::{FetchableTopicResponse, PartitionData};
 use protocol::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
@@ -20,6 +20,7 @@ use protocol::{
 };
 use records::{Batch, BatchHeader};
 use sim::node::{Node, PORT};
+use sim::planted_faults::PlantedFault;
 use sim::runner::{Options, Report};
 use sim::single::run;
 
@@ -27,17 +28,17 @@ const STORE: ShardId = ShardId(1);
 
 #[derive(Debug)]
 enum Message {
-    Ask { socket: SocketId, frame: Bytes },
-    Answer { socket: SocketId, bytes: Option<Bytes> },
+    Request { socket: SocketId, frame: Bytes },
+    Response { socket: SocketId, bytes: Option<Bytes> },
 }
 
-/// Cuts the streams of its connections into frames, and asks the store one after the other.
+/// Splits the streams of its connections into frames, and forwards them to the store.
 #[derive(Default)]
-struct Front {
+struct Frontend {
     inboxes: BTreeMap<SocketId, Vec<u8>>,
 }
 
-impl Machine for Front {
+impl Machine for Frontend {
     type Message = Message;
 
     fn step(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
@@ -49,7 +50,7 @@ impl Machine for Front {
                 self.inboxes.insert(socket, Vec::new());
             }
             Event::Received { socket, bytes } => {
-                let inbox = self.inboxes.get_mut(&socket).expect("it was opened");
+                let inbox = self.inboxes.get_mut(&socket).expect("the socket is open");
                 inbox.extend_from_slice(&bytes);
                 while let Some(length) = inbox.first_chunk::<4>() {
                     let end = 4 + u32::from_be_bytes(*length) as usize;
@@ -57,10 +58,10 @@ impl Machine for Front {
                         break;
                     }
                     let frame: Bytes = inbox.drain(..end).skip(4).collect::<Vec<u8>>().into();
-                    effects.request(STORE, Message::Ask { socket, frame });
+                    effects.request(STORE, Message::Request { socket, frame });
                 }
             }
-            Event::Mesh { message: Message::Answer { socket, bytes: Some(bytes) }, .. } => {
+            Event::Mesh { message: Message::Response { socket, bytes: Some(bytes) }, .. } => {
                 let parts = vec![Part::Bytes(bytes)];
                 effects.socket(SocketEffect::Send { socket, parts });
             }
@@ -68,7 +69,7 @@ impl Machine for Front {
             Event::Listening { result: Err(_), .. } => {
                 effects.push(Effect::WakeAt(now.mono + Duration::from_millis(10)));
             }
-            Event::Mesh { message: Message::Ask { .. }, .. } | Event::WakeUp => {
+            Event::Mesh { message: Message::Request { .. }, .. } | Event::WakeUp => {
                 effects.socket(SocketEffect::Listen {
                     token: Token::from_bits(1),
                     address: World::<Message>::address(0, PORT),
@@ -93,8 +94,8 @@ struct ToyTopic {
 #[derive(Debug, PartialEq)]
 enum Stage {
     Reading,
-    Cutting,
-    SyncingNames,
+    Truncating,
+    SyncingDirectory,
     Idle,
     Writing,
     Syncing,
@@ -109,7 +110,7 @@ struct Store {
     length: u64,
     waiting: VecDeque<(ShardId, SocketId, Bytes)>,
     entries: Vec<Bytes>,
-    answers: Vec<(ShardId, SocketId, Option<Bytes>)>,
+    responses: Vec<(ShardId, SocketId, Option<Bytes>)>,
 }
 
 /// An entry of the journal: CRC and length, then the name of the topic with a count of partitions
@@ -135,7 +136,7 @@ impl Store {
             length: 0,
             waiting: VecDeque::new(),
             entries: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
         }
     }
 
@@ -149,11 +150,11 @@ impl Store {
             let mut body = journal.split_to(end).slice(8..);
             self.length += end as u64;
             let name = body.split_to(1 + usize::from(body[0])).slice(1..);
-            let name = String::from_utf8(name.to_vec()).expect("it was written as text");
+            let name = String::from_utf8(name.to_vec()).expect("topic names are UTF-8");
             let number = body.get_u32();
             match self.topics.get_mut(&name) {
                 None => {
-                    let id = TopicId::try_from_slice(&body);
+                    let id = base::Uuid(body[..].try_into().expect("an id has 16 bytes"));
                     let logs = vec![Vec::new(); number as usize];
                     self.topics.insert(name, ToyTopic { id, logs });
                 }
@@ -168,16 +169,16 @@ impl Store {
             Stage::Reading => {
                 self.replay(outcome.read().unwrap_or_default());
                 effects.file(FileEffect::Truncate { token, file, length: self.length });
-                Stage::Cutting
+                Stage::Truncating
             }
-            Stage::Cutting => {
+            Stage::Truncating => {
                 effects.file(FileEffect::SyncDirectory { token, directory: "/data".into() });
-                Stage::SyncingNames
+                Stage::SyncingDirectory
             }
-            Stage::SyncingNames => {
+            Stage::SyncingDirectory => {
                 let frame = Bytes::new();
                 let socket = SocketId(Token::NONE);
-                effects.request(ShardId(0), Message::Ask { socket, frame });
+                effects.request(ShardId(0), Message::Request { socket, frame });
                 Stage::Idle
             }
             Stage::Writing => {
@@ -191,34 +192,34 @@ impl Store {
                 if let Err(error) = outcome.done() {
                     return effects.push(Effect::Fail { sentence: error.to_string() });
                 }
-                self.answer(effects);
+                self.respond(effects);
                 Stage::Idle
             }
-            Stage::Idle => panic!("nothing is under way"),
+            Stage::Idle => panic!("no file operation is pending"),
         };
     }
 
-    fn answer(&mut self, effects: &mut Effects<Message>) {
-        for (to, socket, bytes) in self.answers.drain(..) {
-            effects.reply(to, Message::Answer { socket, bytes });
+    fn respond(&mut self, effects: &mut Effects<Message>) {
+        for (to, socket, bytes) in self.responses.drain(..) {
+            effects.reply(to, Message::Response { socket, bytes });
         }
     }
 
     fn handle(&mut self, frame: Bytes) -> Option<Bytes> {
         let frame = RequestFrame::decode(frame).expect("the workload sends frames");
-        match frame.api_key.expect("the workload asks for what there is") {
+        match frame.api_key.expect("a known API key") {
             ApiKey::ApiVersions => {
                 let api = protocol::api_versions_response::ApiVersion::default();
                 let api_keys = vec![api];
                 let response = ApiVersionsResponse { api_keys, ..Default::default() };
-                reply::<ApiVersionsRequest>(&frame, &response)
+                encode::<ApiVersionsRequest>(&frame, &response)
             }
             ApiKey::Metadata => self.metadata(&frame),
             ApiKey::CreateTopics => self.create(&frame),
             ApiKey::Produce => self.produce(&frame),
             ApiKey::Fetch => self.fetch(&frame),
             ApiKey::ListOffsets => self.list_offsets(&frame),
-            other => panic!("the workload does not ask for {other:?}"),
+            other => panic!("the workload does not send {other:?}"),
         }
     }
 
@@ -235,7 +236,7 @@ impl Store {
             ..Default::default()
         });
         let response = MetadataResponse { topics: topics.collect(), ..Default::default() };
-        reply::<MetadataRequest>(frame, &response)
+        encode::<MetadataRequest>(frame, &response)
     }
 
     fn create(&mut self, frame: &RequestFrame) -> Option<Bytes> {
@@ -252,7 +253,7 @@ impl Store {
             self.topics.insert(topic.name.to_string(), ToyTopic { id, logs });
         }
         let response = CreateTopicsResponse { topics: vec![result], ..Default::default() };
-        reply::<CreateTopicsRequest>(frame, &response)
+        encode::<CreateTopicsRequest>(frame, &response)
     }
 
     fn name(&self, name: &str, id: TopicId) -> String {
@@ -265,8 +266,8 @@ impl Store {
         let mut response = ProduceResponse::default();
         for data in &request.topic_data {
             let name = self.name(&data.name, data.topic_id);
-            let topic = self.topics.get_mut(&name).expect("it was created");
-            let mut answer = TopicProduceResponse {
+            let topic = self.topics.get_mut(&name).expect("the topic exists");
+            let mut result = TopicProduceResponse {
                 name: data.name.clone(),
                 topic_id: data.topic_id,
                 ..Default::default()
@@ -281,64 +282,64 @@ impl Store {
                 assert_eq!(batch.size(), bytes.len());
                 self.entries.push(entry(&name, partition.index as u32, &bytes));
                 log.push(bytes.into());
-                answer.partition_responses.push(PartitionProduceResponse {
+                result.partition_responses.push(PartitionProduceResponse {
                     index: partition.index,
                     base_offset,
                     log_start_offset: 0,
                     ..Default::default()
                 });
             }
-            response.responses.push(answer);
+            response.responses.push(result);
         }
-        if request.acks == 0 { None } else { reply::<ProduceRequest>(frame, &response) }
+        if request.acks == 0 { None } else { encode::<ProduceRequest>(frame, &response) }
     }
 
     fn fetch(&mut self, frame: &RequestFrame) -> Option<Bytes> {
         let request: FetchRequest = frame.body().expect("well formed");
         let mut response = FetchResponse::default();
-        for asked in &request.topics {
-            let topic = &self.topics[&self.name(&asked.topic, asked.topic_id)];
-            let mut answer = FetchableTopicResponse {
-                topic: asked.topic.clone(),
-                topic_id: asked.topic_id,
+        for requested in &request.topics {
+            let topic = &self.topics[&self.name(&requested.topic, requested.topic_id)];
+            let mut result = FetchableTopicResponse {
+                topic: requested.topic.clone(),
+                topic_id: requested.topic_id,
                 ..Default::default()
             };
-            for partition in &asked.partitions {
+            for partition in &requested.partitions {
                 let log = &topic.logs[partition.partition as usize];
                 let from = log
                     .iter()
                     .skip_while(|batch| header(batch).next_offset().0 <= partition.fetch_offset);
                 let bytes: Vec<u8> = from.take(3).flatten().copied().collect();
-                let is_behind = partition.fetch_offset > end_of(log);
-                answer.partitions.push(PartitionData {
+                let is_out_of_range = partition.fetch_offset > end_of(log);
+                result.partitions.push(PartitionData {
                     partition_index: partition.partition,
                     high_watermark: end_of(log),
                     log_start_offset: 0,
                     records: Some(Records::Bytes(bytes.into())),
-                    error_code: match is_behind {
+                    error_code: match is_out_of_range {
                         true => ErrorCode::OFFSET_OUT_OF_RANGE,
                         false => ErrorCode::NONE,
                     },
                     ..Default::default()
                 });
             }
-            response.responses.push(answer);
+            response.responses.push(result);
         }
-        reply::<FetchRequest>(frame, &response)
+        encode::<FetchRequest>(frame, &response)
     }
 
     fn list_offsets(&mut self, frame: &RequestFrame) -> Option<Bytes> {
         let request: ListOffsetsRequest = frame.body().expect("well formed");
-        let topics = request.topics.iter().map(|asked| ListOffsetsTopicResponse {
-            name: asked.name.clone(),
-            partitions: asked
+        let topics = request.topics.iter().map(|requested| ListOffsetsTopicResponse {
+            name: requested.name.clone(),
+            partitions: requested
                 .partitions
                 .iter()
                 .map(|partition| ListOffsetsPartitionResponse {
                     partition_index: partition.partition_index,
                     offset: match partition.timestamp {
                         -1 => {
-                            let topic = &self.topics[&*asked.name];
+                            let topic = &self.topics[&*requested.name];
                             end_of(&topic.logs[partition.partition_index as usize])
                         }
                         _ => 0,
@@ -349,17 +350,7 @@ impl Store {
             ..Default::default()
         });
         let response = ListOffsetsResponse { topics: topics.collect(), ..Default::default() };
-        reply::<ListOffsetsRequest>(frame, &response)
-    }
-}
-
-trait FromSlice {
-    fn try_from_slice(bytes: &[u8]) -> Self;
-}
-
-impl FromSlice for TopicId {
-    fn try_from_slice(bytes: &[u8]) -> Self {
-        base::Uuid(bytes.try_into().expect("an id has 16 bytes"))
+        encode::<ListOffsetsRequest>(frame, &response)
     }
 }
 
@@ -371,9 +362,9 @@ fn end_of(log: &[Bytes]) -> i64 {
     log.last().map_or(Offset(0), |batch| header(batch).next_offset()).0
 }
 
-fn reply<R: Request>(frame: &RequestFrame, response: &R::Response) -> Option<Bytes> {
+fn encode<R: Request>(frame: &RequestFrame, response: &R::Response) -> Option<Bytes> {
     let encoded = protocol::encode_response::<R>(frame.correlation_id, frame.version, response);
-    Some(encoded.expect("the version carries it").into_bytes())
+    Some(encoded.expect("the response is valid in this version").into_bytes())
 }
 
 impl Machine for Store {
@@ -387,7 +378,7 @@ impl Machine for Store {
                 effects.file(FileEffect::Read { token, file, position: 0, length: 1 << 30 });
             }
             Event::File { outcome, .. } => self.file_event(outcome, effects),
-            Event::Mesh { from, message: Message::Ask { socket, frame } } => {
+            Event::Mesh { from, message: Message::Request { socket, frame } } => {
                 self.waiting.push_back((from, socket, frame));
             }
             Event::Stop => effects.push(Effect::Stopped),
@@ -401,10 +392,10 @@ impl Machine for Store {
         }
         while let Some((from, socket, frame)) = self.waiting.pop_front() {
             let bytes = self.handle(frame);
-            self.answers.push((from, socket, bytes));
+            self.responses.push((from, socket, bytes));
         }
         if self.entries.is_empty() {
-            return self.answer(effects);
+            return self.respond(effects);
         }
         self.stage = Stage::Writing;
         let parts = std::mem::take(&mut self.entries);
@@ -419,23 +410,23 @@ struct ToyNode;
 impl Node for ToyNode {
     type Message = Message;
     const LANE_SLOTS: usize = 1_000_000;
-    const IS_WHOLE: bool = false;
+    const HAS_ALL_APIS: bool = false;
 
     fn format(&mut self, disk: &mut Disk, _random: &mut Random) {
         disk.install_directory("/data".as_ref());
     }
 
-    fn seats(
+    fn machines(
         &mut self,
         _disk: &mut Disk,
         random: &mut Random,
     ) -> Result<Vec<Seat<Message>>, String> {
-        let front = Seat { core: 0, machine: Box::new(Front::default()) as _ };
-        Ok(vec![front, Seat { core: 1, machine: Box::new(Store::new(random.clone())) }])
+        let frontend = Seat { core: 0, machine: Box::new(Frontend::default()) as _ };
+        Ok(vec![frontend, Seat { core: 1, machine: Box::new(Store::new(random.clone())) }])
     }
 }
 
-fn run_toy(seed: u64, planted: Option<DriverBug>) -> Report {
+fn run_toy(seed: u64, planted: Option<PlantedFault>) -> Report {
     run(|_| ToyNode, Options { seed, planted, ..Options::default() })
 }
 
@@ -457,7 +448,7 @@ fn a_broker_that_syncs_passes() {
 }
 
 #[test]
-fn one_seed_is_one_run() {
+fn a_seed_is_reproducible() {
     for seed in 0..5 {
         assert_eq!(run_toy(seed, None), run_toy(seed, None));
     }
@@ -465,7 +456,7 @@ fn one_seed_is_one_run() {
 
 #[test]
 fn planted_faults_are_found() {
-    for planted in [DriverBug::SkipSync, DriverBug::DropMeshMessage] {
+    for planted in [PlantedFault::SkipSync, PlantedFault::DropMeshMessage] {
         let found = (0..60).find_map(|seed| run_toy(seed, Some(planted)).outcome.err());
         println!("{planted:?}: {}", found.expect("a planted fault is found"));
     }

@@ -1,7 +1,7 @@
 //! Transactional applications on simulated clusters.
 
 use sim::cluster::{Focus, run_with};
-use sim::lie::Lie;
+use sim::planted_faults::PlantedFault;
 use sim::runner::Options;
 
 /// `cargo xtask sim --transactions` runs more.
@@ -26,16 +26,16 @@ fn a_seed_is_reproducible() {
 
 #[test]
 fn planted_faults_break_their_rules() {
-    for (lie, rule) in [
-        (Lie::AbortIsOmitted, "aborted read"),
-        (Lie::CommitIsAborted, "lost commit"),
-        (Lie::CommitGoesBack, "stale offset"),
-        (Lie::TransactionHangs, "hanging transaction"),
+    for (planted, rule) in [
+        (PlantedFault::AbortIsOmitted, "aborted read"),
+        (PlantedFault::CommitIsAborted, "lost commit"),
+        (PlantedFault::StaleOffset, "stale offset"),
+        (PlantedFault::TransactionHangs, "hanging transaction"),
     ] {
-        let options = |seed| Options { seed, lie: Some(lie), ..Options::default() };
+        let options = |seed| Options { seed, planted: Some(planted), ..Options::default() };
         let found =
             (0..SEEDS).find_map(|seed| run_with(Focus::Transactions, options(seed)).outcome.err());
-        let violation = found.unwrap_or_else(|| panic!("{lie:?} is not found"));
-        assert!(violation.0.starts_with(rule), "{lie:?}: {violation}");
+        let violation = found.unwrap_or_else(|| panic!("{planted:?} is not found"));
+        assert!(violation.0.starts_with(rule), "{planted:?}: {violation}");
     }
 }

@@ -9,20 +9,20 @@ use metadata::Image;
 use protocol::{ErrorCode, Request};
 
 use crate::cluster::plan::WORKLOAD_PARTITIONS;
-use crate::history::{Violation, ensure};
-use crate::lie::Lie;
 use crate::operations::frame;
+use crate::planted_faults::PlantedFault;
+use crate::violation::{Violation, ensure};
 
 pub(crate) type Partition = (&'static str, i32);
 
-/// A client's behaviour. It has one [`Call`] in flight at a time. `L` is the workload's ledger.
+/// A client's behaviour. It has one [`Pipeline`] in flight at a time. `L` is the workload's ledger.
 pub(crate) trait Actor<L>: Debug {
     fn next(&mut self, cx: &mut Context<'_, L>) -> Next;
 
-    /// Takes one response for each request of the call.
+    /// Takes one response for each request of the pipeline.
     fn on_responses(&mut self, cx: &mut Context<'_, L>, responses: &[Bytes]) -> Outcome;
 
-    /// The call got no response. The broker may have executed it, or may still do so.
+    /// The pipeline got no response. The broker may have executed it, or may still do so.
     fn on_timeout(&mut self, _cx: &mut Context<'_, L>) {}
 }
 
@@ -41,11 +41,11 @@ pub(crate) struct Context<'a, L> {
     pub(crate) phase: Phase,
     /// The latest committed metadata.
     pub(crate) image: &'a Arc<Image>,
-    /// The call that has just ended. `None` if it never got a connection.
+    /// The pipeline that has just ended. `None` if it never got a connection.
     pub(crate) exchange: Option<Exchange>,
     pub(crate) ledger: &'a mut L,
     pub(crate) random: &'a mut Random,
-    pub(crate) lie: Option<Lie>,
+    pub(crate) planted: Option<PlantedFault>,
     /// New clients, each with the delay before it starts.
     pub(crate) spawned: &'a mut Vec<(Duration, Box<dyn Actor<L>>)>,
 }
@@ -55,12 +55,12 @@ impl<L> Context<'_, L> {
         Duration::from_millis(self.random.below(ms))
     }
 
-    /// When the call that has just got its responses was made.
+    /// When the pipeline that has just completed was sent.
     pub(crate) fn sent_at(&self) -> Instant {
-        self.exchange.as_ref().expect("a call has ended").sent_at
+        self.exchange.as_ref().expect("a pipeline has ended").sent_at
     }
 
-    /// The partition's leader epoch, if the node that responded led it throughout the call.
+    /// The partition's leader epoch, if the node that responded led it throughout the pipeline.
     pub(crate) fn responder_epoch(&self, partition @ (topic, index): Partition) -> Option<i32> {
         let exchange = self.exchange.as_ref()?;
         let epoch = |image: &Image| {
@@ -71,7 +71,7 @@ impl<L> Context<'_, L> {
     }
 }
 
-/// Where and when a call was sent.
+/// Where and when a pipeline was sent.
 #[derive(Debug)]
 pub(crate) struct Exchange {
     pub(super) node: usize,
@@ -81,7 +81,7 @@ pub(crate) struct Exchange {
 }
 
 pub(crate) enum Next {
-    Call(Call),
+    Send(Pipeline),
     Sleep(Duration),
     Exit,
 }
@@ -110,12 +110,12 @@ pub(crate) fn only<T>(entries: &[T]) -> Result<&T, Violation> {
 
 /// Requests that are pipelined on one connection.
 #[derive(Clone, Debug)]
-pub(crate) struct Call {
+pub(crate) struct Pipeline {
     pub(crate) target: Target,
     pub(crate) frames: Vec<Bytes>,
 }
 
-impl Call {
+impl Pipeline {
     pub(crate) fn new<R: Request>(target: Target, version: i16, request: &R) -> Self {
         Self { target, frames: vec![frame(1, version, request)] }
     }
@@ -143,13 +143,13 @@ pub(crate) fn partition_of(topic: &'static str, key: &str) -> Partition {
     (topic, hash.checked_abs().unwrap_or(0) % WORKLOAD_PARTITIONS)
 }
 
-/// Delivers a call whose sender has timed out, and ignores the responses.
+/// Delivers a pipeline whose sender has timed out, and ignores the responses.
 #[derive(Debug)]
-pub(crate) struct LateCall(pub(crate) Option<Call>);
+pub(crate) struct LatePipeline(pub(crate) Option<Pipeline>);
 
-impl<L> Actor<L> for LateCall {
+impl<L> Actor<L> for LatePipeline {
     fn next(&mut self, _: &mut Context<'_, L>) -> Next {
-        self.0.take().map_or(Next::Exit, Next::Call)
+        self.0.take().map_or(Next::Exit, Next::Send)
     }
 
     fn on_responses(&mut self, _: &mut Context<'_, L>, _: &[Bytes]) -> Outcome {

@@ -1,10 +1,10 @@
-//! What the admin clients of all workloads do: create topics and move leaders.
+//! Admin requests that all workloads share: topic creation and leader moves.
 
 use base::PartitionIndex;
 use bytes::Bytes;
 use protocol::{ErrorCode, FindCoordinatorRequest};
 
-use super::actor::{Actor, Call, Context, Next, Outcome, Progress, Target};
+use super::actor::{Actor, Context, Next, Outcome, Pipeline, Progress, Target};
 use crate::cluster::limits::pick;
 use crate::cluster::plan::{Plan, TopicPlan, WORKLOAD_PARTITIONS};
 use crate::cluster::requests::{self, CREATE_VERSION};
@@ -40,9 +40,9 @@ impl<L: Topics> Actor<L> for Setup {
         let find_coordinator = |key_type| {
             let request =
                 FindCoordinatorRequest { key: "any".into(), key_type, ..Default::default() };
-            Call::new(self.broker, 3, &request)
+            Pipeline::new(self.broker, 3, &request)
         };
-        Next::Call(match L::TOPICS.iter().copied().find(|name| cx.image.topic_id(name).is_none()) {
+        Next::Send(match L::TOPICS.iter().copied().find(|name| cx.image.topic_id(name).is_none()) {
             None => return Next::Exit,
             Some(OFFSETS_TOPIC) => find_coordinator(0),
             Some(STATE_TOPIC) => find_coordinator(1),
@@ -51,7 +51,7 @@ impl<L: Topics> Actor<L> for Setup {
                 let small = if L::LARGE_BATCH_TOPICS.contains(&name) { 1 << 20 } else { 2_000 };
                 let topic =
                     TopicPlan { segment_bytes: pick(cx.random, &[small, 1 << 30]), ..self.topic };
-                Call::new(self.broker, CREATE_VERSION, &requests::create_topic(name, topic))
+                Pipeline::new(self.broker, CREATE_VERSION, &requests::create_topic(name, topic))
             }
         })
     }
@@ -62,8 +62,8 @@ impl<L: Topics> Actor<L> for Setup {
 }
 
 /// Makes the next replica the leader of a random partition of `topics`.
-pub(crate) fn move_leader<L>(cx: &mut Context<'_, L>, target: Target, topics: &[&str]) -> Call {
-    let topic = cx.image.topic_by_name(pick(cx.random, topics)).expect("it exists");
+pub(crate) fn move_leader<L>(cx: &mut Context<'_, L>, target: Target, topics: &[&str]) -> Pipeline {
+    let topic = cx.image.topic_by_name(pick(cx.random, topics)).expect("setup created the topic");
     let index = cx.random.below(WORKLOAD_PARTITIONS as u64) as usize;
     let replicas = &topic.partition(PartitionIndex(index as i32)).expect("in range").replicas;
     let mut nodes: Vec<usize> = replicas.iter().map(|id| id.0 as usize - 1).collect();
@@ -72,5 +72,5 @@ pub(crate) fn move_leader<L>(cx: &mut Context<'_, L>, target: Target, topics: &[
         frame(1, 0, &requests::reassign(&topic.name, index, &nodes)),
         frame(2, 2, &requests::elect_preferred(&topic.name, index)),
     ];
-    Call { target, frames }
+    Pipeline { target, frames }
 }

@@ -1,4 +1,4 @@
-//! Runs an [`Actor`]: routes its calls, has a client for each node, and times out its requests.
+//! Runs an [`Actor`]: routes its pipelines, has a client for each node, and times out its requests.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,9 +11,9 @@ use metadata::Image;
 use node::Message;
 use protocol::ErrorCode;
 
-use super::actor::{Actor, Call, Context, Exchange, Next, Partition, Progress, Target, leader};
+use super::actor::{Actor, Context, Exchange, Next, Partition, Pipeline, Progress, Target, leader};
 use crate::client::{Client, Disconnect};
-use crate::history::Violation;
+use crate::violation::Violation;
 use crate::workload::SocketEvent;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
@@ -64,8 +64,8 @@ impl<L> Driver<L> {
     }
 
     pub(super) fn poll(&mut self, world: &mut World<Message>, cx: &mut Context<'_, L>) {
-        if let Some(call) = &self.in_flight
-            && let Some(client) = self.clients.get_mut(&call.exchange.node)
+        if let Some(pipeline) = &self.in_flight
+            && let Some(client) = self.clients.get_mut(&pipeline.exchange.node)
             && client.has_timed_out(cx.now, REQUEST_TIMEOUT)
         {
             let was_sent = client.peer().is_some();
@@ -74,7 +74,7 @@ impl<L> Driver<L> {
         }
         while self.in_flight.is_none() && self.wake_at <= cx.now && !self.has_exited {
             match self.actor.next(cx) {
-                Next::Call(call) => self.send(world, call, cx),
+                Next::Send(pipeline) => self.send(world, pipeline, cx),
                 Next::Sleep(duration) => self.wake_at = cx.now + duration,
                 Next::Exit => {
                     for client in self.clients.values_mut() {
@@ -96,16 +96,16 @@ impl<L> Driver<L> {
     ) -> Result<(), Violation> {
         let client = self.clients.values_mut().find(|client| client.owns(socket));
         let client = client.expect("the driver owns the socket");
-        let (has_call, was_sent) = (client.in_flight() > 0, client.peer().is_some());
+        let (is_waiting, was_sent) = (client.in_flight() > 0, client.peer().is_some());
         let responses = client.handle(world, event)?;
-        let Some(call) = self.in_flight.as_mut().filter(|_| has_call) else { return Ok(()) };
-        call.responses.extend(responses.into_iter().map(|((), response)| response));
+        let Some(pipeline) = self.in_flight.as_mut().filter(|_| is_waiting) else { return Ok(()) };
+        pipeline.responses.extend(responses.into_iter().map(|((), response)| response));
         if matches!(event, SocketEvent::Closed(_)) {
             self.abandon(was_sent, cx);
-        } else if let Some(call) = self.in_flight.take_if(|_| client.in_flight() == 0) {
-            cx.exchange = Some(call.exchange);
-            let outcome = self.actor.on_responses(cx, &call.responses);
-            world.note(format_args!("c{} completes its call: {outcome:?}", socket.0), &[]);
+        } else if let Some(pipeline) = self.in_flight.take_if(|_| client.in_flight() == 0) {
+            cx.exchange = Some(pipeline.exchange);
+            let outcome = self.actor.on_responses(cx, &pipeline.responses);
+            world.note(format_args!("c{} completes its pipeline: {outcome:?}", socket.0), &[]);
             match outcome.map_err(|violation| Violation(format!("{violation}; in {self:?}")))? {
                 Progress::Continue => {}
                 Progress::Retry(code) => self.back_off(code, cx),
@@ -114,15 +114,15 @@ impl<L> Driver<L> {
         Ok(())
     }
 
-    fn send(&mut self, world: &mut World<Message>, call: Call, cx: &mut Context<'_, L>) {
-        assert!(!call.frames.is_empty(), "{:?} made a call without requests", self.actor);
-        let Some(node) = self.route(call.target, cx.image) else {
+    fn send(&mut self, world: &mut World<Message>, pipeline: Pipeline, cx: &mut Context<'_, L>) {
+        assert!(!pipeline.frames.is_empty(), "{:?} sent an empty pipeline", self.actor);
+        let Some(node) = self.route(pipeline.target, cx.image) else {
             return self.back_off(ErrorCode::LEADER_NOT_AVAILABLE, cx);
         };
         let client = self.clients.entry(node).or_default();
         let socket = client.socket().unwrap_or_else(|| client.connect(world, node));
-        world.note(format_args!("c{} calls n{node}: {:?}", socket.0, self.actor), &[]);
-        call.frames.iter().for_each(|frame| client.enqueue(cx.now, frame, Some(())));
+        world.note(format_args!("c{} sends to n{node}: {:?}", socket.0, self.actor), &[]);
+        pipeline.frames.iter().for_each(|frame| client.enqueue(cx.now, frame, Some(())));
         client.flush(world);
         let exchange = Exchange { node, sent_at: cx.now, image: Arc::clone(cx.image) };
         self.in_flight = Some(InFlight { exchange, responses: Vec::new() });
@@ -138,9 +138,9 @@ impl<L> Driver<L> {
         }
     }
 
-    /// Gives up on the call in flight, whose connection has ended.
+    /// Gives up on the pipeline in flight, whose connection has ended.
     fn abandon(&mut self, was_sent: bool, cx: &mut Context<'_, L>) {
-        cx.exchange = self.in_flight.take().filter(|_| was_sent).map(|call| call.exchange);
+        cx.exchange = self.in_flight.take().filter(|_| was_sent).map(|pipeline| pipeline.exchange);
         self.actor.on_timeout(cx);
         self.back_off(ErrorCode::NETWORK_EXCEPTION, cx);
     }

@@ -9,13 +9,13 @@ use fakeworld::ClientSocket;
 use node::Message;
 
 pub(crate) use self::actor::{
-    Actor, Call, Context, LateCall, Next, Outcome, Partition, Phase, Progress, Target, leader,
-    only, partition_of, retry,
+    Actor, Context, LatePipeline, Next, Outcome, Partition, Phase, Pipeline, Progress, Target,
+    leader, only, partition_of, retry,
 };
 pub(crate) use self::admin::{OFFSETS_TOPIC, STATE_TOPIC, Setup, Topics, move_leader};
 use self::driver::Driver;
-use crate::history::Violation;
-use crate::lie::Lie;
+use crate::planted_faults::PlantedFault;
+use crate::violation::Violation;
 use crate::workload::{Env, Event, SocketEvent, Workload};
 
 #[derive(Debug)]
@@ -24,13 +24,13 @@ pub(crate) struct Clients<L> {
     pub(super) ledger: L,
     phase: Phase,
     pub(super) random: Random,
-    lie: Option<Lie>,
+    planted: Option<PlantedFault>,
 }
 
 impl<L> Clients<L> {
     /// A workload without clients.
-    pub(crate) fn new(ledger: L, random: Random, lie: Option<Lie>) -> Self {
-        Self { clients: Vec::new(), ledger, phase: Phase::Faults, random, lie }
+    pub(crate) fn new(ledger: L, random: Random, planted: Option<PlantedFault>) -> Self {
+        Self { clients: Vec::new(), ledger, phase: Phase::Faults, random, planted }
     }
 
     pub(crate) fn ledger(&self) -> &L {
@@ -64,7 +64,7 @@ impl<L> Clients<L> {
             exchange: None,
             ledger: &mut self.ledger,
             random: &mut self.random,
-            lie: self.lie,
+            planted: self.planted,
             spawned: &mut spawned,
         };
         if let Some((client, socket, event)) = event {

@@ -1,7 +1,7 @@
 //! Every request ends by its deadline, whatever has become of the other nodes.
 //!
 //! A request's clock starts when it is fully sent and the previous response on its connection has
-//! arrived. It restarts after the broker itself was paused, cut off or starting.
+//! arrived. It restarts after the broker itself was paused, isolated or starting.
 //!
 //! With a small memory budget a request may wait unread behind others of its kind, so its clock
 //! also restarts whenever one of those makes progress. Admin requests never excuse data requests.
@@ -9,10 +9,10 @@
 use base::{Duration, Instant};
 use fakeworld::ClientSocket;
 
-use crate::cluster::burst::{Call, Mix};
+use crate::cluster::burst::{BurstRequest, Mix};
 use crate::cluster::plan::Plan;
-use crate::history::{Violation, ensure};
 use crate::node::NodeLimits;
+use crate::violation::{Violation, ensure};
 
 /// The allowance for slow disks, networks and cores.
 const GRACE: Duration = Duration::from_secs(2);
@@ -88,14 +88,14 @@ impl Deadlines {
         node: usize,
         socket: ClientSocket,
         mix: Mix,
-        call: &Call,
+        request: &BurstRequest,
         active_at: Instant,
     ) -> Result<(), Violation> {
         let Node { serving_since, reachable_at, data_busy_until, busy_until } = self.nodes[node];
         let since =
             serving_since.unwrap_or(active_at + STARTUP_MAX).max(reachable_at).max(active_at);
         let since = since.max(if mix.is_data() { data_busy_until } else { busy_until });
-        let Call { api, timeout, .. } = *call;
+        let BurstRequest { api, timeout, .. } = *request;
         ensure(now <= since + timeout + GRACE + self.service_time * self.backlog as u32, || {
             format!(
                 "deadline missed: n{node} has not responded to {api} of c{} for {:?}; its timeout \

@@ -1,4 +1,4 @@
-//! What must hold in a cluster, each rule in a file of its own.
+//! The invariants of a cluster, one per file.
 
 pub(crate) mod deadlines;
 pub(crate) mod offsets;

@@ -7,7 +7,7 @@ use base::Instant;
 
 use crate::cluster::actors::Partition;
 use crate::cluster::checkers::ownership::GroupType;
-use crate::history::{Violation, ensure};
+use crate::violation::{Violation, ensure};
 
 #[derive(Debug)]
 struct Commit {

@@ -5,9 +5,9 @@ use fakeworld::ClientSocket;
 use metadata::Image;
 use protocol::ErrorCode;
 
-use crate::cluster::book::Book;
+use crate::cluster::expected_state::ExpectedState;
 use crate::cluster::requests::Write;
-use crate::history::{Violation, ensure};
+use crate::violation::{Violation, ensure};
 
 #[derive(Debug)]
 pub(crate) struct Overload {
@@ -37,9 +37,9 @@ impl Overload {
     }
 
     /// Every partition must have been read to its end before this.
-    pub(crate) fn check_stored(&self, book: &Book) -> Result<(), Violation> {
+    pub(crate) fn check_stored(&self, state: &ExpectedState) -> Result<(), Violation> {
         self.sent.iter().try_for_each(|write| {
-            let known = &book.topics[write.place.0].partitions[write.place.1];
+            let known = &state.topics[write.tp.0].partitions[write.tp.1];
             ensure(known.contains(write.batch), || format!("overload dropped {write:?}"))
         })
     }

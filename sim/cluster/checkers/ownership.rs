@@ -11,7 +11,7 @@ use base::{Duration, Instant};
 use metadata::Image;
 
 use crate::cluster::actors::Partition;
-use crate::history::{Violation, ensure};
+use crate::violation::{Violation, ensure};
 
 /// The workload has one group of each type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

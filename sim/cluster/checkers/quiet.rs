@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base::{Duration, Instant, PartitionIndex, TopicId};
 use metadata::Image;
 
-use crate::history::{Violation, ensure};
+use crate::violation::{Violation, ensure};
 
 /// Changes of one partition within `replica.lag.time.max.ms`. Each of two followers can leave and
 /// rejoin twice in that time; the rest allows for elections and fencing.

@@ -7,17 +7,17 @@ use metadata::Image;
 use node::Message;
 use records::{Batch, Batches};
 
-use crate::cluster::book::Book;
 use crate::cluster::checkers::transactions::{INPUT, Ledger, OUTPUT};
+use crate::cluster::expected_state::ExpectedState;
 use crate::cluster::logs::partition_files;
-use crate::history::{Violation, ensure};
+use crate::violation::{Violation, ensure};
 
 pub(crate) fn check(
     world: &mut World<Message>,
     image: &Image,
-    book: &Book,
+    state: &ExpectedState,
 ) -> Result<(), Violation> {
-    for known in &book.topics {
+    for known in &state.topics {
         let Some(topic) = image.topic_by_name(&known.name) else { continue };
         for (index, partition) in topic.partitions.iter() {
             let known = &known.partitions[index.0 as usize];

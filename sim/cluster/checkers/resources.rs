@@ -1,14 +1,14 @@
-//! Everything that was held for clients returns once they have gone. Nodes keep sending requests
-//! to each other, so each gauge has to reach zero once, not all at the same moment.
+//! Resources held for clients are released once they disconnect. Nodes keep sending requests to
+//! each other, so each gauge has to reach zero once, not all at the same moment.
 
 use base::{Duration, Instant, ShardId};
 use fakeworld::World;
 use node::Message;
 
-use crate::history::{Violation, ensure};
+use crate::violation::{Violation, ensure};
 
 /// Shorter than the timeouts of forwarded requests and of closing connections.
-const RETURNS_WITHIN: Duration = Duration::from_secs(10);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(crate) struct Resources {
@@ -18,13 +18,13 @@ pub(crate) struct Resources {
 }
 
 impl Resources {
-    /// Starts watching; the last client has just disconnected.
+    /// Call this when the last client has disconnected.
     pub(crate) fn new(world: &World<Message>, nodes: usize) -> Self {
         let held = (0..nodes).map(|node| world.held(node)).collect();
-        Self { deadline: world.now() + RETURNS_WITHIN, held }
+        Self { deadline: world.now() + RELEASE_TIMEOUT, held }
     }
 
-    pub(crate) fn have_returned(&mut self, world: &World<Message>) -> Result<bool, Violation> {
+    pub(crate) fn are_released(&mut self, world: &World<Message>) -> Result<bool, Violation> {
         for (node, held) in self.held.iter_mut().enumerate() {
             let mut current = world.held(node);
             current

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use base::{Duration, Instant};
 
-use crate::history::{Violation, ensure};
+use crate::violation::{Violation, ensure};
 
 /// How long a request can be on its way after its sender has given up.
 const LATE_REQUEST_DELAY_MAX: Duration = Duration::from_secs(6);
@@ -36,7 +36,7 @@ struct Record {
     /// When that delivery, or else the write, was requested.
     counted_at: Option<Instant>,
     locks: Vec<Lock>,
-    /// A member has accepted or rejected it, and the broker has not refused that.
+    /// A member has accepted or rejected the record, and the broker may have applied that.
     may_be_finished: bool,
     may_be_accepted: bool,
     confirmed_at: Option<Instant>,

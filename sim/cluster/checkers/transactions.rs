@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::actors::Partition;
-use crate::history::{Violation, ensure};
+use crate::violation::{Violation, ensure};
 
 pub(crate) const INPUT: &str = "input";
 pub(crate) const OUTPUT: &str = "output";
@@ -53,7 +53,7 @@ struct Record {
     /// The input record that it is a copy of.
     source: Option<RecordId>,
     offset: Option<i64>,
-    /// Whether a consumer was told that it is aborted.
+    /// Whether a consumer skipped the record as aborted.
     was_skipped: bool,
     is_in_audit: bool,
 }

@@ -10,10 +10,10 @@ use protocol::describe_share_group_offsets_request::{
 use protocol::{DescribeShareGroupOffsetsRequest, ErrorCode, OffsetFetchRequest};
 
 use super::{Context, Ledger, ORDERS, coordinator, group_id, known_topic};
-use crate::cluster::actors::{Actor, Call, Next, Outcome, Progress, Target, only, retry};
+use crate::cluster::actors::{Actor, Next, Outcome, Pipeline, Progress, Target, only, retry};
 use crate::cluster::checkers::ownership::GroupType;
-use crate::lie::Lie;
-use crate::operations::reply;
+use crate::operations::decode_response;
+use crate::planted_faults::PlantedFault;
 
 const OFFSET_FETCH_VERSION: i16 = 7;
 const DESCRIBE_VERSION: i16 = 1;
@@ -38,7 +38,8 @@ impl Auditor {
     }
 
     fn on_described(&mut self, cx: &mut Context<'_>, bytes: &Bytes) -> Outcome {
-        let response = reply::<DescribeShareGroupOffsetsRequest>(bytes, DESCRIBE_VERSION)?;
+        let response =
+            decode_response::<DescribeShareGroupOffsetsRequest>(bytes, DESCRIBE_VERSION)?;
         let group = only(&response.groups)?;
         if group.error_code != ErrorCode::NONE {
             return retry(group.error_code);
@@ -66,9 +67,9 @@ impl Actor<Ledger> for Auditor {
                 require_stable: true,
                 ..Default::default()
             };
-            return Next::Call(Call::new(target, OFFSET_FETCH_VERSION, &request));
+            return Next::Send(Pipeline::new(target, OFFSET_FETCH_VERSION, &request));
         }
-        let count = cx.image.topic_by_name(ORDERS).expect("setup created it").partitions.len();
+        let count = cx.image.topic_by_name(ORDERS).expect("the topic exists").partitions.len();
         let topics = Some(vec![DescribeShareGroupOffsetsRequestTopic {
             topic_name: ORDERS.into(),
             partitions: (0..count as i32).collect(),
@@ -77,11 +78,11 @@ impl Actor<Ledger> for Auditor {
         let groups =
             vec![DescribeShareGroupOffsetsRequestGroup { group_id, topics, ..Default::default() }];
         let request = DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
-        Next::Call(Call::new(target, DESCRIBE_VERSION, &request))
+        Next::Send(Pipeline::new(target, DESCRIBE_VERSION, &request))
     }
 
     fn on_responses(&mut self, cx: &mut Context<'_>, responses: &[Bytes]) -> Outcome {
-        let progress = match *self.groups.last().expect("a call is in flight") {
+        let progress = match *self.groups.last().expect("a pipeline is in flight") {
             GroupType::Share => self.on_described(cx, &responses[0])?,
             group => on_offsets(cx, group, &responses[0])?,
         };
@@ -93,7 +94,7 @@ impl Actor<Ledger> for Auditor {
 }
 
 fn on_offsets(cx: &mut Context<'_>, group: GroupType, bytes: &Bytes) -> Outcome {
-    let response = reply::<OffsetFetchRequest>(bytes, OFFSET_FETCH_VERSION)?;
+    let response = decode_response::<OffsetFetchRequest>(bytes, OFFSET_FETCH_VERSION)?;
     if response.error_code != ErrorCode::NONE {
         return retry(response.error_code);
     }
@@ -111,7 +112,7 @@ fn on_offsets(cx: &mut Context<'_>, group: GroupType, bytes: &Bytes) -> Outcome 
             fetched.insert(key, partition.committed_offset);
         }
     }
-    if cx.lie == Some(Lie::CommitGoesBack) {
+    if cx.planted == Some(PlantedFault::StaleOffset) {
         fetched.pop_first();
     }
     cx.ledger.offsets.on_fetched(cx.sent_at(), group, &fetched).map(|()| Progress::Continue)

@@ -6,11 +6,13 @@ use protocol::{ErrorCode, FetchRequest, Records};
 use records::{Batches, Record};
 
 use super::{Context, DEAD_LETTERS, Ledger};
-use crate::cluster::actors::{Actor, Call, Next, Outcome, Phase, Progress, Target, only, retry};
+use crate::cluster::actors::{
+    Actor, Next, Outcome, Phase, Pipeline, Progress, Target, only, retry,
+};
 use crate::cluster::checkers::share::Position;
 use crate::cluster::requests::FETCH_VERSION;
-use crate::history::Violation;
-use crate::operations::reply;
+use crate::operations::decode_response;
+use crate::violation::Violation;
 
 #[derive(Debug)]
 pub(super) struct DeadLetterConsumer {
@@ -39,11 +41,11 @@ impl Actor<Ledger> for DeadLetterConsumer {
         let topics = vec![topic];
         let request = FetchRequest { max_wait_ms: 500, min_bytes: 1, topics, ..Default::default() };
         let target = Target::CurrentLeader((DEAD_LETTERS, self.partition));
-        Next::Call(Call::new(target, FETCH_VERSION, &request))
+        Next::Send(Pipeline::new(target, FETCH_VERSION, &request))
     }
 
     fn on_responses(&mut self, cx: &mut Context<'_>, responses: &[Bytes]) -> Outcome {
-        let response = reply::<FetchRequest>(&responses[0], FETCH_VERSION)?;
+        let response = decode_response::<FetchRequest>(&responses[0], FETCH_VERSION)?;
         if response.error_code != ErrorCode::NONE {
             return retry(response.error_code);
         }

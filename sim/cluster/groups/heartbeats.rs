@@ -11,17 +11,17 @@ use protocol::{
 };
 
 use super::{ORDERS, PAYMENTS, REPARTITION, coordinator, group_id, known_topic};
-use crate::cluster::actors::{Call, Target};
+use crate::cluster::actors::{Pipeline, Target};
 use crate::cluster::checkers::ownership::{Assignment, GroupType, Role};
-use crate::history::Violation;
-use crate::operations::reply;
+use crate::operations::decode_response;
+use crate::violation::Violation;
 
 const VERSION: i16 = 1;
 pub(super) const JOIN_EPOCH: i32 = 0;
 pub(super) const LEAVE_EPOCH: i32 = -1;
 pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// What a member tells the coordinator about itself.
+/// A member's identity and subscription.
 #[derive(Clone, Debug)]
 pub(super) struct Profile {
     pub(super) group: GroupType,
@@ -56,12 +56,12 @@ pub(super) struct Response {
 }
 
 impl Profile {
-    pub(super) fn heartbeat(&self, image: &Image, request: Request<'_>) -> Call {
+    pub(super) fn heartbeat(&self, image: &Image, request: Request<'_>) -> Pipeline {
         let target = Target::Leader(coordinator(self.group));
         match self.group {
-            GroupType::Consumer => Call::new(target, VERSION, &self.consumer(image, request)),
-            GroupType::Streams => Call::new(target, VERSION, &self.streams(request)),
-            GroupType::Share => Call::new(target, VERSION, &self.share(request)),
+            GroupType::Consumer => Pipeline::new(target, VERSION, &self.consumer(image, request)),
+            GroupType::Streams => Pipeline::new(target, VERSION, &self.streams(request)),
+            GroupType::Share => Pipeline::new(target, VERSION, &self.share(request)),
         }
     }
 
@@ -69,7 +69,7 @@ impl Profile {
         let name = |id: TopicId| image.topic_name(id).map_or("", |name| &**name);
         let (error, epoch, interval_ms, lists): (_, _, _, Option<Vec<_>>) = match self.group {
             GroupType::Consumer => {
-                let it = reply::<ConsumerGroupHeartbeatRequest>(bytes, VERSION)?;
+                let it = decode_response::<ConsumerGroupHeartbeatRequest>(bytes, VERSION)?;
                 let lists = it.assignment.map(|all| {
                     let topics = all.topic_partitions.into_iter();
                     topics
@@ -79,7 +79,7 @@ impl Profile {
                 (it.error_code, it.member_epoch, it.heartbeat_interval_ms, lists)
             }
             GroupType::Share => {
-                let it = reply::<ShareGroupHeartbeatRequest>(bytes, VERSION)?;
+                let it = decode_response::<ShareGroupHeartbeatRequest>(bytes, VERSION)?;
                 let lists = it.assignment.map(|all| {
                     let topics = all.topic_partitions.into_iter();
                     topics
@@ -89,7 +89,7 @@ impl Profile {
                 (it.error_code, it.member_epoch, it.heartbeat_interval_ms, lists)
             }
             GroupType::Streams => {
-                let it = reply::<StreamsGroupHeartbeatRequest>(bytes, VERSION)?;
+                let it = decode_response::<StreamsGroupHeartbeatRequest>(bytes, VERSION)?;
                 let has_tasks = it.active_tasks.is_some();
                 let roles = [
                     (Role::Active, it.active_tasks),

@@ -10,12 +10,12 @@ use super::heartbeats::{JOIN_EPOCH, LEAVE_EPOCH, Profile, Request, STATIC_LEAVE_
 use super::share::ShareConsumer;
 use super::{Context, Ledger, ORDERS, PAYMENTS, REPARTITION, coordinator, group_id};
 use crate::cluster::actors::{
-    Actor, Call, Next, Outcome, Partition, Phase, Progress, Target, only, retry,
+    Actor, Next, Outcome, Partition, Phase, Pipeline, Progress, Target, only, retry,
 };
 use crate::cluster::checkers::ownership::{Assignment, GroupType, Heartbeat, Role};
 use crate::cluster::limits::pick;
-use crate::lie::Lie;
-use crate::operations::reply;
+use crate::operations::decode_response;
+use crate::planted_faults::PlantedFault;
 
 const COMMIT_VERSION: i16 = 9;
 const SUBSCRIPTIONS: [&[&str]; 3] = [&[ORDERS], &[ORDERS, PAYMENTS], &[ORDERS, PAYMENTS]];
@@ -24,7 +24,7 @@ const DISTURBANCE_INTERVAL_MS_MAX: u64 = 10_000;
 const REMOVAL_ERRORS: [ErrorCode; 3] =
     [ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::FENCED_INSTANCE_ID];
 
-/// The last call.
+/// The last pipeline.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Heartbeat,
@@ -53,13 +53,8 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub(super) fn draw(
-        group: GroupType,
-        slot: u64,
-        ledger: &mut Ledger,
-        dice: &mut Random,
-    ) -> Self {
-        let rebalance_timeout_ms = pick(dice, &[1_500, 60_000, 60_000]);
+    pub(super) fn draw(group: GroupType, slot: u64, ledger: &mut Ledger, rng: &mut Random) -> Self {
+        let rebalance_timeout_ms = pick(rng, &[1_500, 60_000, 60_000]);
         let number = ledger.ownership.add_member(group, millis(rebalance_timeout_ms));
         let is_static = group == GroupType::Consumer && slot == 1;
         let profile = Profile {
@@ -69,12 +64,12 @@ impl Member {
             process_id: format!("process-{}", slot % 3).into(),
             rebalance_timeout_ms,
             topics: match group {
-                GroupType::Consumer => pick(dice, &SUBSCRIPTIONS),
+                GroupType::Consumer => pick(rng, &SUBSCRIPTIONS),
                 GroupType::Streams => &[PAYMENTS, REPARTITION],
                 GroupType::Share => &[ORDERS],
             },
-            uses_regex: dice.chance(25),
-            assignor: pick(dice, &[None, Some("uniform"), Some("range")]),
+            uses_regex: rng.chance(25),
+            assignor: pick(rng, &[None, Some("uniform"), Some("range")]),
         };
         Self {
             number,
@@ -130,10 +125,10 @@ impl Member {
         cx.ledger.ownership.on_membership_ended(self.number);
         self.step = Step::Leave;
         let epoch = self.profile.instance_id.as_ref().map_or(LEAVE_EPOCH, |_| STATIC_LEAVE_EPOCH);
-        Next::Call(self.profile.heartbeat(cx.image, Request { epoch, is_full: false, owned: None }))
+        Next::Send(self.profile.heartbeat(cx.image, Request { epoch, is_full: false, owned: None }))
     }
 
-    fn heartbeat(&mut self, cx: &mut Context<'_>) -> Call {
+    fn heartbeat(&mut self, cx: &mut Context<'_>) -> Pipeline {
         let owned = cx.ledger.ownership.owned(self.number);
         let reported = self.reported.take();
         let owned = Some(owned).filter(|owned| reported.as_ref() != Some(*owned));
@@ -152,7 +147,7 @@ impl Member {
         self.heartbeat_at = cx.now + millis(response.interval_ms);
         if let Some(assignment) = response.assignment {
             self.assigned = assignment;
-            if cx.lie == Some(Lie::AssignedTwice) {
+            if cx.planted == Some(PlantedFault::AssignedTwice) {
                 self.assigned.insert((Role::Active, (self.profile.topics[0], 0)));
             }
         }
@@ -186,18 +181,18 @@ impl Member {
         Ok(Progress::Retry(error))
     }
 
-    fn work(&mut self, cx: &mut Context<'_>) -> Option<Call> {
+    fn work(&mut self, cx: &mut Context<'_>) -> Option<Pipeline> {
         let owned = cx.ledger.ownership.owned(self.number).iter();
         let active: Vec<_> = owned.filter(|it| it.0 == Role::Active).map(|it| it.1).collect();
         if self.profile.group == GroupType::Share {
             self.step = Step::Consume;
-            return self.consumer.call(cx, &self.profile.member_id, &active);
+            return self.consumer.pipeline(cx, &self.profile.member_id, &active);
         }
         let partition = (!active.is_empty()).then(|| pick(cx.random, &active))?;
         Some(self.commit(cx, partition))
     }
 
-    fn commit(&mut self, cx: &mut Context<'_>, partition: Partition) -> Call {
+    fn commit(&mut self, cx: &mut Context<'_>, partition: Partition) -> Pipeline {
         let group = self.profile.group;
         let offset = cx.ledger.offsets.on_sent(cx.now, group, partition);
         self.step = Step::Commit { offset };
@@ -215,11 +210,11 @@ impl Member {
             topics: vec![OffsetCommitRequestTopic { name, partitions, ..Default::default() }],
             ..Default::default()
         };
-        Call::new(Target::Leader(coordinator(group)), COMMIT_VERSION, &request)
+        Pipeline::new(Target::Leader(coordinator(group)), COMMIT_VERSION, &request)
     }
 
     fn on_commit(&self, cx: &mut Context<'_>, offset: i64, bytes: &Bytes) -> Outcome {
-        let response = reply::<OffsetCommitRequest>(bytes, COMMIT_VERSION)?;
+        let response = decode_response::<OffsetCommitRequest>(bytes, COMMIT_VERSION)?;
         let error = only(&only(&response.topics)?.partitions)?.error_code;
         if error == ErrorCode::NONE {
             cx.ledger.ownership.on_accepted(self.number, cx.sent_at())?;
@@ -254,12 +249,12 @@ impl Actor<Ledger> for Member {
         let must_heartbeat = self.heartbeat_at <= cx.now;
         if self.work_at <= cx.now && (!must_heartbeat || cx.random.chance(40)) {
             self.work_at = cx.now + cx.up_to_ms(300);
-            if let Some(call) = self.work(cx) {
-                return Next::Call(call);
+            if let Some(pipeline) = self.work(cx) {
+                return Next::Send(pipeline);
             }
         }
         match must_heartbeat {
-            true => Next::Call(self.heartbeat(cx)),
+            true => Next::Send(self.heartbeat(cx)),
             false => Next::Sleep(Duration::from_millis(20)),
         }
     }

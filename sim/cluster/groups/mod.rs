@@ -1,5 +1,5 @@
-//! The group workload: a consumer group, a streams group and a share group, whose members come and
-//! go. The checkers `ownership`, `offsets` and `share` judge what the members observe.
+//! The group workload: a consumer group, a streams group and a share group, whose members join and
+//! leave. Its checkers are `ownership`, `offsets` and `share`.
 
 mod auditor;
 mod dead_letters;
@@ -22,8 +22,9 @@ use crate::cluster::checkers::ownership::{GroupType, Ownership};
 use crate::cluster::checkers::share::Deliveries;
 use crate::cluster::plan::{GroupSettings, Plan, WORKLOAD_PARTITIONS};
 use crate::cluster::stages::ClusterRun;
-use crate::history::{Counts, Violation, ensure};
+use crate::history::Counts;
 use crate::runner::{Options, Report};
+use crate::violation::{Violation, ensure};
 
 /// It gains partitions. The share group reads it.
 const ORDERS: &str = "orders";
@@ -78,7 +79,7 @@ pub(super) fn run(plan: &Plan, options: Options) -> Report {
         is_audited: false,
     };
     let random = Random::new(options.seed).fork("groups");
-    ClusterRun::of(plan, options, Groups::new(ledger, random, options.lie))
+    ClusterRun::of(plan, options, Groups::new(ledger, random, options.planted))
         .run(|run| script(run, plan))
 }
 
@@ -95,7 +96,7 @@ fn script(run: &mut ClusterRun<Groups>, plan: &Plan) -> Result<Counts, Violation
     run.poll_clients(|it, _| ensure(it.ledger.is_produced, || "no progress".to_owned()))?;
     run.poll_clients(|it, _| it.ledger.deliveries.check_finished())?;
     run.clients().audit();
-    run.poll_clients(|it, _| ensure(it.ledger.is_audited, || "lasting lag".to_owned()))?;
+    run.poll_clients(|it, _| ensure(it.ledger.is_audited, || "persistent lag".to_owned()))?;
     if plan.groups.has_dead_letters {
         run.poll_clients(|it, _| it.ledger.deliveries.check_dead_letters())?;
     }

@@ -10,7 +10,7 @@ use protocol::{CreatePartitionsRequest, ErrorCode, IncrementalAlterConfigsReques
 use super::auditor::Auditor;
 use super::{Context, DEAD_LETTERS, Ledger, ORDERS, group_id};
 use crate::cluster::actors::{
-    Actor, Call, Next, OFFSETS_TOPIC, Outcome, Phase, Progress, Target, move_leader,
+    Actor, Next, OFFSETS_TOPIC, Outcome, Phase, Pipeline, Progress, Target, move_leader,
 };
 use crate::cluster::checkers::ownership::GroupType;
 use crate::cluster::limits::pick;
@@ -58,7 +58,7 @@ impl Actor<Ledger> for ConfigureShareGroup {
             ..Default::default()
         }];
         let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
-        Next::Call(Call::new(Target::Node(self.broker), 1, &request))
+        Next::Send(Pipeline::new(Target::Node(self.broker), 1, &request))
     }
 
     fn on_responses(&mut self, _: &mut Context<'_>, _: &[Bytes]) -> Outcome {
@@ -90,7 +90,7 @@ impl Actor<Ledger> for Operator {
             return Next::Sleep(cx.up_to_ms(800));
         }
         let target = Target::Node(pick(cx.random, &self.brokers));
-        let partitions = cx.image.topic_by_name(ORDERS).expect("setup created it").partitions.len();
+        let partitions = cx.image.topic_by_name(ORDERS).expect("the topic exists").partitions.len();
         if partitions < PARTITIONS_MAX && cx.random.chance(10) {
             let topics = vec![CreatePartitionsTopic {
                 name: ORDERS.into(),
@@ -100,11 +100,11 @@ impl Actor<Ledger> for Operator {
             }];
             let request =
                 CreatePartitionsRequest { topics, timeout_ms: 3_000, ..Default::default() };
-            return Next::Call(Call::new(target, 3, &request));
+            return Next::Send(Pipeline::new(target, 3, &request));
         }
         let mut topics = vec![ORDERS, DEAD_LETTERS, OFFSETS_TOPIC, SHARE_STATE_TOPIC];
         topics.retain(|name| cx.image.topic_id(name).is_some());
-        Next::Call(move_leader(cx, target, &topics))
+        Next::Send(move_leader(cx, target, &topics))
     }
 
     fn on_responses(&mut self, _: &mut Context<'_>, _: &[Bytes]) -> Outcome {

@@ -9,23 +9,25 @@ use protocol::{ErrorCode, ProduceRequest, Records};
 use records::{BatchBuilder, Compression, NewRecord};
 
 use super::{Context, Ledger, ORDERS};
-use crate::cluster::actors::{Actor, Call, Next, Outcome, Phase, Progress, Target, only, retry};
+use crate::cluster::actors::{
+    Actor, Next, Outcome, Phase, Pipeline, Progress, Target, only, retry,
+};
 use crate::cluster::limits::pick;
 use crate::cluster::requests::PRODUCE_VERSION;
-use crate::operations::reply;
+use crate::operations::decode_response;
 
 #[derive(Debug, Default)]
 pub(super) struct Producer {
     partition: i32,
     /// The values of the last batch.
     values: Range<u64>,
-    /// After the faults it writes once to each partition. So many are done.
+    /// How many partitions have accepted a write since the faults ended.
     recovered_partitions: i32,
 }
 
 impl Actor<Ledger> for Producer {
     fn next(&mut self, cx: &mut Context<'_>) -> Next {
-        let topic = cx.image.topic_by_name(ORDERS).expect("setup created it");
+        let topic = cx.image.topic_by_name(ORDERS).expect("the topic exists");
         let partitions = topic.partitions.len() as i32;
         self.partition = match cx.phase {
             Phase::Faults if cx.random.chance(60) => return Next::Sleep(cx.up_to_ms(200)),
@@ -52,11 +54,15 @@ impl Actor<Ledger> for Producer {
             vec![TopicProduceData { name: ORDERS.into(), partition_data, ..Default::default() }];
         let request =
             ProduceRequest { acks: -1, timeout_ms: 3_000, topic_data, ..Default::default() };
-        Next::Call(Call::new(Target::Leader((ORDERS, self.partition)), PRODUCE_VERSION, &request))
+        Next::Send(Pipeline::new(
+            Target::Leader((ORDERS, self.partition)),
+            PRODUCE_VERSION,
+            &request,
+        ))
     }
 
     fn on_responses(&mut self, cx: &mut Context<'_>, responses: &[Bytes]) -> Outcome {
-        let response = reply::<ProduceRequest>(&responses[0], PRODUCE_VERSION)?;
+        let response = decode_response::<ProduceRequest>(&responses[0], PRODUCE_VERSION)?;
         let result = only(&only(&response.responses)?.partition_responses)?;
         if result.error_code != ErrorCode::NONE {
             return retry(result.error_code);

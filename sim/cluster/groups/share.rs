@@ -13,13 +13,15 @@ use protocol::{ErrorCode, Records, ShareAcknowledgeRequest, ShareFetchRequest, S
 use records::Batches;
 
 use super::{Context, ORDERS, group_id};
-use crate::cluster::actors::{Call, Outcome, Partition, Phase, Progress, Target, leader, retry};
+use crate::cluster::actors::{
+    Outcome, Partition, Phase, Pipeline, Progress, Target, leader, retry,
+};
 use crate::cluster::checkers::ownership::GroupType;
 use crate::cluster::checkers::share::{Lock, Position};
 use crate::cluster::limits::pick;
-use crate::history::Violation;
-use crate::lie::Lie;
-use crate::operations::reply;
+use crate::operations::decode_response;
+use crate::planted_faults::PlantedFault;
+use crate::violation::Violation;
 
 const VERSION: i16 = 2;
 const CLOSE_EPOCH: i32 = -1;
@@ -57,13 +59,13 @@ pub(super) struct ShareConsumer {
 }
 
 impl ShareConsumer {
-    /// A request to one of the brokers that it has business with.
-    pub(super) fn call(
+    /// A request to a broker that leads an assigned partition or has an open session.
+    pub(super) fn pipeline(
         &mut self,
         cx: &mut Context<'_>,
         member_id: &Str,
         assigned: &[Partition],
-    ) -> Option<Call> {
+    ) -> Option<Pipeline> {
         self.leaders.retain(|index, _| assigned.contains(&(ORDERS, *index)));
         for &partition in assigned {
             if let Some(node) = leader(cx.image, partition) {
@@ -87,7 +89,7 @@ impl ShareConsumer {
             session.epoch != CLOSE_EPOCH && (session.held.is_empty() || cx.random.chance(70));
         let acknowledgements = session.process(cx, !is_fetch && session.epoch != CLOSE_EPOCH);
         let pending = self.pending.insert(Pending { node, session, is_fetch, acknowledgements });
-        let topic_id = cx.image.topic_id(ORDERS).expect("setup created it");
+        let topic_id = cx.image.topic_id(ORDERS).expect("the topic exists");
         Some(match is_fetch {
             true => pending.fetch(cx, member_id, topic_id, wanted),
             false => pending.acknowledge(member_id, topic_id),
@@ -97,12 +99,12 @@ impl ShareConsumer {
     pub(super) fn on_response(&mut self, cx: &mut Context<'_>, bytes: &Bytes) -> Outcome {
         let mut pending = self.pending.take().expect("a request is in flight");
         let (error, results, fetched): (_, BTreeMap<_, _>, Vec<_>) = if pending.is_fetch {
-            let response = reply::<ShareFetchRequest>(bytes, VERSION)?;
+            let response = decode_response::<ShareFetchRequest>(bytes, VERSION)?;
             let all: Vec<_> = response.responses.into_iter().flat_map(|it| it.partitions).collect();
             let results = all.iter().map(|it| (it.partition_index, it.acknowledge_error_code));
             (response.error_code, results.collect(), all)
         } else {
-            let response = reply::<ShareAcknowledgeRequest>(bytes, VERSION)?;
+            let response = decode_response::<ShareAcknowledgeRequest>(bytes, VERSION)?;
             let all = response.responses.iter().flat_map(|it| &it.partitions);
             let results = all.map(|it| (it.partition_index, it.error_code));
             (response.error_code, results.collect(), Vec::new())
@@ -176,7 +178,7 @@ impl Session {
     }
 
     fn lock(&self, cx: &Context<'_>, partition: i32) -> Lock {
-        let factor = if cx.lie == Some(Lie::LockExpiresEarly) { 10 } else { 1 };
+        let factor = if cx.planted == Some(PlantedFault::LockExpiresEarly) { 10 } else { 1 };
         Lock {
             session: self.number,
             requested_at: cx.sent_at(),
@@ -193,7 +195,7 @@ impl Pending {
         member_id: &Str,
         topic_id: TopicId,
         wanted: BTreeSet<i32>,
-    ) -> Call {
+    ) -> Pipeline {
         let mut batches = self.batches();
         for &added in wanted.difference(&self.session.partitions) {
             batches.entry(added).or_default();
@@ -222,10 +224,10 @@ impl Pending {
             ),
             ..Default::default()
         };
-        Call::new(Target::Node(self.node), VERSION, &request)
+        Pipeline::new(Target::Node(self.node), VERSION, &request)
     }
 
-    fn acknowledge(&self, member_id: &Str, topic_id: TopicId) -> Call {
+    fn acknowledge(&self, member_id: &Str, topic_id: TopicId) -> Pipeline {
         let convert =
             |batch: AcknowledgementBatch| share_acknowledge_request::AcknowledgementBatch {
                 first_offset: batch.first_offset,
@@ -247,7 +249,7 @@ impl Pending {
             topics: Vec::from_iter((!topic.partitions.is_empty()).then_some(topic)),
             ..Default::default()
         };
-        Call::new(Target::Node(self.node), VERSION, &request)
+        Pipeline::new(Target::Node(self.node), VERSION, &request)
     }
 
     /// By partition, one batch for each run of offsets. A uniform batch has a single type.
@@ -283,7 +285,7 @@ impl Pending {
             if confirmed_at.is_none() {
                 retry(error)?;
             }
-            if is_final(kind) || cx.lie == Some(Lie::AcknowledgementIsLost) {
+            if is_final(kind) || cx.planted == Some(PlantedFault::AcknowledgementIsLost) {
                 cx.ledger.deliveries.on_finished(position, kind == ACCEPT, confirmed_at);
             } else if kind == RENEW && confirmed_at.is_some() {
                 let lock = self.session.lock(cx, position.0);

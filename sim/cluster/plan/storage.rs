@@ -5,8 +5,7 @@ use fakeworld::FaultPlan;
 
 use super::{Focus, Plan};
 use crate::cluster::limits::pick;
-use crate::node::{NodeLimits, NodeSpec};
-use crate::terms::{FIRST_DIRECTORY, SECOND_DIRECTORY};
+use crate::node::{FIRST_DIRECTORY, NodeLimits, NodeSpec, SECOND_DIRECTORY};
 
 impl Plan {
     /// Brokers with two log directories each, followed by one controller.

@@ -18,13 +18,13 @@ use super::ledger::Ledger;
 use super::script::{Admin, BROKERS, Settings, TOPICS, node_id, nodes};
 use super::{Context, DIRECTORIES};
 use crate::cluster::actors::{
-    Actor, Call, Next, Outcome, Phase, Progress, STATE_TOPIC, Target, only,
+    Actor, Next, Outcome, Phase, Pipeline, Progress, STATE_TOPIC, Target, only,
 };
 use crate::cluster::limits::pick;
 use crate::cluster::requests;
 use crate::coverage::Event;
-use crate::history::ensure;
-use crate::operations::reply;
+use crate::operations::decode_response;
+use crate::violation::ensure;
 
 const VERSION: i16 = 1;
 const TOPIC_RESOURCE: i8 = 2;
@@ -36,29 +36,30 @@ const TIMEOUT_MS: i32 = 500;
 pub(super) struct AdminClient {
     topic: usize,
     request: Admin,
-    gives_up_at: Instant,
+    deadline: Instant,
     /// For the requests whose effect is not in the metadata.
     is_accepted: bool,
-    /// The place of the DeleteRecords request in flight in the topic's policy.
+    /// The index of the DeleteRecords request in flight in `Policy::deletions`.
     deletion: usize,
 }
 
 impl Actor<Ledger> for AdminClient {
     fn next(&mut self, cx: &mut Context<'_>) -> Next {
         let is_done = self.is_done(cx.ledger);
-        if is_done || cx.now >= self.gives_up_at || cx.phase == Phase::Shutdown {
+        if is_done || cx.now >= self.deadline || cx.phase == Phase::Shutdown {
             cx.ledger.admins_running -= 1;
             cx.ledger.admins_failed += usize::from(!is_done);
             return Next::Exit;
         }
-        self.call(cx).map_or(Next::Sleep(Duration::from_millis(20)), Next::Call)
+        self.pipeline(cx).map_or(Next::Sleep(Duration::from_millis(20)), Next::Send)
     }
 
     fn on_responses(&mut self, cx: &mut Context<'_>, responses: &[Bytes]) -> Outcome {
         let topic = &mut cx.ledger.topics[self.topic];
         match &self.request {
             Admin::Alter(settings) => {
-                let response = reply::<IncrementalAlterConfigsRequest>(&responses[0], VERSION)?;
+                let response =
+                    decode_response::<IncrementalAlterConfigsRequest>(&responses[0], VERSION)?;
                 let result = only(&response.responses)?;
                 ensure(result.error_code != ErrorCode::INVALID_CONFIG, || format!("{result:?}"))?;
                 let changes_policy = settings.iter().any(|(name, _)| *name == "cleanup.policy");
@@ -67,12 +68,13 @@ impl Actor<Ledger> for AdminClient {
                 }
             }
             Admin::Move(..) => {
-                let response = reply::<AlterReplicaLogDirsRequest>(&responses[0], VERSION)?;
+                let response =
+                    decode_response::<AlterReplicaLogDirsRequest>(&responses[0], VERSION)?;
                 let code = only(&only(&response.results)?.partitions)?.error_code;
                 self.is_accepted = code == ErrorCode::NONE;
             }
             Admin::DeleteRecords(offset) => {
-                let response = reply::<DeleteRecordsRequest>(&responses[0], VERSION)?;
+                let response = decode_response::<DeleteRecordsRequest>(&responses[0], VERSION)?;
                 let result = only(&only(&response.topics)?.partitions)?;
                 topic.policy.deletions[self.deletion].1 = cx.now;
                 self.is_accepted = result.error_code == ErrorCode::NONE;
@@ -83,22 +85,22 @@ impl Actor<Ledger> for AdminClient {
                     let below = &mut topic.policy.deletions[self.deletion].0;
                     *below = result.low_watermark.min(*below);
                     topic.events.extend((*below > 0).then_some(Event::DeleteRecords));
-                    cx.ledger.counts.starts_moved += 1;
+                    cx.ledger.counts.start_advances += 1;
                 } else if !result.error_code.is_retriable() {
                     topic.policy.deletions[self.deletion].0 = 0;
-                    self.gives_up_at = cx.now;
+                    self.deadline = cx.now;
                 }
             }
             _ => {}
         }
-        let is_over = self.is_done(cx.ledger) || cx.now >= self.gives_up_at;
+        let is_over = self.is_done(cx.ledger) || cx.now >= self.deadline;
         Ok(if is_over { Progress::Continue } else { Progress::Retry(ErrorCode::NONE) })
     }
 }
 
 impl AdminClient {
-    pub(super) fn new(topic: usize, request: Admin, gives_up_at: Instant) -> Self {
-        Self { topic, request, gives_up_at, is_accepted: false, deletion: 0 }
+    pub(super) fn new(topic: usize, request: Admin, deadline: Instant) -> Self {
+        Self { topic, request, deadline, is_accepted: false, deletion: 0 }
     }
 
     fn is_done(&self, ledger: &Ledger) -> bool {
@@ -117,7 +119,7 @@ impl AdminClient {
         }
     }
 
-    fn call(&mut self, cx: &mut Context<'_>) -> Option<Call> {
+    fn pipeline(&mut self, cx: &mut Context<'_>) -> Option<Pipeline> {
         let (name, any) = (TOPICS[self.topic], any_broker(cx)?);
         cx.ledger.counts.requests += 1;
         if let Admin::Create(_, settings) | Admin::Alter(settings) = &self.request {
@@ -125,34 +127,38 @@ impl AdminClient {
         }
         Some(match &self.request {
             Admin::Create(replicas, settings) => {
-                Call::new(any, 5, &create(name, replicas, settings))
+                Pipeline::new(any, 5, &create(name, replicas, settings))
             }
             Admin::Delete => {
                 let (topic_names, timeout_ms) = (vec![name.into()], TIMEOUT_MS);
                 let request = DeleteTopicsRequest { topic_names, timeout_ms, ..Default::default() };
-                Call::new(any, 5, &request)
+                Pipeline::new(any, 5, &request)
             }
-            Admin::Alter(settings) => Call::new(any, VERSION, &alter(name, settings)),
+            Admin::Alter(settings) => Pipeline::new(any, VERSION, &alter(name, settings)),
             Admin::Reassign(replicas) => {
                 let partition = cx.ledger.partition(self.topic)?;
                 match nodes(&partition.replicas) == *replicas {
-                    true => Call::new(any, VERSION, &requests::elect_preferred(name, 0)),
-                    false => Call::new(any, 0, &requests::reassign(name, 0, replicas)),
+                    true => Pipeline::new(any, VERSION, &requests::elect_preferred(name, 0)),
+                    false => Pipeline::new(any, 0, &requests::reassign(name, 0, replicas)),
                 }
             }
             Admin::ElectUnclean => {
                 let preferred = requests::elect_preferred(name, 0);
                 let request = ElectLeadersRequest { election_type: UNCLEAN_ELECTION, ..preferred };
-                Call::new(any, VERSION, &request)
+                Pipeline::new(any, VERSION, &request)
             }
             Admin::Move(node, directory) => {
-                Call::new(Target::Node(*node), VERSION, &move_to(name, DIRECTORIES[*directory]))
+                Pipeline::new(Target::Node(*node), VERSION, &move_to(name, DIRECTORIES[*directory]))
             }
             Admin::DeleteRecords(offset) => {
                 let deletions = &mut cx.ledger.topics[self.topic].policy.deletions;
                 self.deletion = deletions.len();
                 deletions.push((if *offset < 0 { i64::MAX } else { *offset }, Instant::FAR_FUTURE));
-                Call::new(Target::CurrentLeader((name, 0)), VERSION, &delete_records(name, *offset))
+                Pipeline::new(
+                    Target::CurrentLeader((name, 0)),
+                    VERSION,
+                    &delete_records(name, *offset),
+                )
             }
         })
     }
@@ -168,7 +174,7 @@ impl Actor<Ledger> for CoordinatorLookup {
         let request = FindCoordinatorRequest { key: "any".into(), key_type, ..Default::default() };
         match cx.image.topic_id(STATE_TOPIC) {
             Some(_) => Next::Exit,
-            None => Next::Call(Call::new(Target::Node(0), 3, &request)),
+            None => Next::Send(Pipeline::new(Target::Node(0), 3, &request)),
         }
     }
 

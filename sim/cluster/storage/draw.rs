@@ -6,8 +6,8 @@ use fakeworld::{Crash, FaultPlan};
 
 use super::ledger::Ledger;
 use super::script::{
-    Admin, Aim, BROKERS, Batch, Library, ProducerKind, Settings, Setup, Step, Trigger, nodes,
-    settings,
+    Admin, BROKERS, Batch, Library, ProducerKind, Settings, Setup, Step, Trigger, TriggeredCrash,
+    nodes, settings,
 };
 use crate::cluster::limits::pick;
 
@@ -21,7 +21,7 @@ enum Incident {
     DirectoryMove,
     Recreation,
     Restart,
-    AimedCrash,
+    TriggeredCrash,
     /// The leader crashes with records that its followers lack.
     Failover,
     UncleanElection,
@@ -38,7 +38,7 @@ const INCIDENTS: [Incident; 13] = [
     Incident::DirectoryMove,
     Incident::Recreation,
     Incident::Restart,
-    Incident::AimedCrash,
+    Incident::TriggeredCrash,
     Incident::Failover,
     Incident::UncleanElection,
     Incident::FullDisk,
@@ -47,7 +47,7 @@ const INCIDENTS: [Incident; 13] = [
 
 const STATE_MIN_ISR: &str = "transaction.state.log.min.isr";
 
-const AIMS: [&[Trigger]; 7] = [
+const TRIGGER_SEQUENCES: [&[Trigger]; 7] = [
     &[Trigger::Roll],
     &[Trigger::Roll, Trigger::Checkpoint],
     &[Trigger::Roll, Trigger::Checkpoint],
@@ -68,7 +68,7 @@ pub(super) struct Generator {
     topics: Vec<Settings>,
     keys: u64,
     remaining: u64,
-    dice: Random,
+    rng: Random,
     steps: Vec<Step>,
 }
 
@@ -89,32 +89,31 @@ impl Subject {
 
 impl Generator {
     pub(super) fn new(random: &Random) -> Self {
-        let mut dice = random.fork("storage steps");
-        let mut incidents: Vec<_> = INCIDENTS.into_iter().filter(|_| dice.chance(35)).collect();
-        incidents.push(pick(&mut dice, &INCIDENTS));
-        let topics: Vec<_> =
-            (0..pick(&mut dice, &[1, 1, 1, 2])).map(|_| topic(&mut dice)).collect();
+        let mut rng = random.fork("storage steps");
+        let mut incidents: Vec<_> = INCIDENTS.into_iter().filter(|_| rng.chance(35)).collect();
+        incidents.push(pick(&mut rng, &INCIDENTS));
+        let topics: Vec<_> = (0..pick(&mut rng, &[1, 1, 1, 2])).map(|_| topic(&mut rng)).collect();
         let mut faults = FaultPlan::calm();
-        if dice.chance(50) {
-            let rough = FaultPlan::rough(&mut dice);
+        if rng.chance(50) {
+            let rough = FaultPlan::rough(&mut rng);
             // Fragmented streams cost many events and do not concern storage.
             faults = FaultPlan { network: faults.network, ..rough };
             faults.network.latency = rough.network.latency;
         }
-        let crashes: &[Crash] = match dice.chance(50) {
+        let crashes: &[Crash] = match rng.chance(50) {
             true => &[Crash::Process],
             false => &[Crash::Process, Crash::Machine, Crash::Machine],
         };
         Self {
-            setup: setup(&mut dice, topics.len()),
-            data_shards: [(); BROKERS].map(|()| pick(&mut dice, &[1, 1, 2, 3])),
+            setup: setup(&mut rng, topics.len()),
+            data_shards: [(); BROKERS].map(|()| pick(&mut rng, &[1, 1, 2, 3])),
             faults,
             incidents,
             crashes,
             topics,
-            keys: pick(&mut dice, &[3, 8, 40]),
-            remaining: 3 + dice.below(6),
-            dice,
+            keys: pick(&mut rng, &[3, 8, 40]),
+            remaining: 3 + rng.below(6),
+            rng,
             steps: Vec::new(),
         }
     }
@@ -122,13 +121,13 @@ impl Generator {
     /// The steps of the next incident, aimed at the current replicas.
     pub(super) fn next(&mut self, ledger: &Ledger) -> Option<Vec<Step>> {
         self.remaining = self.remaining.checked_sub(1)?;
-        let topic = self.dice.below(self.topics.len() as u64) as usize;
+        let topic = self.rng.below(self.topics.len() as u64) as usize;
         if let Some(partition) = ledger.partition(topic) {
             let mut followers = nodes(&partition.replicas);
             let leader = nodes(&[partition.leader]).pop().unwrap_or(followers[0]);
             followers.retain(|node| *node != leader);
             let end_offset = ledger.model(topic).map_or(0, |model| model.end_offset());
-            let incident = pick(&mut self.dice, &self.incidents);
+            let incident = pick(&mut self.rng, &self.incidents);
             self.incident(incident, &Subject { topic, leader, followers, end_offset });
         } else {
             (0..self.topics.len()).for_each(|topic| self.create(topic));
@@ -141,17 +140,17 @@ impl Generator {
     /// The steps after the last incident. Few seeds have any, because they are expensive.
     pub(super) fn probes(&mut self) -> Vec<Step> {
         let needs_two = self.setup.settings.contains(&(STATE_MIN_ISR, "2".to_owned()));
-        let rejection = (needs_two && self.dice.chance(10)).then_some(Step::ExpectPromptRejection);
-        let producers = self.dice.chance(1).then(|| self.dice.below(100_000) as i64);
+        let rejection = (needs_two && self.rng.chance(10)).then_some(Step::ExpectPromptRejection);
+        let producers = self.rng.chance(1).then(|| self.rng.below(100_000) as i64);
         rejection.into_iter().chain(producers.map(Step::ExpectDeduplication)).collect()
     }
 
     fn incident(&mut self, incident: Incident, subject: &Subject) {
-        let (topic, any) = (subject.topic, pick(&mut self.dice, &subject.replicas()));
-        let node = pick(&mut self.dice, &[subject.leader, any]);
+        let (topic, any) = (subject.topic, pick(&mut self.rng, &subject.replicas()));
+        let node = pick(&mut self.rng, &[subject.leader, any]);
         match incident {
             Incident::PolicyChange => {
-                let policy = policy(&mut self.dice);
+                let policy = policy(&mut self.rng);
                 self.admin(topic, Admin::Alter(settings(&[policy])));
             }
             Incident::FlushChange => self.flush_change(topic),
@@ -161,17 +160,17 @@ impl Generator {
                     [("retention.ms", "-1"), ("retention.bytes", "3000")],
                     [("retention.ms", "-1"), ("retention.bytes", "-1")],
                 ];
-                let changes = settings(&pick(&mut self.dice, &choices));
+                let changes = settings(&pick(&mut self.rng, &choices));
                 self.admin(topic, Admin::Alter(changes));
             }
             Incident::DeleteRecords => {
-                let kept = self.dice.below(subject.end_offset as u64 + 1) as i64;
-                let kept = pick(&mut self.dice, &[0, kept / 4, kept]);
+                let kept = self.rng.below(subject.end_offset as u64 + 1) as i64;
+                let kept = pick(&mut self.rng, &[0, kept / 4, kept]);
                 self.admin(topic, Admin::DeleteRecords(subject.end_offset - kept));
             }
             Incident::Reassignment => self.reassignment(subject),
             Incident::DirectoryMove => {
-                let directory = self.dice.below(2) as usize;
+                let directory = self.rng.below(2) as usize;
                 self.admin(topic, Admin::Move(node, directory));
             }
             Incident::Recreation => {
@@ -179,23 +178,23 @@ impl Generator {
                 self.create(topic);
             }
             Incident::Restart => {
-                self.take_down(node);
+                self.stop_or_crash(node);
                 self.meanwhile(subject);
                 self.steps.push(Step::Start(node));
                 self.sleep(600);
             }
-            Incident::AimedCrash => {
-                let after = pick(&mut self.dice, &AIMS);
-                self.aim(node, after);
+            Incident::TriggeredCrash => {
+                let after = pick(&mut self.rng, &TRIGGER_SEQUENCES);
+                self.arm_crash(node, after);
                 self.meanwhile(subject);
             }
             Incident::Failover => self.failover(subject),
             Incident::UncleanElection => self.unclean_election(subject),
             Incident::FullDisk => self.full_disk(subject, node),
             Incident::SlowDisk => {
-                self.steps.push(Step::SlowSyncs(node, pick(&mut self.dice, &[20, 150])));
+                self.steps.push(Step::SlowSyncs(node, pick(&mut self.rng, &[20, 150])));
                 self.meanwhile(subject);
-                self.steps.extend(self.dice.chance(70).then_some(Step::RepairDisk(node)));
+                self.steps.extend(self.rng.chance(70).then_some(Step::RepairDisk(node)));
             }
         }
     }
@@ -203,7 +202,7 @@ impl Generator {
     /// The model expects a synced setup to stay so.
     fn flush_change(&mut self, topic: usize) {
         for _ in 0..if self.setup.is_synced { 0 } else { 3 } {
-            let messages = pick(&mut self.dice, &["1", "2", "5", "1000000"]);
+            let messages = pick(&mut self.rng, &["1", "2", "5", "1000000"]);
             self.traffic();
             self.admin(topic, Admin::Alter(settings(&[("flush.messages", messages)])));
         }
@@ -211,81 +210,81 @@ impl Generator {
 
     /// A new replica may get other settings than its records had, and crash before a checkpoint.
     fn reassignment(&mut self, subject: &Subject) {
-        if self.dice.chance(30) {
+        if self.rng.chance(30) {
             self.incident(Incident::PolicyChange, subject);
         }
         let replicas = self.replicas();
         self.admin(subject.topic, Admin::Reassign(replicas.clone()));
-        if self.dice.chance(40) {
-            replicas.iter().for_each(|node| self.take_down(*node));
+        if self.rng.chance(40) {
+            replicas.iter().for_each(|node| self.stop_or_crash(*node));
             self.steps.extend(replicas.into_iter().map(Step::Start));
         }
     }
 
     fn failover(&mut self, subject: &Subject) {
-        let pause_ms = 300 + self.dice.below(600);
+        let pause_ms = 300 + self.rng.below(600);
         self.steps.extend(subject.followers.iter().map(|node| Step::Pause(*node, pause_ms)));
         // The first write completes the fetches that the followers have left at the leader.
         for _ in 0..2 {
-            let (batch, ms) = (self.batch(), pick(&mut self.dice, &[20, 120]));
+            let (batch, ms) = (self.batch(), pick(&mut self.rng, &[20, 120]));
             self.steps.extend([Step::Produce(subject.topic, vec![batch]), Step::Sleep(ms)]);
         }
-        if self.dice.chance(50) {
+        if self.rng.chance(50) {
             self.meanwhile(subject);
         }
         self.sleep(pause_ms);
-        self.steps.push(Step::Crash(subject.leader, pick(&mut self.dice, self.crashes)));
+        self.steps.push(Step::Crash(subject.leader, pick(&mut self.rng, self.crashes)));
         self.sleep(pause_ms);
         self.traffic();
-        self.bring_back(subject);
+        self.restart_leader(subject);
     }
 
     fn unclean_election(&mut self, subject: &Subject) {
         let Some(&successor) = subject.followers.first() else { return };
-        subject.followers.iter().for_each(|node| self.take_down(*node));
+        subject.followers.iter().for_each(|node| self.stop_or_crash(*node));
         self.steps.push(Step::AwaitIsr(subject.topic, vec![subject.leader]));
         self.traffic();
         if self.incidents.contains(&Incident::DeleteRecords) {
             self.admin(subject.topic, Admin::DeleteRecords(-1));
         }
         self.meanwhile(&Subject { followers: Vec::new(), ..*subject });
-        self.take_down(subject.leader);
+        self.stop_or_crash(subject.leader);
         self.steps.extend([Step::Start(successor), Step::Sleep(300)]);
         self.admin(subject.topic, Admin::ElectUnclean);
         self.traffic();
         self.steps.extend(subject.followers.iter().map(|node| Step::Start(*node)));
-        self.bring_back(subject);
+        self.restart_leader(subject);
     }
 
     /// Restarts the former leader, which truncates its log and often leads again.
-    fn bring_back(&mut self, subject: &Subject) {
-        if self.incidents.contains(&Incident::AimedCrash) && self.dice.chance(50) {
-            self.aim(subject.leader, &[Trigger::Truncation]);
+    fn restart_leader(&mut self, subject: &Subject) {
+        if self.incidents.contains(&Incident::TriggeredCrash) && self.rng.chance(50) {
+            self.arm_crash(subject.leader, &[Trigger::Truncation]);
         }
         self.steps.push(Step::Start(subject.leader));
-        if self.dice.chance(60) {
+        if self.rng.chance(60) {
             self.admin(subject.topic, Admin::Reassign(subject.replicas()));
         }
     }
 
     fn full_disk(&mut self, subject: &Subject, node: usize) {
-        let is_only_fault = self.dice.chance(25);
-        let deletes = is_only_fault && self.setup.reserve_bytes > 0 && self.dice.chance(30);
+        let is_only_fault = self.rng.chance(25);
+        let deletes = is_only_fault && self.setup.reserve_bytes > 0 && self.rng.chance(30);
         self.steps.extend(is_only_fault.then_some(Step::Heal));
         // A broker allocates its reserve within a second.
         self.steps.extend(deletes.then_some(Step::Sleep(1_100)));
-        if !is_only_fault && self.dice.chance(40) {
+        if !is_only_fault && self.rng.chance(40) {
             // Batches that are stored then time out, and are sent again.
             self.steps.extend(subject.followers.first().map(|node| Step::Pause(*node, 900)));
         }
-        let room_bytes = pick(&mut self.dice, &[0, 150, 400, 700, 3_000]);
-        let filled = match self.dice.below(10) {
+        let room_bytes = pick(&mut self.rng, &[0, 150, 400, 700, 3_000]);
+        let filled = match self.rng.below(10) {
             0 => (0..BROKERS).collect(),
             _ => vec![node],
         };
         for &node in &filled {
             let ways = [Step::Fill(node, room_bytes), Step::FillSecondDirectory(node)];
-            self.steps.push(ways[usize::from(self.dice.chance(15))].clone());
+            self.steps.push(ways[usize::from(self.rng.chance(15))].clone());
         }
         self.traffic();
         if !is_only_fault {
@@ -301,36 +300,36 @@ impl Generator {
 
     /// Traffic during an incident, often with another one that takes few steps.
     fn meanwhile(&mut self, subject: &Subject) {
-        let incident = pick(&mut self.dice, &self.incidents);
+        let incident = pick(&mut self.rng, &self.incidents);
         let is_long = matches!(incident, Incident::Failover | Incident::UncleanElection);
-        if !is_long && incident != Incident::FullDisk && self.dice.chance(60) {
+        if !is_long && incident != Incident::FullDisk && self.rng.chance(60) {
             self.incident(incident, subject);
         }
         self.traffic();
     }
 
     fn traffic(&mut self) {
-        for _ in 0..1 + self.dice.below(5) {
-            let producer = self.dice.below(self.setup.producers.len() as u64) as usize;
-            let batches = (0..1 + self.dice.below(5)).map(|_| self.batch()).collect();
+        for _ in 0..1 + self.rng.below(5) {
+            let producer = self.rng.below(self.setup.producers.len() as u64) as usize;
+            let batches = (0..1 + self.rng.below(5)).map(|_| self.batch()).collect();
             self.steps.push(Step::Produce(producer, batches));
             if matches!(self.setup.producers[producer].1, ProducerKind::Transactional(_)) {
                 let ends = [Step::Commit(producer), Step::Abort(producer), Step::Abort(producer)];
-                self.steps.extend(ends.get(self.dice.below(4) as usize).cloned());
-            } else if self.dice.chance(25) {
+                self.steps.extend(ends.get(self.rng.below(4) as usize).cloned());
+            } else if self.rng.chance(25) {
                 self.steps.push(Step::RestartProducer(producer));
             }
-            let ms = pick(&mut self.dice, &[5, 40, 200]);
+            let ms = pick(&mut self.rng, &[5, 40, 200]);
             self.sleep(ms);
         }
     }
 
     /// At most 900 bytes, so that it fits the smallest segment.
     fn batch(&mut self) -> Batch {
-        let records = pick(&mut self.dice, &[1, 1, 2, 3]);
-        let bytes = pick(&mut self.dice, &[3, 3, 200, 750]) / usize::from(records);
-        let value_bytes = (!self.dice.chance(8)).then_some(bytes);
-        Batch { key: self.dice.below(self.keys) as u8, records, value_bytes }
+        let records = pick(&mut self.rng, &[1, 1, 2, 3]);
+        let bytes = pick(&mut self.rng, &[3, 3, 200, 750]) / usize::from(records);
+        let value_bytes = (!self.rng.chance(8)).then_some(bytes);
+        Batch { key: self.rng.below(self.keys) as u8, records, value_bytes }
     }
 
     fn create(&mut self, topic: usize) {
@@ -340,20 +339,20 @@ impl Generator {
 
     fn replicas(&mut self) -> Vec<usize> {
         let mut replicas: Vec<usize> = (0..BROKERS).collect();
-        replicas.sort_by_cached_key(|_| self.dice.next_u64());
-        replicas.truncate(pick(&mut self.dice, &[1, 2, 2, 3, 3]));
+        replicas.sort_by_cached_key(|_| self.rng.next_u64());
+        replicas.truncate(pick(&mut self.rng, &[1, 2, 2, 3, 3]));
         replicas
     }
 
-    fn take_down(&mut self, node: usize) {
-        let crash = Step::Crash(node, pick(&mut self.dice, self.crashes));
-        self.steps.push(if self.dice.chance(25) { Step::Stop(node) } else { crash });
+    fn stop_or_crash(&mut self, node: usize) {
+        let crash = Step::Crash(node, pick(&mut self.rng, self.crashes));
+        self.steps.push(if self.rng.chance(25) { Step::Stop(node) } else { crash });
     }
 
-    fn aim(&mut self, node: usize, after: &'static [Trigger]) {
-        let changes_max = pick(&mut self.dice, &[1, 6, 25]);
-        let (changes, crash) = (self.dice.below(changes_max), pick(&mut self.dice, self.crashes));
-        self.steps.push(Step::Aim(node, Aim { after, changes, crash }));
+    fn arm_crash(&mut self, node: usize, after: &'static [Trigger]) {
+        let changes_max = pick(&mut self.rng, &[1, 6, 25]);
+        let (changes, crash) = (self.rng.below(changes_max), pick(&mut self.rng, self.crashes));
+        self.steps.push(Step::ArmCrash(node, TriggeredCrash { after, changes, crash }));
     }
 
     fn admin(&mut self, topic: usize, request: Admin) {
@@ -361,51 +360,51 @@ impl Generator {
     }
 
     fn sleep(&mut self, ms_max: u64) {
-        self.steps.push(Step::Sleep(self.dice.below(ms_max)));
+        self.steps.push(Step::Sleep(self.rng.below(ms_max)));
     }
 }
 
 /// The first producers have `acks=1`, one for each topic.
-fn setup(dice: &mut Random, topics: usize) -> Setup {
+fn setup(rng: &mut Random, topics: usize) -> Setup {
     let mut producers: Vec<_> = (0..topics).map(|it| (it, ProducerKind::LeaderOnly)).collect();
-    let has_transactions = dice.chance(60);
-    for index in 0..topics + dice.below(3) as usize {
-        let library = pick(dice, &[Library::Java, Library::Librdkafka]);
-        let kind = match dice.below(8) {
+    let has_transactions = rng.chance(60);
+    for index in 0..topics + rng.below(3) as usize {
+        let library = pick(rng, &[Library::Java, Library::Librdkafka]);
+        let kind = match rng.below(8) {
             0 => ProducerKind::Plain,
             3.. if has_transactions => ProducerKind::Transactional(library),
             _ => ProducerKind::Idempotent(library),
         };
         producers.push((index % topics, kind));
     }
-    let checkpoint_ms = pick(dice, &["50", "300", "300", "1000", "1000", "60000"]);
+    let checkpoint_ms = pick(rng, &["50", "300", "300", "1000", "1000", "60000"]);
     let settings = settings(&[
         ("log.flush.offset.checkpoint.interval.ms", checkpoint_ms),
-        ("log.index.interval.bytes", pick(dice, &["0", "500", "4096"])),
-        ("replica.fetch.max.bytes", pick(dice, &["500", "1048576", "1048576"])),
-        (STATE_MIN_ISR, pick(dice, &["1", "2"])),
+        ("log.index.interval.bytes", pick(rng, &["0", "500", "4096"])),
+        ("replica.fetch.max.bytes", pick(rng, &["500", "1048576", "1048576"])),
+        (STATE_MIN_ISR, pick(rng, &["1", "2"])),
     ]);
     Setup {
         settings,
         producers,
-        is_synced: dice.chance(50),
-        pacing_percent: pick(dice, &[0, 30, 70]),
-        reserve_bytes: pick(dice, &[0, 16_384, 65_536]),
+        is_synced: rng.chance(50),
+        pacing_percent: pick(rng, &[0, 30, 70]),
+        reserve_bytes: pick(rng, &[0, 16_384, 65_536]),
     }
 }
 
-fn topic(dice: &mut Random) -> Settings {
+fn topic(rng: &mut Random) -> Settings {
     let mut topic = settings(&[
-        if dice.chance(40) { ("cleanup.policy", "delete") } else { policy(dice) },
-        ("internal.segment.bytes", pick(dice, &["1000", "2500", "2500", "1000000"])),
-        ("min.insync.replicas", pick(dice, &["1", "1", "2"])),
-        ("min.cleanable.dirty.ratio", pick(dice, &["0", "0.3"])),
+        if rng.chance(40) { ("cleanup.policy", "delete") } else { policy(rng) },
+        ("internal.segment.bytes", pick(rng, &["1000", "2500", "2500", "1000000"])),
+        ("min.insync.replicas", pick(rng, &["1", "1", "2"])),
+        ("min.cleanable.dirty.ratio", pick(rng, &["0", "0.3"])),
     ]);
-    topic.extend(dice.chance(40).then(|| ("delete.retention.ms", "0".to_owned())));
-    topic.extend(dice.chance(25).then(|| ("segment.ms", "100".to_owned())));
+    topic.extend(rng.chance(40).then(|| ("delete.retention.ms", "0".to_owned())));
+    topic.extend(rng.chance(25).then(|| ("segment.ms", "100".to_owned())));
     topic
 }
 
-fn policy(dice: &mut Random) -> (&'static str, &'static str) {
-    ("cleanup.policy", pick(dice, &["delete", "compact", "compact,delete"]))
+fn policy(rng: &mut Random) -> (&'static str, &'static str) {
+    ("cleanup.policy", pick(rng, &["delete", "compact", "compact,delete"]))
 }

@@ -12,7 +12,7 @@ use records::{BatchHeader, Batches};
 use super::ledger::Ledger;
 use super::model::Content;
 use super::script::{TOPICS, nodes};
-use crate::history::{Violation, ensure};
+use crate::violation::{Violation, ensure};
 
 /// Checks an entry of a topic's model whose acknowledgement has just arrived. A replica that has
 /// joined the ISR since the leader sent it needed the batch in order to join.

@@ -1,4 +1,4 @@
-//! Reads the replicas of one broker, leaders and followers alike, whenever the ledger asks for it.
+//! Reads the replicas of one broker, leaders and followers alike, when the ledger schedules it.
 
 use base::{Duration, TopicId};
 use bytes::Bytes;
@@ -14,16 +14,18 @@ use super::ledger::{Depth, Ledger, Scan};
 use super::model::{Content, Model};
 use super::script::{TOPICS, node_id};
 use super::view::{Offsets, View};
-use crate::cluster::actors::{Actor, Call, Next, Outcome, Phase, Progress, Target, only, retry};
+use crate::cluster::actors::{
+    Actor, Next, Outcome, Phase, Pipeline, Progress, Target, only, retry,
+};
 use crate::cluster::limits::pick;
 use crate::coverage::Event;
-use crate::history::{Violation, ensure};
-use crate::operations::{frame, reply};
+use crate::operations::{decode_response, frame};
+use crate::violation::{Violation, ensure};
 
 /// The first version with topic ids.
 const FETCH_VERSION: i16 = 13;
 const LIST_OFFSETS_VERSION: i16 = 7;
-/// Failed calls after which an inspection is dropped.
+/// Failed pipelines after which an inspection is dropped.
 const FAILURES_MAX: u32 = 12;
 
 #[derive(Debug)]
@@ -32,21 +34,21 @@ pub(super) struct Inspector {
     current: Option<Inspection>,
 }
 
-/// The first call fetches at a guessed offset, asks for the producers, looks up timestamps and
+/// The first pipeline fetches at a guessed offset, asks for the producers, looks up timestamps and
 /// fetches again. The two fetches bound the offsets and the topic id for the requests between
-/// them. Further calls read the log from its start.
+/// them. Further pipelines read the log from its start.
 #[derive(Debug)]
 struct Inspection {
     topic: usize,
     id: TopicId,
     depth: Depth,
     failures: u32,
-    /// `None` until the first call has succeeded.
+    /// `None` until the first pipeline has succeeded.
     scan: Option<Scan>,
     offset: i64,
     is_read_committed: bool,
     timestamps: Vec<i64>,
-    /// The replica's rewinds and the partition epoch when the call was sent.
+    /// The replica's rewinds and the partition epoch when the pipeline was sent.
     sent_in: (u64, i32),
 }
 
@@ -60,7 +62,7 @@ impl Actor<Ledger> for Inspector {
             self.current = due.and_then(|(topic, depth)| Inspection::new(cx, topic, depth));
         }
         match self.current.as_mut().and_then(|it| it.frames(cx, self.node)) {
-            Some(frames) => Next::Call(Call { target: Target::Node(self.node), frames }),
+            Some(frames) => Next::Send(Pipeline { target: Target::Node(self.node), frames }),
             None => {
                 self.current = None;
                 Next::Sleep(Duration::from_millis(1))
@@ -69,7 +71,7 @@ impl Actor<Ledger> for Inspector {
     }
 
     fn on_responses(&mut self, cx: &mut Context<'_>, responses: &[Bytes]) -> Outcome {
-        let inspection = self.current.as_mut().expect("it has made the call");
+        let inspection = self.current.as_mut().expect("an inspection is running");
         match inspection.on_responses(cx, self.node, responses)? {
             Ok(false) => {}
             Ok(true) => {
@@ -264,14 +266,14 @@ impl Inspection {
         offsets: Offsets,
     ) -> Result<Result<Scan, ErrorCode>, Violation> {
         for (timestamp, bytes) in self.timestamps.iter().zip(&responses[1..]) {
-            let response = reply::<ListOffsetsRequest>(bytes, LIST_OFFSETS_VERSION)?;
+            let response = decode_response::<ListOffsetsRequest>(bytes, LIST_OFFSETS_VERSION)?;
             let result = only(&only(&response.topics)?.partitions)?;
             match result.error_code {
                 ErrorCode::NONE => view.check_lookup(*timestamp, result.offset, offsets)?,
                 code => drop(retry(code)?),
             }
         }
-        let response = reply::<DescribeProducersRequest>(&responses[0], 0)?;
+        let response = decode_response::<DescribeProducersRequest>(&responses[0], 0)?;
         let result = only(&only(&response.topics)?.partitions)?;
         if result.error_code != ErrorCode::NONE {
             return Ok(Err(result.error_code));
@@ -280,7 +282,7 @@ impl Inspection {
         Ok(Ok(Scan { offsets, producers: result.active_producers.clone(), ..Scan::default() }))
     }
 
-    /// Whether the replica was in the ISR throughout the call, and on the leader's branch.
+    /// Whether the replica was in the ISR throughout the pipeline, and on the leader's branch.
     fn is_in_sync(&self, ledger: &Ledger, model: &Model, node: usize) -> bool {
         let is_member = ledger.partition(self.topic).is_some_and(|partition| {
             partition.partition_epoch == self.sent_in.1 && partition.isr.contains(&node_id(node))
@@ -297,7 +299,7 @@ fn list_offset(name: &str, timestamp: i64) -> Bytes {
 }
 
 fn fetched(bytes: &Bytes) -> Result<PartitionData, Violation> {
-    let response = reply::<FetchRequest>(bytes, FETCH_VERSION)?;
+    let response = decode_response::<FetchRequest>(bytes, FETCH_VERSION)?;
     if response.error_code != ErrorCode::NONE {
         return Ok(PartitionData { error_code: response.error_code, ..Default::default() });
     }

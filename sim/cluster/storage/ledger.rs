@@ -14,7 +14,8 @@ use super::observer::Observation;
 use super::script::{BROKERS, Batch, Settings, TOPICS, Trigger, node_id, nodes};
 use super::view::Offsets;
 use crate::coverage::Event;
-use crate::history::{Counts, Violation, ensure};
+use crate::history::Counts;
+use crate::violation::{Violation, ensure};
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
@@ -162,8 +163,12 @@ impl Ledger {
         ensure(is_stored, || format!("lost record: {id:?} is not in the log up to offset {offset}"))
     }
 
-    pub(super) fn observe(&mut self, now: Instant, what: Observation) -> Result<(), Violation> {
-        match what {
+    pub(super) fn observe(
+        &mut self,
+        now: Instant,
+        observation: Observation,
+    ) -> Result<(), Violation> {
+        match observation {
             Observation::Image(image) => self.on_image(image),
             Observation::Write { node, topic, id, bytes, is_first } => {
                 let id = id.ok_or_else(|| {

@@ -35,17 +35,18 @@ use self::draw::Generator;
 use self::ledger::Ledger;
 use self::run::StorageRun;
 pub use self::script::{
-    Admin, Aim, BROKERS, Batch, Library, ProducerKind, Settings, Setup, Step, Trigger, settings,
+    Admin, BROKERS, Batch, Library, ProducerKind, Settings, Setup, Step, Trigger, TriggeredCrash,
+    settings,
 };
 use crate::cluster::actors;
+use crate::node::{FIRST_DIRECTORY, SECOND_DIRECTORY};
 use crate::runner::{Options, Report};
-use crate::terms::{FIRST_DIRECTORY, SECOND_DIRECTORY};
 
 type Context<'a> = actors::Context<'a, Ledger>;
 
 const DIRECTORIES: [&str; 2] = [FIRST_DIRECTORY, SECOND_DIRECTORY];
 
-/// Runs the steps, and then the final checks. The seed selects only latencies and what is read.
+/// Runs the steps, and then the final checks. The seed selects only latencies and inspections.
 pub fn run_script(setup: Setup, steps: Vec<Step>, options: Options) -> Report {
     let run = StorageRun::of(setup, [1, 2, 1], FaultPlan::calm(), options);
     run.report(|run| steps.into_iter().try_for_each(|step| run.execute(step, true)))

@@ -8,7 +8,7 @@ use base::Instant;
 use records::{Batch, BatchHeader, EndTransaction};
 
 use super::script::BROKERS;
-use crate::history::{Violation, ensure};
+use crate::violation::{Violation, ensure};
 
 /// The wall clock of every node when a run begins, in milliseconds since 1970.
 const WALL_START_MS: i64 = 1_767_225_600_000;
@@ -17,7 +17,7 @@ pub(super) fn wall_ms(now: Instant) -> i64 {
     WALL_START_MS + (now.as_nanos() / 1_000_000) as i64
 }
 
-/// What a client calls a batch, in all its attempts. Every record has it in a header.
+/// Identifies a batch across retries. Every record has it in a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct BatchId {
     pub(super) producer: u8,
@@ -155,7 +155,7 @@ pub(super) struct Model {
     pub(super) unclean_epoch: Option<i32>,
     pub(super) leader: Option<usize>,
     /// The leader has removed records that a replica needed in order to correct its own: a marker,
-    /// or the place where the logs diverge. As in Kafka, that replica's state stays different.
+    /// or the offset where the logs diverge. As in Kafka, that replica's state stays different.
     pub(super) is_undefined: bool,
     /// Batches that a broker may store twice, because it has forgotten their sequence numbers.
     pub(super) forgotten: BTreeSet<BatchId>,
@@ -242,7 +242,7 @@ impl Model {
         let skipped = kept..path.len() - usize::from(!is_emptied);
         let misses_marker = rules.policy.was_compacted
             && rules.policy.expires_markers
-            && skipped.into_iter().any(|place| self.ends_held_batch(node, place));
+            && skipped.into_iter().any(|position| self.ends_held_batch(node, position));
         self.is_undefined |= misses_marker || has_diverged;
         Ok(())
     }
@@ -373,9 +373,9 @@ impl Model {
         kept
     }
 
-    /// Whether this place of a replica's path has the marker of records that the replica wrote.
-    fn ends_held_batch(&self, node: usize, place: usize) -> bool {
-        let marker = &self.entries[self.replicas[node].path[place]];
+    /// Whether this position of a replica's path has the marker of records that the replica wrote.
+    fn ends_held_batch(&self, node: usize, position: usize) -> bool {
+        let marker = &self.entries[self.replicas[node].path[position]];
         let earlier = self.ancestors(marker.parent).map(|index| &self.entries[index]);
         marker.batch.header.is_control()
             && earlier

@@ -1,4 +1,4 @@
-//! Watches the brokers' disks. It reports what the model needs, and fires aimed crashes.
+//! Observes the brokers' disks, reports their changes to the model, and fires triggered crashes.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -14,7 +14,7 @@ use metadata::Image;
 use node::Message;
 use records::Batches;
 
-use super::script::{Aim, BROKERS, TOPICS, Trigger, nodes};
+use super::script::{BROKERS, TOPICS, Trigger, TriggeredCrash, nodes};
 use crate::workload::Env;
 
 #[derive(Debug)]
@@ -71,7 +71,7 @@ impl fmt::Display for Observation {
 pub(super) struct Observer {
     /// The run takes these after every event.
     pub(super) observations: Vec<Observation>,
-    pub(super) aims: [Option<Aim>; BROKERS],
+    pub(super) armed_crashes: [Option<TriggeredCrash>; BROKERS],
 }
 
 impl Observer {
@@ -88,7 +88,7 @@ impl Observer {
             env.world.observe_changes(node, move |disk, effect| {
                 let mut observer = shared.borrow_mut();
                 let trigger = observer.on_change(node, disk, effect);
-                observer.advance_aim(node, trigger)
+                observer.advance_triggers(node, trigger)
             });
         }
     }
@@ -126,14 +126,16 @@ impl Observer {
         Some(trigger)
     }
 
-    fn advance_aim(&mut self, node: usize, trigger: Option<Trigger>) -> Option<Crash> {
-        let aim = self.aims[node].as_mut()?;
-        match aim.after {
-            [first, rest @ ..] if Some(*first) == trigger => aim.after = rest,
-            [] => aim.changes = aim.changes.saturating_sub(1),
+    fn advance_triggers(&mut self, node: usize, trigger: Option<Trigger>) -> Option<Crash> {
+        let armed = self.armed_crashes[node].as_mut()?;
+        match armed.after {
+            [first, rest @ ..] if Some(*first) == trigger => armed.after = rest,
+            [] => armed.changes = armed.changes.saturating_sub(1),
             _ => {}
         }
-        self.aims[node].take_if(|aim| aim.after.is_empty() && aim.changes == 0).map(|aim| aim.crash)
+        self.armed_crashes[node]
+            .take_if(|armed| armed.after.is_empty() && armed.changes == 0)
+            .map(|armed| armed.crash)
     }
 }
 

@@ -16,10 +16,10 @@ use super::model::wall_ms;
 use super::run::{DEADLINE, StorageRun};
 use super::script::{BROKERS, Step, nodes};
 use crate::cluster::actors::{
-    Actor, Call, Next, Outcome, Progress, STATE_TOPIC, Target, leader, partition_of,
+    Actor, Next, Outcome, Pipeline, Progress, STATE_TOPIC, Target, leader, partition_of,
 };
-use crate::history::{Violation, ensure};
-use crate::operations::reply;
+use crate::operations::decode_response;
+use crate::violation::{Violation, ensure};
 
 const TRANSACTIONAL_ID: &str = "probe";
 const INIT_VERSION: i16 = 4;
@@ -56,8 +56,9 @@ impl StorageRun {
         // The first request may only make the coordinator fetch a block of producer ids.
         for _ in 0..2 {
             let sent_at = self.now();
-            let response = self.probe(Call::new(Target::Node(node), INIT_VERSION, &request))?;
-            let error = reply::<InitProducerIdRequest>(&response, INIT_VERSION)?.error_code;
+            let response = self.probe(Pipeline::new(Target::Node(node), INIT_VERSION, &request))?;
+            let error =
+                decode_response::<InitProducerIdRequest>(&response, INIT_VERSION)?.error_code;
             let took = self.now().since(sent_at);
             ensure(error.is_retriable() && took <= REJECTION_TIME_MAX, || {
                 format!("slow rejection: {error} after {took:?} below the minimum ISR")
@@ -70,7 +71,7 @@ impl StorageRun {
     /// The retry of a batch must be recognised after `count` further producers have written.
     pub(super) fn expect_deduplication(&mut self, count: i64) -> Result<(), Violation> {
         self.stop_faults_and_heal()?;
-        self.probe(Call::new(Target::Node(0), 5, &create(CROWDED_TOPIC, &[0], &Vec::new())))?;
+        self.probe(Pipeline::new(Target::Node(0), 5, &create(CROWDED_TOPIC, &[0], &Vec::new())))?;
         self.run_for(SETTLING_TIME)?;
         let original = self.write_first_batches(0..1)?;
         for first in (1..=count).step_by(BATCHES_PER_REQUEST as usize) {
@@ -96,8 +97,8 @@ impl StorageRun {
         let topic_data = vec![TopicProduceData { name, partition_data, ..Default::default() }];
         let request =
             ProduceRequest { acks: -1, timeout_ms: 3_000, topic_data, ..Default::default() };
-        let response = self.probe(Call::new(Target::Node(0), PRODUCE_VERSION, &request))?;
-        let response = reply::<ProduceRequest>(&response, PRODUCE_VERSION)?;
+        let response = self.probe(Pipeline::new(Target::Node(0), PRODUCE_VERSION, &request))?;
+        let response = decode_response::<ProduceRequest>(&response, PRODUCE_VERSION)?;
         let rows = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         let failed = rows.clone().find(|row| row.error_code != ErrorCode::NONE);
         ensure(failed.is_none(), || format!("not writable: {failed:?}"))?;
@@ -112,9 +113,9 @@ impl StorageRun {
         self.heal()
     }
 
-    /// Makes one call and returns its response.
-    fn probe(&mut self, call: Call) -> Result<Bytes, Violation> {
-        self.workload.clients.spawn(Probe(Some(call)));
+    /// Sends one request and returns its response.
+    fn probe(&mut self, pipeline: Pipeline) -> Result<Bytes, Violation> {
+        self.workload.clients.spawn(Probe(Some(pipeline)));
         self.run_until(DEADLINE, |run| run.ledger().probe_response.is_some())?;
         let response = self.workload.clients.ledger.probe_response.take();
         response.ok_or_else(|| Violation("no response to a probe".to_owned()))
@@ -122,11 +123,11 @@ impl StorageRun {
 }
 
 #[derive(Debug)]
-struct Probe(Option<Call>);
+struct Probe(Option<Pipeline>);
 
 impl Actor<Ledger> for Probe {
     fn next(&mut self, _: &mut Context<'_>) -> Next {
-        self.0.take().map_or(Next::Exit, Next::Call)
+        self.0.take().map_or(Next::Exit, Next::Send)
     }
 
     fn on_responses(&mut self, cx: &mut Context<'_>, responses: &[Bytes]) -> Outcome {

@@ -11,13 +11,13 @@ use super::ledger::{Ledger, Work};
 use super::model::BatchId;
 use super::script::{Batch, Library, ProducerKind, TOPICS};
 use crate::cluster::actors::{
-    Actor, Call, Next, Outcome, Phase, Progress, Target, leader, only, retry,
+    Actor, Next, Outcome, Phase, Pipeline, Progress, Target, leader, only, retry,
 };
 use crate::cluster::checkers::transactions::Identity;
 use crate::cluster::transactions::requests::{Protocol, Session};
 use crate::coverage::Event;
-use crate::history::{Violation, ensure};
-use crate::operations::{frame, reply};
+use crate::operations::{decode_response, frame};
+use crate::violation::{Violation, ensure};
 
 /// `max.in.flight.requests.per.connection`.
 const IN_FLIGHT_MAX: usize = 5;
@@ -57,7 +57,7 @@ pub(super) struct Producer {
     /// Whether a timed-out request may still arrive. In version 1 it could join the next
     /// transaction.
     has_stray_request: bool,
-    /// The batches of the call in flight that a leader had appended before it.
+    /// The batches of the pipeline in flight that a leader had appended before it.
     resent: Vec<BatchId>,
     paced: Option<Paced>,
     pacing_percent: u64,
@@ -73,9 +73,9 @@ struct Paced {
 }
 
 impl Paced {
-    fn call(&self) -> Call {
+    fn pipeline(&self) -> Pipeline {
         let frames = vec![self.frames[self.responses.len()].clone()];
-        Call { target: Target::Node(self.node), frames }
+        Pipeline { target: Target::Node(self.node), frames }
     }
 }
 
@@ -85,7 +85,7 @@ impl Actor<Ledger> for Producer {
             return Next::Exit;
         }
         if let Some(paced) = &self.paced {
-            return Next::Call(paced.call());
+            return Next::Send(paced.pipeline());
         }
         let is_transactional = self.is_transactional();
         let needs_partition =
@@ -112,12 +112,12 @@ impl Actor<Ledger> for Producer {
         };
         cx.ledger.counts.requests += 1;
         let partition = (TOPICS[self.topic], 0);
-        Next::Call(match self.request {
+        Next::Send(match self.request {
             Request::Init if is_transactional => self.session.init(TRANSACTION_TIMEOUT_MS),
             Request::Init => {
                 let request =
                     InitProducerIdRequest { transactional_id: None, ..Default::default() };
-                Call::new(Target::Leader(partition), INIT_VERSION, &request)
+                Pipeline::new(Target::Leader(partition), INIT_VERSION, &request)
             }
             Request::AddPartition => self.session.add_partition(partition),
             Request::Produce => self.produce(cx),
@@ -203,11 +203,13 @@ impl Producer {
         }
     }
 
-    fn produce(&mut self, cx: &mut Context<'_>) -> Call {
+    fn produce(&mut self, cx: &mut Context<'_>) -> Pipeline {
         let (partition, frames) = ((TOPICS[self.topic], 0), self.frames(cx));
         match leader(cx.image, partition).filter(|_| cx.random.chance(self.pacing_percent)) {
-            Some(node) => self.paced.insert(Paced { node, frames, responses: Vec::new() }).call(),
-            None => Call { target: Target::Leader(partition), frames },
+            Some(node) => {
+                self.paced.insert(Paced { node, frames, responses: Vec::new() }).pipeline()
+            }
+            None => Pipeline { target: Target::Leader(partition), frames },
         }
     }
 
@@ -275,7 +277,8 @@ impl Producer {
     ) -> Result<Result<(), ErrorCode>, Violation> {
         let mut results = Vec::new();
         for bytes in responses {
-            let response = reply::<ProduceRequest>(bytes, self.session.protocol.produce_version())?;
+            let response =
+                decode_response::<ProduceRequest>(bytes, self.session.protocol.produce_version())?;
             let partition = only(&only(&response.responses)?.partition_responses)?;
             let code = partition.error_code;
             // No Kafka since 1.0 returns it, and it has no offset that could be checked.
@@ -293,7 +296,7 @@ impl Producer {
         for (at, &result) in results.iter().enumerate() {
             let later = results[at..].iter().find_map(|it| it.ok()).filter(|_| is_librdkafka);
             let queue = &mut cx.ledger.work[self.index];
-            let Work::Batch { id, .. } = queue[errors.len()] else { unreachable!("it was sent") };
+            let Work::Batch { id, .. } = queue[errors.len()] else { unreachable!("not a batch") };
             match later.map_or(result, Ok) {
                 Ok(offset) => {
                     queue.remove(errors.len());

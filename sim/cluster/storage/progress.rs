@@ -1,4 +1,4 @@
-//! What the brokers must achieve once faults stop, and while one of them has a full disk.
+//! Liveness checks, after the faults and while a broker has a full disk.
 
 use std::path::{Path, PathBuf};
 
@@ -12,12 +12,12 @@ use super::run::{DEADLINE, StorageRun};
 use super::script::{Admin, BROKERS, Batch, ProducerKind, Step, TOPICS, nodes, settings};
 use super::view::View;
 use crate::cluster::actors::Phase;
-use crate::history::{Violation, ensure};
+use crate::violation::{Violation, ensure};
 
 /// Its key is one that no other batch has.
 const PROBE: Batch = Batch { key: u8::MAX, records: 1, value_bytes: Some(800) };
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The size of an entry of a `.txnindex` file, and the place of the marker's offset in it.
+/// The size of an entry of a `.txnindex` file, and the position of the marker's offset in it.
 const TXN_INDEX_ENTRY_BYTES: usize = 34;
 const MARKER_OFFSET_BYTES: std::ops::Range<usize> = 18..26;
 
@@ -120,7 +120,7 @@ impl StorageRun {
         })
     }
 
-    /// Compaction reaches what was stable before. Further writes roll the active segment.
+    /// Compaction must reach the last stable offset. Further writes roll the active segment.
     fn expect_compaction(&mut self, topic: usize) -> Result<(), Violation> {
         let scans = self.ledger().topics[topic].scans.iter().flatten();
         let end = scans.map(|scan| scan.offsets.stable).min().unwrap_or_default();
@@ -156,7 +156,7 @@ impl StorageRun {
     ) -> Result<(), Violation> {
         let until = self.now() + DEADLINE;
         loop {
-            // Only a write tells the model that a replica has restarted at the leader's end.
+            // Only a write shows the model that a replica has restarted at the leader's end.
             let (ledger, model) = (self.ledger(), self.ledger().model(topic));
             let replicas =
                 ledger.partition(topic).map(|it| nodes(&it.replicas)).unwrap_or_default();

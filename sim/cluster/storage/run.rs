@@ -17,15 +17,15 @@ use crate::cluster::actors::{Clients, Phase, STATE_TOPIC};
 use crate::cluster::plan::{Plan, WORKLOAD_PARTITIONS};
 use crate::coverage::Event;
 use crate::fault::Fault;
-use crate::history::{Violation, ensure};
 use crate::runner::{Options, Report, Runner};
+use crate::violation::{Violation, ensure};
 
 /// How long the cluster may take for something that must happen. A directory that has filled up
 /// repeatedly stays out of use for up to 30 s.
 pub(super) const DEADLINE: Duration = Duration::from_secs(40);
 /// How long a seed waits for a step, which its other faults may prevent.
 const STEP_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// How long a broker stays down after an aimed crash.
+/// How long a broker stays down after a triggered crash.
 const RESTART_DELAY: Duration = Duration::from_millis(40);
 /// Events after which a run counts as a busy loop.
 const EVENTS_MAX: u64 = 5_000_000;
@@ -45,7 +45,7 @@ impl StorageRun {
         let plan = Plan::for_storage(&random, &data_shards, faults, broker_settings(&setup));
         // The checks of progress have a producer of their own for each topic.
         setup.producers.extend((0..TOPICS.len()).map(|topic| (topic, ProducerKind::Plain)));
-        let mut clients = Clients::new(Ledger::default(), random.fork("storage"), options.lie);
+        let mut clients = Clients::new(Ledger::default(), random.fork("storage"), options.planted);
         for (index, &(topic, kind)) in setup.producers.iter().enumerate() {
             clients.ledger.work.push(Default::default());
             clients.spawn(Producer::new(index, topic, kind, setup.pacing_percent));
@@ -79,7 +79,7 @@ impl StorageRun {
         self.workload.clients.ledger()
     }
 
-    /// With `is_strict`, a step that waits in vain is a violation.
+    /// With `is_strict`, a step that times out is a violation.
     pub(super) fn execute(&mut self, step: Step, is_strict: bool) -> Result<(), Violation> {
         self.env.world.note(format_args!("step {step:?}"), &[]);
         let timeout = if is_strict { DEADLINE } else { STEP_TIMEOUT };
@@ -93,7 +93,7 @@ impl StorageRun {
                 isr.len() == expected.len() && isr.iter().all(|node| expected.contains(node))
             })?,
             Step::AwaitCrashes => self.run_until(timeout, |run| {
-                run.workload.observer.borrow().aims.iter().all(Option::is_none)
+                run.workload.observer.borrow().armed_crashes.iter().all(Option::is_none)
             })?,
             &Step::Stop(node) => {
                 self.workload.is_stopping[node] = self.env.world.is_running(node);
@@ -133,7 +133,9 @@ impl StorageRun {
                 ledger.work[producer].push_back(Work::End { is_commit: false })
             }
             Step::RestartProducer(producer) => ledger.work[producer].push_back(Work::Restart),
-            Step::Aim(node, aim) => self.workload.observer.borrow_mut().aims[node] = Some(aim),
+            Step::ArmCrash(node, armed) => {
+                self.workload.observer.borrow_mut().armed_crashes[node] = Some(armed)
+            }
             Step::Pause(node, ms) => self.inject(Fault::Pause(node, Duration::from_millis(ms)))?,
             Step::Fill(node, room_bytes) => {
                 ledger.on_broker_event(node, Event::FullDisk);
@@ -145,9 +147,9 @@ impl StorageRun {
                 self.inject(Fault::Directory(node, DIRECTORIES[1], Some(Trouble::Full)))?;
             }
             Step::SlowSyncs(node, ms) => {
-                let trouble = Some(Trouble::SlowSyncs(Delay::us(200, ms * 1_000)));
+                let directory_fault = Some(Trouble::SlowSyncs(Delay::us(200, ms * 1_000)));
                 for directory in DIRECTORIES {
-                    self.inject(Fault::Directory(node, directory, trouble))?;
+                    self.inject(Fault::Directory(node, directory, directory_fault))?;
                 }
             }
             Step::RepairDisk(node) => {
@@ -209,7 +211,7 @@ impl StorageRun {
     }
 
     pub(super) fn repair_brokers(&mut self) -> Result<(), Violation> {
-        self.workload.observer.borrow_mut().aims = Default::default();
+        self.workload.observer.borrow_mut().armed_crashes = Default::default();
         for node in 0..BROKERS {
             self.apply(&Step::RepairDisk(node))?;
             self.start(node)?;

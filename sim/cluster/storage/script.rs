@@ -11,7 +11,7 @@ pub(super) const TOPICS: [&str; 2] = ["first", "second"];
 /// Broker or topic settings.
 pub type Settings = Vec<(&'static str, String)>;
 
-/// What is fixed for a whole run.
+/// The configuration of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Setup {
     /// Broker settings. They override the workload's short timeouts.
@@ -26,7 +26,7 @@ pub struct Setup {
     pub reserve_bytes: u64,
 }
 
-/// The guarantees that a producer asks for.
+/// A producer's delivery guarantees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProducerKind {
     /// `acks=1`, without idempotence.
@@ -39,7 +39,7 @@ pub enum ProducerKind {
     Transactional(Library),
 }
 
-/// Whose reactions to errors a producer has.
+/// The client library whose error handling a producer imitates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Library {
     /// It resolves each batch on its own. Only the oldest batch in flight can be out of sequence.
@@ -60,7 +60,7 @@ pub struct Batch {
     pub value_bytes: Option<usize>,
 }
 
-/// A change of a broker's files at which a crash can aim.
+/// A change of a broker's files that can trigger a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trigger {
     /// The first write to a segment other than the first.
@@ -75,9 +75,9 @@ pub enum Trigger {
     DirectoryMove,
 }
 
-/// A crash that waits for its moment. The broker restarts by itself.
+/// A crash after a sequence of triggers. The broker restarts by itself.
 #[derive(Clone, Copy, Debug)]
-pub struct Aim {
+pub struct TriggeredCrash {
     /// These must occur in order.
     pub after: &'static [Trigger],
     /// Further changes of the disk until the crash.
@@ -105,7 +105,7 @@ pub enum Admin {
     DeleteRecords(i64),
 }
 
-/// One step. A step that waits in vain fails a script, whereas a seed continues after a short time.
+/// One step. A timeout fails a scripted test, whereas a random run continues.
 #[derive(Clone, Debug)]
 pub enum Step {
     /// Sends a request about a topic, and waits for its effect.
@@ -120,27 +120,27 @@ pub enum Step {
     RestartProducer(usize),
     /// Waits until the producers have emptied their queues.
     Flush,
-    /// Lets so many milliseconds pass.
+    /// Waits for a time in milliseconds.
     Sleep(u64),
     /// Waits until exactly these brokers are in a topic's ISR.
     AwaitIsr(usize, Vec<usize>),
-    /// Waits until the aimed crashes have happened.
+    /// Waits until the triggered crashes have happened.
     AwaitCrashes,
     /// Crashes a broker, which stays down.
     Crash(usize, Crash),
-    /// Aims a crash at a broker.
-    Aim(usize, Aim),
+    /// Arms a triggered crash on a broker.
+    ArmCrash(usize, TriggeredCrash),
     /// Shuts a broker down gracefully.
     Stop(usize),
     /// Starts a broker unless it is running.
     Start(usize),
-    /// Pauses a broker for so many milliseconds.
+    /// Pauses a broker for a time in milliseconds.
     Pause(usize, u64),
-    /// Fills a broker's disk, except for so many bytes.
+    /// Fills a broker's disk, leaving the given number of bytes.
     Fill(usize, u64),
     /// Fills only the second log directory of a broker.
     FillSecondDirectory(usize),
-    /// Makes each sync of a broker take up to so many milliseconds.
+    /// Sets a broker's maximum sync latency in milliseconds.
     SlowSyncs(usize, u64),
     /// Gives a broker a fast disk with unlimited space again.
     RepairDisk(usize),
@@ -153,7 +153,7 @@ pub enum Step {
     /// Leaves a transaction coordinator alone in its ISR, and requires that it rejects a write at
     /// once. It needs `transaction.state.log.min.isr=2`.
     ExpectPromptRejection,
-    /// Requires that a retry is recognised after so many other producers have written.
+    /// Requires that a retry is recognised after the given number of other producers have written.
     ExpectDeduplication(i64),
 }
 

@@ -6,7 +6,7 @@ use protocol::describe_producers_response::ProducerState;
 use protocol::fetch_response::AbortedTransaction;
 
 use super::model::{BatchId, Content, Model, Record, Replica, Rules};
-use crate::history::{Violation, ensure};
+use crate::violation::{Violation, ensure};
 
 /// How far beyond a response an aborted transaction may begin and still be listed, in bytes. Kafka
 /// rounds the end of a response up to an index entry.

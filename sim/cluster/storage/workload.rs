@@ -14,7 +14,7 @@ use super::script::{BROKERS, Setup, TOPICS};
 use crate::cluster::actors::Clients;
 use crate::cluster::plan::Plan;
 use crate::coverage;
-use crate::history::Violation;
+use crate::violation::Violation;
 use crate::workload::{Env, Event, Timers, Workload};
 
 /// How often idle clients look for work. The runner's ticks are too far apart.

@@ -7,11 +7,11 @@ use protocol::{ErrorCode, ListTransactionsRequest};
 use super::Context;
 use super::consumer::Consumer;
 use super::requests;
-use crate::cluster::actors::{Actor, Call, Next, Outcome, Progress, Target, retry};
+use crate::cluster::actors::{Actor, Next, Outcome, Pipeline, Progress, Target, retry};
 use crate::cluster::checkers::transactions::{INPUT, Ledger, OUTPUT};
 use crate::cluster::plan::WORKLOAD_PARTITIONS;
-use crate::lie::Lie;
-use crate::operations::reply;
+use crate::operations::decode_response;
+use crate::planted_faults::PlantedFault;
 
 const FINISHED_STATES: [&str; 3] = ["Empty", "CompleteCommit", "CompleteAbort"];
 
@@ -41,10 +41,10 @@ impl Auditor {
 
 impl Actor<Ledger> for Auditor {
     fn next(&mut self, cx: &mut Context<'_>) -> Next {
-        Next::Call(match self.steps.first() {
+        Next::Send(match self.steps.first() {
             None => return Next::Exit,
             Some(Step::ListTransactions { node }) => {
-                Call::new(Target::Node(*node), 0, &ListTransactionsRequest::default())
+                Pipeline::new(Target::Node(*node), 0, &ListTransactionsRequest::default())
             }
             Some(Step::Read(consumer)) => consumer.fetch(cx),
             Some(Step::FetchOffset(input)) => requests::fetch_offset(*input),
@@ -54,7 +54,7 @@ impl Actor<Ledger> for Auditor {
     fn on_responses(&mut self, cx: &mut Context<'_>, responses: &[Bytes]) -> Outcome {
         match &mut self.steps[0] {
             Step::ListTransactions { .. } => {
-                let response = reply::<ListTransactionsRequest>(&responses[0], 0)?;
+                let response = decode_response::<ListTransactionsRequest>(&responses[0], 0)?;
                 if response.error_code != ErrorCode::NONE {
                     return retry(response.error_code);
                 }
@@ -68,7 +68,7 @@ impl Actor<Ledger> for Auditor {
                     Ok(records) => cx.ledger.on_audited(&records),
                     Err(code) => return retry(code),
                 }
-                if cx.lie == Some(Lie::TransactionHangs) {
+                if cx.planted == Some(PlantedFault::TransactionHangs) {
                     consumer.high_watermark += 1;
                 }
                 // A new leader's high watermark can be stale.

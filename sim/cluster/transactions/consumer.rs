@@ -9,14 +9,14 @@ use records::{Batch, Batches, ControlKey, ControlType};
 use super::Context;
 use super::requests::Decoded;
 use crate::cluster::actors::{
-    Actor, Call, Next, Outcome, Partition, Phase, Progress, Target, only, retry,
+    Actor, Next, Outcome, Partition, Phase, Pipeline, Progress, Target, only, retry,
 };
 use crate::cluster::checkers::transactions::{Ledger, RecordId};
 use crate::cluster::limits::pick;
 use crate::cluster::requests::FETCH_VERSION;
-use crate::history::{Violation, ensure};
-use crate::lie::Lie;
-use crate::operations::reply;
+use crate::operations::decode_response;
+use crate::planted_faults::PlantedFault;
+use crate::violation::{Violation, ensure};
 
 const READ_COMMITTED: i8 = 1;
 
@@ -33,7 +33,7 @@ impl Consumer {
         Self { partition, position: 0, high_watermark: -1 }
     }
 
-    pub(super) fn fetch(&self, cx: &mut Context<'_>) -> Call {
+    pub(super) fn fetch(&self, cx: &mut Context<'_>) -> Pipeline {
         let partitions = vec![FetchPartition {
             partition: self.partition.1,
             fetch_offset: self.position,
@@ -50,7 +50,7 @@ impl Consumer {
             topics,
             ..Default::default()
         };
-        Call::new(Target::CurrentLeader(self.partition), FETCH_VERSION, &request)
+        Pipeline::new(Target::CurrentLeader(self.partition), FETCH_VERSION, &request)
     }
 
     /// Advances the position and returns the records that an application would see.
@@ -59,7 +59,7 @@ impl Consumer {
         cx: &mut Context<'_>,
         bytes: &Bytes,
     ) -> Decoded<Vec<RecordId>> {
-        let response = reply::<FetchRequest>(bytes, FETCH_VERSION)?;
+        let response = decode_response::<FetchRequest>(bytes, FETCH_VERSION)?;
         if response.error_code != ErrorCode::NONE {
             return Ok(Err(response.error_code));
         }
@@ -70,7 +70,7 @@ impl Consumer {
         self.high_watermark = data.high_watermark;
         let Some(Records::Bytes(bytes)) = &data.records else { return Ok(Ok(Vec::new())) };
         let mut aborted = data.aborted_transactions.clone().unwrap_or_default();
-        if cx.lie == Some(Lie::AbortIsOmitted) {
+        if cx.planted == Some(PlantedFault::AbortIsOmitted) {
             aborted.pop();
         }
         let mut visible = Vec::new();
@@ -108,7 +108,7 @@ impl Actor<Ledger> for Consumer {
         if cx.random.chance(5) {
             self.position = cx.random.below(self.position as u64 + 1) as i64;
         }
-        Next::Call(self.fetch(cx))
+        Next::Send(self.fetch(cx))
     }
 
     fn on_responses(&mut self, cx: &mut Context<'_>, responses: &[Bytes]) -> Outcome {

@@ -1,6 +1,6 @@
 //! The transactional workload. Sources write transactions to an input topic. One processor per
 //! input partition copies it to an output topic and commits its offset in the same transaction.
-//! `checkers::transactions` judges what the clients observe.
+//! `checkers::transactions` checks what the clients observe.
 
 mod auditor;
 mod consumer;
@@ -19,8 +19,9 @@ use crate::cluster::checkers::replicas;
 use crate::cluster::checkers::transactions::{INPUT, Ledger, OUTPUT};
 use crate::cluster::plan::{Plan, WORKLOAD_PARTITIONS};
 use crate::cluster::stages::ClusterRun;
-use crate::history::{Counts, Violation};
+use crate::history::Counts;
 use crate::runner::{Options, Report};
+use crate::violation::Violation;
 
 type Context<'a> = actors::Context<'a, Ledger>;
 type Transactions = Clients<Ledger>;
@@ -31,7 +32,7 @@ impl Topics for Ledger {
 
 pub(super) fn run(plan: &Plan, options: Options) -> Report {
     let random = Random::new(options.seed).fork("transactions");
-    ClusterRun::of(plan, options, Transactions::new(Ledger::default(), random, options.lie))
+    ClusterRun::of(plan, options, Transactions::new(Ledger::default(), random, options.planted))
         .run(|run| script(run, plan))
 }
 

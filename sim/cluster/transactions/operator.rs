@@ -6,7 +6,7 @@ use protocol::update_features_request::FeatureUpdateKey;
 
 use super::Context;
 use crate::cluster::actors::{
-    Actor, Call, Next, Outcome, Phase, Progress, Target, Topics, move_leader,
+    Actor, Next, Outcome, Phase, Pipeline, Progress, Target, Topics, move_leader,
 };
 use crate::cluster::checkers::transactions::Ledger;
 use crate::cluster::limits::pick;
@@ -42,9 +42,9 @@ impl Actor<Ledger> for Operator {
             };
             let request =
                 UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-            return Next::Call(Call::new(target, 1, &request));
+            return Next::Send(Pipeline::new(target, 1, &request));
         }
-        Next::Call(move_leader(cx, target, Ledger::TOPICS))
+        Next::Send(move_leader(cx, target, Ledger::TOPICS))
     }
 
     fn on_responses(&mut self, _: &mut Context<'_>, _: &[Bytes]) -> Outcome {

@@ -9,14 +9,16 @@ use protocol::ErrorCode;
 use super::Context;
 use super::consumer::Consumer;
 use super::requests::{self, Decoded, Protocol, Session};
-use crate::cluster::actors::{Actor, Call, LateCall, Next, Outcome, Partition, Phase, Progress};
+use crate::cluster::actors::{
+    Actor, LatePipeline, Next, Outcome, Partition, Phase, Pipeline, Progress,
+};
 use crate::cluster::checkers::transactions::{
     INPUT, Identity, Ledger, OUTPUT, RecordId, TransactionId,
 };
 use crate::cluster::limits::pick;
 use crate::cluster::plan::{TRANSACTION_VERSION, WORKLOAD_PARTITIONS};
-use crate::history::ensure;
-use crate::lie::Lie;
+use crate::planted_faults::PlantedFault;
+use crate::violation::ensure;
 
 /// A transaction timeout that no run reaches.
 const STEADY_TIMEOUT_MS: i32 = 900_000;
@@ -88,16 +90,16 @@ impl Actor<Ledger> for Producer {
         if cx.phase == Phase::Faults && !self.is_steady() && cx.random.chance(3) {
             return self.stall(cx);
         }
-        let call = self.call(cx);
+        let pipeline = self.pipeline(cx);
         let may_be_late = !(self.is_steady() && matches!(self.steps[0], Step::Init));
         if cx.phase == Phase::Faults && may_be_late && cx.random.chance(4) {
             let delay_ms = pick(cx.random, &[1, 30, 300, 2_000]);
             let delay = cx.up_to_ms(delay_ms);
-            cx.spawned.push((delay, Box::new(LateCall(Some(call)))));
+            cx.spawned.push((delay, Box::new(LatePipeline(Some(pipeline)))));
             self.on_timeout(cx);
             return Next::Sleep(cx.up_to_ms(20));
         }
-        Next::Call(call)
+        Next::Send(pipeline)
     }
 
     fn on_responses(&mut self, cx: &mut Context<'_>, responses: &[Bytes]) -> Outcome {
@@ -223,7 +225,7 @@ impl Producer {
         self.steps.push_back(if cx.random.chance(75) { Step::Commit } else { Step::Abort });
     }
 
-    fn call(&mut self, cx: &mut Context<'_>) -> Call {
+    fn pipeline(&mut self, cx: &mut Context<'_>) -> Pipeline {
         let session = &self.session;
         let input = || self.input.as_ref().expect("only a processor has this step");
         match &self.steps[0] {
@@ -242,7 +244,7 @@ impl Producer {
             Step::CommitOffset => session.commit_offset(input().partition.1, input().position),
             Step::Commit => {
                 cx.ledger.on_commit_sent(self.transaction);
-                let is_lost = cx.lie == Some(Lie::CommitIsAborted)
+                let is_lost = cx.planted == Some(PlantedFault::CommitIsAborted)
                     && self.input.is_none()
                     && self.transaction.is_multiple_of(4);
                 session.end(!is_lost)
@@ -281,7 +283,7 @@ impl Producer {
     fn on_offset(&mut self, cx: &mut Context<'_>, bytes: &Bytes) -> Decoded<()> {
         let result = requests::decode_offset(bytes)?;
         if let (Ok(offset), Some(input)) = (result, &mut self.input) {
-            input.position = if cx.lie == Some(Lie::CommitGoesBack) { 0 } else { offset };
+            input.position = if cx.planted == Some(PlantedFault::StaleOffset) { 0 } else { offset };
             cx.ledger.check_offset(input.partition.1, input.position, self.offset_floor)?;
         }
         Ok(result.map(drop))

@@ -16,11 +16,11 @@ use protocol::{
 use records::{BatchBuilder, Compression, NewRecord};
 
 use crate::cluster::actors::{
-    Call, OFFSETS_TOPIC, Partition, STATE_TOPIC, Target, only, partition_of,
+    OFFSETS_TOPIC, Partition, Pipeline, STATE_TOPIC, Target, only, partition_of,
 };
 use crate::cluster::checkers::transactions::{INPUT, Identity, RecordId};
-use crate::history::Violation;
-use crate::operations::{frame, reply};
+use crate::operations::{decode_response, frame};
+use crate::violation::Violation;
 
 const GROUP: &str = "processors";
 const ADD_VERSION: i16 = 3;
@@ -69,7 +69,7 @@ pub(crate) struct Session {
 
 impl Session {
     /// With an identity, this is a re-initialisation (KIP-360).
-    pub(crate) fn init(&self, transaction_timeout_ms: i32) -> Call {
+    pub(crate) fn init(&self, transaction_timeout_ms: i32) -> Pipeline {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.transactional_id.clone()),
             transaction_timeout_ms,
@@ -77,18 +77,18 @@ impl Session {
             producer_epoch: self.identity.epoch,
             ..Default::default()
         };
-        Call::new(self.coordinator(), INIT_VERSION, &request)
+        Pipeline::new(self.coordinator(), INIT_VERSION, &request)
     }
 
     pub(crate) fn decode_init(&self, bytes: &Bytes) -> Decoded<Identity> {
-        let response = reply::<InitProducerIdRequest>(bytes, INIT_VERSION)?;
+        let response = decode_response::<InitProducerIdRequest>(bytes, INIT_VERSION)?;
         decoded(
             response.error_code,
             Identity { id: response.producer_id, epoch: response.producer_epoch },
         )
     }
 
-    pub(crate) fn add_partition(&self, (topic, index): Partition) -> Call {
+    pub(crate) fn add_partition(&self, (topic, index): Partition) -> Pipeline {
         let topic = AddPartitionsToTxnTopic {
             name: topic.into(),
             partitions: vec![index],
@@ -101,11 +101,11 @@ impl Session {
             v3_and_below_topics: vec![topic],
             ..Default::default()
         };
-        Call::new(self.coordinator(), ADD_VERSION, &request)
+        Pipeline::new(self.coordinator(), ADD_VERSION, &request)
     }
 
     pub(crate) fn decode_add_partition(&self, bytes: &Bytes) -> Decoded<()> {
-        let response = reply::<AddPartitionsToTxnRequest>(bytes, ADD_VERSION)?;
+        let response = decode_response::<AddPartitionsToTxnRequest>(bytes, ADD_VERSION)?;
         let topic = only(&response.results_by_topic_v3_and_below)?;
         decoded(only(&topic.results_by_partition)?.partition_error_code, ())
     }
@@ -116,7 +116,7 @@ impl Session {
         partition: Partition,
         first_sequence: i32,
         records: &[RecordId],
-    ) -> Call {
+    ) -> Pipeline {
         let frames = records.iter().zip(first_sequence..).map(|(record, sequence)| {
             let mut batch = BatchBuilder::new(Offset(0), Compression::None)
                 .producer(
@@ -145,17 +145,17 @@ impl Session {
             };
             frame(sequence, self.protocol.produce_version(), &request)
         });
-        Call { target: Target::Leader(partition), frames: frames.collect() }
+        Pipeline { target: Target::Leader(partition), frames: frames.collect() }
     }
 
     /// Returns the record's offset.
     pub(super) fn decode_produce(&self, bytes: &Bytes) -> Decoded<i64> {
-        let response = reply::<ProduceRequest>(bytes, self.protocol.produce_version())?;
+        let response = decode_response::<ProduceRequest>(bytes, self.protocol.produce_version())?;
         let partition = only(&only(&response.responses)?.partition_responses)?;
         decoded(partition.error_code, partition.base_offset)
     }
 
-    pub(super) fn add_offsets(&self) -> Call {
+    pub(super) fn add_offsets(&self) -> Pipeline {
         let request = AddOffsetsToTxnRequest {
             transactional_id: self.transactional_id.clone(),
             producer_id: self.identity.id,
@@ -163,14 +163,14 @@ impl Session {
             group_id: GROUP.into(),
             ..Default::default()
         };
-        Call::new(self.coordinator(), ADD_VERSION, &request)
+        Pipeline::new(self.coordinator(), ADD_VERSION, &request)
     }
 
     pub(super) fn decode_add_offsets(&self, bytes: &Bytes) -> Decoded<()> {
-        decoded(reply::<AddOffsetsToTxnRequest>(bytes, ADD_VERSION)?.error_code, ())
+        decoded(decode_response::<AddOffsetsToTxnRequest>(bytes, ADD_VERSION)?.error_code, ())
     }
 
-    pub(super) fn commit_offset(&self, partition_index: i32, committed_offset: i64) -> Call {
+    pub(super) fn commit_offset(&self, partition_index: i32, committed_offset: i64) -> Pipeline {
         let partitions = vec![TxnOffsetCommitRequestPartition {
             partition_index,
             committed_offset,
@@ -186,7 +186,7 @@ impl Session {
             topics: vec![topic],
             ..Default::default()
         };
-        Call::new(
+        Pipeline::new(
             Target::Leader(partition_of(OFFSETS_TOPIC, GROUP)),
             self.protocol.commit_version(),
             &request,
@@ -194,11 +194,12 @@ impl Session {
     }
 
     pub(super) fn decode_commit_offset(&self, bytes: &Bytes) -> Decoded<()> {
-        let response = reply::<TxnOffsetCommitRequest>(bytes, self.protocol.commit_version())?;
+        let response =
+            decode_response::<TxnOffsetCommitRequest>(bytes, self.protocol.commit_version())?;
         decoded(only(&only(&response.topics)?.partitions)?.error_code, ())
     }
 
-    pub(crate) fn end(&self, committed: bool) -> Call {
+    pub(crate) fn end(&self, committed: bool) -> Pipeline {
         let request = EndTxnRequest {
             transactional_id: self.transactional_id.clone(),
             producer_id: self.identity.id,
@@ -206,12 +207,12 @@ impl Session {
             committed,
             ..Default::default()
         };
-        Call::new(self.coordinator(), self.protocol.commit_version(), &request)
+        Pipeline::new(self.coordinator(), self.protocol.commit_version(), &request)
     }
 
     /// Returns the identity for the next transaction.
     pub(crate) fn decode_end(&self, bytes: &Bytes) -> Decoded<Identity> {
-        let response = reply::<EndTxnRequest>(bytes, self.protocol.commit_version())?;
+        let response = decode_response::<EndTxnRequest>(bytes, self.protocol.commit_version())?;
         let bumped = Identity { id: response.producer_id, epoch: response.producer_epoch };
         decoded(
             response.error_code,
@@ -226,7 +227,7 @@ impl Session {
 
 /// Fetches the stable offset of an input partition from the current coordinator. A deposed one may
 /// return a stale offset, as in Kafka.
-pub(super) fn fetch_offset(input: i32) -> Call {
+pub(super) fn fetch_offset(input: i32) -> Pipeline {
     let topic = OffsetFetchRequestTopic {
         name: INPUT.into(),
         partition_indexes: vec![input],
@@ -238,7 +239,7 @@ pub(super) fn fetch_offset(input: i32) -> Call {
         require_stable: true,
         ..Default::default()
     };
-    Call::new(
+    Pipeline::new(
         Target::CurrentLeader(partition_of(OFFSETS_TOPIC, GROUP)),
         OFFSET_FETCH_VERSION,
         &request,
@@ -247,7 +248,7 @@ pub(super) fn fetch_offset(input: i32) -> Call {
 
 /// Returns 0 if no offset is committed.
 pub(super) fn decode_offset(bytes: &Bytes) -> Decoded<i64> {
-    let response = reply::<OffsetFetchRequest>(bytes, OFFSET_FETCH_VERSION)?;
+    let response = decode_response::<OffsetFetchRequest>(bytes, OFFSET_FETCH_VERSION)?;
     if response.error_code != ErrorCode::NONE {
         return Ok(Err(response.error_code));
     }

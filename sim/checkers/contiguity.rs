@@ -1,33 +1,35 @@
-//! What a fetch brings has no gap and no overlap, and every batch is whole and its own. Of a log
-//! that is compacted records are missing, but none has moved.
+//! A fetch returns intact batches at contiguous offsets. Compaction may leave gaps, but must not
+//! change a record's offset.
 
 use base::Offset;
 use bytes::Bytes;
 use records::Batches;
 
-use crate::history::{RecordId, Violation, ensure};
+use crate::history::RecordId;
+use crate::violation::{Violation, ensure};
 
-/// The most that the records of one batch of the workload take.
+/// The limit for the decompressed records of one batch.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
-/// What a fetch brings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
-    /// What stands at each offset.
-    pub records: Vec<(i64, RecordId)>,
-    /// The offset behind the last whole batch, or the one that was asked for.
-    pub next: i64,
+pub(crate) struct Fetched {
+    pub(crate) records: Vec<(i64, RecordId)>,
+    /// The offset after the last complete batch, or else the fetch offset.
+    pub(crate) next: i64,
 }
 
-/// Reads the records of a fetch from `fetch_offset`: what stands at each offset from there on.
+/// Validates a fetch, and returns its records from `fetch_offset` on.
 ///
-/// The first batch may begin before that offset, since a broker sends batches whole; the last one
-/// may be cut where the bytes that were asked for end.
-pub fn read(fetch_offset: i64, bytes: &Bytes, is_compacted: bool) -> Result<Found, Violation> {
+/// The first batch may begin before that offset, and the size limit may truncate the last.
+pub(crate) fn read(
+    fetch_offset: i64,
+    bytes: &Bytes,
+    is_compacted: bool,
+) -> Result<Fetched, Violation> {
     let mut found = Vec::new();
     let mut next: Option<Offset> = None;
     for batch in Batches::new(bytes.clone()) {
-        let batch = batch.map_err(|error| broken(fetch_offset, &error))?;
+        let batch = batch.map_err(|error| corrupt(fetch_offset, &error))?;
         let header = batch.header();
         match next {
             Some(next) if is_compacted => ensure(header.base_offset >= next, || {
@@ -49,16 +51,16 @@ pub fn read(fetch_offset: i64, bytes: &Bytes, is_compacted: bool) -> Result<Foun
             )?,
         }
         next = Some(header.next_offset());
-        batch.check_crc().map_err(|error| broken(header.base_offset.0, &error))?;
+        batch.check_crc().map_err(|error| corrupt(header.base_offset.0, &error))?;
         read_batch(&batch, is_compacted, &mut found)?;
     }
     found.retain(|(offset, _)| *offset >= fetch_offset);
     let next = next.map_or(fetch_offset, |next| next.0);
-    Ok(Found { records: found, next })
+    Ok(Fetched { records: found, next })
 }
 
-/// How many bytes the whole batches of a fetch have.
-pub fn whole_bytes(bytes: &Bytes) -> u64 {
+/// The size of the complete batches of a fetch.
+pub(crate) fn complete_bytes(bytes: &Bytes) -> u64 {
     Batches::new(bytes.clone()).map_while(Result::ok).map(|batch| batch.size() as u64).sum()
 }
 
@@ -69,10 +71,10 @@ fn read_batch(
 ) -> Result<(), Violation> {
     let header = batch.header();
     let base = header.base_offset.0;
-    let mut reader = batch.records(RECORD_BYTES_MAX).map_err(|error| broken(base, &error))?;
+    let mut reader = batch.records(RECORD_BYTES_MAX).map_err(|error| corrupt(base, &error))?;
     let mut index = 0;
     let mut first = None;
-    while let Some(record) = reader.next_record().map_err(|error| broken(base, &error))? {
+    while let Some(record) = reader.next_record().map_err(|error| corrupt(base, &error))? {
         let mut headers = record.headers;
         let name = record.value.or_else(|| headers.next()?.value);
         let id = name.and_then(RecordId::read);
@@ -87,7 +89,7 @@ fn read_batch(
         if is_compacted {
             let count = header.next_offset().0 - base;
             ensure(id.index >= index && i64::from(id.count) == count, || {
-                format!("{id:?} stands behind record {index} of the batch of {count} at {base}")
+                format!("{id:?} follows record {index} of the batch of {count} at {base}")
             })?;
             index = id.index;
         }
@@ -106,8 +108,8 @@ fn read_batch(
     })
 }
 
-fn broken(offset: i64, error: &records::BatchError) -> Violation {
-    Violation(format!("what is at offset {offset} is no batch: {error}"))
+fn corrupt(offset: i64, error: &records::BatchError) -> Violation {
+    Violation(format!("corrupt batch at offset {offset}: {error}"))
 }
 
 #[cfg(test)]
@@ -146,7 +148,7 @@ mod tests {
         let found = check(1, &[part.clone(), batch(8, 2, 1)]).expect("two gaps");
         assert_eq!(found.records.iter().map(|it| it.0).collect::<Vec<_>>(), [4, 8]);
         assert_eq!(found.next, 9);
-        let nothing = Found { records: Vec::new(), next: 6 };
+        let nothing = Fetched { records: Vec::new(), next: 6 };
         assert_eq!(check(4, &[empty]), Ok(nothing));
         check(6, &[batch(3, 1, 3)]).expect_err("too early");
         check(3, &[part.clone(), batch(5, 2, 1)]).expect_err("an overlap");
@@ -154,18 +156,18 @@ mod tests {
     }
 
     #[test]
-    fn dense_batches_pass_and_the_rest_does_not() {
+    fn gaps_wrong_start_offsets_and_corruption_are_violations() {
         assert_eq!(check(4, &[batch(3, 1, 3), batch(6, 2, 1)]), Ok(3));
         assert_eq!(check(0, &[]), Ok(0));
-        let mut cut = batch(6, 2, 1);
-        cut.pop();
-        assert_eq!(check(3, &[batch(3, 1, 3), cut]), Ok(3));
+        let mut truncated = batch(6, 2, 1);
+        truncated.pop();
+        assert_eq!(check(3, &[batch(3, 1, 3), truncated]), Ok(3));
         assert!(check(3, &[batch(3, 1, 3), batch(7, 2, 1)]).expect_err("gap").contains("after"));
         assert!(check(2, &[batch(3, 1, 3)]).expect_err("too late").contains("begins with"));
         assert!(check(6, &[batch(3, 1, 3)]).expect_err("too early").contains("begins with"));
         let mut flipped = batch(0, 1, 1);
         let last = flipped.len() - 3;
         flipped[last] ^= 1;
-        assert!(check(0, &[flipped]).expect_err("CRC").contains("no batch"));
+        assert!(check(0, &[flipped]).expect_err("CRC").contains("corrupt batch"));
     }
 }

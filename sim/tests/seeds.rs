@@ -1,23 +1,22 @@
-//! The node as it ships, in its fake world.
+//! Seeds and planted faults on single nodes and clusters.
 
-use fakeworld::DriverBug;
 use sim::cluster;
-use sim::lie::Lie;
+use sim::planted_faults::PlantedFault;
 use sim::runner::{Options, Report};
 use sim::scenario::Scenario;
 use sim::single::run;
 
-/// Seeds of the run that everybody makes; `cargo xtask sim` runs more.
+/// `cargo xtask sim` runs more.
 const SEEDS: u64 = 50;
 /// The same for clusters of several nodes.
 const CLUSTER_SEEDS: u64 = 10;
 
-fn run_node(seed: u64, planted: Option<DriverBug>) -> Report {
+fn run_node(seed: u64, planted: Option<PlantedFault>) -> Report {
     run(Scenario::node, Options { seed, planted, ..Options::default() })
 }
 
 #[test]
-fn nothing_is_found() {
+fn single_node_seeds_pass() {
     for seed in 0..SEEDS {
         if let Err(violation) = run_node(seed, None).outcome {
             panic!("{violation}\nreplay it with: cargo xtask sim --seed {seed} --trace 1000");
@@ -26,7 +25,7 @@ fn nothing_is_found() {
 }
 
 #[test]
-fn clusters_become_whole_and_lose_nothing() {
+fn clusters_recover_and_lose_nothing() {
     for seed in 0..CLUSTER_SEEDS {
         let report = cluster::run(Options { seed, ..Options::default() });
         if let Err(violation) = report.outcome {
@@ -52,7 +51,7 @@ fn seeds_that_expose_known_faults_pass() {
 }
 
 #[test]
-fn one_seed_is_one_run() {
+fn a_seed_is_reproducible() {
     // With a line kept, the hash also covers the text of every event.
     let options = |seed| Options { seed, trace_lines: 1, ..Options::default() };
     for seed in 0..5 {
@@ -62,20 +61,22 @@ fn one_seed_is_one_run() {
 }
 
 #[test]
-fn planted_faults_are_found() {
-    for planted in [DriverBug::SkipSync, DriverBug::SendBeforeWrite, DriverBug::DropMeshMessage] {
+fn driver_bugs_are_detected() {
+    for planted in
+        [PlantedFault::SkipSync, PlantedFault::SendBeforeWrite, PlantedFault::DropMeshMessage]
+    {
         let found = (0..SEEDS).find_map(|seed| run_node(seed, Some(planted)).outcome.err());
         println!("{planted:?}: {}", found.expect("a planted fault is found"));
     }
 }
 
 #[test]
-fn planted_faults_are_found_in_clusters() {
+fn driver_bugs_are_detected_in_clusters() {
     let all = [
-        DriverBug::SkipSync,
-        DriverBug::SendBeforeWrite,
-        DriverBug::DropMeshMessage,
-        DriverBug::SkipTruncation,
+        PlantedFault::SkipSync,
+        PlantedFault::SendBeforeWrite,
+        PlantedFault::DropMeshMessage,
+        PlantedFault::SkipTruncation,
     ];
     for planted in all {
         let options = |seed| Options { seed, planted: Some(planted), ..Options::default() };
@@ -88,25 +89,27 @@ fn planted_faults_are_found_in_clusters() {
 }
 
 #[test]
-fn lies_are_found() {
-    for (lie, said) in [
-        (Lie::StartGoesBack, "begins at"),
-        (Lie::TopicComesBack, ""),
-        (Lie::SessionIsSilent, "session"),
-        (Lie::CommitGoesBack, ""),
-        (Lie::AssignedTwice, ""),
-        (Lie::NewestIsGone, "the newest of key"),
-        (Lie::TombstoneIsGone, "is to be kept, and is gone"),
-        (Lie::OldComesBack, " deleted Some("),
+fn falsified_responses_are_detected() {
+    for (planted, expected) in [
+        (PlantedFault::LogStartRegresses, "the log start offset fell"),
+        (PlantedFault::DeletedTopicListed, ""),
+        (PlantedFault::SessionOmitsPartition, "session"),
+        (PlantedFault::StaleOffset, ""),
+        (PlantedFault::AssignedTwice, ""),
+        (PlantedFault::LatestRecordLost, "lost the latest record"),
+        (PlantedFault::TombstoneRemovedEarly, "tombstone removed early"),
+        (PlantedFault::DeletedRecordReappears, "outlived its tombstone"),
     ] {
-        let options = |seed| Options { seed, lie: Some(lie), ..Options::default() };
+        let options = |seed| Options { seed, planted: Some(planted), ..Options::default() };
         let mut found =
             (0..SEEDS).filter_map(|seed| run(Scenario::node, options(seed)).outcome.err());
         // A missing tombstone also breaks a second rule, and timing decides which a seed reports.
-        let is_second_rule =
-            |report: &str| matches!(lie, Lie::TombstoneIsGone) && report.contains(" deleted Some(");
-        let found = found.find(|it| it.0.contains(said) || !is_second_rule(&it.0));
-        let found = found.unwrap_or_else(|| panic!("{lie:?} is not found")).0;
-        assert!(found.contains(said), "{lie:?}: {found}");
+        let is_second_rule = |report: &str| {
+            matches!(planted, PlantedFault::TombstoneRemovedEarly)
+                && report.contains("outlived its tombstone")
+        };
+        let found = found.find(|it| it.0.contains(expected) || !is_second_rule(&it.0));
+        let found = found.unwrap_or_else(|| panic!("{planted:?} is not found")).0;
+        assert!(found.contains(expected), "{planted:?}: {found}");
     }
 }

@@ -1,0 +1,65 @@
+//! Deliberate bugs that test the checkers, which must detect each of them.
+
+use clap::ValueEnum;
+use fakeworld::DriverBug;
+
+/// A bug in the simulated driver, or a request or response that a client falsifies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum PlantedFault {
+    /// A sync completes without effect.
+    SkipSync,
+    /// A write completes before it is performed.
+    SendBeforeWrite,
+    /// A message between shards is dropped.
+    #[value(alias = "lose-mesh")]
+    DropMeshMessage,
+    /// A truncation has no effect.
+    #[value(alias = "lose-cuts")]
+    SkipTruncation,
+    /// The log start offset returns to 0.
+    #[value(alias = "start-goes-back")]
+    LogStartRegresses,
+    /// Metadata lists a deleted topic instead of its successor.
+    #[value(alias = "topic-comes-back")]
+    DeletedTopicListed,
+    /// An incremental fetch omits a partition that has records.
+    #[value(alias = "session-is-silent")]
+    SessionOmitsPartition,
+    /// OffsetFetch returns a stale commit.
+    #[value(alias = "commit-goes-back")]
+    StaleOffset,
+    /// A partition is assigned to every member of a generation.
+    AssignedTwice,
+    /// Compaction removes the latest record of a key.
+    #[value(alias = "newest-is-gone")]
+    LatestRecordLost,
+    /// Compaction removes tombstones before they expire.
+    #[value(alias = "tombstone-is-gone")]
+    TombstoneRemovedEarly,
+    /// A tombstone is removed, and a record that it deleted reappears.
+    #[value(alias = "old-comes-back")]
+    DeletedRecordReappears,
+    /// A Fetch response omits an aborted transaction.
+    AbortIsOmitted,
+    /// An acknowledged commit was executed as an abort.
+    CommitIsAborted,
+    /// The last stable offset never reaches the high watermark.
+    TransactionHangs,
+    /// A confirmed acknowledgement was executed as a release.
+    AcknowledgementIsLost,
+    /// An acquisition lock expires before its time.
+    LockExpiresEarly,
+}
+
+impl PlantedFault {
+    /// `None` for the faults that clients apply.
+    pub(crate) fn driver_bug(self) -> Option<DriverBug> {
+        match self {
+            Self::SkipSync => Some(DriverBug::SkipSync),
+            Self::SendBeforeWrite => Some(DriverBug::SendBeforeWrite),
+            Self::DropMeshMessage => Some(DriverBug::DropMeshMessage),
+            Self::SkipTruncation => Some(DriverBug::SkipTruncation),
+            _ => None,
+        }
+    }
+}
