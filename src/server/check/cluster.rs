@@ -1,5 +1,5 @@
-//! `corelane check --bootstrap-server`: whether a live cluster can migrate to Corelane, or a node
-//! can be stopped now.
+//! `corelane check --bootstrap-server`: whether a live cluster is healthy and its Kafka nodes can
+//! migrate to Corelane, or whether a node can be stopped now.
 //!
 //! [`collect`] does the I/O. [`migration`] and [`stopping`] turn its [`facts`] into [`findings`].
 #![allow(clippy::disallowed_methods, reason = "a command-line client reads clocks and waits")]
@@ -44,9 +44,10 @@ pub(crate) fn run(options: &ClusterCheckOptions) -> ExitCode {
     let deadline = Instant::now() + Duration::from_secs(options.wait.into());
     let mut reported = None;
     loop {
-        let findings = decide(&collect_within(&collector, timeout), options.node);
+        let facts = collect_within(&collector, timeout);
+        let findings = decide(&facts, options.node);
         if findings.verdict() != Verdict::NotYet || Instant::now() >= deadline {
-            return finish(&findings, options.node);
+            return finish(&findings, &conclusion(&facts, options.node, findings.verdict()));
         }
         let obstacle = findings.first_obstacle();
         if let Some(obstacle) = obstacle.as_ref().filter(|_| obstacle != reported) {
@@ -91,15 +92,30 @@ fn collect_within(collector: &Collector, timeout: Duration) -> QueryResult<Facts
     })
 }
 
-fn finish(findings: &Findings, node: Option<i32>) -> ExitCode {
-    findings.lines().for_each(|line| output::print_line(&line));
-    let subject = node.map_or("The cluster".to_owned(), |id| format!("Node {id}"));
-    let action = if node.is_some() { "be stopped" } else { "migrate" };
-    let (verdict, status) = match findings.verdict() {
-        Verdict::Yes => (format!("can {action}"), ExitCode::SUCCESS),
-        Verdict::NotYet => (format!("is not ready to {action} yet"), ExitCode::from(NOT_YET)),
-        Verdict::No => (format!("is not ready to {action}"), ExitCode::FAILURE),
+/// Mentions migration only if a Kafka node responded.
+fn conclusion(facts: &QueryResult<Facts>, node: Option<i32>, verdict: Verdict) -> String {
+    let readiness = |subject: &str, action: &str| match verdict {
+        Verdict::Yes => format!("{subject} can {action}"),
+        Verdict::NotYet => format!("{subject} is not ready to {action} yet"),
+        Verdict::No => format!("{subject} is not ready to {action}"),
     };
-    output::print_line(&format!("{subject} {verdict} ({}).", findings.counts()));
-    status
+    match (node, verdict) {
+        (Some(id), _) => readiness(&format!("Node {id}"), "be stopped"),
+        _ if facts.as_ref().is_ok_and(Facts::has_kafka_nodes) => {
+            readiness("The cluster", "migrate")
+        }
+        (None, Verdict::Yes) => "The cluster passed the check".to_owned(),
+        (None, Verdict::NotYet) => "The cluster has not passed the check yet".to_owned(),
+        (None, Verdict::No) => "The cluster failed the check".to_owned(),
+    }
+}
+
+fn finish(findings: &Findings, conclusion: &str) -> ExitCode {
+    findings.lines().for_each(|line| output::print_line(&line));
+    output::print_line(&format!("{conclusion} ({}).", findings.counts()));
+    match findings.verdict() {
+        Verdict::Yes => ExitCode::SUCCESS,
+        Verdict::NotYet => ExitCode::from(NOT_YET),
+        Verdict::No => ExitCode::FAILURE,
+    }
 }

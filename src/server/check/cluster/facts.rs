@@ -127,6 +127,10 @@ impl Facts {
         self.nodes.iter().filter_map(|(id, node)| Some((*id, node.process()?)))
     }
 
+    pub(super) fn has_kafka_nodes(&self) -> bool {
+        self.processes().any(|(_, it)| it.software != Software::Corelane)
+    }
+
     pub(super) fn uses_zookeeper(&self) -> bool {
         self.processes().any(|(_, it)| it.software == Software::KafkaWithZooKeeper)
     }

@@ -2,9 +2,9 @@
 
 use config::Pairs;
 
-use super::decide;
 use super::facts::*;
 use super::findings::Verdict::{self, No, NotYet, Yes};
+use super::{conclusion, decide};
 
 type Change = fn(&mut Facts);
 
@@ -275,4 +275,23 @@ fn output_is_short_and_escaped() {
     }
     let odd = |it: &mut Facts| it.cluster_id = format!("a\nok\x1b[2J\u{202e}{}", "b".repeat(9_000));
     assert!(check(None, odd, Yes, r"a\nok\u{1b}[2J\u{202e}b").len() < 2_500);
+}
+
+#[test]
+fn only_a_cluster_with_kafka_nodes_gets_a_migration_verdict() {
+    let with_corelane = |ids: &[i32]| {
+        let mut facts = healthy();
+        ids.iter().for_each(|id| facts.process(*id).software = Software::Corelane);
+        Ok(facts)
+    };
+    for (facts, node, verdict, expected) in [
+        (with_corelane(&[]), None, Yes, "The cluster can migrate"),
+        (with_corelane(&[1, 2]), None, NotYet, "The cluster is not ready to migrate yet"),
+        (with_corelane(&[1, 2, 3]), None, Yes, "The cluster passed the check"),
+        (with_corelane(&[1, 2, 3]), None, No, "The cluster failed the check"),
+        (refused(), None, NotYet, "The cluster has not passed the check yet"),
+        (with_corelane(&[]), Some(2), Yes, "Node 2 can be stopped"),
+    ] {
+        assert_eq!(conclusion(&facts, node, verdict), expected);
+    }
 }
