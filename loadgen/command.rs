@@ -17,7 +17,7 @@ use crate::payload::unix_time;
 use crate::report;
 use crate::results::{Interval, Run, Target, number, significant};
 use crate::step::run_step;
-use crate::workload::{Rate, Workload, positive_seconds};
+use crate::workload::{Acks, Rate, Workload, positive_seconds};
 
 const DEFAULT_PARTITIONS: i32 = 12;
 const DEFAULT_REPLICAS_MAX: usize = 3;
@@ -115,6 +115,9 @@ fn benchmark(options: &Options) -> Result<(), String> {
     let rates = &options.rate;
     if let Some(index) = (0..rates.len()).find(|index| rates[..*index].contains(&rates[*index])) {
         return Err(format!("--rate lists {} twice", rates[index]));
+    }
+    if options.workload.idempotence && !matches!(options.workload.acks, Acks::All) {
+        return Err("--idempotence needs --acks all".to_owned());
     }
     options.output.check_writable()?;
     let stop = stop_on_signal().map_err(|error| format!("handling signals: {error}"))?;

@@ -107,14 +107,14 @@ mod tests {
     #[test]
     fn records_count_once_and_only_in_their_own_step() {
         let times = [1, 2, 3].map(Duration::from_micros);
-        let mut payload = Payload::new(7, 16);
-        let batch = payload.batch(&times);
+        let mut payload = Payload::new(7, 16, records::Codec::None);
+        let batch = payload.batch(&times, None);
         // The old and the new leader both respond, and the last batch is truncated.
         let bytes = Bytes::from([&batch[..], &batch[..], &batch[..70]].concat());
         let (mut position, mut values) = (1, Vec::new());
         read(bytes, &mut position, &mut |value| values.push(value.to_vec())).unwrap();
         let found: Vec<_> = values.iter().filter_map(|value| payload.scheduled(value)).collect();
         assert_eq!((&found[..], position), (&times[1..], 3));
-        assert_eq!(Payload::new(8, 16).scheduled(&values[0]), None);
+        assert_eq!(Payload::new(8, 16, records::Codec::None).scheduled(&values[0]), None);
     }
 }

@@ -4,8 +4,8 @@
 //! histograms.
 //!
 //! Depends on `client` for connections and metadata, and on `protocol` and `records` for requests.
-//! It polls with epoll, so that it also runs where io_uring is disabled. It omits groups,
-//! idempotence and transactions.
+//! It polls with epoll, so that it also runs where io_uring is disabled. It omits groups and
+//! transactions.
 #![allow(
     clippy::disallowed_methods,
     reason = "a benchmark client reads clocks and files, starts threads and waits"
@@ -14,6 +14,7 @@
 mod chart;
 pub mod command;
 mod consumer;
+mod idempotence;
 mod latency;
 mod link;
 mod payload;
@@ -28,7 +29,8 @@ mod workload;
 
 pub use latency::Latencies;
 pub use link::request_frame;
+pub use payload::json_lines;
 pub use results::{Distribution, Interval, Step, number, significant};
 pub use schedule::Schedule;
 pub use step::run_step;
-pub use workload::{Acks, Partitioner, Rate, Workload};
+pub use workload::{Acks, Compression, Partitioner, Rate, Workload};

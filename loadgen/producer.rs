@@ -6,8 +6,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use base::{CompactSort, SortedMap};
+use base::{CompactSort, ProducerEpoch, ProducerId, SortedMap};
 
+use crate::idempotence::{FailedBatch, Sequence, Sequencer};
 use crate::schedule::Schedule;
 use crate::workload::{Partitioner, Rate, Workload};
 
@@ -25,6 +26,8 @@ const BACKLOG_GROUPS: u64 = 2_000;
 pub(crate) struct Batch {
     pub(crate) partition: i32,
     pub(crate) scheduled: Vec<Duration>,
+    /// `None` without idempotence.
+    pub(crate) sequence: Option<Sequence>,
 }
 
 #[derive(Default)]
@@ -49,6 +52,7 @@ pub(crate) struct Producer {
     buffered_max: usize,
     /// Only partitions that have records.
     queues: SortedMap<i32, Queue>,
+    sequencer: Option<Sequencer>,
 }
 
 impl Producer {
@@ -77,7 +81,12 @@ impl Producer {
             buffered: 0,
             buffered_max,
             queues: SortedMap::new(),
+            sequencer: None,
         }
+    }
+
+    pub(crate) fn enable_idempotence(&mut self, producer: (ProducerId, ProducerEpoch)) {
+        self.sequencer = Some(Sequencer::new(producer));
     }
 
     /// Queues the records that are due, as far as there is room.
@@ -94,40 +103,51 @@ impl Producer {
 
     /// Takes the batches of one request to the broker that `leads` their partitions, oldest first.
     pub(crate) fn take(&mut self, now: Duration, leads: impl Fn(i32) -> bool) -> Vec<Batch> {
-        let ready = self.queues.iter().filter(|(id, it)| self.ready_at(it) <= now && leads(**id));
-        let mut ready: Vec<_> = ready.map(|(id, queue)| (queue.scheduled[0], *id)).collect();
+        let has_room = |id| self.sequencer.as_ref().is_none_or(|it| it.has_room(id));
+        let new = self
+            .queues
+            .iter()
+            .filter(|(id, it)| self.ready_at(it) <= now && leads(**id) && has_room(**id));
+        let new =
+            new.map(|(id, it)| (it.scheduled[0], *id, it.scheduled.len().min(self.batch_records)));
+        let retries = self.retries().filter(|(id, it)| it.retry_at <= now && leads(*id));
+        let retries = retries.map(|(id, it)| (it.scheduled[0], id, it.scheduled.len()));
+        let mut ready: Vec<_> = new.chain(retries).collect();
         ready.compact_sort();
         let (mut batches, mut records) = (Vec::new(), 0);
-        for (_, partition) in ready {
-            let queue = &mut self.queues.get_mut(&partition).expect("a ready queue").scheduled;
-            let count = queue.len().min(self.batch_records);
+        for (_, partition, count) in ready {
             records += count;
             if records > self.request_records && !batches.is_empty() {
                 break;
             }
-            batches.push(Batch { partition, scheduled: queue.drain(..count).collect() });
-            if queue.is_empty() {
-                self.queues.remove(&partition);
-            }
+            batches.push(self.take_batch(partition, count));
         }
         batches
     }
 
     pub(crate) fn acknowledge(&mut self, batch: &Batch) {
         self.buffered -= batch.scheduled.len();
+        if let Some((sequencer, sequence)) = self.sequencer.as_mut().zip(batch.sequence) {
+            sequencer.acknowledge(batch.partition, sequence);
+        }
     }
 
     /// Queues a failed batch again, with its original times.
     pub(crate) fn retry(&mut self, now: Duration, batch: Batch) {
-        let queue = self.queues.entry(batch.partition).or_default();
-        queue.retry_at = now + RETRY_BACKOFF;
-        batch.scheduled.into_iter().rev().for_each(|time| queue.scheduled.push_front(time));
+        let (Batch { partition, scheduled, sequence }, retry_at) = (batch, now + RETRY_BACKOFF);
+        if let Some((sequencer, sequence)) = self.sequencer.as_mut().zip(sequence) {
+            return sequencer.fail(partition, sequence, FailedBatch { scheduled, retry_at });
+        }
+        let queue = self.queues.entry(partition).or_default();
+        queue.retry_at = retry_at;
+        scheduled.into_iter().rev().for_each(|time| queue.scheduled.push_front(time));
     }
 
     /// The next time after `now` at which a record is due or a batch becomes ready.
     pub(crate) fn next_wakeup(&self, now: Duration) -> Option<Duration> {
         let batches = self.queues.values().map(|queue| self.ready_at(queue));
-        batches.chain(self.next_record(now)).filter(|time| *time > now).min()
+        let retries = self.retries().map(|(_, batch)| batch.retry_at);
+        batches.chain(retries).chain(self.next_record(now)).filter(|time| *time > now).min()
     }
 
     /// Ends the schedule early.
@@ -142,7 +162,8 @@ impl Producer {
     /// Reports the unsent records scheduled at `start` or later, as times and counts.
     pub(crate) fn unsent(&self, start: Duration, mut report: impl FnMut(Duration, u64)) {
         let queued = self.queues.values().flat_map(|queue| &queue.scheduled);
-        queued.filter(|time| **time >= start).for_each(|time| report(*time, 1));
+        let failed = self.sequencer.iter().flat_map(Sequencer::failed_records);
+        queued.chain(failed).filter(|time| **time >= start).for_each(|time| report(*time, 1));
         let Some(schedule) = self.schedule else { return };
         let own_before = |time: Duration| {
             let all = time.checked_sub(Duration::from_nanos(1)).map_or(0, |it| schedule.due(it));
@@ -154,6 +175,24 @@ impl Producer {
             let time = schedule.intended(number * self.producers + self.index);
             report(time, group.min(end - number));
         }
+    }
+
+    fn retries(&self) -> impl Iterator<Item = (i32, &FailedBatch)> {
+        self.sequencer.iter().flat_map(Sequencer::retries)
+    }
+
+    fn take_batch(&mut self, partition: i32, count: usize) -> Batch {
+        let retry = self.sequencer.as_mut().and_then(|it| it.take_retry(partition));
+        if let Some((sequence, scheduled)) = retry {
+            return Batch { partition, scheduled, sequence: Some(sequence) };
+        }
+        let queue = &mut self.queues.get_mut(&partition).expect("a ready queue").scheduled;
+        let scheduled = queue.drain(..count).collect();
+        if queue.is_empty() {
+            self.queues.remove(&partition);
+        }
+        let sequence = self.sequencer.as_mut().map(|it| it.assign(partition, count));
+        Batch { partition, scheduled, sequence }
     }
 
     fn next_record(&self, now: Duration) -> Option<Duration> {
@@ -177,7 +216,8 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     fn batch(partition: i32, times: impl IntoIterator<Item = u32>) -> Batch {
-        Batch { partition, scheduled: times.into_iter().map(|time| time * MS).collect() }
+        let scheduled = times.into_iter().map(|time| time * MS).collect();
+        Batch { partition, scheduled, sequence: None }
     }
 
     #[test]
@@ -214,5 +254,62 @@ mod tests {
         producer.unsent(workload.start(), |_, count| unsent += count);
         assert_eq!(unsent, 10_000_000);
         assert_eq!(producer.take(workload.end(), |_| true).len(), 64, "1 MiB of full batches");
+    }
+
+    /// Generates the records up to `ms`, and takes a batch of the only partition.
+    fn take_at(producer: &mut Producer, ms: u32) -> Option<Batch> {
+        producer.generate(ms * MS);
+        producer.take(ms * MS, |_| true).pop()
+    }
+
+    /// An idempotent producer whose record 0 is acknowledged.
+    fn idempotent_producer() -> Producer {
+        let mut producer = Producer::new(0, &Workload::default(), Rate(Some(1_000)), 1);
+        producer.enable_idempotence((ProducerId(7), ProducerEpoch(0)));
+        let first = take_at(&mut producer, 0).unwrap();
+        assert_eq!(take_at(&mut producer, 1), None, "the first batch goes alone");
+        producer.acknowledge(&first);
+        producer
+    }
+
+    #[test]
+    fn idempotent_retries_keep_their_sequences_and_order() {
+        let mut producer = idempotent_producer();
+        let [older, newer] = [2, 5].map(|ms| take_at(&mut producer, ms).unwrap());
+        assert!(newer.sequence.unwrap().is_pipelined);
+        producer.retry(6 * MS, older);
+        assert_eq!(take_at(&mut producer, 50), None, "a batch is still in flight");
+        producer.retry(50 * MS, newer);
+        for (base, records) in [(1, 2), (3, 3)] {
+            let retry = take_at(&mut producer, 100).unwrap();
+            let sequence = retry.sequence.unwrap();
+            assert_eq!((sequence.base, retry.scheduled.len()), (base, records));
+            assert!(!sequence.is_pipelined);
+            producer.acknowledge(&retry);
+        }
+        assert_eq!(take_at(&mut producer, 100).unwrap().sequence.unwrap().base, 6);
+    }
+
+    #[test]
+    fn at_most_four_batches_follow_an_unacknowledged_one() {
+        let mut producer = idempotent_producer();
+        let [oldest, later @ ..] = [1, 2, 3, 4, 5].map(|ms| take_at(&mut producer, ms).unwrap());
+        later.iter().for_each(|batch| producer.acknowledge(batch));
+        assert_eq!(take_at(&mut producer, 6), None);
+        producer.acknowledge(&oldest);
+        assert!(take_at(&mut producer, 6).is_some());
+    }
+
+    #[test]
+    fn a_failed_idempotent_batch_backs_off_and_counts_as_unsent() {
+        let mut producer = idempotent_producer();
+        producer.stop(4 * MS);
+        let failed = take_at(&mut producer, 3).unwrap();
+        producer.retry(4 * MS, failed);
+        assert_eq!(take_at(&mut producer, 5), None);
+        assert_eq!(producer.next_wakeup(5 * MS), Some(4 * MS + RETRY_BACKOFF));
+        let mut unsent = 0;
+        producer.unsent(Duration::ZERO, |_, count| unsent += count);
+        assert_eq!(unsent, 3);
     }
 }

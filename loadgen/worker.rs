@@ -1,22 +1,22 @@
 //! The event loop of one thread, with its share of the producers and consumers.
 
-use std::mem;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32};
 use std::time::{Duration, Instant};
+use std::{mem, thread};
 
-use base::{SortedMap, SortedSet};
+use base::{ProducerEpoch, ProducerId, SortedMap, SortedSet};
 use bytes::Bytes;
 use client::frame::read_response;
-use client::{Cluster, Error, Layout, Topic};
+use client::{Client, Cluster, Error, Layout, Topic, succeeded};
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
-use protocol::{ErrorCode, FetchRequest, ProduceRequest, Records, Str};
+use protocol::{ErrorCode, FetchRequest, InitProducerIdRequest, ProduceRequest, Records, Str};
 
 use crate::consumer::{Consumer, FETCH_WAIT};
 use crate::link::Pending;
 use crate::payload::Payload;
 use crate::pool::{Key, Pool, Update};
-use crate::producer::{Batch, Producer};
+use crate::producer::{Batch, Producer, RETRY_BACKOFF};
 use crate::results::Tally;
 use crate::workload::{Rate, Workload};
 
@@ -81,6 +81,13 @@ impl<'a> Worker<'a> {
         let clients = producers.len() + consumers.len();
         let mut pool = Pool::new(cluster, &layout.topic.name, clients)
             .map_err(|error| format!("starting a worker: {error}"))?;
+        if workload.idempotence {
+            let (broker, address) = layout.leading_brokers().next().ok_or("no broker leads")?;
+            let mut connection = pool.connect_now(broker, address)?;
+            for producer in &mut producers {
+                producer.enable_idempotence(init_producer_id(&mut connection, shared)?);
+            }
+        }
         for (broker, address) in layout.leading_brokers() {
             for client in (0..clients).take_while(|_| !shared.stop.load(SeqCst)) {
                 let connection = pool.connect_now(broker, address)?;
@@ -93,7 +100,7 @@ impl<'a> Worker<'a> {
             layout: layout.clone(),
             leading_brokers: layout.leading_brokers().map(|(id, _)| id).collect(),
             pool,
-            payload: Payload::new(shared.id, workload.record_size as usize),
+            payload: Payload::new(shared.id, workload.record_size as usize, workload.codec()),
             producers,
             consumers,
             paused: SortedSet::new(),
@@ -255,7 +262,12 @@ impl<'a> Worker<'a> {
         for batch in sent.batches {
             let result = results.get(&batch.partition).ok_or("a response omits a partition")?;
             if result.error_code != ErrorCode::NONE {
-                self.on_error("Produce", result.error_code, result.error_message.as_ref())?;
+                // The failure of the earlier batch is the error to count.
+                let follows_gap = result.error_code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
+                    && batch.sequence.is_some_and(|it| it.is_pipelined);
+                if !follows_gap {
+                    self.on_error("Produce", result.error_code, result.error_message.as_ref())?;
+                }
                 self.producers[key.client].retry(now, batch);
                 continue;
             }
@@ -330,7 +342,7 @@ fn produce_request(
 ) -> ProduceRequest {
     let partitions = batches.iter().map(|batch| PartitionProduceData {
         index: batch.partition,
-        records: Some(Records::Bytes(payload.batch(&batch.scheduled))),
+        records: Some(Records::Bytes(payload.batch(&batch.scheduled, batch.sequence))),
         ..Default::default()
     });
     let topic = TopicProduceData {
@@ -344,5 +356,23 @@ fn produce_request(
         timeout_ms: shared.timeout.as_millis() as i32,
         topic_data: vec![topic],
         ..Default::default()
+    }
+}
+
+/// Retries, because a broker may not have a block of producer ids yet.
+fn init_producer_id(
+    connection: &mut Client,
+    shared: &Shared<'_>,
+) -> client::Result<(ProducerId, ProducerEpoch)> {
+    let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+    let deadline = Instant::now() + shared.timeout;
+    loop {
+        let response = connection.call(&request)?;
+        let may_wait = Instant::now() < deadline && !shared.stop.load(SeqCst);
+        if !(may_wait && response.error_code.is_retriable()) {
+            succeeded("InitProducerId", response.error_code)?;
+            return Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)));
+        }
+        thread::sleep(RETRY_BACKOFF);
     }
 }

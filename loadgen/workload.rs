@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum, value_parser};
+use records::Codec;
 use serde::{Deserialize, Serialize};
 
 const RATE_MAX: u64 = 100_000_000;
@@ -38,7 +39,7 @@ pub struct Workload {
     #[arg(long, default_value_t = 1_000, value_name = "BYTES")]
     #[arg(value_parser = value_parser!(u32).range(16..=16 << 20))]
     pub record_size: u32,
-    /// Size of a full batch. A batch has at least one record.
+    /// Size of a full batch before compression. A batch has at least one record.
     #[arg(long, default_value_t = 16_384, value_name = "BYTES")]
     #[arg(value_parser = value_parser!(u32).range(0..=16 << 20))]
     pub batch_size: u32,
@@ -56,6 +57,27 @@ pub struct Workload {
     /// How a producer spreads its records.
     #[arg(long, default_value = "sticky")]
     pub partitioner: Partitioner,
+    /// Use idempotent producers, as Kafka's Java client does by default. Needs --acks all.
+    #[arg(long)]
+    #[serde(default)]
+    pub idempotence: bool,
+    /// Compress batches. Values are then JSON text instead of random bytes.
+    #[arg(long, default_value = "none", value_name = "CODEC")]
+    #[serde(default)]
+    pub compression: Compression,
+}
+
+/// The producer's `compression.type`, at the codec's default level.
+#[derive(Clone, Copy, Debug, Default, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[allow(missing_docs, reason = "the variants are the codecs' names")]
+pub enum Compression {
+    #[default]
+    None,
+    Gzip,
+    Snappy,
+    Lz4,
+    Zstd,
 }
 
 /// The producer's `acks`. Without a response there would be no produce latency.
@@ -100,6 +122,16 @@ impl Workload {
     /// When the schedule ends.
     pub(crate) fn end(&self) -> Duration {
         self.start() + Duration::from_secs_f64(self.duration)
+    }
+
+    pub(crate) fn codec(&self) -> Codec {
+        match self.compression {
+            Compression::None => Codec::None,
+            Compression::Gzip => Codec::Gzip,
+            Compression::Snappy => Codec::Snappy,
+            Compression::Lz4 => Codec::Lz4,
+            Compression::Zstd => Codec::Zstd,
+        }
     }
 
     /// How many records fit into `bytes`, and at least one.

@@ -3,7 +3,6 @@
 use std::time::Duration;
 use std::{fs, thread};
 
-use base::Random;
 use client::Client;
 use loadgen::significant;
 
@@ -144,7 +143,8 @@ pub(super) fn produce(
     let payload = if perf.is_json {
         let path = session.testbed.nodes[0].directory().join("payloads");
         if !path.exists() {
-            fs::write(&path, json_lines()).map_err(|it| format!("{}: {it}", path.display()))?;
+            let lines: String = loadgen::json_lines().take(5_000).collect();
+            fs::write(&path, lines).map_err(|it| format!("{}: {it}", path.display()))?;
         }
         ["--payload-file".to_owned(), path.display().to_string()]
     } else {
@@ -154,24 +154,6 @@ pub(super) fn produce(
     let output = session.java()?.run("ProducerPerformance", &arguments)?;
     let summary = read_producer(&output).filter(|summary| summary.records == records);
     summary.ok_or_else(|| format!("the producer did not send all {records} records\n{output}"))
-}
-
-/// 5,000 orders of 15 items, whose names come from a vocabulary of 500 words.
-fn json_lines() -> String {
-    let mut random = Random::new(1);
-    let vocabulary = [(); 500].map(|()| {
-        let letters = 0..3 + random.below(7);
-        String::from_iter(letters.map(|_| char::from(b'a' + random.below(26) as u8)))
-    });
-    let order = |id| {
-        let items = [(); 15].map(|()| {
-            let name = [(); 3].map(|()| &*vocabulary[random.below(500) as usize]).join(" ");
-            let (sku, price) = (random.below(1_000_000), random.below(10_000) as f64 / 100.0);
-            format!(r#"{{"sku": {sku}, "name": "{name}", "price": {price}}}"#)
-        });
-        format!("{{\"id\": {id}, \"items\": [{}]}}\n", items.join(", "))
-    };
-    (0..5_000).map(order).collect()
 }
 
 fn stored_records(session: &mut Session<'_>, topic: &str) -> Result<i64, String> {
