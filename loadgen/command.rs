@@ -7,15 +7,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use base::SortedSet;
 use clap::{Args, Subcommand, value_parser};
 use client::requests::new_topic;
-use client::{ClientSettings, Cluster};
+use client::{ClientSettings, Cluster, Layout, connect_broker};
 use uring::{Bell, Signals};
 
 use crate::link::CLIENT_ID;
 use crate::payload::unix_time;
 use crate::report;
 use crate::results::{Interval, Run, Target, number, significant};
+use crate::software::broker_version;
 use crate::step::run_step;
 use crate::workload::{Acks, Rate, Workload, positive_seconds};
 
@@ -176,10 +178,13 @@ fn sweep(
 ) -> Result<Run, String> {
     let (layout, _) = cluster.await_leaders(topic)?;
     let (workload, output) = (&options.workload, &options.output);
+    let versions = leader_versions(cluster, &layout)?;
+    output.progress(&format!("Brokers: {versions}"));
     let target = Target {
         bootstrap_server: options.bootstrap_server.join(","),
         security_protocol: cluster.settings().protocol().to_owned(),
         brokers: layout.brokers.len(),
+        broker_version: Some(versions),
         topic: topic.to_owned(),
         partitions: layout.topic.partitions,
         replication_factor: layout.replication_factor,
@@ -202,6 +207,15 @@ fn sweep(
     let label = output.label.as_ref().unwrap_or(&target.bootstrap_server).clone();
     let (workload, error) = (workload.clone(), result.err());
     Ok(Run { format: Run::FORMAT, label, started_unix_ms, target, workload, error, steps })
+}
+
+fn leader_versions(cluster: &Cluster, layout: &Layout) -> client::Result<String> {
+    let mut versions = SortedSet::new();
+    for (id, address) in layout.leading_brokers() {
+        let mut connection = connect_broker(id, address, cluster.settings())?;
+        versions.insert(broker_version(&connection.api_versions()?));
+    }
+    Ok(Vec::from_iter(versions).join("; "))
 }
 
 impl Output {

@@ -131,7 +131,7 @@ fn settings(runs: &[Run]) -> String {
     for part in runs.iter().flat_map(|run| [json!(run.target), json!(run.workload)]) {
         let Value::Object(fields) = part else { continue };
         for (name, value) in fields {
-            let text = value.as_str().map_or_else(|| value.to_string(), escape);
+            let text = setting(&name, &value);
             rows.entry(name.replace('_', "-")).or_default().push(text);
         }
     }
@@ -144,6 +144,22 @@ fn settings(runs: &[Run]) -> String {
         "<table class='settings'><thead><tr><td>{heading}<tbody>{}</table>",
         String::from_iter(rows)
     )
+}
+
+/// A setting's value as HTML, with its unit.
+fn setting(name: &str, value: &Value) -> String {
+    let unit = match name {
+        "duration" | "warmup" => " s",
+        "linger_ms" => " ms",
+        "record_size" | "batch_size" => " bytes",
+        "max_in_flight" => " per connection",
+        _ => "",
+    };
+    match value {
+        Value::Null => "unknown".to_owned(),
+        Value::String(text) => escape(text),
+        _ => format!("{}{unit}", value.to_string().trim_end_matches(".0")),
+    }
 }
 
 /// Each run's label in its colour.

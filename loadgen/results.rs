@@ -225,6 +225,8 @@ pub(crate) struct Target {
     pub(crate) bootstrap_server: String,
     pub(crate) security_protocol: String,
     pub(crate) brokers: usize,
+    /// The distinct versions of the partitions' leaders. Older files lack it.
+    pub(crate) broker_version: Option<String>,
     pub(crate) topic: String,
     pub(crate) partitions: i32,
     pub(crate) replication_factor: usize,

@@ -6,20 +6,20 @@ use std::time::{Duration, Instant};
 use base::{SortedMap, SortedSet};
 use client::{Client, ClientSettings, ErrorKind, join_address, requests};
 use config::Source;
-use metadata::METADATA_VERSION;
+use loadgen::Software;
 use protocol::describe_configs_request::DescribeConfigsResource;
 use protocol::describe_configs_response::DescribeConfigsResult;
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use protocol::{
     ApiKey, DescribeClusterRequest, DescribeConfigsRequest, DescribeLogDirsRequest, ErrorCode,
-    ListPartitionReassignmentsRequest, MetadataRequest, MetadataResponse, Request, SOFTWARE_NAME,
+    ListPartitionReassignmentsRequest, MetadataRequest, MetadataResponse, Request,
     describe_quorum_response,
 };
 
 use super::facts::{
     Configs, Facts, LogDirs, MIN_ISR, Node, Partition, Process, QueryError, QueryResult, Quorum,
-    Software, Topic, TopicConfigs, Voter,
+    Topic, TopicConfigs, Voter,
 };
 
 /// `ConfigResource.Type`.
@@ -139,18 +139,9 @@ fn describe(id: i32, address: &str, settings: &ClientSettings) -> QueryResult<Pr
         cause: format!("cannot reach {address}: {}", error.cause),
         ..error
     })?;
-    let serves = |api: ApiKey| versions.api_keys.iter().any(|it| it.api_key == api.code());
-    let feature = |name: &str| versions.supported_features.iter().find(|it| *it.name == *name);
-    let software = if feature(SOFTWARE_NAME).is_some() {
-        Software::Corelane
-    } else if serves(ApiKey::LeaderAndIsr) {
-        Software::KafkaWithZooKeeper
-    } else {
-        Software::Kafka(feature(METADATA_VERSION).map(|it| it.max_version))
-    };
-    let is_broker = serves(ApiKey::Metadata);
+    let is_broker = versions.api_keys.iter().any(|it| it.api_key == ApiKey::Metadata.code());
     Ok(Process {
-        software,
+        software: Software::detect(&versions),
         is_migrating_from_zookeeper: versions.zk_migration_ready,
         configs: connection.node_configs(id),
         log_dirs: if is_broker { connection.log_dirs() } else { Ok(LogDirs::default()) },

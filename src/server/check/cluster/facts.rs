@@ -2,6 +2,7 @@
 
 use base::{SortedMap, SortedSet};
 use config::Pairs;
+use loadgen::Software;
 
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 
@@ -51,14 +52,6 @@ pub(super) struct Process {
     pub(super) configs: QueryResult<Configs>,
     /// Empty for a controller.
     pub(super) log_dirs: QueryResult<LogDirs>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Software {
-    Corelane,
-    /// In KRaft mode, with its highest supported metadata.version (not reported before 3.9).
-    Kafka(Option<i16>),
-    KafkaWithZooKeeper,
 }
 
 /// The configs of a node that are set, statically or dynamically.

@@ -1,14 +1,13 @@
 //! Decides whether a cluster's nodes can be replaced with Corelane, one at a time.
 
 use base::SortedMap;
+use loadgen::{KAFKA_3_9_LEVEL, Software};
 use metadata::{METADATA_VERSION, MetadataVersion, supported_features};
 
-use super::facts::{Facts, Node, Process, QueryError, Software, TopicConfigs};
+use super::facts::{Facts, Node, Process, QueryError, TopicConfigs};
 use super::findings::{Findings, all, counted, plural};
 use super::settings::{self, is_true};
 
-/// The highest metadata.version of Kafka 3.9, the oldest release that Corelane runs beside.
-const KAFKA_3_9_LEVEL: i16 = 21;
 pub(super) const ZOOKEEPER: &str = "Corelane cannot join a cluster that uses ZooKeeper. Upgrade to \
     Kafka 3.9 and complete its migration to KRaft first";
 
@@ -26,7 +25,7 @@ pub(super) fn describe(facts: &Facts, findings: &mut Findings) {
             Some(Node::Broker(_)) => "broker",
             _ => "controller",
         };
-        findings.ok(id, format!("{}, {roles}", software_name(process.software)));
+        findings.ok(id, format!("{}, {roles}", process.software));
     }
 }
 
@@ -71,21 +70,6 @@ pub(super) fn report_topic_errors<'a>(
     for ((cause, is_transient), names) in causes {
         let cause = format!("{}: {cause}", counted(&names, "topic"));
         findings.unchecked("topics", &QueryError { cause, is_transient });
-    }
-}
-
-fn software_name(software: Software) -> String {
-    let release = |version: MetadataVersion| version.name().split('-').next().unwrap_or_default();
-    match software {
-        Software::Corelane => "Corelane".to_owned(),
-        Software::KafkaWithZooKeeper => "Kafka in ZooKeeper mode".to_owned(),
-        Software::Kafka(Some(level @ KAFKA_3_9_LEVEL..)) => {
-            match MetadataVersion::of_level(level) {
-                Some(version) => format!("Kafka {}", release(version)),
-                None => format!("Kafka newer than {}", release(MetadataVersion::LATEST)),
-            }
-        }
-        Software::Kafka(_) => "Kafka older than 3.9, or other software".to_owned(),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Each case changes a healthy cluster of three combined nodes, and names the expected finding.
 
 use config::Pairs;
+use loadgen::Software;
 
 use super::facts::*;
 use super::findings::Verdict::{self, No, NotYet, Yes};
