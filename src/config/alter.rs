@@ -1,5 +1,5 @@
-//! What AlterConfigs and IncrementalAlterConfigs may change (`ConfigAdminManager` on the broker,
-//! `ConfigurationControlManager` on the controller).
+//! Validates and applies AlterConfigs and IncrementalAlterConfigs (`ConfigAdminManager` on the
+//! broker, `ConfigurationControlManager` on the controller).
 
 use base::{SortedMap, SortedSet};
 
@@ -13,21 +13,21 @@ use crate::settings;
 use crate::topic;
 use crate::value;
 
-/// What is done to a key (`AlterConfigOp.OpType`).
+/// An operation of IncrementalAlterConfigs (`AlterConfigOp.OpType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// It gets the value.
+    /// Sets the value.
     Set,
-    /// It gets its default again.
+    /// Removes the override.
     Delete,
-    /// The value's elements are added to its list.
+    /// Adds elements to a list.
     Append,
-    /// The value's elements are taken from its list.
+    /// Removes elements from a list.
     Subtract,
 }
 
 impl Operation {
-    /// The operation of a number in a request.
+    /// Parses the request's `ConfigOperation` field.
     pub fn from_protocol_number(number: i8) -> Option<Self> {
         match number {
             0 => Some(Self::Set),
@@ -44,16 +44,16 @@ impl Operation {
 pub struct Change<'a> {
     /// The key.
     pub name: &'a str,
-    /// What is done.
+    /// The operation.
     pub operation: Operation,
-    /// The value; nothing is needed for [`Operation::Delete`] only.
+    /// The value. Only [`Operation::Delete`] needs none.
     pub value: Option<&'a str>,
 }
 
-/// What the metadata get: a key with its new value, or with none where it is to be removed.
+/// The config records to write: each key with its new value, or `None` to delete it.
 pub type Altered = Vec<(String, Option<String>)>;
 
-/// A change that is refused: the error of the protocol and its message.
+/// A rejected change, by its Kafka error code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AlterError {
     /// INVALID_CONFIG (40).
@@ -64,18 +64,17 @@ pub enum AlterError {
     InvalidRequest(String),
 }
 
-/// Whether a topic can be created with `overrides`. The error is INVALID_CONFIG with this message.
+/// Validates the overrides of a new topic.
 pub fn check_new_topic(config: &BrokerConfig, overrides: &Pairs) -> Result<(), AlterError> {
     check_topic(config, &Pairs::new(), overrides)
 }
 
-/// The overrides that a topic has after the changes of IncrementalAlterConfigs, not checked yet.
+/// A topic's overrides after `changes`, not yet validated.
 pub fn apply_to_topic(old: &Pairs, changes: &[Change<'_>]) -> Result<Pairs, AlterError> {
     apply(old, changes, |name| key::TOPIC.get(name))
 }
 
-/// Gives a topic that has the overrides `old` those of `new` only. What stays as it was is left
-/// out of the answer.
+/// Validates a topic's `new` overrides, and returns their difference from `old`.
 pub fn replace_topic(
     config: &BrokerConfig,
     old: &Pairs,
@@ -90,21 +89,19 @@ fn check_topic(config: &BrokerConfig, old: &Pairs, new: &Pairs) -> Result<(), Al
     topic::check(config.topic_defaults(), old, new, remote).map_err(AlterError::InvalidConfig)
 }
 
-/// Whose configuration is altered.
+/// The scope of a dynamic broker config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Of this broker.
+    /// Per-broker.
     ThisBroker,
-    /// Of all brokers: the resource with the empty name.
+    /// The cluster-wide default, whose resource name is empty.
     AllBrokers,
 }
 
-/// Applies the changes of IncrementalAlterConfigs to this broker or to all, which had `old` altered
-/// before. Values that stay as they were are part of the answer: writing them again makes brokers
-/// read files anew (KAFKA-14136).
+/// Applies IncrementalAlterConfigs to the dynamic configs `old`. The result includes unchanged
+/// values, because rewriting one makes brokers reload its file (KAFKA-14136).
 ///
-/// Only the broker that is asked knows its file, and whether a value goes with the rest. Who has no
-/// `layers` looks at each value alone.
+/// Only the target broker knows its static config. Without `layers`, each value is validated alone.
 pub fn alter_broker(
     layers: Option<&Layers>,
     scope: Scope,
@@ -118,14 +115,14 @@ pub fn alter_broker(
             Operation::Subtract => "subtract",
         };
         let name = change.name;
-        let refuse = match key::BROKER.get(name) {
+        let message = match key::BROKER.get(name) {
             None => format!("'{name}' is not a broker config"),
             Some(key) if key.kind != Type::List => {
                 format!("cannot {verb}: {name} is not a list")
             }
             Some(_) => continue,
         };
-        return Err(AlterError::InvalidConfig(refuse));
+        return Err(AlterError::InvalidConfig(message));
     }
     let new = apply(old, changes, |name| key::BROKER.get(name))?;
     check_broker(layers, scope, &new).map_err(AlterError::InvalidRequest)?;
@@ -133,8 +130,7 @@ pub fn alter_broker(
     Ok(changes.iter().map(value_of).collect())
 }
 
-/// Applies AlterConfigs to this broker or to all: what is in `old` and not in `new` is removed.
-/// `layers` are those of [`alter_broker`].
+/// Applies AlterConfigs, which deletes the keys that `new` omits. See [`alter_broker`].
 pub fn replace_broker(
     layers: Option<&Layers>,
     scope: Scope,
@@ -203,14 +199,13 @@ fn subtract(elements: &mut Vec<&str>, list: &str) {
     });
 }
 
-/// `String.split(",")`: empty elements at the end go, unless there is nothing else.
+/// Java's `String.split(",")`: drops trailing empty elements, unless the text is empty.
 fn java_split(text: &str) -> impl Iterator<Item = &str> {
-    let without_end = text.trim_end_matches(',');
-    let nothing = without_end.is_empty() && !text.is_empty();
-    without_end.split(',').filter(move |_| !nothing)
+    let trimmed = text.trim_end_matches(',');
+    let only_commas = trimmed.is_empty() && !text.is_empty();
+    trimmed.split(',').filter(move |_| !only_commas)
 }
 
-/// What is set anew or removed.
 pub(crate) fn difference(old: &Pairs, new: &Pairs) -> Altered {
     let changed = new.iter().filter(|(name, value)| old.get(*name) != Some(value));
     let removed = old.keys().filter(|name| !new.contains_key(*name));
@@ -229,10 +224,10 @@ fn check_broker(layers: Option<&Layers>, scope: Scope, new: &Pairs) -> Result<()
     }
 }
 
-/// Whether each value can be altered in a scope, and is valid.
+/// Checks that each value is valid and can be updated in `scope`.
 fn check_values(scope: Scope, new: &Pairs) -> Result<(), String> {
-    refuse(new, layers::is_static, "changing these configs requires a restart")?;
-    refuse(
+    reject_keys(new, layers::is_static, "changing these configs requires a restart")?;
+    reject_keys(
         new,
         layers::needs_listener,
         "these configs need a listener.name.NAME. prefix to change at runtime",
@@ -243,14 +238,14 @@ fn check_values(scope: Scope, new: &Pairs) -> Result<(), String> {
     if scope == Scope::ThisBroker {
         return Ok(());
     }
-    refuse(
+    reject_keys(
         new,
         layers::is_per_broker,
         "these configs are per broker and have no cluster-wide default",
     )
 }
 
-/// What the broker would have if `new` were all that is altered in a scope
+/// The broker's config with `new` as the dynamic configs of `scope`
 /// (`DynamicBrokerConfig.validate`).
 pub(crate) fn with_altered(
     layers: &Layers,
@@ -265,16 +260,16 @@ pub(crate) fn with_altered(
     BrokerConfig::validated(merged).map_err(|error| error.0)
 }
 
-fn refuse(pairs: &Pairs, is_refused: fn(&str) -> bool, why: &str) -> Result<(), String> {
-    let refused: Vec<&str> =
-        pairs.keys().map(String::as_str).filter(|name| is_refused(name)).collect();
-    match refused[..] {
+fn reject_keys(pairs: &Pairs, is_rejected: fn(&str) -> bool, reason: &str) -> Result<(), String> {
+    let rejected: Vec<&str> =
+        pairs.keys().map(String::as_str).filter(|name| is_rejected(name)).collect();
+    match rejected[..] {
         [] => Ok(()),
-        _ => Err(format!("{why}: [{}]", refused.join(", "))),
+        _ => Err(format!("{reason}: [{}]", rejected.join(", "))),
     }
 }
 
-/// What may not change so far in one step on a running broker.
+/// Rejects updates that a running broker cannot apply in one step.
 fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String> {
     /// Kafka lets these at most double or halve.
     const POOLS: [&str; 10] = [
@@ -290,11 +285,11 @@ fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String
         "log.cleaner.threads",
     ];
     for name in POOLS {
-        let was = old.settings().integer(name);
-        let becomes = new.settings().integer(name);
-        if !(was / 2..=was * 2).contains(&becomes) {
+        let from = old.settings().integer(name);
+        let to = new.settings().integer(name);
+        if !(from / 2..=from * 2).contains(&to) {
             return Err(format!(
-                "{name} can at most double or halve in one step, not go from {was} to {becomes}"
+                "{name} can at most double or halve in one step, not go from {from} to {to}"
             ));
         }
     }
@@ -347,13 +342,13 @@ fn check_sasl_unchanged(layers: &Layers, new: &BrokerConfig) -> Result<(), Strin
     Ok(())
 }
 
-/// A reporter is a Java class: there is none beside Kafka's own.
+/// Reporters are Java classes, so only Kafka's built-in one is accepted.
 fn check_reporters(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String> {
     const REPORTERS: &str = "metric.reporters";
     const KNOWN: &str = "org.apache.kafka.common.metrics.JmxReporter";
-    let of = |config: &BrokerConfig| config.settings().list(REPORTERS).map(<[String]>::to_vec);
-    let before = of(old).unwrap_or_default();
-    let mut names = of(new).unwrap_or_default().into_iter();
+    let values = |config: &BrokerConfig| config.settings().list(REPORTERS).map(<[String]>::to_vec);
+    let before = values(old).unwrap_or_default();
+    let mut names = values(new).unwrap_or_default().into_iter();
     match names.find(|name| name != KNOWN && !before.contains(name)) {
         Some(class) => Err(value::invalid(REPORTERS, class, value::NO_PLUGINS)),
         None => Ok(()),
@@ -368,15 +363,15 @@ mod tests {
         let file = b"process.roles=broker,controller\nnode.id=1\n\
             listeners=PLAINTEXT://:9092,CONTROLLER://:9093\ncontroller.listener.names=CONTROLLER\n\
             controller.quorum.voters=1@localhost:9093\nlog.roll.ms=100000\n";
-        Layers::new(BrokerConfig::parse(file).expect("the file is right"))
+        Layers::new(BrokerConfig::parse(file).expect("a valid config"))
     }
 
-    fn pairs(of: &[(&str, &str)]) -> Pairs {
-        of.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    fn pairs(values: &[(&str, &str)]) -> Pairs {
+        values.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     }
 
     #[test]
-    fn what_a_replacement_leaves_out_is_removed() {
+    fn alter_configs_deletes_omitted_keys() {
         let old = pairs(&[("retention.ms", "5"), ("segment.ms", "6")]);
         let new = pairs(&[("retention.ms", "5"), ("flush.ms", "7")]);
         let altered = replace_topic(layers().current(), &old, &new);
@@ -425,31 +420,29 @@ mod tests {
         let [cluster, old] = ["9", "10"].map(|threads| pairs(&[("num.io.threads", threads)]));
         assert!(layers.alter(cluster, old.clone()).is_empty());
         let new = pairs(&[("metric.reporters", "a")]);
-        let refused = replace_broker(Some(&layers), Scope::ThisBroker, &old, &new);
-        let refused = refused.expect_err("there is no such class").to_string();
-        assert_eq!(refused, "invalid metric.reporters 'a': Java plugins cannot be loaded");
+        let error = replace_broker(Some(&layers), Scope::ThisBroker, &old, &new);
+        let error = error.unwrap_err().to_string();
+        assert_eq!(error, "invalid metric.reporters 'a': Java plugins cannot be loaded");
     }
 
-    /// A directory was emptied and left the file; the metadata still say that it is cordoned.
+    /// A directory was removed from `log.dirs`, but the metadata still lists it as cordoned.
     #[test]
-    fn what_is_cordoned_and_gone_harms_nothing() {
+    fn a_removed_cordoned_directory_is_ignored() {
         let mut layers = layers();
-        let here = layers.current().log_dirs[0].clone();
-        for (altered, is_cordoned) in [
-            (format!("/gone,{here}"), true),
-            ("/gone".to_owned(), false),
-            ("/a,*".to_owned(), true),
-        ] {
-            let own = pairs(&[("cordoned.log.dirs", &altered), ("num.io.threads", "9")]);
-            let left_out = layers.alter(Pairs::new(), own);
-            assert_eq!(left_out.len(), 1, "{left_out:?}");
-            assert_eq!(layers.current().is_cordoned(&here), is_cordoned, "{altered}");
+        let dir = layers.current().log_dirs[0].clone();
+        for (altered, is_cordoned) in
+            [(format!("/gone,{dir}"), true), ("/gone".to_owned(), false), ("/a,*".to_owned(), true)]
+        {
+            let per_broker = pairs(&[("cordoned.log.dirs", &altered), ("num.io.threads", "9")]);
+            let ignored = layers.alter(Pairs::new(), per_broker);
+            assert_eq!(ignored.len(), 1, "{ignored:?}");
+            assert_eq!(layers.current().is_cordoned(&dir), is_cordoned, "{altered}");
             assert_eq!(layers.current().settings().integer("num.io.threads"), 9);
         }
     }
 
     #[test]
-    fn what_is_not_valid_in_the_metadata_is_left_out() {
+    fn invalid_dynamic_configs_are_ignored() {
         let mut layers = layers();
         let cluster = pairs(&[
             ("listeners", "PLAINTEXT://:1"),
@@ -457,26 +450,26 @@ mod tests {
             ("message.max.bytes", "77"),
             ("node.id", "5"),
         ]);
-        let left_out = layers.alter(cluster, Pairs::new());
-        assert_eq!(left_out.len(), 3, "{left_out:?}");
+        let ignored = layers.alter(cluster, Pairs::new());
+        assert_eq!(ignored.len(), 3, "{ignored:?}");
         assert_eq!(layers.current().simple.message_max_bytes, 77);
         assert_eq!(layers.cluster(), &pairs(&[("message.max.bytes", "77")]));
     }
 
-    /// The file has changed since: what does not go with it any more takes nothing else with it.
+    /// The properties file has changed since the dynamic configs were accepted.
     #[test]
-    fn what_does_not_go_with_the_rest_is_left_out_alone() {
+    fn only_conflicting_dynamic_configs_are_ignored() {
         let mut layers = layers();
         let cluster = pairs(&[("log.retention.ms", "-1"), ("log.cleaner.threads", "4")]);
-        let own = pairs(&[
+        let per_broker = pairs(&[
             ("log.cleaner.dedupe.buffer.size", "2097152"),
             ("log.flush.interval.ms", "-5"),
             ("message.max.bytes", "88"),
         ]);
-        let left_out = layers.alter(cluster, own);
-        assert_eq!(left_out.len(), 2, "{left_out:?}");
-        assert!(left_out[0].starts_with("log.cleaner.dedupe.buffer.size=2097152 conflicts"));
-        assert!(left_out[1].starts_with("log.flush.interval.ms=-5 conflicts"));
+        let ignored = layers.alter(cluster, per_broker);
+        assert_eq!(ignored.len(), 2, "{ignored:?}");
+        assert!(ignored[0].starts_with("log.cleaner.dedupe.buffer.size=2097152 conflicts"));
+        assert!(ignored[1].starts_with("log.flush.interval.ms=-5 conflicts"));
         let topic = layers.current().topic_config(&Pairs::new()).expect("defaults are valid");
         assert_eq!((topic.retention_ms, layers.current().simple.message_max_bytes), (-1, 88));
         assert_eq!(layers.current().settings().integer("log.cleaner.threads"), 4);
@@ -516,8 +509,8 @@ mod tests {
             ("listener.security.protocol.map", "P:PLAINTEXT,S:PLAINTEXT,C:SSL"),
             ("listener.security.protocol.map", "P:PLAINTEXT,S:SSL,C:PLAINTEXT"),
         ] {
-            let left_out = layers.alter(Pairs::new(), pairs(&[stored]));
-            assert!(left_out.concat().contains("needs listener"), "{stored:?}: {left_out:?}");
+            let ignored = layers.alter(Pairs::new(), pairs(&[stored]));
+            assert!(ignored.concat().contains("needs listener"), "{stored:?}: {ignored:?}");
             assert_eq!(crate::tls_listeners(layers.current()).len(), 2);
         }
     }

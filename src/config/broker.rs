@@ -1,4 +1,4 @@
-//! The configuration of a node, typed (`KafkaConfig`).
+//! The typed configuration of a node (`KafkaConfig`).
 
 use base::{HostPort, NodeId};
 
@@ -24,16 +24,16 @@ impl ConfigError {
     }
 }
 
-/// A number that is given, or left to the node.
+/// A count, or `auto`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CountOrAuto {
     /// The node decides.
     Auto,
-    /// This many.
+    /// An explicit count.
     Count(u16),
 }
 
-/// Gives a value the type of its field; a mismatch of table and field is a bug.
+/// Converts a value to its field's type. A mismatch with the key table is a bug.
 trait FromValue: Sized {
     fn from_value(value: &Value) -> Option<Self>;
 }
@@ -105,11 +105,10 @@ impl FromValue for CountOrAuto {
     }
 }
 
-/// Declares the fields that are one key's value each, and with them which keys are used.
+/// Declares the fields that map to one key each, and marks those keys as used.
 macro_rules! simple_settings {
     ($($field:ident: $kind:ty = $key:literal,)+) => {
-        /// The settings that are one key's value each. The name ends in the unit; Kafka's limits
-        /// of the value stand in the tables of keys.
+        /// The settings that map to one key each. The key tables have their valid ranges.
         #[derive(Clone, Debug, PartialEq)]
         pub struct SimpleSettings {
             $(#[doc = concat!("`", $key, "`.")] pub $field: $kind,)+
@@ -296,7 +295,7 @@ simple_settings! {
     log_cleaner_io_max_bytes_per_second: f64 = "log.cleaner.io.max.bytes.per.second",
 }
 
-/// The keys that are used beside those of [`SimpleSettings`] and the defaults of topics.
+/// The used keys other than those of [`SimpleSettings`] and the topic defaults.
 const OTHER_KEYS: &[&str] = &[
     "advertised.listeners",
     "authorizer.class.name",
@@ -325,8 +324,7 @@ const OTHER_KEYS: &[&str] = &[
     "security.inter.broker.protocol",
 ];
 
-/// Of the keys that are used, those of which the file alone counts, although Kafka lets them be
-/// altered.
+/// Keys that are dynamic in Kafka, but are read only at startup here.
 const FILE_ONLY_KEYS: &[&str] = &[
     "advertised.listeners",
     "config.providers",
@@ -351,41 +349,39 @@ const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareRepl
 
 /// Whether a broker config has an effect.
 pub fn is_used(name: &str) -> bool {
-    let is_default_of_topics =
+    let is_topic_default =
         || key::TOPIC.keys().iter().any(|key| key.synonyms.iter().any(|one| one.0 == name));
     SIMPLE_KEYS.contains(&name)
         || SASL_KEYS.contains(&name)
         || OTHER_KEYS.contains(&name)
         || name.starts_with("ssl.")
-        || (is_default_of_topics() && !IGNORED_TOPIC_DEFAULTS.contains(&name))
+        || (is_topic_default() && !IGNORED_TOPIC_DEFAULTS.contains(&name))
 }
 
-/// Whether altering a broker's key changes nothing; one that no Kafka knows is not ours to judge.
+/// Whether a dynamic update of a known key has no effect.
 pub(crate) fn ignores_updates(name: &str) -> bool {
     let is_known = key::BROKER.get(name).is_some() || key::BROKER_DYNAMIC.get(name).is_some();
     is_known && (!is_used(name) || FILE_ONLY_KEYS.contains(&name) || SASL_KEYS.contains(&name))
 }
 
-/// The configuration of a node, whole and checked.
+/// The validated configuration of a node.
 #[derive(Clone, Debug)]
 pub struct BrokerConfig {
     /// `node.id`.
     pub node_id: NodeId,
     /// `process.roles`.
     pub roles: ProcessRoles,
-    /// `listeners`, of the controller too.
+    /// `listeners`, including the controller listeners.
     pub listeners: Vec<Listener>,
-    /// What clients are told of: `advertised.listeners`, or else `listeners`, without the
-    /// controller's.
+    /// `advertised.listeners`, or else `listeners`, without the controller listeners.
     pub advertised_listeners: Vec<Listener>,
-    /// What other nodes are told of the controller's listeners. As with brokers', a host is empty
-    /// where none was given, until the machine [is named](BrokerConfig::name_machine).
+    /// The advertised controller listeners. See [`BrokerConfig::set_default_host`] for empty hosts.
     pub advertised_controller_listeners: Vec<Listener>,
     /// `controller.listener.names`, in upper case.
     pub controller_listener_names: Vec<String>,
     /// The listener over which this node connects to controllers, and its protocol.
     pub controller_listener: (String, SecurityProtocol),
-    /// The listener over which brokers speak to each other, and its protocol.
+    /// The inter-broker listener and its protocol.
     pub inter_broker_listener: (String, SecurityProtocol),
     /// `controller.quorum.voters`.
     pub quorum_voters: Vec<Voter>,
@@ -399,7 +395,7 @@ pub struct BrokerConfig {
     pub connection_limits: Vec<ConnectionLimit>,
     /// Whether `replica.selector.class` sends consumers to a follower in their rack (KIP-392).
     pub selects_replicas_by_rack: bool,
-    /// The settings that are one key's value each.
+    /// The settings that map to one key each.
     pub simple: SimpleSettings,
     settings: Settings,
     topic_defaults: TopicValues,
@@ -419,12 +415,13 @@ impl BrokerConfig {
         self.topic_defaults.with(&Pairs::new())?.check_compaction_lag()
     }
 
-    /// Checks keys and values that are no longer a file.
+    /// Validates parsed properties.
     pub fn from_pairs(pairs: Pairs) -> Result<Self, ConfigError> {
         Settings::read(pairs).and_then(Self::from_settings).map_err(ConfigError)
     }
 
-    /// The same, and the topic defaults must be valid for a topic, as a running node needs them.
+    /// Like [`Self::from_pairs`], and also validates the topic defaults, which a running node
+    /// needs.
     pub fn validated(pairs: Pairs) -> Result<Self, ConfigError> {
         let config = Self::from_pairs(pairs)?;
         config.topic_config(&Pairs::new())?;
@@ -434,7 +431,7 @@ impl BrokerConfig {
     fn from_settings(settings: Settings) -> Result<Self, String> {
         let parts = checks::check(&settings)?;
         let log_dirs = checks::log_dirs(&settings).to_vec();
-        let first_dir = log_dirs.first().expect("a rule of both keys refuses an empty list");
+        let first_dir = log_dirs.first().expect("log.dirs is validated as non-empty");
         let metadata_log_dir = settings.text("metadata.log.dir").unwrap_or(first_dir).to_owned();
         Ok(BrokerConfig {
             node_id: parts.node_id,
@@ -481,13 +478,12 @@ impl BrokerConfig {
         })
     }
 
-    /// Whether a directory of `log.dirs` takes no new logs (`cordoned.log.dirs`, KIP-1066).
+    /// Whether a log directory accepts no new replicas (`cordoned.log.dirs`, KIP-1066).
     pub fn is_cordoned(&self, directory: &str) -> bool {
         self.cordoned().iter().any(|one| one == directory || one == "*")
     }
 
-    /// Whether `cordoned.log.dirs` of this node can have a value: the error is on directories that
-    /// it does not have.
+    /// Checks that a value of `cordoned.log.dirs` names only this node's log directories.
     pub(crate) fn check_cordoned(&self, value: &str) -> Result<(), String> {
         let named = value.split(',').map(|name| name.trim().to_owned());
         let named: Vec<String> = named.filter(|name| !name.is_empty()).collect();
@@ -512,19 +508,18 @@ impl BrokerConfig {
         self.settings.list(checks::CORDONED_LOG_DIRS).unwrap_or(&[])
     }
 
-    /// Nobody can connect to "every address of this machine": others are told its name instead.
+    /// Advertises the host name in place of an empty host, to which clients cannot connect.
     pub fn name_machine(&mut self, name: impl Fn() -> String) {
         let advertised = self.advertised_listeners.iter_mut();
         let advertised = advertised.chain(&mut self.advertised_controller_listeners);
-        // Finding it can take a while.
-        let mut known = None;
+        // The lookup can be slow, so it runs at most once.
+        let mut host = None;
         for listener in advertised.filter(|listener| listener.host.is_empty()) {
-            listener.host.clone_from(known.get_or_insert_with(&name));
+            listener.host.clone_from(host.get_or_insert_with(&name));
         }
     }
 
-    /// The configuration of a topic. `overrides` are what the controller let pass for it; the error
-    /// is on one that is not valid, or on a default of this broker that is not valid for a topic.
+    /// The configuration of a topic. Fails if an override or a broker default is invalid for it.
     pub fn topic_config(&self, overrides: &Pairs) -> Result<TopicConfig, ConfigError> {
         let values = self.topic_defaults.with(overrides).map_err(ConfigError)?;
         Ok(TopicConfig::from_values(&values))
@@ -533,11 +528,10 @@ impl BrokerConfig {
     /// The configuration of a topic whose overrides come from the metadata, and a message for each
     /// one that is invalid and ignored.
     pub fn stored_topic_config(&self, overrides: &Pairs) -> (TopicConfig, Vec<String>) {
-        let (values, left_out) = self.topic_defaults.with_stored(overrides);
-        (TopicConfig::from_values(&values), left_out)
+        let (values, ignored) = self.topic_defaults.with_stored(overrides);
+        (TopicConfig::from_values(&values), ignored)
     }
 
-    /// The values of a topic without overrides.
     pub(crate) fn topic_defaults(&self) -> &TopicValues {
         &self.topic_defaults
     }
@@ -559,9 +553,9 @@ mod tests {
     }
 
     #[test]
-    fn a_file_becomes_typed() {
+    fn properties_are_parsed_into_typed_fields() {
         let config = parse("log.retention.minutes=2\nbroker.rack=r1\ncorelane.cores=3\n")
-            .expect("the file is right");
+            .expect("a valid config");
         assert_eq!(config.node_id, NodeId(7));
         assert_eq!(config.roles, ProcessRoles { broker: true, controller: true });
         let listener = |name: &str, host: &str, port: u16| Listener {
@@ -589,7 +583,7 @@ mod tests {
 
     #[test]
     fn a_topic_overrides_the_defaults_of_the_broker() {
-        let config = parse("compression.type=lz4\n").expect("the file is right");
+        let config = parse("compression.type=lz4\n").expect("a valid config");
         let overrides = [("cleanup.policy", "compact"), ("compression.type", "zstd")];
         let overrides: Pairs =
             overrides.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
@@ -601,8 +595,8 @@ mod tests {
     }
 
     #[test]
-    fn overrides_from_an_older_kafka_cost_a_topic_none_of_its_others() {
-        let config = parse("").expect("the file is right");
+    fn an_obsolete_override_leaves_the_others_in_effect() {
+        let config = parse("").expect("a valid config");
         for (name, value, segment_bytes, errors) in [
             ("segment.bytes", "1000", 1000, 0),
             ("segment.bytes", "13", 1 << 30, 1),
@@ -612,8 +606,8 @@ mod tests {
             let old = Pairs::from([(name.to_owned(), value.to_owned())]);
             let mut new = old.clone();
             new.insert("retention.ms".to_owned(), "-1".to_owned());
-            let (topic, left_out) = config.stored_topic_config(&new);
-            let found = (topic.retention_ms, topic.segment_bytes, left_out.len());
+            let (topic, ignored) = config.stored_topic_config(&new);
+            let found = (topic.retention_ms, topic.segment_bytes, ignored.len());
             assert_eq!(found, (-1, segment_bytes, errors), "{name}={value}");
             assert!(crate::replace_topic(&config, &old, &new).is_ok(), "{name}={value}");
             assert!(crate::check_new_topic(&config, &old).is_err(), "{name}={value}");
@@ -621,7 +615,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_only_for_topics_is_refused_too() {
+    fn invalid_files_and_topic_defaults_are_rejected() {
         for (more, message) in [
             (
                 "log.cleaner.min.compaction.lag.ms=10\nlog.cleaner.max.compaction.lag.ms=5\n",
@@ -634,7 +628,7 @@ mod tests {
             ),
             ("log.dirs=\\u00", "\\u must be followed by four hexadecimal digits"),
         ] {
-            let error = parse(more).expect_err("it is wrong");
+            let error = parse(more).unwrap_err();
             assert_eq!(error.to_string(), message);
         }
     }
@@ -643,7 +637,7 @@ mod tests {
     fn every_used_key_exists() {
         for name in SIMPLE_KEYS.iter().chain(OTHER_KEYS) {
             let tables = [&key::BROKER, &key::BROKER_DYNAMIC, &key::CORELANE];
-            assert!(tables.iter().any(|table| table.get(name).is_some()), "{name} is no key");
+            assert!(tables.iter().any(|table| table.get(name).is_some()), "unknown key {name}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Turns the tables of keys (`keys/*.txt`) into static arrays, so that a start parses none of them.
+//! Compiles the key tables (`keys/*.txt`) into static arrays, so that startup does not parse them.
 
 // A build script reads and writes files; the ban is for what runs in the broker.
 #![allow(clippy::disallowed_methods)]
@@ -31,16 +31,16 @@ fn main() {
             .collect();
         write_table(&mut code, constant, file, &rows);
     }
-    let directory = env::var("OUT_DIR").expect("cargo sets it");
+    let directory = env::var("OUT_DIR").expect("Cargo sets OUT_DIR");
     fs::write(Path::new(&directory).join("tables.rs"), code).expect("the directory is writable");
 }
 
 fn write_table(code: &mut String, constant: &str, file: &str, rows: &[Vec<&str>]) {
     let mut by_name: Vec<usize> = (0..rows.len()).collect();
     by_name.sort_by_key(|&row| rows[row][0]);
-    writeln!(code, "/// The keys of `keys/{file}.txt`.").expect("a string takes all");
+    writeln!(code, "/// The keys of `keys/{file}.txt`.").expect("infallible");
     writeln!(code, "pub static {constant}: Table = Table {{ by_name: &{by_name:?}, keys: &[")
-        .expect("a string takes all");
+        .expect("infallible");
     for row in rows {
         let [name, kind, default, rule, importance, update, synonyms] = row[..] else {
             panic!("{file}: seven columns are expected in {row:?}");
@@ -50,22 +50,17 @@ fn write_table(code: &mut String, constant: &str, file: &str, rows: &[Vec<&str>]
             None if default == "null" => "Default::Null".to_owned(),
             None => "Default::Required".to_owned(),
         };
-        let (importance, internal) = match importance.split_once(',') {
-            Some((importance, _)) => (importance, true),
-            None => (importance, false),
-        };
+        let internal = importance.contains(',');
         writeln!(
             code,
             "Key {{ name: {name:?}, kind: Type::{}, default: {default}, rule: {}, \
-             importance: Importance::{}, internal: {internal}, update: Update::{}, \
-             synonyms: &{} }},",
+             internal: {internal}, update: Update::{}, synonyms: &{} }},",
             camel(kind),
             rule_code(rule),
-            camel(importance),
             camel(update),
             synonyms_code(synonyms),
         )
-        .expect("a string takes all");
+        .expect("infallible");
     }
     code.push_str("] };\n");
 }
@@ -95,7 +90,7 @@ fn rule_code(rule: &str) -> String {
         ["one-of", values] => format!("Rule::OneOf(&{})", strings_code(values)),
         ["one-of-any-case", values] => format!("Rule::OneOfAnyCase(&{})", strings_code(values)),
         [word] => format!("Rule::{}", camel(word)),
-        _ => panic!("no rule is written {rule:?}"),
+        _ => panic!("unknown rule {rule:?}"),
     }
 }
 

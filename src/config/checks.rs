@@ -8,29 +8,29 @@ use crate::listener::{self, Listener, ProtocolMap, SecurityProtocol};
 use crate::quorum::{self, Voter};
 use crate::settings::Settings;
 
-/// The directories that take no new logs (KIP-1066).
+/// The log directories that accept no new replicas (KIP-1066).
 pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 
-/// What a process does in its cluster.
+/// `process.roles`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessRoles {
-    /// It holds partitions and serves clients.
+    /// The node is a broker.
     pub broker: bool,
-    /// It is one of the controllers.
+    /// The node is a KRaft controller.
     pub controller: bool,
 }
 
-/// Another number of connections for some address.
+/// An entry of `max.connections.per.ip.overrides`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionLimit {
-    /// A name or an address.
+    /// A host name or IP address.
     pub host: String,
-    /// The greatest number of its connections.
+    /// The connection limit.
     pub connections_max: i32,
 }
 
-/// What the checks find out on their way.
-pub(crate) struct Parts {
+/// The values that validation derives from several keys.
+pub(crate) struct Derived {
     pub(crate) node_id: NodeId,
     pub(crate) roles: ProcessRoles,
     pub(crate) listeners: Listeners,
@@ -41,7 +41,6 @@ pub(crate) struct Parts {
     pub(crate) connection_limits: Vec<ConnectionLimit>,
 }
 
-/// A node's listeners, sorted out.
 pub(crate) struct Listeners {
     pub(crate) all: Vec<Listener>,
     pub(crate) advertised: Vec<Listener>,
@@ -50,8 +49,7 @@ pub(crate) struct Listeners {
     protocols: ProtocolMap,
 }
 
-/// Checks all rules.
-pub(crate) fn check(settings: &Settings) -> Result<Parts, String> {
+pub(crate) fn check(settings: &Settings) -> Result<Derived, String> {
     group_checks::check(settings)?;
     let node_id = check_node_id(settings)?;
     check_logs(settings)?;
@@ -87,7 +85,7 @@ pub(crate) fn check(settings: &Settings) -> Result<Parts, String> {
     )?;
     check_sasl(settings, &inter_broker_listener)?;
     let connection_limits = check_connections(settings)?;
-    Ok(Parts {
+    Ok(Derived {
         node_id,
         roles,
         controller_listener: controller_listener(&listeners),
@@ -113,7 +111,7 @@ fn check_node_id(settings: &Settings) -> Result<NodeId, String> {
     if id != settings.integer("broker.id") {
         return Err("node.id differs from its alias broker.id: remove broker.id".to_owned());
     }
-    Ok(NodeId(i32::try_from(id).expect("its type is INT")))
+    Ok(NodeId(i32::try_from(id).expect("the key's type is INT")))
 }
 
 fn process_roles(settings: &Settings) -> ProcessRoles {
@@ -122,7 +120,7 @@ fn process_roles(settings: &Settings) -> ProcessRoles {
     ProcessRoles { broker: has("broker"), controller: has("controller") }
 }
 
-/// Whether these directories can be cordoned by a node that has `dirs`.
+/// Validates `cordoned.log.dirs` against the log directories.
 pub(crate) fn check_cordoned(dirs: &[String], cordoned: &[String]) -> Result<(), String> {
     if cordoned.iter().any(|dir| dir == "*") {
         let message = "cordoned.log.dirs takes either * or a list of directories";
@@ -141,10 +139,10 @@ fn check_logs(settings: &Settings) -> Result<(), String> {
     let dirs = log_dirs(settings);
     check_cordoned(dirs, settings.list(CORDONED_LOG_DIRS).unwrap_or(&[]))?;
     let topic_value = |name: &str| {
-        let key = crate::key::TOPIC.get(name).expect("it is a key of a topic");
+        let key = crate::key::TOPIC.get(name).expect("a topic config");
         match settings.by_synonyms(key) {
             Some(crate::value::Value::Integer(value)) => value,
-            other => panic!("{name} is {other:?}, and no integer"),
+            other => panic!("{name} is {other:?}, not an integer"),
         }
     };
     require(topic_value("segment.ms") >= 1, "log.roll.ms must be positive")?;
@@ -189,11 +187,11 @@ fn listeners(settings: &Settings) -> Result<Listeners, String> {
     let mut advertised_controllers = Vec::with_capacity(names.len());
     for name in names {
         let name = name.to_uppercase();
-        let of_name = |listener: &&Listener| is_controller(listener) && listener.name == name;
-        if let Some(listener) = explicit.iter().flatten().find(of_name) {
+        let has_name = |listener: &&Listener| is_controller(listener) && listener.name == name;
+        if let Some(listener) = explicit.iter().flatten().find(has_name) {
             advertised_controllers.push(listener.clone());
-        } else if let Some(listener) = all.iter().find(of_name) {
-            // As an empty host it gets the name of the machine.
+        } else if let Some(listener) = all.iter().find(has_name) {
+            // An empty host is later replaced with the host name.
             let mut listener = listener.clone();
             if listener.host == "0.0.0.0" {
                 listener.host.clear();
@@ -205,8 +203,7 @@ fn listeners(settings: &Settings) -> Result<Listeners, String> {
     Ok(Listeners { all, advertised, advertised_controllers, controller_names, protocols })
 }
 
-/// The map that is set, or else the default one with the controllers' listeners as PLAINTEXT, if
-/// nothing speaks TLS or SASL.
+/// The default map also has the controller listeners as PLAINTEXT, unless any uses TLS or SASL.
 fn protocol_map(settings: &Settings, controller_names: &[String]) -> Result<ProtocolMap, String> {
     const KEY: &str = "listener.security.protocol.map";
     let mut map = ProtocolMap::parse(settings.text(KEY).unwrap_or(""))?;
@@ -241,7 +238,7 @@ fn inter_broker_listener(
 ) -> Result<(String, SecurityProtocol), String> {
     let Some(name) = settings.text("inter.broker.listener.name") else {
         let name = settings.text("security.inter.broker.protocol").unwrap_or("PLAINTEXT");
-        let protocol = SecurityProtocol::from_name(name).expect("a rule refuses any other");
+        let protocol = SecurityProtocol::from_name(name).expect("the protocol is validated");
         return Ok((name.to_owned(), protocol));
     };
     if settings.originals().contains_key("security.inter.broker.protocol") {
@@ -314,10 +311,9 @@ fn check_controller(
         !listeners.advertised_controllers.is_empty(),
         "this controller has none of controller.listener.names in its listeners",
     )?;
-    let is_listened_to =
-        |name: &String| listeners.all.iter().any(|listener| listener.name == *name);
+    let is_bound = |name: &String| listeners.all.iter().any(|listener| listener.name == *name);
     require(
-        listeners.controller_names.iter().all(is_listened_to),
+        listeners.controller_names.iter().all(is_bound),
         "a controller needs all of controller.listener.names in its listeners",
     )
 }
@@ -377,10 +373,9 @@ fn check_broker_listeners(listeners: &Listeners, inter_broker: &str) -> Result<(
             names(&listeners.advertised)
         ),
     )?;
-    let is_listened_to =
-        |one: &Listener| listeners.all.iter().any(|listener| listener.name == one.name);
+    let is_bound = |one: &Listener| listeners.all.iter().any(|listener| listener.name == one.name);
     require(
-        listeners.advertised.iter().all(is_listened_to),
+        listeners.advertised.iter().all(is_bound),
         &format!(
             "advertised.listeners ({}) has a name that is missing from listeners ({})",
             names(&listeners.advertised),
@@ -397,8 +392,8 @@ fn check_sasl(
         return Ok(());
     }
     let mechanism = settings.text("sasl.mechanism.inter.broker.protocol").unwrap_or_default();
-    let own = format!("listener.name.{}.sasl.enabled.mechanisms", listener.to_lowercase());
-    let enabled = match settings.originals().get(&own) {
+    let listener_key = format!("listener.name.{}.sasl.enabled.mechanisms", listener.to_lowercase());
+    let enabled = match settings.originals().get(&listener_key) {
         Some(text) => text.split(',').any(|one| one.trim() == mechanism),
         None => settings
             .list("sasl.enabled.mechanisms")
@@ -413,7 +408,7 @@ fn check_sasl(
     )
 }
 
-/// The connection limits that a listener can have of its own.
+/// The connection limits that can be set per listener.
 pub(crate) const LISTENER_LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
 
 fn check_quotas(settings: &Settings, listeners: &[Listener]) -> Result<(), String> {
@@ -446,16 +441,16 @@ fn check_connections(settings: &Settings) -> Result<Vec<ConnectionLimit>, String
         settings.integer("max.connections.per.ip") != 0 || !limits.is_empty(),
         "max.connections.per.ip=0 without max.connections.per.ip.overrides admits no client",
     )?;
-    let is_part_of_host =
+    let is_host_byte =
         |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'%' | b'.' | b'_' | b':');
-    let wrong: Vec<&str> = limits
+    let malformed: Vec<&str> = limits
         .iter()
         .map(|limit| limit.host.as_str())
-        .filter(|host| !host.bytes().all(is_part_of_host))
+        .filter(|host| !host.bytes().all(is_host_byte))
         .collect();
-    if !wrong.is_empty() {
-        let wrong = wrong.join(",");
-        return Err(format!("malformed hosts in max.connections.per.ip.overrides: {wrong}"));
+    if !malformed.is_empty() {
+        let malformed = malformed.join(",");
+        return Err(format!("malformed hosts in max.connections.per.ip.overrides: {malformed}"));
     }
     let delay_ms = settings.integer("connection.failed.authentication.delay.ms");
     let idle_ms = settings.integer("connections.max.idle.ms");

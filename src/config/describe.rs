@@ -1,4 +1,4 @@
-//! What DescribeConfigs tells of a topic and of a broker (`ConfigHelper`).
+//! The entries of DescribeConfigs responses (`ConfigHelper`).
 
 use base::{CompactSort, SortedSet};
 
@@ -11,19 +11,19 @@ use crate::value;
 /// Where a value comes from (`DescribeConfigsResponse.ConfigSource`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// It was altered for the topic.
+    /// A topic override.
     Topic,
-    /// It was altered for this broker.
+    /// A dynamic per-broker config.
     DynamicBroker,
-    /// It was altered for all brokers.
+    /// A dynamic cluster-wide default.
     DynamicDefaultBroker,
-    /// It stands in the broker's file.
+    /// The properties file.
     StaticBroker,
-    /// It is Kafka's default.
+    /// Kafka's default.
     Default,
-    /// It was altered for the subscription of client metrics.
+    /// A client metrics subscription's config.
     ClientMetrics,
-    /// It was altered for the group.
+    /// A group override.
     Group,
 }
 
@@ -42,14 +42,14 @@ impl Source {
     }
 }
 
-/// A key and value that stand behind an entry.
+/// One source of an entry's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym {
     /// The key.
     pub name: String,
-    /// As it was written; nothing if it is sensitive.
+    /// The raw value, unless it is sensitive.
     pub value: Option<String>,
-    /// Where it comes from.
+    /// The value's source.
     pub source: Source,
 }
 
@@ -58,18 +58,17 @@ pub struct Synonym {
 pub struct Entry {
     /// The key.
     pub name: String,
-    /// What counts; nothing if it is unset or sensitive.
+    /// The effective value, unless it is unset or sensitive.
     pub value: Option<String>,
-    /// Where it comes from.
+    /// The value's source.
     pub source: Source,
-    /// Whether it can only be set in the file.
+    /// Whether the key cannot be updated dynamically.
     pub is_read_only: bool,
-    /// Whether its value is kept secret; so is one of unknown type.
+    /// Whether the value is hidden. Keys of unknown type count as sensitive.
     pub is_sensitive: bool,
-    /// Its type, if it is known. [`Type::protocol_number`] gives the number, 0 stands for none.
+    /// The type, if the key is known.
     pub kind: Option<Type>,
-    /// Every place that sets it, the one that counts first. The response leaves them out unless
-    /// `include_synonyms` was asked for. A default in other units than this key's is left out.
+    /// The sources in order of precedence, for `include_synonyms`. Omits defaults in another unit.
     pub synonyms: Vec<Synonym>,
 }
 
@@ -80,33 +79,33 @@ pub fn describe_topic(layers: &Layers, overrides: &Pairs) -> Vec<Entry> {
     describe(&key::TOPIC, Source::Topic, layers, overrides, text)
 }
 
-/// Describes a group, sorted by key: what is not set has the broker's value.
+/// Describes a group, sorted by key. Unset keys have the broker's value.
 pub fn describe_group(layers: &Layers, overrides: &Pairs) -> Vec<Entry> {
-    let of_broker = |key: &Key| {
+    let broker_value = |key: &Key| {
         let (name, _) = key.synonyms.first()?;
         layers.current().settings().get(name).and_then(|value| value.to_text())
     };
     describe(&key::GROUP, Source::Group, layers, overrides, |key| {
-        own_or_default(key, overrides, of_broker)
+        override_or_default(key, overrides, broker_value)
     })
 }
 
-/// Describes a subscription of client metrics, sorted by key.
+/// Describes a client metrics subscription, sorted by key.
 pub fn describe_client_metrics(layers: &Layers, overrides: &Pairs) -> Vec<Entry> {
     describe(&key::CLIENT_METRICS, Source::ClientMetrics, layers, overrides, |key| {
-        own_or_default(key, overrides, |_| None)
+        override_or_default(key, overrides, |_| None)
     })
 }
 
-fn own_or_default(
+fn override_or_default(
     key: &Key,
     overrides: &Pairs,
-    of_broker: impl FnOnce(&Key) -> Option<String>,
+    broker_value: impl FnOnce(&Key) -> Option<String>,
 ) -> Option<String> {
     if let Some(text) = overrides.get(key.name) {
         return value::read(key, Some(text)).ok().and_then(|value| value.to_text());
     }
-    of_broker(key).or_else(|| match key.default {
+    broker_value(key).or_else(|| match key.default {
         Default::Text(text) => Some(text.to_owned()),
         Default::Null | Default::Required => None,
     })
@@ -121,7 +120,7 @@ fn default_of(key: &Key) -> Vec<Synonym> {
 /// The keys of a table, sorted, with the values that `text` gives.
 fn describe(
     table: &Table,
-    own: Source,
+    source: Source,
     layers: &Layers,
     overrides: &Pairs,
     text: impl Fn(&Key) -> Option<String>,
@@ -133,14 +132,14 @@ fn describe(
         }
         let is_sensitive = key.kind == Type::Password;
         let value = text(key).filter(|_| !is_sensitive);
-        let mut synonyms = match (key.synonyms.first(), own) {
-            (Some((name, _)), _) => places(layers, name, is_sensitive),
-            // A group's key without a broker's has its own default behind it.
+        let mut synonyms = match (key.synonyms.first(), source) {
+            (Some((name, _)), _) => sources(layers, name, is_sensitive),
+            // A group config without a broker synonym falls back to its own default.
             (None, Source::Group) => default_of(key),
             (None, _) => Vec::new(),
         };
         if overrides.contains_key(key.name) {
-            let set = Synonym { name: key.name.into(), value: value.clone(), source: own };
+            let set = Synonym { name: key.name.into(), value: value.clone(), source };
             synonyms.insert(0, set);
         }
         entries.push(Entry {
@@ -157,9 +156,8 @@ fn describe(
     entries
 }
 
-/// What a CreateTopics response (from version 5) tells of a new topic, sorted by key: no synonyms,
-/// values as they were written, and a broker's setting in other units as the source that it is,
-/// where [`describe_topic`] calls it a default (`KafkaConfigSchema`).
+/// The configs in a CreateTopics v5+ response, sorted by key (`KafkaConfigSchema`). Unlike in
+/// [`describe_topic`], values are raw, and a broker config in another unit keeps its source.
 pub fn describe_new_topic(layers: &Layers, overrides: &Pairs) -> Vec<Entry> {
     let entry = |key: &Key| {
         let (value, source) = effective(layers, overrides, key);
@@ -218,18 +216,18 @@ pub fn describe_broker(layers: &Layers) -> Vec<Entry> {
             Some(value) => value.to_text(),
             None => settings.originals().get(name).cloned(),
         };
-        broker_entry(name, value, |is_sensitive| places(layers, name, is_sensitive))
+        broker_entry(name, value, |is_sensitive| sources(layers, name, is_sensitive))
     };
     names.into_iter().map(entry).collect()
 }
 
-/// Describes what was altered for all brokers (the resource with the empty name), sorted by key.
+/// Describes the dynamic cluster-wide defaults, sorted by key.
 pub fn describe_all_brokers(layers: &Layers) -> Vec<Entry> {
     let entry = |(name, value): (&String, &String)| {
         broker_entry(name, Some(value.clone()), |is_sensitive| {
-            let mut places = places(layers, name, is_sensitive);
-            places.retain(|place| place.source == Source::DynamicDefaultBroker);
-            places
+            let mut sources = sources(layers, name, is_sensitive);
+            sources.retain(|it| it.source == Source::DynamicDefaultBroker);
+            sources
         })
     };
     layers.cluster().iter().map(entry).collect()
@@ -238,35 +236,34 @@ pub fn describe_all_brokers(layers: &Layers) -> Vec<Entry> {
 fn broker_entry(
     name: &str,
     value: Option<String>,
-    places: impl FnOnce(bool) -> Vec<Synonym>,
+    sources: impl FnOnce(bool) -> Vec<Synonym>,
 ) -> Entry {
     let kind = settings::type_of(name);
-    // What is not known could be a secret.
+    // An unknown key could hold a secret.
     let is_sensitive = kind.is_none_or(|kind| kind == Type::Password);
-    let synonyms = places(is_sensitive);
-    let can_be_altered = key::BROKER_DYNAMIC.get(name).is_some()
+    let synonyms = sources(is_sensitive);
+    let is_dynamic = key::BROKER_DYNAMIC.get(name).is_some()
         || key::BROKER.get(name).is_some_and(|key| key.update != Update::ReadOnly);
     Entry {
         name: name.to_owned(),
         value: value.filter(|_| !is_sensitive),
         source: synonyms.first().map_or(Source::Default, |first| first.source),
-        is_read_only: !can_be_altered,
+        is_read_only: !is_dynamic,
         is_sensitive,
         kind,
         synonyms,
     }
 }
 
-/// Every place that sets a broker's key or one of its synonyms, layer by layer from the top, but
-/// not those above the first that sets the key itself.
-fn places(layers: &Layers, name: &str, is_sensitive: bool) -> Vec<Synonym> {
+/// The sources of a broker key and its synonyms by precedence, from the first with the key itself.
+fn sources(layers: &Layers, name: &str, is_sensitive: bool) -> Vec<Synonym> {
     let names = settings::synonyms(name, true);
-    let mut places = Vec::new();
+    let mut sources = Vec::new();
     let mut add = |source: Source, get: &dyn Fn(&str) -> Option<String>| {
         for name in &names {
             if let Some(value) = get(name) {
                 let value = Some(value).filter(|_| !is_sensitive);
-                places.push(Synonym { name: (*name).to_owned(), value, source });
+                sources.push(Synonym { name: (*name).to_owned(), value, source });
             }
         }
     };
@@ -274,8 +271,8 @@ fn places(layers: &Layers, name: &str, is_sensitive: bool) -> Vec<Synonym> {
     add(Source::DynamicDefaultBroker, &|name| layers.cluster().get(name).cloned());
     add(Source::StaticBroker, &|name| layers.file().get(name).cloned());
     add(Source::Default, &|name| settings::default_text(name).map(str::to_owned));
-    let first = places.iter().position(|place| place.name == name).unwrap_or(places.len());
-    places.split_off(first)
+    let first = sources.iter().position(|it| it.name == name).unwrap_or(sources.len());
+    sources.split_off(first)
 }
 
 #[cfg(test)]
@@ -284,7 +281,7 @@ mod tests {
     use crate::broker::BrokerConfig;
     use crate::properties;
 
-    /// The answers are those of Kafka 4.4.0's `KafkaConfigSchema` to the same layers.
+    /// The expected entries are the output of Kafka 4.4.0's `KafkaConfigSchema`.
     #[test]
     fn a_new_topic_is_described_as_kafka_does() {
         let pairs = |text: &str| properties::parse(text.as_bytes()).expect("no escapes");
@@ -294,7 +291,7 @@ mod tests {
              log.retention.hours=24\nlog.roll.hours=\\ 12\nlog.cleanup.policy=delete , compact\n\
              log.cleaner.min.cleanable.ratio=.25\nlog.flush.scheduler.interval.ms=5000\n",
         );
-        let mut layers = Layers::new(BrokerConfig::from_pairs(file).expect("the file is right"));
+        let mut layers = Layers::new(BrokerConfig::from_pairs(file).expect("a valid config"));
         let cluster = pairs("message.max.bytes=77\nlog.retention.ms=5\n");
         layers.alter(cluster, pairs("message.max.bytes=88\n"));
         let entries = describe_new_topic(&layers, &pairs("compression.type=gzip\n"));

@@ -1,10 +1,8 @@
-//! A description of each key, made of the facts that the tables hold.
+//! The documentation strings of DescribeConfigs, generated from the key tables.
 
 use crate::key::{BROKER, CLIENT_METRICS, Default, GROUP, Key, Rule, TOPIC};
 
-/// What is known of a key of topics, brokers, groups or client metrics, for a person: its type,
-/// what it may be, its default, and the keys that stand in for it. Nothing for a key that is not
-/// known.
+/// The type, valid values, default and fallback keys of a known config.
 pub fn documentation(name: &str) -> Option<String> {
     let tables = [&TOPIC, &BROKER, &GROUP, &CLIENT_METRICS];
     tables.into_iter().find_map(|table| table.get(name)).map(describe)
@@ -21,7 +19,7 @@ fn describe(key: &Key) -> String {
     });
     let synonyms: Vec<&str> = key.synonyms.iter().map(|(name, _)| *name).collect();
     if !synonyms.is_empty() {
-        parts.push(format!("where it is not set: {}", synonyms.join(", ")));
+        parts.push(format!("falls back to: {}", synonyms.join(", ")));
     }
     parts.join("; ") + "."
 }
@@ -48,11 +46,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_says_what_it_may_be() {
-        let said = documentation("cleanup.policy").expect("known");
-        assert!(said.contains("LIST") && said.contains("compact, delete"), "{said}");
-        let said = documentation("retention.ms").expect("known");
-        assert!(said.contains("604800000") && said.contains("log.retention.ms"), "{said}");
+    fn documentation_lists_type_values_and_fallbacks() {
+        let text = documentation("cleanup.policy").expect("known");
+        assert!(text.contains("LIST") && text.contains("compact, delete"), "{text}");
+        let text = documentation("retention.ms").expect("known");
+        assert!(text.contains("604800000") && text.contains("log.retention.ms"), "{text}");
         assert_eq!(documentation("no.such.key"), None);
     }
 }

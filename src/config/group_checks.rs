@@ -4,7 +4,7 @@
 use crate::settings::Settings;
 use crate::value::invalid;
 
-/// How one key must stand to another.
+/// The required relation between two values.
 #[derive(Clone, Copy)]
 enum Order {
     AtLeast,
@@ -14,7 +14,7 @@ enum Order {
 
 use Order::{AtLeast, AtMost, Below};
 
-/// `group.` goes before each name.
+/// The names omit the prefix `group.`.
 const ORDERS: &[(&str, Order, &str)] = &[
     ("consumer.max.heartbeat.interval.ms", AtLeast, "consumer.min.heartbeat.interval.ms"),
     ("consumer.heartbeat.interval.ms", AtLeast, "consumer.min.heartbeat.interval.ms"),
@@ -64,10 +64,9 @@ const ASSIGNORS: [(&str, &[&str]); 3] = [
     ("group.streams.assignors", &["sticky"]),
 ];
 
-/// The number of the last codec of records, zstd.
+/// The highest compression codec id, zstd.
 const CODEC_MAX: i64 = 4;
 
-/// Checks all rules.
 pub(crate) fn check(settings: &Settings) -> Result<(), String> {
     for name in
         ["offsets.topic.compression.codec", "share.coordinator.state.topic.compression.codec"]
@@ -84,14 +83,14 @@ pub(crate) fn check(settings: &Settings) -> Result<(), String> {
         }
     }
     for &(left, order, right) in ORDERS {
-        let of = |name: &str| settings.integer(&format!("group.{name}"));
-        let (holds, words) = match order {
-            AtLeast => (of(left) >= of(right), "cannot be below"),
-            AtMost => (of(left) <= of(right), "cannot exceed"),
-            Below => (of(left) < of(right), "must be below"),
+        let value = |name: &str| settings.integer(&format!("group.{name}"));
+        let (holds, relation) = match order {
+            AtLeast => (value(left) >= value(right), "cannot be below"),
+            AtMost => (value(left) <= value(right), "cannot exceed"),
+            Below => (value(left) < value(right), "must be below"),
         };
         if !holds {
-            return Err(format!("group.{left} {words} group.{right}"));
+            return Err(format!("group.{left} {relation} group.{right}"));
         }
     }
     let protocols = settings.list("group.coordinator.rebalance.protocols").unwrap_or(&[]);

@@ -1,11 +1,11 @@
-//! What is known of each configuration key: Apache Kafka 4.4.0's facts, and Corelane's own keys.
+//! The definitions of all config keys: Apache Kafka 4.4.0's and Corelane's own.
 
 /// The type of a value (`ConfigDef.Type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Type {
     /// `true` or `false`, in any case.
     Boolean,
-    /// Text without white space around it.
+    /// A trimmed string.
     String,
     /// 32 bits.
     Int,
@@ -15,17 +15,16 @@ pub enum Type {
     Long,
     /// A floating-point number.
     Double,
-    /// Texts parted by commas.
+    /// Comma-separated strings.
     List,
     /// The name of a Java class.
     Class,
-    /// Text that is never shown.
+    /// A sensitive string.
     Password,
 }
 
 impl Type {
-    /// The number in a DescribeConfigs response (`DescribeConfigsResponse.ConfigType`); 0 stands
-    /// for a key whose type is not known.
+    /// The `ConfigType` in a DescribeConfigs response, where 0 means unknown.
     pub fn protocol_number(self) -> i8 {
         match self {
             Type::Boolean => 1,
@@ -40,7 +39,7 @@ impl Type {
         }
     }
 
-    /// As Kafka's messages and tools write it.
+    /// The name in Kafka's tools.
     pub fn name(self) -> &'static str {
         match self {
             Type::Boolean => "BOOLEAN",
@@ -56,54 +55,54 @@ impl Type {
     }
 }
 
-/// What a key has when it is not set.
+/// The default of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Default {
-    /// It must be set.
+    /// The key must be set.
     Required,
-    /// Nothing.
+    /// Null.
     Null,
-    /// A value, written as in a file.
+    /// An unparsed value.
     Text(&'static str),
 }
 
 /// One end of a range, inclusive, with the text that a message shows.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bound {
-    /// As Kafka prints it.
+    /// The bound as Kafka prints it.
     pub text: &'static str,
-    /// What is compared.
+    /// The numeric bound.
     pub value: f64,
 }
 
-/// What a value must be beside having its type (`ConfigDef.Validator`).
+/// A constraint on a value (`ConfigDef.Validator`).
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Rule {
-    /// Anything.
+    /// No constraint.
     Any,
-    /// A number between two ends, and not null.
+    /// A non-null number within inclusive bounds.
     Range {
-        /// The least.
+        /// The minimum.
         min: Option<Bound>,
-        /// The greatest.
+        /// The maximum.
         max: Option<Bound>,
     },
-    /// A list, from which duplicates are dropped before it is looked at.
+    /// A list. Duplicates are removed before validation.
     List {
-        /// Whether it may have no element.
+        /// Whether the list may be empty.
         may_be_empty: bool,
-        /// Whether it may be unset.
+        /// Whether the list may be unset.
         may_be_null: bool,
-        /// What its elements may be; anything but the empty text, if there are none.
+        /// The valid elements. If there are none, any non-empty string is valid.
         values: &'static [&'static str],
     },
     /// One of these words.
     OneOf(&'static [&'static str]),
     /// One of these words, in any case.
     OneOfAnyCase(&'static [&'static str]),
-    /// Not the empty text.
+    /// A non-empty string.
     NonEmpty,
-    /// Not unset.
+    /// Any value but null.
     NonNull,
     /// 1 to 9, or −1.
     GzipLevel,
@@ -115,61 +114,46 @@ pub enum Rule {
     QuorumBootstrapServers,
     /// `earliest`, `latest` or `by_duration:` and an ISO-8601 duration.
     ShareAutoOffsetReset,
-    /// A number from 1, or `auto` (Corelane's).
+    /// A positive number or `auto`.
     CountOrAuto,
 }
 
-/// How much a key matters, as Kafka's documentation sorts them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Importance {
-    /// First of all.
-    High,
-    /// Often of use.
-    Medium,
-    /// Rarely of use.
-    Low,
-}
-
-/// Whether a broker's key can be altered while it runs (`DynamicBrokerConfig`).
+/// The update mode of a broker config (`DynamicBrokerConfig`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update {
-    /// In the file only.
+    /// Requires a restart.
     ReadOnly,
-    /// For one broker.
+    /// Dynamic per broker.
     PerBroker,
-    /// For one broker, or for all.
+    /// Dynamic per broker or as a cluster-wide default.
     ClusterWide,
 }
 
-/// One key.
+/// The definition of a config (`ConfigDef.ConfigKey`).
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Key {
-    /// As it stands in a file or request.
+    /// The config name.
     pub name: &'static str,
-    /// The type of its value.
+    /// The value's type.
     pub kind: Type,
-    /// Its value when unset.
+    /// The default.
     pub default: Default,
-    /// What its value must be.
+    /// The validator.
     pub rule: Rule,
-    /// How much it matters.
-    pub importance: Importance,
-    /// Kafka does not describe it unless it is set.
+    /// Whether DescribeConfigs omits the key unless it is set.
     pub internal: bool,
-    /// Whether it can be altered on a running broker; read-only in the tables of other resources.
+    /// The update mode. Only broker configs use it.
     pub update: Update,
-    /// The broker's keys that give its value when it is unset, first come first, each with the
-    /// factor from its unit to this key's (3,600,000 from hours to milliseconds). In the broker's
-    /// table: the keys for the same thing, itself among them, without factors.
+    /// The broker keys to fall back to, by precedence, each with the factor that converts to this
+    /// key's unit. A broker key lists its alternative names, including its own, with factor 1.
     pub synonyms: &'static [(&'static str, i64)],
 }
 
 /// The keys of one kind of resource.
 #[derive(Debug)]
 pub struct Table {
-    /// In the order in which Kafka checks them.
     pub(crate) keys: &'static [Key],
-    /// Their indexes, sorted by name.
+    /// Indexes into `keys`, sorted by name.
     pub(crate) by_name: &'static [u16],
 }
 
@@ -179,12 +163,12 @@ impl Table {
         self.keys
     }
 
-    /// The key of this name.
+    /// Looks up a key.
     pub fn get(&self, name: &str) -> Option<&'static Key> {
         self.position(name).and_then(|index| self.keys.get(index))
     }
 
-    /// Where the key of this name stands in [`Table::keys`].
+    /// The key's index in [`Table::keys`].
     pub(crate) fn position(&self, name: &str) -> Option<usize> {
         let found = self
             .by_name

@@ -1,5 +1,5 @@
-//! A broker's configuration in layers: what was altered for this broker, what was altered for all
-//! brokers, what stands in the file, what Kafka's defaults are (`DynamicBrokerConfig`).
+//! A broker's configuration by precedence: dynamic per-broker configs, dynamic cluster-wide
+//! defaults, the properties file and Kafka's defaults (`DynamicBrokerConfig`).
 
 use base::SortedSet;
 
@@ -11,7 +11,7 @@ use crate::properties::Pairs;
 use crate::settings;
 use crate::value;
 
-/// The layers, and what they add up to.
+/// The static and dynamic configs, and the effective configuration.
 #[derive(Clone)]
 pub struct Layers {
     file: Pairs,
@@ -30,7 +30,7 @@ impl std::fmt::Debug for Layers {
 }
 
 impl Layers {
-    /// Nothing is altered yet.
+    /// Starts without dynamic configs.
     pub fn new(file: BrokerConfig) -> Self {
         let pairs = file.settings().originals().clone();
         let mut fixed_listeners = protocols(&file);
@@ -42,54 +42,52 @@ impl Layers {
         Layers { file: pairs, cluster, broker, current: file, fixed_listeners }
     }
 
-    /// What counts now.
+    /// The effective configuration.
     pub fn current(&self) -> &BrokerConfig {
         &self.current
     }
 
-    /// What stands in the file.
+    /// The static configs.
     pub fn file(&self) -> &Pairs {
         &self.file
     }
 
-    /// What was altered for all brokers (the resource with the empty name).
+    /// The dynamic cluster-wide defaults.
     pub fn cluster(&self) -> &Pairs {
         &self.cluster
     }
 
-    /// What was altered for this broker.
+    /// The dynamic per-broker configs.
     pub fn broker(&self) -> &Pairs {
         &self.broker
     }
 
-    /// Takes what the metadata hold for all brokers and for this one. A value that is not valid, or
-    /// not together with the others, is left out, and a message about it is returned. It alone is:
-    /// the file may have changed since it was accepted, and without the rest records that are to be
-    /// kept for longer than the file says would be deleted.
+    /// Applies the dynamic configs from the metadata. Ignores each invalid or conflicting value and
+    /// returns a message for it. The others stay in effect, because falling back to the file's
+    /// retention could delete records.
     pub fn alter(&mut self, cluster: Pairs, broker: Pairs) -> Vec<String> {
-        let mut left_out = Vec::new();
-        let cluster = without_invalid(cluster, false, &mut left_out);
-        let mut broker = without_invalid(broker, true, &mut left_out);
-        left_out.extend(self.uncordon_missing(&mut broker));
+        let mut ignored = Vec::new();
+        let cluster = without_invalid(cluster, false, &mut ignored);
+        let mut broker = without_invalid(broker, true, &mut ignored);
+        ignored.extend(self.uncordon_missing(&mut broker));
         match self.checked(&cluster, &broker) {
             Ok(current) => (self.cluster, self.broker, self.current) = (cluster, broker, current),
-            Err(_) => self.alter_one_by_one(cluster, broker, &mut left_out),
+            Err(_) => self.alter_one_by_one(cluster, broker, &mut ignored),
         }
-        left_out
+        ignored
     }
 
-    /// Takes each value that goes with those that were taken before it; where some are left out,
-    /// others may have waited for one that came later.
-    fn alter_one_by_one(&mut self, cluster: Pairs, broker: Pairs, left_out: &mut Vec<String>) {
-        *self = Self::new(BrokerConfig::from_pairs(self.file.clone()).expect("it was accepted"));
-        let of_all = cluster.into_iter().map(|pair| (false, pair));
+    /// Adds the values that do not conflict. It repeats, because one may depend on a later one.
+    fn alter_one_by_one(&mut self, cluster: Pairs, broker: Pairs, ignored: &mut Vec<String>) {
+        *self = Self::new(BrokerConfig::from_pairs(self.file.clone()).expect("validated file"));
+        let defaults = cluster.into_iter().map(|pair| (false, pair));
         let mut waiting: Vec<(bool, (String, String))> =
-            of_all.chain(broker.into_iter().map(|pair| (true, pair))).collect();
+            defaults.chain(broker.into_iter().map(|pair| (true, pair))).collect();
         loop {
             let (before, mut errors) = (waiting.len(), Vec::new());
-            waiting.retain(|(is_own, (name, value))| {
+            waiting.retain(|(is_per_broker, (name, value))| {
                 let (mut cluster, mut broker) = (self.cluster.clone(), self.broker.clone());
-                let layer = if *is_own { &mut broker } else { &mut cluster };
+                let layer = if *is_per_broker { &mut broker } else { &mut cluster };
                 layer.insert(name.clone(), value.clone());
                 match self.checked(&cluster, &broker) {
                     Ok(current) => {
@@ -104,7 +102,7 @@ impl Layers {
                 }
             });
             if waiting.is_empty() || waiting.len() == before {
-                return left_out.extend(errors);
+                return ignored.extend(errors);
             }
         }
     }
@@ -121,7 +119,7 @@ impl Layers {
         }
     }
 
-    /// The keys that were altered and change nothing, for a warning.
+    /// The dynamic configs that have no effect, for a warning.
     pub fn altered_in_vain(&self) -> SortedSet<&str> {
         let altered = self.cluster.keys().chain(self.broker.keys()).map(String::as_str);
         let is_ignored = |name: &&str| {
@@ -131,8 +129,7 @@ impl Layers {
         altered.filter(is_ignored).collect()
     }
 
-    /// Takes out of what is cordoned the directories that this node does not have: one may have
-    /// left the file since. Returns the message.
+    /// Drops the cordoned directories that are no longer in `log.dirs`, and returns a message.
     fn uncordon_missing(&self, broker: &mut Pairs) -> Option<String> {
         let cordoned = broker.get_mut(checks::CORDONED_LOG_DIRS)?;
         let error = self.current.check_cordoned(cordoned).err()?;
@@ -140,18 +137,16 @@ impl Layers {
         *cordoned = if named.contains(&"*") {
             "*".to_owned()
         } else {
-            let is_here = |name: &&str| self.current.log_dirs.iter().any(|known| known == name);
-            named.into_iter().filter(is_here).collect::<Vec<_>>().join(",")
+            let exists = |name: &&str| self.current.log_dirs.iter().any(|known| known == name);
+            named.into_iter().filter(exists).collect::<Vec<_>>().join(",")
         };
         Some(error)
     }
 
-    /// The file under what is altered.
     pub(crate) fn merged(&self, cluster: &Pairs, broker: &Pairs) -> Pairs {
         let mut merged = self.file.clone();
         for (name, value) in cluster.iter().chain(broker) {
-            // A key that is set in a higher layer hides its synonyms below, even those that would
-            // come first within one layer: hours altered hide milliseconds in the file.
+            // A key hides all its synonyms in lower layers, even those of higher precedence.
             for synonym in settings::synonyms(name, false) {
                 merged.remove(synonym);
             }
@@ -167,7 +162,7 @@ fn protocols(config: &BrokerConfig) -> Vec<(String, SecurityProtocol)> {
     own.chain([config.controller_listener.clone()]).collect()
 }
 
-fn without_invalid(pairs: Pairs, for_one_broker: bool, left_out: &mut Vec<String>) -> Pairs {
+fn without_invalid(pairs: Pairs, for_one_broker: bool, ignored: &mut Vec<String>) -> Pairs {
     let mut kept = Pairs::new();
     for (name, value) in pairs {
         let error = if is_static(&name) {
@@ -180,7 +175,7 @@ fn without_invalid(pairs: Pairs, for_one_broker: bool, left_out: &mut Vec<String
             check_value(&name, &value).err()
         };
         match error {
-            Some(error) => left_out.push(error),
+            Some(error) => ignored.push(error),
             None => {
                 kept.insert(name, value);
             }
@@ -189,30 +184,30 @@ fn without_invalid(pairs: Pairs, for_one_broker: bool, left_out: &mut Vec<String
     kept
 }
 
-/// Whether a key is known and can only stand in the file.
+/// Whether a known key cannot be updated dynamically.
 pub(crate) fn is_static(name: &str) -> bool {
     key::BROKER.get(name).is_some_and(|key| key.update == Update::ReadOnly)
         || key::CORELANE.get(name).is_some()
 }
 
-/// Whether a key can be altered for a listener only, although it stands for all of them.
+/// Whether a dynamic update of the key needs a listener prefix.
 pub(crate) fn needs_listener(name: &str) -> bool {
     name == "ssl.key.password"
         || name.starts_with("ssl.keystore.")
         || name.starts_with("ssl.truststore.")
 }
 
-/// Whether a key can be altered for one broker only.
+/// Whether a key cannot have a cluster-wide default.
 pub(crate) fn is_per_broker(name: &str) -> bool {
-    const OF_LISTENER_FOR_ALL_BROKERS: [&str; 3] =
+    const CLUSTER_WIDE_LISTENER_KEYS: [&str; 3] =
         ["max.connections", "max.connection.creation.rate", "num.network.threads"];
     match settings::listener_base(name) {
-        Some(base) => !OF_LISTENER_FOR_ALL_BROKERS.contains(&base),
+        Some(base) => !CLUSTER_WIDE_LISTENER_KEYS.contains(&base),
         None => key::BROKER.get(name).is_some_and(|key| key.update == Update::PerBroker),
     }
 }
 
-/// Checks the value of a key that can be altered; a key that is not known may have any.
+/// Validates the value of a dynamic config. Unknown keys accept any value.
 pub(crate) fn check_value(name: &str, text: &str) -> Result<(), String> {
     let base = settings::listener_base(name).unwrap_or(name);
     value::check_security_plugin(name, base, text)?;
@@ -220,15 +215,15 @@ pub(crate) fn check_value(name: &str, text: &str) -> Result<(), String> {
         .get(base)
         .or_else(|| key::BROKER.get(base).filter(|key| key.update != Update::ReadOnly));
     let Some(key) = key else { return Ok(()) };
-    // In a file what stands twice counts once.
+    // Only the properties file tolerates duplicate list entries.
     let elements = text.split(',').map(str::trim);
-    if key.kind == Type::List && !all_differ(elements) {
+    if key.kind == Type::List && !are_distinct(elements) {
         return Err(format!("{base} has duplicate entries"));
     }
     value::read(key, Some(text)).map(|_| ())
 }
 
-fn all_differ<'a>(mut elements: impl Iterator<Item = &'a str>) -> bool {
+fn are_distinct<'a>(mut elements: impl Iterator<Item = &'a str>) -> bool {
     let mut seen = SortedSet::new();
     elements.all(|element| seen.insert(element))
 }

@@ -1,14 +1,10 @@
-//! Typed configuration of a node and its topics from Kafka's own `server.properties`, what can be
-//! altered while it runs, and what is told of it: every key of Apache Kafka 4.4.0 is known, with
-//! its type, default and rules.
+//! Parses, validates, alters and describes the configs of brokers, topics, groups and client
+//! metrics. Every key of Apache Kafka 4.4.0 is known, with its type, default and validation.
 //!
-//! Depends on: `base`, `api`. Deliberately absent: files and paths (callers hand in the bytes), the
-//! wire types of the requests that describe and alter, which topics and brokers exist, the
-//! documentation that Kafka has of its keys, and Java classes: a key that names one beside Kafka's
-//! own is rejected.
+//! Depends on `base` and `api`. Deliberately absent: file I/O, wire types, cluster metadata,
+//! Kafka's documentation strings, and Java plugins, whose class names are rejected.
 //!
-//! The tables of keys (`keys/*.txt`) are facts taken from Kafka's classes by
-//! `cargo xtask config-keys`, and become static arrays when the crate is built.
+//! `cargo xtask config-keys` extracts the key tables (`keys/*.txt`) from Kafka's classes.
 
 mod alter;
 mod broker;

@@ -1,23 +1,22 @@
-//! Where a node listens: `listeners`, `advertised.listeners` and the protocol of each
-//! (`AbstractKafkaConfig`, `SocketServerConfigs`).
+//! Parses listeners and their security protocols (`SocketServerConfigs`).
 
 use std::net::IpAddr;
 
-/// What is spoken on a connection below Kafka's own protocol (`SecurityProtocol`).
+/// A listener's security protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecurityProtocol {
-    /// Nothing.
+    /// No encryption or authentication.
     Plaintext,
     /// TLS.
     Ssl,
     /// SASL.
     SaslPlaintext,
-    /// SASL in TLS.
+    /// SASL over TLS.
     SaslSsl,
 }
 
 impl SecurityProtocol {
-    /// As files write it, in any case.
+    /// Parses a name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
         match name.to_ascii_uppercase().as_str() {
             "PLAINTEXT" => Some(Self::Plaintext),
@@ -28,7 +27,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// As files write it.
+    /// The name in configs.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plaintext => "PLAINTEXT",
@@ -62,18 +61,17 @@ impl SecurityProtocol {
 /// A listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// In upper case.
+    /// The name, in upper case.
     pub name: String,
-    /// What is spoken there.
+    /// The security protocol.
     pub protocol: SecurityProtocol,
-    /// A name or an address, without the brackets of IPv6; empty stands for every interface.
+    /// A host name or IP address, without IPv6 brackets. Empty for all interfaces.
     pub host: String,
-    /// The TCP port; 0 stands for any that is free.
+    /// The TCP port, or 0 for an ephemeral one.
     pub port: u16,
 }
 
-/// The protocol of each listener's name, as `listener.security.protocol.map` and its rules for
-/// controllers give it.
+/// `listener.security.protocol.map`, with the defaults for controller listeners.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProtocolMap(Vec<(String, SecurityProtocol)>);
 
@@ -90,7 +88,7 @@ impl ProtocolMap {
         Ok(map)
     }
 
-    /// Adds a listener's protocol, in the place of an earlier one.
+    /// Sets or replaces a listener's protocol.
     pub(crate) fn insert(&mut self, name: &str, protocol: SecurityProtocol) {
         let name = name.to_uppercase();
         self.0.retain(|(known, _)| *known != name);
@@ -127,33 +125,32 @@ pub(crate) fn parse_name(text: &str) -> Result<String, String> {
     }
 }
 
-/// Reads listeners `NAME://host:port`, whose names differ, and whose ports too where
-/// `ports_differ`, but for IPv4 beside IPv6.
+/// Parses `NAME://host:port` entries. Names must be unique, and ports too if `unique_ports`.
 pub(crate) fn parse_listeners(
     entries: &[String],
     protocols: &ProtocolMap,
-    ports_differ: bool,
+    unique_ports: bool,
 ) -> Result<Vec<Listener>, String> {
     let shown = format!("[{}]", entries.join(", "));
     let listeners: Result<Vec<Listener>, String> =
         entries.iter().map(|entry| parse_listener(entry, protocols)).collect();
     listeners
-        .and_then(|listeners| check_differ(listeners, ports_differ))
-        .map_err(|why| format!("invalid listeners {shown}: {why}"))
+        .and_then(|listeners| check_unique(listeners, unique_ports))
+        .map_err(|reason| format!("invalid listeners {shown}: {reason}"))
 }
 
 fn parse_listener(entry: &str, protocols: &ProtocolMap) -> Result<Listener, String> {
-    let refuse = || format!("'{entry}' is not NAME://HOST:PORT");
-    let (name, address) = entry.rsplit_once("://").ok_or_else(refuse)?;
-    let (host, port) = address.rsplit_once(':').ok_or_else(refuse)?;
+    let malformed = || format!("'{entry}' is not NAME://HOST:PORT");
+    let (name, address) = entry.rsplit_once("://").ok_or_else(malformed)?;
+    let (host, port) = address.rsplit_once(':').ok_or_else(malformed)?;
     let host = host.strip_prefix('[').unwrap_or(host);
     let host = host.strip_suffix(']').unwrap_or(host);
-    let is_part_of_host =
+    let is_host_byte =
         |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'%' | b'.' | b'_' | b':');
     let digits = port.strip_prefix('-').unwrap_or(port);
     let digits_only = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-    if !host.bytes().all(is_part_of_host) || !digits_only {
-        return Err(refuse());
+    if !host.bytes().all(is_host_byte) || !digits_only {
+        return Err(malformed());
     }
     let name = name.to_uppercase();
     let protocol = protocols
@@ -164,7 +161,7 @@ fn parse_listener(entry: &str, protocols: &ProtocolMap) -> Result<Listener, Stri
     Ok(Listener { name, protocol, host: host.to_owned(), port })
 }
 
-fn check_differ(listeners: Vec<Listener>, ports_differ: bool) -> Result<Vec<Listener>, String> {
+fn check_unique(listeners: Vec<Listener>, unique_ports: bool) -> Result<Vec<Listener>, String> {
     let is_repeated =
         |index: usize, same: &dyn Fn(&Listener) -> bool| listeners[..index].iter().any(same);
     for (index, listener) in listeners.iter().enumerate() {
@@ -172,20 +169,20 @@ fn check_differ(listeners: Vec<Listener>, ports_differ: bool) -> Result<Vec<List
             return Err(format!("the name {} is used twice", listener.name));
         }
     }
-    if !ports_differ {
+    if !unique_ports {
         return Ok(listeners);
     }
     for (index, listener) in listeners.iter().enumerate() {
         let first = !is_repeated(index, &|other| other.port == listener.port);
         if listener.port != 0 && first {
-            check_one_port(&listeners, listener.port)?;
+            check_shared_port(&listeners, listener.port)?;
         }
     }
     Ok(listeners)
 }
 
-/// Two may share a port if one has an IPv4 address and the other an IPv6 address.
-fn check_one_port(listeners: &[Listener], port: u16) -> Result<(), String> {
+/// Two listeners may share a port if one has an IPv4 address and the other an IPv6 address.
+fn check_shared_port(listeners: &[Listener], port: u16) -> Result<(), String> {
     let same: Vec<&Listener> = listeners.iter().filter(|other| other.port == port).collect();
     let addresses: Vec<IpAddr> = same.iter().filter_map(|one| one.host.parse().ok()).collect();
     let without_address = same.len() - addresses.len();

@@ -2,11 +2,10 @@
 
 use base::SortedMap;
 
-/// Keys and values, sorted by key. A file's keys are bounded by its size, and it is the
-/// administrator's own.
+/// Keys and values, sorted by key.
 pub type Pairs = SortedMap<String, String>;
 
-/// A file that is not in the format.
+/// A malformed properties file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PropertiesError {
     /// `\u` without four hexadecimal digits after it.
@@ -17,7 +16,7 @@ pub enum PropertiesError {
     Encoding(&'static str),
 }
 
-/// Reads the bytes of a file. A key that stands twice has its last value.
+/// Parses a file. The last value of a repeated key wins.
 pub fn parse(file: &[u8]) -> Result<Pairs, PropertiesError> {
     Ok(entries(&decode(file)?)?.into_iter().collect())
 }
@@ -84,7 +83,7 @@ pub fn value(text: &str) -> Result<String, PropertiesError> {
     unescape(&joined)
 }
 
-/// Hands out logical lines: without comments, blank lines and continuations, escapes still in.
+/// Joins natural lines into logical ones, skipping comments and blank lines. Escapes remain.
 struct NaturalLines<'a> {
     rest: &'a [u8],
     /// How many natural lines were read.
@@ -103,10 +102,10 @@ impl<'a> NaturalLines<'a> {
         let mut is_continued = false;
         loop {
             let Some(natural) = self.next_natural() else {
-                // A backslash at the end of the file continues nothing, yet makes a line.
+                // A trailing backslash at the end of the file still yields a line.
                 return is_continued.then_some(line);
             };
-            // As long as nothing has come, a line can be blank or a comment, which never goes on.
+            // Blank lines and comments count only at the start of a line, and never continue.
             let is_skipped = natural.first().is_none_or(|byte| matches!(byte, b'#' | b'!'));
             if line.is_empty() && is_skipped {
                 is_continued = false;
@@ -134,8 +133,8 @@ impl<'a> NaturalLines<'a> {
         let (line, rest) = match end {
             None => (bytes, &bytes[bytes.len()..]),
             Some(end) => {
-                let both = bytes[end..].starts_with(b"\r\n");
-                (&bytes[..end], &bytes[end + if both { 2 } else { 1 }..])
+                let is_crlf = bytes[end..].starts_with(b"\r\n");
+                (&bytes[..end], &bytes[end + if is_crlf { 2 } else { 1 }..])
             }
         };
         (self.rest, self.count) = (rest, self.count + 1);
@@ -152,7 +151,7 @@ fn ends_in_odd_backslashes(line: &[u8]) -> bool {
     line.iter().rev().take_while(|&&byte| byte == b'\\').count() % 2 == 1
 }
 
-/// Parts a logical line at the first `=`, `:` or white space that is not escaped.
+/// Splits a logical line at the first unescaped `=`, `:` or white space.
 fn split(line: &[u8]) -> (&[u8], &[u8]) {
     let mut escaped = false;
     let key_end = line
@@ -232,12 +231,12 @@ mod tests {
     #[test]
     fn files_are_read_as_java_reads_them() {
         for line in include_str!("testdata/properties_cases.txt").lines() {
-            let (file, answer) = line.split_once(' ').unwrap_or((line, ""));
+            let (file, outcome) = line.split_once(' ').unwrap_or((line, ""));
             let file = bytes(file);
-            let expected = match answer {
+            let expected = match outcome {
                 "error" => None,
                 _ => Some(
-                    answer
+                    outcome
                         .split(' ')
                         .filter_map(|pair| pair.split_once('='))
                         .map(|(key, value)| (text(key), text(value)))
@@ -273,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_utf16_is_refused() {
+    fn invalid_utf16_is_rejected() {
         let utf32 = b"\xff\xfe\0\0k\0\0\0";
         for file in [&b"\xff\xfek\0=\0v"[..], b"\xff\xfek\0\0\xd8", utf32] {
             assert_eq!(parse(file), Err(PropertiesError::Encoding("UTF-16")), "{file:?}");
@@ -294,12 +293,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(file in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_do_not_panic(file in prop::collection::vec(any::<u8>(), 0..200)) {
             let _ = parse(&file);
         }
 
         #[test]
-        fn plain_pairs_come_back(
+        fn plain_pairs_round_trip(
             pairs in prop::collection::vec(("[a-z.]{1,9}", "[a-z0-9]{0,9}"), 0..9)
                 .prop_map(SortedMap::from_iter),
         ) {

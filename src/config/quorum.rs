@@ -1,18 +1,17 @@
-//! Who the controllers are: `controller.quorum.voters` and `controller.quorum.bootstrap.servers`
-//! (`QuorumConfig`).
+//! Parses `controller.quorum.voters` and `controller.quorum.bootstrap.servers` (`QuorumConfig`).
 
 use base::{HostPort, NodeId};
 
-/// A controller that votes, as the file names it.
+/// An entry of `controller.quorum.voters`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// Its `node.id`.
+    /// The voter's `node.id`.
     pub id: NodeId,
-    /// Where it listens.
+    /// The address of its controller listener.
     pub endpoint: HostPort,
 }
 
-/// Reads entries `id@host:port`. Of two with one id the last counts, as in Kafka.
+/// Parses `id@host:port` entries. The last entry of an id wins, as in Kafka.
 pub(crate) fn parse_voters(entries: &[String]) -> Result<Vec<Voter>, String> {
     const KEY: &str = "controller.quorum.voters";
     let mut voters: Vec<Voter> = Vec::with_capacity(entries.len());
@@ -42,21 +41,21 @@ pub(crate) fn parse_bootstrap_servers(entries: &[String]) -> Result<Vec<HostPort
     entries.iter().map(parse).collect()
 }
 
-/// Parts `host:port`, with or without a scheme before and brackets around the host.
+/// Splits `host:port`. A scheme and brackets around the host are optional.
 fn split_address(address: &str) -> Option<(&str, &str)> {
-    let is_part_of_host =
+    let is_host_byte =
         |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'%' | b'.' | b'_');
     let address = match address.split_once("://") {
-        Some((scheme, rest)) if scheme.bytes().all(is_part_of_host) => rest,
+        Some((scheme, rest)) if scheme.bytes().all(is_host_byte) => rest,
         _ => address,
     };
     let (host, port) = address.rsplit_once(':')?;
     let host = host.strip_prefix('[').unwrap_or(host);
     let host = host.strip_suffix(']').unwrap_or(host);
-    let whole = host.bytes().all(|byte| is_part_of_host(byte) || byte == b':')
+    let is_valid = host.bytes().all(|byte| is_host_byte(byte) || byte == b':')
         && !port.is_empty()
         && port.bytes().all(|byte| byte.is_ascii_digit());
-    whole.then_some((host, port))
+    is_valid.then_some((host, port))
 }
 
 fn parse_port(port: &str) -> Result<u16, String> {

@@ -1,4 +1,4 @@
-//! What the configuration of a group or of a subscription of client metrics may be (`GroupConfig`,
+//! Validates group configs and client metrics subscriptions (`GroupConfig`,
 //! `ClientMetricsConfigs`).
 
 use base::SortedSet;
@@ -10,8 +10,7 @@ use crate::properties::Pairs;
 use crate::settings::Settings;
 use crate::value::{self, Value};
 
-/// Keys of a group that the broker bounds by `group.TYPE.min.…` and `group.TYPE.max.…`, in the
-/// order in which Kafka looks at them.
+/// Group configs bounded by `group.TYPE.min.…` and `group.TYPE.max.…`, in Kafka's validation order.
 const RANGES: [&str; 11] = [
     "consumer.heartbeat.interval.ms",
     "consumer.session.timeout.ms",
@@ -26,8 +25,8 @@ const RANGES: [&str; 11] = [
     "streams.session.timeout.ms",
 ];
 
-/// The parts of a client that a subscription can ask for.
-const MATCHERS: [&str; 6] = [
+/// The selectors of a subscription's `match`.
+const SELECTORS: [&str; 6] = [
     "client_instance_id",
     "client_id",
     "client_software_name",
@@ -36,21 +35,19 @@ const MATCHERS: [&str; 6] = [
     "client_source_port",
 ];
 
-/// The shortest and the longest time between two reports of a client, in milliseconds.
 const PUSH_INTERVAL_MS: std::ops::RangeInclusive<i64> = 100..=3_600_000;
 
 fn invalid(message: impl Into<String>) -> AlterError {
     AlterError::InvalidConfig(message.into())
 }
 
-/// The values that a group or a subscription has after the changes of IncrementalAlterConfigs, not
-/// checked yet. As in Kafka none of their keys takes elements one by one.
+/// The configs of a group or subscription after `changes`, not yet validated. As in Kafka, none
+/// supports APPEND or SUBTRACT.
 pub fn apply_to_values(old: &Pairs, changes: &[Change<'_>]) -> Result<Pairs, AlterError> {
     apply(old, changes, |_| None)
 }
 
-/// Gives a group that has the values `old` those of `new` only. What stays as it was is left out of
-/// the answer.
+/// Validates a group's `new` configs, and returns their difference from `old`.
 pub fn replace_group(
     config: &BrokerConfig,
     old: &Pairs,
@@ -60,13 +57,12 @@ pub fn replace_group(
     Ok(difference(old, new))
 }
 
-/// The same for the subscription of client metrics called `name`.
+/// Like [`replace_group`], for a client metrics subscription.
 pub fn replace_client_metrics(name: &str, old: &Pairs, new: &Pairs) -> Result<Altered, AlterError> {
     check_client_metrics(name, new)?;
     Ok(difference(old, new))
 }
 
-/// Checks the whole configuration of a group.
 fn check_group(config: &BrokerConfig, new: &Pairs) -> Result<(), AlterError> {
     if let Some(name) = new.keys().find(|name| key::GROUP.get(name).is_none()) {
         return Err(invalid(format!("'{name}' is not a group config")));
@@ -103,8 +99,8 @@ fn check_group(config: &BrokerConfig, new: &Pairs) -> Result<(), AlterError> {
 fn check_ranges(values: &Values, broker: &Settings) -> Result<(), AlterError> {
     let bounds = |name: &str| {
         let (kind, rest) = name.split_once('.').expect("a key names its type of group");
-        let of = |which| broker.integer(&format!("group.{kind}.{which}.{rest}"));
-        (of("min"), of("max"))
+        let get = |which| broker.integer(&format!("group.{kind}.{which}.{rest}"));
+        (get("min"), get("max"))
     };
     let in_range = |name: &str| match values.integer(name) {
         Some(value) => {
@@ -141,29 +137,28 @@ fn check_session(values: &Values, broker: &Settings, kind: &str) -> Result<(), A
         return Ok(());
     }
     let [session, heartbeat] = &names;
-    let of = |name: &str| {
+    let get = |name: &str| {
         values.integer(name).unwrap_or_else(|| broker.integer(&format!("group.{name}")))
     };
-    if of(session) <= of(heartbeat) {
+    if get(session) <= get(heartbeat) {
         return Err(invalid(format!("{session} must exceed {heartbeat}")));
     }
     Ok(())
 }
 
-/// Checks the whole configuration of a subscription.
 fn check_client_metrics(name: &str, new: &Pairs) -> Result<(), AlterError> {
-    let wrong = |message: String| Err(AlterError::InvalidRequest(message));
+    let reject = |message: String| Err(AlterError::InvalidRequest(message));
     if name.is_empty() {
-        return wrong("a subscription needs a name".to_owned());
+        return reject("a subscription needs a name".to_owned());
     }
     if let Some(name) = new.keys().find(|name| key::CLIENT_METRICS.get(name).is_none()) {
-        return wrong(format!("'{name}' is not a client metrics config"));
+        return reject(format!("'{name}' is not a client metrics config"));
     }
     let values = Values::read(&key::CLIENT_METRICS, new)?;
     if let Some(interval) = values.integer("interval.ms")
         && !PUSH_INTERVAL_MS.contains(&interval)
     {
-        return wrong(format!(
+        return reject(format!(
             "invalid interval.ms '{interval}': expected {} to {}",
             PUSH_INTERVAL_MS.start(),
             PUSH_INTERVAL_MS.end()
@@ -172,7 +167,7 @@ fn check_client_metrics(name: &str, new: &Pairs) -> Result<(), AlterError> {
     let patterns = new.get("match").map(String::as_str).unwrap_or_default();
     for pattern in patterns.split(',').map(str::trim).filter(|pattern| !pattern.is_empty()) {
         let is_legal = pattern.split_once('=').is_some_and(|(name, regex)| {
-            MATCHERS.contains(&name.trim()) && regex::Regex::new(regex.trim()).is_ok()
+            SELECTORS.contains(&name.trim()) && regex::Regex::new(regex.trim()).is_ok()
         });
         if !is_legal {
             return Err(invalid(format!("invalid match '{pattern}': expected SELECTOR=REGEX")));
@@ -181,7 +176,7 @@ fn check_client_metrics(name: &str, new: &Pairs) -> Result<(), AlterError> {
     Ok(())
 }
 
-/// The values that are set, each of the type of its key.
+/// The parsed overrides.
 struct Values(Vec<(String, Value)>);
 
 impl Values {

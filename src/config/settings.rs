@@ -1,4 +1,4 @@
-//! A broker's keys with their values, each checked by itself, before the rules that span several.
+//! The parsed value of every broker key, before the validation across keys.
 
 use crate::key::{self, Default, Key, Type};
 use crate::properties::Pairs;
@@ -11,7 +11,7 @@ pub struct Settings {
     /// In the order of [`key::BROKER`].
     values: Vec<Value>,
     /// In the order of [`key::CORELANE`].
-    own: Vec<Value>,
+    corelane: Vec<Value>,
 }
 
 /// Omits the values, which may be passwords.
@@ -35,11 +35,11 @@ impl Settings {
         let read =
             |key: &'static Key| value::read(key, originals.get(key.name).map(String::as_str));
         let values = key::BROKER.keys().iter().map(read).collect::<Result<_, _>>()?;
-        let own = key::CORELANE.keys().iter().map(read).collect::<Result<_, _>>()?;
-        Ok(Settings { originals, values, own })
+        let corelane = key::CORELANE.keys().iter().map(read).collect::<Result<_, _>>()?;
+        Ok(Settings { originals, values, corelane })
     }
 
-    /// What was set, as it was written.
+    /// The raw properties.
     pub fn originals(&self) -> &Pairs {
         &self.originals
     }
@@ -48,26 +48,26 @@ impl Settings {
     pub fn get(&self, name: &str) -> Option<&Value> {
         match key::BROKER.position(name) {
             Some(index) => self.values.get(index),
-            None => key::CORELANE.position(name).and_then(|index| self.own.get(index)),
+            None => key::CORELANE.position(name).and_then(|index| self.corelane.get(index)),
         }
     }
 
     /// The value of a key that is known to exist.
     pub(crate) fn value(&self, name: &str) -> &Value {
-        self.get(name).unwrap_or_else(|| panic!("{name} is no key of a broker"))
+        self.get(name).unwrap_or_else(|| panic!("{name} is not a broker config"))
     }
 
     pub(crate) fn integer(&self, name: &str) -> i64 {
         match self.value(name) {
             Value::Integer(value) => *value,
-            other => panic!("{name} is {other}, and no integer"),
+            other => panic!("{name} is {other}, not an integer"),
         }
     }
 
     pub(crate) fn boolean(&self, name: &str) -> bool {
         match self.value(name) {
             Value::Boolean(value) => *value,
-            other => panic!("{name} is {other}, and no boolean"),
+            other => panic!("{name} is {other}, not a boolean"),
         }
     }
 
@@ -75,16 +75,16 @@ impl Settings {
         match self.value(name) {
             Value::Text(value) => Some(value),
             Value::Null => None,
-            other => panic!("{name} is {other}, and no text"),
+            other => panic!("{name} is {other}, not a string"),
         }
     }
 
-    /// A list; nothing when the key is unset.
+    /// `None` if the key is unset.
     pub(crate) fn list(&self, name: &str) -> Option<&[String]> {
         match self.value(name) {
             Value::List(values) => Some(values),
             Value::Null => None,
-            other => panic!("{name} is {other}, and no list"),
+            other => panic!("{name} is {other}, not a list"),
         }
     }
 
@@ -98,7 +98,7 @@ impl Settings {
     }
 }
 
-/// `node.id` and the older `broker.id` stand for each other.
+/// `broker.id` is an alias of `node.id`, so either sets both.
 pub(crate) fn with_both_ids(mut pairs: Pairs) -> Pairs {
     for (one, other) in [("node.id", "broker.id"), ("broker.id", "node.id")] {
         if let (Some(id), None) = (pairs.get(one), pairs.get(other)) {
@@ -108,7 +108,6 @@ pub(crate) fn with_both_ids(mut pairs: Pairs) -> Pairs {
     pairs
 }
 
-/// The default of a broker's key as text; nothing where it has none.
 pub(crate) fn default_text(name: &str) -> Option<&'static str> {
     match key::BROKER.get(name)?.default {
         Default::Text(text) => Some(text),
@@ -116,12 +115,11 @@ pub(crate) fn default_text(name: &str) -> Option<&'static str> {
     }
 }
 
-/// The other names of a broker's key, first come first, its own among them
-/// (`DynamicBrokerConfig.brokerConfigSynonyms`). A key for one listener has the key for all of
-/// them as its second name, if `match_listener`.
+/// A broker key and its synonyms by precedence (`DynamicBrokerConfig.brokerConfigSynonyms`). With
+/// `match_listener`, a listener-prefixed key falls back to the unprefixed one.
 pub(crate) fn synonyms(name: &str, match_listener: bool) -> Vec<&str> {
-    /// These stand behind `listener.name.NAME.MECHANISM.`, where others have no mechanism.
-    const OF_A_MECHANISM: [&str; 5] = [
+    /// The keys with the prefix `listener.name.NAME.MECHANISM.`.
+    const MECHANISM_KEYS: [&str; 5] = [
         "sasl.jaas.config",
         "sasl.login.callback.handler.class",
         "sasl.login.class",
@@ -133,14 +131,14 @@ pub(crate) fn synonyms(name: &str, match_listener: bool) -> Vec<&str> {
     }
     match listener_base(name).filter(|_| match_listener) {
         Some(base) => {
-            let of_a_mechanism = OF_A_MECHANISM.into_iter().find(|key| base.ends_with(key));
-            vec![name, of_a_mechanism.unwrap_or(base)]
+            let mechanism_key = MECHANISM_KEYS.into_iter().find(|key| base.ends_with(key));
+            vec![name, mechanism_key.unwrap_or(base)]
         }
         None => vec![name],
     }
 }
 
-/// What follows `listener.name.NAME.` in the name of a key for one listener.
+/// The key without its `listener.name.NAME.` prefix, if it has one.
 pub(crate) fn listener_base(name: &str) -> Option<&str> {
     let (_, base) = name.strip_prefix("listener.name.")?.split_once('.')?;
     Some(base)
@@ -157,7 +155,7 @@ pub fn unprefixed(name: &str) -> &str {
     mechanism_base(name).or_else(|| listener_base(name)).unwrap_or(name)
 }
 
-/// The type of a broker's key, also one for a listener, or one that is only ever set dynamically.
+/// The type of a broker key, including listener-prefixed and dynamic-only ones.
 pub(crate) fn type_of(name: &str) -> Option<Type> {
     let exact = |name: &str| {
         let tables = [&key::BROKER, &key::BROKER_DYNAMIC, &key::CORELANE];

@@ -8,29 +8,29 @@ use crate::value::{self, Value, invalid};
 /// The smallest `segment.bytes` that Kafka 3.9 and 4.0 accept.
 const STORED_SEGMENT_BYTES_MIN: i64 = 14;
 
-/// How a topic's records are stored compressed.
+/// `compression.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// As the producer sent them.
+    /// Keeps the producer's codec.
     Producer,
-    /// Not at all.
+    /// No compression.
     Uncompressed,
-    /// By gzip.
+    /// Recompresses with gzip.
     Gzip,
-    /// By snappy.
+    /// Recompresses with snappy.
     Snappy,
-    /// By lz4.
+    /// Recompresses with lz4.
     Lz4,
-    /// By zstd.
+    /// Recompresses with zstd.
     Zstd,
 }
 
-/// Which time stands in a record.
+/// `message.timestamp.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer's.
+    /// The producer's timestamp.
     CreateTime,
-    /// The broker's, when it appends.
+    /// The broker's time of the append.
     LogAppendTime,
 }
 
@@ -39,10 +39,10 @@ pub enum TimestampType {
 pub struct TopicValues(Vec<Value>);
 
 impl TopicValues {
-    /// What a topic without overrides has on a broker (`KafkaConfig.extractLogConfigMap`).
+    /// The broker's topic defaults (`KafkaConfig.extractLogConfigMap`).
     pub(crate) fn defaults(broker: &Settings) -> Self {
         let value_of = |key: &key::Key| match (broker.by_synonyms(key), key.default) {
-            // Every negative time to keep is one word: for ever.
+            // Any negative retention means unlimited, which a topic writes as -1.
             (Some(Value::Integer(ms)), _) if key.name == "retention.ms" => {
                 Value::Integer(ms.max(-1))
             }
@@ -54,29 +54,28 @@ impl TopicValues {
         TopicValues(key::TOPIC.keys().iter().map(value_of).collect())
     }
 
-    /// Puts `overrides` over the broker's defaults.
+    /// Applies and validates `overrides`.
     pub(crate) fn with(&self, overrides: &Pairs) -> Result<Self, String> {
-        let of_both = key::TOPIC.keys().iter().zip(&self.0);
-        let values = of_both.map(|(key, default)| match overrides.get(key.name) {
+        let defaults = key::TOPIC.keys().iter().zip(&self.0);
+        let values = defaults.map(|(key, default)| match overrides.get(key.name) {
             Some(text) => value::read(key, Some(text)),
             None => value::check(key.name, key.rule, default).map(|()| default.clone()),
         });
         values.collect::<Result<_, _>>().map(TopicValues)
     }
 
-    /// The same for overrides from the metadata, which another release may have accepted. One that
-    /// is invalid is left out with a message. The others must stay in effect, or the default
-    /// retention would delete records that the topic is to keep.
+    /// Applies overrides from the metadata, which another release may have accepted. An invalid one
+    /// is ignored with a message. The others must stay, or the default retention could delete data.
     pub(crate) fn with_stored(&self, overrides: &Pairs) -> (Self, Vec<String>) {
-        let (mut values, mut left_out) = (self.clone(), Vec::new());
+        let (mut values, mut ignored) = (self.clone(), Vec::new());
         for (key, current) in key::TOPIC.keys().iter().zip(&mut values.0) {
             match overrides.get(key.name).map(|text| read_stored(key, text)) {
                 Some(Ok(value)) => *current = value,
-                Some(Err(message)) => left_out.push(message),
+                Some(Err(message)) => ignored.push(message),
                 None => {}
             }
         }
-        (values, left_out)
+        (values, ignored)
     }
 
     /// The value of a key.
@@ -85,31 +84,31 @@ impl TopicValues {
     }
 
     fn value(&self, name: &str) -> &Value {
-        self.get(name).unwrap_or_else(|| panic!("{name} is no key of a topic"))
+        self.get(name).unwrap_or_else(|| panic!("{name} is not a topic config"))
     }
 
     fn integer(&self, name: &str) -> i64 {
         match self.value(name) {
             Value::Integer(value) => *value,
-            other => panic!("{name} is {other}, and no integer"),
+            other => panic!("{name} is {other}, not an integer"),
         }
     }
 
     fn int(&self, name: &str) -> i32 {
-        i32::try_from(self.integer(name)).expect("its type is INT")
+        i32::try_from(self.integer(name)).expect("the key's type is INT")
     }
 
     fn boolean(&self, name: &str) -> bool {
         match self.value(name) {
             Value::Boolean(value) => *value,
-            other => panic!("{name} is {other}, and no boolean"),
+            other => panic!("{name} is {other}, not a boolean"),
         }
     }
 
     fn list(&self, name: &str) -> &[String] {
         match self.value(name) {
             Value::List(values) => values,
-            other => panic!("{name} is {other}, and no list"),
+            other => panic!("{name} is {other}, not a list"),
         }
     }
 
@@ -142,7 +141,7 @@ pub struct TopicConfig {
     pub delete: bool,
     /// `compression.type`.
     pub compression: Compression,
-    /// `compression.gzip.level`: 1 to 9, or −1 for the codec's own.
+    /// `compression.gzip.level`: 1 to 9, or −1 for the default.
     pub gzip_level: i32,
     /// `compression.zstd.level`: −131072 to 22.
     pub zstd_level: i32,
@@ -234,9 +233,9 @@ fn compression(values: &TopicValues) -> Compression {
             "snappy" => Compression::Snappy,
             "lz4" => Compression::Lz4,
             "zstd" => Compression::Zstd,
-            other => panic!("the rule of compression.type let {other} pass"),
+            other => panic!("unknown compression.type {other}"),
         },
-        other => panic!("compression.type is {other}, and no text"),
+        other => panic!("compression.type is {other}, not a string"),
     }
 }
 
@@ -250,19 +249,18 @@ fn timestamp_type(values: &TopicValues) -> TimestampType {
 fn ratio(values: &TopicValues) -> f64 {
     match values.value("min.cleanable.dirty.ratio") {
         Value::Double(ratio) => *ratio,
-        other => panic!("min.cleanable.dirty.ratio is {other}, and no double"),
+        other => panic!("min.cleanable.dirty.ratio is {other}, not a double"),
     }
 }
 
-/// Whether a topic whose overrides were `old` may have `new` (`LogConfig.validate`). The error is
-/// the message to send with INVALID_CONFIG.
+/// Validates a change of a topic's overrides (`LogConfig.validate`).
 pub(crate) fn check(
     defaults: &TopicValues,
     old: &Pairs,
     new: &Pairs,
     remote_system_enabled: bool,
 ) -> Result<(), String> {
-    // What an older Kafka accepted, such as `message.format.version`, must not block other changes.
+    // Configs from an older Kafka, such as `message.format.version`, must not block other changes.
     let mut changed = new.clone();
     changed.retain(|name, value| old.get(name) != Some(&*value));
     if let Some(name) = changed.keys().find(|name| key::TOPIC.get(name).is_none()) {
@@ -291,7 +289,7 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// The rules of a topic whose old segments go to a remote store (KIP-405).
+/// The rules of tiered storage (KIP-405).
 fn check_remote(values: &TopicValues) -> Result<(), String> {
     if values.list("cleanup.policy").iter().any(|policy| policy != "delete") {
         return Err("remote.storage.enable conflicts with cleanup.policy=compact".to_owned());
@@ -303,44 +301,44 @@ fn check_remote(values: &TopicValues) -> Result<(), String> {
     if !values.boolean("remote.log.copy.disable") {
         return Ok(());
     }
-    for (local, whole) in
+    for (local, total) in
         [("local.retention.bytes", "retention.bytes"), ("local.retention.ms", "retention.ms")]
     {
-        if values.integer(local) != -2 && values.integer(local) != values.integer(whole) {
-            return Err(format!("remote.log.copy.disable=true requires {local} to equal {whole}"));
+        if values.integer(local) != -2 && values.integer(local) != values.integer(total) {
+            return Err(format!("remote.log.copy.disable=true requires {local} to equal {total}"));
         }
     }
     Ok(())
 }
 
-/// What is kept here may not be more than what is kept at all.
-fn check_local_retention(values: &TopicValues, local: &str, whole: &str) -> Result<(), String> {
-    let kept = values.integer(whole);
-    let kept_here = values.integer(local);
-    if kept < 0 || kept_here == -2 {
+/// Local retention must not exceed total retention.
+fn check_local_retention(values: &TopicValues, local: &str, total: &str) -> Result<(), String> {
+    let total_limit = values.integer(total);
+    let local_limit = values.integer(local);
+    if total_limit < 0 || local_limit == -2 {
         return Ok(());
     }
-    if kept_here == -1 {
-        let why = format!("cannot be unlimited while {whole} is {kept}");
-        return Err(invalid(local, kept_here, &why));
+    if local_limit == -1 {
+        let reason = format!("cannot be unlimited while {total} is {total_limit}");
+        return Err(invalid(local, local_limit, &reason));
     }
-    if kept_here > kept {
-        let why = format!("exceeds {whole} ({kept})");
-        return Err(invalid(local, kept_here, &why));
+    if local_limit > total_limit {
+        let reason = format!("exceeds {total} ({total_limit})");
+        return Err(invalid(local, local_limit, &reason));
     }
     Ok(())
 }
 
-/// A segment must go to the remote store before it is dropped here.
-fn check_copy_lag(values: &TopicValues, lag: &str, local: &str, whole: &str) -> Result<(), String> {
-    let kept_here = match values.integer(local) {
-        -2 => values.integer(whole),
-        own => own,
+/// A segment must be copied to remote storage before local retention deletes it.
+fn check_copy_lag(values: &TopicValues, lag: &str, local: &str, total: &str) -> Result<(), String> {
+    let local_limit = match values.integer(local) {
+        -2 => values.integer(total),
+        limit => limit,
     };
-    let waits = values.integer(lag);
-    if waits > 0 && kept_here >= 0 && waits > kept_here {
-        let why = format!("exceeds the effective {local} ({kept_here})");
-        return Err(invalid(lag, waits, &why));
+    let copy_lag = values.integer(lag);
+    if copy_lag > 0 && local_limit >= 0 && copy_lag > local_limit {
+        let reason = format!("exceeds the effective {local} ({local_limit})");
+        return Err(invalid(lag, copy_lag, &reason));
     }
     Ok(())
 }

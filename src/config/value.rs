@@ -1,4 +1,4 @@
-//! One value: from text to its type, checked by its key's rule, and back to text as Java prints it.
+//! Parses, validates and formats a single config value.
 
 use std::fmt;
 
@@ -29,7 +29,7 @@ pub enum Value {
 }
 
 impl Value {
-    /// As DescribeConfigs shows it (`ConfigDef.convertToString`); nothing for [`Value::Null`].
+    /// The value in DescribeConfigs (`ConfigDef.convertToString`); `None` for [`Value::Null`].
     pub fn to_text(&self) -> Option<String> {
         match self {
             Value::Null => None,
@@ -43,7 +43,7 @@ impl Value {
 }
 
 impl fmt::Display for Value {
-    /// As a message shows it: a list in brackets.
+    /// For error messages, which put a list in brackets.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Value::List(values) => write!(formatter, "[{}]", values.join(", ")),
@@ -52,7 +52,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// Parses and checks the value that a key has when `text` stands for it (`None`: when unset).
+/// Parses and validates a key's value, or its default if `text` is `None`.
 pub(crate) fn read(key: &Key, text: Option<&str>) -> Result<Value, String> {
     let value = match (text, key.default) {
         (Some(text), _) => parse(key.name, key.kind, text)?,
@@ -72,8 +72,8 @@ pub(crate) fn read(key: &Key, text: Option<&str>) -> Result<Value, String> {
 }
 
 /// The error message for an invalid value.
-pub(crate) fn invalid(name: &str, value: impl fmt::Display, why: &str) -> String {
-    format!("invalid {name} '{value}': {why}")
+pub(crate) fn invalid(name: &str, value: impl fmt::Display, reason: &str) -> String {
+    format!("invalid {name} '{value}': {reason}")
 }
 
 /// The key in a message of [`invalid`].
@@ -81,7 +81,7 @@ pub(crate) fn invalid_key(message: &str) -> Option<&str> {
     Some(message.strip_prefix("invalid ")?.split_once(" '")?.0)
 }
 
-/// Gives text its type (`ConfigDef.parseType`).
+/// Kafka's `ConfigDef.parseType`.
 pub(crate) fn parse(name: &str, kind: Type, text: &str) -> Result<Value, String> {
     let trimmed = java_trim(text);
     let number = |range: std::ops::RangeInclusive<i64>| match trimmed.parse::<i64>() {
@@ -124,13 +124,12 @@ pub(crate) fn check_security_plugin(name: &str, base: &str, text: &str) -> Resul
     if java_trim(text) == built_in { Ok(()) } else { Err(invalid(name, text, NO_PLUGINS)) }
 }
 
-/// No Java class can be loaded here. Those of Apache Kafka itself are let through, so that their
-/// keys are named as not used; any other is not found.
+/// Kafka's own classes are accepted, so that their keys only cause a warning.
 fn is_known_class(name: &str) -> bool {
     name.starts_with("org.apache.kafka.")
 }
 
-/// White space goes where it touches a comma; elsewhere `java_trim` has been already.
+/// Trims the white space next to commas. `java_trim` has trimmed both ends of the list.
 fn trim_element(element: &str, index: usize, last: usize) -> String {
     let is_space = |c: char| matches!(c, ' ' | '\t' | '\n' | '\x0b' | '\x0c' | '\r');
     let mut element = element;
@@ -143,7 +142,7 @@ fn trim_element(element: &str, index: usize, last: usize) -> String {
     element.to_owned()
 }
 
-/// `String.trim`: control characters and spaces go, other white space stays.
+/// Java's `String.trim`, which removes only control characters and spaces.
 pub(crate) fn java_trim(text: &str) -> &str {
     text.trim_matches(|c: char| c <= ' ')
 }
@@ -171,8 +170,8 @@ pub(crate) fn check(name: &str, rule: Rule, value: &Value) -> Result<(), String>
             Value::Text(text) if words.iter().any(|word| word.eq_ignore_ascii_case(text)) => Ok(()),
             other => {
                 let words = words.join(", ");
-                let why = format!("expected one of {words}, in any case");
-                Err(invalid(name, other, &why))
+                let reason = format!("expected one of {words}, in any case");
+                Err(invalid(name, other, &reason))
             }
         },
         Rule::NonEmpty => match value {
@@ -217,7 +216,7 @@ fn check_range(
     value: &Value,
 ) -> Result<(), String> {
     let number = match value {
-        // A double holds these as exactly as Kafka, which compares doubles too.
+        // Kafka also compares integers as doubles.
         Value::Integer(number) => *number as f64,
         Value::Double(number) => *number,
         other => return Err(invalid(name, other, "a value is required")),
@@ -282,7 +281,7 @@ fn check_share_auto_offset_reset(name: &str, value: &Value) -> Result<(), String
     Err(invalid(name, text, "expected earliest, latest, or by_duration: and an ISO 8601 duration"))
 }
 
-/// `Double.parseDouble`, but for hexadecimal numbers.
+/// `Double.parseDouble`, without hexadecimal numbers.
 fn parse_java_double(text: &str) -> Option<f64> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     if matches!(unsigned, "NaN" | "Infinity") {

@@ -15,7 +15,7 @@ use crate::value::Value;
 
 /// The authorizer's own settings, which are not in Kafka's table of broker configs.
 const AUTHORIZER_KEYS: [&str; 2] = ["allow.everyone.if.no.acl.found", "super.users"];
-/// What can follow `config.providers.ALIAS.`.
+/// The valid suffixes of `config.providers.ALIAS.`.
 const PROVIDER_KEYS: [&str; 3] = ["class", "param.allowed.paths", "param.allowlist.pattern"];
 /// A suggestion differs from the key by at most this many edits, and by at most a quarter of it.
 const EDITS_MAX: usize = 3;
@@ -45,7 +45,7 @@ pub fn is_ignored_for_topics(name: &str) -> bool {
     IGNORED_TOPIC_KEYS.contains(&name) || key::TOPIC.get(name).is_none()
 }
 
-/// The same for a group config.
+/// Whether a group config has no effect.
 pub fn is_ignored_for_groups(name: &str) -> bool {
     IGNORED_GROUP_KEYS.contains(&name) || key::GROUP.get(name).is_none()
 }

@@ -1,5 +1,4 @@
-//! The same questions put to this crate as to Apache Kafka 4.4.0, whose answers stand in
-//! `testdata/` (written by `cargo xtask config-keys`).
+//! Compares with Kafka 4.4.0's outcomes in `testdata/`, which `cargo xtask config-keys` records.
 //!
 //! A `>` line is Kafka's outcome: `ok`, or the error code and the keys that its message names.
 //! A `!` line is Corelane's message, which pins the rule that rejects the case.
@@ -21,7 +20,7 @@ struct Case<'a> {
     server: Pairs,
     altered: Pairs,
     old: Pairs,
-    answer: &'a str,
+    outcome: &'a str,
     message: &'a str,
 }
 
@@ -30,7 +29,7 @@ fn cases(file: &str) -> impl Iterator<Item = Case<'_>> {
     let base = pairs(blocks.next().expect("the first block is the base"));
     blocks.map(move |text| {
         let (mut server, mut altered, mut old) = (base.clone(), Pairs::new(), Pairs::new());
-        let (mut answer, mut message) = (None, "");
+        let (mut outcome, mut message) = (None, "");
         for line in text.lines() {
             if let Some(name) = line.strip_prefix("- ") {
                 server.remove(name);
@@ -41,7 +40,7 @@ fn cases(file: &str) -> impl Iterator<Item = Case<'_>> {
             } else if let Some(pair) = line.strip_prefix("old ") {
                 old.extend(pairs(pair));
             } else if let Some(text) = line.strip_prefix("> ") {
-                answer = Some(text);
+                outcome = Some(text);
             } else if let Some(text) = line.strip_prefix("! ") {
                 message = text;
             }
@@ -52,7 +51,7 @@ fn cases(file: &str) -> impl Iterator<Item = Case<'_>> {
             altered,
             old,
             message,
-            answer: answer.expect("each block has an answer"),
+            outcome: outcome.expect("each block has an outcome"),
         }
     })
 }
@@ -66,19 +65,19 @@ fn agrees(ours: &str, kafka: &str, message: &str) -> bool {
     facts.next() == Some(code) && facts.all(is_named) && text == message
 }
 
-/// Runs every case, and shows all that differ at once.
+/// Runs every case, and reports all mismatches together.
 fn check(file: &str, ours: impl Fn(&Case<'_>) -> String) {
-    let mut differ = String::new();
+    let mut mismatches = String::new();
     for case in cases(file) {
         let ours = ours(&case);
-        if !agrees(&ours, case.answer, case.message) {
-            differ.push_str(&format!("{}\nours: {ours}\n\n", case.text));
+        if !agrees(&ours, case.outcome, case.message) {
+            mismatches.push_str(&format!("{}\nours: {ours}\n\n", case.text));
         }
     }
-    assert!(differ.is_empty(), "these differ from Kafka:\n\n{differ}");
+    assert!(mismatches.is_empty(), "these differ from Kafka:\n\n{mismatches}");
 }
 
-fn answer(result: Result<(), AlterError>) -> String {
+fn outcome(result: Result<(), AlterError>) -> String {
     match result {
         Ok(()) => "ok".to_owned(),
         Err(AlterError::InvalidConfig(message)) => format!("INVALID_CONFIG {message}"),
@@ -99,18 +98,18 @@ fn files_are_rejected_as_by_kafka() {
 #[test]
 fn topics_are_altered_as_by_kafka() {
     check(include_str!("../testdata/topic_cases.txt"), |case| {
-        let config = BrokerConfig::from_pairs(case.server.clone()).expect("the file is right");
+        let config = BrokerConfig::from_pairs(case.server.clone()).expect("a valid config");
         let remote = config.settings().boolean("remote.log.storage.system.enable");
         let result = topic::check(config.topic_defaults(), &case.old, &case.altered, remote);
-        answer(result.map_err(AlterError::InvalidConfig))
+        outcome(result.map_err(AlterError::InvalidConfig))
     });
 }
 
 fn check_brokers(file: &str, scope: Scope) {
     check(file, |case| {
-        let config = BrokerConfig::from_pairs(case.server.clone()).expect("the file is right");
+        let config = BrokerConfig::from_pairs(case.server.clone()).expect("a valid config");
         let result = alter::with_altered(&Layers::new(config), scope, &case.altered);
-        answer(result.map(|_| ()).map_err(AlterError::InvalidRequest))
+        outcome(result.map(|_| ()).map_err(AlterError::InvalidRequest))
     });
 }
 
@@ -176,11 +175,11 @@ impl Node {
             "delete" => Operation::Delete,
             "append" => Operation::Append,
             "subtract" => Operation::Subtract,
-            other => panic!("{other} is no command"),
+            other => panic!("unknown command {other}"),
         };
         let value = Some(words.get(4).copied().unwrap_or_default());
         let changes = [Change { name: words[3], operation, value }];
-        let take = |mut pairs: Pairs, altered: alter::Altered| {
+        let apply = |mut pairs: Pairs, altered: alter::Altered| {
             for (name, value) in altered {
                 match value {
                     Some(value) => pairs.insert(name, value),
@@ -192,7 +191,7 @@ impl Node {
         let result = match (words[1], words[2]) {
             ("TOPIC", _) => alter::apply_to_topic(&self.topic, &changes)
                 .and_then(|new| alter::replace_topic(self.layers.current(), &self.topic, &new))
-                .map(|altered| self.topic = take(self.topic.clone(), altered)),
+                .map(|altered| self.topic = apply(self.topic.clone(), altered)),
             (_, name) => {
                 let scope = if name == "-" { Scope::AllBrokers } else { Scope::ThisBroker };
                 let (mut cluster, mut broker) =
@@ -200,15 +199,15 @@ impl Node {
                 let old = if scope == Scope::AllBrokers { &cluster } else { &broker };
                 alter::alter_broker(Some(&self.layers), scope, old, &changes).map(|altered| {
                     match scope {
-                        Scope::AllBrokers => cluster = take(cluster, altered),
-                        Scope::ThisBroker => broker = take(broker, altered),
+                        Scope::AllBrokers => cluster = apply(cluster, altered),
+                        Scope::ThisBroker => broker = apply(broker, altered),
                     }
-                    let left_out = self.layers.alter(cluster, broker);
-                    assert!(left_out.is_empty(), "{left_out:?}");
+                    let ignored = self.layers.alter(cluster, broker);
+                    assert!(ignored.is_empty(), "{ignored:?}");
                 })
             }
         };
-        answer(result)
+        outcome(result)
     }
 
     fn describe(&self, kind: &str, name: &str) -> Vec<Entry> {
@@ -228,43 +227,42 @@ fn described_by_kafka(file: &str) -> &'static str {
         "describe_topic_dynamic.txt" => include_str!("../testdata/describe_topic_dynamic.txt"),
         "describe_broker_dynamic.txt" => include_str!("../testdata/describe_broker_dynamic.txt"),
         "describe_default_dynamic.txt" => include_str!("../testdata/describe_default_dynamic.txt"),
-        other => panic!("{other} is no file of descriptions"),
+        other => panic!("unknown file {other}"),
     }
 }
 
-/// A broker of Kafka's ran these commands; here they run again. What is not asked of this crate
-/// (which topics exist, names of resources) is left out.
+/// Replays commands recorded on Kafka, except those that depend on which resources exist.
 #[test]
-fn a_running_node_answers_as_kafka_does() {
+fn alter_and_describe_match_kafka() {
     let file = include_bytes!("../testdata/describe_server.properties");
     let mut layers = Layers::new(BrokerConfig::parse(file).expect("Kafka started with it"));
-    // Kafka's format command puts this into the metadata with the feature of eligible leaders.
+    // Kafka's format command writes this config when eligible leader replicas are enabled.
     layers.alter(pairs("min.insync.replicas=1"), Pairs::new());
     let mut node = Node { layers, topic: Pairs::new() };
-    let mut differ = String::new();
+    let mut mismatches = String::new();
     let mut lines = include_str!("../testdata/describe_commands.txt").lines().peekable();
     while let Some(line) = lines.next() {
         let words: Vec<&str> = line.splitn(5, ' ').collect();
-        let is_asked = match (words[0], words[1]) {
+        let is_relevant = match (words[0], words[1]) {
             ("topic", _) => false,
             (_, "TOPIC") => words[2] == "plain",
             (_, kind) => kind == "BROKER",
         };
-        if words[0] == "describe" && is_asked {
+        if words[0] == "describe" && is_relevant {
             assert_described(&node.describe(words[1], words[2]), described_by_kafka(words[3]));
         } else if words[0] != "topic" && words[0] != "describe" {
             let theirs = lines.next().and_then(|line| line.strip_prefix("> "));
-            let theirs = theirs.expect("an answer follows each change");
+            let theirs = theirs.expect("an outcome follows each change");
             let message =
                 lines.next_if(|line| line.starts_with("! ")).map_or("", |line| &line[2..]);
-            if !is_asked {
+            if !is_relevant {
                 continue;
             }
             let ours = node.alter(&words);
             if !agrees(&ours, theirs, message) {
-                differ.push_str(&format!("{line}\n> {theirs}\nours: {ours}\n"));
+                mismatches.push_str(&format!("{line}\n> {theirs}\nours: {ours}\n"));
             }
         }
     }
-    assert!(differ.is_empty(), "these differ from Kafka:\n{differ}");
+    assert!(mismatches.is_empty(), "these differ from Kafka:\n{mismatches}");
 }
