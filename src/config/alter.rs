@@ -4,6 +4,7 @@
 use base::{SortedMap, SortedSet};
 
 use crate::broker::BrokerConfig;
+use crate::error::ConfigError;
 use crate::key::{self, Default, Key, Type};
 use crate::layers::{self, Layers};
 use crate::listener::Listener;
@@ -64,6 +65,16 @@ pub enum AlterError {
     InvalidRequest(String),
 }
 
+impl AlterError {
+    pub(crate) fn invalid_config(error: ConfigError) -> Self {
+        Self::InvalidConfig(error.to_string())
+    }
+
+    pub(crate) fn invalid_request(error: ConfigError) -> Self {
+        Self::InvalidRequest(error.to_string())
+    }
+}
+
 /// Validates the overrides of a new topic.
 pub fn check_new_topic(config: &BrokerConfig, overrides: &Pairs) -> Result<(), AlterError> {
     check_topic(config, &Pairs::new(), overrides)
@@ -86,7 +97,7 @@ pub fn replace_topic(
 
 fn check_topic(config: &BrokerConfig, old: &Pairs, new: &Pairs) -> Result<(), AlterError> {
     let remote = config.settings().boolean("remote.log.storage.system.enable");
-    topic::check(config.topic_defaults(), old, new, remote).map_err(AlterError::InvalidConfig)
+    topic::check(config.topic_defaults(), old, new, remote).map_err(AlterError::invalid_config)
 }
 
 /// The scope of a dynamic broker config.
@@ -125,7 +136,7 @@ pub fn alter_broker(
         return Err(AlterError::InvalidConfig(message));
     }
     let new = apply(old, changes, |name| key::BROKER.get(name))?;
-    check_broker(layers, scope, &new).map_err(AlterError::InvalidRequest)?;
+    check_broker(layers, scope, &new).map_err(AlterError::invalid_request)?;
     let value_of = |change: &Change<'_>| (change.name.to_owned(), new.get(change.name).cloned());
     Ok(changes.iter().map(value_of).collect())
 }
@@ -137,7 +148,7 @@ pub fn replace_broker(
     old: &Pairs,
     new: &Pairs,
 ) -> Result<Altered, AlterError> {
-    check_broker(layers, scope, new).map_err(AlterError::InvalidRequest)?;
+    check_broker(layers, scope, new).map_err(AlterError::invalid_request)?;
     let removed = old.keys().filter(|name| !new.contains_key(*name));
     let set = new.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
     Ok(set.chain(removed.map(|name| (name.clone(), None))).collect())
@@ -213,7 +224,7 @@ pub(crate) fn difference(old: &Pairs, new: &Pairs) -> Altered {
     set.chain(removed.map(|name| (name.clone(), None))).collect()
 }
 
-fn check_broker(layers: Option<&Layers>, scope: Scope, new: &Pairs) -> Result<(), String> {
+fn check_broker(layers: Option<&Layers>, scope: Scope, new: &Pairs) -> Result<(), ConfigError> {
     match layers {
         Some(layers) => {
             let config = with_altered(layers, scope, new)?;
@@ -225,7 +236,7 @@ fn check_broker(layers: Option<&Layers>, scope: Scope, new: &Pairs) -> Result<()
 }
 
 /// Checks that each value is valid and can be updated in `scope`.
-fn check_values(scope: Scope, new: &Pairs) -> Result<(), String> {
+fn check_values(scope: Scope, new: &Pairs) -> Result<(), ConfigError> {
     reject_keys(new, layers::is_static, "changing these configs requires a restart")?;
     reject_keys(
         new,
@@ -251,26 +262,30 @@ pub(crate) fn with_altered(
     layers: &Layers,
     scope: Scope,
     new: &Pairs,
-) -> Result<BrokerConfig, String> {
+) -> Result<BrokerConfig, ConfigError> {
     check_values(scope, new)?;
     let merged = match scope {
         Scope::ThisBroker => layers.merged(layers.cluster(), new),
         Scope::AllBrokers => layers.merged(new, layers.broker()),
     };
-    BrokerConfig::validated(merged).map_err(|error| error.0)
+    BrokerConfig::validated(merged)
 }
 
-fn reject_keys(pairs: &Pairs, is_rejected: fn(&str) -> bool, reason: &str) -> Result<(), String> {
+fn reject_keys(
+    pairs: &Pairs,
+    is_rejected: fn(&str) -> bool,
+    reason: &str,
+) -> Result<(), ConfigError> {
     let rejected: Vec<&str> =
         pairs.keys().map(String::as_str).filter(|name| is_rejected(name)).collect();
     match rejected[..] {
         [] => Ok(()),
-        _ => Err(format!("{reason}: [{}]", rejected.join(", "))),
+        _ => Err(format!("{reason}: [{}]", rejected.join(", ")).into()),
     }
 }
 
 /// Rejects updates that a running broker cannot apply in one step.
-fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String> {
+fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), ConfigError> {
     /// Kafka lets these at most double or halve.
     const POOLS: [&str; 10] = [
         "num.io.threads",
@@ -290,7 +305,8 @@ fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String
         if !(from / 2..=from * 2).contains(&to) {
             return Err(format!(
                 "{name} can at most double or halve in one step, not go from {from} to {to}"
-            ));
+            )
+            .into());
         }
     }
     // The key's own rule allows 0, but Kafka rejects it as an update.
@@ -302,7 +318,7 @@ fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String
     for advertised in &old.advertised_listeners {
         let name = &advertised.name;
         if !new.listeners.iter().any(|listener| listener.name == *name) {
-            return Err(format!("listeners cannot drop {name} at runtime: it is advertised"));
+            return Err(format!("listeners cannot drop {name} at runtime: it is advertised").into());
         }
     }
     for listener in &new.listeners {
@@ -311,7 +327,8 @@ fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String
             return Err(format!(
                 "listener {} cannot change its security protocol at runtime",
                 listener.name
-            ));
+            )
+            .into());
         }
     }
     Ok(())
@@ -319,7 +336,7 @@ fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String
 
 /// An open listener keeps its SASL settings. Accepting a change would leave a removed user able to
 /// log in. A stored override may be deleted, because the properties file's value is in effect.
-fn check_sasl_unchanged(layers: &Layers, new: &BrokerConfig) -> Result<(), String> {
+fn check_sasl_unchanged(layers: &Layers, new: &BrokerConfig) -> Result<(), ConfigError> {
     let old = layers.current();
     let (before, after) = (old.settings().originals(), new.settings().originals());
     let stays_open = |it: &&Listener| new.listeners.iter().any(|kept| kept.name == it.name);
@@ -336,14 +353,15 @@ fn check_sasl_unchanged(layers: &Layers, new: &BrokerConfig) -> Result<(), Strin
                 "{key} cannot change while {} is in listeners; edit the properties file and \
                  restart the node, or remove the listener and add it again",
                 listener.name
-            ));
+            )
+            .into());
         }
     }
     Ok(())
 }
 
 /// Reporters are Java classes, so only Kafka's built-in one is accepted.
-fn check_reporters(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String> {
+fn check_reporters(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), ConfigError> {
     const REPORTERS: &str = "metric.reporters";
     const KNOWN: &str = "org.apache.kafka.common.metrics.JmxReporter";
     let values = |config: &BrokerConfig| config.settings().list(REPORTERS).map(<[String]>::to_vec);

@@ -3,6 +3,7 @@
 use base::{HostPort, NodeId};
 
 use crate::checks::{self, ConnectionLimit, ProcessRoles};
+use crate::error::ConfigError;
 use crate::key;
 use crate::listener::{Listener, SecurityProtocol};
 use crate::properties::{self, Pairs};
@@ -11,18 +12,6 @@ use crate::sasl_keys::SASL_KEYS;
 use crate::settings::Settings;
 use crate::topic::{TopicConfig, TopicValues};
 use crate::value::Value;
-
-/// An invalid configuration.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct ConfigError(pub String);
-
-impl ConfigError {
-    /// The key whose value is invalid, if the error is about a single one.
-    pub fn invalid_key(&self) -> Option<&str> {
-        crate::value::invalid_key(&self.0)
-    }
-}
 
 /// A count, or `auto`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -404,20 +393,20 @@ pub struct BrokerConfig {
 impl BrokerConfig {
     /// Reads a file in the `.properties` format, and checks it as Kafka does when it starts.
     pub fn parse(file: &[u8]) -> Result<Self, ConfigError> {
-        let pairs = properties::parse(file).map_err(|error| ConfigError(error.to_string()))?;
+        let pairs = properties::parse(file)?;
         let config = Self::from_pairs(pairs)?;
-        config.check_compaction_lag().map_err(ConfigError)?;
+        config.check_compaction_lag()?;
         Ok(config)
     }
 
     /// Kafka refuses to start with this conflict. Earlier releases started, so a node only warns.
-    pub(crate) fn check_compaction_lag(&self) -> Result<(), String> {
+    pub(crate) fn check_compaction_lag(&self) -> Result<(), ConfigError> {
         self.topic_defaults.with(&Pairs::new())?.check_compaction_lag()
     }
 
     /// Validates parsed properties.
     pub fn from_pairs(pairs: Pairs) -> Result<Self, ConfigError> {
-        Settings::read(pairs).and_then(Self::from_settings).map_err(ConfigError)
+        Settings::read(pairs).and_then(Self::from_settings)
     }
 
     /// Like [`Self::from_pairs`], and also validates the topic defaults, which a running node
@@ -428,7 +417,7 @@ impl BrokerConfig {
         Ok(config)
     }
 
-    fn from_settings(settings: Settings) -> Result<Self, String> {
+    fn from_settings(settings: Settings) -> Result<Self, ConfigError> {
         let parts = checks::check(&settings)?;
         let log_dirs = checks::log_dirs(&settings).to_vec();
         let first_dir = log_dirs.first().expect("log.dirs is validated as non-empty");
@@ -521,7 +510,7 @@ impl BrokerConfig {
 
     /// The configuration of a topic. Fails if an override or a broker default is invalid for it.
     pub fn topic_config(&self, overrides: &Pairs) -> Result<TopicConfig, ConfigError> {
-        let values = self.topic_defaults.with(overrides).map_err(ConfigError)?;
+        let values = self.topic_defaults.with(overrides)?;
         Ok(TopicConfig::from_values(&values))
     }
 
@@ -631,6 +620,14 @@ mod tests {
             let error = parse(more).unwrap_err();
             assert_eq!(error.to_string(), message);
         }
+    }
+
+    #[test]
+    fn an_invalid_value_keeps_its_key_behind_a_hint() {
+        let error = parse("num.partitions=0").unwrap_err().with_hint("a hint".to_owned());
+        assert_eq!(error.invalid_key(), Some("num.partitions"));
+        assert_eq!(error.to_string(), "invalid num.partitions '0': the minimum is 1; a hint");
+        assert_eq!(parse("listeners=x").unwrap_err().invalid_key(), None);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use base::{CompactSort, HostPort, NodeId};
 
+use crate::error::ConfigError;
 use crate::group_checks;
 use crate::listener::{self, Listener, ProtocolMap, SecurityProtocol};
 use crate::quorum::{self, Voter};
@@ -49,7 +50,7 @@ pub(crate) struct Listeners {
     protocols: ProtocolMap,
 }
 
-pub(crate) fn check(settings: &Settings) -> Result<Derived, String> {
+pub(crate) fn check(settings: &Settings) -> Result<Derived, ConfigError> {
     group_checks::check(settings)?;
     let node_id = check_node_id(settings)?;
     check_logs(settings)?;
@@ -67,7 +68,8 @@ pub(crate) fn check(settings: &Settings) -> Result<Derived, String> {
         return Err(
             "every node needs controller.quorum.bootstrap.servers or controller.quorum.voters, \
              whatever its process.roles"
-                .to_owned(),
+                .to_owned()
+                .into(),
         );
     }
     if roles.controller {
@@ -411,7 +413,7 @@ fn check_sasl(
 /// The connection limits that can be set per listener.
 pub(crate) const LISTENER_LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
 
-fn check_quotas(settings: &Settings, listeners: &[Listener]) -> Result<(), String> {
+fn check_quotas(settings: &Settings, listeners: &[Listener]) -> Result<(), ConfigError> {
     const CALLBACK: &str = "client.quota.callback.class";
     // Kafka has no public implementation, so every class is a custom one.
     if let Some(class) = settings.text(CALLBACK) {

@@ -1,6 +1,7 @@
 //! The rules that span several keys of the group coordinator (`GroupCoordinatorConfig`,
 //! `ShareGroupConfig`).
 
+use crate::error::ConfigError;
 use crate::settings::Settings;
 use crate::value::invalid;
 
@@ -67,7 +68,7 @@ const ASSIGNORS: [(&str, &[&str]); 3] = [
 /// The highest compression codec id, zstd.
 const CODEC_MAX: i64 = 4;
 
-pub(crate) fn check(settings: &Settings) -> Result<(), String> {
+pub(crate) fn check(settings: &Settings) -> Result<(), ConfigError> {
     for name in
         ["offsets.topic.compression.codec", "share.coordinator.state.topic.compression.codec"]
     {
@@ -90,12 +91,12 @@ pub(crate) fn check(settings: &Settings) -> Result<(), String> {
             Below => (value(left) < value(right), "must be below"),
         };
         if !holds {
-            return Err(format!("group.{left} {relation} group.{right}"));
+            return Err(format!("group.{left} {relation} group.{right}").into());
         }
     }
     let protocols = settings.list("group.coordinator.rebalance.protocols").unwrap_or(&[]);
     if !protocols.iter().any(|protocol| protocol == "classic") {
-        return Err("group.coordinator.rebalance.protocols must include classic".to_owned());
+        return Err("group.coordinator.rebalance.protocols must include classic".to_owned().into());
     }
     Ok(())
 }

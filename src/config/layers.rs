@@ -5,6 +5,7 @@ use base::SortedSet;
 
 use crate::broker::{BrokerConfig, ignores_updates};
 use crate::checks;
+use crate::error::ConfigError;
 use crate::key::{self, Type, Update};
 use crate::listener::SecurityProtocol;
 use crate::properties::Pairs;
@@ -108,12 +109,13 @@ impl Layers {
     }
 
     /// The configuration with these overrides, which may be older than the file.
-    fn checked(&self, cluster: &Pairs, broker: &Pairs) -> Result<BrokerConfig, String> {
-        let config = BrokerConfig::validated(self.merged(cluster, broker)).map_err(|it| it.0)?;
+    fn checked(&self, cluster: &Pairs, broker: &Pairs) -> Result<BrokerConfig, ConfigError> {
+        let config = BrokerConfig::validated(self.merged(cluster, broker))?;
         let kept = protocols(&config);
         match self.fixed_listeners.iter().find(|it| !kept.contains(it)) {
             Some((name, protocol)) => {
-                Err(format!("the properties file needs listener {name} with {}", protocol.name()))
+                Err(format!("the properties file needs listener {name} with {}", protocol.name())
+                    .into())
             }
             None => Ok(config),
         }
@@ -172,7 +174,7 @@ fn without_invalid(pairs: Pairs, for_one_broker: bool, ignored: &mut Vec<String>
         } else if !for_one_broker && is_per_broker(&name) {
             Some(format!("{name} can be updated only for one broker"))
         } else {
-            check_value(&name, &value).err()
+            check_value(&name, &value).err().map(|error| error.to_string())
         };
         match error {
             Some(error) => ignored.push(error),
@@ -208,7 +210,7 @@ pub(crate) fn is_per_broker(name: &str) -> bool {
 }
 
 /// Validates the value of a dynamic config. Unknown keys accept any value.
-pub(crate) fn check_value(name: &str, text: &str) -> Result<(), String> {
+pub(crate) fn check_value(name: &str, text: &str) -> Result<(), ConfigError> {
     let base = settings::listener_base(name).unwrap_or(name);
     value::check_security_plugin(name, base, text)?;
     let key = key::BROKER_DYNAMIC
@@ -218,7 +220,7 @@ pub(crate) fn check_value(name: &str, text: &str) -> Result<(), String> {
     // Only the properties file tolerates duplicate list entries.
     let elements = text.split(',').map(str::trim);
     if key.kind == Type::List && !are_distinct(elements) {
-        return Err(format!("{base} has duplicate entries"));
+        return Err(format!("{base} has duplicate entries").into());
     }
     value::read(key, Some(text)).map(|_| ())
 }

@@ -11,6 +11,7 @@ mod broker;
 mod checks;
 mod describe;
 mod documentation;
+mod error;
 mod group_checks;
 pub mod key;
 mod layers;
@@ -30,13 +31,14 @@ pub use alter::{
     AlterError, Altered, Change, Operation, Scope, alter_broker, apply_to_topic, check_new_topic,
     replace_broker, replace_topic,
 };
-pub use broker::{BrokerConfig, ConfigError, CountOrAuto, SimpleSettings, is_used};
+pub use broker::{BrokerConfig, CountOrAuto, SimpleSettings, is_used};
 pub use checks::{CORDONED_LOG_DIRS, ConnectionLimit, ProcessRoles};
 pub use describe::{
     Entry, Source, Synonym, describe_all_brokers, describe_broker, describe_client_metrics,
     describe_group, describe_new_topic, describe_topic,
 };
 pub use documentation::documentation;
+pub use error::ConfigError;
 pub use layers::Layers;
 pub use listener::{Listener, ProtocolMap, SecurityProtocol};
 pub use offset_reset::OffsetReset;

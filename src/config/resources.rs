@@ -183,7 +183,7 @@ impl Values {
     fn read(table: &Table, pairs: &Pairs) -> Result<Self, AlterError> {
         let set = table.keys().iter().filter_map(|key| Some((key, pairs.get(key.name)?)));
         let read = |(key, text): (&'static key::Key, &String)| {
-            let value = value::read(key, Some(text)).map_err(AlterError::InvalidConfig)?;
+            let value = value::read(key, Some(text)).map_err(AlterError::invalid_config)?;
             Ok((key.name.to_owned(), value))
         };
         set.map(read).collect::<Result<_, _>>().map(Self)

@@ -1,5 +1,6 @@
 //! The parsed value of every broker key, before the validation across keys.
 
+use crate::error::ConfigError;
 use crate::key::{self, Default, Key, Type};
 use crate::properties::Pairs;
 use crate::value::{self, Value};
@@ -26,7 +27,7 @@ impl std::fmt::Debug for Settings {
 
 impl Settings {
     /// Checks the value of every key. The error names the first invalid one.
-    pub fn read(pairs: Pairs) -> Result<Settings, String> {
+    pub fn read(pairs: Pairs) -> Result<Settings, ConfigError> {
         // The copy under its other name would be blamed for an invalid id.
         if let (Some(key), Some(text)) = (key::BROKER.get("node.id"), pairs.get("node.id")) {
             value::parse(key.name, key.kind, text)?;

@@ -77,7 +77,8 @@ pub fn check_security_settings(config: &BrokerConfig) -> Result<(), String> {
     let originals = config.settings().originals();
     // They cannot affect a node without security, which must keep starting.
     for (name, text) in originals.iter().filter(|_| is_secured(config)) {
-        value::check_security_plugin(name, listener_base(name).unwrap_or(name), text)?;
+        value::check_security_plugin(name, listener_base(name).unwrap_or(name), text)
+            .map_err(|error| error.to_string())?;
         let is_security = SECURITY_KEYS.iter().any(|part| name.contains(part));
         if is_security && originals.contains_key("config.providers") && has_placeholder(text) {
             return Err(format!("{name} has a placeholder that no config provider has resolved"));

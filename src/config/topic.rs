@@ -1,5 +1,6 @@
 //! The configuration of a topic: its overrides over the broker's defaults (`LogConfig`).
 
+use crate::error::ConfigError;
 use crate::key::{self, Default};
 use crate::properties::Pairs;
 use crate::settings::Settings;
@@ -55,7 +56,7 @@ impl TopicValues {
     }
 
     /// Applies and validates `overrides`.
-    pub(crate) fn with(&self, overrides: &Pairs) -> Result<Self, String> {
+    pub(crate) fn with(&self, overrides: &Pairs) -> Result<Self, ConfigError> {
         let defaults = key::TOPIC.keys().iter().zip(&self.0);
         let values = defaults.map(|(key, default)| match overrides.get(key.name) {
             Some(text) => value::read(key, Some(text)),
@@ -71,7 +72,7 @@ impl TopicValues {
         for (key, current) in key::TOPIC.keys().iter().zip(&mut values.0) {
             match overrides.get(key.name).map(|text| read_stored(key, text)) {
                 Some(Ok(value)) => *current = value,
-                Some(Err(message)) => ignored.push(message),
+                Some(Err(error)) => ignored.push(error.to_string()),
                 None => {}
             }
         }
@@ -113,19 +114,20 @@ impl TopicValues {
     }
 
     /// The rule that spans two keys of any topic (`LogConfig.validateValues`).
-    pub(crate) fn check_compaction_lag(&self) -> Result<(), String> {
+    pub(crate) fn check_compaction_lag(&self) -> Result<(), ConfigError> {
         let min = self.integer("min.compaction.lag.ms");
         let max = self.integer("max.compaction.lag.ms");
         if min > max {
             return Err(format!(
                 "min.compaction.lag.ms ({min}) exceeds max.compaction.lag.ms ({max})"
-            ));
+            )
+            .into());
         }
         Ok(())
     }
 }
 
-fn read_stored(key: &key::Key, text: &str) -> Result<Value, String> {
+fn read_stored(key: &key::Key, text: &str) -> Result<Value, ConfigError> {
     match (key.name, value::parse(key.name, key.kind, text)?) {
         ("segment.bytes", bytes @ Value::Integer(STORED_SEGMENT_BYTES_MIN..)) => Ok(bytes),
         _ => value::read(key, Some(text)),
@@ -259,21 +261,21 @@ pub(crate) fn check(
     old: &Pairs,
     new: &Pairs,
     remote_system_enabled: bool,
-) -> Result<(), String> {
+) -> Result<(), ConfigError> {
     // Configs from an older Kafka, such as `message.format.version`, must not block other changes.
     let mut changed = new.clone();
     changed.retain(|name, value| old.get(name) != Some(&*value));
     if let Some(name) = changed.keys().find(|name| key::TOPIC.get(name).is_none()) {
-        return Err(format!("'{name}' is not a topic config"));
+        return Err(format!("'{name}' is not a topic config").into());
     }
     defaults.with(&changed)?;
     let (values, _) = defaults.with_stored(new);
     values.check_compaction_lag()?;
     if values.boolean("remote.storage.enable") {
         if !remote_system_enabled {
-            return Err(
-                "remote.storage.enable needs tiered storage, which this broker lacks".to_owned()
-            );
+            return Err("remote.storage.enable needs tiered storage, which this broker lacks"
+                .to_owned()
+                .into());
         }
         return check_remote(&values);
     }
@@ -283,16 +285,19 @@ pub(crate) fn check(
         return Err(
             "turning off remote.storage.enable requires remote.log.delete.on.disable=true; to \
              keep the remote segments, set remote.log.copy.disable=true instead"
-                .to_owned(),
+                .to_owned()
+                .into(),
         );
     }
     Ok(())
 }
 
 /// The rules of tiered storage (KIP-405).
-fn check_remote(values: &TopicValues) -> Result<(), String> {
+fn check_remote(values: &TopicValues) -> Result<(), ConfigError> {
     if values.list("cleanup.policy").iter().any(|policy| policy != "delete") {
-        return Err("remote.storage.enable conflicts with cleanup.policy=compact".to_owned());
+        return Err("remote.storage.enable conflicts with cleanup.policy=compact"
+            .to_owned()
+            .into());
     }
     check_local_retention(values, "local.retention.bytes", "retention.bytes")?;
     check_local_retention(values, "local.retention.ms", "retention.ms")?;
@@ -305,14 +310,20 @@ fn check_remote(values: &TopicValues) -> Result<(), String> {
         [("local.retention.bytes", "retention.bytes"), ("local.retention.ms", "retention.ms")]
     {
         if values.integer(local) != -2 && values.integer(local) != values.integer(total) {
-            return Err(format!("remote.log.copy.disable=true requires {local} to equal {total}"));
+            return Err(
+                format!("remote.log.copy.disable=true requires {local} to equal {total}").into()
+            );
         }
     }
     Ok(())
 }
 
 /// Local retention must not exceed total retention.
-fn check_local_retention(values: &TopicValues, local: &str, total: &str) -> Result<(), String> {
+fn check_local_retention(
+    values: &TopicValues,
+    local: &str,
+    total: &str,
+) -> Result<(), ConfigError> {
     let total_limit = values.integer(total);
     let local_limit = values.integer(local);
     if total_limit < 0 || local_limit == -2 {
@@ -330,7 +341,12 @@ fn check_local_retention(values: &TopicValues, local: &str, total: &str) -> Resu
 }
 
 /// A segment must be copied to remote storage before local retention deletes it.
-fn check_copy_lag(values: &TopicValues, lag: &str, local: &str, total: &str) -> Result<(), String> {
+fn check_copy_lag(
+    values: &TopicValues,
+    lag: &str,
+    local: &str,
+    total: &str,
+) -> Result<(), ConfigError> {
     let local_limit = match values.integer(local) {
         -2 => values.integer(total),
         limit => limit,

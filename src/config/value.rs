@@ -4,6 +4,7 @@ use std::fmt;
 
 use base::{SortedSet, java_double};
 
+use crate::error::ConfigError;
 use crate::key::{Bound, Default, Key, Rule, Type};
 use crate::offset_reset::OffsetReset;
 use crate::quorum;
@@ -53,15 +54,12 @@ impl fmt::Display for Value {
 }
 
 /// Parses and validates a key's value, or its default if `text` is `None`.
-pub(crate) fn read(key: &Key, text: Option<&str>) -> Result<Value, String> {
+pub(crate) fn read(key: &Key, text: Option<&str>) -> Result<Value, ConfigError> {
     let value = match (text, key.default) {
         (Some(text), _) => parse(key.name, key.kind, text)?,
         (None, Default::Text(default)) => parse(key.name, key.kind, default)?,
         (None, Default::Null) => Value::Null,
-        (None, Default::Required) => {
-            let name = key.name;
-            return Err(format!("{name} is required"));
-        }
+        (None, Default::Required) => return Err(ConfigError::Missing(key.name.to_owned())),
     };
     let value = match (key.rule, value) {
         (Rule::List { .. }, Value::List(values)) => Value::List(without_duplicates(values)),
@@ -71,18 +69,13 @@ pub(crate) fn read(key: &Key, text: Option<&str>) -> Result<Value, String> {
     Ok(value)
 }
 
-/// The error message for an invalid value.
-pub(crate) fn invalid(name: &str, value: impl fmt::Display, reason: &str) -> String {
-    format!("invalid {name} '{value}': {reason}")
-}
-
-/// The key in a message of [`invalid`].
-pub(crate) fn invalid_key(message: &str) -> Option<&str> {
-    Some(message.strip_prefix("invalid ")?.split_once(" '")?.0)
+pub(crate) fn invalid(name: &str, value: impl fmt::Display, reason: &str) -> ConfigError {
+    let (key, value, reason) = (name.to_owned(), value.to_string(), reason.to_owned());
+    ConfigError::InvalidValue { key, value, reason }
 }
 
 /// Kafka's `ConfigDef.parseType`.
-pub(crate) fn parse(name: &str, kind: Type, text: &str) -> Result<Value, String> {
+pub(crate) fn parse(name: &str, kind: Type, text: &str) -> Result<Value, ConfigError> {
     let trimmed = java_trim(text);
     let number = |range: std::ops::RangeInclusive<i64>| match trimmed.parse::<i64>() {
         Ok(number) if range.contains(&number) => Ok(Value::Integer(number)),
@@ -113,7 +106,7 @@ pub(crate) fn parse(name: &str, kind: Type, text: &str) -> Result<Value, String>
 }
 
 /// Rejects a class that would decide who a peer is. `base` is `name` without a listener prefix.
-pub(crate) fn check_security_plugin(name: &str, base: &str, text: &str) -> Result<(), String> {
+pub(crate) fn check_security_plugin(name: &str, base: &str, text: &str) -> Result<(), ConfigError> {
     let built_in = match base {
         "principal.builder.class" => {
             "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"
@@ -155,7 +148,7 @@ fn without_duplicates(mut values: Vec<String>) -> Vec<String> {
     values
 }
 
-pub(crate) fn check(name: &str, rule: Rule, value: &Value) -> Result<(), String> {
+pub(crate) fn check(name: &str, rule: Rule, value: &Value) -> Result<(), ConfigError> {
     match rule {
         Rule::Any => Ok(()),
         Rule::Range { min, max } => check_range(name, min, max, value),
@@ -187,8 +180,8 @@ pub(crate) fn check(name: &str, rule: Rule, value: &Value) -> Result<(), String>
             other => Err(invalid(name, other, "expected 1 to 9, or -1 for the default")),
         },
         Rule::ThrottledReplicas => check_throttled_replicas(name, value),
-        Rule::QuorumVoters => quorum::parse_voters(list(value)).map(|_| ()),
-        Rule::QuorumBootstrapServers => quorum::parse_bootstrap_servers(list(value)).map(|_| ()),
+        Rule::QuorumVoters => Ok(quorum::parse_voters(list(value)).map(drop)?),
+        Rule::QuorumBootstrapServers => Ok(quorum::parse_bootstrap_servers(list(value)).map(drop)?),
         Rule::ShareAutoOffsetReset => check_share_auto_offset_reset(name, value),
         Rule::CountOrAuto => match value {
             Value::Text(text) if text == "auto" => Ok(()),
@@ -205,7 +198,7 @@ fn list(value: &Value) -> &[String] {
     }
 }
 
-fn not_one_of(name: &str, value: impl fmt::Display, words: &[&str]) -> String {
+fn not_one_of(name: &str, value: impl fmt::Display, words: &[&str]) -> ConfigError {
     invalid(name, value, &format!("expected one of {}", words.join(", ")))
 }
 
@@ -214,7 +207,7 @@ fn check_range(
     min: Option<Bound>,
     max: Option<Bound>,
     value: &Value,
-) -> Result<(), String> {
+) -> Result<(), ConfigError> {
     let number = match value {
         // Kafka also compares integers as doubles.
         Value::Integer(number) => *number as f64,
@@ -236,22 +229,22 @@ fn check_list(
     may_be_null: bool,
     words: &[&str],
     value: &Value,
-) -> Result<(), String> {
+) -> Result<(), ConfigError> {
     let Value::List(values) = value else {
         return match may_be_null {
             true => Ok(()),
-            false => Err(format!("{name} is required")),
+            false => Err(ConfigError::Missing(name.to_owned())),
         };
     };
     if values.is_empty() && !may_be_empty {
-        return Err(match words {
+        return Err(ConfigError::Constraint(match words {
             [] => format!("{name} needs an entry"),
             words => format!("{name} needs one or more of {}", words.join(", ")),
-        });
+        }));
     }
     for one in values {
         if one.is_empty() {
-            return Err(format!("{name} has an empty entry"));
+            return Err(format!("{name} has an empty entry").into());
         }
         if !words.is_empty() && !words.contains(&one.as_str()) {
             return Err(not_one_of(name, one, words));
@@ -260,7 +253,7 @@ fn check_list(
     Ok(())
 }
 
-fn check_throttled_replicas(name: &str, value: &Value) -> Result<(), String> {
+fn check_throttled_replicas(name: &str, value: &Value) -> Result<(), ConfigError> {
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let is_replica = |one: &str| {
         one.split_once(':').is_some_and(|(partition, broker)| digits(partition) && digits(broker))
@@ -273,7 +266,7 @@ fn check_throttled_replicas(name: &str, value: &Value) -> Result<(), String> {
     Err(invalid(name, value, "expected * or a list of PARTITION:BROKER"))
 }
 
-fn check_share_auto_offset_reset(name: &str, value: &Value) -> Result<(), String> {
+fn check_share_auto_offset_reset(name: &str, value: &Value) -> Result<(), ConfigError> {
     let Value::Text(text) = value else { return Ok(()) };
     if OffsetReset::parse(text).is_some() {
         return Ok(());

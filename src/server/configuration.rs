@@ -71,7 +71,7 @@ pub(crate) fn resolve(pairs: &Pairs, warn: Warn<'_>) -> Result<Pairs, String> {
 pub(crate) fn checked(pairs: Pairs) -> Result<BrokerConfig, ConfigError> {
     // A misspelt key is a likely reason why another is missing.
     let hints = config::near_misses(&pairs);
-    let explain = |ConfigError(error)| ConfigError([vec![error], hints].concat().join("; "));
+    let explain = |error| hints.into_iter().fold(error, ConfigError::with_hint);
     let mut config = BrokerConfig::validated(pairs).map_err(explain)?;
     config.name_machine(canonical_hostname);
     Ok(config)

@@ -101,7 +101,7 @@ fn topics_are_altered_as_by_kafka() {
         let config = BrokerConfig::from_pairs(case.server.clone()).expect("a valid config");
         let remote = config.settings().boolean("remote.log.storage.system.enable");
         let result = topic::check(config.topic_defaults(), &case.old, &case.altered, remote);
-        outcome(result.map_err(AlterError::InvalidConfig))
+        outcome(result.map_err(AlterError::invalid_config))
     });
 }
 
@@ -109,7 +109,7 @@ fn check_brokers(file: &str, scope: Scope) {
     check(file, |case| {
         let config = BrokerConfig::from_pairs(case.server.clone()).expect("a valid config");
         let result = alter::with_altered(&Layers::new(config), scope, &case.altered);
-        outcome(result.map(|_| ()).map_err(AlterError::InvalidRequest))
+        outcome(result.map(|_| ()).map_err(AlterError::invalid_request))
     });
 }
 

@@ -121,7 +121,7 @@ fn try_alone(name: &str, value: &str) -> Result<BrokerConfig, String> {
 
 /// The startup checks that need no file and no secret.
 fn start(pairs: Pairs) -> Result<BrokerConfig, String> {
-    let config = BrokerConfig::validated(pairs).map_err(|error| error.0)?;
+    let config = BrokerConfig::validated(pairs).map_err(|error| error.to_string())?;
     config::check_security_settings(&config)?;
     node::check(&config)?;
     Ok(config)
