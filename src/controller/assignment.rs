@@ -1,9 +1,7 @@
 //! Validates manual replica assignments and builds new partitions.
 
 use base::{CompactSort, LeaderEpoch, NodeId, Random, Uuid};
-use metadata::{
-    Broker, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, LeaderRecovery, Partition,
-};
+use metadata::{Broker, DIRECTORY_MIGRATING, Image, LeaderRecovery, Partition};
 use protocol::ErrorCode;
 
 use crate::ApiError;
@@ -53,7 +51,7 @@ pub(crate) fn new_partition(image: &Image, replicas: Vec<NodeId>) -> Option<Part
     let isr: Vec<NodeId> = replicas.iter().copied().filter(is_active).collect();
     let leader = *isr.first()?;
     let directory =
-        |id: &NodeId| image.broker(*id).map_or(DIRECTORY_UNASSIGNED, |b| new_directory(b));
+        |id: &NodeId| image.broker(*id).map_or(DIRECTORY_MIGRATING, |b| new_directory(b));
     Some(Partition {
         directories: replicas.iter().map(directory).collect(),
         replicas,
@@ -110,8 +108,7 @@ impl PlacementError {
 /// (`ClusterControlManager.defaultDir`).
 pub(crate) fn new_directory(broker: &Broker) -> Uuid {
     match broker.directories[..] {
-        [] => DIRECTORY_MIGRATING,
         [only] => only,
-        _ => DIRECTORY_UNASSIGNED,
+        _ => DIRECTORY_MIGRATING,
     }
 }

@@ -3,10 +3,7 @@
 use std::fmt;
 
 use base::{Instant, NodeId, SortedSet, Uuid};
-use metadata::{
-    Broker, DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, METADATA_VERSION,
-    VersionedRecord,
-};
+use metadata::{Broker, Image, METADATA_VERSION, RESERVED_DIRECTORIES, VersionedRecord};
 use protocol::broker_registration_request::Feature;
 use protocol::register_broker_record::{BrokerEndpoint, BrokerFeature};
 use protocol::{
@@ -105,8 +102,7 @@ fn check_registration(
     if request.log_dirs.is_empty() {
         return reject("The registration lists no log directory.".to_owned());
     }
-    let reserved = [DIRECTORY_UNASSIGNED, DIRECTORY_MIGRATING, DIRECTORY_LOST];
-    if request.log_dirs.iter().any(|directory| reserved.contains(directory)) {
+    if request.log_dirs.iter().any(|directory| RESERVED_DIRECTORIES.contains(directory)) {
         return reject("A log directory has a reserved id.".to_owned());
     }
     let distinct: SortedSet<_> = request.log_dirs.iter().collect();

@@ -2,19 +2,21 @@
 
 use std::sync::Arc;
 
-use base::{LogLevels, NodeId, SortedMap, SortedSet};
+use base::{LogLevels, NodeId, SortedMap, SortedSet, TopicId};
 use config::{AlterError, Altered, CORDONED_LOG_DIRS, Change, Layers, Operation, Pairs, Scope};
-use metadata::{Image, Resource, ResourceType, VersionedRecord, topic_name_error};
+use metadata::{
+    Image, LEADER_UNCHANGED, Record, Resource, ResourceType, VersionedRecord, topic_name_error,
+};
 use protocol::alter_configs_request::AlterableConfig as ReplacedConfig;
 use protocol::alter_configs_response::AlterConfigsResourceResponse as ReplacedResource;
 use protocol::incremental_alter_configs_request::AlterableConfig as AlteredConfig;
 use protocol::incremental_alter_configs_response::AlterConfigsResourceResponse as AlteredResource;
 use protocol::{
     AlterConfigsRequest, AlterConfigsResponse, ClearElrRecord, ConfigRecord, ErrorCode,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, Str,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, PartitionChangeRecord, Str,
 };
 
-use crate::outcome::{code_and_message, too_many_records, v0};
+use crate::outcome::{code_and_message, too_many_records, v0, versioned};
 use crate::params::{Params, RECORDS_PER_REQUEST_MAX, pairs_of};
 use crate::{ApiError, Proposal, loggers, older_nodes};
 
@@ -88,7 +90,7 @@ pub fn incremental_alter_configs(
     });
     let responses = responses.collect();
     let response = IncrementalAlterConfigsResponse { responses, ..Default::default() };
-    propose(request.validate_only, records, response)
+    propose(image, request.validate_only, records, response)
 }
 
 /// Handles AlterConfigs, which deletes a resource's configs that the request omits.
@@ -130,7 +132,7 @@ pub fn alter_configs(
     });
     let responses = responses.collect();
     let response = AlterConfigsResponse { responses, ..Default::default() };
-    propose(request.validate_only, records, response)
+    propose(image, request.validate_only, records, response)
 }
 
 /// Validates incremental changes of a broker's configs, or of the cluster default if `name` is
@@ -255,8 +257,51 @@ fn alter_each<'a, C: Copy>(
     (records, results.collect())
 }
 
-fn propose<R>(validate_only: bool, records: Vec<VersionedRecord>, response: R) -> Proposal<R> {
-    if validate_only { Proposal::no_records(response) } else { Proposal::new(records, response) }
+fn propose<R>(
+    image: &Image,
+    validate_only: bool,
+    records: Vec<VersionedRecord>,
+    response: R,
+) -> Proposal<R> {
+    if validate_only {
+        return Proposal::no_records(response);
+    }
+    let mut batch = elr_changes(image, &records);
+    batch.extend(records);
+    Proposal::new(batch, response)
+}
+
+/// Partition changes that leave nothing for the ClearElrRecords in `records` to clear. Only Kafka
+/// increments partition epochs for that record, but every node does for a partition change. As in
+/// fencing, the number of partitions bounds these records, not the limit per request.
+fn elr_changes(image: &Image, records: &[VersionedRecord]) -> Vec<VersionedRecord> {
+    let mut topics: SortedSet<TopicId> = SortedSet::new();
+    for record in records {
+        let Record::ClearElr(clear) = &record.record else { continue };
+        if clear.topic_name.is_empty() {
+            topics.extend(image.topics().keys().copied());
+        } else {
+            topics.extend(image.topic_id(&clear.topic_name));
+        }
+    }
+    let mut changes = Vec::new();
+    for topic in topics.iter().filter_map(|id| image.topic(*id)) {
+        for (index, partition) in topic.partitions.iter() {
+            if partition.elr.is_empty() && partition.last_known_elr.is_empty() {
+                continue;
+            }
+            let change = PartitionChangeRecord {
+                partition_id: index.0,
+                topic_id: topic.id,
+                leader: LEADER_UNCHANGED,
+                eligible_leader_replicas: Some(Vec::new()),
+                last_known_elr: Some(Vec::new()),
+                ..PartitionChangeRecord::default()
+            };
+            changes.push(versioned(change, image.metadata_version().partition_change_record()));
+        }
+    }
+    changes
 }
 
 /// Rejects duplicate keys and missing values. Each item is a key and whether its value is missing.

@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn offline_directory_loses_its_leaders() {
         let image = two_directories();
-        assert_eq!(partition(&image, 0).directories, [metadata::DIRECTORY_UNASSIGNED]);
+        assert_eq!(partition(&image, 0).directories, [Uuid::ZERO]);
         let image = assign(&assign(&image, 0, directory(1)), 1, SECOND);
         assert_eq!(partition(&image, 0).directories, [directory(1)]);
         assert_eq!(partition(&image, 1).directories, [SECOND]);
@@ -215,6 +215,27 @@ mod tests {
         // An operator moved the log to the other directory.
         let image = assign(&image, 1, directory(1));
         assert_eq!(partition(&image, 1).leader, NODE);
+    }
+
+    #[test]
+    fn replica_with_a_reserved_directory_id_leads_and_stays_eligible() {
+        for id in [0_u128, 1, 2] {
+            let image = assign(&two_directories(), 0, Uuid(id.to_be_bytes()));
+            assert_eq!(partition(&image, 0).leader, NODE, "id {id}");
+            let mut records = Vec::new();
+            let restart = BrokerTransition::CleanRestart(NODE, &[directory(1), SECOND]);
+            crate::leaders::partition_changes(&params(), &image, restart, &mut records);
+            assert_eq!(partition(&after(&image, &records), 0).elr, [NODE], "id {id}");
+        }
+    }
+
+    #[test]
+    fn unknown_directory_is_written_as_zero() {
+        let mut broker = Broker::clone(two_directories().broker(NODE).expect("registered"));
+        broker.directories.clear();
+        assert_eq!(crate::assignment::new_directory(&broker), Uuid::ZERO);
+        let version_0 = protocol::PartitionRecord { replicas: vec![1], ..Default::default() };
+        assert_eq!(Partition::of_record(&version_0).directories, [Uuid::ZERO]);
     }
 
     #[test]

@@ -1,9 +1,7 @@
 //! Leader and ISR changes after a broker's state changes (`generateLeaderAndIsrUpdates`).
 
 use base::{NodeId, PartitionIndex, Uuid};
-use metadata::{
-    DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, Partition, Topic, VersionedRecord,
-};
+use metadata::{Image, Partition, RESERVED_DIRECTORIES, Topic, VersionedRecord};
 
 use crate::outcome::versioned;
 use crate::params::Params;
@@ -118,8 +116,7 @@ fn is_last_known_leader(partition: &Partition, broker: NodeId) -> bool {
 
 /// Whether the replica's directory is known and is not in `directories`.
 fn is_directory_missing(partition: &Partition, broker: NodeId, directories: &[Uuid]) -> bool {
-    let unknown = [DIRECTORY_UNASSIGNED, DIRECTORY_MIGRATING];
-    let directory = partition.directory_of(broker).filter(|it| !unknown.contains(it));
+    let directory = partition.directory_of(broker).filter(|it| !RESERVED_DIRECTORIES.contains(it));
     directory.is_some_and(|directory| !directories.contains(&directory))
 }
 

@@ -2,8 +2,8 @@
 
 use base::{CompactSort, NodeId, PartitionIndex, Uuid};
 use metadata::{
-    DIRECTORY_UNASSIGNED, Image, LEADER_UNCHANGED, LeaderRecovery, MetadataVersion, Partition,
-    Topic, VersionedRecord, ids_of,
+    DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, LEADER_UNCHANGED, LeaderRecovery,
+    MetadataVersion, Partition, Topic, VersionedRecord, ids_of,
 };
 use protocol::PartitionChangeRecord;
 
@@ -244,7 +244,7 @@ impl<'a> PartitionChange<'a> {
         let (partition, Assignment { replicas, removing, adding }) =
             (self.partition, &self.assignment);
         let new_directory =
-            |node| self.image.broker(node).map_or(DIRECTORY_UNASSIGNED, |it| new_directory(it));
+            |node| self.image.broker(node).map_or(DIRECTORY_MIGRATING, |it| new_directory(it));
         let directory_of = |replica: &NodeId| match self.directory {
             Some((node, directory)) if node == *replica => directory,
             _ => partition.directory_of(*replica).unwrap_or_else(|| new_directory(*replica)),
@@ -293,7 +293,7 @@ impl<'a> PartitionChange<'a> {
         };
         let surviving_broker = |replica: &NodeId| {
             let directory = self.partition.directory_of(*replica)?;
-            let is_new = directory == DIRECTORY_UNASSIGNED
+            let is_new = matches!(directory, DIRECTORY_MIGRATING | DIRECTORY_UNASSIGNED)
                 || *replica == lost
                 || self.assignment.adding.contains(replica);
             let broker = self.image.broker(*replica).filter(|_| !is_new)?;

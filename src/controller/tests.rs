@@ -427,6 +427,55 @@ fn alter(
 }
 
 #[test]
+fn min_isr_change_clears_each_elr_with_one_partition_change() {
+    let many = RECORDS_PER_REQUEST_MAX as i32;
+    let mut image = with_topics(&one_broker(), vec![topic("t", 3, 1), topic("u", 1, 1)]);
+    let [t, u] = ["t", "u"].map(|name| image.topic_id(name).expect("the topic exists"));
+    for (topic_id, partition_id) in (0..many).map(|index| (u, index)).chain([(t, 0), (t, 1)]) {
+        let record = PartitionRecord {
+            topic_id,
+            partition_id,
+            partition_epoch: 0,
+            leader_epoch: 0,
+            replicas: vec![1],
+            eligible_leader_replicas: (partition_id == 0).then(|| vec![1]),
+            last_known_elr: (partition_id != 0).then(|| vec![1]),
+            ..PartitionRecord::default()
+        };
+        image.replay(&record.into()).expect("valid record");
+    }
+    let min_isr = |(resource_type, name): &(i8, &str)| AlterConfigsResource {
+        resource_type: *resource_type,
+        resource_name: (*name).into(),
+        configs: vec![AlterableConfig {
+            name: "min.insync.replicas".into(),
+            value: Some("2".into()),
+            ..AlterableConfig::default()
+        }],
+        ..AlterConfigsResource::default()
+    };
+    let cases = [(&[(2, "t")][..], (0, 1)), (&[(4, "")], (1, 0)), (&[(2, "t"), (4, "")], (1, 0))];
+    for (resources, expected_of_u) in cases {
+        let resources = resources.iter().map(min_isr).collect();
+        let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+        let levels = &mut Arc::default();
+        let records =
+            incremental_alter_configs(&params(), &image, levels, Route::Direct, &request).records;
+        let clear = records.iter().position(|it| matches!(it.record, Record::ClearElr(_)));
+        // Nothing is left for the first ClearElrRecord to change.
+        for end in [clear.expect("a ClearElrRecord"), records.len()] {
+            let image = after(&image, &records[..end]);
+            let states = [(t, 0), (t, 1), (t, 2), (u, many - 1)].map(|(topic, index)| {
+                let it = image.partition(topic, PartitionIndex(index)).expect("a partition");
+                assert_eq!(it.leader_epoch.0, 0);
+                (it.partition_epoch, it.elr.len() + it.last_known_elr.len())
+            });
+            assert_eq!(states, [(1, 0), (1, 0), (0, 0), expected_of_u]);
+        }
+    }
+}
+
+#[test]
 fn config_changes_are_validated() {
     let image = with_topics(&one_broker(), vec![topic("t", 1, 1)]);
     let set = |name, value| (name, 0_i8, Some(value));

@@ -4,7 +4,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use base::{NodeId, PartitionIndex, ShardId, SortedMap, TopicId, Uuid};
-use metadata::{DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, Partition, SharedMap, Topic};
+use metadata::{Image, Partition, RESERVED_DIRECTORIES, SharedMap, Topic};
 
 use crate::shard_loads::{Load, ShardLoads};
 
@@ -174,7 +174,7 @@ impl Placement {
 }
 
 fn is_unassigned(directory: Uuid) -> bool {
-    matches!(directory, DIRECTORY_UNASSIGNED | DIRECTORY_MIGRATING)
+    RESERVED_DIRECTORIES.contains(&directory)
 }
 
 #[cfg(test)]
@@ -184,7 +184,7 @@ mod tests {
 
     const A: Uuid = Uuid([10; 16]);
     const B: Uuid = Uuid([11; 16]);
-    const NEW: Uuid = DIRECTORY_UNASSIGNED;
+    const NEW: Uuid = metadata::DIRECTORY_UNASSIGNED;
 
     /// Adds a topic whose replicas on node 1 are in `assigned`, and returns the choices for them.
     fn add_topic(

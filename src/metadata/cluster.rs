@@ -7,7 +7,7 @@ use protocol::register_broker_record::{BrokerEndpoint, BrokerFeature};
 use protocol::register_controller_record::{ControllerEndpoint, ControllerFeature};
 use protocol::{RegisterBrokerRecord, RegisterControllerRecord};
 
-use crate::topic::{DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED};
+use crate::topic::RESERVED_DIRECTORIES;
 
 /// A security protocol id (`SecurityProtocol`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -202,14 +202,12 @@ impl Broker {
         !self.fenced && !self.in_controlled_shutdown
     }
 
-    /// See `DirectoryId.isOnline`. Unassigned replicas count as online, and so do all directories
+    /// See `DirectoryId.isOnline`. All reserved ids count as online, and so do all directories
     /// of a broker that registered before directories had ids.
     pub fn has_online_directory(&self, directory: Uuid) -> bool {
-        match directory {
-            DIRECTORY_UNASSIGNED | DIRECTORY_MIGRATING => true,
-            DIRECTORY_LOST => false,
-            _ => self.directories.is_empty() || self.directories.contains(&directory),
-        }
+        self.directories.contains(&directory)
+            || self.directories.is_empty()
+            || RESERVED_DIRECTORIES.contains(&directory)
     }
 }
 

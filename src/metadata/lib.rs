@@ -41,6 +41,6 @@ pub use support::Unsupported;
 pub use timeline::{Batch, Draft, ReplayFailure, Timeline};
 pub use topic::{
     DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, LEADER_UNCHANGED, LeaderRecovery,
-    Partition, Topic, ids_of, nodes_of,
+    Partition, RESERVED_DIRECTORIES, Topic, ids_of, nodes_of,
 };
 pub use topic_name::{METADATA_TOPIC, TOPIC_NAME_LENGTH_MAX, is_internal_topic, topic_name_error};

@@ -283,7 +283,8 @@ impl Image {
         Ok(())
     }
 
-    /// Keeps the partition epochs, which Kafka increments (`TopicDelta.maybeClearElr`).
+    /// Keeps the partition epochs, which Kafka increments (`TopicDelta.maybeClearElr`). Earlier
+    /// releases kept them, so an increment would disagree with their nodes and snapshots.
     fn replay_clear_elr(&mut self, record: &ClearElrRecord) -> Result<(), ReplayError> {
         let ids: Vec<TopicId> = if record.topic_name.is_empty() {
             self.topics.keys().copied().collect()

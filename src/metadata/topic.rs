@@ -7,12 +7,17 @@ use protocol::{PartitionChangeRecord, PartitionRecord};
 
 use crate::SharedMap;
 
-/// The directory of a replica that has none yet. Kafka reads this value as MIGRATING.
-pub const DIRECTORY_UNASSIGNED: Uuid = Uuid([0; 16]);
-/// The directory of a replica from before directories had ids. Kafka reads this value as LOST.
-pub const DIRECTORY_MIGRATING: Uuid = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
-/// The directory of a replica whose broker lost it. Kafka reads this value as UNASSIGNED.
-pub const DIRECTORY_LOST: Uuid = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
+/// `DirectoryId.MIGRATING`. The controller writes it for every unknown directory, because it is
+/// the only reserved id that both Kafka and all Corelane releases read as online.
+pub const DIRECTORY_MIGRATING: Uuid = Uuid::ZERO;
+/// `DirectoryId.UNASSIGNED`, Kafka's id for a new replica. Earlier releases read it as lost.
+pub const DIRECTORY_UNASSIGNED: Uuid = Uuid(1_u128.to_be_bytes());
+/// `DirectoryId.LOST`. Earlier releases wrote it for healthy replicas from before directories had
+/// ids, so in a partition it does not mean offline.
+pub const DIRECTORY_LOST: Uuid = Uuid(2_u128.to_be_bytes());
+/// The ids that name no directory.
+pub const RESERVED_DIRECTORIES: [Uuid; 3] =
+    [DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, DIRECTORY_LOST];
 /// The value of `PartitionChangeRecord.leader` that keeps the leader and its epoch.
 pub const LEADER_UNCHANGED: i32 = -2;
 

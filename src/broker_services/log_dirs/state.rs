@@ -206,8 +206,9 @@ impl LogDirs {
         self.configured[usize::from(index)].id
     }
 
+    /// An unreadable directory has a placeholder id, which matches no assignment.
     fn index_of(&self, id: Uuid) -> Option<u16> {
-        self.indexes().find(|index| self.id(*index) == id)
+        self.indexes().find(|index| self.id(*index) == id && id != metadata::DIRECTORY_LOST)
     }
 }
 

@@ -221,8 +221,8 @@ fn partitions_are_found_by_name_and_by_id() {
         assert_eq!(text(&image, &format!("{path}/name")), "t");
         assert_eq!(
             text(&image, &format!("{path}/10")),
-            "PartitionRegistration(replicas=[1, 2], directories=[AAAAAAAAAAAAAAAAAAAAAg, \
-             AAAAAAAAAAAAAAAAAAAAAg], isr=[1], removingReplicas=[], addingReplicas=[2], elr=[], \
+            "PartitionRegistration(replicas=[1, 2], directories=[AAAAAAAAAAAAAAAAAAAAAA, \
+             AAAAAAAAAAAAAAAAAAAAAA], isr=[1], removingReplicas=[], addingReplicas=[2], elr=[], \
              lastKnownElr=[], leader=1, leaderRecoveryState=RECOVERED, leaderEpoch=-1, \
              partitionEpoch=-1)"
         );
