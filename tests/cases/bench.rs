@@ -1,13 +1,13 @@
 //! `corelane bench`, as its user runs it.
 
 use std::io::{self, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::{fs, thread};
 
 use blackbox::{
-    Broker, CLUSTER_ID, Certificates, Cluster, Running, await_that, corelane, free_port,
+    Broker, CLUSTER_ID, Certificates, Cluster, Running, await_that, corelane, free_port, segments,
 };
 use protocol::ErrorCode;
 use serde_json::Value;
@@ -92,6 +92,56 @@ fn leader_changes_lose_no_record() {
 }
 
 #[test]
+fn retries_duplicate_records_only_without_idempotence() {
+    let ((broker, _), dir) = (broker_behind(serve_unreliably), TempDir::new().unwrap());
+    let consumed = |flag: &str| {
+        let line =
+            format!("--rate 4000 --warmup 0 --duration 0.01 --partitions 1 --batch-size 0 {flag}");
+        against(&broker, &dir, &line).finish().ok().says("CORRUPT_MESSAGE");
+        let step = &results(&dir)["steps"][0];
+        assert_eq!(step["acknowledged"], 40);
+        step["consumed"].as_u64().unwrap()
+    };
+    assert!(consumed("") > 40);
+    assert_eq!(consumed("--idempotence"), 40);
+}
+
+#[test]
+fn batches_are_stored_with_the_chosen_codec() {
+    let (broker, dir) = (Broker::start(&[]), TempDir::new().unwrap());
+    for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
+        let line = format!(
+            "--warmup 0 --duration 0.05 --partitions 1 --topic {codec} --compression {codec}"
+        );
+        against(&broker, &dir, &line).finish().ok();
+        let run = results(&dir);
+        assert_eq!(run["steps"][0]["consumed"], 50);
+        assert_eq!(run["workload"]["compression"], codec);
+        let log = fs::read(&segments(&broker.data().join(format!("{codec}-0")))[0]).unwrap();
+        let batch = records::Batch::read(&log.into()).unwrap().unwrap();
+        assert_eq!(batch.header().codec().unwrap().name(), codec);
+    }
+}
+
+#[test]
+fn the_report_has_units_and_the_broker_version_and_accepts_older_results() {
+    let (broker, dir) = (Broker::shared(), TempDir::new().unwrap());
+    against(broker, &dir, "--warmup 0 --duration 0.05").finish().ok().says("Kafka 4.4");
+    let mut old = results(&dir);
+    let mut remove = |part: &str, key| old[part].as_object_mut().unwrap().remove(key).unwrap();
+    assert_eq!(remove("workload", "idempotence"), false);
+    assert_eq!(remove("workload", "compression"), "none");
+    let version = remove("target", "broker_version");
+    fs::write(dir.path().join("old.json"), old.to_string()).unwrap();
+    bench(dir.path(), "report old.json run.json --html both.html").finish().ok();
+    let html = read(&dir, "both.html");
+    let versions = format!("broker-version<td>unknown<td>{}", version.as_str().unwrap());
+    for row in [&*versions, "duration<td>0.05 s", "warmup<td>0 s", "record-size<td>1000 bytes"] {
+        assert!(html.contains(row), "no {row} in {html}");
+    }
+}
+
+#[test]
 fn an_interrupted_run_saves_its_results_and_deletes_its_topic() {
     let (broker, dir) = (Broker::shared(), TempDir::new().unwrap());
     let mut running = against(broker, &dir, "--rate 50 --warmup 0 --duration 3600");
@@ -105,15 +155,7 @@ fn an_interrupted_run_saves_its_results_and_deletes_its_topic() {
 
 #[test]
 fn the_oldest_supported_versions_work() {
-    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = proxy.local_addr().unwrap();
-    let broker = Broker::start(&[("advertised.listeners", &format!("PLAINTEXT://{address}"))]);
-    let port = broker.port();
-    thread::spawn(move || {
-        for client in proxy.incoming().flatten() {
-            thread::spawn(move || serve_as_old_broker(client, port));
-        }
-    });
+    let (broker, address) = broker_behind(serve_as_old_broker);
     let dir = TempDir::new().unwrap();
     let line = format!("--bootstrap-server {address} --warmup 0 --duration 0.1 --json run.json");
     bench(dir.path(), &line).finish().ok();
@@ -165,6 +207,8 @@ fn mistakes_get_clear_errors() {
     for (line, message) in [
         ("--rate 0", "expected records per second"),
         ("--rate 5,5", "lists 5 twice"),
+        ("--idempotence --acks 1", "needs --acks all"),
+        ("--compression brotli", "none, gzip, snappy, lz4, zstd"),
         ("--duration NaN", "expected seconds"),
         ("--record-size 15", "--record-size"),
         ("--bootstrap-server nowhere", "expected HOST:PORT"),
@@ -188,16 +232,42 @@ fn mistakes_get_clear_errors() {
     report.finish().fails().says("not the output of --json");
 }
 
+/// A broker that advertises a proxy, which runs `serve` with each connection and the broker's port.
+fn broker_behind(serve: fn(TcpStream, u16) -> io::Result<()>) -> (Broker, SocketAddr) {
+    let proxy = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = proxy.local_addr().expect("a local address");
+    let broker = Broker::start(&[("advertised.listeners", &format!("PLAINTEXT://{address}"))]);
+    let port = broker.port();
+    thread::spawn(move || {
+        for client in proxy.incoming().flatten() {
+            thread::spawn(move || serve(client, port));
+        }
+    });
+    (broker, address)
+}
+
+/// Corrupts a connection's third Produce, and disconnects instead of responding to its twelfth.
+fn serve_unreliably(mut client: TcpStream, port: u16) -> io::Result<()> {
+    let (mut broker, mut produces) = (TcpStream::connect(("127.0.0.1", port))?, 0);
+    loop {
+        let mut request = read_frame(&mut client)?;
+        produces += usize::from(request[..2] == [0, 0]);
+        if produces == 3 {
+            let in_last_value = request.len() - 100;
+            request[in_last_value] ^= 1;
+        }
+        broker.write_all(&framed(&request))?;
+        let response = read_frame(&mut broker)?;
+        if produces == 12 {
+            return Ok(());
+        }
+        client.write_all(&framed(&response))?;
+    }
+}
+
 /// Handles ApiVersions like a broker that knows only its version 0, and forwards the rest.
 fn serve_as_old_broker(mut client: TcpStream, port: u16) -> io::Result<()> {
     const VERSIONS: [[u8; 2]; 6] = [[0, 3], [1, 4], [2, 1], [3, 4], [19, 2], [20, 1]];
-    let read_frame = |stream: &mut TcpStream| {
-        let mut length = [0; 4];
-        stream.read_exact(&mut length)?;
-        let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-        stream.read_exact(&mut frame).map(|()| frame)
-    };
-    let framed = |body: &[u8]| [&(body.len() as u32).to_be_bytes(), body].concat();
     let mut broker = TcpStream::connect(("127.0.0.1", port))?;
     loop {
         let request = read_frame(&mut client)?;
@@ -213,6 +283,17 @@ fn serve_as_old_broker(mut client: TcpStream, port: u16) -> io::Result<()> {
         };
         client.write_all(&framed(&response))?;
     }
+}
+
+fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut frame).map(|()| frame)
+}
+
+fn framed(body: &[u8]) -> Vec<u8> {
+    [&(body.len() as u32).to_be_bytes(), body].concat()
 }
 
 fn against(broker: &Broker, dir: &TempDir, line: &str) -> Running {

@@ -72,7 +72,8 @@ fn one_stopped_node_makes_the_others_unsafe_to_stop() {
     let all = [3, 1, 2].map(|id| cluster.node(id).address()).join(",");
     create_topic(cluster.node(1), "orders");
     Running::start(&mut kcat(cluster.node(1), "-G group -o beginning -c 1 orders")).finish().ok();
-    check(&all, "--wait 40", 0).says("nodes 1, 2, 3: Corelane, broker and controller");
+    let report = check(&all, "--wait 40", 0).says("nodes 1, 2, 3: Corelane, broker and controller");
+    assert!(!report.says("The cluster passed the check").stdout.contains("migrat"));
     check(&all, "--node 1 --wait 40", 0).says("Node 1 can be stopped");
     check(&all, "--node 7 --wait 40", 1).says("no such node, only 1, 2, 3");
 
