@@ -11,6 +11,7 @@
 
 mod admin;
 mod cluster;
+mod command_line;
 mod connection;
 mod error;
 pub mod frame;
@@ -23,6 +24,7 @@ mod transport;
 
 pub use admin::Topic;
 pub use cluster::{Cluster, Layout, Partition, connect_broker};
+pub use command_line::{parse_address, stop_on_signal};
 pub use connection::{Client, InFlight};
 pub use error::{Error, ErrorKind, Result, succeeded};
 pub use partitions::{Fetched, Record};

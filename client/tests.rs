@@ -62,6 +62,16 @@ fn tls_failures_name_their_cause() {
 }
 
 #[test]
+fn a_missing_sasl_mechanism_is_named() {
+    let properties = [
+        ("security.protocol".into(), "SASL_PLAINTEXT".into()),
+        ("sasl.jaas.config".into(), "?".into()),
+    ];
+    let error = ClientSettings::from_properties(&properties.into()).unwrap_err();
+    assert!(error.to_string().contains("sasl.mechanism is not set"), "{error}");
+}
+
+#[test]
 fn only_a_strict_client_rejects_trailing_bytes() {
     let call = |settings| {
         let (mut client, mut server) = pair_with(settings);

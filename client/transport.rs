@@ -35,7 +35,12 @@ impl ClientSettings {
             "SSL" | "SASL_SSL" => Some(tls::client_config(properties).map_err(invalid)?),
             _ => return Err(invalid(format!("unknown security.protocol {protocol:?}"))),
         };
-        let sasl = login::client(properties).map_err(invalid)?;
+        let sasl = login::client(properties).map_err(|cause| {
+            match properties.get("sasl.mechanism").is_none_or(|it| it.trim().is_empty()) {
+                true => invalid(cause).hint("sasl.mechanism is not set, and defaults to GSSAPI"),
+                false => invalid(cause),
+            }
+        })?;
         Ok(Self { tls, sasl, client_id: properties.get("client.id").cloned(), ..Self::default() })
     }
 

@@ -33,6 +33,8 @@ pub(crate) enum Command {
     RandomUuid,
     /// Shows the metadata in a node's files, as kafka-metadata-shell does.
     MetadataShell(ShellOptions),
+    #[command(flatten)]
+    Client(Box<commands::Command>),
     /// Measures the produce and end-to-end latency of any Kafka-protocol cluster.
     Bench(Box<loadgen::command::Options>),
     /// Prints the completion script for a shell.

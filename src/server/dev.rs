@@ -204,9 +204,14 @@ fn print_data(options: &DevOptions, formatted: bool, cluster_id: &str) {
 }
 
 fn print_examples(servers: &str) {
-    let server = format!("--bootstrap-server {servers}");
-    output::print_line(&format!("  kafka-topics.sh {server} --create --topic orders"));
-    output::print_line(&format!("  kafka-console-producer.sh {server} --topic orders"));
+    // After `cargo run`, the binary is not on the PATH.
+    let is_plain = |it: char| it.is_alphanumeric() || "/._-".contains(it);
+    let invoked = std::env::args_os().next().and_then(|path| path.into_string().ok());
+    let program = invoked.as_deref().filter(|it| it.chars().all(is_plain)).unwrap_or("corelane");
+    let server = servers.split(',').next().unwrap_or(servers);
+    output::print_line(&format!("  {program} topic create orders -b {server}"));
+    output::print_line(&format!("  echo hello | {program} produce orders -b {server}"));
+    output::print_line(&format!("  {program} consume orders --until-end -b {server}"));
 }
 
 fn display_path(path: &Path) -> String {

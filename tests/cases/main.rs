@@ -10,6 +10,7 @@ mod bench;
 mod campaign;
 mod cleaning;
 mod cluster;
+mod commands;
 mod compaction;
 mod configs;
 mod connect;

@@ -1,0 +1,84 @@
+//! `cluster elect`.
+
+use clap::Args;
+use client::Result;
+use protocol::elect_leaders_request::TopicPartitions;
+use protocol::{ElectLeadersRequest, ErrorCode};
+
+use super::Scope;
+use crate::error::check;
+use crate::plan::{self, Confirmation};
+use crate::report::{Report, Table, counted, row};
+use crate::session::{ByPartition, Partition, Route, Session, by_topic, metadata_request};
+
+#[derive(Debug, Args)]
+pub(crate) struct Elect {
+    #[command(flatten)]
+    scope: Scope,
+    /// Give each offline partition any live replica as its leader. Can lose acknowledged records,
+    /// and so asks first.
+    #[arg(long)]
+    unclean: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+impl Elect {
+    pub(super) fn run(&self, session: &mut Session) -> Result<Report> {
+        let mut table = Table::new("partitions", "topic partition previous_leader replicas isr");
+        let mut previous = ByPartition::new();
+        for (topic, index) in self.scope.select(session)? {
+            let it = session.metadata.partition(&topic, index)?;
+            let leader = Some(it.leader_id).filter(|id| *id >= 0);
+            if leader.is_none() || !self.unclean && it.replica_nodes.first() != leader.as_ref() {
+                table.push(row![&*topic, index, leader, &it.replica_nodes[..], &it.isr_nodes[..]]);
+                previous.insert((topic, index), it.leader_id);
+            }
+        }
+        let yes = self.confirmation.yes || !self.unclean;
+        let action = format!("risk losing records of {}", counted(table.len(), "partition"));
+        if !(Confirmation { yes, ..self.confirmation }).approves(&table, &action)? {
+            return Ok(plan::unapplied(table));
+        }
+        let partitions = Vec::from_iter(previous.keys().cloned());
+        let outcomes = plan::in_chunks(&partitions, &mut |chunk| self.elect(session, chunk));
+        // Brokers apply elections in order, so the last one implies the others.
+        if let Some((last, _)) = partitions.iter().zip(&outcomes).rfind(|it| it.1.is_ok()) {
+            let request = metadata_request(Some(std::slice::from_ref(&last.0)));
+            session.await_propagation(&request, &|response| {
+                let mut states = response.topics.iter().flat_map(|topic| &topic.partitions);
+                states.all(|it| (it.partition_index, it.leader_id) != (last.1, previous[last]))
+            });
+        }
+        Ok(plan::applied(table, "elected", &outcomes))
+    }
+
+    fn elect(
+        &self,
+        session: &mut Session,
+        partitions: &[Partition],
+    ) -> Result<ByPartition<Result<()>>> {
+        let topic =
+            |(topic, partitions)| TopicPartitions { topic, partitions, ..Default::default() };
+        let request = ElectLeadersRequest {
+            election_type: self.unclean.into(),
+            topic_partitions: Some(by_topic(partitions).map(topic).collect()),
+            timeout_ms: session.write_timeout_ms(),
+            ..Default::default()
+        };
+        session.write(Route::Controller, &request, &|response, _| {
+            check(response.error_code, &None)?;
+            let mut results = ByPartition::new();
+            for topic in response.replica_election_results {
+                for it in topic.partition_result {
+                    let result = match it.error_code {
+                        ErrorCode::ELECTION_NOT_NEEDED => Ok(()),
+                        code => check(code, &it.error_message),
+                    };
+                    results.insert((topic.topic.clone(), it.partition_id), result);
+                }
+            }
+            Ok(results)
+        })
+    }
+}

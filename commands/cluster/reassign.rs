@@ -1,0 +1,310 @@
+//! `cluster reassign`.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use base::SortedSet;
+use clap::{ArgGroup, Args, Subcommand, value_parser};
+use client::Result;
+use protocol::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use protocol::list_partition_reassignments_response::OngoingPartitionReassignment as Ongoing;
+use protocol::{AlterPartitionReassignmentsRequest, ErrorCode, ListPartitionReassignmentsRequest};
+use serde_json::Value;
+
+use super::{Scope, placement};
+use crate::error::{check, fatal};
+use crate::log_dirs;
+use crate::plan::{self, Confirmation};
+use crate::report::{Report, Table, counted, row, size};
+use crate::session::{ByPartition, Partition, Route, Session, by_topic, label, metadata_request};
+use crate::terminal::Progress;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+type Targets = ByPartition<Vec<i32>>;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Action {
+    /// Plans and starts a reassignment.
+    Start(Start),
+    /// Lists the reassignments in progress.
+    List,
+    /// Returns moving partitions to their previous replicas.
+    Cancel(Cancel),
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("target").required(true).multiple(true))]
+pub(crate) struct Start {
+    #[command(flatten)]
+    scope: Scope,
+    /// Use exactly these replicas, separated by commas. The first is the preferred leader.
+    #[arg(long, group = "target", value_name = "ID", value_delimiter = ',', requires = "topic")]
+    #[arg(conflicts_with_all = ["drain", "balance", "replication_factor"])]
+    replicas: Vec<i32>,
+    /// Move all replicas off these brokers, separated by commas.
+    #[arg(long, group = "target", value_name = "ID", value_delimiter = ',')]
+    drain: Vec<i32>,
+    /// Even out the numbers of replicas and preferred leaders, as after adding a broker.
+    #[arg(long, group = "target")]
+    balance: bool,
+    /// Change the number of replicas.
+    #[arg(short, long, group = "target", value_name = "COUNT", requires = "topic")]
+    #[arg(value_parser = value_parser!(u16).range(1..))]
+    replication_factor: Option<u16>,
+    /// Read the plan from the JSON of --dry-run --json or kafka-reassign-partitions.
+    #[arg(long, group = "target")]
+    #[arg(conflicts_with_all = ["topic", "drain", "balance", "replicas", "replication_factor"])]
+    file: Option<PathBuf>,
+    /// Wait until the replicas have moved. Ctrl-C ends only the waiting.
+    #[arg(short, long)]
+    wait: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Cancel {
+    #[command(flatten)]
+    scope: Scope,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+impl Action {
+    pub(super) fn run(&self, session: &mut Session) -> Result<Report> {
+        match self {
+            Self::Start(action) => action.run(session),
+            Self::List => ongoing(session).map(|moving| table(session, &moving).into()),
+            Self::Cancel(action) => action.run(session),
+        }
+    }
+}
+
+impl Start {
+    fn run(&self, session: &mut Session) -> Result<Report> {
+        let (selected, moving) = (self.scope.select(session)?, ongoing(session)?);
+        let planned = match &self.file {
+            Some(path) => read_plan(path)?,
+            None => self.plan(session, selected)?,
+        };
+        let mut table = Table::new("partitions", "topic partition previous_replicas replicas");
+        let mut targets = Targets::new();
+        for (partition, replicas) in planned {
+            let previous = &session.metadata.partition(&partition.0, partition.1)?.replica_nodes;
+            if moving.contains_key(&partition) {
+                return Err(fatal(format!("{} is already being reassigned", label(&partition))));
+            } else if SortedSet::from_iter(replicas.iter().copied()).len() < replicas.len() {
+                return Err(fatal(format!(
+                    "the replicas of {} repeat a broker",
+                    label(&partition)
+                )));
+            } else if *previous != replicas {
+                table.push(row![&*partition.0, partition.1, &previous[..], &replicas[..]]);
+                targets.insert(partition, replicas);
+            }
+        }
+        let action = format!("reassign {}", counted(table.len(), "partition"));
+        if !self.confirmation.approves(&table, &action)? {
+            return Ok(plan::unapplied(table));
+        }
+        let partitions = Vec::from_iter(targets.keys().cloned());
+        let outcomes = plan::in_chunks(&partitions, &mut |chunk| alter(session, chunk, &targets));
+        if self.wait && outcomes.iter().all(Result::is_ok) {
+            return Ok(plan::applied(table, "completed", &await_completion(session, &targets)?));
+        }
+        Ok(plan::applied(table, "started", &outcomes))
+    }
+
+    fn plan(&self, session: &Session, selected: Vec<Partition>) -> Result<Targets> {
+        if !self.replicas.is_empty() {
+            return Ok(selected.into_iter().map(|it| (it, self.replicas.clone())).collect());
+        }
+        let (metadata, mut replicas) = (&session.metadata, Vec::new());
+        for (topic, index) in &selected {
+            replicas.push(metadata.partition(topic, *index)?.replica_nodes.clone());
+        }
+        let used = SortedSet::from_iter(replicas.iter().flatten().copied());
+        let is_down = |id: &&i32| !metadata.brokers.contains_key(*id);
+        if let Some(id) = used.iter().filter(is_down).find(|id| !self.drain.contains(id)) {
+            return Err(fatal(format!("broker {id} is down; start it, or add --drain {id}")));
+        } else if let Some(id) = self.drain.iter().filter(is_down).find(|id| !used.contains(*id)) {
+            return Err(fatal(format!(
+                "broker {id} is not running and has none of these replicas"
+            )));
+        }
+        let eligible = metadata.brokers.iter().filter(|(id, _)| !self.drain.contains(id));
+        let racks = eligible.map(|(id, broker)| (*id, broker.rack.clone())).collect();
+        placement::place(&mut replicas, &racks, self.replication_factor.map(usize::from))?;
+        if self.balance {
+            placement::balance(&mut replicas, &racks);
+        }
+        Ok(selected.into_iter().zip(replicas).collect())
+    }
+}
+
+impl Cancel {
+    fn run(&self, session: &mut Session) -> Result<Report> {
+        let (mut partitions, mut moving) = (self.scope.select(session)?, ongoing(session)?);
+        partitions.retain(|partition| moving.contains_key(partition));
+        moving.retain(|partition, _| partitions.binary_search(partition).is_ok());
+        let table = table(session, &moving);
+        let action = format!("cancel {}", counted(table.len(), "reassignment"));
+        if !self.confirmation.approves(&table, &action)? {
+            return Ok(plan::unapplied(table));
+        }
+        let outcomes = plan::in_chunks(&partitions, &mut |it| alter(session, it, &Targets::new()));
+        Ok(plan::applied(table, "cancelled", &outcomes))
+    }
+}
+
+pub(super) fn ongoing(session: &mut Session) -> Result<ByPartition<Ongoing>> {
+    session.query(Route::Controller, &ListPartitionReassignmentsRequest::default(), &|response| {
+        check(response.error_code, &response.error_message)?;
+        let mut moving = ByPartition::new();
+        for topic in response.topics {
+            for it in topic.partitions {
+                moving.insert((topic.name.clone(), it.partition_index), it);
+            }
+        }
+        Ok(moving)
+    })
+}
+
+fn table(session: &mut Session, moving: &ByPartition<Ongoing>) -> Table {
+    let columns = "topic partition replicas adding removing remaining_bytes";
+    let mut table = Table::new("partitions", columns);
+    for (((topic, index), it), bytes) in moving.iter().zip(remaining_bytes(session, moving)) {
+        let (adding, removing) = (&it.adding_replicas[..], &it.removing_replicas[..]);
+        table.push(row![&**topic, *index, &it.replicas[..], adding, removing, bytes]);
+    }
+    table
+}
+
+/// The bytes that the new replicas of each partition have yet to copy.
+fn remaining_bytes(session: &mut Session, moving: &ByPartition<Ongoing>) -> Vec<Option<i64>> {
+    let sizes = log_dirs::replica_sizes(session, &Vec::from_iter(moving.keys().cloned()));
+    let remaining = moving.iter().map(|(partition, it)| {
+        let sizes = sizes.get(partition)?;
+        let full = sizes.iter().map(|(_, bytes)| *bytes).max()?;
+        let copied = |id: &i32| sizes.iter().find(|it| it.0 == *id).map_or(0, |it| it.1);
+        Some(it.adding_replicas.iter().map(|id| full - copied(id)).sum())
+    });
+    remaining.collect()
+}
+
+/// Cancels the reassignment of a partition without a target.
+fn alter(
+    session: &mut Session,
+    partitions: &[Partition],
+    targets: &Targets,
+) -> Result<ByPartition<Result<()>>> {
+    let topics = by_topic(partitions).map(|(name, indexes)| {
+        let partitions = indexes.into_iter().map(|partition_index| ReassignablePartition {
+            partition_index,
+            replicas: targets.get(&(name.clone(), partition_index)).cloned(),
+            ..Default::default()
+        });
+        ReassignableTopic { partitions: partitions.collect(), name, ..Default::default() }
+    });
+    let (topics, timeout_ms) = (topics.collect(), session.write_timeout_ms());
+    let request = AlterPartitionReassignmentsRequest { topics, timeout_ms, ..Default::default() };
+    session.write(Route::Controller, &request, &|response, is_repeated| {
+        check(response.error_code, &response.error_message)?;
+        let mut results = ByPartition::new();
+        for topic in response.responses {
+            for it in topic.partitions {
+                let result = match it.error_code {
+                    ErrorCode::NO_REASSIGNMENT_IN_PROGRESS if is_repeated => Ok(()),
+                    code => check(code, &it.error_message),
+                };
+                results.insert((topic.name.clone(), it.partition_index), result);
+            }
+        }
+        Ok(results)
+    })
+}
+
+/// Has no deadline, because copying can take days.
+fn await_completion(session: &mut Session, targets: &Targets) -> Result<Vec<Result<()>>> {
+    let mut progress = Progress::new(true);
+    loop {
+        let mut moving = ongoing(session)?;
+        moving.retain(|partition, _| targets.contains_key(partition));
+        if moving.is_empty() {
+            break;
+        }
+        let bytes = size(remaining_bytes(session, &moving).iter().flatten().sum::<i64>() as u64);
+        let (done, all) = (targets.len() - moving.len(), targets.len());
+        progress.update(format_args!("Moved {done} of {all} partitions, {bytes} left to copy"));
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    session.await_propagation(&metadata_request(None), &|response| {
+        response.topics.iter().all(|topic| {
+            topic.partitions.iter().all(|it| {
+                let partition = (topic.name.clone().unwrap_or_default(), it.partition_index);
+                targets.get(&partition).is_none_or(|target| *target == it.replica_nodes)
+            })
+        })
+    });
+    session.refresh(None)?;
+    let outcomes = targets.iter().map(|(it, target)| {
+        match session.metadata.partition(&it.0, it.1)?.replica_nodes == *target {
+            true => Ok(()),
+            false => Err(fatal(format!("the reassignment of {} was cancelled", label(it)))),
+        }
+    });
+    Ok(outcomes.collect())
+}
+
+fn read_plan(path: &Path) -> Result<Targets> {
+    let text = std::fs::read_to_string(path).map_err(|error| fatal(error.to_string()));
+    let plan = text.and_then(|text| parse_plan(&text));
+    plan.map_err(|error| error.context(format!("cannot read {}", path.display())))
+}
+
+fn parse_plan(text: &str) -> Result<Targets> {
+    let plan = serde_json::from_slice::<Value>(text.trim_start_matches('\u{feff}').as_bytes());
+    let plan = plan.map_err(|error| fatal(error.to_string()))?;
+    let entries =
+        plan["partitions"].as_array().ok_or_else(|| fatal("\"partitions\" is missing"))?;
+    let id = |value: &Value| i32::try_from(value.as_u64()?).ok();
+    let target = |entry: &Value| -> Option<(Partition, Vec<i32>)> {
+        let replicas = entry["replicas"].as_array().filter(|it| !it.is_empty())?;
+        let partition = (entry["topic"].as_str()?.into(), id(&entry["partition"])?);
+        Some((partition, replicas.iter().map(id).collect::<Option<_>>()?))
+    };
+    let mut targets = Targets::new();
+    for (number, entry) in (1..).zip(entries) {
+        let invalid = |cause: &str| Err(fatal(format!("entry {number} {cause}")));
+        let Some((partition, replicas)) = target(entry) else {
+            return invalid("needs a \"topic\", a \"partition\" and a list of \"replicas\"");
+        };
+        if entry["log_dirs"].as_array().is_some_and(|all| all.iter().any(|it| it != "any")) {
+            return invalid("names a log directory, which is not supported");
+        } else if targets.insert(partition, replicas).is_some() {
+            return invalid("repeats a partition");
+        }
+    }
+    Ok(targets)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_is_read_completely_or_rejected() {
+        let entry = r#"{"topic":"a","partition":1,"replicas":[2,3],"log_dirs":["any","any"]}"#;
+        let parse = |entries: &str| parse_plan(&format!("\u{feff}{{\"partitions\":[{entries}]}}"));
+        assert_eq!(parse(entry), Ok([(("a".into(), 1), vec![2, 3])].into()));
+        for (entries, cause) in [
+            (format!("{entry},{entry}"), "entry 2 repeats"),
+            (entry.replace("any", "/data"), "entry 1 names a log directory"),
+            (entry.replace("2,3", ""), "entry 1 needs"),
+            (entry.replace("2,3", "2,-3"), "entry 1 needs"),
+        ] {
+            assert!(parse(&entries).unwrap_err().to_string().starts_with(cause), "{entries}");
+        }
+    }
+}

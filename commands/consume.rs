@@ -1,0 +1,168 @@
+//! `corelane consume`.
+
+mod assignor;
+mod fetcher;
+mod membership;
+mod printer;
+
+use std::io::{self, IsTerminal};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use base::SortedMap;
+use clap::{Args, value_parser};
+use client::Result;
+use protocol::Str;
+
+use self::fetcher::Fetcher;
+use self::membership::Membership;
+use self::printer::{Fields, Printer};
+use crate::error::fatal;
+use crate::offsets::{self, Isolation, Position};
+use crate::parse;
+use crate::report::Report;
+use crate::session::{Partition, Session};
+use crate::terminal::{self, Progress};
+
+/// Offsets by partition index.
+type Offsets = SortedMap<i32, i64>;
+
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// The topic.
+    topic: String,
+    /// Only these partitions, separated by commas.
+    #[arg(short, long, value_name = "INDEX", value_delimiter = ',', conflicts_with = "group")]
+    partition: Vec<i32>,
+    /// Start at the oldest record [default: at the end, unless --until-end is given].
+    #[arg(long, group = "start")]
+    from_beginning: bool,
+    /// Start at this offset in each partition. -N starts N offsets before the end.
+    #[arg(short, long, group = "start", allow_negative_numbers = true, conflicts_with = "group")]
+    offset: Option<i64>,
+    /// Start at this time, such as 2026-01-31T08:00:00Z, or 15m for 15 minutes ago.
+    #[arg(long, group = "start", value_name = "TIME", value_parser = parse::time)]
+    from_time: Option<i64>,
+    /// Exit after the records that exist now.
+    #[arg(short = 'e', long)]
+    until_end: bool,
+    /// Exit after this many records.
+    #[arg(short = 'n', long, value_name = "COUNT", value_parser = value_parser!(u64).range(1..))]
+    max_messages: Option<u64>,
+    /// Join this group, resume at its committed offsets, and commit the printed records.
+    #[arg(short, long)]
+    group: Option<String>,
+    /// read_committed omits aborted transactions and stops at an open one.
+    #[arg(long, default_value = "read_uncommitted", value_name = "LEVEL")]
+    isolation_level: Isolation,
+    #[command(flatten)]
+    fields: Fields,
+}
+
+impl Options {
+    pub(crate) fn run(&self, session: &mut Session, is_json: bool) -> Result<Report> {
+        // A member must commit and leave. Any other consumer can simply be killed.
+        let stop = match self.group {
+            Some(_) => client::stop_on_signal(|| {
+                terminal::note("Leaving the group. Interrupt again to quit at once.")
+            })?,
+            None => Arc::default(),
+        };
+        let partitions = session.select(Some(&self.topic), &self.partition)?;
+        let located = offsets::locate(session, &partitions, self.start(), self.isolation_level)?;
+        let last = located.iter().map(|it| it.end).max().unwrap_or(0);
+        if let Some(offset) = self.offset.filter(|offset| *offset > last) {
+            return Err(fatal(format!("offset {offset} is beyond the end offset, {last}")));
+        }
+        if self.start() == Position::End && self.group.is_none() && io::stdout().is_terminal() {
+            terminal::note(
+                "Waiting for new records. --from-beginning also shows the earlier ones.",
+            );
+        }
+        let indexed = || partitions.iter().map(|it: &Partition| it.1).zip(&located);
+        let topic = Str::from(&*self.topic);
+        let mut consumer = Consumer {
+            starts: indexed().map(|(index, it)| (index, it.offset)).collect(),
+            ends: self.until_end.then(|| indexed().map(|(index, it)| (index, it.end)).collect()),
+            follows_new_partitions: self.partition.is_empty() && !self.until_end,
+            printed: Offsets::new(),
+            printer: Printer::new(&topic, &self.fields, is_json, self.max_messages),
+            member: self.group.as_ref().map(|id| Membership::new(session.fork(), id, &topic)),
+            fetcher: Fetcher::new(session, topic, self.isolation_level),
+        };
+        let result = consumer.run(&stop);
+        let left = consumer.member.map_or(Ok(()), |member| member.leave(&consumer.printed));
+        result.and(left).map(|()| Report::default())
+    }
+
+    fn start(&self) -> Position {
+        match (self.offset, self.from_time) {
+            (Some(offset), _) => Position::Offset(offset),
+            (_, Some(ms)) => Position::Time(ms),
+            _ if self.from_beginning || self.until_end => Position::Start,
+            _ => Position::End,
+        }
+    }
+}
+
+struct Consumer<'a> {
+    /// Apply where the group has no committed offset.
+    starts: Offsets,
+    ends: Option<Offsets>,
+    follows_new_partitions: bool,
+    /// The offset after the last record that reached standard output.
+    printed: Offsets,
+    printer: Printer<'a>,
+    member: Option<Membership>,
+    fetcher: Fetcher<'a>,
+}
+
+impl Consumer<'_> {
+    fn run(&mut self, stop: &AtomicBool) -> Result<()> {
+        let mut progress = Progress::new(terminal::is_output_a_file());
+        if self.member.is_none() {
+            self.starts.clone().into_iter().for_each(|(index, start)| self.assign(index, start));
+        }
+        while !stop.load(Ordering::Relaxed) && !self.printer.is_done() {
+            self.update_assignment()?;
+            if self.ends.is_some() && self.fetcher.is_done() {
+                break;
+            }
+            let mut written = Vec::new();
+            for fetched in self.fetcher.poll()? {
+                written.push((fetched.partition, self.printer.write(&fetched)?));
+            }
+            if !self.printer.flush()? {
+                break;
+            }
+            self.printed.extend(written);
+            progress.update(format_args!("Consumed {} records", self.printer.count()));
+        }
+        Ok(())
+    }
+
+    fn update_assignment(&mut self) -> Result<()> {
+        let count = self.fetcher.partition_count()?;
+        let added =
+            if self.follows_new_partitions { self.starts.len() as i32..count } else { 0..0 };
+        self.starts.extend(added.clone().map(|index| (index, 0)));
+        let Some(member) = &mut self.member else {
+            added.for_each(|index| self.assign(index, 0));
+            return Ok(());
+        };
+        if let Some(assignment) = member.poll(&self.printed, !added.is_empty())? {
+            self.fetcher.clear();
+            self.printed.clear();
+            for (index, committed) in assignment {
+                self.assign(index, committed.or(self.starts.get(&index).copied()).unwrap_or(0));
+            }
+        }
+        Ok(())
+    }
+
+    fn assign(&mut self, index: i32, start: i64) {
+        let end = self.ends.as_ref().map_or(i64::MAX, |ends| ends.get(&index).map_or(0, |it| *it));
+        self.fetcher.add(index, start..end);
+        self.printed.insert(index, start);
+    }
+}

@@ -1,0 +1,239 @@
+//! Writes fetched records to standard output, raw or as JSON lines.
+
+use std::io::{self, IsTerminal};
+
+use base::{CompactSort, SortedSet};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use clap::{Args, ValueEnum};
+use client::Result;
+use records::{Batch, EndTransaction, Record};
+
+use super::fetcher::{Fetched, corrupt};
+use crate::escape::{printable, printable_json};
+use crate::{parse, terminal};
+
+const BUFFER_BYTES: usize = 64 << 10;
+/// The largest accepted record after decompression.
+const RECORD_BYTES_MAX: usize = 256 << 20;
+const INTO_MEMORY: &str = "writing to memory succeeds";
+
+#[derive(Debug, Args)]
+pub(super) struct Fields {
+    /// The fields of each line, separated by commas.
+    #[arg(short, long, default_value = "value", value_delimiter = ',', conflicts_with = "json")]
+    fields: Vec<Field>,
+    /// The text between fields.
+    #[arg(long, default_value = "\\t", value_name = "TEXT", value_parser = parse::separator)]
+    separator: String,
+    /// The text for a null key or value [default: none].
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
+    null_marker: String,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Field {
+    Partition,
+    Offset,
+    Timestamp,
+    Headers,
+    Key,
+    Value,
+}
+
+pub(super) struct Printer<'a> {
+    topic: String,
+    fields: &'a Fields,
+    is_json: bool,
+    /// Pipes and files get the exact bytes.
+    is_terminal: bool,
+    is_open: bool,
+    buffer: Vec<u8>,
+    count: u64,
+    count_max: u64,
+}
+
+impl<'a> Printer<'a> {
+    pub(super) fn new(topic: &str, fields: &'a Fields, is_json: bool, limit: Option<u64>) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            fields,
+            is_json,
+            is_terminal: io::stdout().is_terminal(),
+            is_open: true,
+            buffer: Vec::with_capacity(2 * BUFFER_BYTES),
+            count: 0,
+            count_max: limit.unwrap_or(u64::MAX),
+        }
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.count == self.count_max || terminal::is_output_closed()
+    }
+
+    /// Returns the offset of the first record that it did not write.
+    pub(super) fn write(&mut self, fetched: &Fetched) -> Result<i64> {
+        let (partition, topic) = (fetched.partition, self.topic.clone());
+        for batch in visible_batches(fetched) {
+            let corrupt = |error| corrupt(&topic, partition, batch.header().base_offset.0, &error);
+            batch.check_crc().map_err(corrupt)?;
+            let mut reader = batch.records(RECORD_BYTES_MAX).map_err(corrupt)?;
+            while let Some(record) = reader.next_record().map_err(corrupt)? {
+                let offset = record.offset.0;
+                if offset < fetched.offsets.start || offset >= fetched.offsets.end {
+                    continue;
+                }
+                if self.count == self.count_max
+                    || self.buffer.len() >= BUFFER_BYTES && !self.flush()?
+                {
+                    return Ok(offset);
+                }
+                match self.is_json {
+                    true => self.json_line(partition, &record),
+                    false => self.raw_line(partition, &record),
+                }
+                self.count += 1;
+            }
+        }
+        Ok(fetched.offsets.end)
+    }
+
+    /// Returns false once the reader has closed the pipe.
+    pub(super) fn flush(&mut self) -> Result<bool> {
+        self.is_open &= match self.is_json {
+            true => terminal::print(&printable_json(&self.buffer))?,
+            false => terminal::print(&self.buffer)?,
+        };
+        self.buffer.clear();
+        Ok(self.is_open)
+    }
+
+    fn raw_line(&mut self, partition: i32, record: &Record<'_>) {
+        for (index, field) in self.fields.fields.iter().enumerate() {
+            if index > 0 {
+                self.text(&self.fields.separator);
+            }
+            match field {
+                Field::Partition => self.number("", partition.into()),
+                Field::Offset => self.number("", record.offset.0),
+                Field::Timestamp => self.number("", record.timestamp),
+                Field::Key => self.raw_bytes(record.key),
+                Field::Value => self.raw_bytes(record.value),
+                Field::Headers => {
+                    for (index, header) in record.headers.enumerate() {
+                        self.text(if index > 0 { "," } else { "" });
+                        self.raw_bytes(Some(header.key));
+                        self.text("=");
+                        self.raw_bytes(header.value);
+                    }
+                }
+            }
+        }
+        self.buffer.push(b'\n');
+    }
+
+    fn raw_bytes(&mut self, bytes: Option<&[u8]>) {
+        match bytes {
+            None => self.text(&self.fields.null_marker),
+            Some(bytes) if self.is_terminal => self.text(&printable(bytes)),
+            Some(bytes) => self.buffer.extend_from_slice(bytes),
+        }
+    }
+
+    fn json_line(&mut self, partition: i32, record: &Record<'_>) {
+        self.text("{\"topic\":");
+        serde_json::to_writer(&mut self.buffer, &self.topic).expect(INTO_MEMORY);
+        self.number(",\"partition\":", partition.into());
+        self.number(",\"offset\":", record.offset.0);
+        self.number(",\"timestamp\":", record.timestamp);
+        self.json_bytes(",\"key", record.key);
+        self.json_bytes(",\"value", record.value);
+        self.text(",\"headers\":[");
+        for (index, header) in record.headers.enumerate() {
+            self.json_bytes(if index > 0 { ",{\"key" } else { "{\"key" }, Some(header.key));
+            self.json_bytes(",\"value", header.value);
+            self.text("}");
+        }
+        self.text("]}\n");
+    }
+
+    /// `name` lacks its closing quote, because it gains `_base64` if the bytes are not UTF-8.
+    fn json_bytes(&mut self, name: &str, bytes: Option<&[u8]>) {
+        self.text(name);
+        if let Ok(text) = bytes.map(str::from_utf8).transpose() {
+            self.text("\":");
+            serde_json::to_writer(&mut self.buffer, &text).expect(INTO_MEMORY);
+        } else {
+            self.text("_base64\":\"");
+            self.text(&BASE64_STANDARD.encode(bytes.unwrap_or_default()));
+            self.text("\"");
+        }
+    }
+
+    fn number(&mut self, prefix: &str, number: i64) {
+        self.text(prefix);
+        serde_json::to_writer(&mut self.buffer, &number).expect(INTO_MEMORY);
+    }
+
+    fn text(&mut self, text: &str) {
+        self.buffer.extend_from_slice(text.as_bytes());
+    }
+}
+
+/// Omits control batches, and the batches of the aborted transactions that the response lists.
+fn visible_batches(fetched: &Fetched) -> impl Iterator<Item = &Batch> {
+    let mut upcoming = Vec::from_iter(&fetched.aborted);
+    upcoming.compact_sort_by(|a, b| b.first_offset.cmp(&a.first_offset));
+    let mut aborting = SortedSet::new();
+    fetched.batches.iter().filter(move |batch| {
+        let header = batch.header();
+        while let Some(started) = upcoming.pop_if(|it| it.first_offset <= header.last_offset().0) {
+            aborting.insert(started.producer_id);
+        }
+        if !header.is_control() {
+            return !(header.is_transactional() && aborting.contains(&header.producer_id.0));
+        }
+        if EndTransaction::read(header, batch.record_bytes()).is_some_and(|it| !it.is_commit) {
+            aborting.remove(&header.producer_id.0);
+        }
+        false
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use base::{Offset, ProducerEpoch, ProducerId};
+    use protocol::fetch_response::AbortedTransaction;
+    use records::ControlType::{self, Abort, Commit};
+    use records::{BatchBuilder, Compression, ControlKey, NewRecord, end_transaction_marker};
+
+    use super::*;
+
+    fn batch((offset, (producer, marker)): (i64, (i64, Option<ControlType>))) -> Batch {
+        let builder = BatchBuilder::new(Offset(offset), Compression::None).transactional();
+        let builder = builder.producer(ProducerId(producer), ProducerEpoch(0), 0);
+        let mut builder = if marker.is_some() { builder.control() } else { builder };
+        let (key, value) =
+            (ControlKey::new(marker.unwrap_or(Abort)).write(), end_transaction_marker(0));
+        builder.append(&NewRecord { key: Some(&key), value: Some(&value), ..Default::default() });
+        builder.build()
+    }
+
+    #[test]
+    fn only_aborted_transactions_of_interleaved_producers_are_hidden() {
+        let log = [(1, None), (2, None), (1, Some(Abort)), (1, None), (1, Some(Commit)), (1, None)];
+        let aborted = |first_offset| AbortedTransaction {
+            producer_id: 1,
+            first_offset,
+            ..Default::default()
+        };
+        let batches = (0..).zip(log).map(batch).collect();
+        let fetched =
+            Fetched { partition: 0, offsets: 0..6, batches, aborted: vec![aborted(0), aborted(5)] };
+        let offsets = visible_batches(&fetched).map(|batch| batch.header().base_offset.0);
+        assert_eq!(Vec::from_iter(offsets), [1, 3]);
+    }
+}

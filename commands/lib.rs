@@ -1,0 +1,156 @@
+//! The commands that operate a cluster: `topic`, `produce`, `consume`, `group`, `txn`, `cluster`,
+//! `acl`, `user` and `quota`.
+//!
+//! Each command has a module with its arguments. `session` routes and retries requests, `report`
+//! renders one result as tables or JSON, and `plan` confirms changes. Depends on `client` for
+//! connections, and on `inspect` and `cluster_state` for the queries and the lag rule that the
+//! console shares. It uses only the Kafka protocol, never a node's files or admin listener.
+#![allow(clippy::disallowed_methods, reason = "commands read clocks and files, and wait")]
+
+mod acl;
+mod cluster;
+mod commits;
+mod configs;
+mod consume;
+mod error;
+mod escape;
+mod group;
+mod log_dirs;
+mod offsets;
+mod parse;
+mod plan;
+mod produce;
+mod quota;
+mod report;
+mod session;
+mod terminal;
+mod topic;
+mod transactions;
+mod txn;
+mod user;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use client::{ClientSettings, Result};
+
+use crate::report::{Format, Report};
+use crate::session::Session;
+
+/// A command that connects to a cluster.
+#[derive(Debug, Subcommand)]
+#[expect(private_interfaces, reason = "callers only parse and run a command")]
+pub enum Command {
+    /// Creates, lists, describes, alters, deletes and trims topics.
+    Topic(WithActions<topic::Action>),
+    /// Writes each line of standard input to a topic.
+    Produce(WithOptions<produce::Options>),
+    /// Prints the records of a topic.
+    Consume(WithOptions<consume::Options>),
+    /// Lists, describes, resets and deletes classic, consumer, share and streams groups.
+    Group(WithActions<group::Action>),
+    /// Lists, describes and aborts transactions.
+    Txn(WithActions<txn::Action>),
+    /// Shows a cluster's health and quorum, and changes its configs, leaders and replicas.
+    Cluster(WithActions<cluster::Action>),
+    /// Creates, lists and deletes ACLs.
+    Acl(WithActions<acl::Action>),
+    /// Creates, lists and deletes SCRAM users.
+    User(WithActions<user::Action>),
+    /// Creates, lists and deletes client quotas.
+    Quota(WithActions<quota::Action>),
+}
+
+impl Command {
+    /// Runs the command and prints its result or error.
+    pub fn run(&self) -> ExitCode {
+        match self {
+            Self::Topic(it) => it.common.run(&|session| it.action.run(session)),
+            Self::Produce(it) => it.common.run(&|session| it.options.run(session)),
+            Self::Consume(it) => it.common.run(&|session| it.options.run(session, it.common.json)),
+            Self::Group(it) => it.common.run(&|session| it.action.run(session)),
+            Self::Txn(it) => it.common.run(&|session| it.action.run(session)),
+            Self::Cluster(it) => it.common.run(&|session| it.action.run(session)),
+            Self::Acl(it) => it.common.run(&|session| it.action.run(session)),
+            Self::User(it) => it.common.run(&|session| it.action.run(session)),
+            Self::Quota(it) => it.common.run(&|session| it.action.run(session)),
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+struct WithActions<A: Subcommand> {
+    #[command(subcommand)]
+    action: A,
+    #[command(flatten)]
+    common: CommonOptions,
+}
+
+#[derive(Debug, Args)]
+struct WithOptions<O: Args> {
+    #[command(flatten)]
+    options: O,
+    #[command(flatten)]
+    common: CommonOptions,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Common options")]
+struct CommonOptions {
+    /// Brokers to connect to, separated by commas.
+    #[arg(short, long, global = true, value_name = "HOST:PORT", value_delimiter = ',')]
+    #[arg(env = "CORELANE_BOOTSTRAP_SERVER", hide_env_values = true)]
+    #[arg(default_value = "127.0.0.1:9092", value_parser = client::parse_address)]
+    bootstrap_server: Vec<String>,
+    /// Kafka client properties: security.protocol, ssl.*, sasl.* and client.id.
+    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(env = "CORELANE_COMMAND_CONFIG", hide_env_values = true)]
+    command_config: Option<PathBuf>,
+    /// How long to retry while a leader or coordinator is unavailable.
+    #[arg(long, global = true, default_value_t = 30, value_name = "SECONDS")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    timeout: u64,
+    /// Print JSON.
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+impl CommonOptions {
+    fn run(&self, command: &dyn Fn(&mut Session) -> Result<Report>) -> ExitCode {
+        let format = if self.json { Format::Json } else { Format::Text };
+        let report = self.session().and_then(|mut session| command(&mut session));
+        report.and_then(|report| report.print(format)).unwrap_or_else(|error| {
+            terminal::note(&format!("corelane: {error}"));
+            ExitCode::FAILURE
+        })
+    }
+
+    fn session(&self) -> Result<Session> {
+        let settings = match &self.command_config {
+            Some(path) => ClientSettings::from_file(path, terminal::note)?,
+            None => ClientSettings::default(),
+        };
+        Ok(Session::new(self.bootstrap_server.clone(), settings, Duration::from_secs(self.timeout)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_command_and_argument_is_consistent_and_has_help() {
+        let root = Command::augment_subcommands(clap::Command::new("corelane"));
+        root.clone().debug_assert();
+        let mut pending = Vec::from_iter(root.get_subcommands());
+        while let Some(command) = pending.pop() {
+            assert!(command.get_about().is_some(), "{command}");
+            for argument in command.get_arguments() {
+                assert!(argument.get_help().is_some(), "{command} {}", argument.get_id());
+            }
+            pending.extend(command.get_subcommands());
+        }
+    }
+}

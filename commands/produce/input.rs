@@ -1,0 +1,217 @@
+//! Lines of standard input as records.
+
+use std::borrow::Cow;
+use std::io;
+use std::time::{Duration, Instant};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use clap::Args;
+use client::Result;
+use memchr::memmem::Finder;
+use records::{NewRecord, RecordHeader};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use serde_json::Value;
+
+use super::batcher::Batcher;
+use crate::error::fatal;
+use crate::parse::{self, Pair};
+
+const READ_BYTES: usize = 256 << 10;
+const LINE_BYTES_MAX: usize = 64 << 20;
+/// A pause in the input of this length sends the open batches.
+const LINGER: Timespec = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
+/// So do shorter pauses of this total length, which bounds the delay of a trickling input.
+const PAUSES_MAX: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Debug, Default, Args)]
+pub(super) struct LineFormat {
+    /// Give every record this key.
+    #[arg(short, long, conflicts_with = "key_separator")]
+    key: Option<String>,
+    /// Split each line into key and value at the first occurrence of this text. \t is a tab.
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = parse::separator)]
+    key_separator: Option<String>,
+    /// Add a header to every record (repeatable).
+    #[arg(short = 'H', long, value_name = "KEY=VALUE", value_parser = parse::pair)]
+    header: Vec<Pair>,
+    /// Send a key or value that equals this text as null. A null value is a tombstone.
+    #[arg(long, value_name = "TEXT")]
+    null_marker: Option<String>,
+    /// Read each line as a record in the format of `consume --json`.
+    #[arg(long, conflicts_with_all = ["key", "key_separator", "null_marker"])]
+    from_json: bool,
+}
+
+/// Appends every line of standard input, up to the first invalid one.
+pub(super) fn read(format: &LineFormat, batcher: &mut Batcher) -> Result<()> {
+    let (stdin, parser) = (io::stdin(), Parser::new(format));
+    let (mut buffer, mut filled, mut number) = (vec![0; READ_BYTES], 0, 0_u64);
+    let mut pauses = Duration::ZERO;
+    loop {
+        let mut readable = [PollFd::new(&stdin, PollFlags::IN)];
+        let started = Instant::now();
+        let is_idle = poll(&mut readable, Some(&LINGER)) == Ok(0);
+        pauses += started.elapsed();
+        if is_idle || pauses > PAUSES_MAX {
+            batcher.flush();
+            // The parent process may have made the descriptor non-blocking.
+            let _ = poll(&mut readable, None);
+            pauses = Duration::ZERO;
+        }
+        let count = rustix::io::retry_on_intr(|| rustix::io::read(&stdin, &mut buffer[filled..]))
+            .map_err(|error| fatal(format!("cannot read standard input: {error}")))?;
+        let now_ms = parse::now_ms();
+        let mut append = |line: &[u8]| {
+            number += 1;
+            let result = parser.parse(line, now_ms, &mut |record| batcher.append(record));
+            result.map_err(|error| error.context(format!("line {number}")))
+        };
+        if count == 0 {
+            return if filled == 0 { Ok(()) } else { append(&buffer[..filled]) };
+        }
+        let mut start = 0;
+        for newline in memchr::memchr_iter(b'\n', &buffer[filled..filled + count]) {
+            append(&buffer[start..filled + newline])?;
+            start = filled + newline + 1;
+        }
+        buffer.copy_within(start..filled + count, 0);
+        filled = filled + count - start;
+        if filled >= LINE_BYTES_MAX {
+            return Err(fatal(format!("line {} exceeds {LINE_BYTES_MAX} bytes", number + 1)));
+        } else if filled == buffer.len() {
+            buffer.resize(filled * 2, 0);
+        }
+    }
+}
+
+type Emit<'a> = &'a mut dyn FnMut(&NewRecord<'_>);
+
+struct Parser<'a> {
+    key: Option<&'a [u8]>,
+    separator: Option<Finder<'a>>,
+    null_marker: Option<&'a [u8]>,
+    headers: Vec<RecordHeader<'a>>,
+    is_json: bool,
+}
+
+impl<'a> Parser<'a> {
+    fn new(format: &'a LineFormat) -> Self {
+        let header = |(key, value): &'a Pair| RecordHeader {
+            key: key.as_bytes(),
+            value: Some(value.as_bytes()),
+        };
+        Self {
+            key: format.key.as_deref().map(str::as_bytes),
+            separator: format.key_separator.as_ref().map(Finder::new),
+            null_marker: format.null_marker.as_deref().map(str::as_bytes),
+            headers: format.header.iter().map(header).collect(),
+            is_json: format.from_json,
+        }
+    }
+
+    fn parse(&self, line: &[u8], timestamp: i64, emit: Emit<'_>) -> Result<()> {
+        if self.is_json {
+            return self.parse_json(line, timestamp, emit);
+        }
+        let line = if let [line @ .., b'\r'] = line { line } else { line };
+        let (mut key, mut value) = (self.key, Some(line));
+        if let Some(separator) = &self.separator {
+            let at = separator.find(line).ok_or_else(|| fatal("the key separator is missing"))?;
+            (key, value) = (Some(&line[..at]), Some(&line[at + separator.needle().len()..]));
+        }
+        if let Some(marker) = self.null_marker {
+            (key, value) = (key.filter(|it| *it != marker), value.filter(|it| *it != marker));
+        }
+        emit(&NewRecord { timestamp, key, value, headers: &self.headers });
+        Ok(())
+    }
+
+    fn parse_json(&self, line: &[u8], now_ms: i64, emit: Emit<'_>) -> Result<()> {
+        let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii();
+        if line.is_empty() {
+            return Ok(());
+        }
+        let record: Value = serde_json::from_slice(line)
+            .map_err(|error| fatal(format!("invalid JSON at column {}", error.column())))?;
+        // An arbitrary document must not become a tombstone.
+        if record.get("value").or(record.get("value_base64")).is_none() {
+            return Err(fatal("expected an object with \"value\" or \"value_base64\""));
+        }
+        let timestamp = match &record["timestamp"] {
+            Value::Null => now_ms,
+            it => it.as_i64().ok_or_else(|| fatal("\"timestamp\" must be milliseconds"))?,
+        };
+        let fields = match &record["headers"] {
+            Value::Null => Vec::new(),
+            Value::Array(headers) => headers.iter().map(key_and_value).collect::<Result<_>>()?,
+            _ => return Err(fatal("\"headers\" must be an array")),
+        };
+        let mut headers = Vec::new();
+        for [key, value] in &fields {
+            let key = key.as_deref().ok_or_else(|| fatal("a header has no \"key\""))?;
+            headers.push(RecordHeader { key, value: value.as_deref() });
+        }
+        headers.extend(&self.headers);
+        let [key, value] = key_and_value(&record)?;
+        emit(&NewRecord {
+            timestamp,
+            key: key.as_deref(),
+            value: value.as_deref(),
+            headers: &headers,
+        });
+        Ok(())
+    }
+}
+
+fn key_and_value(object: &Value) -> Result<[Option<Cow<'_, [u8]>>; 2]> {
+    let field = |name: &str, encoded: &str| match (&object[name], &object[encoded]) {
+        (Value::Null, Value::Null) => Ok(None),
+        (Value::String(text), Value::Null) => Ok(Some(Cow::Borrowed(text.as_bytes()))),
+        (Value::Null, Value::String(text)) => match BASE64_STANDARD.decode(text) {
+            Ok(bytes) => Ok(Some(Cow::Owned(bytes))),
+            Err(_) => Err(fatal(format!("{encoded:?} is not valid Base64"))),
+        },
+        _ => Err(fatal(format!("expected a string or null in either {name:?} or {encoded:?}"))),
+    };
+    Ok([field("key", "key_base64")?, field("value", "value_base64")?])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(format: &LineFormat, line: &str) -> String {
+        let show = |it: Option<&[u8]>| it.map_or("null".into(), |it| it.escape_ascii().to_string());
+        let mut text = String::new();
+        let result = Parser::new(format).parse(line.as_bytes(), 7, &mut |it| {
+            text = format!(
+                "{}|{}|{}|{}",
+                show(it.key),
+                show(it.value),
+                it.headers.len(),
+                it.timestamp
+            );
+        });
+        result.map_or_else(|error| error.to_string(), |()| text)
+    }
+
+    #[test]
+    fn lines_split_at_the_first_separator() {
+        let (key_separator, null_marker) = (Some("::".into()), Some("~".into()));
+        let format = LineFormat { key_separator, null_marker, ..Default::default() };
+        assert_eq!(parsed(&format, "a::b::c\r"), "a|b::c|0|7");
+        assert_eq!(parsed(&format, "::~"), "|null|0|7");
+        assert_eq!(parsed(&format, "a:b"), "the key separator is missing");
+        assert_eq!(parsed(&LineFormat::default(), ""), "null||0|7");
+    }
+
+    #[test]
+    fn json_records_need_an_explicit_value() {
+        let format = LineFormat { from_json: true, ..Default::default() };
+        let line = r#"{"key_base64":"/w==","value":null,"timestamp":9,"headers":[{"key":"h"}]}"#;
+        assert_eq!(parsed(&format, line), r"\xff|null|1|9");
+        assert!(parsed(&format, r#"{"key":"a"}"#).starts_with("expected an object"));
+        assert!(parsed(&format, r#"{"value":1}"#).starts_with("expected a string"));
+        assert_eq!(parsed(&format, "{x"), "invalid JSON at column 2");
+    }
+}

@@ -1,0 +1,369 @@
+//! Routes requests to leaders, coordinators and the controller, and retries while those move.
+
+mod connections;
+mod metadata;
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use base::SortedMap;
+use client::{Client, ClientSettings, Error, Result, join_address};
+use cluster_state::PartitionId;
+use protocol::metadata_request::MetadataRequestTopic;
+use protocol::{ErrorCode, FindCoordinatorRequest, MetadataRequest, Request, Str};
+
+pub(crate) use self::connections::{ANY_BROKER, Connections, Sent};
+pub(crate) use self::metadata::{ByPartition, Metadata, Partition, by_topic, label, partition_id};
+use crate::error::{check, explain_denial, has_code, omitted, single, unavailable};
+use crate::terminal::Progress;
+
+const BACKOFF_MIN: Duration = Duration::from_millis(5);
+const BACKOFF_MAX: Duration = Duration::from_millis(250);
+const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(3);
+
+pub(crate) struct Session {
+    pub(crate) connections: Connections,
+    pub(crate) metadata: Metadata,
+    /// How long one operation is retried.
+    pub(crate) timeout: Duration,
+    /// When a command that can show a partial result stops retrying its parts.
+    partial_deadline: Option<Instant>,
+    /// The key type, key and broker of the last coordinator lookup.
+    coordinator: Option<(i8, Str, i32)>,
+}
+
+/// The broker that serves a request.
+#[derive(Clone, Copy)]
+pub(crate) enum Route<'a> {
+    Any,
+    Broker(i32),
+    Controller,
+    Group(&'a str),
+    Transaction(&'a str),
+}
+
+/// Requests to one broker.
+type Query<'a, T> = &'a (dyn Fn(&mut Client) -> Result<T> + Sync);
+/// Requests to the leader of these partitions, with a result for each.
+type LeaderQuery<'a, T> =
+    &'a (dyn Fn(&mut Client, &[Partition]) -> Result<Vec<(Partition, Result<T>)>> + Sync);
+
+/// Exponential backoff until a deadline.
+pub(crate) struct Backoff {
+    deadline: Instant,
+    pause: Duration,
+    progress: Progress,
+}
+
+impl Backoff {
+    pub(crate) fn new(timeout: Duration) -> Self {
+        Self {
+            deadline: Instant::now() + timeout,
+            pause: BACKOFF_MIN,
+            progress: Progress::new(true),
+        }
+    }
+
+    /// Waits for the next attempt, or returns the error if there is none.
+    pub(crate) fn after(&mut self, error: Error) -> Result<()> {
+        if !error.is_retriable() || Instant::now() >= self.deadline {
+            return Err(error);
+        }
+        self.progress.update(format_args!("Waiting: {error}"));
+        thread::sleep(self.pause);
+        self.pause = BACKOFF_MAX.min(self.pause * 2);
+        Ok(())
+    }
+}
+
+impl Session {
+    /// Connects on first use.
+    pub(crate) fn new(bootstrap: Vec<String>, settings: ClientSettings, timeout: Duration) -> Self {
+        let settings = settings.with_timeout(query_timeout(timeout));
+        Self::with_connections(Connections::new(bootstrap, settings), timeout)
+    }
+
+    /// A session whose requests do not queue behind those of this one.
+    pub(crate) fn fork(&self) -> Self {
+        Self::with_connections(self.connections.fork(), self.timeout)
+    }
+
+    /// How long a broker may take for a request that waits for nothing.
+    pub(crate) fn query_timeout(&self) -> Duration {
+        query_timeout(self.timeout)
+    }
+
+    /// The timeout field of a request that waits for replication.
+    pub(crate) fn write_timeout_ms(&self) -> i32 {
+        self.query_timeout().as_millis() as i32 * 2
+    }
+
+    /// Limits all further retries to one short period, since an outage is worth showing at once.
+    pub(crate) fn accept_partial_results(&mut self) {
+        self.partial_deadline = Some(Instant::now() + self.timeout / 10);
+    }
+
+    /// Loads the brokers and these topics, or all topics.
+    pub(crate) fn refresh(&mut self, topics: Option<&[Str]>) -> Result<()> {
+        let response =
+            self.query(Route::Any, &metadata_request(topics), &|response| match response
+                .brokers
+                .is_empty()
+            {
+                true => Err(unavailable("the cluster has no active broker")),
+                false => Ok(response),
+            })?;
+        for broker in &response.brokers {
+            self.connections.set_address(broker.node_id, join_address(&broker.host, broker.port));
+        }
+        self.metadata.update(response);
+        Ok(())
+    }
+
+    /// Loads a topic, or all, and returns the given partitions, or all if `indexes` is empty.
+    pub(crate) fn select(
+        &mut self,
+        topic: Option<&str>,
+        indexes: &[i32],
+    ) -> Result<Vec<Partition>> {
+        if let Some(topic) = topic {
+            self.refresh(Some(&[topic.into()]))?;
+            return self.metadata.select(topic, indexes);
+        }
+        self.refresh(None)?;
+        Ok(self
+            .metadata
+            .partitions()
+            .map(|(name, it)| (name.clone(), it.partition_index))
+            .collect())
+    }
+
+    /// Loads the topics of these sorted partitions.
+    pub(crate) fn load(&mut self, ids: &[PartitionId]) -> Result<Vec<Partition>> {
+        let partitions =
+            Vec::from_iter(ids.iter().map(|(topic, index)| (Str::from(&**topic), *index)));
+        self.refresh(Some(&Vec::from_iter(by_topic(&partitions).map(|(topic, _)| topic))))?;
+        Ok(partitions)
+    }
+
+    /// Sends a request until `read` accepts the response or an error is final.
+    pub(crate) fn query<R: Request, T>(
+        &mut self,
+        route: Route<'_>,
+        request: &R,
+        read: &dyn Fn(R::Response) -> Result<T>,
+    ) -> Result<T> {
+        self.call(route, request, self.query_timeout(), &|response, _| read(response))
+    }
+
+    /// Like [`Self::query`] for a request that changes state. `read` also learns whether an earlier
+    /// attempt may have taken effect.
+    pub(crate) fn write<R: Request, T>(
+        &mut self,
+        route: Route<'_>,
+        request: &R,
+        read: &dyn Fn(R::Response, bool) -> Result<T>,
+    ) -> Result<T> {
+        self.call(route, request, self.query_timeout() * 3, read)
+    }
+
+    /// Like [`Self::write`], with the time that each response may take.
+    pub(crate) fn call<R: Request, T>(
+        &mut self,
+        route: Route<'_>,
+        request: &R,
+        timeout: Duration,
+        read: &dyn Fn(R::Response, bool) -> Result<T>,
+    ) -> Result<T> {
+        let (mut result, mut was_sent) = (None, false);
+        self.retry(route, &mut |connections, broker| {
+            let sent = connections.send(broker, request)?;
+            let is_repeated = std::mem::replace(&mut was_sent, true);
+            result = Some(read(connections.receive(sent, timeout)?, is_repeated)?);
+            Ok(())
+        })?;
+        Ok(result.expect("a successful attempt has a result"))
+    }
+
+    /// Runs a query on a coordinator with retries. Also returns the coordinator's id.
+    pub(crate) fn inspect<T: Send + 'static>(
+        &mut self,
+        route: Route<'_>,
+        query: Query<'_, T>,
+    ) -> Result<(i32, T)> {
+        let mut result = None;
+        self.retry(route, &mut |connections, broker| {
+            result = Some((broker, single(connections.on_each(&[broker], &|_, it| query(it)))?.1?));
+            Ok(())
+        })?;
+        Ok(result.expect("a successful attempt has a result"))
+    }
+
+    /// Queries every broker about the state in an internal topic. A retry repeats all, since a
+    /// failed broker's state moves to others. Adds an error if some state has no coordinator.
+    pub(crate) fn on_coordinators<T: Send + 'static>(
+        &mut self,
+        topic: &str,
+        query: Query<'_, T>,
+    ) -> Result<Vec<(i32, Result<T>)>> {
+        let mut backoff = self.backoff();
+        loop {
+            self.refresh(Some(&[topic.into()]))?;
+            let mut results = self.connections.on_each(&self.broker_ids(), &|_, it| query(it));
+            let mut partitions =
+                self.metadata.topic(topic).into_iter().flat_map(|it| &it.partitions);
+            if let Some(offline) = partitions.find(|it| it.leader_id < 0) {
+                let error =
+                    unavailable(format!("{topic}-{} has no leader", offline.partition_index));
+                results.push((offline.leader_id, Err(error)));
+            }
+            let retriable = results.iter().find_map(|(_, result)| retriable_error(result));
+            if retriable.is_none_or(|error| backoff.after(error).is_err()) {
+                return Ok(results);
+            }
+        }
+    }
+
+    /// Queries the leaders of these partitions, whose topics must be loaded. Returns a result for
+    /// every partition.
+    pub(crate) fn on_leaders<T: Send + 'static>(
+        &mut self,
+        partitions: &[Partition],
+        query: LeaderQuery<'_, T>,
+    ) -> ByPartition<Result<T>> {
+        let (mut results, mut pending) = (ByPartition::new(), partitions.to_vec());
+        let mut backoff = self.backoff();
+        loop {
+            let mut collect = |partition: Partition, result: Result<T>| {
+                let result = result.map_err(|it| explain_denial(it).context(label(&partition)));
+                results.insert(partition, result);
+            };
+            let mut led = SortedMap::<i32, Vec<Partition>>::new();
+            for partition in pending.iter().cloned() {
+                match self.metadata.leader(&partition.0, partition.1) {
+                    Ok(leader) => led.entry(leader).or_default().push(partition),
+                    Err(error) => collect(partition, Err(error)),
+                }
+            }
+            let leaders = Vec::from_iter(led.keys().copied());
+            for (id, response) in self.connections.on_each(&leaders, &|id, it| query(it, &led[&id]))
+            {
+                match response {
+                    Ok(response) => response.into_iter().for_each(|it| collect(it.0, it.1)),
+                    Err(error) => {
+                        led[&id].iter().for_each(|it| collect(it.clone(), Err(error.clone())))
+                    }
+                }
+            }
+            let mut retriable = None;
+            pending.retain(|partition| {
+                let result = results.entry(partition.clone()).or_insert_with(|| Err(omitted()));
+                retriable_error(result).map(|error| retriable = Some(error)).is_some()
+            });
+            let topics = Vec::from_iter(by_topic(&pending).map(|(topic, _)| topic));
+            if retriable.is_none_or(|error| backoff.after(error).is_err())
+                || self.refresh(Some(&topics)).is_err()
+            {
+                return results;
+            }
+        }
+    }
+
+    /// Waits briefly until every reachable broker has applied a committed change, so that the next
+    /// command sees it.
+    pub(crate) fn await_propagation<R: Request + Sync>(
+        &mut self,
+        request: &R,
+        is_applied: &(dyn Fn(R::Response) -> bool + Sync),
+    ) {
+        self.await_brokers(self.broker_ids(), &|client| client.call(request).map(is_applied));
+    }
+
+    /// Like [`Self::await_propagation`], for some brokers.
+    pub(crate) fn await_brokers(&mut self, mut brokers: Vec<i32>, is_applied: Query<'_, bool>) {
+        let mut backoff = Backoff::new(self.query_timeout());
+        loop {
+            let results = self.connections.on_each(&brokers, &|_, client| is_applied(client));
+            brokers = results.iter().filter(|it| it.1 == Ok(false)).map(|it| it.0).collect();
+            if brokers.is_empty() || backoff.after(unavailable("a broker is behind")).is_err() {
+                return;
+            }
+        }
+    }
+
+    pub(crate) fn broker_ids(&self) -> Vec<i32> {
+        self.metadata.brokers.keys().copied().collect()
+    }
+
+    /// The broker of a route, or [`ANY_BROKER`].
+    fn resolve(&mut self, route: Route<'_>) -> Result<i32> {
+        let (key_type, key) = match route {
+            // KRaft brokers forward requests to the controller.
+            Route::Any | Route::Controller => return Ok(ANY_BROKER),
+            Route::Broker(broker) => return Ok(broker),
+            Route::Group(group) => (0, Str::from(group)),
+            Route::Transaction(id) => (1, Str::from(id)),
+        };
+        if let Some(known) = self.coordinator.as_ref().filter(|it| it.0 == key_type && it.1 == key)
+        {
+            return Ok(known.2);
+        }
+        let request = FindCoordinatorRequest { key, key_type, ..Default::default() };
+        let sent = self.connections.send(ANY_BROKER, &request)?;
+        let found = self.connections.receive(sent, query_timeout(self.timeout))?;
+        check(found.error_code, &found.error_message)?;
+        self.connections.set_address(found.node_id, join_address(&found.host, found.port));
+        self.coordinator = Some((key_type, request.key, found.node_id));
+        Ok(found.node_id)
+    }
+
+    fn with_connections(connections: Connections, timeout: Duration) -> Self {
+        let metadata = Metadata::default();
+        Self { connections, metadata, timeout, partial_deadline: None, coordinator: None }
+    }
+
+    fn backoff(&self) -> Backoff {
+        let remaining = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
+        Backoff::new(self.partial_deadline.map_or(self.timeout, remaining))
+    }
+
+    fn retry(
+        &mut self,
+        route: Route<'_>,
+        attempt: &mut dyn FnMut(&mut Connections, i32) -> Result<()>,
+    ) -> Result<()> {
+        let is_for_controller = matches!(route, Route::Controller);
+        if is_for_controller && self.metadata.brokers.is_empty() {
+            self.refresh(Some(&[]))?;
+        }
+        let (mut backoff, mut next) = (self.backoff(), route);
+        loop {
+            let result = self.resolve(next).and_then(|it| attempt(&mut self.connections, it));
+            let Err(error) = result else { return Ok(()) };
+            let is_misrouted = is_for_controller && has_code(&error, ErrorCode::NOT_CONTROLLER);
+            backoff.after(error)?;
+            self.coordinator = None;
+            next = route;
+            if is_misrouted {
+                self.refresh(Some(&[]))?;
+                next = Route::Broker(self.metadata.controller);
+            }
+        }
+    }
+}
+
+/// Describes these topics, or all, without creating any.
+pub(crate) fn metadata_request(topics: Option<&[Str]>) -> MetadataRequest {
+    let topic =
+        |name: &Str| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
+    let topics = topics.map(|names| names.iter().map(topic).collect());
+    MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() }
+}
+
+fn query_timeout(timeout: Duration) -> Duration {
+    QUERY_TIMEOUT_MIN.max(timeout / 6)
+}
+
+fn retriable_error<T>(result: &Result<T>) -> Option<Error> {
+    result.as_ref().err().filter(|error| error.is_retriable()).cloned()
+}

@@ -1,0 +1,40 @@
+//! `corelane topic`.
+
+mod describe;
+mod lifecycle;
+mod trim;
+
+use clap::Subcommand;
+use client::Result;
+
+use crate::report::Report;
+use crate::session::Session;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Action {
+    /// Creates topics.
+    Create(lifecycle::Create),
+    /// Lists topics.
+    List(describe::List),
+    /// Shows a topic's configs, and each partition's replicas, offsets and size.
+    Describe(describe::Describe),
+    /// Changes a topic's configs, or adds partitions.
+    Alter(lifecycle::Alter),
+    /// Deletes topics with all their records.
+    Delete(lifecycle::Delete),
+    /// Deletes the oldest records of a topic.
+    Trim(trim::Trim),
+}
+
+impl Action {
+    pub(crate) fn run(&self, session: &mut Session) -> Result<Report> {
+        match self {
+            Self::Create(action) => action.run(session),
+            Self::List(action) => action.run(session),
+            Self::Describe(action) => action.run(session),
+            Self::Alter(action) => action.run(session),
+            Self::Delete(action) => action.run(session),
+            Self::Trim(action) => action.run(session),
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! `topic list` and `topic describe`.
+
+use clap::Args;
+use client::{ConfigResource, Result};
+use protocol::metadata_response::MetadataResponseTopic;
+
+use crate::report::{Report, Table, row};
+use crate::session::Session;
+use crate::{configs, log_dirs, offsets};
+
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    /// Include internal topics.
+    #[arg(short, long)]
+    internal: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Describe {
+    /// The topic.
+    topic: String,
+    /// Only these partitions, separated by commas.
+    #[arg(short, long, value_name = "INDEX", value_delimiter = ',')]
+    partition: Vec<i32>,
+    /// Include configs that have their default value.
+    #[arg(short, long)]
+    all: bool,
+}
+
+impl List {
+    pub(super) fn run(&self, session: &mut Session) -> Result<Report> {
+        session.refresh(None)?;
+        let columns = "topic partitions replication_factor under_replicated offline | id internal";
+        let mut table = Table::new("topics", columns);
+        for (name, topic) in &session.metadata.topics {
+            if topic.is_internal && !self.internal {
+                continue;
+            }
+            let partitions = || topic.partitions.iter();
+            table.push(row![
+                &**name,
+                topic.partitions.len(),
+                replication_factor(topic),
+                partitions().filter(|it| it.isr_nodes.len() < it.replica_nodes.len()).count(),
+                partitions().filter(|it| it.leader_id < 0).count(),
+                topic.topic_id.to_string(),
+                topic.is_internal,
+            ]);
+        }
+        Ok(table.into())
+    }
+}
+
+impl Describe {
+    pub(super) fn run(&self, session: &mut Session) -> Result<Report> {
+        let partitions = session.select(Some(&self.topic), &self.partition)?;
+        let configs = configs::describe_if_permitted(session, ConfigResource::Topic(&self.topic))?;
+        session.accept_partial_results();
+        let logs = offsets::logs(session, &partitions);
+        let sizes = log_dirs::replica_sizes(session, &partitions);
+        let mut table = Table::new(
+            "partitions",
+            "partition leader epoch replicas isr start_offset stable_offset end_offset size_bytes \
+             | offline_replicas",
+        );
+        let (mut report, mut total_bytes) = (Report::default(), Some(0));
+        for (partition, log) in logs {
+            let state = session.metadata.partition(&self.topic, partition.1)?;
+            let log = report.partial(log);
+            let mut replicas = sizes.get(&partition).into_iter().flatten();
+            let bytes = replicas.find(|(broker, _)| *broker == state.leader_id).map(|it| it.1);
+            total_bytes = total_bytes.zip(bytes).map(|(total, bytes)| total + bytes);
+            table.push(row![
+                partition.1,
+                (state.leader_id >= 0).then_some(state.leader_id),
+                state.leader_epoch,
+                &state.replica_nodes[..],
+                &state.isr_nodes[..],
+                log.as_ref().map(|it| it.start),
+                log.as_ref().map(|it| it.last_stable),
+                log.as_ref().map(|it| it.high_watermark),
+                bytes,
+                &state.offline_replicas[..],
+            ]);
+        }
+        let topic = session.metadata.topic(&self.topic)?;
+        report.field("topic", &*self.topic);
+        report.field("id", topic.topic_id.to_string());
+        report.field("partition_count", topic.partitions.len());
+        report.field("replication_factor", replication_factor(topic));
+        report.field("size_bytes", total_bytes);
+        Ok(report.with(configs::table(&configs, self.all)).with(table))
+    }
+}
+
+/// The fewest replicas of any partition, since a reassignment adds some temporarily.
+pub(super) fn replication_factor(topic: &MetadataResponseTopic) -> Option<usize> {
+    topic.partitions.iter().map(|partition| partition.replica_nodes.len()).min()
+}

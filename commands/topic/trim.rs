@@ -1,0 +1,83 @@
+//! `topic trim`.
+
+use clap::{ArgGroup, Args, value_parser};
+use client::Result;
+use protocol::DeleteRecordsRequest;
+use protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+
+use crate::error::{check, fatal, single};
+use crate::offsets::{self, Isolation, Position};
+use crate::parse;
+use crate::plan::{self, Confirmation};
+use crate::report::{Report, Table, counted, row};
+use crate::session::{ByPartition, Partition, Session, label};
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("limit").required(true))]
+pub(crate) struct Trim {
+    /// The topic.
+    topic: String,
+    /// Only these partitions, separated by commas.
+    #[arg(short, long, value_name = "INDEX", value_delimiter = ',')]
+    partition: Vec<i32>,
+    /// Delete the records before this offset.
+    #[arg(long, group = "limit", value_name = "OFFSET")]
+    #[arg(value_parser = value_parser!(i64).range(0..))]
+    before_offset: Option<i64>,
+    /// Delete the records before this time, such as 2026-01-31T08:00:00Z, or 7d for a week ago.
+    #[arg(long, group = "limit", value_name = "TIME", value_parser = parse::time)]
+    before_time: Option<i64>,
+    /// Delete all records.
+    #[arg(long, group = "limit")]
+    all: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+impl Trim {
+    pub(super) fn run(&self, session: &mut Session) -> Result<Report> {
+        let partitions = session.select(Some(&self.topic), &self.partition)?;
+        let position = self.before_offset.map(Position::Offset);
+        let position = position.or(self.before_time.map(Position::Time)).unwrap_or(Position::End);
+        let located = offsets::locate(session, &partitions, position, Isolation::ReadUncommitted)?;
+        let mut table =
+            Table::new("partitions", "partition start_offset new_start_offset end_offset");
+        let (mut targets, mut records) = (ByPartition::new(), 0);
+        for (partition, it) in partitions.iter().zip(located) {
+            // A mistyped offset must not empty the partition.
+            if self.before_offset.is_some_and(|offset| offset > it.end) {
+                let (name, end) = (label(partition), it.end);
+                return Err(fatal(format!(
+                    "{name} ends at offset {end}; --all deletes all records"
+                )));
+            }
+            table.push(row![partition.1, it.start, it.offset, it.end]);
+            targets.insert(partition.clone(), it.offset);
+            records += (it.offset - it.start) as usize;
+        }
+        let action = format!("delete up to {} of {:?}", counted(records, "record"), self.topic);
+        if !self.confirmation.approves(&table, &action)? {
+            return Ok(plan::unapplied(table));
+        }
+        let timeout_ms = session.query_timeout().as_millis() as i32 / 2;
+        let target = |partition: &Partition| DeleteRecordsPartition {
+            partition_index: partition.1,
+            offset: targets[partition],
+            ..Default::default()
+        };
+        let request = |led: &[Partition]| {
+            let (name, partitions) = (self.topic.as_str().into(), led.iter().map(target).collect());
+            let topics = vec![DeleteRecordsTopic { name, partitions, ..Default::default() }];
+            DeleteRecordsRequest { topics, timeout_ms, ..Default::default() }
+        };
+        let results = session.on_leaders(&partitions, &|client, led| {
+            let topic = single(client.call(&request(led))?.topics)?;
+            let results = topic
+                .partitions
+                .iter()
+                .map(|it| ((topic.name.clone(), it.partition_index), check(it.error_code, &None)));
+            Ok(results.collect())
+        });
+        Ok(plan::applied(table, "trimmed", &Vec::from_iter(results.into_values())))
+    }
+}

@@ -1,0 +1,118 @@
+//! Commands while leaders move and nodes are down.
+
+use std::net::TcpListener;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use blackbox::{Cluster, Running, TIME_MAX, await_that, corelane, free_port};
+use harness::Child;
+
+use super::fixture::{Fixture, rows};
+
+#[test]
+fn an_unreachable_or_silent_server_gives_one_line() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    for (port, cause) in
+        [(free_port(), "refused"), (silent.local_addr().unwrap().port(), "timed out")]
+    {
+        let (mut command, address) = (Command::new(corelane()), format!("127.0.0.1:{port}"));
+        command.args(["topic", "list", "--timeout", "1", "-b", &address]);
+        let finished = Running::start(&mut command).finish().fails().says(&address).says(cause);
+        assert_eq!(finished.stderr.lines().count(), 1, "{finished}");
+    }
+}
+
+#[test]
+fn records_arrive_once_and_in_order_while_leaders_die_and_move() {
+    const KEYS: usize = 50;
+    let mut it = Fixture::plain();
+    it.ok("topic create load -p 6");
+    let mut consumer =
+        Running::start(&mut it.command("consume load -g load --from-beginning --timeout 120"));
+    // Small batches keep several requests in flight.
+    let mut command = it.command("produce load -K : --batch-size 300 --timeout 120");
+    let mut producer = Child::spawn_interactive(&mut command).unwrap();
+    static IS_DONE: AtomicBool = AtomicBool::new(false);
+    let writer = thread::spawn(move || {
+        let numbers = (0..).take_while(|_| !IS_DONE.load(Ordering::Relaxed));
+        let count = numbers
+            .inspect(|it| producer.write_line(&format!("{}:{it:020}", it % KEYS)).unwrap())
+            .count();
+        producer.close_input();
+        (count, producer.finish(TIME_MAX).unwrap())
+    });
+    consumer.wait_for("\n");
+    let await_progress = |it: &Fixture| {
+        let before = it.client.end_offset("load", 0);
+        await_that("records arrive", || it.client.end_offset("load", 0) > before + 200);
+    };
+    let coordinator = it.rows("group list", "groups", "{coordinator}")[0].parse().unwrap();
+    it.cluster.node(coordinator).kill();
+    await_progress(&it);
+    it.cluster.node(coordinator).start_again();
+    it.client.await_full_isrs();
+    it.ok("cluster elect").says("elected");
+    await_progress(&it);
+    IS_DONE.store(true, Ordering::Relaxed);
+    let (count, produced) = writer.join().unwrap();
+    assert!(produced.status.success(), "{produced}");
+    it.await_rows("group describe load", "", "{lag}", &["0"]);
+    let (consumed, mut expected) = (consumer.stop().ok().stdout, Vec::from_iter(0..KEYS));
+    for number in consumed.lines().map(|line| line.parse::<usize>().unwrap()) {
+        assert_eq!(number, expected[number % KEYS]);
+        expected[number % KEYS] += KEYS;
+    }
+    assert_eq!(consumed.lines().count(), count);
+}
+
+#[test]
+fn a_broker_that_is_down_shows_in_results_and_exit_statuses() {
+    let mut it = Fixture::plain();
+    it.ok("topic create safe -p 3");
+    it.client.create_assigned_topic("single", &[&[1], &[2]], &[("min.insync.replicas", "1")]);
+    it.ok("group reset readers -t single --to-earliest --create --yes");
+    // The first bootstrap server.
+    it.cluster.node(1).stop();
+    it.await_rows("cluster status", "brokers", "{state}", &["down", "up", "up"]);
+    let status =
+        it.run("cluster status", "").says("1 partition without a reachable leader: single-0");
+    assert_eq!(status.status.code(), Some(4));
+    assert_eq!(it.rows("topic list", "topics", "{under_replicated} {offline}")[0], "3 0");
+    for line in ["topic describe single", "group describe readers"] {
+        let partial = it.run(&format!("{line} --json --timeout 10"), "").fails().says("incomplete");
+        assert_eq!(rows(&partial, "partitions", "{end_offset}"), ["-", "0"]);
+    }
+    it.fails(
+        "produce single -p 0 --timeout 1 --no-idempotence",
+        "no leader; 0 records acknowledged",
+    );
+    it.fails("consume single -e --timeout 1", "single-0: the partition has no leader");
+    it.fails("cluster elect --unclean", "pass --yes to risk losing records of 1 partition");
+    it.fails("cluster elect --unclean --yes", "ELIGIBLE_LEADERS_NOT_AVAILABLE");
+    it.fails("cluster reassign start --balance --yes", "broker 1 is down");
+    it.run("produce single", "avoids the offline partition\n").ok();
+    it.ok("topic delete single --yes");
+    assert_eq!(it.run("cluster status", "").says("degraded").status.code(), Some(3));
+    it.cluster.node(2).kill();
+    assert_eq!(it.run("cluster status --timeout 6", "").status.code(), Some(4));
+}
+
+#[test]
+fn an_unclean_election_revives_a_partition_with_a_stale_replica() {
+    let mut cluster = Cluster::start(1, 2, &[]);
+    let (client, survivor) = (cluster.client(), cluster.node(2).address());
+    client.create_assigned_topic("stale", &[&[1, 2]], &[]);
+    client.produce("stale", 0, &["kept"]);
+    cluster.node(2).stop();
+    client.produce("stale", 0, &["lost"]);
+    cluster.node(1).stop();
+    cluster.node(2).start_again();
+    let run = |line: &str| {
+        Running::start(Command::new(corelane()).args(line.split(' ')).args(["-b", &survivor]))
+            .finish()
+    };
+    await_that("the survivor is up", || run("cluster status").stdout.contains(" up "));
+    run("cluster elect --unclean --yes").ok().says("elected");
+    run("consume stale -e").ok().prints("kept");
+}

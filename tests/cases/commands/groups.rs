@@ -1,0 +1,140 @@
+//! `corelane group`, and `corelane consume` in a group.
+
+use blackbox::{Running, await_that};
+use client::succeeded;
+use protocol::{
+    ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest,
+};
+
+use super::fixture::Fixture;
+use crate::upgrade::streams_join;
+
+pub(super) fn resume_and_reset(it: &Fixture) {
+    it.ok("topic create jobs");
+    it.client.produce("jobs", 0, &["a", "b", "c", "d", "e"]);
+    it.ok("consume jobs -g classic --from-beginning -n 2").prints("a\nb");
+    it.ok("consume jobs -g classic --from-beginning -n 1").prints("c");
+    let describe = "group describe classic";
+    assert_eq!(it.rows(describe, "partitions", "{committed} {lag} {cause}"), ["3 2 no_members"]);
+    it.fails("group reset classic --to-earliest", "pass --yes");
+    it.fails("group reset missing -t jobs --to-earliest --yes", "does not exist");
+    it.fails("group describe missing", "group \"missing\" does not exist");
+    for (target, offset) in [
+        ("--to-earliest --dry-run", 3),
+        ("--shift-by -2", 1),
+        ("--to-offset 99", 5),
+        ("--to-earliest", 0),
+        ("--to-latest", 5),
+        ("--to-time 1970-01-01", 0),
+    ] {
+        let theirs = target.replace("time 1970-01-01", "datetime 1970-01-01T00:00:00.000");
+        let tool = format!("consumer-groups --reset-offsets --group classic --all-topics {theirs}");
+        let planned = format!("group reset classic {} --dry-run", target.replace(" --dry-run", ""));
+        it.compare(&planned, "partitions", &tool, "classic {topic} {partition} {new_offset}");
+        it.ok(&format!("group reset classic {target} --yes"));
+        assert_eq!(it.client.committed_offset("classic", "jobs", 0), Some(offset), "{target}");
+    }
+    it.ok("group reset seeded -t jobs --to-offset 4 --create --yes");
+    it.ok("consume jobs -g seeded -e").prints("e");
+    it.fails("group delete seeded", "pass --yes");
+    it.ok("group delete seeded --dry-run");
+    it.ok("group delete seeded --yes");
+    assert_eq!(it.rows("group list", "groups", "{group} {state}"), ["classic Empty"]);
+}
+
+pub(super) fn rebalance(it: &Fixture) {
+    it.ok("topic create shared -p 2");
+    let start = || Running::start(&mut it.command("consume shared -g pair --from-beginning"));
+    let ([mut first, mut second], describe) = ([start(), start()], "group describe pair");
+    it.await_rows(describe, "members", "{partition_count}", &["1", "1"]);
+    let produce = |value: &str| [0, 1].map(|index| it.client.produce("shared", index, &[value]));
+    produce("early");
+    first.wait_for("early");
+    second.wait_for("early");
+    it.fails("group reset pair --to-earliest --yes", "has 2 members");
+    it.fails("group delete pair --yes", "has 2 members");
+    let tool = "consumer-groups --describe --group pair --members";
+    it.compare(describe, "members", tool, "pair {member} /{host} {client_id} {partition_count}");
+    first.stop().ok().prints("early");
+    produce("late");
+    (0..2).for_each(|_| second.wait_for("late"));
+    second.stop().ok().prints("early\nlate\nlate");
+    assert_eq!(it.rows(describe, "", "{state} {lag}"), ["Empty 0"]);
+}
+
+/// Each group is named after its type, and reads the five records of `jobs`.
+pub(super) fn other_types(it: &Fixture) {
+    for (group, tool, template) in [
+        ("consumer", "consumer-groups", "* {topic} {partition} {committed} {end_offset} {lag} *"),
+        ("share", "share-groups", "share {topic} {partition} {committed} {lag}"),
+        ("streams", "streams-groups", "streams {topic} {partition} {lag}"),
+    ] {
+        let describe = format!("group describe {group}");
+        let join = || {
+            let mut epoch = 0;
+            await_that("the member has its partition", || {
+                epoch = heartbeat(it, group, epoch);
+                it.rows(&describe, "partitions", "{topic} {members}") == ["jobs member"]
+            });
+        };
+        join();
+        let lag = if group == "share" { "-" } else { "5" };
+        let summary = it.rows(&describe, "", "{type} {lag} {uncommitted_partitions}");
+        assert_eq!(summary, [format!("{group} {lag} 1")]);
+        assert_eq!(it.rows(&format!("group list --type {group}"), "groups", "{group}"), [group]);
+        it.compare("group list", "groups", "groups --list", "{group} {type} {protocol}");
+        heartbeat(it, group, -1);
+        it.ok(&format!("group reset {group} -t jobs --to-offset 2 --yes"));
+        assert_eq!(it.rows(&describe, "partitions", "{committed} {lag}"), ["2 3"]);
+        // Kafka's tool for streams groups shows only assigned partitions.
+        join();
+        it.compare(
+            &describe,
+            "partitions",
+            &format!("{tool} --describe --group {group}"),
+            template,
+        );
+        heartbeat(it, group, -1);
+        it.ok(&format!("group delete {group} --yes"));
+        it.fails(&describe, "does not exist");
+    }
+}
+
+/// Returns the member's new epoch.
+fn heartbeat(it: &Fixture, group: &str, member_epoch: i32) -> i32 {
+    it.client.on_coordinator(group, |client| {
+        let (group_id, member_id) = (group.into(), "member".into());
+        let subscribed_topic_names = Some(vec!["jobs".into()]);
+        let (code, epoch) = match group {
+            "consumer" => {
+                let request = ConsumerGroupHeartbeatRequest {
+                    group_id,
+                    member_id,
+                    member_epoch,
+                    subscribed_topic_names,
+                    rebalance_timeout_ms: 60_000,
+                    topic_partitions: Some(Vec::new()),
+                    ..Default::default()
+                };
+                client.call(&request).map(|it| (it.error_code, it.member_epoch))?
+            }
+            "share" => {
+                let request = ShareGroupHeartbeatRequest {
+                    group_id,
+                    member_id,
+                    member_epoch,
+                    subscribed_topic_names,
+                    ..Default::default()
+                };
+                client.call(&request).map(|it| (it.error_code, it.member_epoch))?
+            }
+            _ => {
+                let join = streams_join(group, "member", "process", &["jobs"]);
+                let topology = join.topology.filter(|_| member_epoch == 0);
+                let request = StreamsGroupHeartbeatRequest { member_epoch, topology, ..join };
+                client.call(&request).map(|it| (it.error_code, it.member_epoch))?
+            }
+        };
+        succeeded("a heartbeat", code).map(|()| epoch)
+    })
+}

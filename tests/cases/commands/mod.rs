@@ -1,0 +1,56 @@
+//! The commands that operate a cluster. The same scenarios run on three plain nodes, on three
+//! secured nodes, and in a campaign on Kafka, where Kafka's tools must report the same.
+
+mod cluster;
+mod failures;
+mod fixture;
+mod groups;
+mod help;
+mod records;
+mod security;
+mod topics;
+mod transactions;
+
+use blackbox::{Target, target};
+
+use self::fixture::Fixture;
+
+#[test]
+fn every_command_works_on_three_nodes() {
+    run_scenarios(&Fixture::plain());
+}
+
+#[test]
+fn every_command_works_with_tls_sasl_and_acls() {
+    let fixture = Fixture::secured(target());
+    run_scenarios(&fixture);
+    security::permissions(&fixture);
+}
+
+mod campaign {
+    use super::*;
+
+    #[test]
+    #[ignore = "a campaign"]
+    fn commands() {
+        let fixture = Fixture::secured(Target::Kafka);
+        run_scenarios(&fixture);
+        security::permissions(&fixture);
+    }
+}
+
+fn run_scenarios(fixture: &Fixture) {
+    topics::lifecycle(fixture);
+    records::round_trips(fixture);
+    records::positions(fixture);
+    records::rejections(fixture);
+    groups::resume_and_reset(fixture);
+    groups::rebalance(fixture);
+    groups::other_types(fixture);
+    transactions::blocked_group(fixture);
+    transactions::hanging(fixture);
+    cluster::status_and_configs(fixture);
+    cluster::reassign_and_elect(fixture);
+    security::users_and_quotas(fixture);
+    security::acls(fixture);
+}
