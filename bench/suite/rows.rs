@@ -1,6 +1,7 @@
 //! The rows of the benchmark pages: which load runs on which setups, and the goal.
 
 use super::backlog::Reader;
+use super::commands::{self, Tool};
 use super::counts::{self, COUNTED, Request};
 use super::perf::{self, Perf};
 use super::session::Session;
@@ -191,6 +192,13 @@ pub(super) const ROWS: &[Row] = &[
     alone("The same: reload", TXN_IDS.column(transactions::RELOAD, "ms"), CORELANE_IDS)
         .named("txn-reload")
         .goal(AtMost(1_000.0)),
+    alone("`corelane topic list` with 3,000 partitions", CLI_LIST, CORELANE_3).goal(AtMost(50.0)),
+    alone("`corelane produce`, a million lines", CLI_PRODUCE, CORELANE_3)
+        .against((KCAT_PRODUCE, CORELANE_3), "kcat")
+        .goal(AtMost(1.0)),
+    alone("`corelane consume`, a million lines", CLI_CONSUME, CORELANE_3)
+        .against((KCAT_CONSUME, CORELANE_3), "kcat")
+        .goal(AtMost(1.0)),
 ];
 
 /// The README's table: a title, and the name of a row that compares with Kafka.
@@ -314,6 +322,11 @@ const WIDE_PEAK: Load = load("wide-peak", "MB/s", |it| sustained::peak(it, 600))
 const WIDE_TAIL: Load = load("wide-tail", "times", |it| {
     sustained::tail(it, 600, half(it, (WIDE_PEAK, CORELANE_RETENTION))?)
 });
+const CLI_LIST: Load = last("cli-list", "ms", commands::list);
+const CLI_PRODUCE: Load = load("cli-produce", "ms", |it| commands::produce(it, Tool::Corelane));
+const KCAT_PRODUCE: Load = load("kcat-produce", "ms", |it| commands::produce(it, Tool::Kcat));
+const CLI_CONSUME: Load = load("cli-consume", "ms", |it| commands::consume(it, Tool::Corelane));
+const KCAT_CONSUME: Load = load("kcat-consume", "ms", |it| commands::consume(it, Tool::Kcat));
 const RESTART: Load = last("restart", "ms", restart::run);
 const RF3_BULK: Load = load("rf3-bulk", "s/GB", |it| perf::cpu(it, LARGE));
 const RF3_PACED: Load = load("rf3-paced", "µs/record", |it| perf::cpu(it, PACED));
