@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -11,7 +10,6 @@ use base::SortedSet;
 use clap::{Args, Subcommand, value_parser};
 use client::requests::new_topic;
 use client::{ClientSettings, Cluster, Layout, connect_broker};
-use uring::{Bell, Signals};
 
 use crate::link::CLIENT_ID;
 use crate::payload::unix_time;
@@ -35,7 +33,7 @@ pub struct Options {
     command: Option<Command>,
     /// Brokers of the cluster, separated by commas.
     #[arg(long, required = true, value_name = "HOST:PORT", value_delimiter = ',')]
-    #[arg(value_parser = address)]
+    #[arg(value_parser = client::parse_address)]
     bootstrap_server: Vec<String>,
     /// Kafka client properties: security.protocol, ssl.*, sasl.* and client.id.
     #[arg(long, value_name = "FILE")]
@@ -122,9 +120,12 @@ fn benchmark(options: &Options) -> Result<(), String> {
         return Err("--idempotence needs --acks all".to_owned());
     }
     options.output.check_writable()?;
-    let stop = stop_on_signal().map_err(|error| format!("handling signals: {error}"))?;
+    let announce = || notify("Stopping. Interrupt again to quit without saving or cleaning up.");
+    let stop =
+        client::stop_on_signal(announce).map_err(|error| format!("handling signals: {error}"))?;
     // If this fails, the connection that exceeds the limit reports it.
     let _ = uring::raise_open_files_limit();
+    let read_settings = |path| ClientSettings::from_file(path, notify);
     let settings = options.command_config.as_deref().map(read_settings).transpose()?;
     let settings =
         settings.unwrap_or_default().with_timeout(Duration::from_secs_f64(options.timeout));
@@ -304,35 +305,6 @@ fn printable(text: &str) -> String {
     text.chars().map(escape).collect()
 }
 
-/// The first signal sets the flag and the second ends the process. Must precede all threads.
-fn stop_on_signal() -> io::Result<Arc<AtomicBool>> {
-    let (signals, bell, stop) = (Signals::block()?, Bell::new()?, Arc::new(AtomicBool::new(false)));
-    let flag = Arc::clone(&stop);
-    std::thread::Builder::new().spawn(move || {
-        while signals.wait(&bell).is_ok() {
-            if flag.swap(true, Ordering::SeqCst) {
-                std::process::exit(130);
-            }
-            notify("Stopping. Interrupt again to quit without saving or cleaning up.");
-        }
-    })?;
-    Ok(stop)
-}
-
-/// Reads the file of `--command-config`. See [`ClientSettings::from_properties`].
-pub fn read_settings(path: &Path) -> Result<ClientSettings, String> {
-    let bytes = fs::read(path).map_err(|error| cannot("read", path, error))?;
-    let properties = config::parse_properties(&bytes).map_err(|it| cannot("parse", path, it))?;
-    let settings =
-        ClientSettings::from_properties(&properties).map_err(|it| cannot("use", path, it))?;
-    let used = ["security.protocol", "ssl.", "sasl.", "client.id"];
-    // Keys are not printed: a broken continuation line turns a secret into one.
-    if properties.keys().any(|key| !used.iter().any(|it| key.starts_with(it))) {
-        notify("Warning: only security.protocol, ssl.*, sasl.* and client.id take effect");
-    }
-    Ok(settings)
-}
-
 fn read_run(path: &Path) -> Result<Run, String> {
     let file = File::open(path).map_err(|error| cannot("read", path, error))?;
     match serde_json::from_reader(BufReader::new(file)) {
@@ -348,14 +320,6 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
 
 fn cannot(verb: &str, path: &Path, error: impl std::fmt::Display) -> String {
     format!("cannot {verb} {}: {error}", path.display())
-}
-
-/// Parses a `HOST:PORT` argument.
-pub fn address(text: &str) -> Result<String, &'static str> {
-    match text.trim().rsplit_once(':').map(|(host, port)| (host, port.parse::<u16>())) {
-        Some((host, Ok(1..))) if !host.is_empty() && !host.contains('/') => Ok(text.trim().into()),
-        _ => Err("expected HOST:PORT"),
-    }
 }
 
 fn pair(text: &str) -> Result<(String, String), &'static str> {

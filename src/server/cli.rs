@@ -97,7 +97,7 @@ pub(crate) struct CheckOptions {
 pub(crate) struct ClusterCheckOptions {
     /// Check whether the cluster of these brokers, separated by commas, can migrate to Corelane.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
-    #[arg(value_parser = loadgen::command::address)]
+    #[arg(value_parser = client::parse_address)]
     pub(crate) bootstrap_server: Vec<String>,
     /// Check instead whether this node can be stopped now.
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]

@@ -71,7 +71,9 @@ fn decide(facts: &QueryResult<Facts>, node: Option<i32>) -> Findings {
 }
 
 fn collector(options: &ClusterCheckOptions, timeout: Duration) -> Result<Collector, String> {
-    let read = |path: &Option<PathBuf>| path.as_deref().map(loadgen::command::read_settings);
+    let read = |path: &Option<PathBuf>| {
+        path.as_deref().map(|path| client::ClientSettings::from_file(path, output::progress))
+    };
     let brokers = read(&options.command_config).transpose()?.unwrap_or_default();
     let controllers = read(&options.controller_config).transpose()?.unwrap_or(brokers.clone());
     let [brokers, controllers] =
