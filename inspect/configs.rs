@@ -4,7 +4,7 @@ use client::{Client, ConfigResource, Result, requests, succeeded};
 use cluster_state::TopicConfig;
 use protocol::describe_configs_response::DescribeConfigsResourceResult;
 
-/// The configs in effect on this broker. Sensitive values are dropped even if the broker sends them.
+/// The configs in effect on this broker. Drops sensitive values even if the broker sends them.
 pub fn topic_configs(client: &mut Client, topic: &str) -> Result<Vec<TopicConfig>> {
     let request = requests::describe_configs(ConfigResource::Topic(topic), None);
     let mut configs = Vec::new();

@@ -58,7 +58,7 @@ pub(crate) struct Round {
     pub(crate) snapshot: Snapshot,
     /// When the partitions were read.
     pub(crate) read_at: Instant,
-    /// Omits the time to connect.
+    /// A measure of the brokers' work. Omits connecting, and steps that waited for a timeout.
     pub(crate) duration: Duration,
 }
 
@@ -68,6 +68,8 @@ struct Query {
     /// None after the connection has failed.
     client: Option<Client>,
     error: Option<String>,
+    /// Whether a request of the current step has timed out.
+    timed_out: bool,
     groups: Vec<Group>,
     partitions: Vec<(PartitionId, PartitionState)>,
     transactions: Vec<Transaction>,
@@ -80,22 +82,22 @@ impl Connections {
             client: target.key().and_then(|key| open.remove(&key)),
             error: target.endpoint.as_ref().err().cloned(),
             target,
+            timed_out: false,
             groups: Vec::new(),
             partitions: Vec::new(),
             transactions: Vec::new(),
         }));
         in_parallel(&mut queries, Query::connect);
-        let started = Instant::now();
-        in_parallel(&mut queries, Query::read_groups);
+        let mut duration = in_parallel(&mut queries, Query::read_groups);
         let read_at = Instant::now();
         let time_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64);
-        in_parallel(&mut queries, Query::read_partitions);
-        in_parallel(&mut queries, Query::read_transactions);
+        duration += in_parallel(&mut queries, Query::read_partitions);
+        duration += in_parallel(&mut queries, Query::read_transactions);
         let mut snapshot = Snapshot { time_ms, ..Snapshot::default() };
         for query in queries {
             self.0.extend(query.target.key().zip(query.finish(&mut snapshot)));
         }
-        Round { snapshot, read_at, duration: started.elapsed() }
+        Round { snapshot, read_at, duration }
     }
 }
 
@@ -106,8 +108,10 @@ impl Target {
 }
 
 /// Runs a step on a thread per broker. At the deadline it closes the unfinished ones' sockets.
-fn in_parallel(queries: &mut [Query], step: fn(&mut Query) -> Result<()>) {
-    let deadline = Instant::now() + STEP_TIMEOUT;
+/// Returns the step's share of [`Round::duration`].
+fn in_parallel(queries: &mut [Query], step: fn(&mut Query) -> Result<()>) -> Duration {
+    let started = Instant::now();
+    queries.iter_mut().for_each(|query| query.timed_out = false);
     let results: Vec<Result<()>> = thread::scope(|scope| {
         let running = Vec::from_iter(queries.iter_mut().map(|query| {
             let socket = query.client.as_ref().map(|it| it.socket().try_clone()).transpose()?;
@@ -117,7 +121,7 @@ fn in_parallel(queries: &mut [Query], step: fn(&mut Query) -> Result<()>) {
         }));
         Vec::from_iter(running.into_iter().map(|running| {
             let (socket, result) = running?;
-            let remaining = deadline.saturating_duration_since(Instant::now());
+            let remaining = STEP_TIMEOUT.saturating_sub(started.elapsed());
             result.recv_timeout(remaining).unwrap_or_else(|_| {
                 socket.map_or(Ok(()), |socket| socket.shutdown(Shutdown::Both))?;
                 Err(Error::new(ErrorKind::Timeout, "timed out"))
@@ -127,6 +131,7 @@ fn in_parallel(queries: &mut [Query], step: fn(&mut Query) -> Result<()>) {
     for (query, result) in queries.iter_mut().zip(results) {
         result.unwrap_or_else(|error| query.fail(&error));
     }
+    if queries.iter().any(|query| query.timed_out) { Duration::ZERO } else { started.elapsed() }
 }
 
 impl Query {
@@ -161,7 +166,7 @@ impl Query {
         // The coordinator asks other brokers for share offsets, and one of those may be hung.
         match describe_bounded(client, share, &mut entries) {
             Err(error) if is_timeout(&error) => {
-                self.fail(&error);
+                self.fail(&error.context("a share group depends on another broker"));
                 self.connect()
             }
             result => result,
@@ -198,6 +203,7 @@ impl Query {
         if !matches!(error.kind(), ErrorKind::Kafka(_) | ErrorKind::UnsupportedApi) {
             self.client = None;
         }
+        self.timed_out |= is_timeout(error);
         self.error.get_or_insert_with(|| error.to_string());
     }
 

@@ -45,10 +45,10 @@ impl TlsWorkers {
     ///
     /// # Errors
     /// If a thread cannot be started.
-    pub fn start(registry: Registry, count: usize) -> io::Result<Self> {
+    pub fn start(registry: impl Into<Arc<Registry>>, count: usize) -> io::Result<Self> {
         // A thread that does not block SIGTERM would let it end the process at once.
         let _blocked = uring::Signals::block()?;
-        let (registry, queued_steps) = (Arc::new(registry), Arc::<AtomicUsize>::default());
+        let (registry, queued_steps) = (registry.into(), Arc::<AtomicUsize>::default());
         let (steps, arrivals) = channel();
         let queue =
             FairQueue { arrivals, classes: VecDeque::new(), len: Arc::clone(&queued_steps) };

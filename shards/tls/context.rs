@@ -102,6 +102,14 @@ impl Context {
         Ok(Session::client(connection?))
     }
 
+    /// The configuration of outbound connections, for a blocking client.
+    ///
+    /// # Errors
+    /// If the listener's settings are not valid for a client.
+    pub fn client(&self) -> Result<Arc<ClientConfig>, ConfigError> {
+        self.client.clone()
+    }
+
     /// Whether the listener requests client certificates.
     pub fn verifies_clients(&self) -> bool {
         self.server.is_some() && verifies_clients(&self.listener.properties)

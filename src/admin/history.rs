@@ -99,15 +99,19 @@ impl History {
         self.baselines[0].uptime
     }
 
-    /// The part of a cumulative report that falls into the last 30 to 60 s, without its errors.
+    /// The part of a cumulative report that falls into the last 30 to 60 s.
     pub(crate) fn recent(&self, api: &ApiReport) -> ApiReport {
         let before = find(&self.baselines[0].apis, api.name);
         let recent =
             |(stage, _): &(Stage, _)| Some((*stage, Arc::new(since(api, before, *stage)?)));
+        let errors = api.errors.iter().map(|&(code, count)| {
+            let earlier = before.and_then(|before| before.errors.iter().find(|it| it.0 == code));
+            (code, count.saturating_sub(earlier.map_or(0, |it| it.1)))
+        });
         ApiReport {
             name: api.name,
             requests: api.requests.saturating_sub(before.map_or(0, |before| before.requests)),
-            errors: Vec::new(),
+            errors: errors.filter(|(_, count)| *count > 0).collect(),
             stages: api.stages.iter().filter_map(recent).collect(),
         }
     }

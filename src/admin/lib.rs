@@ -2,10 +2,12 @@
 //! (decision 0033).
 //!
 //! [`Route::of`] checks a request's credentials and names its resource. The resource is then
-//! rendered from a [`Sample`] of the node and its [`History`].
+//! rendered from a [`Sample`] of the node and its [`History`], or from what the brokers have
+//! reported (decision 0053).
 //!
-//! Depends on: `base`, `config`, `metadata`, `telemetry`. Deliberately absent: sockets, threads and
-//! clocks, which are in `httpd` and `corelane`, and any way to change the node.
+//! Depends on: `base`, `cluster_state`, `config`, `metadata`, `protocol`, `telemetry`.
+//! Deliberately absent: sockets, threads and clocks, which are in `httpd`, `inspect` and
+//! `corelane`, and any way to change the node.
 
 mod access;
 mod api;
@@ -21,6 +23,8 @@ mod settings;
 mod tests;
 
 pub use access::Access;
+pub use api::cluster_view::ClusterView;
+pub use api::lookup::{Brokers, Lookup};
 pub use health::Probe;
 pub use history::History;
 pub use process::Process;

@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 use http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, RETRY_AFTER,
+    X_CONTENT_TYPE_OPTIONS,
 };
-use http::{Response, StatusCode};
+use http::{HeaderValue, Response, StatusCode};
+use serde_json::Value;
 
 /// Only the listener's own files. Trusted Types make any assignment of HTML text an error.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -25,6 +27,17 @@ pub(crate) fn new(
         .header(CACHE_CONTROL, "no-store")
         .body(body.into())
         .expect("the headers are valid")
+}
+
+pub(crate) fn json(status: StatusCode, value: &Value) -> Response<Bytes> {
+    new(status, "application/json", value.to_string())
+}
+
+/// A 503 that is worth retrying.
+pub(crate) fn unavailable(reason: &str) -> Response<Bytes> {
+    let mut response = text(StatusCode::SERVICE_UNAVAILABLE, reason);
+    response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+    response
 }
 
 pub(crate) fn text(status: StatusCode, line: &str) -> Response<Bytes> {

@@ -1,15 +1,18 @@
 //! From a request to its resource.
 
 use bytes::Bytes;
-use http::header::{ALLOW, RETRY_AFTER};
+use http::header::ALLOW;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 
-use crate::{Access, History, Probe, Process, Sample, api, metrics, response};
+use crate::api::params::Params;
+use crate::{
+    ClusterView, History, Lookup, Probe, Process, Sample, Settings, api, metrics, response,
+};
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The console's files: path, content type and content.
-const ASSETS: [(&str, &str, &str); 10] = [
+const ASSETS: [(&str, &str, &str); 16] = [
     ("/", "text/html; charset=utf-8", include_str!("console/index.html")),
     ("/console.css", "text/css; charset=utf-8", include_str!("console/console.css")),
     ("/icon.svg", "image/svg+xml", include_str!("console/icon.svg")),
@@ -17,9 +20,15 @@ const ASSETS: [(&str, &str, &str); 10] = [
     ("/chart.js", SCRIPT, include_str!("console/chart.js")),
     ("/dom.js", SCRIPT, include_str!("console/dom.js")),
     ("/format.js", SCRIPT, include_str!("console/format.js")),
+    ("/groups.js", SCRIPT, include_str!("console/groups.js")),
     ("/main.js", SCRIPT, include_str!("console/main.js")),
     ("/overview.js", SCRIPT, include_str!("console/overview.js")),
-    ("/tables.js", SCRIPT, include_str!("console/tables.js")),
+    ("/records.js", SCRIPT, include_str!("console/records.js")),
+    ("/requests.js", SCRIPT, include_str!("console/requests.js")),
+    ("/route.js", SCRIPT, include_str!("console/route.js")),
+    ("/snapshot.js", SCRIPT, include_str!("console/snapshot.js")),
+    ("/topics.js", SCRIPT, include_str!("console/topics.js")),
+    ("/transactions.js", SCRIPT, include_str!("console/transactions.js")),
 ];
 
 /// What a request asks for.
@@ -31,6 +40,10 @@ pub enum Route {
     Probe(Probe),
     /// A resource whose cost grows with the cluster.
     View(View),
+    /// The same, from a snapshot of all brokers.
+    Cluster(ClusterView),
+    /// A resource that waits for one broker.
+    Lookup(Lookup),
 }
 
 /// The metrics, or a resource of the JSON API.
@@ -38,8 +51,8 @@ pub enum Route {
 pub struct View(Uri);
 
 impl Route {
-    /// Everything but the probes is subject to `access`, including paths that do not exist.
-    pub fn of(request: &Request<()>, access: &Access) -> Self {
+    /// Everything but the probes is subject to the access rule, including paths that do not exist.
+    pub fn of(request: &Request<()>, settings: &Settings) -> Self {
         if ![Method::GET, Method::HEAD].contains(request.method()) {
             let mut response = response::text(StatusCode::METHOD_NOT_ALLOWED, "read-only");
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
@@ -50,8 +63,13 @@ impl Route {
             "/readyz" => return Self::Probe(Probe::Readiness),
             path => path,
         };
-        if let Some(denial) = access.denial(request.headers()) {
+        if let Some(denial) = settings.access.denial(request.headers()) {
             return Self::Fixed(denial);
+        }
+        if let Some(resource) = path.strip_prefix(api::CLUSTER_PREFIX) {
+            return Self::of_cluster(resource, Params::of(request.uri()), settings).unwrap_or_else(
+                |error| Self::Fixed(response::text(StatusCode::BAD_REQUEST, &error)),
+            );
         }
         if path == "/metrics" || path.starts_with(api::PREFIX) {
             return Self::View(View(request.uri().clone()));
@@ -61,15 +79,26 @@ impl Route {
             None => response::text(StatusCode::NOT_FOUND, "not found"),
         })
     }
+
+    fn of_cluster(resource: &str, params: Params, settings: &Settings) -> Result<Self, String> {
+        Ok(match resource {
+            "configs" => Self::Lookup(Lookup::configs(&params)),
+            "records" => match settings.records_denial() {
+                Some(reason) => Self::Fixed(response::text(StatusCode::FORBIDDEN, reason)),
+                None => Self::Lookup(Lookup::records(&params)?),
+            },
+            _ => match ClusterView::parse(resource, params)? {
+                Some(view) => Self::Cluster(view),
+                None => Self::Fixed(response::text(StatusCode::NOT_FOUND, "not found")),
+            },
+        })
+    }
 }
 
 impl View {
     /// The response when the listener has too many views in progress.
     pub fn overloaded() -> Response<Bytes> {
-        let mut response =
-            response::text(StatusCode::SERVICE_UNAVAILABLE, "too many responses in progress");
-        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
-        response
+        response::unavailable("too many responses in progress")
     }
 
     /// `process` is called only if the resource needs it.
@@ -83,10 +112,8 @@ impl View {
             let text = metrics::render(sample, history, &process());
             return response::new(StatusCode::OK, metrics::CONTENT_TYPE, text);
         };
-        let mut query = form_urlencoded::parse(self.0.query().unwrap_or_default().as_bytes());
-        let filter = query.find(|(key, _)| key == "filter").unwrap_or_default().1;
-        match api::render(resource, &filter, sample, history) {
-            Some(value) => response::new(StatusCode::OK, "application/json", value.to_string()),
+        match api::render(resource, Params::of(&self.0).text("filter"), sample, history) {
+            Some(value) => response::json(StatusCode::OK, &value),
             None => response::text(StatusCode::NOT_FOUND, "not found"),
         }
     }

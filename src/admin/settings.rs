@@ -17,6 +17,7 @@ pub struct Settings {
     pub access: Access,
     /// Its `ssl.*` properties, if it uses TLS.
     pub tls: Option<Pairs>,
+    records_enabled: bool,
 }
 
 impl Settings {
@@ -39,7 +40,22 @@ impl Settings {
             _ => Access::Open,
         };
         let tls = config.simple.corelane_admin_tls_enable;
-        Ok(Some(Self { address, access, tls: tls.then(|| config::admin_tls_properties(config)) }))
+        let tls = tls.then(|| config::admin_tls_properties(config));
+        let records_enabled = config.simple.corelane_admin_records_enable;
+        Ok(Some(Self { address, access, tls, records_enabled }))
+    }
+
+    /// Why records cannot be browsed. They are never served to anonymous remote clients.
+    pub(crate) fn records_denial(&self) -> Option<&'static str> {
+        match self.access {
+            _ if !self.records_enabled => {
+                Some("record browsing is off: set corelane.admin.records.enable=true")
+            }
+            Access::Local | Access::Password(_) => None,
+            Access::Open | Access::ProbesOnly => {
+                Some("record browsing needs corelane.admin.password or a loopback listener")
+            }
+        }
     }
 
     /// The console's address when the listener has this port.

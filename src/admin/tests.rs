@@ -1,3 +1,5 @@
+mod cluster_view;
+
 use std::sync::Arc;
 
 use base::{
@@ -16,7 +18,7 @@ use telemetry::{
 
 use crate::metrics::{GROUPS_MAX, OFFSETS_MAX, PARTITIONS_MAX, SHARE_PARTITIONS_MAX, TOPICS_MAX};
 use crate::sample::shown;
-use crate::{Access, History, Identity, Probe, Process, Route, Sample, Settings, Thread};
+use crate::{History, Identity, Probe, Process, Route, Sample, Settings, Thread};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -110,7 +112,8 @@ fn share_offset(group: &str, partition: i32, progress: i64) -> ShareOffset {
 
 fn body(path: &str, sample: &Sample, history: &History) -> String {
     let request = Request::get(path).body(()).unwrap();
-    let Route::View(view) = Route::of(&request, &Access::Open) else { panic!("{path}") };
+    let settings = settings("~listener=:1").unwrap().unwrap();
+    let Route::View(view) = Route::of(&request, &settings) else { panic!("{path}") };
     String::from_utf8(view.render(sample, history, Process::default).body().to_vec()).unwrap()
 }
 
@@ -187,15 +190,22 @@ fn only_the_probes_bypass_the_access_rule() {
         (password, ("authorization", "Basic !"), Some(401)),
         (password, ("host", "localhost"), Some(401)),
     ] {
-        let access = settings(lines).unwrap().unwrap().access;
+        let settings = settings(lines).unwrap().unwrap();
         let status = |method: &str, path: &str| {
             let request = Request::builder().method(method).uri(path).header(header.0, header.1);
-            match Route::of(&request.body(()).unwrap(), &access) {
+            match Route::of(&request.body(()).unwrap(), &settings) {
                 Route::Fixed(response) => response.status().as_u16(),
-                Route::Probe(_) | Route::View(_) => 200,
+                _ => 200,
             }
         };
-        for path in ["/", "/main.js", "/metrics", "/api/v1/node"] {
+        for path in [
+            "/",
+            "/main.js",
+            "/metrics",
+            "/api/v1/node",
+            "/api/v1/cluster/groups",
+            "/api/v1/cluster/configs",
+        ] {
             assert_eq!(status("GET", path), denial.unwrap_or(200), "{lines} {header:?} {path}");
         }
         assert_eq!(status("GET", "/healthz/../metrics"), denial.unwrap_or(404));

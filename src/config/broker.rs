@@ -120,6 +120,7 @@ macro_rules! simple_settings {
 
 simple_settings! {
     corelane_admin_listener: Option<String> = "corelane.admin.listener",
+    corelane_admin_records_enable: bool = "corelane.admin.records.enable",
     corelane_admin_tls_enable: bool = "corelane.admin.tls.enable",
     corelane_admin_username: Option<String> = "corelane.admin.username",
     corelane_cores: CountOrAuto = "corelane.cores",

@@ -5,30 +5,38 @@
     reason = "this runs outside the machines, and no core takes its lock"
 )]
 
+mod broker_client;
+
 use std::fs;
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
-use admin::{History, Identity, Process, Route, Sample, Thread, View};
-use config::BrokerConfig;
+use admin::{ClusterView, History, Identity, Process, Route, Sample, Thread, View};
 use httpd::{Limits, ReloadingTls, Throttle, ThrottleLimits};
+use inspect::Collector;
+use node::NodePlan;
 use runtime::Monitor;
 use telemetry::NodeReport;
 
+use self::broker_client::BrokerClient;
 use crate::listeners;
 
 /// Shorter than the interval of the shards' reports, so that the history misses none.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(400);
 const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(60);
+/// Lookups wait for a broker, so they have their own queue and cannot delay a scrape.
+const LOOKUP_LIMITS: ThrottleLimits =
+    ThrottleLimits { requests: 8, timeout: Duration::from_secs(5), unsent_bytes: 32 << 20 };
 
 /// Listens until the process exits. Returns the monitor for the runtime, or none if the listener
 /// is off.
-pub(crate) fn start(config: &BrokerConfig, cluster_id: &str) -> Result<Option<Monitor>, String> {
+pub(crate) fn start(plan: &NodePlan, tls: Arc<tls::Registry>) -> Result<Option<Monitor>, String> {
+    let config = &plan.config;
     let Some(settings) = admin::Settings::read(config)? else { return Ok(None) };
     let identity = Identity {
         node_id: config.node_id,
-        cluster_id: cluster_id.to_owned(),
+        cluster_id: plan.cluster_id.to_string(),
         roles: config.roles,
         version: env!("CARGO_PKG_VERSION"),
         started_ms: wall_ms(),
@@ -39,11 +47,17 @@ pub(crate) fn start(config: &BrokerConfig, cluster_id: &str) -> Result<Option<Mo
         monitor: Monitor::default(),
         history: Mutex::default(),
     });
-    listen(settings, &observer).map_err(|error| format!("corelane.admin.listener: {error}"))?;
+    let brokers = BrokerClient::new(plan, tls, observer.monitor.clone());
+    listen(settings, &observer, brokers)
+        .map_err(|error| format!("corelane.admin.listener: {error}"))?;
     Ok(Some(observer.monitor.clone()))
 }
 
-fn listen(settings: admin::Settings, observer: &Arc<Observer>) -> Result<(), String> {
+fn listen(
+    settings: admin::Settings,
+    observer: &Arc<Observer>,
+    brokers: BrokerClient,
+) -> Result<(), String> {
     let load = |properties| ReloadingTls::load(properties, TLS_RELOAD_INTERVAL);
     let tls = settings.tls.clone().map(load).transpose()?;
     let address = listeners::resolve(&settings.address.host, settings.address.port)?;
@@ -54,19 +68,34 @@ fn listen(settings: admin::Settings, observer: &Arc<Observer>) -> Result<(), Str
     if let Some(warning) = settings.warning() {
         tracing::warn!("{warning}");
     }
-    let (serving, views) = (Arc::clone(observer), Throttle::new(ThrottleLimits::default()));
-    let handler: httpd::Handler =
-        Box::new(move |request| match Route::of(request, &settings.access) {
-            Route::Fixed(response) => response,
-            Route::Probe(probe) => probe.respond(&serving.sample()),
-            Route::View(view) => {
-                let render = || view.render(&serving.sample(), &serving.history(), process);
-                views.run(render).unwrap_or_else(View::overloaded)
-            }
-        });
-    httpd::serve(socket, tls, Limits::default(), handler)
+    httpd::serve(socket, tls, Limits::default(), handler(settings, Arc::clone(observer), brokers))
         .and_then(|()| Arc::clone(observer).keep_history())
         .map_err(|error| format!("cannot start a thread: {error}"))
+}
+
+fn handler(
+    settings: admin::Settings,
+    observer: Arc<Observer>,
+    brokers: BrokerClient,
+) -> httpd::Handler {
+    let (views, lookups) = (Throttle::new(ThrottleLimits::default()), Throttle::new(LOOKUP_LIMITS));
+    let queried = brokers.clone();
+    let collector = Collector::new(move || queried.targets());
+    Box::new(move |request| {
+        let response = match Route::of(request, &settings) {
+            Route::Fixed(response) => Some(response),
+            Route::Probe(probe) => Some(probe.respond(&observer.sample())),
+            Route::View(view) => {
+                views.run(|| view.render(&observer.sample(), &observer.history(), process))
+            }
+            Route::Cluster(view) => match collector.snapshot() {
+                Some(it) => views.run(|| view.render(&it, &observer.sample(), &observer.history())),
+                None => Some(ClusterView::pending()),
+            },
+            Route::Lookup(lookup) => lookups.run(|| lookup.respond(&observer.sample(), &brokers)),
+        };
+        response.unwrap_or_else(View::overloaded)
+    })
 }
 
 struct Observer {

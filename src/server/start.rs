@@ -108,8 +108,9 @@ impl Prepared {
         plan.cluster_id = directories.cluster_id.as_str().into();
         plan.log_directories = directories.logs.iter().map(log_directory).collect();
         plan.metadata_directory_id = directories.metadata.id;
-        settings.tls = Some(tls_workers(tls, &layout)?);
-        settings.monitor = monitor(&plan)?;
+        let tls = Arc::new(tls);
+        settings.tls = Some(tls_workers(Arc::clone(&tls), &layout)?);
+        settings.monitor = monitor(&plan, tls)?;
         plan.report_interval = settings.monitor.is_some().then_some(telemetry::REPORT_INTERVAL);
         let spec = NodeSpec { threads: threads(&plan, &layout)?, settings };
         // The directory locks must be held until the node has stopped.
@@ -123,8 +124,8 @@ impl Prepared {
 }
 
 /// Starts the readers of the shards' reports. Returns none if there is no reader.
-fn monitor(plan: &NodePlan) -> Result<Option<Monitor>, String> {
-    let monitor = admin_listener::start(&plan.config, &plan.cluster_id)?;
+fn monitor(plan: &NodePlan, tls: Arc<tls::Registry>) -> Result<Option<Monitor>, String> {
+    let monitor = admin_listener::start(plan, tls)?;
     if !systemd::is_waiting() {
         return Ok(monitor);
     }
@@ -135,7 +136,7 @@ fn monitor(plan: &NodePlan) -> Result<Option<Monitor>, String> {
 }
 
 /// The workers also start without a TLS listener, since one can be added later.
-fn tls_workers(registry: tls::Registry, layout: &Layout) -> Result<TlsWorkers, String> {
+fn tls_workers(registry: Arc<tls::Registry>, layout: &Layout) -> Result<TlsWorkers, String> {
     TlsWorkers::start(registry, layout.data.len().div_ceil(2).max(1))
         .map_err(|error| format!("cannot start the TLS threads: {error}"))
 }

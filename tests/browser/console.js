@@ -50,17 +50,68 @@ try {
     assert.match(await page.title(), /^Corelane node \d$/);
   };
 
-  await page.goto(`${facts.groupCoordinator}#groups`);
-  await showsHostileId("Empty", "orders", "1,234");
-  await page.goto(`${facts.streamsGroupCoordinator}#groups`);
-  await row("app", "NotReady", "streams", "orders", "1,134");
-  await page.goto(`${facts.shareGroupCoordinator}#groups`);
-  const hasShareState = facts.shareGroupCoordinator === facts.shareCoordinator;
-  await row("jobs", "Empty", "share", "orders", hasShareState ? "1,034" : "unknown");
-  await page.goto(`${facts.shareCoordinator}#groups`);
-  await row("jobs", "orders", "200", "1,034");
-  await page.goto(`${facts.transactionCoordinator}#transactions`);
-  await showsHostileId("Ongoing", "15 min");
+  const click = (name) => page.getByRole("link", { name, exact: true }).first().click();
+  const notice = (hasText) => page.locator(".notice", { hasText }).waitFor();
+
+  for (const node of facts.nodes) {
+    await page.goto(`${node}#groups`);
+    await showsHostileId("Empty", "orders", "1,234");
+    await row("app", "NotReady", "streams", "orders", "1,134");
+    await row("jobs", "Empty", "share", "orders", "1,034");
+    await row("billing", "Stable", "Blocked by a transaction", "600");
+    await click("Transactions");
+    await showsHostileId("Ongoing", "15 min");
+  }
+  await click("Groups");
+  await row("billing");
+  await click(facts.hostile);
+  await notice("no members to read 1234 records");
+  assert.equal(await page.locator("h1").textContent(), facts.hostile);
+
+  await click("Groups");
+  await click("billing");
+  await notice("holds back 600 records in 2 partitions");
+  await row("billing-1", "payments 0, 1", "600");
+  await showsHostileId("payments", "0", "3", "31", "28");
+  await showsHostileId("payments", "1", "–", "572");
+  await click("Show the transaction");
+  await row("billing", "600");
+  await click("payments");
+  await page.getByRole("heading", { name: "Consumers" }).waitFor();
+  await row("billing", "600");
+  await showsHostileId("3", "31");
+  await click("Configs");
+  await row("retention.ms", "-1", "topic");
+  await row("cleanup.policy", "delete", "default");
+
+  await click("Records");
+  await showsHostileId("first-key");
+  await row("hex", "00 ff 07");
+  await row("not stable", "pending");
+  await page.locator("summary", { hasText: "€€€" }).click();
+  await page.getByText("truncated from 30 kB").waitFor();
+  await page.getByLabel("Partition").fill("1");
+  await page.getByLabel("From offset").fill("100");
+  await page.getByRole("button", { name: "Load" }).click();
+  const startsAt = (offset) =>
+    page.locator("tbody tr:first-child", { hasText: new RegExp(`^${offset}not`) }).waitFor();
+  await startsAt(100);
+  await click("Newer");
+  await startsAt(150);
+  await click("Newest");
+  await startsAt(522);
+
+  console.log("abort the transaction");
+  await click("Groups");
+  await row("billing", "No commit", "602");
+  await page.goBack();
+  await row("aborted", "pending");
+
+  await click("Topics");
+  await click("wide");
+  await click("Next");
+  await page.getByText("101–120 of 120").first().waitFor();
+  await row("119");
 
   await page.goto(facts.leader);
   await health("Healthy");
@@ -78,6 +129,9 @@ try {
   console.log("start producing");
   await page.getByRole("link", { name: "Requests" }).click();
   await showsHostileId("orders-0");
+  await page.getByRole("columnheader", { name: /^Errors, last \d+ s$/ }).waitFor();
+  const metadataFetch = page.locator("tr", { hasText: "Fetch (metadata log)" }).locator("td");
+  assert.equal((await metadataFetch.allTextContents())[2] ?? "0", "0");
   await page.getByRole("link", { name: "Overview" }).click();
   await page.locator(".legend-entry", { hasText: /^In[1-9]/ }).waitFor();
   await page.locator("path.line.amber").first().waitFor({ state: "attached" });
@@ -87,6 +141,11 @@ try {
   await page.goto(`${facts.leader}#topics/orders`);
   await row(`${facts.victim} out`);
   await health("Under-replicated");
+  await notice(`Node ${facts.victim} did not answer`);
+  await page.goto(`${facts.leader}#groups/%zz`);
+  await page.getByText("No coordinator reports this group.").waitFor();
+  await page.goto(`${facts.leader}#topics/__consumer_offsets?tab=records`);
+  await notice("Internal topics cannot be browsed.");
 
   const assignMarkup = () => {
     document.body.innerHTML = "<b>markup</b>";

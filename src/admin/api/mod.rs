@@ -1,7 +1,10 @@
 //! The JSON API. `console/api.js` has the type of each resource.
 
 mod cluster;
+pub(crate) mod cluster_view;
 mod coordinators;
+pub(crate) mod lookup;
+pub(crate) mod params;
 mod requests;
 mod topics;
 
@@ -11,6 +14,11 @@ use serde_json::{Value, json};
 use crate::{History, Sample};
 
 pub(crate) const PREFIX: &str = "/api/v1/";
+pub(crate) const CLUSTER_PREFIX: &str = "/api/v1/cluster/";
+
+/// The topics of the coordinators.
+const INTERNAL_TOPICS: [&str; 3] =
+    ["__consumer_offsets", "__share_group_state", "__transaction_state"];
 
 /// The most items of a list. Those that need attention come first.
 pub(crate) const ITEMS_MAX: usize = 500;

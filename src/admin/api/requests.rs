@@ -3,11 +3,21 @@
 use std::cmp::Reverse;
 
 use base::CompactSort;
+use protocol::ErrorCode;
 use serde_json::{Value, json};
+use telemetry::ApiReport;
 
 use super::{list, millis};
 use crate::sample::shown;
 use crate::{History, Sample};
+
+/// Nodes find the quorum's leader by sending Fetch to any controller. These codes send them on.
+const REDIRECTS: [ErrorCode; 4] = [
+    ErrorCode::BROKER_NOT_AVAILABLE,
+    ErrorCode::FENCED_LEADER_EPOCH,
+    ErrorCode::NOT_LEADER_OR_FOLLOWER,
+    ErrorCode::UNKNOWN_LEADER_EPOCH,
+];
 
 pub(super) fn history(history: &History) -> Value {
     let points = history.points().iter().map(|point| {
@@ -33,7 +43,7 @@ pub(super) fn apis(sample: &Sample, history: &History, filter: &str) -> Value {
     let apis = sample.node.apis().into_iter().filter(|api| api.name.contains(filter));
     let mut apis: Vec<_> = apis.map(|api| (history.recent(&api), api)).collect();
     apis.compact_sort_by_key(|(recent, _)| Reverse(recent.requests));
-    list(apis, 0, |(recent, api)| {
+    let mut list = list(apis, 0, |(recent, api)| {
         let stages = recent.stages.iter().map(|(stage, latency)| {
             json!({
                 "stage": stage.name(),
@@ -49,10 +59,20 @@ pub(super) fn apis(sample: &Sample, history: &History, filter: &str) -> Value {
             "api": api.name,
             "requests": api.requests,
             "errors": Value::from_iter(errors),
+            "failures": failures(&api),
+            "recent_failures": failures(&recent),
             "requests_per_second": recent.requests as f64 / seconds,
             "stages": Value::from_iter(stages),
         })
-    })
+    });
+    list["window_ms"] = json!((seconds * 1e3).round());
+    list
+}
+
+/// The errors by name, without the redirects of the metadata log's Fetch.
+fn failures(api: &ApiReport) -> Value {
+    let errors = api.errors.iter().filter(|it| api.name != "Fetch" || !REDIRECTS.contains(&it.0));
+    errors.map(|(code, count)| (code.name(), *count)).collect()
 }
 
 pub(super) fn slow(sample: &Sample, filter: &str) -> Value {

@@ -4,6 +4,7 @@
  * @template T
  * @typedef {object} List
  * @property {number} total How many exist; `items` may have fewer.
+ * @property {number} [skip] The index of the first item.
  * @property {T[]} items
  */
 
@@ -91,7 +92,9 @@
  * @typedef {object} Api
  * @property {string} api
  * @property {number} requests
- * @property {Record<string, number>} errors
+ * @property {Record<string, number>} errors Since the start, like `requests` and `failures`.
+ * @property {Record<string, number>} failures The errors without redirects to the quorum's leader.
+ * @property {Record<string, number>} recent_failures
  * @property {number} requests_per_second
  * @property {StageSummary[]} stages
  */
@@ -162,33 +165,189 @@
  * @property {string} id
  * @property {number} producer_id
  * @property {string} state
- * @property {number} age_ms
+ * @property {number | null} age_ms
  * @property {number} timeout_ms
  * @property {number} partitions
  */
+
+/**
+ * @typedef {object} Snapshot
+ * @property {number} time_ms When the brokers were queried.
+ * @property {number | null} rate_window_ms
+ * @property {{id: number, responded: boolean, error: string | null}[]} brokers
+ * @property {number} offline_coordinators Partitions of internal topics without a leader.
+ */
+
+/**
+ * @typedef {Omit<Topic, "size_bytes" | "bytes_out_per_second"> & {
+ *   unreported_partitions: number,
+ *   records: number | null,
+ *   unstable_records: number | null,
+ *   size_bytes: number | null,
+ *   node_bytes_out_per_second: number | null,
+ * }} ClusterTopic
+ */
+
+/**
+ * @typedef {Partition & {
+ *   last_stable_offset: number | null,
+ *   messages_in_per_second: number | null,
+ *   open_producer_id: number | null,
+ *   transaction: string | null,
+ * }} ClusterPartition
+ */
+
+/**
+ * @typedef {"open_transaction" | "unavailable" | "out_of_range" | "rebalancing" | "no_members"
+ *   | "unassigned" | "no_commit"} Cause
+ */
+
+/**
+ * @typedef {object} Finding
+ * @property {Cause} cause
+ * @property {number} partitions
+ * @property {number} records
+ * @property {string | null} transaction
+ * @property {boolean} routine The transaction is not known to be 5 s old.
+ * @property {string} message
+ */
+
+/**
+ * @typedef {Group & {
+ *   assignor: string,
+ *   coordinator: number,
+ *   error: string | null,
+ *   findings: Finding[],
+ * }} ClusterGroup
+ */
+
+/**
+ * @typedef {object} Member
+ * @property {string} id
+ * @property {string | null} instance_id
+ * @property {string} client_id
+ * @property {string} host
+ * @property {number} partitions `assignment` may list fewer.
+ * @property {{topic: string, partitions: number[]}[]} assignment
+ * @property {number | null} lag
+ */
+
+/**
+ * @typedef {object} GroupPartition
+ * @property {string} topic
+ * @property {number} partition
+ * @property {{id: string, client_id: string}[]} members
+ * @property {number | null} committed_offset
+ * @property {number | null} last_stable_offset
+ * @property {number | null} high_watermark
+ * @property {number | null} lag
+ * @property {Cause | null} cause
+ * @property {string | null} transaction
+ */
+
+/** @typedef {Transaction & {coordinator: number, producer_epoch: number}} ClusterTransaction */
+
+/**
+ * @typedef {object} TransactionPartition
+ * @property {string} topic
+ * @property {number} partition
+ * @property {number | null} first_offset
+ * @property {number | null} last_stable_offset
+ * @property {number | null} high_watermark
+ * @property {number | null} held_records
+ */
+
+/**
+ * @typedef {object} Config
+ * @property {string} name
+ * @property {string | null} value Always null if it is sensitive.
+ * @property {string} source
+ * @property {boolean} sensitive
+ */
+
+/**
+ * @typedef {object} Payload
+ * @property {"utf8" | "hex"} encoding
+ * @property {string} text
+ * @property {number} size_bytes
+ * @property {boolean} truncated
+ */
+
+/**
+ * @typedef {object} TopicRecord
+ * @property {number} offset
+ * @property {number} timestamp_ms
+ * @property {Payload | null} key
+ * @property {Payload | null} value
+ * @property {List<{key: Payload, value: Payload | null}>} headers
+ * @property {boolean} aborted
+ */
+
+/**
+ * @typedef {object} RecordPage
+ * @property {number} partitions
+ * @property {number} start_offset
+ * @property {number} last_stable_offset
+ * @property {number} high_watermark
+ * @property {number} offset
+ * @property {number} next_offset
+ * @property {TopicRecord[]} items
+ */
+
+/**
+ * @template T
+ * @typedef {List<T> & {snapshot: Snapshot}} ClusterList
+ */
+
+/**
+ * A response with status 404 has only the snapshot.
+ * @template T
+ * @typedef {{snapshot: Snapshot} | (T & {snapshot: Snapshot})} Detail
+ */
+
+/** @typedef {Record<string, string>} Query */
 
 /**
  * @typedef {{
  *   node: NodeInfo,
  *   cluster: Cluster,
  *   history: {points: Point[]},
- *   requests: List<Api>,
+ *   requests: List<Api> & {window_ms: number},
  *   "slow-requests": List<SlowRequest>,
  *   topics: List<Topic>,
  *   groups: List<Group>,
  *   "share-partitions": List<SharePartition>,
  *   transactions: List<Transaction>,
+ *   "cluster/topics": ClusterList<ClusterTopic>,
+ *   "cluster/groups": ClusterList<ClusterGroup>,
+ *   "cluster/transactions": ClusterList<ClusterTransaction>,
+ *   "cluster/topic": Detail<{
+ *     topic: ClusterTopic, partitions: List<ClusterPartition>, groups: List<ClusterGroup>,
+ *   }>,
+ *   "cluster/group": Detail<{
+ *     group: ClusterGroup, members: List<Member>, partitions: List<GroupPartition>,
+ *   }>,
+ *   "cluster/transaction": Detail<{
+ *     transaction: ClusterTransaction,
+ *     partitions: List<TransactionPartition>,
+ *     groups: List<ClusterGroup>,
+ *   }>,
+ *   "cluster/configs": {broker: number, items: Config[]},
+ *   "cluster/records": RecordPage,
  *   [topic: `topics/${string}`]: List<Partition>,
  * }} Resources
  */
 
 const TIMEOUT_MS = 10_000;
 
-/** A response other than 200. */
+/** A response without a resource. */
 export class StatusError extends Error {
-  /** @param {number} status */
-  constructor(status) {
-    super(`status ${status}`);
+  /**
+   * @param {number} status
+   * @param {string} reason
+   */
+  constructor(status, reason) {
+    super(reason || `status ${status}`);
     this.status = status;
   }
 }
@@ -196,16 +355,18 @@ export class StatusError extends Error {
 /**
  * @template {keyof Resources} R
  * @param {R} resource
- * @param {string} [filter]
+ * @param {Query} [query]
  * @returns {Promise<Resources[R]>}
  */
-export async function get(resource, filter = "") {
+export async function get(resource, query = {}) {
   // Relative to the page, for reverse proxies. fetch rejects the credentials that `href` may have.
   const url = new URL(`api/v1/${resource}`, location.origin + location.pathname);
-  url.searchParams.set("filter", filter);
+  url.search = `${new URLSearchParams(query)}`;
   const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) });
-  if (!response.ok) {
-    throw new StatusError(response.status);
+  const type = response.headers.get("content-type") ?? "";
+  if (!response.ok && !(response.status === 404 && type === "application/json")) {
+    const reason = type.startsWith("text/plain") ? await response.text() : "";
+    throw new StatusError(response.status, reason.trim());
   }
   return response.json();
 }

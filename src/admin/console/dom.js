@@ -1,5 +1,8 @@
 // Building blocks of the pages. Strings only ever become text nodes, never markup.
 
+import { count } from "./format.js";
+import { fragment, withParams } from "./route.js";
+
 /** @typedef {Node | string} Child */
 /** @typedef {"good" | "warn" | "bad" | "info" | "plain"} Tone */
 
@@ -7,6 +10,9 @@
  * @template T
  * @typedef {[title: string, cell: (item: T) => Child, className?: string]} Column
  */
+
+/** The length of a full page of the API. */
+const PAGE_ITEMS = 100;
 
 /**
  * @template {keyof HTMLElementTagNameMap} K
@@ -22,11 +28,11 @@ export function element(tag, className, ...children) {
 }
 
 /**
- * @param {string} fragment
- * @param {string} text
+ * @param {string} target A fragment.
+ * @param {Child} text
  */
-export function link(fragment, text) {
-  return Object.assign(element("a", "", text), { href: `#${fragment}` });
+export function link(target, text) {
+  return Object.assign(element("a", "", text), { href: `#${target}` });
 }
 
 /**
@@ -39,6 +45,50 @@ export function name(text, title = text) {
 }
 
 /**
+ * A link to the page of a topic, group or transaction.
+ * @param {string} page
+ * @param {string} id
+ */
+export function nameLink(page, id) {
+  return link(fragment(page, id), name(id || "(empty id)"));
+}
+
+/**
+ * The title of such a page.
+ * @param {string} page
+ * @param {string} id
+ * @param {...Child} extras
+ */
+export function heading(page, id, ...extras) {
+  const title = element("h1", "", element("bdi", "", id));
+  return element("div", "heading span-12", link(page, page), "/", title, ...extras);
+}
+
+/**
+ * @param {Tone} tone
+ * @param {string} title
+ * @param {...Child} content
+ */
+export function notice(tone, title, ...content) {
+  return element("section", `card notice span-12 ${tone}`, element("h2", "", title), ...content);
+}
+
+/**
+ * @param {string} title
+ * @param {Child} value
+ * @param {string} note
+ */
+export function tile(title, value, note) {
+  return element(
+    "section",
+    "card tile",
+    element("h2", "", title),
+    element("strong", "", value),
+    element("div", "note", note),
+  );
+}
+
+/**
  * @param {Tone} tone
  * @param {string} text
  */
@@ -47,13 +97,19 @@ export function badge(tone, text) {
 }
 
 /**
- * @param {string} title
+ * @param {string | [title: string, scope: string]} title
  * @param {Child} note
  * @param {number} columns Its width, out of 12.
  * @param {...Child} content
  */
 export function card(title, note, columns, ...content) {
-  const head = element("div", "card-head", element("h2", "", title), element("div", "note", note));
+  const parts = typeof title === "string" ? [title] : [title[0], element("span", "note", title[1])];
+  const head = element(
+    "div",
+    "card-head",
+    element("h2", "", ...parts),
+    element("div", "note", note),
+  );
   return element("section", `card span-${columns}`, head, ...content);
 }
 
@@ -96,7 +152,36 @@ export function table({ items, total = items.length }, empty, columns) {
   const head = element("thead", "", element("tr", "", ...titles));
   const result = element("table", "", head, element("tbody", "", ...rows));
   if (total > items.length) {
-    result.createCaption().append(`${items.length} of ${total} shown`);
+    result.createCaption().append(`${items.length} of ${count(total)} shown`);
   }
   return element("div", "scroll", result);
+}
+
+/**
+ * A table with links to the list's other pages. A view can have only one.
+ * @template T
+ * @param {{items: T[], total: number, skip?: number}} list
+ * @param {string} empty
+ * @param {Column<T>[]} columns
+ */
+export function pagedTable({ items, total, skip = 0 }, empty, columns) {
+  const content = table({ items }, empty, columns);
+  if (total === items.length) {
+    return content;
+  }
+  const end = skip + items.length;
+  /** @type {(text: string, isPossible: boolean, to: number) => HTMLElement} */
+  const step = (text, isPossible, to) =>
+    isPossible ? link(withParams({ skip: `${to}` }), text) : element("span", "", text);
+  const pager = () =>
+    element(
+      "div",
+      "pager",
+      element("b", "", `${count(skip + 1)}–${count(end)} of ${count(total)}`),
+      step("First", skip > 0, 0),
+      step("Previous", skip > 0, Math.max(skip - PAGE_ITEMS, 0)),
+      step("Next", end < total, end),
+      step("Last", end < total, total),
+    );
+  return element("div", "", pager(), content, pager());
 }

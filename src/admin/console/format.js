@@ -61,3 +61,24 @@ export const roughDuration = (ms) => duration(ms).replace(/\.\d+/, "");
 
 /** @param {number} epochMs */
 export const clock = (epochMs) => new Date(epochMs).toLocaleTimeString("en-GB");
+
+/** @param {number} ms */
+export const seconds = (ms) => `${count(ms / 1000)} s`;
+
+/**
+ * Local time as `2026-01-31 23:59:59`. A producer may send any timestamp.
+ * @param {number} epochMs
+ */
+export function dateTime(epochMs) {
+  const date = new Date(epochMs);
+  return date.getTime() >= 0 ? date.toLocaleString("sv-SE") : `${epochMs}`;
+}
+
+/**
+ * @param {number} value
+ * @param {string} noun
+ */
+export const counted = (value, noun) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
+
+/** @param {string} message A message of the API. */
+export const sentence = (message) => `${message.charAt(0).toUpperCase()}${message.slice(1)}.`;

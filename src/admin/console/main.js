@@ -1,21 +1,33 @@
 // Chooses the page from the URL's fragment and keeps it up to date.
 
 import { get, StatusError } from "./api.js";
-import { badge, card, element, link } from "./dom.js";
-import { roughDuration } from "./format.js";
+import { badge, element, notice } from "./dom.js";
+import { roughDuration, sentence } from "./format.js";
+import { groupPage, groupsPage } from "./groups.js";
 import { health, overview } from "./overview.js";
-import * as tables from "./tables.js";
+import { requestsPage } from "./requests.js";
+import { currentRoute, fragment, withParams } from "./route.js";
+import { topicPage, topicsPage } from "./topics.js";
+import { transactionPage, transactionsPage } from "./transactions.js";
 
-/** @import { Cluster, NodeInfo } from "./api.js" */
+/** @import { Cluster, NodeInfo, Query } from "./api.js" */
+/** @import { Route } from "./route.js" */
 
 const REFRESH_MS = 2000;
 
-/** @type {Map<string, (filter: string) => Promise<HTMLElement[]>>} */
+/** @type {Map<string, (query: Query) => Promise<HTMLElement[]>>} */
 const LISTS = new Map([
   ["topics", topicsPage],
   ["groups", groupsPage],
   ["transactions", transactionsPage],
   ["requests", requestsPage],
+]);
+
+/** @type {Map<string, (id: string, query: Query) => Promise<HTMLElement[]>>} */
+const DETAILS = new Map([
+  ["topics", topicPage],
+  ["groups", groupPage],
+  ["transactions", transactionPage],
 ]);
 
 const view = byId("view");
@@ -25,28 +37,48 @@ const filter = /** @type {HTMLInputElement} */ (byId("filter"));
 /** Identifies the latest refresh, so that an earlier one cannot overwrite it. */
 let generation = 0;
 let timer = 0;
+/** The page to which the filter's text applies. */
+let filtered = "";
+/** Whether the view shows the current address. */
+let isShown = false;
 
 addEventListener("hashchange", () => {
-  filter.value = "";
+  const { page, id } = currentRoute();
+  if (fragment(page, id) !== filtered) {
+    filter.value = "";
+  }
+  isShown = false;
+  scrollTo(0, 0);
   refresh();
 });
-filter.addEventListener("input", refresh);
+filter.addEventListener("input", () => {
+  const { page, id } = currentRoute();
+  filtered = fragment(page, id);
+  history.replaceState(null, "", `#${withParams({ skip: "" })}`);
+  refresh();
+});
 refresh();
 
 async function refresh() {
   clearTimeout(timer);
   const current = ++generation;
-  const [page = "", topic] = location.hash.slice(1).split("/");
+  const route = currentRoute();
+  const { page, id, params } = route;
+  view.ariaBusy = `${!isShown}`;
   try {
     const [node, cluster] = await Promise.all([get("node"), get("cluster")]);
-    const list = LISTS.get(page);
-    const cards = await (page === "topics" && topic
-      ? topicPage(topic)
-      : (list?.(filter.value) ?? overview(node, cluster)));
+    // Configs and records cost a connection to a broker, so they are loaded once.
+    const cards =
+      isShown && params.tab ? null : await render(route, node, cluster).catch(statusNotice);
     if (current === generation) {
-      showHeader(node, cluster, list ? page : "overview");
-      filter.hidden = !list || Boolean(topic);
-      showCards(cards);
+      showHeader(node, cluster, LISTS.has(page) ? page : "overview");
+      filter.hidden = id === undefined ? !LISTS.has(page) : page !== "groups";
+      filter.placeholder = id === undefined ? "Filter by name" : "Filter by topic or member";
+      if (cards) {
+        showCards(cards);
+      }
+      isShown = true;
+      view.ariaBusy = "false";
       failure.hidden = true;
     }
   } catch (error) {
@@ -59,6 +91,28 @@ async function refresh() {
   if (current === generation) {
     schedule();
   }
+}
+
+/**
+ * @param {Route} route
+ * @param {NodeInfo} node
+ * @param {Cluster} cluster
+ */
+function render({ page, id, params }, node, cluster) {
+  const query = { ...params, filter: filter.value };
+  const cards = id === undefined ? LISTS.get(page)?.(query) : DETAILS.get(page)?.(id, query);
+  return cards ?? overview(node, cluster);
+}
+
+/**
+ * The node has responded, so it is not unreachable.
+ * @param {unknown} error
+ */
+function statusNotice(error) {
+  if (error instanceof StatusError) {
+    return [notice("warn", "Not available", sentence(error.message))];
+  }
+  throw error;
 }
 
 /** Pauses while the tab is hidden or text is selected, which a redraw would deselect. */
@@ -84,7 +138,7 @@ function showHeader(node, cluster, page) {
     ...facts.map((fact) => element("span", "", fact)),
   );
   byId("health").replaceChildren(health(node, cluster));
-  for (const tab of document.querySelectorAll("nav a")) {
+  for (const tab of document.querySelectorAll("header nav a")) {
     tab.ariaCurrent = tab.getAttribute("href") === `#${page}` ? "page" : null;
   }
 }
@@ -102,52 +156,6 @@ function showCards(cards) {
   }
   const same = [...view.querySelectorAll("a")].find((it) => it.getAttribute("href") === focused);
   same?.focus({ preventScroll: true });
-}
-
-/** @param {string} filter */
-async function topicsPage(filter) {
-  const note = "rates and sizes are those of this node";
-  return [card("Topics", note, 12, tables.topics(await get("topics", filter)))];
-}
-
-/** @param {string} topic */
-async function topicPage(topic) {
-  const content = await get(`topics/${topic}`).then(tables.partitions, (error) => {
-    if (error instanceof StatusError && error.status === 404) {
-      return element("p", "empty", "This topic does not exist.");
-    }
-    throw error;
-  });
-  return [card(topic, link("topics", "all topics"), 12, content)];
-}
-
-/** @param {string} filter */
-async function groupsPage(filter) {
-  const [groups, shares] = await Promise.all([
-    get("groups", filter),
-    get("share-partitions", filter),
-  ]);
-  const cards = [card("Groups", "coordinated by this node", 12, tables.groups(groups))];
-  if (shares.total > 0) {
-    const note = "whose state this node stores, largest lag first";
-    cards.push(card("Share partitions", note, 12, tables.sharePartitions(shares)));
-  }
-  return cards;
-}
-
-/** @param {string} filter */
-async function transactionsPage(filter) {
-  const transactions = tables.transactions(await get("transactions", filter));
-  return [card("Open transactions", "coordinated by this node, oldest first", 12, transactions)];
-}
-
-/** @param {string} filter */
-async function requestsPage(filter) {
-  const [apis, slow] = await Promise.all([get("requests", filter), get("slow-requests", filter)]);
-  return [
-    card("Requests", "rates and times cover the last 30 to 60 s", 12, tables.apis(apis)),
-    card("Slowest requests", tables.stageLegend(), 12, tables.slowRequests(slow)),
-  ];
 }
 
 /** @param {string} id */

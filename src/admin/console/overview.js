@@ -2,15 +2,19 @@
 
 import { get } from "./api.js";
 import { chart } from "./chart.js";
-import { badge, bar, card, element, link, name, table } from "./dom.js";
-import { byteRate, bytes, count, duration, percent, rate } from "./format.js";
-import * as tables from "./tables.js";
+import { badge, bar, card, element, link, name, table, tile } from "./dom.js";
+import { byteRate, bytes, count, duration, percent, rate, seconds } from "./format.js";
+import { groupColumns } from "./groups.js";
+import { STAGES, slowRequestsCard } from "./requests.js";
+import { asOf, warnings } from "./snapshot.js";
+import { topicColumns } from "./topics.js";
 
-/** @import { Api, Broker, Cluster, List, NodeInfo, Point, Topic } from "./api.js" */
+/** @import { Api, Broker, Cluster, List, NodeInfo, Point, Resources } from "./api.js" */
 /** @import { Series } from "./chart.js" */
 /** @import { Tone } from "./dom.js" */
 
 const ROWS = 4;
+const LISTS_WAIT_MS = 1000;
 /** An older point is not the current traffic: the history stops while a shard is stalled. */
 const POINT_AGE_MAX_MS = 5000;
 
@@ -28,39 +32,38 @@ const LATENCY = [
   { label: "p99.9", color: "pink", value: (it) => it.produce_p999_ms },
 ];
 
+/** @type {[Resources["cluster/topics"], Resources["cluster/groups"]] | null} */
+let lists = null;
+/** @type {Promise<void> | null} */
+let pendingLists = null;
+
 /**
  * @param {NodeInfo} node
  * @param {Cluster} cluster
  */
 export async function overview(node, cluster) {
-  const [{ points }, apis, topics, groups, slow] = await Promise.all([
+  const [{ points }, apis, { notices, cards }, slow] = await Promise.all([
     get("history"),
     get("requests"),
-    get("topics"),
-    get("groups"),
+    clusterCards(),
     get("slow-requests"),
   ]);
   const throughput = chart(points, THROUGHPUT, byteRate);
   const latency = chart(points, LATENCY, duration);
   const now = points.findLast((it) => node.time_ms - it.time_ms < POINT_AGE_MAX_MS);
   const produce = apis.items.find((it) => it.api === "Produce");
-  const largest = { ...topics, items: topics.items.toSorted(byHealthAndSize) };
   const epoch = `quorum epoch ${count(cluster.quorum?.epoch)}`;
-  /**
-   * @param {string} page
-   * @param {List<unknown>} list
-   */
-  const all = (page, list) => link(page, `all ${count(list.total)}`);
+  const window = `last ${seconds(apis.window_ms)}`;
   return [
-    ...tiles(node, cluster, now, produce),
-    card("Throughput", throughput.legend, 6, throughput.plot),
-    card("Produce latency", latency.legend, 6, latency.plot),
-    card("Cluster", epoch, 6, nodes(node, cluster)),
+    ...notices,
+    ...tiles(node, cluster, now, produce, window),
+    card([`Node ${node.node_id} traffic`, "each second"], throughput.legend, 6, throughput.plot),
+    card(["Produce latency", "each second"], latency.legend, 6, latency.plot),
+    card(["Cluster", "now"], epoch, 6, nodes(node, cluster)),
     card("Core load", "last 10 s", 3, cores(node)),
-    card("Produce stages", "mean", 3, stages(produce)),
-    card("Topics", all("topics", topics), 6, tables.topics(first(largest), true)),
-    card("Groups", all("groups", groups), 6, tables.groups(first(groups), true)),
-    card("Slowest requests", tables.stageLegend(), 12, tables.slowRequests(first(slow))),
+    card("Produce stages", `mean, ${window}`, 3, stages(produce)),
+    ...cards,
+    slowRequestsCard(first(slow)),
   ];
 }
 
@@ -85,16 +88,29 @@ export function health(node, cluster) {
   return badge(tone, text);
 }
 
-/**
- * @param {Topic} one
- * @param {Topic} other
- */
-function byHealthAndSize(one, other) {
-  return (
-    other.offline_partitions - one.offline_partitions ||
-    other.under_replicated_partitions - one.under_replicated_partitions ||
-    other.size_bytes - one.size_bytes
-  );
+/** The topics and groups of the cluster. Slow brokers must not delay this node's own figures. */
+async function clusterCards() {
+  pendingLists ??= Promise.all([get("cluster/topics", { sort: "size" }), get("cluster/groups")])
+    .catch(() => null)
+    .then((loaded) => {
+      lists = loaded;
+      pendingLists = null;
+    });
+  await Promise.race([pendingLists, new Promise((resolve) => setTimeout(resolve, LISTS_WAIT_MS))]);
+  if (!lists) {
+    const waiting = () => element("p", "empty", "Waiting for the brokers.");
+    return { notices: [], cards: ["Topics", "Groups"].map((it) => card(it, "", 6, waiting())) };
+  }
+  const [topics, groups] = lists;
+  const topicTable = table(first(topics), "No topics.", topicColumns(topics.snapshot, true));
+  const groupTable = table(first(groups), "No groups.", groupColumns(groups, true));
+  /** @type {(page: string, list: List<unknown>) => HTMLElement} */
+  const all = (page, list) => link(page, `all ${count(list.total)}`);
+  const cards = [
+    card(["Topics", asOf(topics.snapshot)], all("topics", topics), 6, topicTable),
+    card(["Groups", asOf(groups.snapshot)], all("groups", groups), 6, groupTable),
+  ];
+  return { notices: warnings(groups.snapshot), cards };
 }
 
 /**
@@ -112,36 +128,41 @@ function first(list) {
  * @param {Cluster} cluster
  * @param {Point | undefined} now
  * @param {Api | undefined} produce
+ * @param {string} window The time that `produce` covers.
  */
-function tiles(node, cluster, now, produce) {
+function tiles(node, cluster, now, produce, window) {
   const active = cluster.brokers.filter((it) => it.state === "active").length;
   const total = produce?.stages.find((it) => it.stage === "total");
   const { under_replicated_partitions: short, offline_partitions: offline } = cluster;
   const replication = `${count(short)} under-replicated, ${count(offline)} offline`;
   const hosted = cluster.brokers.find((it) => it.id === node.node_id)?.replicas ?? 0;
-  const connections = `${count(node.connections)} connections`;
+  const connections = `last 1 s; ${count(node.connections)} connections`;
   /** @type {[string, string, string][]} */
   const all = [
-    ["Active brokers", `${active} / ${cluster.brokers.length}`, `${count(cluster.topics)} topics`],
+    [
+      "Active brokers",
+      `${active} / ${cluster.brokers.length}`,
+      `now; ${count(cluster.topics)} topics`,
+    ],
     ["Partitions", count(cluster.partitions), replication],
     [
       `Records into node ${node.node_id}`,
       rate(now?.messages_in_per_second),
-      byteRate(now?.bytes_in_per_second),
+      `last 1 s; ${byteRate(now?.bytes_in_per_second)}`,
     ],
     [`Requests to node ${node.node_id}`, rate(now?.requests_per_second), connections],
-    ["Produce p99", duration(total?.p99_ms), `p50 ${duration(total?.p50_ms)}`],
-    [`Stored on node ${node.node_id}`, bytes(node.log_size_bytes), `${count(hosted)} replicas`],
+    [
+      `Produce p99 on node ${node.node_id}`,
+      duration(total?.p99_ms),
+      `${window}; p50 ${duration(total?.p50_ms)}`,
+    ],
+    [
+      `Stored on node ${node.node_id}`,
+      bytes(node.log_size_bytes),
+      `now; ${count(hosted)} replicas`,
+    ],
   ];
-  return all.map(([title, value, note]) =>
-    element(
-      "section",
-      "card tile",
-      element("h2", "", title),
-      element("strong", "", value),
-      element("div", "note", note),
-    ),
-  );
+  return all.map((it) => tile(...it));
 }
 
 /**
@@ -191,10 +212,10 @@ function cores(node) {
     return Object.assign(row, { title: `${name}, ${count(stalls)} stalls` });
   });
   const used = node.memory_used_bytes / node.memory_budget_bytes || 0;
-  const memory = meter("memory", used, "blue", percent(used));
+  const memory = meter("memory now", used, "blue", percent(used));
   memory.title = `${bytes(node.memory_used_bytes)} of the ${bytes(node.memory_budget_bytes)} budget`;
   const stalls = node.threads.reduce((sum, it) => sum + it.stalls, 0);
-  const note = element("div", "note", `Stalls of 50 ms or more: ${count(stalls)}`);
+  const note = element("div", "note", `Stalls of 50 ms or more since start: ${count(stalls)}`);
   return element("div", "meters", ...threads, memory, note);
 }
 
@@ -206,7 +227,7 @@ function stages(produce) {
   if (total === undefined) {
     return element("p", "empty", "No recent Produce requests.");
   }
-  const rows = tables.STAGES.filter(({ stage }) => stage !== "process").map((it) =>
+  const rows = STAGES.filter(({ stage }) => stage !== "process").map((it) =>
     meter(it.label, (mean(it.stage) ?? 0) / total, it.color, duration(mean(it.stage))),
   );
   return element("div", "meters", ...rows);

@@ -6,6 +6,7 @@ use httpd::Reservation;
 use crate::cli::{DEV_PORT, DevOptions};
 
 const KEY: &str = "corelane.admin.listener";
+const RECORDS_KEY: &str = "corelane.admin.records.enable";
 /// The JMX exporter's usual port.
 const FIRST_PORT: u16 = 9404;
 
@@ -27,6 +28,7 @@ impl AdminPorts {
     /// Sets the listener of the node at `index` in its `pairs`, which include those of `--set`. The
     /// default listener must never prevent startup: it moves to a free port, or stays off.
     pub(super) fn assign(&mut self, index: u16, pairs: &mut Pairs) -> Result<(), String> {
+        pairs.entry(RECORDS_KEY.to_owned()).or_insert_with(|| "true".to_owned());
         if let Some(first) = pairs.get_mut(KEY) {
             *first = shifted(first, index)?;
             return Ok(());
@@ -61,6 +63,15 @@ fn shifted(listener: &str, index: u16) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn record_browsing_is_on_unless_overridden() {
+        for (set, expected) in [(None, "true"), (Some("false"), "false")] {
+            let mut pairs = Pairs::from_iter(set.map(|it| (RECORDS_KEY.to_owned(), it.to_owned())));
+            AdminPorts { preferred: 0, reservations: vec![] }.assign(0, &mut pairs).unwrap();
+            assert_eq!(pairs[RECORDS_KEY], expected);
+        }
+    }
 
     #[test]
     fn an_occupied_port_is_replaced_by_a_free_one() {

@@ -9,6 +9,7 @@ use blackbox::{PAUSE, Running, connection};
 use client::requests;
 use serde_json::json;
 
+use super::blocked::BlockedGroup;
 use super::{HOSTILE, Monitored, TOPIC, is_kafka};
 
 const PASSWORD: &str = "admin-s3cret";
@@ -18,22 +19,23 @@ fn a_browser_shows_the_cluster_and_treats_ids_as_text() {
     if is_kafka() {
         return;
     }
-    let mut nodes = Monitored::start(&[("corelane.admin.password", PASSWORD)]);
+    let settings =
+        [("corelane.admin.password", PASSWORD), ("corelane.admin.records.enable", "true")];
+    let mut nodes = Monitored::start(&settings);
+    let blocked = BlockedGroup::create(&nodes.ports(), [&[1, 2, 3], &[2, 3, 1]]);
     nodes.produce(1234);
-    let (group, transaction) = (nodes.commit(HOSTILE, 0), nodes.begin_transaction(HOSTILE));
-    let (share_group, share_state) = nodes.reset_share_group("jobs", 200);
+    nodes.commit(HOSTILE, 0);
+    nodes.reset_share_group("jobs", 200);
     nodes.commit("app", 100);
-    let streams_group = nodes.join_streams_group("app");
+    nodes.join_streams_group("app");
+    let mut client = nodes.cluster.node(1).connection();
+    client.create_topic_on(nodes.leader, "wide", 120).expect("creating a topic");
     let victim = nodes.leader % 3 + 1;
 
     let url = |node| format!("http://127.0.0.1:{}/", nodes.admin_port(node));
     let facts = json!({
         "leader": url(nodes.leader),
-        "groupCoordinator": url(group),
-        "shareGroupCoordinator": url(share_group),
-        "shareCoordinator": url(share_state),
-        "streamsGroupCoordinator": url(streams_group),
-        "transactionCoordinator": url(transaction),
+        "nodes": ([1, 2, 3].map(url)),
         "password": PASSWORD,
         "hostile": HOSTILE,
         "victim": victim,
@@ -42,6 +44,8 @@ fn a_browser_shows_the_cluster_and_treats_ids_as_text() {
     assert!(package.join("node_modules").is_dir(), "run `cargo xtask test --only javascript`");
     let mut node = Command::new("node");
     let mut browser = Running::start(node.arg(package.join("console.js")).arg(facts.to_string()));
+    browser.wait_for("abort the transaction");
+    blocked.abort_transaction();
     browser.wait_for("start producing");
     let (port, (producing, stopped)) = (nodes.cluster.node(nodes.leader).port(), channel());
     let producer = thread::spawn(move || produce_with_hostile_id(port, &stopped));

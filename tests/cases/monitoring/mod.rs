@@ -1,5 +1,7 @@
 //! The admin listener, with Prometheus and a browser as its clients. These tests need Corelane.
 
+mod blocked;
+mod cluster_view;
 mod console;
 mod listener;
 mod prometheus;
@@ -9,7 +11,7 @@ use std::io::{Read, Write};
 
 use base::Uuid;
 use blackbox::wire::Batch;
-use blackbox::{Cluster, NodeClient, Target, await_that, connection, free_port, target};
+use blackbox::{Broker, Cluster, NodeClient, Target, await_that, connection, free_port, target};
 use protocol::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use protocol::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -49,12 +51,7 @@ impl Monitored {
             ("transaction.state.log.replication.factor", "3"),
         ];
         let mut cluster = Cluster::prepare_combined(3, &[&common, settings].concat());
-        let admin_ports = [1, 2, 3].map(|id| {
-            let port = free_port();
-            let add = |file: &str| format!("{file}corelane.admin.listener=127.0.0.1:{port}\n");
-            cluster.node(id).change_settings(add);
-            port
-        });
+        let admin_ports = [1, 2, 3].map(|id| add_admin_listener(cluster.node(id)));
         cluster.start_all();
         admin_ports.into_iter().for_each(await_ready);
         let mut admin = NodeClient::new(cluster.node(1).port());
@@ -81,35 +78,6 @@ impl Monitored {
         self.on_some_node("commit", |client| {
             client.find_coordinator(group);
             (client.commit(group, TOPIC, offset)? == ErrorCode::NONE).then_some(())
-        })
-    }
-
-    /// Begins a transaction that stays open, and returns its coordinator.
-    fn begin_transaction(&mut self, id: &str) -> i32 {
-        self.on_some_node("begin a transaction", |client| {
-            let find = FindCoordinatorRequest { key: id.into(), key_type: 1, ..Default::default() };
-            client.call(1, &find)?;
-            let init = InitProducerIdRequest {
-                transactional_id: Some(id.into()),
-                transaction_timeout_ms: 900_000,
-                ..Default::default()
-            };
-            let producer = client.call(0, &init).filter(|it| it.error_code == ErrorCode::NONE)?;
-            let topic = AddPartitionsToTxnTopic {
-                name: TOPIC.into(),
-                partitions: vec![0],
-                ..Default::default()
-            };
-            let add = AddPartitionsToTxnRequest {
-                v3_and_below_transactional_id: id.into(),
-                v3_and_below_producer_id: producer.producer_id,
-                v3_and_below_producer_epoch: producer.producer_epoch,
-                v3_and_below_topics: vec![topic],
-                ..Default::default()
-            };
-            let topics = client.call(0, &add)?.results_by_topic_v3_and_below;
-            (topics[0].results_by_partition[0].partition_error_code == ErrorCode::NONE)
-                .then_some(())
         })
     }
 
@@ -155,18 +123,69 @@ impl Monitored {
         })
     }
 
+    fn ports(&mut self) -> [u16; 3] {
+        [1, 2, 3].map(|id| self.cluster.node(id).port())
+    }
+
     fn on_some_node(
         &mut self,
         what: &str,
-        mut attempt: impl FnMut(&mut NodeClient) -> Option<()>,
+        attempt: impl FnMut(&mut NodeClient) -> Option<()>,
     ) -> i32 {
-        let mut node = 0;
-        await_that(what, || {
-            node = node % 3 + 1;
-            attempt(&mut NodeClient::new(self.cluster.node(node).port())).is_some()
-        });
-        node
+        on_some_broker(&self.ports(), what, attempt)
     }
+}
+
+/// Returns the listener's port.
+fn add_admin_listener(node: &Broker) -> u16 {
+    let port = free_port();
+    node.change_settings(|file| format!("{file}corelane.admin.listener=127.0.0.1:{port}\n"));
+    port
+}
+
+/// Begins a transaction that stays open. Returns the producer's id and epoch.
+fn begin_transaction(ports: &[u16], id: &str, topic: &str, partitions: &[i32]) -> (i64, i16) {
+    let mut begun = (-1, -1);
+    on_some_broker(ports, "begin a transaction", |client| {
+        let find = FindCoordinatorRequest { key: id.into(), key_type: 1, ..Default::default() };
+        client.call(1, &find)?;
+        let init = InitProducerIdRequest {
+            transactional_id: Some(id.into()),
+            transaction_timeout_ms: 900_000,
+            ..Default::default()
+        };
+        let producer = client.call(0, &init).filter(|it| it.error_code == ErrorCode::NONE)?;
+        begun = (producer.producer_id, producer.producer_epoch);
+        let topic = AddPartitionsToTxnTopic {
+            name: topic.into(),
+            partitions: partitions.to_vec(),
+            ..Default::default()
+        };
+        let add = AddPartitionsToTxnRequest {
+            v3_and_below_transactional_id: id.into(),
+            v3_and_below_producer_id: producer.producer_id,
+            v3_and_below_producer_epoch: producer.producer_epoch,
+            v3_and_below_topics: vec![topic],
+            ..Default::default()
+        };
+        let topics = client.call(0, &add)?.results_by_topic_v3_and_below;
+        (topics[0].results_by_partition[0].partition_error_code == ErrorCode::NONE).then_some(())
+    });
+    begun
+}
+
+/// Tries the brokers in turn until one succeeds, and returns its id. `ports` start with broker 1.
+fn on_some_broker(
+    ports: &[u16],
+    what: &str,
+    mut attempt: impl FnMut(&mut NodeClient) -> Option<()>,
+) -> i32 {
+    let mut node = 0;
+    await_that(what, || {
+        node = node % ports.len() + 1;
+        attempt(&mut NodeClient::new(ports[node - 1])).is_some()
+    });
+    node as i32
 }
 
 fn is_kafka() -> bool {
@@ -179,8 +198,13 @@ pub(crate) fn await_ready(port: u16) {
 
 /// The status and body, or none if nothing responds on this local port.
 pub(crate) fn get(port: u16, path: &str) -> Option<(u16, String)> {
+    get_with(port, path, "")
+}
+
+/// The same with header lines.
+fn get_with(port: u16, path: &str, headers: &str) -> Option<(u16, String)> {
     let (mut stream, mut response) = (connection::open_tcp(port).ok()?, String::new());
-    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).ok()?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n{headers}\r\n").as_bytes()).ok()?;
     stream.read_to_string(&mut response).ok()?;
     let (head, body) = response.split_once("\r\n\r\n")?;
     Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))

@@ -33,7 +33,7 @@ fn three_nodes_fill_the_dashboard_and_a_killed_one_fires_alerts() {
     nodes.commit("line\nbreak\0", 1);
     nodes.reset_share_group("jobs", 3);
     nodes.join_streams_group("line\nbreak\0");
-    nodes.begin_transaction(HOSTILE);
+    super::begin_transaction(&nodes.ports(), HOSTILE, super::TOPIC, &[0]);
     let corrupt = Batch { checksum_flip: 1, ..Batch::default() }.encode();
     let rejected = nodes.producer.produce(TOPIC, 0, &corrupt);
     assert_eq!(rejected.map(|it| it.0), Some(ErrorCode::CORRUPT_MESSAGE));

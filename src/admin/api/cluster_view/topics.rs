@@ -1,0 +1,91 @@
+//! Topics with the offsets, sizes and rates that their leaders report.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use base::{CompactSort, PartitionIndex, SortedMap};
+use cluster_state::PartitionState;
+use metadata::{Partition, Topic};
+use serde_json::{Value, json};
+
+use super::{Context, groups};
+use crate::api::topics::{TopicHealth, assignment, partitions_by_health};
+use crate::history::Rates;
+use crate::sample::shown;
+
+pub(super) fn list(context: &Context<'_>) -> Value {
+    let topics = TopicHealth::sorted(Some(context.image), context.params.text("filter"));
+    let mut topics = Vec::from_iter(topics.into_iter().map(|it| (0, it)));
+    if context.params.text("sort") == "size" {
+        for (size, health) in &mut topics {
+            *size = states(context, health.topic).filter_map(|it| it.size_bytes).sum::<u64>();
+        }
+        topics.compact_sort_by_key(|(size, it)| (it.rank(), Reverse(*size)));
+    }
+    let local = context.history.topic_rates(context.sample);
+    context.page(topics, |(_, health)| summary(context, &health, local.as_ref()))
+}
+
+pub(super) fn detail(context: &Context<'_>) -> Option<Value> {
+    let topic = context.image.topic_by_name(context.params.text("id"))?;
+    let local = context.history.topic_rates(context.sample);
+    let partitions = context
+        .page(partitions_by_health(topic), |(index, it)| partition(context, topic, index, it));
+    Some(json!({
+        "topic": summary(context, &TopicHealth::of(topic), local.as_ref()),
+        "partitions": partitions,
+        "groups": groups::restricted(context, &|id| id.0 == topic.name, None),
+    }))
+}
+
+fn states<'a>(
+    context: &Context<'a>,
+    topic: &Topic,
+) -> impl Iterator<Item = &'a PartitionState> + use<'a> {
+    let id = |index: usize| (Arc::clone(&topic.name), index as i32);
+    context.snapshot.partitions.range(id(0)..id(topic.partitions.len())).map(|(_, state)| state)
+}
+
+/// The sums cover the reported partitions, and are unknown if one of those lacks its figure.
+fn summary(
+    context: &Context<'_>,
+    health: &TopicHealth<'_>,
+    local: Option<&SortedMap<&str, Rates>>,
+) -> Value {
+    let topic = health.topic;
+    let reported = states(context, topic).count();
+    let sum = |figure: fn(&PartitionState) -> Option<f64>| {
+        states(context, topic).map(figure).sum::<Option<f64>>().filter(|_| reported > 0)
+    };
+    let whole = |sum: Option<f64>| json!(sum.map(|sum| sum as u64));
+    let local = local.map(|rates| rates.get(&*topic.name).copied().unwrap_or_default());
+    let mut value = health.to_json();
+    value["unreported_partitions"] = json!(topic.partitions.len() - reported);
+    value["records"] = whole(sum(|it| Some(it.log.records_from(0) as f64)));
+    value["unstable_records"] = whole(sum(|it| Some(it.log.unstable_records() as f64)));
+    value["size_bytes"] = whole(sum(|it| Some(it.size_bytes? as f64)));
+    value["messages_in_per_second"] = json!(sum(|it| Some(it.rate?.records)));
+    value["bytes_in_per_second"] = json!(sum(|it| it.rate?.bytes));
+    value["node_bytes_out_per_second"] = json!(local.map(|it| it.bytes_out));
+    value
+}
+
+fn partition(
+    context: &Context<'_>,
+    topic: &Topic,
+    index: PartitionIndex,
+    partition: &Partition,
+) -> Value {
+    let id = (Arc::clone(&topic.name), index.0);
+    let state = context.snapshot.partitions.get(&id);
+    let mut value = assignment(index, partition);
+    value["start_offset"] = json!(state.map(|it| it.log.start));
+    value["last_stable_offset"] = json!(state.map(|it| it.log.last_stable));
+    value["high_watermark"] = json!(state.map(|it| it.log.high_watermark));
+    value["size_bytes"] = json!(state.and_then(|it| it.size_bytes));
+    value["messages_in_per_second"] = json!(state.and_then(|it| Some(it.rate?.records)));
+    value["open_producer_id"] = json!(state.and_then(|it| Some(it.log.open.first()?.producer_id)));
+    value["transaction"] =
+        json!(context.snapshot.blocking_transaction(&id).map(|it| shown(&it.id)));
+    value
+}

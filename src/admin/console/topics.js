@@ -1,0 +1,190 @@
+// The list of topics, and the page of one topic.
+
+import { get, StatusError } from "./api.js";
+import {
+  badge,
+  card,
+  element,
+  heading,
+  link,
+  nameLink,
+  notice,
+  pagedTable,
+  table,
+  tile,
+} from "./dom.js";
+import { byteRate, bytes, clock, count, rate, sentence } from "./format.js";
+import { groupColumns } from "./groups.js";
+import { recordsCard } from "./records.js";
+import { fragment } from "./route.js";
+import { asOf, notFound, rateWindow, warnings } from "./snapshot.js";
+
+/** @import { ClusterPartition, ClusterTopic, List, Query, Snapshot } from "./api.js" */
+/** @import { Column } from "./dom.js" */
+/** @import { Format } from "./format.js" */
+
+const TABS = { "": "Partitions", configs: "Configs", records: "Records" };
+
+/** @param {Query} query */
+export async function topicsPage(query) {
+  const list = await get("cluster/topics", query);
+  const topics = pagedTable(list, "No topics.", topicColumns(list.snapshot));
+  const note = `sizes count one replica; ${asOf(list.snapshot)}`;
+  return [...warnings(list.snapshot), card("Topics", note, 12, topics)];
+}
+
+/**
+ * @param {string} id
+ * @param {Query} query
+ */
+export async function topicPage(id, query) {
+  if (query.tab) {
+    const content = query.tab === "records" ? recordsCard(id, query) : configsCard(id);
+    return [heading("topics", id, tabs(id, query.tab)), await content.catch(errorNotice)];
+  }
+  const found = await get("cluster/topic", { ...query, id });
+  if (!("topic" in found)) {
+    return notFound("topics", id, "This topic does not exist.", found.snapshot);
+  }
+  const { topic, partitions, groups, snapshot } = found;
+  const at = `at ${clock(snapshot.time_ms)}`;
+  const consumers = table(groups, "No group reads this topic.", groupColumns(groups));
+  return [
+    heading("topics", id, health(topic), tabs(id, "")),
+    ...warnings(snapshot),
+    tile("Partitions", count(topic.partitions), `replication factor ${topic.replication_factor}`),
+    tile("Records", sum(topic, count, topic.records), `by offsets, ${at}`),
+    tile("Size", sum(topic, bytes, topic.size_bytes), `one replica, ${at}`),
+    tile("Records in", sum(topic, rate, topic.messages_in_per_second), rateWindow(snapshot)),
+    tile("Bytes in", sum(topic, byteRate, topic.bytes_in_per_second), rateWindow(snapshot)),
+    tile("Held by transactions", sum(topic, count, topic.unstable_records), `records, ${at}`),
+    card("Consumers", `lag in this topic, ${at}`, 12, consumers),
+    card("Partitions", asOf(snapshot), 12, partitionTable(id, partitions, snapshot)),
+  ];
+}
+
+/**
+ * @param {Snapshot} snapshot
+ * @param {boolean} [isBrief]
+ */
+export function topicColumns(snapshot, isBrief = false) {
+  const window = rateWindow(snapshot);
+  /** @type {(Column<ClusterTopic> | false)[]} */
+  const columns = [
+    ["Topic", (it) => nameLink("topics", it.name)],
+    ["ISR", health],
+    ["Partitions", (it) => count(it.partitions), "number"],
+    !isBrief && ["Replication factor", (it) => count(it.replication_factor), "number"],
+    !isBrief && [
+      `Records in, ${window}`,
+      (it) => sum(it, rate, it.messages_in_per_second),
+      "number",
+    ],
+    [`In, ${window}`, (it) => sum(it, byteRate, it.bytes_in_per_second), "number"],
+    !isBrief && [
+      "Out of this node, last 1 s",
+      (it) => byteRate(it.node_bytes_out_per_second),
+      "number",
+    ],
+    ["Size", (it) => sum(it, bytes, it.size_bytes), "number"],
+  ];
+  return columns.filter((it) => it !== false);
+}
+
+/**
+ * A sum over the partitions is a lower bound if one of them was not reported.
+ * @param {ClusterTopic} topic
+ * @param {Format} format
+ * @param {number | null} value
+ */
+function sum(topic, format, value) {
+  return (value !== null && topic.unreported_partitions > 0 ? "≥ " : "") + format(value);
+}
+
+/** @param {ClusterTopic} topic */
+function health(topic) {
+  if (topic.offline_partitions > 0) {
+    return badge("bad", `${count(topic.offline_partitions)} offline`);
+  }
+  if (topic.under_replicated_partitions > 0) {
+    return badge("warn", `${count(topic.under_replicated_partitions)} under-replicated`);
+  }
+  return badge("good", "in sync");
+}
+
+/**
+ * @param {string} id
+ * @param {string} current
+ */
+function tabs(id, current) {
+  const links = Object.entries(TABS).map(([tab, title]) =>
+    Object.assign(link(fragment("topics", id, { tab }), title), {
+      ariaCurrent: tab === current ? "page" : null,
+    }),
+  );
+  return element("nav", "", ...links);
+}
+
+/**
+ * @param {string} topic
+ * @param {List<ClusterPartition>} list
+ * @param {Snapshot} snapshot
+ */
+function partitionTable(topic, list, snapshot) {
+  /** @param {ClusterPartition} partition */
+  const replicas = ({ replicas, isr }) =>
+    replicas.map((id) => (isr.includes(id) ? badge("good", `${id}`) : badge("warn", `${id} out`)));
+  /** @param {ClusterPartition} partition */
+  const open = ({ transaction, open_producer_id: producer }) => {
+    if (transaction !== null) {
+      return nameLink("transactions", transaction);
+    }
+    return producer === null ? "–" : `producer ${producer}`;
+  };
+  return pagedTable(list, "No partitions.", [
+    ["Partition", (it) => `${it.partition}`],
+    ["Leader", (it) => (it.leader === null ? badge("bad", "none") : `${it.leader}`)],
+    ["Replicas and ISR", (it) => element("span", "badges", ...replicas(it))],
+    ["Leader epoch", (it) => count(it.leader_epoch), "number"],
+    ["Start offset", (it) => count(it.start_offset), "number"],
+    ["Last stable offset", (it) => count(it.last_stable_offset), "number"],
+    ["High watermark", (it) => count(it.high_watermark), "number"],
+    [`Records in, ${rateWindow(snapshot)}`, (it) => rate(it.messages_in_per_second), "number"],
+    ["Size", (it) => bytes(it.size_bytes), "number"],
+    ["Open transaction", open, "spaced"],
+    [
+      "",
+      (it) =>
+        link(fragment("topics", topic, { tab: "records", partition: `${it.partition}` }), "Browse"),
+      "number",
+    ],
+  ]);
+}
+
+/** @param {string} id */
+async function configsCard(id) {
+  const configs = await get("cluster/configs", { id });
+  const content = table(configs, "No configs.", [
+    ["Config", (it) => it.name],
+    [
+      "Value",
+      (it) => (it.sensitive ? badge("plain", "hidden") : element("code", "", it.value ?? "–")),
+      "wrapped",
+    ],
+    ["Set by", (it) => (it.source === "default" ? it.source : badge("info", it.source)), "muted"],
+  ]);
+  return card(
+    "Configs",
+    `in effect on node ${configs.broker}, at ${clock(Date.now())}`,
+    12,
+    content,
+  );
+}
+
+/** @param {unknown} error */
+function errorNotice(error) {
+  if (error instanceof StatusError) {
+    return notice(error.status === 403 ? "info" : "warn", "Not available", sentence(error.message));
+  }
+  throw error;
+}

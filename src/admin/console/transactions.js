@@ -1,0 +1,76 @@
+// The list of open transactions, and the page of one.
+
+import { get } from "./api.js";
+import { badge, bar, card, heading, nameLink, pagedTable, table, tile } from "./dom.js";
+import { clock, count, duration } from "./format.js";
+import { groupColumns } from "./groups.js";
+import { asOf, notFound, warnings } from "./snapshot.js";
+
+/** @import { Query, Transaction } from "./api.js" */
+/** @import { Column } from "./dom.js" */
+
+const EMPTY = "No open transactions.";
+
+/** @type {Column<Transaction>[]} */
+const COLUMNS = [
+  ["Transactional id", (it) => nameLink("transactions", it.id)],
+  ["State", state],
+  ["Producer id", (it) => `${it.producer_id}`, "number"],
+  ["Partitions", (it) => count(it.partitions), "number"],
+  ["Open for", (it) => duration(it.age_ms), "number"],
+  ["Timeout", (it) => duration(it.timeout_ms), "number"],
+  ["", (it) => bar([{ share: (it.age_ms ?? 0) / it.timeout_ms, color: "amber" }]), "gauge"],
+];
+
+/** @param {Query} query */
+export async function transactionsPage(query) {
+  const list = await get("cluster/transactions", query);
+  const note = `oldest first; ${asOf(list.snapshot)}`;
+  const cards = [card("Open transactions", note, 12, pagedTable(list, EMPTY, COLUMNS))];
+  // The shards' own reports need no connection and no permission.
+  if (list.snapshot.brokers.every((it) => it.error !== null)) {
+    const own = table(await get("transactions", query), EMPTY, COLUMNS);
+    cards.push(card("Coordinated by this node", "last second", 12, own));
+  }
+  return [...warnings(list.snapshot), ...cards];
+}
+
+/**
+ * @param {string} id
+ * @param {Query} query
+ */
+export async function transactionPage(id, query) {
+  const found = await get("cluster/transaction", { ...query, id });
+  if (!("transaction" in found)) {
+    const message = "No coordinator reports an open transaction with this id. It may have ended.";
+    return notFound("transactions", id, message, found.snapshot);
+  }
+  const { transaction, groups, snapshot } = found;
+  const at = `at ${clock(snapshot.time_ms)}`;
+  const partitions = pagedTable(found.partitions, "No partitions.", [
+    ["Topic", (it) => nameLink("topics", it.topic)],
+    ["Partition", (it) => `${it.partition}`],
+    ["First offset", (it) => count(it.first_offset), "number"],
+    ["Last stable offset", (it) => count(it.last_stable_offset), "number"],
+    ["High watermark", (it) => count(it.high_watermark), "number"],
+    ["Records held back", (it) => count(it.held_records), "number"],
+  ]);
+  const waiting = table(groups, "No group waits for this transaction.", groupColumns(groups));
+  return [
+    heading("transactions", transaction.id, state(transaction)),
+    ...warnings(snapshot),
+    tile("Open for", duration(transaction.age_ms), at),
+    tile("Timeout", duration(transaction.timeout_ms), "then it is aborted"),
+    tile("Waiting groups", count(groups.total), at),
+    tile("Partitions", count(transaction.partitions), at),
+    tile("Producer id", `${transaction.producer_id}`, `epoch ${transaction.producer_epoch}`),
+    tile("Coordinator", `Node ${transaction.coordinator}`, at),
+    card("Waiting groups", `lag in the blocked partitions, ${at}`, 12, waiting),
+    card("Partitions", asOf(snapshot), 12, partitions),
+  ];
+}
+
+/** @param {Transaction} transaction */
+function state({ age_ms, timeout_ms, state }) {
+  return badge((age_ms ?? 0) > timeout_ms ? "bad" : "plain", state);
+}

@@ -1,0 +1,110 @@
+//! The console's connections to the brokers. They use the inter-broker listener and the node's own
+//! credentials (decision 0053).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Map, NodeId};
+use client::{Client, ClientSettings, join_address};
+use cluster_state::{PartitionId, RecordPage, TopicConfig};
+use config::BrokerConfig;
+use inspect::{Endpoint, Target};
+use metadata::{Broker, Image, SecurityProtocol};
+use node::NodePlan;
+use runtime::Monitor;
+use sasl::ClientMechanism;
+use telemetry::NodeReport;
+
+const CLIENT_ID: &str = "corelane-console";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Finds the brokers in the node's metadata.
+#[derive(Clone)]
+pub(crate) struct BrokerClient {
+    config: Arc<BrokerConfig>,
+    sasl: Option<Arc<dyn ClientMechanism>>,
+    tls: Arc<tls::Registry>,
+    monitor: Monitor,
+}
+
+impl BrokerClient {
+    pub(crate) fn new(plan: &NodePlan, tls: Arc<tls::Registry>, monitor: Monitor) -> Self {
+        Self {
+            config: Arc::clone(&plan.config),
+            sasl: plan.sasl.inter_broker.clone(),
+            tls,
+            monitor,
+        }
+    }
+
+    /// Every registered broker, with the partitions that it leads.
+    pub(crate) fn targets(&self) -> Vec<Target> {
+        let (image, mut led) = (self.image(), Map::<NodeId, Vec<PartitionId>>::default());
+        for topic in image.topics().values() {
+            for (index, partition) in topic.partitions.iter() {
+                led.entry(partition.leader).or_default().push((Arc::clone(&topic.name), index.0));
+            }
+        }
+        let targets = image.brokers().values().map(|broker| Target {
+            id: broker.id.0,
+            endpoint: self.endpoint(broker),
+            led: led.remove(&broker.id).unwrap_or_default(),
+        });
+        targets.collect()
+    }
+
+    fn image(&self) -> Arc<Image> {
+        let node = NodeReport::new(self.monitor.shards().into_iter().filter_map(|it| it.report));
+        node.quorum.and_then(|quorum| quorum.image.clone()).unwrap_or_default()
+    }
+
+    fn endpoint(&self, broker: &Broker) -> Result<Endpoint, String> {
+        if broker.fenced {
+            return Err("it is fenced".to_owned());
+        }
+        let name = &self.config.inter_broker_listener.0;
+        let (listener, settings) = if self.config.roles.broker {
+            let listener = broker.endpoint(name).ok_or(format!("it has no listener {name}"))?;
+            (listener, self.inter_broker_settings()?)
+        } else {
+            let mut all = broker.endpoint(name).into_iter().chain(&broker.endpoints);
+            let plain = all.find(|it| it.security_protocol == SecurityProtocol::PLAINTEXT);
+            let reason = "a controller has no credentials for it, so open a broker's console";
+            (plain.ok_or(reason)?, ClientSettings::default())
+        };
+        Ok(Endpoint {
+            address: join_address(&listener.host, listener.port.into()),
+            settings: settings.with_timeout(REQUEST_TIMEOUT).with_default_client_id(CLIENT_ID),
+        })
+    }
+
+    /// Reads the registry each time, because the stores can be replaced while the node runs.
+    fn inter_broker_settings(&self) -> Result<ClientSettings, String> {
+        let tls = config::outbound_tls(&self.config.inter_broker_listener).map(|name| {
+            let context =
+                self.tls.get(&name).ok_or(format!("listener {name} has no TLS settings"))?;
+            context.client().map_err(|error| error.to_string())
+        });
+        Ok(ClientSettings::with_security(tls.transpose()?, self.sasl.clone()))
+    }
+
+    fn connect(&self, id: NodeId) -> Result<Client, String> {
+        let endpoint = self.endpoint(self.image().broker(id).ok_or("it is not registered")?)?;
+        Ok(Client::open(&endpoint.address, &endpoint.settings)?)
+    }
+}
+
+impl admin::Brokers for BrokerClient {
+    fn configs(&self, broker: NodeId, topic: &str) -> Result<Vec<TopicConfig>, String> {
+        Ok(inspect::topic_configs(&mut self.connect(broker)?, topic)?)
+    }
+
+    fn records(
+        &self,
+        leader: NodeId,
+        id: &PartitionId,
+        offset: Option<i64>,
+    ) -> Result<RecordPage, String> {
+        Ok(inspect::browse(&mut self.connect(leader)?, id, offset)?)
+    }
+}
