@@ -341,7 +341,7 @@ fn fetch(from: FetchFile, request: &FetchRequest) -> (u64, usize, FetchResponse)
         high_watermark: from.bytes as i64,
         last_stable_offset: from.bytes as i64,
         log_start_offset: 0,
-        records: Some(Records::Elsewhere { length, slot: 0 }),
+        records: Some(Records::External { length, slot: 0 }),
         ..Default::default()
     };
     let topic = fetch_response::FetchableTopicResponse {

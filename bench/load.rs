@@ -141,7 +141,7 @@ impl<W: RequestSource> Load<W> {
             let stream = client.socket().try_clone().map_err(fail)?;
             stream.set_nonblocking(true).map_err(fail)?;
             let socket = Arc::new(Socket::accepted(OwnedFd::from(stream)).map_err(fail)?);
-            ring.start(Operation::WatchReadable(Arc::clone(&socket)), index);
+            ring.start(Operation::PollReadable(Arc::clone(&socket)), index);
             opened.push(Connection::new(socket));
         }
         Ok(Self { ring, connections: opened, work })
@@ -274,7 +274,7 @@ impl<W: RequestSource> Run<'_, W> {
             let wait = Wait::AtMost(left - SPIN);
             return self.load.ring.enter(wait).map_err(|error| format!("the ring: {error}"));
         }
-        while self.started.elapsed() < next_due && !self.load.ring.has_news() {
+        while self.started.elapsed() < next_due && !self.load.ring.has_completions() {
             std::hint::spin_loop();
         }
         self.load.ring.enter(Wait::No).map_err(|error| format!("the ring: {error}"))
@@ -288,7 +288,7 @@ impl<W: RequestSource> Run<'_, W> {
         } else {
             if !completion.more {
                 let socket = Arc::clone(&self.load.connections[index].socket);
-                self.load.ring.start(Operation::WatchReadable(socket), index);
+                self.load.ring.start(Operation::PollReadable(socket), index);
             }
             self.receive(index)?;
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
-use uring::{Bell, Signals};
+use uring::{EventFd, Signals};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::transport::ClientSettings;
@@ -40,7 +40,7 @@ pub fn parse_address(text: &str) -> std::result::Result<String, &'static str> {
 /// The first signal sets the flag and calls `announce`, and the second ends the process. Must
 /// precede all threads.
 pub fn stop_on_signal(announce: fn()) -> io::Result<Arc<AtomicBool>> {
-    let (signals, wakeup) = (Signals::block()?, Bell::new()?);
+    let (signals, wakeup) = (Signals::block()?, EventFd::new()?);
     let stop = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&stop);
     std::thread::Builder::new().spawn(move || {

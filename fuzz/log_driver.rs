@@ -12,11 +12,11 @@ use base::{
     TopicPartition, Uuid,
 };
 use commitlog::{AppendBatch, Cases, Checkpoints, Log, LogConfig, LogEvent, LogParams, LogStep};
-use fakeworld::{Exit, FaultPlan, Seat, World, WorldEvent, WorldOptions};
 use records::{
     Batch, BatchBuilder, Codec, ControlKey, ControlType, HEADER_BYTES, NewRecord,
     end_transaction_marker,
 };
+use sim_driver::{Exit, FaultPlan, PinnedMachine, World, WorldEvent, WorldOptions};
 
 pub(crate) const PARTITION_DIR: &str = "/data/t-0";
 const STEPS_MAX: usize = 1 << 16;
@@ -155,7 +155,7 @@ impl Machine for LogDriver {
 /// # Panics
 /// If the log hangs, or reports a disk failure although none is injected.
 pub(crate) fn run(seed: u64, run: Run) -> (Report, Files) {
-    let faults = FaultPlan::calm();
+    let faults = FaultPlan::fault_free();
     let options = WorldOptions { seed, faults, planted: None, lane_slots: 1, trace_lines: 0 };
     let mut world = World::new(options);
     let node = world.add_node();
@@ -166,7 +166,7 @@ pub(crate) fn run(seed: u64, run: Run) -> (Report, Files) {
     let report = Rc::new(RefCell::new(Report::default()));
     let driver =
         LogDriver { run, log: None, steps: Slab::new(STEPS_MAX), report: Rc::clone(&report) };
-    world.start(node, vec![Seat { core: 0, machine: Box::new(driver) }]);
+    world.start(node, vec![PinnedMachine { core: 0, machine: Box::new(driver) }]);
     match world.next_event(Instant::FAR_FUTURE) {
         Some(WorldEvent::Exited(_, Exit::Stopped)) => {}
         other => panic!("expected a clean exit, got {other:?}"),

@@ -128,7 +128,7 @@ impl Sampler<'_> {
         if null {
             return write_null(out, field, flexible);
         }
-        match &field.of {
+        match &field.field_type {
             Type::Structure(name) => {
                 write_presence_marker(out, field, self.version);
                 self.structure(out, name, depth + 1);
@@ -236,7 +236,7 @@ impl Sampler<'_> {
         }
         let number: i64 = field.default.as_deref().and_then(|text| text.parse().ok()).unwrap_or(0);
         let number = number.to_be_bytes();
-        match &field.of {
+        match &field.field_type {
             Type::Bool => out.push(u8::from(field.default.as_deref() == Some("true"))),
             Type::Int8 => out.extend(&number[7..]),
             Type::Int16 | Type::Uint16 => out.extend(&number[6..]),
@@ -267,7 +267,7 @@ fn write_presence_marker(out: &mut Vec<u8>, field: &Field, version: i16) {
 }
 
 fn write_null(out: &mut Vec<u8>, field: &Field, flexible: bool) {
-    match &field.of {
+    match &field.field_type {
         Type::Structure(_) if field.tag.is_some() => out.push(0),
         Type::Structure(_) => out.push(0xff),
         _ if flexible => out.push(0),

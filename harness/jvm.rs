@@ -78,7 +78,7 @@ pub fn java(class_path: &[&Path], class: &str) -> Result<Command, String> {
 /// Builds the archive if necessary. Returns the JVM option that selects it.
 pub(crate) fn archive() -> Result<&'static str, String> {
     static OPTION: LazyLock<Result<String, String>> = LazyLock::new(|| {
-        let path = kafka::folder().join("classes.jsa");
+        let path = kafka::cache_dir().join("classes.jsa");
         cache::build_once(&path, &archive_key()?, dump)?;
         Ok(format!("-XX:SharedArchiveFile={}", path.display()))
     });
@@ -92,7 +92,7 @@ fn options<'a>(name: &str, extra: Option<&'a str>) -> Vec<&'a str> {
 
 /// The archive's cache key. A JVM silently ignores an archive that does not match.
 fn archive_key() -> Result<String, String> {
-    let mut files = cache::files(&kafka::jar_folder()?, "jar")?;
+    let mut files = cache::files(&kafka::jar_dir()?, "jar")?;
     files.push(java_binary()?);
     let recipe = [COMMON_OPTIONS, SERVER_OPTIONS, CLIENT_OPTIONS];
     Ok(format!("{recipe:?}\n{TRAINING:?}\n{}", cache::fingerprint(&files)?))
@@ -118,7 +118,7 @@ fn dump(archive: &Path) -> Result<(), String> {
     let mut command = Command::new("java");
     command.args(["-Xshare:dump", &format!("-XX:SharedClassListFile={}", list.display())]);
     command.arg(format!("-XX:SharedArchiveFile={}", archive.display()));
-    Child::run(command.arg("-cp").arg(kafka::jar_folder()?.join("*")), TIMEOUT).map(drop)
+    Child::run(command.arg("-cp").arg(kafka::jar_dir()?.join("*")), TIMEOUT).map(drop)
 }
 
 /// Runs a Kafka node and the tools against it. Each JVM writes a class list into `directory`.

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::Command;
 
 pub use self::jars::{
-    OLD_CLIENT_VERSION, VERSION, artifact, folder, is_fetched, jar_folder, streams_jar,
+    OLD_CLIENT_VERSION, VERSION, artifact, cache_dir, is_fetched, jar_dir, streams_jar,
 };
 pub use self::javac::{compile, compile_java};
 

@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use base::Duration;
-use fakeworld::{Change, Crash, CrashPoint, FaultPlan, Moment, Rest};
+use sim_driver::{Change, Crash, CrashPoint, FaultPlan, Moment, Survivors};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
@@ -155,23 +155,28 @@ pub fn crash_at<N: Node>(
 pub fn points(changes: &[Change], all: bool) -> Vec<CrashPoint> {
     let mut points = Vec::new();
     for (number, &kind) in (0..).zip(changes) {
-        for crash in [Crash::Process, Crash::Machine] {
+        for crash in [Crash::Kill, Crash::PowerLoss] {
             // A kill preserves the page cache, so only pending operations vary.
             let survivors = match crash {
-                _ if !all => &[Rest::Nothing][..],
-                Crash::Process => &[Rest::Nothing, Rest::Random],
-                Crash::Machine => &[Rest::Nothing, Rest::Names, Rest::Bytes, Rest::Random],
+                _ if !all => &[Survivors::Nothing][..],
+                Crash::Kill => &[Survivors::Nothing, Survivors::Random],
+                Crash::PowerLoss => &[
+                    Survivors::Nothing,
+                    Survivors::DirectoryEntries,
+                    Survivors::FileData,
+                    Survivors::Random,
+                ],
             };
             let moments = match (all, crash, kind) {
-                (true, _, Change::Write) => &[Moment::Before, Moment::Within, Moment::After][..],
+                (true, _, Change::Write) => &[Moment::Before, Moment::During, Moment::After][..],
                 (true, ..) => &[Moment::Before, Moment::After],
-                (false, Crash::Process, Change::Write) => &[Moment::Before, Moment::Within],
-                (false, Crash::Process, Change::Other) => &[Moment::Before],
-                (false, Crash::Machine, Change::Sync) => &[Moment::Before],
+                (false, Crash::Kill, Change::Write) => &[Moment::Before, Moment::During],
+                (false, Crash::Kill, Change::Other) => &[Moment::Before],
+                (false, Crash::PowerLoss, Change::Sync) => &[Moment::Before],
                 (false, ..) => &[],
             };
             for &moment in moments {
-                let point = |&it| CrashPoint { change: number, moment, crash, rest: it };
+                let point = |&it| CrashPoint { change: number, moment, crash, survivors: it };
                 points.extend(survivors.iter().map(point));
             }
         }
@@ -187,7 +192,7 @@ fn run<N: Node>(
 ) -> (Report, Vec<Change>) {
     let scenario = Scenario {
         length: Duration::from_secs(1),
-        faults: FaultPlan::calm(),
+        faults: FaultPlan::fault_free(),
         disk_fault: DiskFault::None,
         has_second_directory: case == CrashCase::Move,
         schedule: Vec::new(),
@@ -225,9 +230,9 @@ impl<N: Node> SingleRun<N> {
             self.await_leaders(client)?;
         }
         self.workload.history.faults_ended = case != CrashCase::Metadata;
-        self.env.world.watch_changes(NODE, point);
+        self.env.world.record_changes(NODE, point);
         self.send_requests(case, client)?;
-        let changes = self.env.world.watched_changes(NODE);
+        let changes = self.env.world.take_changes(NODE);
         ensure(self.exit(NODE).is_some() == point.is_some(), || {
             format!("expected a crash at {point:?}, but the exit is {:?}", self.exit(NODE))
         })?;
@@ -251,12 +256,13 @@ impl<N: Node> SingleRun<N> {
     /// Starts the node with a crash armed at a random disk change, which it may never reach.
     fn crash_during_startup(&mut self) -> Result<(), Violation> {
         self.start(NODE)?;
-        let crash = [Crash::Process, Crash::Machine][self.env.random.below(2) as usize];
+        let crash = [Crash::Kill, Crash::PowerLoss][self.env.random.below(2) as usize];
         let change = self.env.random.below(STARTUP_CHANGES);
-        let point = CrashPoint { change, moment: Moment::Within, crash, rest: Rest::Random };
-        self.env.world.watch_changes(NODE, Some(point));
+        let point =
+            CrashPoint { change, moment: Moment::During, crash, survivors: Survivors::Random };
+        self.env.world.record_changes(NODE, Some(point));
         self.run_until_crash(BACKGROUND_TIME)?;
-        self.env.world.watched_changes(NODE);
+        self.env.world.take_changes(NODE);
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use std::fmt::Debug;
 
 use base::{Duration, Instant, Random};
 use bytes::{Bytes, BytesMut};
-use fakeworld::{ClientSocket, World};
+use sim_driver::{ClientSocket, World};
 
 use crate::node::PORT;
 use crate::violation::{Violation, ensure};

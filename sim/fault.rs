@@ -1,7 +1,7 @@
 //! The faults that a script can schedule. Random ones are in `FaultPlan`.
 
 use base::Duration;
-use fakeworld::{Crash, Route, Trouble};
+use sim_driver::{Crash, DirectoryFault, Route};
 
 /// One fault. A `usize` is a node, and a `Duration` is how long the fault lasts.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +33,7 @@ pub enum Fault {
     /// Limits the free bytes of the node's disk. `None` lifts the limit.
     FreeSpace(usize, Option<u64>),
     /// Sets or clears the fault of one of the node's directories.
-    Directory(usize, &'static str, Option<Trouble>),
+    Directory(usize, &'static str, Option<DirectoryFault>),
 }
 
 impl Fault {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use base::{Duration, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId};
 use bytes::Bytes;
-use fakeworld::{Crash, Delay, FaultPlan, Trouble};
 use metadata::{Partition, ids_of};
 use node::Message;
 use protocol::create_topics_request::{
@@ -20,6 +19,7 @@ use protocol::{
     ResponseHeader, encode_request,
 };
 use records::{BatchBuilder, Compression, NewRecord};
+use sim_driver::{Crash, Delay, DirectoryFault, FaultPlan};
 
 use crate::client::Client;
 use crate::cluster::requests;
@@ -57,7 +57,8 @@ impl Cluster {
     /// With the topic `t`, which node 0 leads.
     fn start(reserve_bytes: u64) -> Self {
         let (options, workload) = (Options::default(), SingleClient::default());
-        let mut runner = Runner::new(options, FaultPlan::calm(), RealNode::LANE_SLOTS, workload);
+        let mut runner =
+            Runner::new(options, FaultPlan::fault_free(), RealNode::LANE_SLOTS, workload);
         let specs = [NodeSpec { data_shards: 2, ..NodeSpec::new(true, true) }; 3];
         for node in 0..3 {
             let settings = [("corelane.log.dir.reserve.bytes", reserve_bytes.to_string())];
@@ -266,7 +267,7 @@ fn a_full_leader_hands_over_below_the_minimum_isr_only_once_its_follower_can_ser
 #[test]
 fn a_slow_metadata_disk_fences_its_broker_only_after_a_minute() {
     let mut cluster = Cluster::start(RESERVE_BYTES);
-    let slow = Trouble::SlowSyncs(Delay::us(90_000_000, 90_000_000));
+    let slow = DirectoryFault::SlowSyncs(Delay::us(90_000_000, 90_000_000));
     let fenced = |cluster: &Cluster| (0..3).filter(|node| cluster.is_fenced(*node)).count();
     let standby = (cluster.controller() + 1) % 3;
     cluster.0.schedule(Duration::ZERO, Fault::Directory(standby, "/data", Some(slow)));
@@ -305,7 +306,7 @@ fn deleting_records_or_the_topic_frees_a_full_follower() {
 #[test]
 fn a_node_starts_on_a_full_disk_with_its_reserve() {
     let mut cluster = Cluster::start(RESERVE_BYTES);
-    cluster.0.crash(2, Crash::Process).expect("no node fails");
+    cluster.0.crash(2, Crash::Kill).expect("no node fails");
     cluster.set_free(2, Some(0));
     cluster.run(2_000);
     cluster.0.start(2).expect("the node is formatted");

@@ -1,6 +1,6 @@
 //! The deterministic simulator: runs complete nodes on one thread, with faults drawn from a seed.
 //!
-//! One [`runner`] drives any number of real nodes on the simulated driver (`shards/sim`). A
+//! One [`runner`] drives any number of real nodes on the simulated driver (`shards/sim_driver`). A
 //! [`workload`] speaks the Kafka protocol and checks the responses. The scripts in [`single`],
 //! [`boundaries`] and [`cluster`] take a run through faults, recovery and audits. See
 //! `docs/contributing/simulator.md`.

@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
-use fakeworld::{CrashPoint, Moment, Rest};
 use sim::boundaries::{CrashCase, changes, crash_at, points};
 use sim::cluster::{self, Focus};
 use sim::history::Counts;
@@ -13,6 +12,7 @@ use sim::planted_faults::PlantedFault;
 use sim::runner::{Options, Report};
 use sim::scenario::Scenario;
 use sim::single;
+use sim_driver::{CrashPoint, Moment, Survivors};
 
 /// The default of `--trace`.
 const TAIL_LINES: usize = 60;
@@ -157,7 +157,7 @@ fn run_boundaries(arguments: &Arguments) -> ExitCode {
             let is_first = seed == arguments.seeds.start;
             let mut points = points(&changes, true);
             points.retain(|point| {
-                is_first || point.rest == Rest::Random || point.moment == Moment::Within
+                is_first || point.survivors == Survivors::Random || point.moment == Moment::During
             });
             (all_changes, crashes) = (all_changes + changes.len(), crashes + points.len());
             for point in points {

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use base::Random;
 use commitlog::MetaProperties;
 use config::{BrokerConfig, Pairs};
-use fakeworld::{Disk, Seat, World};
 use metadata::Image;
 use node::format::{Controllers, FormatRequest};
 use node::{ListenerSetup, LogDirectorySetup, Message, NodePlan, SecurityProtocol};
+use sim_driver::{Disk, PinnedMachine, World};
 use telemetry::REPORT_INTERVAL;
 
 /// The port of a broker's listener.
@@ -46,7 +46,7 @@ pub trait Node {
         &mut self,
         disk: &mut Disk,
         random: &mut Random,
-    ) -> Result<Vec<Seat<Self::Message>>, String>;
+    ) -> Result<Vec<PinnedMachine<Self::Message>>, String>;
 
     /// The committed metadata that a message publishes.
     fn published(_message: &Self::Message) -> Option<&Arc<Image>> {
@@ -185,7 +185,7 @@ impl Node for RealNode {
         &mut self,
         disk: &mut Disk,
         random: &mut Random,
-    ) -> Result<Vec<Seat<Message>>, String> {
+    ) -> Result<Vec<PinnedMachine<Message>>, String> {
         let directories = self.directories.iter().map(|path| log_directory(disk, path));
         let log_directories = directories.collect::<Result<Arc<[LogDirectorySetup]>, String>>()?;
         let setup = |port| {
@@ -218,7 +218,7 @@ impl Node for RealNode {
             seed: random.next_u64(),
         };
         let machines = node::machines(&plan)?;
-        let pin = |(index, machine): (usize, node::NodeMachine)| Seat {
+        let pin = |(index, machine): (usize, node::NodeMachine)| PinnedMachine {
             core: index % self.cores,
             machine: (machine.build)(),
         };

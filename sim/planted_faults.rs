@@ -1,7 +1,7 @@
 //! Deliberate bugs that test the checkers, which must detect each of them.
 
 use clap::ValueEnum;
-use fakeworld::DriverBug;
+use sim_driver::DriverBug;
 
 /// A bug in the simulated driver, or a request or response that a client falsifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

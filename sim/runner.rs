@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use base::{Duration, Instant, Random};
-use fakeworld::{Crash, Exit, FaultPlan, World, WorldEvent, WorldOptions};
+use sim_driver::{Crash, Exit, FaultPlan, World, WorldEvent, WorldOptions};
 
 use crate::checkers::sends;
 use crate::fault::Fault;
@@ -196,7 +196,7 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
                 self.hosts[node].downtime = Some(down);
                 world.crash_after_effects(node, after_effects, crash);
             }
-            Fault::Isolate(node, duration) => world.cut(node, duration),
+            Fault::Isolate(node, duration) => world.isolate(node, duration),
             Fault::Reject(node, duration) => {
                 for other in (0..self.hosts.len()).filter(|other| *other != node) {
                     world.reject(node, other, duration);
@@ -214,7 +214,7 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
             }
             Fault::Directory(node, directory, directory_fault) => {
                 self.hosts[node].faulty_directories.insert(directory);
-                world.set_trouble(node, Path::new(directory), directory_fault);
+                world.set_directory_fault(node, Path::new(directory), directory_fault);
             }
         }
         Ok(())
@@ -247,15 +247,15 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
     /// delays run out by themselves.
     pub fn end_faults(&mut self) -> Result<(), Violation> {
         self.env.world.note(format_args!("faults are over"), &[]);
-        self.env.world.set_faults(FaultPlan::calm());
+        self.env.world.set_faults(FaultPlan::fault_free());
         self.timers.cancel(|timer| !matches!(timer, Timer::Tick));
         self.notify(&Event::FaultsEnded)?;
         for node in 0..self.hosts.len() {
             let world = &mut self.env.world;
-            world.crash_after_effects(node, u64::MAX, Crash::Process);
+            world.crash_after_effects(node, u64::MAX, Crash::Kill);
             world.disk(node).set_capacity_bytes(u64::MAX);
             for directory in std::mem::take(&mut self.hosts[node].faulty_directories) {
-                world.set_trouble(node, Path::new(directory), None);
+                world.set_directory_fault(node, Path::new(directory), None);
             }
             self.start(node)?;
         }
@@ -317,12 +317,12 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
             Exit::Failed(error) => {
                 let downtime = self.restart_after_failure;
                 ensure(downtime.is_some(), || format!("n{node} failed: {error}"))?;
-                self.env.world.crash(node, Crash::Machine);
-                (Some(Crash::Machine), downtime)
+                self.env.world.crash(node, Crash::PowerLoss);
+                (Some(Crash::PowerLoss), downtime)
             }
         };
-        self.crashes += u64::from(matches!(exit, Exit::Crashed(Crash::Process) | Exit::Failed(_)));
-        self.power_losses += u64::from(crash == Some(Crash::Machine));
+        self.crashes += u64::from(matches!(exit, Exit::Crashed(Crash::Kill) | Exit::Failed(_)));
+        self.power_losses += u64::from(crash == Some(Crash::PowerLoss));
         self.hosts[node].exit = Some(exit);
         if let Some(downtime) = downtime.filter(|_| !self.hosts[node].stays_down) {
             self.schedule_start(downtime, node);

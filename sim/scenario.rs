@@ -1,7 +1,7 @@
 //! Draws a single node's settings, topics, clients and faults from a seed.
 
 use base::{Duration, Random};
-use fakeworld::{Crash, DiskFaults, FaultPlan, Trouble};
+use sim_driver::{Crash, DirectoryFault, DiskFaults, FaultPlan};
 
 use crate::fault::Fault;
 use crate::history::{GroupHistory, History, PartitionHistory, TopicHistory};
@@ -53,8 +53,8 @@ impl DiskFault {
             Self::Full => {
                 vec![Fault::FreeSpace(NODE, Some(rng.below(10_000))), Fault::FreeSpace(NODE, None)]
             }
-            Self::FailedDirectory => vec![second(Some(Trouble::Broken))],
-            Self::FullDirectory => vec![second(Some(Trouble::Full)), second(None)],
+            Self::FailedDirectory => vec![second(Some(DirectoryFault::Failed))],
+            Self::FullDirectory => vec![second(Some(DirectoryFault::Full)), second(None)],
             Self::None | Self::SyncErrors | Self::WriteErrors | Self::ReadErrors => Vec::new(),
         };
         [from_us, until_us].map(Duration::from_micros).into_iter().zip(faults).collect()
@@ -88,9 +88,9 @@ impl Scenario {
         let mut rng = random.fork("scenario");
         let length_us = 200_000 + rng.below(1_200_000);
         let mut faults = if rng.chance(15) {
-            FaultPlan::calm()
+            FaultPlan::fault_free()
         } else {
-            FaultPlan::rough(&mut random.fork("faults"))
+            FaultPlan::randomized(&mut random.fork("faults"))
         };
         let disk_fault = match rng.below(22) {
             0 => DiskFault::SyncErrors,
@@ -138,7 +138,7 @@ impl Scenario {
                 ..NodeSpec::new(true, true)
             },
             settings,
-            last_crash: [None, Some(Crash::Process), Some(Crash::Machine)][rng.below(3) as usize],
+            last_crash: [None, Some(Crash::Kill), Some(Crash::PowerLoss)][rng.below(3) as usize],
         };
         let history = History {
             topics,
@@ -174,7 +174,7 @@ fn schedule(
         // After a failed sync and a kill, the page cache has clean pages that are not on the disk.
         // No process can detect that.
         let is_kill = disk_fault != DiskFault::SyncErrors && rng.chance(50);
-        let crash = if is_kill { Crash::Process } else { Crash::Machine };
+        let crash = if is_kill { Crash::Kill } else { Crash::PowerLoss };
         let down = downtime(timing);
         schedule.push((at, Fault::Crash { node: NODE, after_effects, crash, down }));
     }

@@ -2,7 +2,7 @@
 //! after a last restart.
 
 use base::{Duration, Random};
-use fakeworld::Crash;
+use sim_driver::Crash;
 
 use crate::history::History;
 use crate::node::Node;
@@ -55,7 +55,7 @@ impl<N: Node> SingleRun<N> {
         ensure(pending.is_none(), || format!("no response after the faults: {pending:?}"))?;
         // After a disk error, logs may be offline and the page cache is undefined.
         if scenario.disk_fault != DiskFault::None {
-            self.crash(NODE, Crash::Machine)?;
+            self.crash(NODE, Crash::PowerLoss)?;
         }
         // Until here the node may still have been exiting because of an earlier error.
         self.restart_after_failure = None;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use api::CloseReason;
 use base::{Duration, Random};
 use bytes::Bytes;
-use fakeworld::{ClientSocket, Crash, World};
 use metadata::Image;
+use sim_driver::{ClientSocket, Crash, World};
 
 use crate::fault::Fault;
 use crate::violation::Violation;

@@ -17,7 +17,7 @@ use client::Client;
 use harness::{Jvm, Layout, Member, Node, Process, Program, Properties, Roles, kafka};
 
 use self::disks::Disk;
-use crate::process::{Finished, OrPanic, PAUSE, Running, TIME_MAX, await_that, signal};
+use crate::process::{Finished, OrPanic, POLL_INTERVAL, Running, WAIT_TIMEOUT, await_that, signal};
 
 /// The id of the first node that is only a controller. Brokers count from 1.
 pub(crate) const FIRST_CONTROLLER: i32 = 101;
@@ -110,7 +110,7 @@ impl Broker {
     }
 
     /// Prepares a broker-only node. Its controller is node 101 at `controller_port`.
-    pub fn prepare_member(id: i32, controller_port: u16, settings: &[(&str, &str)]) -> Broker {
+    pub fn prepare_broker(id: i32, controller_port: u16, settings: &[(&str, &str)]) -> Broker {
         let voter =
             Member { id: FIRST_CONTROLLER, roles: Roles::Controller, port: controller_port };
         let member = Member::reserve(id, Roles::Broker).or_panic();
@@ -129,19 +129,19 @@ impl Broker {
     /// Starts a node as `corelane dev`, without a properties file. Corelane only.
     pub fn dev() -> Broker {
         let mut broker = Broker::prepare(&[]);
-        fs::remove_file(broker.settings()).expect("removing the properties");
+        fs::remove_file(broker.properties_file()).expect("removing the properties");
         broker.set_program(Target::Corelane);
         broker.is_dev = true;
-        broker.start_again();
+        broker.start_and_wait();
         broker
     }
 
     /// Starts a node whose log lines cannot be written, as on a full disk.
-    pub fn without_log() -> Broker {
+    pub fn with_unwritable_stderr() -> Broker {
         let mut broker = Broker::prepare(&[]);
         broker.node.format(&[]).or_panic();
         broker.wrap(&["sh", "-c", "exec \"$@\" 2> /dev/full", "without-log"]);
-        broker.start_again();
+        broker.start_and_wait();
         broker
     }
 
@@ -166,12 +166,12 @@ impl Broker {
     pub fn fails_to_start(other: &Broker, settings: &[(&str, &str)]) -> Finished {
         let second = Broker::prepare_on_data_of(other, settings);
         let mut command = second.program().start_command(Jvm::QuickStart).or_panic();
-        Running::start(command.arg(second.settings())).finish().fails()
+        Running::start(command.arg(second.properties_file())).finish().fails()
     }
 
     /// As [`Broker::fails_to_start`], as an unprivileged user. Corelane only.
     #[track_caller]
-    pub fn fails_to_start_as_nobody(other: &Broker) -> Finished {
+    pub fn fails_to_start_unprivileged(other: &Broker) -> Finished {
         let second = Broker::prepare_on_data_of(other, &[]);
         let binary = second.path("corelane");
         // A file that is open for writing cannot be executed, and a process that another test
@@ -182,12 +182,12 @@ impl Broker {
         }
         let mut command = Command::new("setpriv");
         command.args(["--reuid=65534", "--regid=65534", "--clear-groups"]).arg(&binary);
-        Running::start(command.arg("start").arg(second.settings())).finish().fails()
+        Running::start(command.arg("start").arg(second.properties_file())).finish().fails()
     }
 
     /// Rewrites the text of its properties file for later starts. The text must change.
-    pub fn change_settings(&self, change: impl FnOnce(&str) -> String) {
-        let before = fs::read_to_string(self.settings()).expect("reading the properties");
+    pub fn edit_properties(&self, change: impl FnOnce(&str) -> String) {
+        let before = fs::read_to_string(self.properties_file()).expect("reading the properties");
         let after = change(&before);
         assert_ne!(before, after, "the properties are unchanged");
         self.node.write_properties(after).or_panic();
@@ -222,7 +222,7 @@ impl Broker {
 
     /// Starts the node on its existing directory and waits until it responds.
     #[track_caller]
-    pub fn start_again(&mut self) {
+    pub fn start_and_wait(&mut self) {
         self.launch();
         self.wait_until_ready();
     }
@@ -241,7 +241,7 @@ impl Broker {
     #[track_caller]
     pub fn wait_until_ready(&mut self) {
         let address = self.node.member.address();
-        self.node.await_ready(TIME_MAX, PAUSE, || Client::connect(address)).or_panic();
+        self.node.await_ready(WAIT_TIMEOUT, POLL_INTERVAL, || Client::connect(address)).or_panic();
     }
 
     /// Sends the signal with this name.
@@ -257,13 +257,18 @@ impl Broker {
     /// Sends SIGTERM and waits for the exit.
     #[track_caller]
     pub fn stop(&mut self) {
-        self.node.process.take().map(|process| process.stop(TIME_MAX)).transpose().or_panic();
+        self.node.process.take().map(|process| process.stop(WAIT_TIMEOUT)).transpose().or_panic();
     }
 
     /// Waits until the process exits by itself.
     #[track_caller]
-    pub fn ends(&mut self) {
-        self.node.process.take().map(|process| process.await_exit(TIME_MAX)).transpose().or_panic();
+    pub fn await_exit(&mut self) {
+        self.node
+            .process
+            .take()
+            .map(|process| process.await_exit(WAIT_TIMEOUT))
+            .transpose()
+            .or_panic();
     }
 
     /// Whether its process has exited without being stopped or killed.
@@ -287,7 +292,7 @@ impl Broker {
     }
 
     /// Its properties file.
-    pub fn settings(&self) -> PathBuf {
+    pub fn properties_file(&self) -> PathBuf {
         self.node.properties_file()
     }
 
@@ -307,12 +312,12 @@ impl Broker {
     }
 
     /// The size of its resident set.
-    pub fn memory_bytes(&self) -> u64 {
+    pub fn rss_bytes(&self) -> u64 {
         self.process().resident_bytes().or_panic()
     }
 
     /// The largest size of its resident set so far.
-    pub fn memory_bytes_most(&self) -> u64 {
+    pub fn peak_rss_bytes(&self) -> u64 {
         self.process().peak_resident_bytes().or_panic()
     }
 
@@ -322,19 +327,19 @@ impl Broker {
     }
 
     /// The last lines of its log.
-    pub fn end_of_log(&self) -> String {
+    pub fn log_tail(&self) -> String {
         self.node.log_tail()
     }
 
     /// Waits until its log contains `text`. Lines are written asynchronously.
     #[track_caller]
-    pub fn logs(&self, text: &str) {
+    pub fn await_log(&self, text: &str) {
         await_that(&format!("the log contains `{text}`"), || self.log_text().contains(text));
     }
 
     /// Waits until a file in its directory has a line that starts with `prefix`.
     #[track_caller]
-    pub fn waits_for(&self, file: &str, prefix: &str) {
+    pub fn await_file_line(&self, file: &str, prefix: &str) {
         let has_line = |text: String| text.lines().any(|line| line.starts_with(prefix));
         await_that(&format!("{file} has a line `{prefix}`"), || {
             fs::read_to_string(self.path(file)).is_ok_and(has_line)
@@ -343,7 +348,7 @@ impl Broker {
 
     fn format_and_start(mut self) -> Broker {
         self.node.format(&[]).or_panic();
-        self.start_again();
+        self.start_and_wait();
         self
     }
 
@@ -374,7 +379,7 @@ impl Drop for Broker {
     fn drop(&mut self) {
         self.kill();
         if thread::panicking() {
-            eprintln!("--- end of the log of node {}\n{}", self.node.member.id, self.end_of_log());
+            eprintln!("--- end of the log of node {}\n{}", self.node.member.id, self.log_tail());
         }
     }
 }

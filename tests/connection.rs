@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use client::{Client, ClientSettings, ErrorKind, InFlight, Result};
 use protocol::{ApiVersionsRequest, ErrorCode, ProduceResponse, Request};
 
-use crate::{Broker, TIME_MAX};
+use crate::{Broker, WAIT_TIMEOUT};
 
 /// The client id of the tests' requests.
 pub const CLIENT_ID: &str = "blackbox";
@@ -27,14 +27,14 @@ pub fn open(port: u16) -> Result<Client> {
 /// The same with another client id.
 pub fn open_as(port: u16, client_id: &str) -> Result<Client> {
     let settings = ClientSettings::default().strict().with_default_client_id(client_id);
-    Client::open_transport(&format!("127.0.0.1:{port}"), &settings.with_timeout(TIME_MAX))
+    Client::open_transport(&format!("127.0.0.1:{port}"), &settings.with_timeout(WAIT_TIMEOUT))
 }
 
 /// Connects to a local port that has another protocol, with the same timeouts.
 pub fn open_tcp(port: u16) -> io::Result<TcpStream> {
     let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-    stream.set_read_timeout(Some(TIME_MAX))?;
-    stream.set_write_timeout(Some(TIME_MAX))?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+    stream.set_write_timeout(Some(WAIT_TIMEOUT))?;
     Ok(stream)
 }
 

@@ -30,22 +30,24 @@ pub use cluster::{Cluster, segments};
 pub use harness::{CLUSTER_ID, Program, Quorum};
 pub use mixed::{Layout, MixedCluster, Roles};
 pub use node_client::{NodeClient, PlainRecord};
-pub use process::{Finished, PAUSE, Running, TIME_MAX, allow_open_files, await_that, signal};
+pub use process::{
+    Finished, POLL_INTERVAL, Running, WAIT_TIMEOUT, allow_open_files, await_that, signal,
+};
 pub use shared_jvm::run_java;
 pub use test_client::TestClient;
 pub use test_setup::single_record_batch;
-pub use tools::{compiled, kcat, python, quick_java, tool_at};
+pub use tools::{java_classes, kcat, python, quick_java, tool_at};
 
 /// Whether `text` matches the patterns of `expected` line by line, ignoring trailing whitespace.
-pub fn text_fits(text: &str, expected: &str) -> bool {
+pub fn text_matches(text: &str, expected: &str) -> bool {
     let lines: Vec<&str> = text.trim_end().lines().collect();
     let patterns: Vec<&str> = expected.trim_end().lines().collect();
     lines.len() == patterns.len()
-        && lines.iter().zip(&patterns).all(|(line, pattern)| fits(line, pattern))
+        && lines.iter().zip(&patterns).all(|(line, pattern)| line_matches(line, pattern))
 }
 
 /// Whether a line matches a pattern in which `*` is a wildcard.
-pub fn fits(line: &str, pattern: &str) -> bool {
+pub fn line_matches(line: &str, pattern: &str) -> bool {
     let mut pieces = pattern.split('*');
     let first = pieces.next().unwrap_or_default();
     let Some(mut rest) = line.strip_prefix(first) else { return false };
@@ -66,7 +68,8 @@ mod tests {
 
     #[test]
     fn wildcards_match_any_substring() {
-        let check = |line, pattern, expected| assert_eq!(fits(line, pattern), expected, "{line}");
+        let check =
+            |line, pattern, expected| assert_eq!(line_matches(line, pattern), expected, "{line}");
         check("abc", "abc", true);
         check("abc", "a*", true);
         check("abc", "*c", true);

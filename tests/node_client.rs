@@ -11,7 +11,7 @@ use protocol::{
 use records::Batch;
 
 use crate::connection::{self, produce_result};
-use crate::{PAUSE, TIME_MAX};
+use crate::{POLL_INTERVAL, WAIT_TIMEOUT};
 
 const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
 const FETCH_BYTES_MAX: i32 = 4 << 20;
@@ -40,7 +40,7 @@ pub struct PlainRecord {
 impl NodeClient {
     /// A client of a local port. It connects on first use.
     pub fn new(port: u16) -> Self {
-        Self { port, timeout: TIME_MAX, client: None }
+        Self { port, timeout: WAIT_TIMEOUT, client: None }
     }
 
     /// The same with a timeout of three seconds, for a caller that can try another node.
@@ -64,13 +64,13 @@ impl NodeClient {
     /// Repeats an attempt for `WAIT_TIMEOUT`, until it has a result. `what` is a verb phrase.
     #[track_caller]
     pub fn retry<T>(&mut self, what: &str, mut attempt: impl FnMut(&mut Self) -> Option<T>) -> T {
-        let deadline = Instant::now() + TIME_MAX;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             if let Some(result) = attempt(self) {
                 return result;
             }
             assert!(Instant::now() < deadline, "the broker does not {what}");
-            thread::sleep(PAUSE);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -97,7 +97,7 @@ impl NodeClient {
     }
 
     /// The log start offset and the high watermark. `None` also for an error code.
-    pub fn bounds(&mut self, topic: &str, partition: i32) -> Option<(i64, i64)> {
+    pub fn offset_range(&mut self, topic: &str, partition: i32) -> Option<(i64, i64)> {
         let mut list = |timestamp| {
             let response = self.call(1, &requests::list_offsets(topic, &[partition], timestamp))?;
             let result = &response.topics[0].partitions[0];
@@ -124,7 +124,7 @@ impl NodeClient {
     /// Waits until this broker leads the partition, and reads it up to the high watermark.
     #[track_caller]
     pub fn read_all(&mut self, topic: &str, partition: i32) -> Vec<PlainRecord> {
-        let (mut next, end) = self.retry("lead", |client| client.bounds(topic, partition));
+        let (mut next, end) = self.retry("lead", |client| client.offset_range(topic, partition));
         let mut records = Vec::new();
         while next < end {
             let more = self.fetch(topic, partition, next).expect("a response").expect("no error");

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use harness::{Child, Output};
 
 /// The timeout of every wait. It far exceeds the slowest machine's needs, so only a hang fails.
-pub const TIME_MAX: Duration = Duration::from_secs(300);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 /// The shortest interval between polls.
-pub const PAUSE: Duration = Duration::from_millis(5);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Like `unwrap`, but prints the harness's multi-line messages unescaped.
 pub(crate) trait OrPanic<T> {
@@ -33,14 +33,14 @@ impl<T> OrPanic<T> for Result<T, String> {
 /// After `WAIT_TIMEOUT`.
 #[track_caller]
 pub fn await_that(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIME_MAX;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         let started = Instant::now();
         if condition() {
             return;
         }
         assert!(Instant::now() < deadline, "timed out waiting until: {what}");
-        thread::sleep(started.elapsed().clamp(PAUSE, Duration::from_secs(1)));
+        thread::sleep(started.elapsed().clamp(POLL_INTERVAL, Duration::from_secs(1)));
     }
 }
 
@@ -77,7 +77,7 @@ impl Running {
     /// Waits until its standard output contains `text` after the previously awaited text.
     #[track_caller]
     pub fn wait_for(&mut self, text: &str) {
-        self.0.await_text(text, TIME_MAX).or_panic();
+        self.0.await_text(text, WAIT_TIMEOUT).or_panic();
     }
 
     /// Its standard output up to the line that was last awaited.
@@ -98,7 +98,7 @@ impl Running {
     /// Waits until it exits.
     #[track_caller]
     pub fn finish(self) -> Finished {
-        self.finish_within(TIME_MAX)
+        self.finish_within(WAIT_TIMEOUT)
     }
 
     /// The same with another timeout.
@@ -152,7 +152,7 @@ impl Finished {
     /// Asserts that standard output matches line by line. `*` is a wildcard.
     #[track_caller]
     pub fn prints(self, expected: &str) -> Finished {
-        assert!(crate::text_fits(&self.stdout, expected), "expected\n{expected}\nbut {self}");
+        assert!(crate::text_matches(&self.stdout, expected), "expected\n{expected}\nbut {self}");
         self
     }
 
@@ -166,7 +166,7 @@ impl Finished {
 
     /// Asserts that a line of standard output is a JSON object with at least these fields.
     #[track_caller]
-    pub fn reports(self, expected: &serde_json::Value) -> Finished {
+    pub fn prints_json(self, expected: &serde_json::Value) -> Finished {
         let fields = expected.as_object().expect("a JSON object");
         let matches = |line: &str| {
             let object: Option<serde_json::Value> = serde_json::from_str(line).ok();

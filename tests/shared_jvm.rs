@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 
-use crate::{Broker, Finished, TIME_MAX, quick_java};
+use crate::{Broker, Finished, WAIT_TIMEOUT, quick_java};
 
 /// Idle JVMs exit with the test process.
 static IDLE: Mutex<Vec<Jvm>> = Mutex::new(Vec::new());
@@ -96,7 +96,7 @@ impl Jvm {
             bytes.extend(string.as_bytes());
         }
         self.process.stdin.as_mut().expect("a pipe").write_all(&bytes)?;
-        self.responses.recv_timeout(TIME_MAX).map_err(io::Error::other)
+        self.responses.recv_timeout(WAIT_TIMEOUT).map_err(io::Error::other)
     }
 }
 

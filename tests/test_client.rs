@@ -14,7 +14,7 @@ use protocol::{ErrorCode, MetadataRequest, Request, describe_quorum_response};
 use records::{BatchBuilder, Compression, NewRecord};
 
 use crate::connection::CLIENT_ID;
-use crate::{Broker, Cluster, TIME_MAX};
+use crate::{Broker, Cluster, WAIT_TIMEOUT};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 /// The default `batch.size` of Kafka's producer.
@@ -308,7 +308,7 @@ impl TestClient {
         what: &str,
         mut attempt: impl FnMut(&mut client::Cluster) -> Result<T>,
     ) -> T {
-        let deadline = Instant::now() + TIME_MAX;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             match attempt(&mut client::Cluster::new(self.bootstrap.clone(), self.settings.clone()))
             {

@@ -52,11 +52,11 @@ pub fn tool_at(line: &str, port: u16) -> Command {
 
 /// The command for a class of `tests/java`.
 pub fn quick_java(class: &str) -> Command {
-    jvm::java(&[&compiled(class)], class).or_panic()
+    jvm::java(&[&java_classes(class)], class).or_panic()
 }
 
 /// The directory with the compiled classes of `tests/java`, which must include this one.
-pub fn compiled(class: &str) -> PathBuf {
+pub fn java_classes(class: &str) -> PathBuf {
     let source = workspace_root().join("tests/java").join(format!("{class}.java"));
     kafka::compile_java(&source).or_panic()
 }

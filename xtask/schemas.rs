@@ -53,7 +53,7 @@ const HEADER: &str = "# Made by `cargo xtask schemas` from Apache Kafka 4.4.0. D
 /// Writes all schema files and `docs/contributing/protocol_support.md` under `root`. Fails if the
 /// jars are unavailable, or the text format cannot express a schema.
 pub fn run(root: &Path) -> Result<(), String> {
-    let jars = kafka::jar_folder()?;
+    let jars = kafka::jar_dir()?;
     let protocol = root.join("src/protocol/schemas");
     let records = root.join("src/records/schemas");
     for directory in [&protocol, &records] {

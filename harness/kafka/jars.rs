@@ -39,20 +39,20 @@ log4j.rootLogger = ${corelane.log.level}, console
 ";
 
 /// The directory of [`VERSION`]'s jars and class data archive.
-pub fn folder() -> PathBuf {
+pub fn cache_dir() -> PathBuf {
     release_directory(VERSION)
 }
 
 /// Whether the jars of [`VERSION`] are already downloaded.
 pub fn is_fetched() -> bool {
-    folder().join("libs").is_dir()
+    cache_dir().join("libs").is_dir()
 }
 
 /// The directory with the jars of [`VERSION`]'s server and tools.
 ///
 /// # Errors
 /// Maven is missing or fails.
-pub fn jar_folder() -> Result<PathBuf, String> {
+pub fn jar_dir() -> Result<PathBuf, String> {
     libraries(VERSION)
 }
 
@@ -70,10 +70,10 @@ pub fn streams_jar() -> Result<PathBuf, String> {
 /// Maven is missing or fails.
 pub fn artifact(name: &str, version: &str) -> Result<PathBuf, String> {
     let file = format!("{name}-{version}.jar");
-    let jar = folder().join(&file);
+    let jar = cache_dir().join(&file);
     cache::build_once(&jar, "", |partial| {
         let fail = |error| format!("fetching {file}: {error}");
-        let download = tempfile::tempdir_in(folder()).map_err(fail)?;
+        let download = tempfile::tempdir_in(cache_dir()).map_err(fail)?;
         let artifact = format!("-Dartifact=org.apache.kafka:{name}:{version}");
         maven(download.path(), &["dependency:copy", "-DoutputDirectory=.", &artifact])?;
         fs::rename(download.path().join(&file), partial).map_err(fail)

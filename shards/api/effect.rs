@@ -58,7 +58,7 @@ pub enum Effect<M> {
     /// A fatal error: the process logs the message and exits immediately with code 1.
     Fail {
         /// The cause and the remedy, for the operator.
-        sentence: String,
+        message: String,
     },
 }
 

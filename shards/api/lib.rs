@@ -2,7 +2,8 @@
 //!
 //! A [`Machine`] takes the time and one [`Event`], updates its state and appends [`Effect`]s to a
 //! list. It never blocks or makes a system call. A driver performs the effects and delivers their
-//! results as events. The drivers are `shards/runtime` in production and `shards/sim` in tests.
+//! results as events. The drivers are `shards/runtime` in production and `shards/sim_driver` in
+//! tests.
 //!
 //! A *turn* is one iteration of a driver's event loop: collect completions and messages; `step`
 //! each; call `end_of_turn` on every machine that stepped; perform the effects (files, then

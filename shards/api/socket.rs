@@ -150,7 +150,7 @@ pub enum SocketEffect {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CloseReason {
     /// This machine closed it.
-    Asked,
+    Requested,
     /// The peer closed it gracefully.
     PeerClosed,
     /// The transport failed.

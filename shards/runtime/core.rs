@@ -483,7 +483,7 @@ impl<M: Send + 'static> Core<M> {
                 if !self.ring.polls_cheaply() {
                     self.ring.wait(Wait::No).await?;
                 }
-                if self.ring.has_news() || !self.links.is_empty() {
+                if self.ring.has_completions() || !self.links.is_empty() {
                     self.spinner.record_hit();
                     self.counters.spins_won.add(1);
                     return Ok(Wait::No);
@@ -554,8 +554,8 @@ fn step<M: Send + 'static>(
 #[cold]
 fn fail<M>(shared: &Shared, effects: &mut Effects<M>) {
     for effect in effects.drain() {
-        if let Effect::Fail { sentence } = effect {
-            shared.fail(RunError::Failed { message: sentence });
+        if let Effect::Fail { message } = effect {
+            shared.fail(RunError::Failed { message });
         }
     }
 }

@@ -12,7 +12,7 @@ use api::{CloseReason, Event, Instant, IoError, IoErrorKind, Part, SocketEffect}
 use api::{SocketId, Token};
 use base::{Duration, Slab};
 use bytes::{Bytes, BytesMut};
-use uring::{Bell, ChunkPool, Completion, Listener, Operation, OperationId, Ring, Socket};
+use uring::{ChunkPool, Completion, EventFd, Listener, Operation, OperationId, Ring, Socket};
 use uring::{DiskQueue, QueueKind, SocketBuffers, io_error};
 
 use crate::connection::{Connection, SendState, Stage};
@@ -75,7 +75,7 @@ impl Network {
         settings: &Settings,
         machines: usize,
         counters: Arc<Counters>,
-        eventfd: Arc<Bell>,
+        eventfd: Arc<EventFd>,
     ) -> Self {
         let limit = settings.connections_max;
         Self {
@@ -315,7 +315,7 @@ impl Network {
             // The node has counted the connection against its limits.
             let socket = SocketId(Token::NONE);
             ctx.events.push((owner, Event::Opened { socket, listener, peer }));
-            ctx.events.push((owner, Event::Closed { socket, reason: CloseReason::Asked }));
+            ctx.events.push((owner, Event::Closed { socket, reason: CloseReason::Requested }));
         }
     }
 
@@ -357,7 +357,7 @@ impl Network {
     #[inline(never)]
     fn arm_read_poll(&mut self, owner: MachineId, socket: SocketId, ring: &mut Ring<UserData>) {
         if let Some(connection) = self.connection(owner, socket) {
-            let operation = Operation::WatchReadable(Arc::clone(&connection.socket));
+            let operation = Operation::PollReadable(Arc::clone(&connection.socket));
             connection.read_poll = Some(ring.start(operation, UserData::Readable(owner, socket)));
         }
     }
@@ -471,7 +471,7 @@ impl Network {
         if flush && connection.stage == Stage::Flushing {
             return;
         }
-        self.close_now(owner, socket, CloseReason::Asked, ctx);
+        self.close_now(owner, socket, CloseReason::Requested, ctx);
     }
 
     /// Closes a connection now, and notifies its machine if it was established.
@@ -675,7 +675,7 @@ impl Network {
                 let error = io_error("connect to", connection.peer, &error);
                 let fallbacks = std::mem::take(&mut connection.fallbacks);
                 let transport = std::mem::take(&mut connection.transport);
-                self.close_now(owner, socket, CloseReason::Asked, ctx);
+                self.close_now(owner, socket, CloseReason::Requested, ctx);
                 if fallbacks.is_empty() {
                     ctx.events.push((owner, Event::Connected { token, result: Err(error) }));
                 } else {
@@ -771,7 +771,7 @@ impl Network {
         match result {
             Ok(SendStatus::Empty) => {
                 if connection.stage == Stage::Flushing {
-                    self.close_now(owner, socket, CloseReason::Asked, ctx);
+                    self.close_now(owner, socket, CloseReason::Requested, ctx);
                 }
             }
             Ok(SendStatus::Blocked) => {
@@ -813,7 +813,7 @@ impl Network {
         let all: Vec<Token> =
             self.connections[usize::from(owner)].iter().map(|(token, _)| token).collect();
         for token in all {
-            self.close_now(owner, SocketId(token), CloseReason::Asked, ctx);
+            self.close_now(owner, SocketId(token), CloseReason::Requested, ctx);
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use api::Token;
 use base::HostPort;
-use uring::Bell;
+use uring::EventFd;
 
 use crate::context::MachineId;
 use crate::transport::Transport;
@@ -28,7 +28,7 @@ pub(crate) struct Lookup {
 type LookupResult = io::Result<Vec<SocketAddr>>;
 
 pub(crate) struct Resolver {
-    eventfd: Arc<Bell>,
+    eventfd: Arc<EventFd>,
     sender: Sender<(u64, LookupResult)>,
     results: Receiver<(u64, LookupResult)>,
     /// The lookups in flight, with their ids.
@@ -37,7 +37,7 @@ pub(crate) struct Resolver {
 }
 
 impl Resolver {
-    pub(crate) fn new(eventfd: Arc<Bell>) -> Self {
+    pub(crate) fn new(eventfd: Arc<EventFd>) -> Self {
         let (sender, results) = channel();
         Self { eventfd, sender, results, pending: Vec::new(), next_id: 0 }
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use base::Duration;
 use mesh::SleepFlag;
-use uring::{Bell, OpenCount, RingHandle};
+use uring::{EventFd, OpenCount, RingHandle};
 
 use crate::clock::Clock;
 use crate::counters::{Counters, CountersSnapshot};
@@ -60,7 +60,7 @@ pub(crate) struct Shared {
     running: AtomicUsize,
     failure: OnceLock<RunError>,
     /// Notified when all machines have stopped, or the node has failed.
-    termination: Bell,
+    termination: EventFd,
     clock: Clock,
     open_count: OpenCount,
     open_files_max: usize,
@@ -73,7 +73,7 @@ pub(crate) struct Shared {
 struct SharedThread {
     name: String,
     sleep: SleepFlag,
-    eventfd: Arc<Bell>,
+    eventfd: Arc<EventFd>,
     ring: OnceLock<Arc<RingHandle>>,
     counters: Arc<Counters>,
 }
@@ -85,7 +85,8 @@ impl Shared {
         machines: usize,
         open_files_max: usize,
     ) -> Result<Self, RunError> {
-        let eventfd = || Bell::new().map_err(|error| RunError::Ring { cause: error.to_string() });
+        let eventfd =
+            || EventFd::new().map_err(|error| RunError::Ring { cause: error.to_string() });
         let threads = names
             .into_iter()
             .map(|name| {
@@ -128,7 +129,7 @@ impl Shared {
         self.threads[thread].ring.set(handle).expect("a thread makes its ring once");
     }
 
-    pub(crate) fn termination(&self) -> &Bell {
+    pub(crate) fn termination(&self) -> &EventFd {
         &self.termination
     }
 
@@ -141,7 +142,7 @@ impl Shared {
         Arc::clone(&self.threads[thread].counters)
     }
 
-    pub(crate) fn eventfd(&self, thread: usize) -> &Arc<Bell> {
+    pub(crate) fn eventfd(&self, thread: usize) -> &Arc<EventFd> {
         &self.threads[thread].eventfd
     }
 

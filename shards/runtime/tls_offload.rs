@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use api::{Instant, SocketId, TlsUpdate, Token};
-use base::{Duration, SortedMap};
+use base::{Duration, LogRateLimiter};
 use tls::Registry;
-use uring::{Bell, Socket};
+use uring::{EventFd, Socket};
 
 use crate::context::{ConnectionKey, MachineId};
 use crate::handshake::{Handshake, Step};
@@ -28,18 +28,17 @@ pub(crate) enum Outcome {
 
 pub(crate) struct TlsOffload {
     workers: Option<TlsWorkers>,
-    eventfd: Arc<Bell>,
+    eventfd: Arc<EventFd>,
     sender: Sender<(MachineId, Outcome)>,
     outcomes: Receiver<(MachineId, Outcome)>,
     outstanding: usize,
     timeout: Duration,
     deadlines: VecDeque<(Instant, MachineId, SocketId)>,
-    /// The start of each listener's log interval, and its failures since.
-    failures: SortedMap<Arc<str>, (Instant, u32)>,
+    failures: LogRateLimiter<Arc<str>>,
 }
 
 impl TlsOffload {
-    pub(crate) fn new(settings: &Settings, eventfd: Arc<Bell>) -> Self {
+    pub(crate) fn new(settings: &Settings, eventfd: Arc<EventFd>) -> Self {
         let (sender, outcomes) = channel();
         Self {
             workers: settings.tls.clone(),
@@ -49,7 +48,7 @@ impl TlsOffload {
             outstanding: 0,
             timeout: settings.handshake_timeout,
             deadlines: VecDeque::new(),
-            failures: SortedMap::new(),
+            failures: LogRateLimiter::new(LOG_LINES_MAX, LOG_INTERVAL),
         }
     }
 
@@ -130,14 +129,7 @@ impl TlsOffload {
         peer: SocketAddr,
         error: &io::Error,
     ) {
-        let (since, count) = self.failures.entry(Arc::clone(listener)).or_insert((now, 0));
-        let mut suppressed = 0;
-        if now.since(*since) >= LOG_INTERVAL {
-            suppressed = count.saturating_sub(LOG_LINES_MAX);
-            (*since, *count) = (now, 0);
-        }
-        *count += 1;
-        if *count <= LOG_LINES_MAX {
+        if let Some(suppressed) = self.failures.allow(now, Arc::clone(listener)) {
             let listener = &**listener;
             tracing::warn!(
                 target: base::AUDIT_LOGGER, %peer, listener, suppressed, "TLS failed: {error}"

@@ -9,9 +9,9 @@ use crate::error::retry;
 
 /// A non-blocking `eventfd`. A ring polls it, and any thread may notify it.
 #[derive(Debug)]
-pub struct Bell(OwnedFd);
+pub struct EventFd(OwnedFd);
 
-impl Bell {
+impl EventFd {
     /// Creates an eventfd with a count of zero.
     ///
     /// # Errors
@@ -27,7 +27,7 @@ impl Bell {
     }
 }
 
-impl AsFd for Bell {
+impl AsFd for EventFd {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }

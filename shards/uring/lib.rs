@@ -27,7 +27,7 @@ pub use child::{spawn_dependent, terminate};
 pub use chunk::ChunkPool;
 pub use directory::{FileLock, list, list_names, make_directory, remove, space};
 pub use error::io_error;
-pub use eventfd::Bell;
+pub use eventfd::EventFd;
 pub use file::{OpenCount, OpenFile, Residency, page_start};
 pub use operation::{Completion, Operation, OperationId};
 pub use pool::{DiskPool, DiskQueue, JobQueue, QueueKind, SYNCS_MAX, is_disk_thread};

@@ -10,7 +10,7 @@ use base::Token;
 use bytes::BytesMut;
 use io_uring::{opcode, squeue, types};
 
-use crate::eventfd::Bell;
+use crate::eventfd::EventFd;
 use crate::file::OpenFile;
 use crate::socket::{Listener, Socket};
 
@@ -25,11 +25,11 @@ pub enum Operation {
     /// A multishot poll for input, end of stream or a reset. The result is a mask of `POLL…` bits.
     /// It is edge-triggered: unread input is not reported again. glommio reports it twice more, and
     /// only the last completion has the full mask.
-    WatchReadable(Arc<Socket>),
+    PollReadable(Arc<Socket>),
     /// A one-shot poll for space in the send buffer, or a failure of the connection.
     AwaitWritable(Arc<Socket>),
     /// A multishot poll for notifications of an eventfd.
-    PollEventFd(Arc<Bell>),
+    PollEventFd(Arc<EventFd>),
     /// A multishot accept.
     Accept(Arc<Listener>),
     /// Appends up to `length` bytes at `position` to the spare capacity of `buffer`.
@@ -133,7 +133,7 @@ impl Operation {
     /// changed, before the last completion.
     pub(crate) fn entry(&mut self) -> squeue::Entry {
         match self {
-            Self::WatchReadable(socket) => poll(&**socket, libc::POLLIN | libc::POLLRDHUP, true),
+            Self::PollReadable(socket) => poll(&**socket, libc::POLLIN | libc::POLLRDHUP, true),
             Self::AwaitWritable(socket) => poll(&**socket, libc::POLLOUT, false),
             Self::PollEventFd(eventfd) => poll(&**eventfd, libc::POLLIN, true),
             Self::Accept(listener) => opcode::AcceptMulti::new(fd(&**listener))

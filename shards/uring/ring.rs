@@ -18,7 +18,7 @@ use std::time::Duration;
 use self::epoll::Epoll;
 use self::native::Native;
 pub(crate) use self::native::build;
-use crate::eventfd::Bell;
+use crate::eventfd::EventFd;
 use crate::operation::{Completion, Operation, OperationId};
 use crate::pool::{DROP_TIMEOUT, DiskQueue};
 use crate::socket::Listener;
@@ -57,7 +57,7 @@ pub struct RingHandle(Target);
 #[derive(Debug)]
 enum Target {
     Native(Arc<OwnedFd>),
-    EventFd(Arc<Bell>),
+    EventFd(Arc<EventFd>),
 }
 
 /// How long [`Ring::enter`] waits for a completion.
@@ -229,7 +229,7 @@ impl<U: Copy> Ring<U> {
 
     /// Whether completions are queued, or ready for [`Ring::enter`]. Used for spinning: it is a
     /// memory read on io_uring and one system call on epoll. On glommio, only [`Ring::wait`] polls.
-    pub fn has_news(&mut self) -> bool {
+    pub fn has_completions(&mut self) -> bool {
         dispatch!(&mut self.0, ring => ring.has_completions())
     }
 

@@ -7,7 +7,7 @@ use std::os::fd::{FromRawFd, OwnedFd};
 use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::error::{checked, retry};
-use crate::eventfd::Bell;
+use crate::eventfd::EventFd;
 
 /// Blocks SIGTERM, SIGINT and SIGHUP in the creating thread, and in the threads that it then
 /// starts. SIGXFSZ is ignored, so that a write beyond `ulimit -f` fails like one to a full disk
@@ -58,7 +58,7 @@ impl Signals {
     ///
     /// # Errors
     /// The kernel is out of memory.
-    pub fn wait(&self, eventfd: &Bell) -> io::Result<WakeReason> {
+    pub fn wait(&self, eventfd: &EventFd) -> io::Result<WakeReason> {
         let mut polled =
             [PollFd::new(&self.descriptor, PollFlags::IN), PollFd::new(eventfd, PollFlags::IN)];
         retry(|| poll(&mut polled, None))?;

@@ -3,7 +3,7 @@
 
 use std::fmt::Debug;
 
-use fakeworld::World;
+use sim_driver::World;
 
 use crate::violation::{Violation, ensure};
 

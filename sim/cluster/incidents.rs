@@ -1,8 +1,8 @@
 //! Draws the faults and bursts of each [`Focus`], aimed at the current leader and followers.
 
 use base::{Duration, PartitionIndex, Random};
-use fakeworld::{Crash, Direction, Route};
 use metadata::Image;
+use sim_driver::{Crash, Direction, Route};
 
 use crate::cluster::burst::{Burst, Mix};
 use crate::cluster::expected_state::ExpectedState;
@@ -207,7 +207,7 @@ impl Script {
         let majority = controllers.len() / 2 + 1;
         controllers.retain(|node| *node != survivor);
         for node in controllers.into_iter().take(majority) {
-            let kill = Fault::Crash { node, after_effects: 0, crash: Crash::Process, down };
+            let kill = Fault::Crash { node, after_effects: 0, crash: Crash::Kill, down };
             self.add(
                 0,
                 pick(rng, &[kill, kill, Fault::Pause(node, down), Fault::Isolate(node, down)]),
@@ -288,7 +288,7 @@ fn random_fault(plan: &Plan, rng: &mut Random) -> Fault {
         _ => Fault::Crash {
             node,
             after_effects: rng.below(200),
-            crash: if plan.loses_power && rng.chance(60) { Crash::Machine } else { Crash::Process },
+            crash: if plan.loses_power && rng.chance(60) { Crash::PowerLoss } else { Crash::Kill },
             down: ms(1 + rng.below(5_000)),
         },
     }

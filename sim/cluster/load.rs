@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use base::{Duration, Instant, Random};
 use bytes::Bytes;
-use fakeworld::{ClientSocket, World};
 use metadata::Image;
 use node::Message;
 use protocol::{ErrorCode, FetchRequest, ProduceRequest, Records};
+use sim_driver::{ClientSocket, World};
 
 use crate::checkers::contiguity;
 use crate::client::{Client, Disconnect};

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use base::Offset;
 use bytes::Bytes;
-use fakeworld::World;
 use metadata::{Image, ImageRecords, Provenance};
 use node::Message;
 use quorum::{OfflineLog, SnapshotId};
 use records::Batches;
+use sim_driver::World;
 
 use crate::node::FIRST_DIRECTORY;
 use crate::violation::{Violation, ensure};

@@ -5,7 +5,7 @@ mod storage;
 
 use base::{Duration, Random};
 use clap::ValueEnum;
-use fakeworld::FaultPlan;
+use sim_driver::FaultPlan;
 
 pub(crate) use self::groups::GroupSettings;
 use crate::cluster::limits::{self, pick};
@@ -101,8 +101,8 @@ impl Plan {
         let topics = (0..1 + rng.below(3)).map(|_| topic(&mut rng, focus, brokers, loses_power));
         let topics = topics.collect();
         let mut faults = match rng.chance(if focus.has_random_faults() { 40 } else { 70 }) {
-            true => FaultPlan::calm(),
-            false => FaultPlan::rough(&mut random.fork("faults")),
+            true => FaultPlan::fault_free(),
+            false => FaultPlan::randomized(&mut random.fork("faults")),
         };
         faults.network.window_bytes = pick(&mut rng, &[4 << 10, 64 << 10, 512 << 10]);
         let mut settings = limits::settings(&mut random.fork("settings"), focus == Focus::Overload);

@@ -3,13 +3,13 @@
 
 use base::{Duration, Random};
 use bytes::Bytes;
-use fakeworld::World;
 use node::Message;
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::metadata_response::MetadataResponsePartition;
 use protocol::{
     CreateTopicsRequest, ErrorCode, FetchRequest, MetadataRequest, ProduceRequest, Records,
 };
+use sim_driver::World;
 
 use crate::checkers::contiguity;
 use crate::client::{Client, Disconnect};

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use api::CloseReason;
 use base::{Duration, Random};
-use fakeworld::{Crash, World};
+use sim_driver::{Crash, World};
 
 use super::{ClientState, FetchSession, Operation, idempotent};
 use crate::client::{Client, Disconnect};
@@ -229,7 +229,7 @@ impl<M: Debug + Send + 'static> Workload<M> for Operations {
                 }
             }
             Event::Started(_) => self.history.on_node_started(),
-            Event::Exited(_, Some(Crash::Machine)) => self.history.on_power_loss(),
+            Event::Exited(_, Some(Crash::PowerLoss)) => self.history.on_power_loss(),
             Event::FaultsEnded => {
                 self.is_running = false;
                 self.timers.cancel(|_| true);

@@ -7,11 +7,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use base::{Duration, NodeId};
-use fakeworld::{Crash, Delay, FaultPlan};
 use metadata::{Broker, Image};
 use node::Message;
 use sim::node::{Node, NodeSpec, RealNode};
 use sim::runner::{Options, Runner};
+use sim_driver::{Crash, Delay, FaultPlan};
 
 const SEEDS: Range<u64> = 0..3;
 const CONTROLLERS: Range<usize> = 0..3;
@@ -47,7 +47,7 @@ impl Cluster {
     }
 
     fn of(seed: u64, nodes: impl Iterator<Item = RealNode>) -> Self {
-        let mut faults = FaultPlan::calm();
+        let mut faults = FaultPlan::fault_free();
         faults.network.latency = Delay::us(10, 5_000);
         faults.network.linger = Delay::us(0, 50_000);
         let options = Options { seed, ..Options::default() };
@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     fn kill(&mut self, node: usize) {
-        self.runner.crash(node, Crash::Process).expect("no node fails");
+        self.runner.crash(node, Crash::Kill).expect("no node fails");
     }
 
     fn run(&mut self, ms: u64) {

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use base::Duration;
-use fakeworld::{FaultPlan, Trouble};
 use sim::node::{Node, NodeSpec, RealNode};
 use sim::runner::{Options, Runner};
+use sim_driver::{DirectoryFault, FaultPlan};
 
 const CONTROLLERS: usize = 3;
 /// The number of the broker in the world.
@@ -19,7 +19,7 @@ struct Cluster {
 impl Cluster {
     fn new(seed: u64) -> Self {
         let options = Options { seed, ..Options::default() };
-        let mut runner = Runner::new(options, FaultPlan::calm(), RealNode::LANE_SLOTS, ());
+        let mut runner = Runner::new(options, FaultPlan::fault_free(), RealNode::LANE_SLOTS, ());
         let specs: Vec<_> =
             (0..=BROKER).map(|node| NodeSpec::new(node == BROKER, node != BROKER)).collect();
         for node in 0..=BROKER {
@@ -76,7 +76,11 @@ fn a_quorum_leader_with_a_full_disk_resigns() {
         cluster.run_for(Duration::from_secs(10));
         let (leader, epoch) = cluster.leader_of(BROKER);
         let full = usize::try_from(leader - 1).expect("the quorum has a leader");
-        cluster.runner.env.world.set_trouble(full, Path::new(DIRECTORY), Some(Trouble::Full));
+        cluster.runner.env.world.set_directory_fault(
+            full,
+            Path::new(DIRECTORY),
+            Some(DirectoryFault::Full),
+        );
         cluster.run_for(Duration::from_secs(15));
         let (next, next_epoch) = cluster.leader_of(BROKER);
         assert!(next != leader && next > 0 && next_epoch > epoch, "{next} after {leader}");
@@ -85,7 +89,7 @@ fn a_quorum_leader_with_a_full_disk_resigns() {
         cluster.run_for(Duration::from_secs(10));
         assert!(cluster.log_bytes(BROKER) > before, "seed {seed}");
         assert_eq!(cluster.leader_of(BROKER), (next, next_epoch), "the leader is stable");
-        cluster.runner.env.world.set_trouble(full, Path::new(DIRECTORY), None);
+        cluster.runner.env.world.set_directory_fault(full, Path::new(DIRECTORY), None);
         cluster.run_for(Duration::from_secs(10));
         assert_eq!(cluster.leader_of(full), (next, next_epoch), "the old leader follows");
         assert_eq!(cluster.log_bytes(full), cluster.log_bytes(BROKER));

@@ -1,7 +1,6 @@
 //! Storage events combined with replication. Each script runs through the clients and checkers of
 //! the storage workload, and ends with its checks of progress.
 
-use fakeworld::Crash::{Machine, Process};
 use sim::cluster::storage::Library::{Java, Librdkafka};
 use sim::cluster::storage::ProducerKind::{Idempotent, LeaderOnly, Plain, Transactional};
 use sim::cluster::storage::Step::{
@@ -14,6 +13,7 @@ use sim::cluster::storage::{
 use sim::cluster::{Focus, run_with};
 use sim::planted_faults::PlantedFault;
 use sim::runner::Options;
+use sim_driver::Crash::{Kill, PowerLoss};
 
 const TOPIC: usize = 0;
 /// The producers of every script.
@@ -150,7 +150,7 @@ fn a_new_replica_keeps_its_records_after_compaction_gaps() {
             admin(Admin::Reassign(vec![1])),
             Produce(PLAIN, vec![small(9)]),
             Flush,
-            Crash(1, Process),
+            Crash(1, Kill),
         ],
     );
 }
@@ -187,7 +187,7 @@ fn truncation_below_the_log_start_lowers_it() {
 
 #[test]
 fn records_that_a_kill_undeletes_are_checked_for_divergence() {
-    check_deletion_of_divergent_records(13, Crash(0, Process));
+    check_deletion_of_divergent_records(13, Crash(0, Kill));
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn a_diverged_follower_restarts_if_the_leaders_log_starts_within_a_batch() {
             Sleep(550),
             Produce(SUBJECT, vec![small(1); 3]),
             Flush,
-            Crash(0, Process),
+            Crash(0, Kill),
             AwaitIsr(TOPIC, vec![1]),
             Produce(PLAIN, vec![Batch { records: 3, ..small(2) }]),
             Flush,
@@ -237,7 +237,7 @@ fn aborted_records_stay_hidden_after_a_kill_between_roll_and_sealing() {
         [Trigger::Roll, Trigger::Checkpoint, Trigger::Checkpoint, Trigger::Checkpoint];
     let mut steps = vec![create(&[0], &[SMALL_SEGMENTS]), Produce(PLAIN, vec![large(0)])];
     for triggers in [2, 3, 4, 2, 3, 4] {
-        let armed = TriggeredCrash { after: &AFTER_ROLL[..triggers], changes: 0, crash: Process };
+        let armed = TriggeredCrash { after: &AFTER_ROLL[..triggers], changes: 0, crash: Kill };
         steps.extend([Flush, Produce(SUBJECT, vec![small(1)]), Abort(SUBJECT), Flush, Sleep(50)]);
         steps.extend([
             Step::ArmCrash(0, armed),
@@ -273,7 +273,7 @@ fn truncation_to_a_segment_boundary_does_not_reopen_a_transaction() {
     }
     // The follower's pending fetch expires, and the next batch is on the leader only.
     steps.extend([Pause(1, 1_500), Sleep(600), Produce(leader_only, vec![small(3)]), Sleep(700)]);
-    steps.extend([Crash(0, Process), AwaitIsr(TOPIC, vec![1]), Produce(PLAIN, vec![small(4)])]);
+    steps.extend([Crash(0, Kill), AwaitIsr(TOPIC, vec![1]), Produce(PLAIN, vec![small(4)])]);
     steps.extend([Flush, Start(0), admin(Admin::Reassign(vec![0, 1]))]);
     check(setup, steps);
 }
@@ -311,7 +311,7 @@ fn compaction_continues_after_a_kill_with_an_abort_below_the_log_start() {
             Flush,
             admin(Admin::DeleteRecords(3)),
             Sleep(300),
-            Crash(0, Process),
+            Crash(0, Kill),
         ],
     );
 }
@@ -329,7 +329,7 @@ fn a_follower_of_a_compacted_topic_has_no_hole_after_a_power_loss() {
     for round in 0..6 {
         let batches = (0..5).map(|key| large(5 * round + key)).collect();
         steps.extend([SlowSyncs(1, 100), Produce(PLAIN, batches), Flush, Sleep(30)]);
-        steps.extend([Crash(1, Machine), AwaitIsr(TOPIC, vec![0]), Heal, Sleep(50)]);
+        steps.extend([Crash(1, PowerLoss), AwaitIsr(TOPIC, vec![0]), Heal, Sleep(50)]);
     }
     check(setup(Plain), steps);
 }
@@ -358,7 +358,7 @@ fn overlapping_syncs() -> (Setup, Vec<Step>) {
         steps.extend([Produce(usize::from(key % 2), vec![large(key)]), Sleep(7)]);
     }
     steps.push(Flush);
-    steps.extend((0..3).map(|node| Crash(node, Machine)));
+    steps.extend((0..3).map(|node| Crash(node, PowerLoss)));
     (Setup { producers, is_synced: true, ..Setup::default() }, steps)
 }
 

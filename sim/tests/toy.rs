@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, VecDeque};
 use api::{Effect, Effects, Event, FileEffect, FileRef, Machine, Part, SocketEffect, SocketId};
 use base::{Duration, Now, Offset, Random, ShardId, Token, TopicId};
 use bytes::{Buf, Bytes};
-use fakeworld::{Disk, Seat, World};
 use protocol::create_topics_response::CreatableTopicResult;
 use protocol::fetch_response::{FetchableTopicResponse, PartitionData};
 use protocol::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
@@ -23,6 +22,7 @@ use sim::node::{Node, PORT};
 use sim::planted_faults::PlantedFault;
 use sim::runner::{Options, Report};
 use sim::single::run;
+use sim_driver::{Disk, PinnedMachine, World};
 
 const STORE: ShardId = ShardId(1);
 
@@ -183,14 +183,14 @@ impl Store {
             }
             Stage::Writing => {
                 if let Err(error) = outcome.done() {
-                    return effects.push(Effect::Fail { sentence: error.to_string() });
+                    return effects.push(Effect::Fail { message: error.to_string() });
                 }
                 effects.file(FileEffect::Sync { token, file });
                 Stage::Syncing
             }
             Stage::Syncing => {
                 if let Err(error) = outcome.done() {
-                    return effects.push(Effect::Fail { sentence: error.to_string() });
+                    return effects.push(Effect::Fail { message: error.to_string() });
                 }
                 self.respond(effects);
                 Stage::Idle
@@ -420,9 +420,9 @@ impl Node for ToyNode {
         &mut self,
         _disk: &mut Disk,
         random: &mut Random,
-    ) -> Result<Vec<Seat<Message>>, String> {
-        let frontend = Seat { core: 0, machine: Box::new(Frontend::default()) as _ };
-        Ok(vec![frontend, Seat { core: 1, machine: Box::new(Store::new(random.clone())) }])
+    ) -> Result<Vec<PinnedMachine<Message>>, String> {
+        let frontend = PinnedMachine { core: 0, machine: Box::new(Frontend::default()) as _ };
+        Ok(vec![frontend, PinnedMachine { core: 1, machine: Box::new(Store::new(random.clone())) }])
     }
 }
 

@@ -23,7 +23,7 @@ pub enum LogLevel {
 
 impl LogLevel {
     /// Parses an upper-case name.
-    pub fn of_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         let all =
             [Self::Off, Self::Fatal, Self::Error, Self::Warn, Self::Info, Self::Debug, Self::Trace];
         all.into_iter().find(|level| level.name() == name)

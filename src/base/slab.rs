@@ -143,7 +143,7 @@ impl<T> Slab<T> {
     }
 
     /// The number of slots, occupied or vacant.
-    pub fn places(&self) -> usize {
+    pub fn slot_count(&self) -> usize {
         self.entries.len()
     }
 
@@ -157,7 +157,7 @@ impl<T> Slab<T> {
 
     /// Every value with its token, in order of index.
     pub fn iter(&self) -> impl Iterator<Item = (Token, &T)> {
-        (0..self.places()).filter_map(|index| self.at(index))
+        (0..self.slot_count()).filter_map(|index| self.at(index))
     }
 
     /// See [`Self::iter`].
@@ -189,7 +189,7 @@ mod tests {
         let first = slab.insert("first").expect("room");
         assert_eq!(slab.insert("second"), Err("second"));
         assert_eq!(slab.remove(first), Some("first"));
-        assert_eq!((slab.places(), slab.at(0), slab.at(1)), (1, None, None));
+        assert_eq!((slab.slot_count(), slab.at(0), slab.at(1)), (1, None, None));
         let second = slab.insert("second").expect("room");
         assert_eq!(slab.at(0), Some((second, &"second")));
         assert_eq!(first.index(), second.index());

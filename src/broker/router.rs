@@ -28,8 +28,8 @@ use broker_services::log_dirs::{LogDirEvent, LogDirManager, LogDirs};
 use broker_services::share::{DeadLetterWriter, EndOffsets, Persister, SharePartitions};
 use broker_services::transactions::{Handovers, MarkerChannel, Origin, VerificationChannel};
 use intercom::{
-    CheckpointReport, ConnectionNotice, LogDirectory, Message, Published, QuorumReply, Reply,
-    Request, WantedDirectory,
+    CheckpointReport, ConnectionNotice, LogDirectory, Message, Published, QuorumReply, ReplicaMove,
+    Reply, Request,
 };
 use metadata::Image;
 use protocol::AlterPartitionResponse;
@@ -234,7 +234,7 @@ impl Router {
         }
         self.drain(cx);
         self.handlers.end_of_turn(cx);
-        while let Some(socket) = self.handlers.next_departed() {
+        while let Some(socket) = self.handlers.next_moved_socket() {
             self.background.wake();
             self.handlers.closed(cx, socket);
             self.acceptor.report_load(cx, self.handlers.connection_count());
@@ -590,11 +590,11 @@ impl Router {
     }
 
     /// Every shard gets all moves, because any shard may later own a partition that is unplaced.
-    fn move_replicas(&mut self, cx: &mut Context<'_>, from: Requester, moves: &[WantedDirectory]) {
+    fn move_replicas(&mut self, cx: &mut Context<'_>, from: Requester, moves: &[ReplicaMove]) {
         let may_begin = self.log_dirs.offline().next().is_none();
         let mut results = Vec::new();
-        cx.mail.count_step(from.shard, moves.len());
-        for (index, WantedDirectory { partition, owned, directory }) in moves.iter().enumerate() {
+        cx.mail.charge_work(from.shard, moves.len());
+        for (index, ReplicaMove { partition, owned, directory }) in moves.iter().enumerate() {
             if owned.is_some_and(|(_, owner)| owner != cx.setup.shard) {
                 continue;
             }

@@ -8,7 +8,7 @@ use broker::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use broker_core::topics::is_valid_name;
 use broker_services::log_dirs::PREFERRED_DIRS_MAX;
 use commitlog::future_directory_name;
-use intercom::WantedDirectory;
+use intercom::ReplicaMove;
 use network::{RequestError, descriptor};
 use protocol::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
@@ -59,7 +59,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         return Ok(());
     }
     exchange.wait(Box::new(waiting));
-    let moves: Arc<[WantedDirectory]> = moves.into();
+    let moves: Arc<[ReplicaMove]> = moves.into();
     for to in (0..outstanding).map(|to| ShardId(u16::try_from(to).expect("shards are few"))) {
         exchange.send::<AlterReplicaLogDirs>(to, Arc::clone(&moves));
     }
@@ -80,7 +80,7 @@ fn target_of(exchange: &Exchange<'_>, path: &str) -> Target {
 }
 
 impl Continuation for AlterReplicaLogDirs {
-    type Request = Arc<[WantedDirectory]>;
+    type Request = Arc<[ReplicaMove]>;
 
     fn on_reply(
         mut self: Box<Self>,
@@ -107,7 +107,7 @@ impl AlterReplicaLogDirs {
         &mut self,
         exchange: &Exchange<'_>,
         targets: SortedMap<Str, SortedMap<i32, Target>>,
-    ) -> Vec<WantedDirectory> {
+    ) -> Vec<ReplicaMove> {
         let mut moves = Vec::new();
         let mut unowned = 0;
         for (topic_name, replicas) in targets {
@@ -148,7 +148,7 @@ fn outcome(
     topic: &Arc<str>,
     partition: i32,
     target: Target,
-) -> (ErrorCode, Option<WantedDirectory>) {
+) -> (ErrorCode, Option<ReplicaMove>) {
     let index = PartitionIndex(partition);
     let name = TopicPartition { topic: Arc::clone(topic), partition: index };
     if topic.len() > SHORT_NAME_BYTES && future_directory_name(&name, Uuid::ZERO).is_none() {
@@ -163,7 +163,7 @@ fn outcome(
         Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) => (ErrorCode::REPLICA_NOT_AVAILABLE, None),
         Err(_) => (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None),
     };
-    (code, Some(WantedDirectory { partition: name, owned, directory }))
+    (code, Some(ReplicaMove { partition: name, owned, directory }))
 }
 
 fn error_response(

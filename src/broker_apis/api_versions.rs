@@ -2,21 +2,21 @@
 
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
-use metadata::Answerer;
+use metadata::Responder;
 use protocol::{ApiVersionsRequest, DecodeError, RequestFrame};
 
 pub(crate) const API: Api = Api { descriptor: network::apis::API_VERSIONS, handle };
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let view = exchange.cx.view;
-    let answerer = Answerer {
+    let responder = Responder {
         cluster_id: &exchange.cx.setup.cluster_id,
         node: exchange.cx.setup.node,
         image: view.map(|view| &*view.image),
         kraft_version: view.map_or(0, |view| view.kraft_version),
     };
     let keys = crate::APIS.descriptors().into_iter().map(|api| api.key);
-    let (version, response) = metadata::api_versions(frame, answerer, keys)?;
+    let (version, response) = metadata::api_versions(frame, responder, keys)?;
     exchange.set_response_version(version);
     exchange.respond::<ApiVersionsRequest>(&response);
     Ok(())

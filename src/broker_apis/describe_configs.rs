@@ -2,7 +2,7 @@
 
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
-use controller::{DescribedSoFar, OwnConfig, PerResource};
+use controller::{DescribeBudget, OwnConfig, PerResource};
 use protocol::describe_configs_request::DescribeConfigsResource;
 use protocol::{DecodeError, DescribeConfigsRequest, RequestFrame};
 
@@ -14,7 +14,7 @@ const RESOURCES_PER_SLICE: usize = 32;
 const ELEMENTS_PER_TOPIC: usize = 10;
 
 /// Its state has the request with the resources of the current slice.
-type Rest = Slices<DescribeConfigsResource, (DescribeConfigsRequest, DescribedSoFar)>;
+type Rest = Slices<DescribeConfigsResource, (DescribeConfigsRequest, DescribeBudget)>;
 
 pub(crate) const API: Api = Api { descriptor: network::apis::DESCRIBE_CONFIGS, handle };
 
@@ -24,7 +24,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     // Other requests are admitted while the response grows.
     let topics = exchange.cx.image.map_or(0, |image| image.topics().len());
     exchange.count_partitions(resources.len().min(topics) * ELEMENTS_PER_TOPIC);
-    let state = (request, DescribedSoFar::default());
+    let state = (request, DescribeBudget::default());
     Rest::start(exchange, resources, RESOURCES_PER_SLICE, state, describe);
     Ok(())
 }

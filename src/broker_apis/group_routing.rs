@@ -8,14 +8,14 @@ use broker::handlers::exchange::Exchange;
 use broker::handlers::fan_out::{Route, fan_out, send_one};
 use broker::handlers::stages::next_stage;
 use broker_core::topics::OFFSETS_TOPIC;
-use group::{GroupCall, GroupReply, GroupRequest};
+use group::{GroupEnvelope, GroupReply, GroupRequest};
 use intercom::CoordinatorRequest;
 use intercom::typed::TypedRequest;
 use network::RequestError;
 use protocol::{ErrorCode, Str};
 
 /// A request of type `Q` with its coordinator's shard, or its reply if it has failed already.
-pub(crate) struct GroupRoute<Q>(Route<CoordinatorRequest<GroupCall>>, PhantomData<Q>);
+pub(crate) struct GroupRoute<Q>(Route<CoordinatorRequest<GroupEnvelope>>, PhantomData<Q>);
 
 impl<Q: TypedRequest<GroupRequest>> GroupRoute<Q> {
     pub(crate) fn to_group(exchange: &Exchange<'_>, group: &str, request: Q) -> Self {
@@ -85,7 +85,7 @@ pub(crate) fn error_reply<Q: TypedRequest<GroupRequest>>(
 
 fn rejection(request: GroupRequest, version: i16, code: ErrorCode) -> GroupReply {
     let (client_id, client_host) = Default::default();
-    GroupCall { client_id, client_host, version, request }.refuse(code)
+    GroupEnvelope { client_id, client_host, version, request }.error_reply(code)
 }
 
 #[expect(clippy::result_large_err, reason = "an error is the whole response, moved once")]
@@ -93,13 +93,13 @@ fn route(
     exchange: &Exchange<'_>,
     choose: &dyn Fn(i32) -> PartitionIndex,
     request: GroupRequest,
-) -> Route<CoordinatorRequest<GroupCall>> {
+) -> Route<CoordinatorRequest<GroupEnvelope>> {
     let context = exchange.request();
     let (client, version) = (&context.client, context.version);
     let Ok((key, owner)) = exchange.locate_with(OFFSETS_TOPIC, choose) else {
         return Err(rejection(request, version, ErrorCode::NOT_COORDINATOR));
     };
     let (client_id, client_host) = (client.id.clone().unwrap_or_default(), client.host.clone());
-    let request = GroupCall { client_id, client_host, version, request };
+    let request = GroupEnvelope { client_id, client_host, version, request };
     Ok((owner, CoordinatorRequest { key, request }))
 }

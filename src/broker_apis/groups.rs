@@ -37,7 +37,7 @@ macro_rules! group_api {
     };
     ($request:ty, $class:ident, $permissions:tt, $handle:expr) => {
         Api {
-            descriptor: descriptor!($request, Coordinator, $class, $permissions, error_reply::<$request>),
+            descriptor: descriptor!($request, Coordinator, $class, $permissions, error_reply),
             handle: $handle,
         }
     };

@@ -53,7 +53,7 @@ impl<'a> Context<'a> {
 
     /// Ends the process with an error message for the operator.
     pub fn fail(&mut self, message: String) {
-        self.effects.push(Effect::Fail { sentence: message });
+        self.effects.push(Effect::Fail { message });
     }
 
     /// The key and the owning shard of a local replica.

@@ -89,7 +89,7 @@ impl Mail {
     }
 
     /// Notes a step on this many partitions or elements of a request whose connection is on `home`.
-    pub fn count_step(&mut self, home: ShardId, items: usize) {
+    pub fn charge_work(&mut self, home: ShardId, items: usize) {
         // A pause is not extended, or a large step in every turn would make it endless.
         if items > LARGE_STEP_ITEMS && home == self.me && self.paused_turns == 0 {
             self.paused_turns = 2;

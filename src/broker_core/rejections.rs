@@ -27,7 +27,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The producer and the sequence range of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sequenced {
+pub struct BatchSequence {
     producer_id: ProducerId,
     epoch: ProducerEpoch,
     first: i32,
@@ -35,7 +35,7 @@ pub struct Sequenced {
     next: i32,
 }
 
-impl Sequenced {
+impl BatchSequence {
     /// Reads an unvalidated batch. `None` unless its producer is idempotent.
     pub fn read(records: &Bytes) -> Option<Self> {
         Self::of(&BatchHeader::read(records.first_chunk()?))
@@ -88,11 +88,11 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
     }
 
     /// Remembers that a batch was rejected or rolled back.
-    pub fn record(&mut self, now: Instant, at: (S, P), batch: Sequenced, error: ErrorCode) {
+    pub fn record(&mut self, now: Instant, at: (S, P), batch: BatchSequence, error: ErrorCode) {
         self.expire(now);
         let key = (at.0, at.1, batch.producer_id);
         let has_room = self.entries.len() < self.limit;
-        let Sequenced { epoch, first, next, .. } = batch;
+        let BatchSequence { epoch, first, next, .. } = batch;
         let new =
             Rejection { epoch, first, rejected_at: now, next, is_retriable: error.is_retriable() };
         match self.entries.get_mut(&key) {
@@ -106,7 +106,7 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
     }
 
     /// The result of a batch that would overtake a rejected one.
-    pub fn check(&self, now: Instant, at: (S, P), batch: Sequenced) -> Option<Appended> {
+    pub fn check(&self, now: Instant, at: (S, P), batch: BatchSequence) -> Option<Appended> {
         let is_retriable = match self.entries.get(&(at.0, at.1, batch.producer_id)) {
             Some(it) if it.holds(now, batch) || it.precedes(batch) => it.is_retriable,
             _ if batch.first != 0 && self.overflowed.get(&at.0).is_some_and(|it| now < *it) => true,
@@ -122,7 +122,7 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
     }
 
     /// A batch was accepted, so its producer is in order again.
-    pub fn clear(&mut self, now: Instant, at: (S, P), batch: Sequenced) {
+    pub fn clear(&mut self, now: Instant, at: (S, P), batch: BatchSequence) {
         self.entries.remove(&(at.0, at.1, batch.producer_id));
         self.expire(now);
     }
@@ -139,7 +139,7 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
 
 impl Rejection {
     /// Whether the batch comes later than the one to resend, and the hold has not ended.
-    fn holds(&self, now: Instant, batch: Sequenced) -> bool {
+    fn holds(&self, now: Instant, batch: BatchSequence) -> bool {
         // Sequences wrap at 2^31.
         let distance = batch.first.wrapping_sub(self.first) & i32::MAX;
         self.epoch == batch.epoch
@@ -148,7 +148,7 @@ impl Rejection {
     }
 
     /// Whether the batch directly follows the one that was rejected last.
-    fn precedes(&self, batch: Sequenced) -> bool {
+    fn precedes(&self, batch: BatchSequence) -> bool {
         self.epoch == batch.epoch && self.next == batch.first
     }
 }
@@ -160,13 +160,13 @@ mod tests {
     const FULL: ErrorCode = ErrorCode::KAFKA_STORAGE_ERROR;
     const RETRY: Option<ErrorCode> = Some(ErrorCode::NOT_ENOUGH_REPLICAS);
 
-    fn batch(producer: i64, epoch: i16, first: i32) -> Sequenced {
+    fn batch(producer: i64, epoch: i16, first: i32) -> BatchSequence {
         let (producer_id, epoch) = (ProducerId(producer), ProducerEpoch(epoch));
-        Sequenced { producer_id, epoch, first, next: increment_sequence(first, 2) }
+        BatchSequence { producer_id, epoch, first, next: increment_sequence(first, 2) }
     }
 
     /// Checks a batch in scope 0, and records the result as the append path does.
-    fn send(table: &mut Rejections<u8>, now: Instant, batch: Sequenced) -> Option<ErrorCode> {
+    fn send(table: &mut Rejections<u8>, now: Instant, batch: BatchSequence) -> Option<ErrorCode> {
         let error = table.check(now, (0, ()), batch).map(|it| it.error);
         match error {
             Some(error) => table.record(now, (0, ()), batch, error),

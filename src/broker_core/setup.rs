@@ -43,7 +43,7 @@ pub struct Setup {
     /// page cache until the kernel's dirty limit stalls a core's writes to every disk.
     pub dirty_bytes_max: u64,
     /// Scales the limit on requests that wait at the group coordinators of one shard.
-    pub calls_max: usize,
+    pub coordinator_requests_max: usize,
     /// The broker's listeners. The primary shard binds them.
     pub listeners: Arc<[ListenerSetup]>,
     /// How often it publishes its report. None without an admin listener.
@@ -53,7 +53,7 @@ pub struct Setup {
 impl Setup {
     /// The data shard that accepts connections, registers the broker and writes the checkpoints.
     pub const PRIMARY: ShardId = ShardId(0);
-    /// The production value of [`Setup::calls_max`].
+    /// The production value of [`Setup::coordinator_requests_max`].
     pub const CALLS_MAX: usize = 1 << 16;
 
     /// Whether this is the [primary](Self::PRIMARY) shard.

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::{Bytes, BytesMut};
 use crc_fast::Digest;
-use records::{BatchHeader, HEADER_BYTES, MAGIC, OLD_HEADER_BYTES};
+use records::{BatchHeader, HEADER_BYTES, LEGACY_HEADER_BYTES, MAGIC};
 
 /// The size of a read that validates CRCs.
 const CHECKING_READ_BYTES: u32 = 1 << 20;
@@ -85,8 +85,8 @@ impl Scanner {
         while !bytes.is_empty() {
             let Some(body) = &mut self.body else {
                 // A legacy message can be shorter than a batch header.
-                let is_short = self.partial.len() < OLD_HEADER_BYTES;
-                let whole = if is_short { OLD_HEADER_BYTES } else { HEADER_BYTES };
+                let is_short = self.partial.len() < LEGACY_HEADER_BYTES;
+                let whole = if is_short { LEGACY_HEADER_BYTES } else { HEADER_BYTES };
                 let missing = whole - self.partial.len();
                 let (head, rest) = bytes.split_at(missing.min(bytes.len()));
                 self.partial.extend_from_slice(head);

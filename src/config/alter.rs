@@ -537,6 +537,6 @@ mod tests {
     fn a_dynamic_setting_of_a_mechanism_is_reported_as_ignored() {
         let (mut layers, key) = (layers(), "listener.name.plaintext.plain.sasl.jaas.config");
         layers.alter(Pairs::new(), pairs(&[(key, "x")]));
-        assert!(layers.altered_in_vain().contains(key));
+        assert!(layers.ignored_dynamic_keys().contains(key));
     }
 }

@@ -499,7 +499,7 @@ impl BrokerConfig {
     }
 
     /// Advertises the host name in place of an empty host, to which clients cannot connect.
-    pub fn name_machine(&mut self, name: impl Fn() -> String) {
+    pub fn set_default_host(&mut self, name: impl Fn() -> String) {
         let advertised = self.advertised_listeners.iter_mut();
         let advertised = advertised.chain(&mut self.advertised_controller_listeners);
         // The lookup can be slow, so it runs at most once.

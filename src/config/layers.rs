@@ -122,7 +122,7 @@ impl Layers {
     }
 
     /// The dynamic configs that have no effect, for a warning.
-    pub fn altered_in_vain(&self) -> SortedSet<&str> {
+    pub fn ignored_dynamic_keys(&self) -> SortedSet<&str> {
         let altered = self.cluster.keys().chain(self.broker.keys()).map(String::as_str);
         let is_ignored = |name: &&str| {
             let base = settings::mechanism_base(name).or(settings::listener_base(name));

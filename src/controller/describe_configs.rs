@@ -36,7 +36,7 @@ pub struct OwnConfig<'a> {
 /// Every existing topic is described once, since tools request all topics together. Other resources
 /// and repeats share a limit of 20,000 entries, past which they get INVALID_REQUEST.
 #[derive(Debug, Default)]
-pub struct DescribedSoFar {
+pub struct DescribeBudget {
     topics: SortedSet<TopicId>,
     entries: usize,
 }
@@ -46,7 +46,7 @@ pub fn describe_configs(
     own: &OwnConfig<'_>,
     image: &Image,
     request: &DescribeConfigsRequest,
-    DescribedSoFar { topics, entries }: &mut DescribedSoFar,
+    DescribeBudget { topics, entries }: &mut DescribeBudget,
 ) -> DescribeConfigsResponse {
     let results = request.resources.iter().map(|resource| {
         let is_exempt = resource.resource_type == ResourceType::Topic.code()
@@ -264,7 +264,7 @@ mod tests {
         let (params, log_levels) = (params(), &LogLevels::default());
         let own = OwnConfig { node: params.node, layers: &params.layers(image), log_levels };
         let request = DescribeConfigsRequest { resources, ..Default::default() };
-        describe_configs(&own, image, &request, &mut DescribedSoFar::default()).results
+        describe_configs(&own, image, &request, &mut DescribeBudget::default()).results
     }
 
     #[test]

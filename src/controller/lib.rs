@@ -51,7 +51,7 @@ pub use configs::{
     replace_broker,
 };
 pub use controllers::{register_controller, unregister_controller};
-pub use describe_configs::{DescribedSoFar, OwnConfig, describe_configs};
+pub use describe_configs::{DescribeBudget, OwnConfig, describe_configs};
 pub use directories::assign_replicas;
 pub use elections::{balance_leaders, elect_leaders, elect_unclean_leaders};
 pub use features::{QuorumVersion, update_features};

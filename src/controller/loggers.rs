@@ -59,7 +59,7 @@ fn change(levels: &LogLevels, config: &AlterableConfig) -> Result<Option<LogLeve
     }
     let wanted = config.value.as_deref().unwrap_or_default();
     // As in Kafka, OFF cannot be set dynamically.
-    if let Some(level) = LogLevel::of_name(wanted).filter(|level| *level != LogLevel::Off) {
+    if let Some(level) = LogLevel::from_name(wanted).filter(|level| *level != LogLevel::Off) {
         return Ok(Some(level));
     }
     let message = format!(

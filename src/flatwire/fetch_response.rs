@@ -108,7 +108,7 @@ fn data_of(
     } else {
         let slot = u32::try_from(gaps.len()).expect("a request has fewer partitions");
         gaps.push(fetched.parts);
-        Records::Elsewhere { length: fetched.bytes, slot }
+        Records::External { length: fetched.bytes, slot }
     };
     let aborted = fetched.aborted.into_iter().map(|(producer_id, first_offset)| {
         let (producer_id, first_offset) = (producer_id.0, first_offset.0);

@@ -159,7 +159,7 @@ fn joined(parts: &[Part]) -> Bytes {
 fn with_records(results: FetchResults) -> FetchResponse {
     let (mut response, gaps) = results.into_response();
     for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        if let Some(Records::Elsewhere { slot, .. }) = partition.records {
+        if let Some(Records::External { slot, .. }) = partition.records {
             partition.records = Some(Records::Bytes(joined(&gaps[slot as usize])));
         }
     }

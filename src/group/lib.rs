@@ -33,7 +33,7 @@ pub use machine::GroupCoordinator;
 pub use manager::admin::reduce_list_filters;
 pub use membership::config::{MembershipConfig, Overridable};
 pub use message::{
-    GroupCall, GroupReply, GroupRequest, OffsetTransaction, ShareReply, ShareRequest,
+    GroupEnvelope, GroupReply, GroupRequest, OffsetTransaction, ShareReply, ShareRequest,
     StateRequests, StateResponses, StreamsHeartbeatReply,
 };
 pub use placement::{

@@ -10,7 +10,7 @@ use crate::config::GroupConfig;
 use crate::consumer::describe::describe;
 use crate::manager::GroupManager;
 use crate::message::{
-    GroupCall, GroupReply, GroupRequest, StateRequests, StateResponses, heartbeat,
+    GroupEnvelope, GroupReply, GroupRequest, StateRequests, StateResponses, heartbeat,
 };
 use crate::offsets::OffsetManager;
 use crate::record::STRING_BYTES_MAX;
@@ -42,7 +42,7 @@ impl GroupCoordinator {
 impl Machine for GroupCoordinator {}
 
 impl StateMachine for GroupCoordinator {
-    type Request = GroupCall;
+    type Request = GroupEnvelope;
     type Response = GroupReply;
     type Action = StateRequests;
     type Event = StateResponses;
@@ -106,7 +106,7 @@ impl StateMachine for GroupCoordinator {
         self.groups.rollback(turn, position);
     }
 
-    fn may_write(call: &GroupCall) -> bool {
+    fn may_write(call: &GroupEnvelope) -> bool {
         !call.request.is_read() && !matches!(call.request, GroupRequest::Heartbeat(_))
     }
 
@@ -114,9 +114,9 @@ impl StateMachine for GroupCoordinator {
         self.offsets.is_busy()
     }
 
-    fn handle(&mut self, turn: &mut Turn<'_, Self>, call: GroupCall, ticket: Token) {
+    fn handle(&mut self, turn: &mut Turn<'_, Self>, call: GroupEnvelope, ticket: Token) {
         if let Err(error) = check_group_id(&call) {
-            return turn.respond_now(ticket, call.refuse(error));
+            return turn.respond_now(ticket, call.error_reply(error));
         }
         let (groups, image, version) = (&mut self.groups, turn.metadata, call.version);
         let response = match &call.request {
@@ -126,11 +126,11 @@ impl StateMachine for GroupCoordinator {
             // writes: a coordinator that cannot commit must not report success to members.
             GroupRequest::Heartbeat(request) => match groups.heartbeat(turn, request) {
                 Ok(()) => GroupReply::Heartbeat(heartbeat(ErrorCode::NONE)),
-                Err(error) => return turn.respond_now(ticket, call.refuse(error)),
+                Err(error) => return turn.respond_now(ticket, call.error_reply(error)),
             },
             GroupRequest::Leave(request) => match groups.leave(turn, version, request) {
                 Ok(response) => GroupReply::Leave(response),
-                Err(error) => call.refuse(error),
+                Err(error) => call.error_reply(error),
             },
             GroupRequest::Commit(_)
             | GroupRequest::TxnCommit(..)
@@ -182,7 +182,7 @@ impl StateMachine for GroupCoordinator {
         self.groups.on_unload(turn);
     }
 
-    fn error_response(call: &GroupCall, failure: CoordinatorError) -> GroupReply {
+    fn error_response(call: &GroupEnvelope, failure: CoordinatorError) -> GroupReply {
         call.failure_response(failure)
     }
 
@@ -191,7 +191,7 @@ impl StateMachine for GroupCoordinator {
     }
 }
 
-fn check_group_id(call: &GroupCall) -> Result<(), ErrorCode> {
+fn check_group_id(call: &GroupEnvelope) -> Result<(), ErrorCode> {
     let (id, may_be_empty) = match &call.request {
         GroupRequest::Join(request) => (&request.group_id, false),
         GroupRequest::Sync(request) => (&request.group_id, false),

@@ -37,7 +37,7 @@ pub(crate) const JOIN_VERSION_ID_REQUIRED: i16 = 4;
 
 /// A request with its client's identity.
 #[derive(Clone, Debug)]
-pub struct GroupCall {
+pub struct GroupEnvelope {
     /// The client's id, empty if it gave none.
     pub client_id: Str,
     /// The client's address as Java prints it: `/127.0.0.1`.
@@ -165,14 +165,14 @@ impl GroupRequest {
     }
 }
 
-impl GroupCall {
+impl GroupEnvelope {
     /// The response that fails the whole request with `error`.
-    pub fn refuse(&self, error: ErrorCode) -> GroupReply {
+    pub fn error_reply(&self, error: ErrorCode) -> GroupReply {
         match &self.request {
             GroupRequest::Join(request) => {
                 GroupReply::Join(join_error(request.member_id.clone(), error))
             }
-            GroupRequest::Share(request) => GroupReply::Share(request.refuse(error)),
+            GroupRequest::Share(request) => GroupReply::Share(request.error_reply(error)),
             GroupRequest::Sync(_) => GroupReply::Sync(sync_error(error)),
             GroupRequest::Heartbeat(_) => GroupReply::Heartbeat(heartbeat(error)),
             GroupRequest::Leave(request) => {
@@ -223,8 +223,8 @@ impl GroupCall {
         let is_heartbeat = matches!(self.request, GroupRequest::Heartbeat(_));
         match failure {
             // A heartbeat succeeds during a load, so that the member does not rejoin.
-            CoordinatorError::Loading if is_heartbeat => self.refuse(ErrorCode::NONE),
-            failure => self.refuse(error_code(failure)),
+            CoordinatorError::Loading if is_heartbeat => self.error_reply(ErrorCode::NONE),
+            failure => self.error_reply(error_code(failure)),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::SocketId;
 use base::{LeaderEpoch, LogLevels, Map, NodeId, Offset, Token, TopicId, TopicPartition};
-use group::{GroupCall, GroupReply};
+use group::{GroupEnvelope, GroupReply};
 use metadata::Image;
 use protocol::ErrorCode;
 use telemetry::AppendTimes;
@@ -13,7 +13,7 @@ use telemetry::AppendTimes;
 use crate::connections::ConnectionNotice;
 use crate::partition::{
     AppendRequest, AppendResult, FetchParams, Fetched, LogSize, Operation, OperationOutput,
-    PartitionUpdate, RemotePartition, WantedDirectory,
+    PartitionUpdate, RemotePartition, ReplicaMove,
 };
 use crate::placement::{PartitionKey, Placement};
 use crate::quorum::{QuorumReply, QuorumRequest};
@@ -105,7 +105,7 @@ pub enum Request {
     /// Runs one operation on each partition.
     Partitions(Vec<(PartitionKey, Operation)>),
     /// Requests for group coordinators.
-    Group(Vec<CoordinatorRequest<GroupCall>>),
+    Group(Vec<CoordinatorRequest<GroupEnvelope>>),
     /// Requests for transaction coordinators.
     Transaction(Vec<CoordinatorRequest<txn::Request>>),
     /// Requests for the share coordinators of the receiver.
@@ -120,7 +120,7 @@ pub enum Request {
     /// Sizes of all logs of the shard.
     LogSizes,
     /// Keep replicas in other log directories.
-    MoveReplicas(Arc<[WantedDirectory]>),
+    MoveReplicas(Arc<[ReplicaMove]>),
     /// The earlier request with the same id has timed out, or its client has gone: reply to it now,
     /// with REQUEST_TIMED_OUT for what is unfinished. A notification.
     Expire,
@@ -145,7 +145,7 @@ pub enum Request {
     /// To a home shard: the data that completes its delayed fetches. A notification.
     PartitionUpdates(Vec<PartitionUpdate>),
     /// To an owner: cancel the delayed fetch of this closed connection. A notification.
-    Unwatch(SocketId),
+    CancelDelayedFetch(SocketId),
 }
 
 /// The body of a reply.

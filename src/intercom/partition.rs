@@ -427,7 +427,7 @@ pub struct LogSize {
 /// One replica of AlterReplicaLogDirs. Every data shard gets it, because any of them may create a
 /// partition that does not exist yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WantedDirectory {
+pub struct ReplicaMove {
     /// The partition.
     pub partition: TopicPartition,
     /// Its key and the owner, which replies; `None` if it has no owner yet.

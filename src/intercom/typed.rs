@@ -1,7 +1,7 @@
 //! Pairs each request with the type of its reply.
 //!
-//! Lanes carry enums. A handler sends a [`TypedRequest`] and receives its reply unpacked, so the
-//! tables here are the only place that can mismatch the variants.
+//! The queues between shards carry enums. A handler sends a [`TypedRequest`], and receives the
+//! content of its reply without matching variants.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use acl::{Caller, Grants};
 use base::Offset;
 use bytes::Bytes;
 use group::{
-    GroupCall, GroupReply, GroupRequest, OffsetTransaction, ShareReply as ShareGroupReply,
+    GroupEnvelope, GroupReply, GroupRequest, OffsetTransaction, ShareReply as ShareGroupReply,
     ShareRequest,
 };
 use protocol::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic;
@@ -21,7 +21,7 @@ use txn::{Request as TxnRequest, Response as TxnReply};
 use crate::message::{CoordinatorRequest, Reply, Request};
 use crate::partition::{
     AppendRequest, AppendResult, FetchParams, Fetched, LogSize, Operation, OperationOutput,
-    PartitionOperation, RemotePartition, WantedDirectory,
+    PartitionOperation, RemotePartition, ReplicaMove,
 };
 use crate::placement::PartitionKey;
 use crate::quorum::{ProducerIdBlock, QuorumReply, QuorumRequest};
@@ -86,11 +86,11 @@ typed! {
     AppendRequest => AppendResult, Append;
     FetchParams => Vec<Fetched>, Fetch;
     Box<(ShareMember, ShareAction)> => ShareReply, SharePartitions;
-    Arc<[WantedDirectory]> => Vec<(usize, ErrorCode)>, MoveReplicas;
+    Arc<[ReplicaMove]> => Vec<(usize, ErrorCode)>, MoveReplicas;
     Box<QuorumRequest> => Box<QuorumReply>, Quorum;
     Operations => Vec<Result<OperationOutput, ErrorCode>>, Partitions;
     Vec<RemotePartition> => Vec<Result<Offset, ErrorCode>>, EndOffsets;
-    Vec<CoordinatorRequest<GroupCall>> => Vec<GroupReply>, Group;
+    Vec<CoordinatorRequest<GroupEnvelope>> => Vec<GroupReply>, Group;
     TxnRequests => Vec<TxnReply>, Transaction;
     Vec<CoordinatorRequest<share_state::Request>> => Vec<share_state::Response>, ShareState;
     Vec<share_state::Request> => Vec<share_state::Response>,

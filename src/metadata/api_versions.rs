@@ -18,7 +18,7 @@ const ZERO_FEATURE_FIRST_VERSION: i16 = 4;
 
 /// The responding node.
 #[derive(Clone, Copy, Debug)]
-pub struct Answerer<'a> {
+pub struct Responder<'a> {
     /// The cluster.
     pub cluster_id: &'a str,
     /// The node.
@@ -36,7 +36,7 @@ pub struct Answerer<'a> {
 /// If the request is malformed.
 pub fn api_versions(
     frame: &RequestFrame,
-    responder: Answerer<'_>,
+    responder: Responder<'_>,
     keys: impl Iterator<Item = ApiKey>,
 ) -> Result<(i16, ApiVersionsResponse), DecodeError> {
     let version = frame.version;
@@ -101,7 +101,7 @@ fn advertised(key: ApiKey) -> Option<ApiVersion> {
     Some(ApiVersion { api_key: key.code(), min_version, max_version, ..Default::default() })
 }
 
-fn is_misrouted(responder: Answerer<'_>, request: &ApiVersionsRequest) -> bool {
+fn is_misrouted(responder: Responder<'_>, request: &ApiVersionsRequest) -> bool {
     let cluster = request.cluster_id.as_ref();
     let other_cluster = cluster.is_some_and(|cluster| **cluster != *responder.cluster_id);
     let other_node = request.node_id >= 0 && request.node_id != responder.node.0;

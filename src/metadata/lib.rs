@@ -25,7 +25,7 @@ pub mod tree;
 #[cfg(test)]
 mod tests;
 
-pub use api_versions::{Answerer, api_versions};
+pub use api_versions::{Responder, api_versions};
 pub use cluster::{Broker, Controller, Endpoint, FeatureRanges, SecurityProtocol, VersionRange};
 pub use configs::{Configs, Resource, ResourceType};
 pub use features::{

@@ -161,7 +161,7 @@ impl ApiDescriptor {
 
     /// Whether brokers accept it and forward it to the active controller.
     pub fn is_forwarded(&self) -> bool {
-        self.routing == Routing::Controller && self.key.is_taken_by(Listener::Broker)
+        self.routing == Routing::Controller && self.key.is_served_by(Listener::Broker)
     }
 
     /// The length-prefixed response that fails every part of the request in `frame`.

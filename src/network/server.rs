@@ -279,7 +279,7 @@ impl<S: Default> Server<S> {
     }
 
     /// A socket that [`Server::end_of_turn`] has moved to another shard.
-    pub fn next_departed(&mut self) -> Option<SocketId> {
+    pub fn next_moved_socket(&mut self) -> Option<SocketId> {
         self.departed.pop()
     }
 

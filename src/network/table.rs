@@ -22,7 +22,7 @@ impl ApiTable {
         let listener = if role == Role::Broker { Listener::Broker } else { Listener::Controller };
         let mut by_key = Vec::new();
         for api in apis {
-            assert!(api.key.is_taken_by(listener), "{} is not a {role:?} API", api.key);
+            assert!(api.key.is_served_by(listener), "{} is not a {role:?} API", api.key);
             let index = api.key as usize;
             by_key.resize(by_key.len().max(index + 1), None);
             assert!(by_key[index].replace(*api).is_none(), "{} is listed twice", api.key);

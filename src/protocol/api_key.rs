@@ -78,7 +78,7 @@ impl ApiKey {
     }
 
     /// Whether this listener type serves the API.
-    pub fn is_taken_by(self, listener: Listener) -> bool {
+    pub fn is_served_by(self, listener: Listener) -> bool {
         self.facts().listeners.contains(&listener)
     }
 
@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(ApiKey::Fetch.response_header_version(12), 1);
         assert_eq!(ApiKey::ApiVersions.request_header_version(3), 2);
         assert_eq!(ApiKey::ApiVersions.response_header_version(3), 0);
-        assert!(ApiKey::Vote.is_taken_by(Listener::Controller));
-        assert!(!ApiKey::Vote.is_taken_by(Listener::Broker));
+        assert!(ApiKey::Vote.is_served_by(Listener::Controller));
+        assert!(!ApiKey::Vote.is_served_by(Listener::Broker));
     }
 }

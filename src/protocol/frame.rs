@@ -324,7 +324,7 @@ mod tests {
     #[test]
     fn a_response_leaves_gaps_for_files() {
         let partition = PartitionData {
-            records: Some(Records::Elsewhere { length: 1_000_000, slot: 2 }),
+            records: Some(Records::External { length: 1_000_000, slot: 2 }),
             ..Default::default()
         };
         let response = FetchResponse {

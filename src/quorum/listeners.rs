@@ -139,7 +139,7 @@ impl Listeners {
         match network::bound(now.mono, since, listener.address, result) {
             Bound::At(address) => tracing::info!(listener = %listener.name, %address, "listening"),
             Bound::Again(at) => drop(self.bind_retries.set(at, index)),
-            Bound::Refused(sentence) => effects.push(Effect::Fail { sentence }),
+            Bound::Refused(message) => effects.push(Effect::Fail { message }),
         }
     }
 

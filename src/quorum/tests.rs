@@ -10,7 +10,6 @@ use api::{Effect, Effects, Event, Machine};
 use base::{Duration, Instant, NodeId, Now, Random, ShardId, Token, Uuid};
 use bytes::Bytes;
 use config::BrokerConfig;
-use fakeworld::{Crash, Exit, FaultPlan, Seat, Trouble, World, WorldEvent, WorldOptions};
 use intercom::{Endpoint, Message, Published, QuorumReply, QuorumRequest, Reply, Request};
 use metadata::{Record, SecurityProtocol, VersionedRecord};
 use protocol::create_topics_request::CreatableTopic;
@@ -20,6 +19,9 @@ use protocol::{
     RequestFrame, UnregisterBrokerRequest,
 };
 use records::Batches;
+use sim_driver::{
+    Crash, DirectoryFault, Exit, FaultPlan, PinnedMachine, World, WorldEvent, WorldOptions,
+};
 
 use crate::format::{self, Controllers};
 use crate::testing::{CLUSTER, dynamic_config, format_request, node_config};
@@ -141,8 +143,8 @@ impl Cluster {
             ..crate::testing::params()
         });
         let seats = vec![
-            Seat { core: 0, machine: Box::new(shard) },
-            Seat { core: 1, machine: Box::new(quorum) },
+            PinnedMachine { core: 0, machine: Box::new(shard) },
+            PinnedMachine { core: 1, machine: Box::new(quorum) },
         ];
         self.world.start(self.node, seats);
         received
@@ -271,7 +273,7 @@ fn code(reply: &QuorumReply) -> ErrorCode {
 /// A new node's log has the same records as Kafka's.
 #[test]
 fn a_new_log_matches_kafkas() {
-    let mut cluster = Cluster::new(1, FaultPlan::calm());
+    let mut cluster = Cluster::new(1, FaultPlan::fault_free());
     let received =
         cluster.start(vec![ready(), create("orders", 3), QuorumRequest::AllocateProducerIds]);
     cluster.run_until(&received, 3);
@@ -340,7 +342,7 @@ fn every_topic_of_a_large_request_lists_its_own_and_its_inherited_configs() {
     };
     let request =
         CreateTopicsRequest { topics: (0..300).map(topic).collect(), ..Default::default() };
-    let mut cluster = Cluster::new(1, FaultPlan::calm());
+    let mut cluster = Cluster::new(1, FaultPlan::fault_free());
     let received = cluster.start(vec![ready(), api(&request, 7)]);
     cluster.run_until(&received, 2);
     let results = response_of::<CreateTopicsRequest>(&received.borrow().replies[1], 7).topics;
@@ -354,7 +356,7 @@ fn every_topic_of_a_large_request_lists_its_own_and_its_inherited_configs() {
 
 #[test]
 fn a_restart_continues_in_the_next_epoch() {
-    let mut cluster = Cluster::new(2, FaultPlan::calm());
+    let mut cluster = Cluster::new(2, FaultPlan::fault_free());
     let received = cluster.start(vec![ready(), create("orders", 2)]);
     cluster.run_until(&received, 2);
     let Some(QuorumReply::BrokerReady(Ok(epoch))) = received.borrow_mut().replies.drain(..1).next()
@@ -388,7 +390,7 @@ fn heartbeats_complete_on_an_idle_log() {
         ("metadata.max.idle.interval.ms", "0"),
         ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
     ];
-    let mut cluster = Cluster::with(2, FaultPlan::calm(), node_config(&quiet));
+    let mut cluster = Cluster::with(2, FaultPlan::fault_free(), node_config(&quiet));
     let received = cluster.start(vec![ready()]);
     cluster.run_until(&received, 1);
     cluster.run_for(Duration::from_secs(60));
@@ -406,7 +408,7 @@ fn without_controlled_shutdown_a_broker_stops_unannounced_and_restarts() {
         ("controlled.shutdown.enable", "false"),
         ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
     ];
-    let mut cluster = Cluster::with(2, FaultPlan::calm(), node_config(&settings));
+    let mut cluster = Cluster::with(2, FaultPlan::fault_free(), node_config(&settings));
     let received = cluster.start(vec![ready(), create("orders", 1)]);
     cluster.run_until(&received, 2);
     cluster.stop_within_a_second();
@@ -420,7 +422,7 @@ fn without_controlled_shutdown_a_broker_stops_unannounced_and_restarts() {
 
 #[test]
 fn new_replicas_are_placed_in_usable_directories() {
-    let mut cluster = Cluster::new(2, FaultPlan::calm());
+    let mut cluster = Cluster::new(2, FaultPlan::fault_free());
     let [failed, cordoned, usable] = [7, 8, 9].map(|id| Uuid([id; 16]));
     let mut ready = ready();
     if let QuorumRequest::BrokerReady { directories, .. } = &mut ready {
@@ -443,7 +445,7 @@ fn new_replicas_are_placed_in_usable_directories() {
 
 #[test]
 fn an_unregistered_broker_does_not_register_again() {
-    let mut cluster = Cluster::new(2, FaultPlan::calm());
+    let mut cluster = Cluster::new(2, FaultPlan::fault_free());
     let unregister = UnregisterBrokerRequest { broker_id: 1, ..Default::default() };
     let received = cluster.start(vec![ready(), api(&unregister, 0)]);
     cluster.run_until(&received, 2);
@@ -472,7 +474,7 @@ fn check_acknowledged(seed: u64, run: &Received, names: Vec<String>, created: &m
 fn acknowledged_writes_survive_crashes() {
     for seed in 0..20 {
         let mut random = Random::new(seed);
-        let mut cluster = Cluster::new(seed, FaultPlan::rough(&mut random));
+        let mut cluster = Cluster::new(seed, FaultPlan::randomized(&mut random));
         let mut created: Vec<String> = Vec::new();
         for round in 0..6 {
             let names: Vec<String> = (0..4).map(|number| format!("t{round}-{number}")).collect();
@@ -482,7 +484,7 @@ fn acknowledged_writes_survive_crashes() {
             cluster.world.crash_after_effects(
                 cluster.node,
                 20 + random.below(120),
-                if random.chance(50) { Crash::Process } else { Crash::Machine },
+                if random.chance(50) { Crash::Kill } else { Crash::PowerLoss },
             );
             let deadline = cluster.world.now() + Duration::from_secs(30);
             match cluster.world.next_event(deadline) {
@@ -513,7 +515,7 @@ fn snapshots_replace_the_log_prefix() {
             ("metadata.max.retention.bytes", "6000"),
             ("internal.metadata.log.segment.bytes", "3500"),
         ]);
-        let mut cluster = Cluster::with(seed, FaultPlan::rough(&mut random), config);
+        let mut cluster = Cluster::with(seed, FaultPlan::randomized(&mut random), config);
         let mut created: Vec<String> = Vec::new();
         for round in 0..8 {
             let names: Vec<String> = (0..6).map(|number| format!("t{round}-{number}")).collect();
@@ -525,7 +527,7 @@ fn snapshots_replace_the_log_prefix() {
                 cluster.run_for(Duration::from_secs(5));
                 cluster.stop();
             } else {
-                let crash = if random.chance(50) { Crash::Process } else { Crash::Machine };
+                let crash = if random.chance(50) { Crash::Kill } else { Crash::PowerLoss };
                 let effects = 20 + random.below(200);
                 cluster.world.crash_after_effects(cluster.node, effects, crash);
                 let deadline = cluster.world.now() + Duration::from_secs(60);
@@ -557,14 +559,14 @@ fn a_missing_segment_below_the_latest_snapshot_is_harmless() {
         ])
     };
     for is_killed in [true, false] {
-        let mut cluster = Cluster::with(1, FaultPlan::calm(), config());
+        let mut cluster = Cluster::with(1, FaultPlan::fault_free(), config());
         let created: Vec<String> = (0..40).map(|number| format!("t{number}")).collect();
         let script = std::iter::once(ready()).chain(created.iter().map(|name| create(name, 2)));
         let received = cluster.start(script.collect());
         cluster.run_until(&received, 41);
         cluster.run_for(Duration::from_secs(5));
         if is_killed {
-            cluster.world.crash(cluster.node, Crash::Process);
+            cluster.world.crash(cluster.node, Crash::Kill);
             assert!(matches!(cluster.exit(), Exit::Crashed(_)));
         } else {
             cluster.stop();
@@ -574,7 +576,7 @@ fn a_missing_segment_below_the_latest_snapshot_is_harmless() {
         assert!(logs.len() > 2 && logs[2][..20] < newest[..20], "{logs:?}, {newest}");
         let missing = format!("/data/__cluster_metadata-0/{}", logs[1]);
 
-        let mut restarted = Cluster::with(1, FaultPlan::calm(), config());
+        let mut restarted = Cluster::with(1, FaultPlan::fault_free(), config());
         let disk = cluster.world.disk(cluster.node);
         for path in disk.files().into_iter().filter(|path| *path != Path::new(&missing)) {
             restarted
@@ -602,7 +604,7 @@ fn snapshots_are_taken_by_interval_and_expire_by_age() {
         ("metadata.log.max.snapshot.interval.ms", "60000"),
         ("metadata.max.retention.ms", "150000"),
     ]);
-    let mut cluster = Cluster::with(1, FaultPlan::calm(), config);
+    let mut cluster = Cluster::with(1, FaultPlan::fault_free(), config);
     // The bootstrap snapshot's timestamp is after the simulation's start time.
     cluster.world.set_wall_clock(cluster.node, 10 * 365 * 24 * 3_600 * 1_000);
     let received = cluster.start(vec![ready(), create("orders", 1)]);
@@ -621,18 +623,18 @@ fn snapshots_are_taken_by_interval_and_expire_by_age() {
 #[test]
 fn requests_wait_for_disk_space() {
     for seed in 0..20 {
-        let mut cluster = Cluster::new(seed, FaultPlan::rough(&mut Random::new(seed)));
+        let mut cluster = Cluster::new(seed, FaultPlan::randomized(&mut Random::new(seed)));
         let data = Path::new("/data");
         let received = cluster.start(vec![ready(), create("orders", 1), create("more", 2)]);
         cluster.run_until(&received, 1);
-        cluster.world.set_trouble(cluster.node, data, Some(Trouble::Full));
+        cluster.world.set_directory_fault(cluster.node, data, Some(DirectoryFault::Full));
         cluster.run_for(Duration::from_secs(3));
         let before = received.borrow().replies.len();
         cluster.run_for(Duration::from_secs(3));
         assert_eq!(received.borrow().replies.len(), before, "seed {seed}");
-        cluster.world.set_trouble(cluster.node, data, None);
+        cluster.world.set_directory_fault(cluster.node, data, None);
         cluster.run_until(&received, 3);
-        cluster.world.set_trouble(cluster.node, data, Some(Trouble::Full));
+        cluster.world.set_directory_fault(cluster.node, data, Some(DirectoryFault::Full));
         cluster.run_for(Duration::from_secs(3));
         // Shutdown does not wait for space.
         let stop_at = cluster.world.now();
@@ -642,7 +644,7 @@ fn requests_wait_for_disk_space() {
         let restarted = cluster.start(vec![ready(), create("orders", 1), create("last", 1)]);
         cluster.run_for(Duration::from_secs(3));
         assert!(restarted.borrow().replies.is_empty(), "seed {seed}");
-        cluster.world.set_trouble(cluster.node, data, None);
+        cluster.world.set_directory_fault(cluster.node, data, None);
         cluster.run_until(&restarted, 3);
         let restarted = restarted.borrow();
         assert_eq!(code(&restarted.replies[1]), ErrorCode::TOPIC_ALREADY_EXISTS);
@@ -654,7 +656,7 @@ fn requests_wait_for_disk_space() {
 
 #[test]
 fn the_quorum_is_described() {
-    let mut cluster = Cluster::new(3, FaultPlan::calm());
+    let mut cluster = Cluster::new(3, FaultPlan::fault_free());
     let topic = |name: &str| TopicData {
         topic_name: name.into(),
         partitions: vec![PartitionData { partition_index: 0, ..PartitionData::default() }],
@@ -684,7 +686,7 @@ fn the_quorum_is_described() {
 /// Brokers forward voter changes like other controller requests.
 #[test]
 fn voters_can_be_changed_through_a_broker() {
-    let mut cluster = Cluster::new(6, FaultPlan::calm());
+    let mut cluster = Cluster::new(6, FaultPlan::fault_free());
     let remove = RemoveRaftVoterRequest {
         cluster_id: Some(CLUSTER.into()),
         voter_id: 9,
@@ -710,7 +712,7 @@ fn voters_can_be_changed_through_a_broker() {
 fn a_corrupt_committed_log_is_left_untouched() {
     let log = "/data/__cluster_metadata-0/00000000000000000000.log";
     let path = Path::new(log);
-    let mut cluster = Cluster::new(4, FaultPlan::calm());
+    let mut cluster = Cluster::new(4, FaultPlan::fault_free());
     let received = cluster.start(vec![ready()]);
     cluster.run_until(&received, 1);
     cluster.stop();
@@ -728,7 +730,7 @@ fn a_corrupt_committed_log_is_left_untouched() {
 fn a_directory_that_cannot_be_used_stops_the_node() {
     let directory = "/data/__cluster_metadata-0";
     let fails = |change: &dyn Fn(&mut Cluster)| {
-        let mut cluster = Cluster::new(4, FaultPlan::calm());
+        let mut cluster = Cluster::new(4, FaultPlan::fault_free());
         let received = cluster.start(vec![ready()]);
         cluster.run_until(&received, 1);
         cluster.stop();
@@ -778,7 +780,7 @@ fn a_directory_that_cannot_be_used_stops_the_node() {
     assert!(message.contains("00000000000000000000.log cannot be read at offset"), "{message}");
     let message = second(174 + 15, |epoch| *epoch -= 1);
     assert!(message.contains("cannot be used at offset 3: a batch of epoch 0"), "{message}");
-    let mut cluster = Cluster::new(5, FaultPlan::calm());
+    let mut cluster = Cluster::new(5, FaultPlan::fault_free());
     cluster.directory_id = Uuid([9; 16]);
     cluster.start(vec![]);
     let Exit::Failed(message) = cluster.exit() else { panic!("a wrong directory id must fail") };
@@ -799,7 +801,7 @@ fn a_directory_written_by_kafka_is_loaded() {
         ("partition.metadata", include_bytes!("testdata/kafka/partition.metadata")),
         ("quorum-state", include_bytes!("testdata/kafka/quorum-state")),
     ];
-    let mut cluster = Cluster::new(6, FaultPlan::calm());
+    let mut cluster = Cluster::new(6, FaultPlan::fault_free());
     for (name, bytes) in files {
         let path = Path::new("/data/__cluster_metadata-0").join(name);
         cluster.world.disk(cluster.node).install(&path, bytes);
@@ -834,7 +836,7 @@ fn a_directory_written_by_kafka_is_loaded() {
 #[test]
 fn a_controller_needs_no_snapshot_if_its_log_is_complete() {
     let start = |files: &[(&str, &[u8])]| {
-        let mut cluster = Cluster::new(6, FaultPlan::calm());
+        let mut cluster = Cluster::new(6, FaultPlan::fault_free());
         let (disk, directory) =
             (cluster.world.disk(cluster.node), Path::new("/data/__cluster_metadata-0"));
         disk.uninstall(&directory.join("00000000000000000000-0000000000.checkpoint"));
@@ -860,7 +862,7 @@ fn a_controller_needs_no_snapshot_if_its_log_is_complete() {
 
 #[test]
 fn no_snapshot_is_written_before_the_high_watermark_is_known() {
-    let mut cluster = Cluster::new(6, FaultPlan::calm());
+    let mut cluster = Cluster::new(6, FaultPlan::fault_free());
     cluster.config = Arc::new(node_config(&[
         ("process.roles", "broker"),
         ("node.id", "2"),
@@ -882,7 +884,7 @@ fn no_snapshot_is_written_before_the_high_watermark_is_known() {
 
 #[test]
 fn the_report_follows_the_node_from_loading_to_leading() {
-    let mut cluster = Cluster::new(1, FaultPlan::calm());
+    let mut cluster = Cluster::new(1, FaultPlan::fault_free());
     cluster.report_interval = Some(telemetry::REPORT_INTERVAL);
     let received = cluster.start(vec![ready(), create("orders", 3)]);
     let report = |cluster: &Cluster| {

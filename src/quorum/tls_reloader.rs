@@ -72,7 +72,7 @@ impl TlsReloader {
         match (std::mem::take(&mut self.is_restoring), result) {
             (_, Ok(())) => {}
             (true, Err(cause)) => effects.push(Effect::Fail {
-                sentence: format!("cannot apply the dynamic TLS configs of {cause}"),
+                message: format!("cannot apply the dynamic TLS configs of {cause}"),
             }),
             (false, Err(cause)) => tracing::error!("keeping the previous TLS settings of {cause}"),
         }

@@ -105,7 +105,7 @@ pub enum BatchError {
     },
     /// Exceeds [`crate::DECOMPRESSED_BYTES_MAX`]. `MESSAGE_TOO_LARGE`, so the producer splits it.
     #[error("the batch decompresses to more than {} bytes", crate::DECOMPRESSED_BYTES_MAX)]
-    TooLargePlain,
+    DecompressedTooLarge,
     /// Zstandard in a Produce request below version 7. `UNSUPPORTED_COMPRESSION_TYPE`.
     #[error("zstd requires Produce version 7 or later")]
     ZstdNotAllowed,
@@ -138,7 +138,9 @@ impl BatchError {
             | BatchError::BytesAfterRecords => code::INVALID_RECORD,
             BatchError::Rejected(errors) if errors.any_timestamp => code::INVALID_TIMESTAMP,
             BatchError::Rejected(_) => code::INVALID_RECORD,
-            BatchError::TooLarge { .. } | BatchError::TooLargePlain => code::MESSAGE_TOO_LARGE,
+            BatchError::TooLarge { .. } | BatchError::DecompressedTooLarge => {
+                code::MESSAGE_TOO_LARGE
+            }
             BatchError::ZstdNotAllowed => code::UNSUPPORTED_COMPRESSION_TYPE,
             BatchError::UnknownCodec(_) | BatchError::Compression(_) => code::UNKNOWN_SERVER_ERROR,
         }
@@ -191,7 +193,7 @@ impl RecordErrors {
     #[cold]
     pub(crate) fn push(&mut self, error: RecordError) {
         self.total += 1;
-        self.any_timestamp |= !matches!(error.why, RejectedRecord::NoKey);
+        self.any_timestamp |= !matches!(error.reason, RejectedRecord::NoKey);
         if self.first.len() < RECORD_ERRORS_MAX {
             self.first.push(error);
         }
@@ -199,7 +201,8 @@ impl RecordErrors {
 
     /// The `error_message` of a response about `partition`. It lists up to three records.
     pub fn message(&self, partition: &str) -> String {
-        let shown = self.first.iter().take(3).map(|it| format!("record {}: {}", it.index, it.why));
+        let shown =
+            self.first.iter().take(3).map(|it| format!("record {}: {}", it.index, it.reason));
         let shown = shown.collect::<Vec<_>>().join("; ");
         format!("{} record(s) for {partition} failed validation ({shown})", self.total)
     }
@@ -211,7 +214,7 @@ pub struct RecordError {
     /// The record's index in the batch.
     pub index: u32,
     /// The rule that the record breaks.
-    pub why: RejectedRecord,
+    pub reason: RejectedRecord,
 }
 
 /// Why a well-formed record is rejected.

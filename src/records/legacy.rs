@@ -16,7 +16,7 @@ use crate::lz4;
 use crate::reader::corrupt_stream;
 
 /// The minimum size of a legacy message, which includes all its header fields.
-pub const OLD_HEADER_BYTES: usize = 26;
+pub const LEGACY_HEADER_BYTES: usize = 26;
 /// The limit on a decompressed wrapper, which is converted in one step. Brokers of that time
 /// accepted 1 MB of compressed data by default.
 pub const LEGACY_DECOMPRESSED_BYTES_MAX: u64 = 32 << 20;
@@ -59,7 +59,7 @@ impl BatchHeader {
     }
 }
 
-fn legacy_header(magic: i8, bytes: &[u8; OLD_HEADER_BYTES]) -> BatchHeader {
+fn legacy_header(magic: i8, bytes: &[u8; LEGACY_HEADER_BYTES]) -> BatchHeader {
     let timestamp = if magic == 0 { NO_TIMESTAMP } else { i64_at(bytes, TIMESTAMP_AT) };
     BatchHeader {
         base_offset: Offset(i64_at(bytes, offsets::BASE_OFFSET)),
@@ -79,20 +79,20 @@ fn legacy_header(magic: i8, bytes: &[u8; OLD_HEADER_BYTES]) -> BatchHeader {
 }
 
 #[expect(clippy::indexing_slicing, reason = "the offsets are constants within the header")]
-fn i64_at(bytes: &[u8; OLD_HEADER_BYTES], at: usize) -> i64 {
+fn i64_at(bytes: &[u8; LEGACY_HEADER_BYTES], at: usize) -> i64 {
     i64::from_be_bytes(*bytes[at..].first_chunk().expect("the field is within the header"))
 }
 
 #[expect(clippy::indexing_slicing, reason = "the offsets are constants within the header")]
-fn i32_at(bytes: &[u8; OLD_HEADER_BYTES], at: usize) -> i32 {
+fn i32_at(bytes: &[u8; LEGACY_HEADER_BYTES], at: usize) -> i32 {
     i32::from_be_bytes(*bytes[at..].first_chunk().expect("the field is within the header"))
 }
 
 /// Verifies a legacy message's CRC, and converts it to a v2 batch with the same codec.
 #[expect(clippy::indexing_slicing, reason = "`header` was read from these bytes")]
 pub(crate) fn upgrade(bytes: &Bytes, header: BatchHeader) -> Result<Batch, BatchError> {
-    let mut digest = header.digest(&bytes[..OLD_HEADER_BYTES]);
-    digest.update(&bytes[OLD_HEADER_BYTES..]);
+    let mut digest = header.digest(&bytes[..LEGACY_HEADER_BYTES]);
+    digest.update(&bytes[LEGACY_HEADER_BYTES..]);
     let (stored, computed) = (header.crc, digest.finalize() as u32);
     if stored != computed {
         return Err(BatchError::Crc { stored, computed });
@@ -109,7 +109,7 @@ struct Message {
 impl Message {
     fn read(bytes: &Bytes, header: BatchHeader) -> Result<Self, BatchError> {
         let mut rest =
-            bytes.slice(if header.magic == 0 { TIMESTAMP_AT } else { OLD_HEADER_BYTES }..);
+            bytes.slice(if header.magic == 0 { TIMESTAMP_AT } else { LEGACY_HEADER_BYTES }..);
         let (key, value) = (field(&mut rest)?, field(&mut rest)?);
         Ok(Self { header, key, value })
     }

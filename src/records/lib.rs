@@ -48,12 +48,12 @@ pub use header::{
     BatchHeader, HEADER_BYTES, LOG_OVERHEAD_BYTES, MAGIC, NO_SEQUENCE, NO_TIMESTAMP, TimestampType,
     decrement_sequence, increment_sequence, offsets,
 };
-pub use legacy::{LEGACY_DECOMPRESSED_BYTES_MAX, OLD_HEADER_BYTES};
+pub use legacy::{LEGACY_DECOMPRESSED_BYTES_MAX, LEGACY_HEADER_BYTES};
 pub use reader::RecordReader;
 pub use rebuild::{Rebuild, rebuild};
 pub use record::{Headers, Record, RecordHeader};
-pub use retain::{Keyed, RETAINED_BYTES_MAX, RecordKeys, RetainedRecords, without_records};
-pub use search::{RecordSearch, Searched};
+pub use retain::{KeyScanStep, RETAINED_BYTES_MAX, RecordKeys, RetainedRecords, without_records};
+pub use search::{RecordSearch, SearchStep};
 pub use stored::{Batches, StoredBatch};
 pub use validation::{
     CheckedRecords, DECOMPRESSED_BYTES_MAX, ProduceRules, RecordsCheck, single_batch,

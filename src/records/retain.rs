@@ -22,7 +22,7 @@ pub struct RecordKeys {
 
 /// The result of one step of a key scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Keyed {
+pub enum KeyScanStep {
     /// The budget is used up.
     Paused,
     /// A record is complete, and its whole key has been passed to the callback.
@@ -35,7 +35,7 @@ pub enum Keyed {
         has_value: bool,
     },
     /// The batch has no more records.
-    Over,
+    Done,
 }
 
 impl RecordKeys {
@@ -56,15 +56,21 @@ impl RecordKeys {
         &mut self,
         budget_bytes: usize,
         on_key: impl FnMut(&[u8], u64),
-    ) -> Result<Keyed, BatchError> {
+    ) -> Result<KeyScanStep, BatchError> {
         if self.scanner.is_done() {
             let is_at_end = self.scanner.is_at_end()?;
-            return if is_at_end { Ok(Keyed::Over) } else { Err(BatchError::BytesAfterRecords) };
+            return if is_at_end {
+                Ok(KeyScanStep::Done)
+            } else {
+                Err(BatchError::BytesAfterRecords)
+            };
         }
         let pause_at = self.scanner.pause_after(budget_bytes);
-        let Some(head) = self.scanner.next(pause_at, on_key)? else { return Ok(Keyed::Paused) };
+        let Some(head) = self.scanner.next(pause_at, on_key)? else {
+            return Ok(KeyScanStep::Paused);
+        };
         let offset = self.scanner.context.offset(head.offset_delta);
-        Ok(Keyed::Record { offset, has_key: head.has_key, has_value: head.has_value })
+        Ok(KeyScanStep::Record { offset, has_key: head.has_key, has_value: head.has_value })
     }
 
     /// The uncompressed bytes processed so far.

@@ -14,7 +14,7 @@ pub struct RecordSearch {
 
 /// The result of one step of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Searched {
+pub enum SearchStep {
     /// The budget is used up.
     Paused,
     /// The first matching record.
@@ -25,7 +25,7 @@ pub enum Searched {
         timestamp: i64,
     },
     /// No record matches.
-    Over,
+    NotFound,
 }
 
 impl RecordSearch {
@@ -39,18 +39,18 @@ impl RecordSearch {
         &mut self,
         budget_bytes: usize,
         matches: impl Fn(Offset, i64) -> bool,
-    ) -> Result<Searched, BatchError> {
+    ) -> Result<SearchStep, BatchError> {
         let pause_at = self.scanner.pause_after(budget_bytes);
         while !self.scanner.is_done() {
             let next = self.scanner.next(pause_at, |_, _| ())?;
-            let Some(head) = next else { return Ok(Searched::Paused) };
+            let Some(head) = next else { return Ok(SearchStep::Paused) };
             let offset = self.scanner.context.offset(head.offset_delta);
             let timestamp = self.scanner.context.timestamp(head.timestamp_delta);
             if matches(offset, timestamp) {
-                return Ok(Searched::Found { offset, timestamp });
+                return Ok(SearchStep::Found { offset, timestamp });
             }
         }
-        Ok(Searched::Over)
+        Ok(SearchStep::NotFound)
     }
 
     /// The uncompressed bytes processed so far, also after an error.

@@ -170,7 +170,7 @@ impl RecordsCheck {
                 self.plain_bytes = scanner.position();
                 let done = done?;
                 if self.plain_bytes > DECOMPRESSED_BYTES_MAX {
-                    return Err(BatchError::TooLargePlain);
+                    return Err(BatchError::DecompressedTooLarge);
                 }
                 if !done {
                     return Ok(None);
@@ -279,7 +279,7 @@ impl Validator {
     fn record(&mut self, head: Head) {
         let timestamp = self.context.timestamp(head.timestamp_delta);
         if let Some(why) = self.reject(&head, timestamp) {
-            self.errors.push(RecordError { index: self.index, why });
+            self.errors.push(RecordError { index: self.index, reason: why });
         }
         self.max_timestamp = self.max_timestamp.max(timestamp);
         self.offsets_contiguous &= head.offset_delta as u32 == self.index;

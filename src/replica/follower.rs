@@ -17,7 +17,7 @@ pub struct EpochEnd {
 /// The follower's high watermark is irrelevant: records above it may be committed, and after an
 /// unclean election the leader may lack records below it. If the follower does not have the epoch,
 /// older epochs may diverge too, which the next Fetch detects.
-pub fn cut_by_epochs(leader: EpochEnd, local: EpochEnd, log_end: Offset) -> Offset {
+pub fn truncation_offset(leader: EpochEnd, local: EpochEnd, log_end: Offset) -> Offset {
     let end = match local.epoch {
         LeaderEpoch::NONE => leader.end,
         epoch if epoch == leader.epoch => local.end.min(leader.end),
@@ -28,24 +28,24 @@ pub fn cut_by_epochs(leader: EpochEnd, local: EpochEnd, log_end: Offset) -> Offs
 
 /// A follower's reaction to `OFFSET_OUT_OF_RANGE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Restart {
+pub enum OutOfRangeAction {
     /// The follower is ahead of the leader: truncate to this offset.
-    Cut(Offset),
+    Truncate(Offset),
     /// The follower is below the leader's log start offset: delete the log and start at this
     /// offset.
-    Anew(Offset),
+    ResetTo(Offset),
     /// The fetch offset is back in range.
-    GoOn,
+    Continue,
 }
 
 /// Compares the follower's `log_end` with the leader's range (`fetchOffsetAndTruncate`).
-pub fn restart_after(start: Offset, end: Offset, log_end: Offset) -> Restart {
+pub fn out_of_range_action(start: Offset, end: Offset, log_end: Offset) -> OutOfRangeAction {
     if end < log_end {
-        Restart::Cut(end)
+        OutOfRangeAction::Truncate(end)
     } else if start > log_end {
-        Restart::Anew(start)
+        OutOfRangeAction::ResetTo(start)
     } else {
-        Restart::GoOn
+        OutOfRangeAction::Continue
     }
 }
 
@@ -66,7 +66,7 @@ mod tests {
         ];
         let end = |(epoch, end)| EpochEnd { epoch: LeaderEpoch(epoch), end: Offset(end) };
         for (leader, local, log_end, expected) in table {
-            let found = cut_by_epochs(end(leader), end(local), Offset(log_end));
+            let found = truncation_offset(end(leader), end(local), Offset(log_end));
             assert_eq!(found, Offset(expected), "{leader:?} {local:?}");
         }
     }
@@ -74,13 +74,13 @@ mod tests {
     #[test]
     fn out_of_range_log_is_truncated_reset_or_kept() {
         let table = [
-            ((0, 50), 60, Restart::Cut(Offset(50))),
-            ((70, 90), 60, Restart::Anew(Offset(70))),
-            ((60, 60), 60, Restart::GoOn),
-            ((10, 90), 60, Restart::GoOn),
+            ((0, 50), 60, OutOfRangeAction::Truncate(Offset(50))),
+            ((70, 90), 60, OutOfRangeAction::ResetTo(Offset(70))),
+            ((60, 60), 60, OutOfRangeAction::Continue),
+            ((10, 90), 60, OutOfRangeAction::Continue),
         ];
         for ((start, end), log_end, expected) in table {
-            let found = restart_after(Offset(start), Offset(end), Offset(log_end));
+            let found = out_of_range_action(Offset(start), Offset(end), Offset(log_end));
             assert_eq!(found, expected, "{start} to {end}");
         }
     }

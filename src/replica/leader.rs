@@ -20,14 +20,14 @@ const FETCH_SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Whether a follower may join the ISR: its broker is neither fenced nor in controlled shutdown,
 /// and is still registered with the `broker_epoch` of its Fetch (KIP-903).
-pub fn may_join(image: &Image, node: NodeId, broker_epoch: i64) -> bool {
+pub fn is_isr_eligible(image: &Image, node: NodeId, broker_epoch: i64) -> bool {
     let broker = image.broker(node).filter(|broker| broker.is_active());
     broker.is_some_and(|broker| broker_epoch == NO_BROKER_EPOCH || broker.epoch == broker_epoch)
 }
 
 /// The state that a follower reports in a Fetch.
 #[derive(Clone, Copy, Debug)]
-pub struct Fetched {
+pub struct FollowerFetch {
     /// The follower.
     pub node: NodeId,
     /// The follower's broker epoch, or -1.
@@ -40,7 +40,7 @@ pub struct Fetched {
 
 /// Why a follower's Fetch was not recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoReplica {
+pub enum InvalidFollower {
     /// The node is not a replica in the leader's metadata.
     Unknown,
     /// The follower has already fetched with a higher broker epoch.
@@ -49,7 +49,7 @@ pub enum NoReplica {
 
 /// An ISR change for AlterPartition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
+pub struct IsrChange {
     /// The epoch of this leader.
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the change is based on.
@@ -60,9 +60,9 @@ pub struct Change {
 
 /// How an AlterPartition request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum IsrChangeError {
     /// The change was definitely not applied, so it is rolled back.
-    NotMade,
+    NotApplied,
     /// The leader's partition state is stale. The change stays pending until newer metadata
     /// arrives.
     Outdated,
@@ -96,7 +96,7 @@ impl Follower {
     }
 
     /// Whether this is its last recorded Fetch, and the leader's log ended there at that time.
-    fn reached_end_with(&self, fetched: Fetched) -> bool {
+    fn reached_end_with(&self, fetched: FollowerFetch) -> bool {
         (self.end, self.leader_end) == (fetched.offset, fetched.offset)
             && (self.log_start, self.broker_epoch) == (fetched.log_start, fetched.broker_epoch)
     }
@@ -130,7 +130,7 @@ impl Followers {
 
 #[derive(Clone, Debug)]
 struct PendingChange {
-    change: Change,
+    change: IsrChange,
     /// False if the change must be resent.
     is_sent: bool,
 }
@@ -173,7 +173,7 @@ impl Leader {
     }
 
     /// Sets the epoch's start offset, for a log that opened after the leader change.
-    pub fn begins_at(&mut self, epoch_start: Offset) {
+    pub fn set_epoch_start(&mut self, epoch_start: Offset) {
         self.epoch_start = epoch_start;
     }
 
@@ -261,15 +261,15 @@ impl Leader {
     /// # Errors
     /// If the node is not a follower or its broker epoch is stale.
     #[inline]
-    pub fn fetched(
+    pub fn record_fetch(
         &mut self,
         now: Instant,
-        fetched: Fetched,
+        fetched: FollowerFetch,
         leader_end: Offset,
-    ) -> Result<(), NoReplica> {
-        let follower = self.followers.get_mut(&fetched.node).ok_or(NoReplica::Unknown)?;
+    ) -> Result<(), InvalidFollower> {
+        let follower = self.followers.get_mut(&fetched.node).ok_or(InvalidFollower::Unknown)?;
         if fetched.broker_epoch != NO_BROKER_EPOCH && fetched.broker_epoch < follower.broker_epoch {
-            return Err(NoReplica::Stale);
+            return Err(InvalidFollower::Stale);
         }
         let caught_up_at = if fetched.offset >= leader_end {
             Some(now)
@@ -291,7 +291,7 @@ impl Leader {
 
     /// Whether repeating this Fetch at the log end can change nothing but the follower's times:
     /// it is recorded, the whole ISR has reached its offset, and no change is pending.
-    pub fn is_settled(&self, fetched: Fetched) -> bool {
+    pub fn is_settled(&self, fetched: FollowerFetch) -> bool {
         let is_level = |node| self.followers.get(node).is_none_or(|it| it.end == fetched.offset);
         self.pending.is_none()
             && self.isr.contains(&fetched.node)
@@ -301,7 +301,7 @@ impl Leader {
 
     /// Records afterwards that a follower kept repeating a Fetch at the log end until `last_at`.
     /// Does nothing if another Fetch, or its removal from the ISR, was recorded since.
-    pub fn fetched_again(&mut self, last_at: Instant, fetched: Fetched) {
+    pub fn record_repeated_fetch(&mut self, last_at: Instant, fetched: FollowerFetch) {
         if let Some(follower) = self.followers.get_mut(&fetched.node)
             && follower.reached_end_with(fetched)
         {
@@ -326,7 +326,8 @@ impl Leader {
         }
         let counts = |node: &NodeId, follower: &Follower| {
             let is_caught_up = || follower.is_caught_up(now, leader_end, self.lag_max);
-            self.may_be_in_sync(*node) || (is_caught_up() && may_join(*node, follower.broker_epoch))
+            self.is_in_maximal_isr(*node)
+                || (is_caught_up() && may_join(*node, follower.broker_epoch))
         };
         let mut lowest = leader_end;
         for (node, follower) in self.followers.iter() {
@@ -345,7 +346,7 @@ impl Leader {
 
     /// Whether `node` is in the maximal ISR.
     #[inline]
-    pub fn may_be_in_sync(&self, node: NodeId) -> bool {
+    pub fn is_in_maximal_isr(&self, node: NodeId) -> bool {
         let is_proposed =
             |it: &PendingChange| it.change.isr.iter().any(|(member, _)| *member == node);
         self.isr.contains(&node) || self.pending.as_ref().is_some_and(is_proposed)
@@ -363,7 +364,7 @@ impl Leader {
         let is_fetching =
             |it: &Follower| it.end >= Offset(0) && now.since(it.fetched_at) < FETCH_SILENCE_MAX;
         let alive = self.followers.iter().filter(|(node, follower)| {
-            is_alive(**node) && (self.may_be_in_sync(**node) || is_fetching(follower))
+            is_alive(**node) && (self.is_in_maximal_isr(**node) || is_fetching(follower))
         });
         alive.map(|(_, follower)| follower.log_start).fold(leader_start, Offset::min)
     }
@@ -376,7 +377,7 @@ impl Leader {
         node: NodeId,
         high_watermark: Offset,
         may_join: impl Fn(NodeId, i64) -> bool,
-    ) -> Option<Change> {
+    ) -> Option<IsrChange> {
         if self.pending.is_some() || self.isr.contains(&node) {
             return None;
         }
@@ -394,7 +395,7 @@ impl Leader {
     /// Proposes to remove the followers that have lagged for `replica.lag.time.max.ms`, or repeats
     /// a change whose outcome is unknown. A response or newer metadata must follow before there is
     /// another change.
-    pub fn propose(&mut self, now: Instant, leader_end: Offset) -> Option<Change> {
+    pub fn propose(&mut self, now: Instant, leader_end: Offset) -> Option<IsrChange> {
         if let Some(pending) = &mut self.pending {
             let was_sent = std::mem::replace(&mut pending.is_sent, true);
             return (!was_sent).then(|| pending.change.clone());
@@ -406,7 +407,7 @@ impl Leader {
     }
 
     #[inline(never)]
-    fn propose_shrink(&mut self, now: Instant, leader_end: Offset) -> Option<Change> {
+    fn propose_shrink(&mut self, now: Instant, leader_end: Offset) -> Option<IsrChange> {
         let stays = |node: &NodeId| {
             let follower = self.followers.get(node);
             follower.is_none_or(|it| it.is_caught_up(now, leader_end, self.lag_max))
@@ -418,9 +419,9 @@ impl Leader {
         Some(self.submit(&isr))
     }
 
-    fn submit(&mut self, isr: &[NodeId]) -> Change {
+    fn submit(&mut self, isr: &[NodeId]) -> IsrChange {
         let epoch = |node: &NodeId| self.followers.get(node).map_or(-1, |it| it.broker_epoch);
-        let change = Change {
+        let change = IsrChange {
             leader_epoch: self.leader_epoch,
             partition_epoch: self.partition_epoch,
             isr: isr.iter().map(|node| (*node, epoch(node))).collect(),
@@ -434,7 +435,12 @@ impl Leader {
     /// A shrink waits for the metadata. If `min.insync.replicas` was raised meanwhile, which the
     /// response does not show, the removed replica may be an eligible leader. The high watermark
     /// must not pass it then.
-    pub fn changed(&mut self, leader_epoch: LeaderEpoch, partition_epoch: i32, isr: &[NodeId]) {
+    pub fn on_change_applied(
+        &mut self,
+        leader_epoch: LeaderEpoch,
+        partition_epoch: i32,
+        isr: &[NodeId],
+    ) {
         let is_newer = partition_epoch > self.partition_epoch && leader_epoch == self.leader_epoch;
         if self.pending.is_some() && is_newer && isr.len() > self.isr.len() {
             self.partition_epoch = partition_epoch;
@@ -444,15 +450,15 @@ impl Leader {
     }
 
     /// Handles the failure of the change that was based on `partition_epoch`.
-    pub fn refused(&mut self, partition_epoch: i32, failure: Refusal) {
+    pub fn on_change_failed(&mut self, partition_epoch: i32, failure: IsrChangeError) {
         let Some(pending) = &mut self.pending else { return };
         if pending.change.partition_epoch != partition_epoch {
             return;
         }
         match failure {
-            Refusal::NotMade => self.pending = None,
-            Refusal::Outdated => {}
-            Refusal::Unknown => pending.is_sent = false,
+            IsrChangeError::NotApplied => self.pending = None,
+            IsrChangeError::Outdated => {}
+            IsrChangeError::Unknown => pending.is_sent = false,
         }
     }
 }
@@ -484,11 +490,11 @@ mod tests {
     fn fetch(leader: &mut Leader, seconds: u64, node: i32, offset: i64, end: i64) {
         let node = NodeId(node);
         let (offset, log_start) = (Offset(offset), Offset(0));
-        let fetched = Fetched { node, broker_epoch: 100, offset, log_start };
-        leader.fetched(at(seconds), fetched, Offset(end)).expect("valid fetch");
+        let fetched = FollowerFetch { node, broker_epoch: 100, offset, log_start };
+        leader.record_fetch(at(seconds), fetched, Offset(end)).expect("valid fetch");
     }
 
-    fn isr_of(change: Option<Change>) -> Option<Vec<i32>> {
+    fn isr_of(change: Option<IsrChange>) -> Option<Vec<i32>> {
         change.map(|change| change.isr.iter().map(|(node, _)| node.0).collect())
     }
 
@@ -560,31 +566,33 @@ mod tests {
             expansion.or_else(|| leader.propose(at(2), Offset(20))).is_some()
         };
         for (failure, is_maximal, is_retried) in
-            [(Refusal::NotMade, false, true), (Refusal::Outdated, true, false)]
+            [(IsrChangeError::NotApplied, false, true), (IsrChangeError::Outdated, true, false)]
         {
             let mut leader = proposed();
-            leader.refused(7, failure);
-            assert_eq!(leader.may_be_in_sync(NodeId(3)), is_maximal, "{failure:?}");
+            leader.on_change_failed(7, failure);
+            assert_eq!(leader.is_in_maximal_isr(NodeId(3)), is_maximal, "{failure:?}");
             assert_eq!(again(&mut leader), is_retried, "{failure:?}");
         }
         let mut unknown = proposed();
-        unknown.refused(7, Refusal::Unknown);
-        assert!(unknown.may_be_in_sync(NodeId(3)) && again(&mut unknown) && !again(&mut unknown));
-        unknown.refused(7, Refusal::Outdated);
+        unknown.on_change_failed(7, IsrChangeError::Unknown);
+        assert!(
+            unknown.is_in_maximal_isr(NodeId(3)) && again(&mut unknown) && !again(&mut unknown)
+        );
+        unknown.on_change_failed(7, IsrChangeError::Outdated);
         unknown.update(at(3), &partition(8, &[1, 2, 3]));
         assert_eq!(unknown.isr(), nodes(&[1, 2, 3]));
         let mut acknowledged = proposed();
-        acknowledged.changed(LeaderEpoch(5), 8, &nodes(&[1, 2, 3]));
+        acknowledged.on_change_applied(LeaderEpoch(5), 8, &nodes(&[1, 2, 3]));
         acknowledged.update(at(3), &partition(7, &[1, 2]));
         assert_eq!(acknowledged.isr(), nodes(&[1, 2, 3]), "stale metadata is ignored");
         let mut shrunk = leader(&[1, 2, 3]);
         fetch(&mut shrunk, 1, 2, 20, 20);
         let change = shrunk.propose(at(40), Offset(20));
         assert_eq!(isr_of(change), Some(vec![1, 2]));
-        shrunk.changed(LeaderEpoch(5), 8, &nodes(&[1, 2]));
-        assert!(shrunk.may_be_in_sync(NodeId(3)), "a shrink waits for the metadata");
+        shrunk.on_change_applied(LeaderEpoch(5), 8, &nodes(&[1, 2]));
+        assert!(shrunk.is_in_maximal_isr(NodeId(3)), "a shrink waits for the metadata");
         shrunk.update(at(41), &partition(8, &[1, 2]));
-        assert!(!shrunk.may_be_in_sync(NodeId(3)));
+        assert!(!shrunk.is_in_maximal_isr(NodeId(3)));
     }
 
     #[test]
@@ -593,11 +601,11 @@ mod tests {
         fetch(&mut leader, 1, 2, 15, 20);
         let mut again = |node, broker_epoch| {
             let (offset, log_start) = (Offset(20), Offset(0));
-            let fetched = Fetched { node: NodeId(node), broker_epoch, offset, log_start };
-            leader.fetched(at(2), fetched, Offset(20))
+            let fetched = FollowerFetch { node: NodeId(node), broker_epoch, offset, log_start };
+            leader.record_fetch(at(2), fetched, Offset(20))
         };
-        assert_eq!(again(2, 99), Err(NoReplica::Stale));
-        assert_eq!(again(4, 100), Err(NoReplica::Unknown));
+        assert_eq!(again(2, 99), Err(InvalidFollower::Stale));
+        assert_eq!(again(4, 100), Err(InvalidFollower::Unknown));
         assert_eq!(again(2, 101), Ok(()));
         assert_eq!(leader.low_watermark(at(2), Offset(5), |node| node == NodeId(2)), Offset(0));
     }

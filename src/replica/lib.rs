@@ -10,8 +10,10 @@ mod follower;
 mod leader;
 mod selector;
 
-pub use follower::{EpochEnd, Restart, cut_by_epochs, restart_after};
-pub use leader::{Change, Fetched, Leader, NoReplica, Refusal, may_join};
+pub use follower::{EpochEnd, OutOfRangeAction, out_of_range_action, truncation_offset};
+pub use leader::{
+    FollowerFetch, InvalidFollower, IsrChange, IsrChangeError, Leader, is_isr_eligible,
+};
 pub use selector::preferred_read_replica;
 
 #[cfg(test)]

@@ -157,7 +157,7 @@ fn levels(spec: &str) -> Result<LogLevels, String> {
     for part in spec.split(',') {
         let (logger, word) = part.split_once('=').unwrap_or((LogLevels::ROOT, part));
         let word = word.trim();
-        let level = LogLevel::of_name(&word.to_ascii_uppercase()).ok_or_else(|| {
+        let level = LogLevel::from_name(&word.to_ascii_uppercase()).ok_or_else(|| {
             format!(
                 "{LOG_VARIABLE}: invalid level `{word}` (expected off, error, warn, info, debug or \
                  trace); using {}",

@@ -39,20 +39,20 @@ impl Broker {
         });
         broker.node.wrapper = faultfs::nsenter_command(holder.pid()).map(OsString::from).into();
         broker.disk = Some(Disk::Tmpfs(holder));
-        broker.start_again();
+        broker.start_and_wait();
         broker
     }
 
     /// Starts a node whose data is on a faultfs of this size. `program` calls [`faultfs::serve`].
     /// Only the log directories under [`Broker::data`] are on it.
-    pub fn on_served_disk(settings: &[(&str, &str)], program: &str, bytes: u64) -> Broker {
+    pub fn on_faultfs(settings: &[(&str, &str)], program: &str, bytes: u64) -> Broker {
         let mut broker = Broker::prepare(settings);
-        broker.mount_served_disk(program, bytes);
+        broker.mount_faultfs(program, bytes);
         broker.format_and_start()
     }
 
     /// Mounts a faultfs for a node that is not formatted yet.
-    pub fn mount_served_disk(&mut self, program: &str, bytes: u64) {
+    pub fn mount_faultfs(&mut self, program: &str, bytes: u64) {
         fs::create_dir(self.data()).expect("creating the mount point");
         let disk = FaultFs::start(Path::new(program), &self.data(), bytes);
         self.node.wrapper = disk.wrapper().map(OsString::from).into();
@@ -60,7 +60,7 @@ impl Broker {
     }
 
     /// The node's faultfs.
-    pub fn served_disk(&mut self) -> &mut FaultFs {
+    pub fn faultfs(&mut self) -> &mut FaultFs {
         match &mut self.disk {
             Some(Disk::FaultFs(disk)) => disk,
             _ => panic!("the node has no faultfs"),
@@ -72,10 +72,10 @@ impl Broker {
         if let Some(mut process) = self.node.process.take() {
             // A process that waits for the disk exits only when the disk responds.
             process.begin_kill();
-            self.served_disk().power_off();
+            self.faultfs().power_off();
             process.kill();
         }
-        self.served_disk().lose_power(unsynced);
+        self.faultfs().lose_power(unsynced);
     }
 
     /// Starts the node once with `subdir` mounted read-only.
@@ -84,7 +84,7 @@ impl Broker {
         let script = r#"mount --bind "$0" "$0" && mount -o remount,bind,ro "$0" && exec "$@""#;
         let usual = std::mem::take(&mut self.node.wrapper);
         self.wrap(&["unshare", "--map-root-user", "--mount", "sh", "-c", script, &subdir]);
-        self.start_again();
+        self.start_and_wait();
         self.node.wrapper = usual;
     }
 

@@ -74,7 +74,7 @@ fn stored_ports(client: &TestClient) -> Vec<u16> {
 }
 
 fn advertise(node: &mut Broker, port: u16) {
-    node.change_settings(|text| {
+    node.edit_properties(|text| {
         format!("{text}\nadvertised.listeners=CONTROLLER://127.0.0.1:{port}\n")
     });
 }
@@ -82,7 +82,7 @@ fn advertise(node: &mut Broker, port: u16) {
 fn restart_advertising(node: &mut Broker, port: u16) {
     node.stop();
     advertise(node, port);
-    node.start_again();
+    node.start_and_wait();
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_voter_leaves_the_wrong_node_once_the_name_is_corrected() {
     let leader = leader_index(&client);
     aliases[leader].target.store(ports[1 - leader], Ordering::SeqCst);
     nodes[2].launch();
-    nodes[2].logs(WRONG_NODE);
+    nodes[2].await_log(WRONG_NODE);
     aliases[leader].target.store(ports[leader], Ordering::SeqCst);
     await_that("the third voter replicates", || {
         client.describe_quorum().current_voters[2].log_end_offset > 0
@@ -158,18 +158,18 @@ fn a_broker_outlasts_heartbeats_that_reach_another_cluster() {
         [(ports[0], CLUSTER_ID), (ports[1], OTHER_CLUSTER)].map(|(port, id)| {
             let mut controller = Broker::prepare_controller(101, port, &settings);
             controller.format(&format!("--cluster-id {id}")).ok();
-            controller.start_again();
+            controller.start_and_wait();
             controller
         });
-    let mut broker = Broker::prepare_member(1, alias.port, &[]);
+    let mut broker = Broker::prepare_broker(1, alias.port, &[]);
     broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-    broker.start_again();
+    broker.start_and_wait();
     alias.target.store(ports[1], Ordering::SeqCst);
     own.kill();
-    broker.logs("STALE_BROKER_EPOCH");
-    own.start_again();
+    broker.await_log("STALE_BROKER_EPOCH");
+    own.start_and_wait();
     alias.target.store(ports[0], Ordering::SeqCst);
-    broker.logs("broker heartbeats are accepted again");
+    broker.await_log("broker heartbeats are accepted again");
 }
 
 #[test]
@@ -179,10 +179,10 @@ fn an_unreachable_controller_is_logged_with_its_address_and_the_cause() {
     }
     let port = free_port();
     let settings = [("initial.broker.registration.timeout.ms", "1000")];
-    let mut broker = Broker::prepare_member(1, port, &settings);
+    let mut broker = Broker::prepare_broker(1, port, &settings);
     broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
     broker.launch();
-    broker.ends();
+    broker.await_exit();
     let log = broker.log_text();
     let lines: Vec<&str> =
         log.lines().filter(|it| it.contains("cannot connect to a node")).collect();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use blackbox::{Broker, CLUSTER_ID, Running, TIME_MAX, Target, connection, quick_java};
+use blackbox::{Broker, CLUSTER_ID, Running, Target, WAIT_TIMEOUT, connection, quick_java};
 use client::{Client, requests};
 use protocol::ErrorCode;
 use serde_json::Value;
@@ -67,7 +67,7 @@ impl Sequence {
         broker.set_program(program);
         let options = format!("--cluster-id {CLUSTER_ID} --release-version {}", self.release);
         broker.format(&options).ok();
-        broker.start_again();
+        broker.start_and_wait();
         let output = self.send(&broker, &[]);
         broker.stop();
         let records = records(&broker);
@@ -75,7 +75,7 @@ impl Sequence {
     }
 
     fn list_after_restart(self, mut broker: Broker) -> Vec<String> {
-        broker.start_again();
+        broker.start_and_wait();
         self.send(&broker, &["listed"])
     }
 
@@ -83,7 +83,7 @@ impl Sequence {
         let mut command = quick_java("AdminSequence");
         command.arg(broker.address()).arg(self.seed.to_string());
         command.arg(self.requests.to_string()).args(more);
-        let timeout = TIME_MAX + self.requests * REQUEST_TIME_MAX;
+        let timeout = WAIT_TIMEOUT + self.requests * REQUEST_TIME_MAX;
         let output = Running::start(&mut command).finish_within(timeout).ok().stdout;
         output.lines().map(str::to_owned).collect()
     }
@@ -159,7 +159,7 @@ fn client_quotas_survive_a_restart() {
     for restart in [false, true] {
         if restart {
             broker.stop();
-            broker.start_again();
+            broker.start_and_wait();
         }
         for (entity, config) in entities {
             broker.tool(&format!("configs --describe {entity}")).ok().says(config);
@@ -237,7 +237,7 @@ fn scram_credentials_survive_a_restart() {
     for restart in [false, true] {
         if restart {
             broker.stop();
-            broker.start_again();
+            broker.start_and_wait();
         }
         // Kafka lists the mechanisms in varying order.
         broker

@@ -93,7 +93,7 @@ fn emptied_node_is_rebuilt_from_its_replicas() {
     // Otherwise `verify` could pass on the ISRs from before the kill.
     let client = cluster.client();
     client.await_partitions("orders", |partition| !partition.isr.contains(&1));
-    cluster.node(1).start_again();
+    cluster.node(1).start_and_wait();
     verify(&mut cluster);
 
     assert_eq!(state(&mut cluster), expected);
@@ -167,7 +167,7 @@ fn transaction(client: &TestClient) -> String {
 fn back_up(cluster: &mut Cluster, archives: &Path) {
     verify(cluster);
     NODES.into_iter().for_each(|id| cluster.node(id).signal("TERM"));
-    NODES.into_iter().for_each(|id| cluster.node(id).ends());
+    NODES.into_iter().for_each(|id| cluster.node(id).await_exit());
     for id in NODES {
         run(BACK_UP, cluster.node(id), &archives.join(format!("{id}.tar"))).ok();
     }
@@ -194,7 +194,7 @@ fn verify(cluster: &mut Cluster) {
 /// Runs a code block with the page's variables for one node.
 fn run(words: &str, node: &Broker, archive: &Path) -> Finished {
     let mut command = code_block(words);
-    command.env("config", node.settings()).env("data", node.data()).env("archive", archive);
+    command.env("config", node.properties_file()).env("data", node.data()).env("archive", archive);
     Running::start(&mut command).finish()
 }
 

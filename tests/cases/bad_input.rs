@@ -108,12 +108,12 @@ fn size_prefix_alone_allocates_no_memory() {
     }
     let broker = Broker::start(&[]);
     assert_serves(&broker);
-    let before = broker.memory_bytes();
+    let before = broker.rss_bytes();
     // The default `socket.request.max.bytes`.
     let clients: Vec<Client> =
         (0..50).map(|_| send(&broker, &104_857_600_i32.to_be_bytes())).collect();
     assert_serves(&broker);
-    let rss_growth = broker.memory_bytes().saturating_sub(before);
+    let rss_growth = broker.rss_bytes().saturating_sub(before);
     assert!(rss_growth < 10 << 20, "{rss_growth} bytes for {} lengths", clients.len());
 }
 
@@ -127,7 +127,7 @@ fn concurrent_large_requests_use_bounded_memory() {
     }
     let broker = Broker::start(&[("corelane.cores", "1")]);
     assert_serves(&broker);
-    let before = broker.memory_bytes_most();
+    let before = broker.peak_rss_bytes();
     // The API key is unknown, so the broker disconnects once it has read the frame.
     let bytes = request(999, 0, 1, &vec![0; REQUEST_BYTES]);
     std::thread::scope(|scope| {
@@ -135,7 +135,7 @@ fn concurrent_large_requests_use_bounded_memory() {
             scope.spawn(|| assert_closed(&mut send(&broker, &bytes)));
         }
     });
-    let rss_growth = broker.memory_bytes_most().saturating_sub(before);
+    let rss_growth = broker.peak_rss_bytes().saturating_sub(before);
     assert!(rss_growth < 250 << 20, "{rss_growth} bytes");
     assert_serves(&broker);
 }
@@ -147,7 +147,7 @@ fn incomplete_requests_are_disconnected_under_memory_pressure() {
         return;
     }
     let broker = Broker::start(&[("corelane.cores", "1")]);
-    let before = broker.memory_bytes_most();
+    let before = broker.peak_rss_bytes();
     let whole = frame(&vec![0; 90 << 20]);
     let part = &whole[..60 << 20];
     let clients: Vec<Client> = std::thread::scope(|scope| {
@@ -156,9 +156,9 @@ fn incomplete_requests_are_disconnected_under_memory_pressure() {
     });
     // The sends can only have finished because the broker closed some connections.
     assert_serves(&broker);
-    let rss_growth = broker.memory_bytes_most().saturating_sub(before);
+    let rss_growth = broker.peak_rss_bytes().saturating_sub(before);
     assert!(rss_growth < 300 << 20, "{rss_growth} bytes for {} clients", clients.len());
-    broker.logs("does not send the rest");
+    broker.await_log("does not send the rest");
 }
 
 #[test]
@@ -336,7 +336,7 @@ fn decompression_bomb_uses_bounded_memory() {
     const VALUE_BYTES: usize = 800 << 20;
     let broker = Broker::start(&[]);
     broker.client().create_topic("bomb", 1, &[]);
-    let before = broker.memory_bytes_most();
+    let before = broker.peak_rss_bytes();
     let mut records = GzEncoder::new(Vec::new(), Compression::best());
     let mut head = Bytes::default();
     let value_bytes = i32::try_from(VALUE_BYTES).expect("less than 2 GB");
@@ -360,7 +360,7 @@ fn decompression_bomb_uses_bounded_memory() {
         let response = broker.connection().call_at(1, &requests::list_offsets("bomb", &[0], time));
         let found = response.expect("a response").topics.remove(0).partitions.remove(0);
         assert_eq!((found.error_code, found.timestamp, found.offset), (ErrorCode::NONE, time, 0));
-        let rss_growth = broker.memory_bytes_most().saturating_sub(before);
+        let rss_growth = broker.peak_rss_bytes().saturating_sub(before);
         assert!(rss_growth < 64 << 20, "{rss_growth} bytes for {} bytes", bomb.len());
     }
     assert_serves(&broker);
@@ -383,7 +383,7 @@ fn client_that_never_reads_gets_backpressure() {
     // Large requests, which the broker would have to keep while it does not respond.
     let (_, metadata) = client.encode(1, &metadata_of_many(2_000)).expect("encoding");
     let filled = [fetch, metadata].concat();
-    let before = broker.memory_bytes();
+    let before = broker.rss_bytes();
     client.socket().set_write_timeout(Some(Duration::from_secs(3))).expect("a valid timeout");
     let mut sent = 0;
     let blocked = loop {
@@ -396,7 +396,7 @@ fn client_that_never_reads_gets_backpressure() {
     let held = [ErrorKind::WouldBlock, ErrorKind::TimedOut];
     let closed = [ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
     assert!(held.contains(&blocked) || closed.contains(&blocked), "{blocked}");
-    let rss_growth = broker.memory_bytes().saturating_sub(before);
+    let rss_growth = broker.rss_bytes().saturating_sub(before);
     assert!(rss_growth < 256 << 20, "{rss_growth} bytes for a client that doesn't read");
     assert_serves(broker);
 }
@@ -414,7 +414,7 @@ fn ten_thousand_idle_connections_cost_little() {
     blackbox::allow_open_files(CONNECTIONS + 1_000);
     let broker = Broker::start(&[]);
     assert_serves(&broker);
-    let before = broker.memory_bytes();
+    let before = broker.rss_bytes();
     let mut clients = Vec::new();
     for index in 0..CONNECTIONS {
         let mut client = broker.connection();
@@ -422,7 +422,7 @@ fn ten_thousand_idle_connections_cost_little() {
         ping(&mut client).unwrap_or_else(|error| panic!("connection {index}: {error}"));
         clients.push(client);
     }
-    let rss_growth = broker.memory_bytes().saturating_sub(before);
+    let rss_growth = broker.rss_bytes().saturating_sub(before);
     let limit = CONNECTIONS as u64 * BYTES_PER_CONNECTION_MAX;
     if target() == Target::Corelane {
         assert!(rss_growth <= limit, "{rss_growth} bytes instead of {limit}");

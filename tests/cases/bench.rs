@@ -169,7 +169,7 @@ fn a_properties_file_gives_access_to_a_secured_cluster() {
     let (files, dir) = (Certificates::generate(), TempDir::new().unwrap());
     files.issue("any", "ca");
     let (mut broker, port, stores) = (Broker::prepare(&[]), free_port(), files.properties("any"));
-    broker.change_settings(|before| {
+    broker.edit_properties(|before| {
         let before = before.replace("listeners=", &format!("listeners=S://localhost:{port},"));
         format!(
             "{before}{stores}sasl.enabled.mechanisms=SCRAM-SHA-256\n\
@@ -178,7 +178,7 @@ fn a_properties_file_gives_access_to_a_secured_cluster() {
         )
     });
     broker.format(&format!("-t {CLUSTER_ID} -S SCRAM-SHA-256=[name=ann,password=s3cret]")).ok();
-    broker.start_again();
+    broker.start_and_wait();
     let run = |protocol: &str, password: &str| {
         let properties = format!(
             "{stores}security.protocol={protocol}\nsasl.mechanism=SCRAM-SHA-256\n\

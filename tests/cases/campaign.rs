@@ -6,7 +6,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use blackbox::wire::Batch;
-use blackbox::{Broker, TIME_MAX, Target, target};
+use blackbox::{Broker, Target, WAIT_TIMEOUT, target};
 use client::Client;
 use client::requests::{self, LATEST};
 use faultfs::{Random, Unsynced};
@@ -92,14 +92,14 @@ impl TopicSet {
 
     /// Waits until every partition is online, and asserts its end offset.
     fn await_end_offsets(&self, broker: &Broker, end: i64) {
-        let deadline = Instant::now() + TIME_MAX;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let mut client = broker.connection();
         loop {
             if let Some(end_offsets) = self.end_offsets(&mut client) {
                 assert_eq!(end_offsets, vec![end; self.count()]);
                 return;
             }
-            assert!(Instant::now() < deadline, "partitions are offline\n{}", broker.end_of_log());
+            assert!(Instant::now() < deadline, "partitions are offline\n{}", broker.log_tail());
         }
     }
 }
@@ -128,7 +128,7 @@ fn recovery() {
     topic_set.produce(&mut broker.connection(), record_bytes);
     broker.kill();
     let since = Instant::now();
-    broker.start_again();
+    broker.start_and_wait();
     let ready = since.elapsed();
     topic_set.await_end_offsets(&broker, 1);
     let all = since.elapsed();
@@ -155,15 +155,15 @@ fn partitions() {
     let created = since.elapsed();
     topic_set.produce(&mut broker.connection(), 100);
     topic_set.await_end_offsets(&broker, 1);
-    let (memory, files) = (broker.memory_bytes_most(), open_files(&broker));
+    let (memory, files) = (broker.peak_rss_bytes(), open_files(&broker));
     let since = Instant::now();
     broker.stop();
     let stopped = since.elapsed();
     let since = Instant::now();
-    broker.start_again();
+    broker.start_and_wait();
     topic_set.await_end_offsets(&broker, 1);
     let started = since.elapsed();
-    let restart_memory = broker.memory_bytes_most();
+    let restart_memory = broker.peak_rss_bytes();
     log_progress(&format!(
         "{} partitions: created in {} ms, {} MB of memory at most and {files} open files, stopped \
          in {} ms, all online {} ms after a start, {} MB at most then",
@@ -230,11 +230,11 @@ fn run_kills(all_flushed: bool, kills: u32) {
             std::thread::sleep(Duration::from_millis(random.below(full_or_short(400, 100))));
             broker.kill();
         }
-        broker.start_again();
+        broker.start_and_wait();
         load.check(Outage::ProcessExit, &Default::default(), number + 1 == kills);
         if random.below(6) == 0 {
             broker.stop();
-            broker.start_again();
+            broker.start_and_wait();
             load.check(Outage::ProcessExit, &Default::default(), false);
         }
     }
@@ -276,7 +276,7 @@ fn run_power_losses(all_flushed: bool, losses: u32) {
     log_progress(&format!("power, all flushed: {all_flushed}, CORELANE_SEED={seed}"));
     let mut random = Random::new(seed);
     let settings = with_flushes(all_flushed);
-    let mut broker = Broker::on_served_disk(&settings, FAULTFS, DISK_BYTES);
+    let mut broker = Broker::on_faultfs(&settings, FAULTFS, DISK_BYTES);
     let mut load = Load::new(broker.port(), seed, all_flushed);
     let since = Instant::now();
     for number in 0..losses {
@@ -285,32 +285,32 @@ fn run_power_losses(all_flushed: bool, losses: u32) {
         let is_full = random.below(5) == 0;
         let space = random.below(FREE_BYTES_MAX);
         load.run_until(|_: &LoadState| {
-            let disk = broker.served_disk();
+            let disk = broker.faultfs();
             if is_full {
                 disk.set_free(space);
             }
             disk.freeze_after(mutations);
             let is_frozen =
-                disk.wait_until_frozen(if is_full { FULL_DISK_TIMEOUT } else { TIME_MAX });
+                disk.wait_until_frozen(if is_full { FULL_DISK_TIMEOUT } else { WAIT_TIMEOUT });
             assert!(is_frozen || is_full, "the load does not write");
             broker.lose_power(unsynced);
-            broker.served_disk().set_capacity(DISK_BYTES);
+            broker.faultfs().set_capacity(DISK_BYTES);
         });
         let mut flushed_offsets = recovery_points(&broker.on_disk("data"));
         if random.below(3) == 0 {
             broker.launch();
-            broker.served_disk().freeze_after(1 + random.below(startup_mutations_max));
-            broker.served_disk().wait_until_frozen(STARTUP_FREEZE_TIMEOUT);
+            broker.faultfs().freeze_after(1 + random.below(startup_mutations_max));
+            broker.faultfs().wait_until_frozen(STARTUP_FREEZE_TIMEOUT);
             broker.lose_power(random_unsynced(&mut random));
             flushed_offsets = recovery_points(&broker.on_disk("data"));
         }
-        broker.start_again();
+        broker.start_and_wait();
         load.check(Outage::PowerLoss, &flushed_offsets, number + 1 == losses);
         if random.below(6) == 0 {
             broker.stop();
             // A power loss after a clean shutdown must lose nothing.
             broker.lose_power(random_unsynced(&mut random));
-            broker.start_again();
+            broker.start_and_wait();
             load.check(Outage::ProcessExit, &Default::default(), false);
         }
     }

@@ -64,7 +64,7 @@ impl UncleanedLogs {
         let mut broker = Broker::prepare(&CLEANER_DISABLED);
         broker.set_program(program);
         broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-        broker.start_again();
+        broker.start_and_wait();
         let output = workload.run(&broker, step);
         broker.stop();
         let checkpoint = fs::read_to_string(broker.path(CHECKPOINT)).unwrap_or_default();
@@ -107,10 +107,10 @@ impl CleanedLogs {
         let mut broker = Broker::prepare(&EAGER_CLEANER);
         broker.set_program(program);
         copy(&written.broker.data(), &broker.data());
-        broker.start_again();
+        broker.start_and_wait();
         let cleanable_ends = written.cleanable_ends();
         for (topic, end) in &cleanable_ends {
-            broker.waits_for(CHECKPOINT, &format!("{topic} 0 {end}"));
+            broker.await_file_line(CHECKPOINT, &format!("{topic} 0 {end}"));
         }
         // Only the uncleanable segments are dirty now.
         let first = dump(&broker, &cleanable_ends);
@@ -124,7 +124,7 @@ impl CleanedLogs {
     /// Consumes the logs with `program` as the broker.
     fn read_by(&mut self, program: Target, workload: Workload) -> Vec<String> {
         self.broker.set_program(program);
-        self.broker.start_again();
+        self.broker.start_and_wait();
         let consumed = workload.run(&self.broker, "read");
         self.broker.stop();
         consumed

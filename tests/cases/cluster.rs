@@ -1,6 +1,6 @@
 //! Cluster metadata as Kafka's tools show it: API versions, endpoints, features and the quorum.
 
-use blackbox::{Broker, CLUSTER_ID, Running, Target, fits, quick_java, target};
+use blackbox::{Broker, CLUSTER_ID, Running, Target, line_matches, quick_java, target};
 
 #[test]
 fn xtask_kafka_runs_tools_by_script_or_short_name() {
@@ -32,12 +32,12 @@ fn dev_mode_needs_no_properties_file() {
     let mut broker = Broker::dev();
     broker.tool_with_input("console-producer --topic tried", "hello\n").ok();
     broker.stop();
-    broker.start_again();
+    broker.start_and_wait();
     broker
         .tool("console-consumer --topic tried --from-beginning --max-messages 1")
         .ok()
         .prints("hello");
-    broker.logs(&broker.address());
+    broker.await_log(&broker.address());
 }
 
 #[test]
@@ -47,7 +47,8 @@ fn api_versions_match_kafka() {
     let from_kafka = include_str!("../golden/api_versions.txt");
     let mut listed = 0;
     for line in printed.stdout.lines().map(|line| line.trim_end_matches(',')) {
-        let is_known = from_kafka.lines().any(|known| fits(line, known.trim_end_matches(',')));
+        let is_known =
+            from_kafka.lines().any(|known| line_matches(line, known.trim_end_matches(',')));
         assert!(is_known || line.ends_with("UNSUPPORTED"), "{line} is not Kafka's: {printed}");
         listed += usize::from(line.contains("usable"));
     }
@@ -94,7 +95,10 @@ fn feature_levels_match_kafka() {
             "Feature: {feature}*SupportedMinVersion: {lowest} *SupportedMaxVersion: {highest} *\
              FinalizedVersionLevel: {level} *Epoch: *"
         );
-        assert!(printed.stdout.lines().any(|line| fits(line, &pattern)), "{pattern}: {printed}");
+        assert!(
+            printed.stdout.lines().any(|line| line_matches(line, &pattern)),
+            "{pattern}: {printed}"
+        );
     }
 }
 
@@ -109,7 +113,10 @@ fn single_voter_quorum_is_described() {
         "CurrentVoters: *[{\"id\": 1, \"endpoints\": [\"CONTROLLER://127.0.0.1:*\"]}]",
         "CurrentObservers: *[]",
     ] {
-        assert!(status.stdout.lines().any(|line| fits(line, pattern)), "{pattern}: {status}");
+        assert!(
+            status.stdout.lines().any(|line| line_matches(line, pattern)),
+            "{pattern}: {status}"
+        );
     }
     broker.tool("metadata-quorum --bootstrap-server {} describe --replication").ok().says("Leader");
 }

@@ -29,7 +29,7 @@ fn compaction_keeps_the_latest_record_of_each_key() {
     for lines in ["a:1\nb:1\nc:1\n", "a:2\nb:2\n", "a:3\n", "z:1\n"] {
         broker.tool_with_input(&produce, lines).ok();
     }
-    broker.waits_for(CHECKPOINT, "compacted 0 6");
+    broker.await_file_line(CHECKPOINT, "compacted 0 6");
     let consume = format!(
         "console-consumer --topic compacted --from-beginning --max-messages 4 {PRINT_KEYS}"
     );
@@ -37,7 +37,7 @@ fn compaction_keeps_the_latest_record_of_each_key() {
     broker.tool(&consume).ok().prints(newest);
     broker.tool("get-offsets --topic compacted --time earliest").ok().prints("compacted:0:0");
     broker.kill();
-    broker.start_again();
+    broker.start_and_wait();
     broker.tool(&consume).ok().prints(newest);
     // A compacted topic rejects records without a key.
     broker
@@ -66,11 +66,11 @@ fn compact_delete_removes_tombstones_and_expired_segments() {
     for lines in ["a:1\nb:1\n", "a:NULL\n", "z:1\n"] {
         broker.tool_with_input(&produce, lines).ok();
     }
-    broker.waits_for(CHECKPOINT, "emptied 0 3");
+    broker.await_file_line(CHECKPOINT, "emptied 0 3");
     broker.tool(&consume).ok().prints("Offset:1\tb\t1\nOffset:2\ta\tnull\nOffset:3\tz\t1");
     // The next cleaner pass is past the tombstone's delete horizon.
     broker.tool_with_input(&produce, "z:2\n").ok();
-    broker.waits_for(CHECKPOINT, "emptied 0 4");
+    broker.await_file_line(CHECKPOINT, "emptied 0 4");
     broker.tool(&consume).ok().prints("Offset:1\tb\t1\nOffset:3\tz\t1\nOffset:4\tz\t2");
     let client = broker.client();
     client.alter_configs(ConfigResource::Topic("emptied"), &[("retention.ms", Some("1"))]);
@@ -88,16 +88,16 @@ fn committed_offsets_survive_compaction() {
     broker.client().apply_configs(offsets, &[("segment.ms", Some("1"))]);
     broker.tool(consume).ok().prints("b");
     broker.tool(consume).ok().prints("c");
-    broker.waits_for(CHECKPOINT, "__consumer_offsets 0");
+    broker.await_file_line(CHECKPOINT, "__consumer_offsets 0");
     for _ in 0..2 {
         broker.kill();
-        broker.start_again();
+        broker.start_and_wait();
         broker
             .tool("consumer-groups --describe --group kept")
             .ok()
             .says("kept            read            0          3               5               2");
         broker.stop();
-        broker.start_again();
+        broker.start_and_wait();
     }
     broker.tool(consume).ok().prints("d");
 }

@@ -143,7 +143,7 @@ fn log_levels_change_while_a_node_runs() {
 fn dynamic_configs_are_validated_against_the_brokers_static_config() {
     let mut cluster = Cluster::prepare(1, 1, &[]);
     let more = "num.io.threads=20\nlog.cleaner.threads=4\n";
-    cluster.node(1).change_settings(|settings| settings.to_owned() + more);
+    cluster.node(1).edit_properties(|settings| settings.to_owned() + more);
     cluster.start_all();
     let node = cluster.node(1);
     for entity in ["--entity-name 1", "--entity-default"] {
@@ -174,11 +174,11 @@ fn a_topic_config_without_effect_is_stored_with_a_warning() {
         return;
     }
     let warning = "ignoring a topic config that has no effect key=\"preallocate\" first=\"t\"";
-    broker.logs(warning);
+    broker.await_log(warning);
     assert!(!broker.log_text().contains("no effect key=\"retention.ms\""));
     broker.stop();
     let before = broker.log_text().matches(warning).count();
-    broker.start_again();
+    broker.start_and_wait();
     await_that("a second warning", || broker.log_text().matches(warning).count() > before);
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::path::Path;
 
-use blackbox::{Broker, Cluster, Running, await_that, compiled, connection, free_port, kcat};
+use blackbox::{Broker, Cluster, Running, await_that, connection, free_port, java_classes, kcat};
 use harness::jvm;
 use serde_json::{Value, json};
 
@@ -45,7 +45,7 @@ fn the_tasks_of_a_worker_that_leaves_continue_on_the_other() {
 
 /// Puts the classes of `Numbers.java` and their manifests into a directory.
 fn install_connectors(directory: &Path) {
-    for entry in fs::read_dir(compiled("Numbers")).expect("listing classes").flatten() {
+    for entry in fs::read_dir(java_classes("Numbers")).expect("listing classes").flatten() {
         fs::copy(entry.path(), directory.join(entry.file_name())).expect("copying a class");
     }
     let services = directory.join("META-INF/services");

@@ -1,6 +1,6 @@
 //! Requests to the controller listener (KIP-919).
 
-use blackbox::{Broker, Cluster, Running, await_that, connection, fits, quick_java};
+use blackbox::{Broker, Cluster, Running, await_that, connection, line_matches, quick_java};
 use client::{Client, requests};
 use protocol::update_features_request::FeatureUpdateKey;
 use protocol::{ErrorCode, MetadataRequest, UpdateFeaturesRequest};
@@ -15,7 +15,7 @@ fn tools_work_with_bootstrap_controller() {
     broker.tool(&format!("{quorum} --replication")).ok().says("Leader");
     let listed = broker.tool("cluster list-endpoints --bootstrap-controller {controller}").ok();
     let row = format!("1 *127.0.0.1 *{} *null *controller *", broker.controller_port());
-    assert!(listed.stdout.lines().any(|line| fits(line, &row)), "{listed}");
+    assert!(listed.stdout.lines().any(|line| line_matches(line, &row)), "{listed}");
     broker
         .tool("features --bootstrap-controller {controller} describe")
         .ok()
@@ -132,7 +132,7 @@ fn voter_is_removed_and_unregistered_after_an_upgrade_to_a_dynamic_quorum() {
     upgrade.says("kraft.version was upgraded to 1.");
     let described = cluster.node(1).tool("features describe").ok();
     let row = "Feature: kraft.version *FinalizedVersionLevel: 1 *";
-    assert!(described.stdout.lines().any(|line| fits(line, row)), "{described}");
+    assert!(described.stdout.lines().any(|line| line_matches(line, row)), "{described}");
 
     let leader = cluster.client().describe_quorum().leader_id;
     let controllers = cluster.controllers();

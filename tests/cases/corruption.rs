@@ -96,7 +96,7 @@ fn check_recovery(is_killed: bool) {
     let mut file = File::options().append(true).open(&last).expect("opening");
     file.write_all(&legacy_message(BATCHES)).expect("writing");
 
-    broker.start_again();
+    broker.start_and_wait();
     let client = broker.client();
     for topic in LOSSLESS.iter().map(|(topic, _)| *topic).chain(BAD_INDEXES) {
         assert_eq!(read(&client, topic), (0..BATCHES).collect::<Vec<_>>(), "{topic}");
@@ -123,9 +123,9 @@ fn check_recovery(is_killed: bool) {
     if target() == Target::Corelane {
         let warning = "partition=gap-0 case=\"batches-missing\"";
         if is_killed {
-            broker.logs(warning);
+            broker.await_log(warning);
         } else {
-            assert!(!broker.log_text().contains(warning), "{}", broker.end_of_log());
+            assert!(!broker.log_text().contains(warning), "{}", broker.log_tail());
         }
     }
 }
@@ -155,7 +155,7 @@ fn legacy_message_formats_are_served_and_indexed_as_in_kafka() {
 
     let mut expected: Vec<String> = (0..27).map(legacy_record).collect();
     for stop in [Broker::kill, Broker::stop, Broker::stop] {
-        broker.start_again();
+        broker.start_and_wait();
         let mut consume = kcat(&broker, &format!("-C -t {TOPIC} -o beginning -e -q"));
         consume.args(["-f", "%T %o %k %s\\n"]);
         Running::start(&mut consume).finish().ok().prints(&expected.join("\n"));
@@ -282,9 +282,9 @@ fn read_only_log_directory_does_not_affect_the_others() {
     assert_eq!(broker.client().read_values(&writable, 0), ["a"]);
     let produced = produce_once(&broker, &read_only, b"value");
     assert!(matches!(produced, Err(ErrorKind::Kafka(_))), "{produced:?}");
-    broker.logs("Read-only file system");
+    broker.await_log("Read-only file system");
     assert_eq!(files(&dir), before);
     broker.stop();
-    broker.start_again();
+    broker.start_and_wait();
     assert_eq!(broker.client().read_values(&read_only, 0), ["a"]);
 }

@@ -6,7 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use blackbox::{Broker, CLUSTER_ID, Target, compiled, fits, quick_java, run_java, target};
+use blackbox::{
+    Broker, CLUSTER_ID, Target, java_classes, line_matches, quick_java, run_java, target,
+};
 use client::ConfigResource;
 
 use crate::cleaning::{SMALL_FOOTPRINT, entries};
@@ -100,7 +102,7 @@ fn tiered_topic_prevents_startup_and_changes_no_file() {
     if target() == Target::Kafka {
         return;
     }
-    let classes = compiled("NoTier").display().to_string();
+    let classes = java_classes("NoTier").display().to_string();
     let settings = [
         ("remote.log.storage.system.enable", "true"),
         ("remote.log.storage.manager.class.name", "NoTier"),
@@ -188,7 +190,7 @@ fn groups_continue_on_each_broker() {
     let classic = "console-consumer --topic x-kept --group x-old --from-beginning --max-messages 1";
     broker.tool(classic).ok().prints("a");
     broker.tool(classic).ok().prints("b");
-    broker.waits_for(CHECKPOINT, "__consumer_offsets 0");
+    broker.await_file_line(CHECKPOINT, "__consumer_offsets 0");
 
     node.shut_down(Shutdown::Kill);
     node.start_as(Target::Kafka);
@@ -250,7 +252,7 @@ impl Node {
         self.log_bytes = self.broker.log_text().len();
         self.program = program;
         self.broker.set_program(program);
-        self.broker.start_again();
+        self.broker.start_and_wait();
     }
 
     /// Also asserts that Kafka logged no unexpected warning, except in the node's first run.
@@ -338,7 +340,7 @@ pub(crate) fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 fn is_unexpected_warning(entry: &str) -> bool {
     let line = entry.lines().next().unwrap_or_default();
     let is_warning = [" WARN ", " ERROR ", " FATAL "].iter().any(|level| line.contains(level));
-    is_warning && !EXPECTED_WARNINGS.iter().any(|expected| fits(line, expected))
+    is_warning && !EXPECTED_WARNINGS.iter().any(|expected| line_matches(line, expected))
 }
 
 /// Like `assert_eq`, but shows the first differing line.

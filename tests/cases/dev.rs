@@ -119,7 +119,7 @@ fn a_directory_with_other_content_is_rejected() {
     fails_to_start(&single.path(""), "--nodes 3 --port 0").says("holds no local cluster");
     fs::write(single.path("cluster.properties"), "nodes=many\n").expect("writing");
     fails_to_start(&single.path(""), "--nodes 3 --port 0").says("cluster.properties is damaged");
-    single.start_again();
+    single.start_and_wait();
 }
 
 #[test]

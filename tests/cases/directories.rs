@@ -99,7 +99,7 @@ fn reassignment_moves_a_replica_between_log_dirs() {
         directory = to;
     }
     broker.stop();
-    broker.start_again();
+    broker.start_and_wait();
     await_log_dir(&broker, "moved-0", directory);
     assert_eq!(broker.client().read_values("moved", 0), ["a", "b", "c"]);
 }
@@ -205,7 +205,7 @@ fn move_is_described_cancelled_and_resumed_after_a_kill() {
     // The cancelled move has used up the limit, so this one copies nothing.
     await_future_log(&broker, "slow-0", to, 0);
     broker.kill();
-    broker.start_again();
+    broker.start_and_wait();
     broker.client().end_offsets("slow");
     await_that("the move continues", || is_moving(&broker).is_some());
     throttle_moves(&broker, None);
@@ -221,7 +221,7 @@ fn interrupted_move_is_completed_by_the_other_implementation() {
         let mut broker = Broker::prepare(&[TWO_LOG_DIRS, SMALL_FETCHES]);
         broker.set_program(first);
         broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-        broker.start_again();
+        broker.start_and_wait();
         broker.client().create_topic_with_values("passed-on", &values);
         let from = await_no_move(&broker, "passed-on-0");
         let to = other_log_dir(from);
@@ -232,7 +232,7 @@ fn interrupted_move_is_completed_by_the_other_implementation() {
         await_future_log(&broker, "passed-on-0", to, 1);
         broker.kill();
         broker.set_program(second);
-        broker.start_again();
+        broker.start_and_wait();
         await_that("the move is shown", || admin(&broker, &["describe"]).contains("future"));
         throttle_moves(&broker, None);
         await_log_dir(&broker, "passed-on-0", to);
@@ -241,7 +241,7 @@ fn interrupted_move_is_completed_by_the_other_implementation() {
         // The first implementation finds the log in its new directory.
         broker.kill();
         broker.set_program(first);
-        broker.start_again();
+        broker.start_and_wait();
         assert_eq!(broker.client().read_values("passed-on", 0), values);
     }
 }
@@ -283,7 +283,7 @@ fn set_log_dirs(broker: &Broker, list: &str) {
         true => format!("log.dirs={list}\n"),
         false => format!("{line}\n"),
     };
-    broker.change_settings(|settings| settings.lines().map(line).collect());
+    broker.edit_properties(|settings| settings.lines().map(line).collect());
 }
 
 /// Creates topics with one record until one is placed in one of these log directories.
@@ -319,7 +319,7 @@ fn duplicate_logs_prevent_startup_and_stay_unchanged() {
         }
     }
     fs::rename(&two, broker.path("aside")).expect("renaming");
-    broker.start_again();
+    broker.start_and_wait();
 
     assert_eq!(broker.client().read_values(&topic, 0), ["a"]);
 }
@@ -330,7 +330,7 @@ fn removing_and_restoring_a_log_dir_is_reported() {
     let topic = topic_in(&broker, &["more"]);
     broker.stop();
     set_log_dirs(&broker, "{node_dir}/data");
-    broker.start_again();
+    broker.start_and_wait();
     await_that("an empty log exists", || names(&broker.data()).contains(&format!("{topic}-0")));
     // Kafka leads the partition only after another restart.
     if target() == Target::Corelane {
@@ -348,14 +348,14 @@ fn removing_and_restoring_a_log_dir_is_reported() {
     // The operator removes the empty log.
     fs::rename(broker.data().join(format!("{topic}-0")), broker.path("aside")).expect("renaming");
     set_log_dirs(&broker, "{node_dir}/data,{node_dir}/more");
-    broker.start_again();
+    broker.start_and_wait();
 
     assert_eq!(broker.client().read_values(&topic, 0), ["a"]);
 }
 
 #[track_caller]
 fn assert_logged_once(broker: &Broker, words: &str) {
-    broker.logs(words);
+    broker.await_log(words);
     let text = broker.log_text();
     assert_eq!(text.lines().filter(|line| line.contains(words)).count(), 1, "{words}: {text}");
 }
@@ -369,7 +369,7 @@ fn missing_partition_directory_is_logged() {
     broker.stop();
     let dir = broker.data().join("missing-0");
     fs::remove_dir_all(&dir).expect("removing");
-    broker.start_again();
+    broker.start_and_wait();
     assert_eq!(broker.client().end_offsets("missing"), [0]);
     assert_eq!(broker.client().end_offsets("there"), [2]);
     // Kafka does not log this.
@@ -395,7 +395,7 @@ fn marker_file_resolves_an_interrupted_future_replica_promotion() {
     let [one, two] = ["data", "more"].map(|it| broker.path(it).join(&partition));
     copy_dir(&one, &two);
     fs::write(two.join(MARKER), []).expect("writing the marker");
-    broker.start_again();
+    broker.start_and_wait();
     await_log_dir(&broker, &partition, "data");
     let is_stray = |name: &String| name.starts_with(&partition) && name.ends_with("-stray");
     assert!(names(&broker.path("more")).iter().any(is_stray));
@@ -403,7 +403,7 @@ fn marker_file_resolves_an_interrupted_future_replica_promotion() {
     // Without a duplicate, the marked log is current and its marker is removed.
     broker.stop();
     fs::write(one.join(MARKER), []).expect("writing the marker");
-    broker.start_again();
+    broker.start_and_wait();
     assert_eq!(broker.client().read_values(&topic, 0), ["a"]);
     broker.stop();
     assert!(!names(&one).contains(&MARKER.to_owned()));
@@ -419,7 +419,7 @@ fn moves_are_rejected_while_a_log_dir_is_offline() {
     let third = broker.path("third");
     fs::rename(&third, broker.path("away")).expect("renaming");
     fs::write(&third, []).expect("a file in the way of the directory");
-    broker.start_again();
+    broker.start_and_wait();
 
     assert_eq!(broker.client().read_values(&topic, 0), ["a"]);
     let partition = format!("{topic}-0");

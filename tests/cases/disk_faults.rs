@@ -40,17 +40,17 @@ fn a_start_on_a_full_disk_waits_for_space() {
     if target() == Target::Kafka {
         return;
     }
-    let mut broker = Broker::on_served_disk(&[], FAULTFS, DISK_BYTES);
+    let mut broker = Broker::on_faultfs(&[], FAULTFS, DISK_BYTES);
     let mut client = NodeClient::new(broker.port());
     let settings = [("flush.messages", "1"), KEEP_RECORDS];
     assert_eq!(client.create_topic("full", 1, &settings), Some(ErrorCode::NONE));
     assert_eq!(produce(&mut client, "full", vec![b"x".to_vec()]), (ErrorCode::NONE, 0));
     let mut acknowledged = 1;
     for loses_power in [false, true] {
-        broker.served_disk().set_free(3_000_000);
+        broker.faultfs().set_free(3_000_000);
         assert_eq!(fill(&mut client, "full", &mut acknowledged), ErrorCode::KAFKA_STORAGE_ERROR);
         // Reads still work.
-        assert_eq!(client.bounds("full", 0), Some((0, acknowledged)));
+        assert_eq!(client.offset_range("full", 0), Some((0, acknowledged)));
         assert!(client.fetch("full", 0, 0).is_some_and(|found| found.is_ok()));
         if loses_power {
             broker.lose_power(Unsynced::Lost);
@@ -58,7 +58,7 @@ fn a_start_on_a_full_disk_waits_for_space() {
             broker.kill();
         }
         // No space is free even after the kernel releases unlinked files.
-        broker.served_disk().set_capacity(0);
+        broker.faultfs().set_capacity(0);
         let waits = |broker: &Broker| broker.log_text().matches("waiting for disk space").count();
         let before = waits(&broker);
         // A broker that waits for space still handles SIGTERM.
@@ -70,9 +70,9 @@ fn a_start_on_a_full_disk_waits_for_space() {
                 broker.stop();
             }
         }
-        broker.served_disk().set_free(50_000_000);
+        broker.faultfs().set_free(50_000_000);
         broker.wait_until_ready();
-        let bounds = client.retry("lead", |client| client.bounds("full", 0));
+        let bounds = client.retry("lead", |client| client.offset_range("full", 0));
         assert_eq!(bounds, (0, acknowledged));
         assert_eq!(
             produce(&mut client, "full", vec![b"x".to_vec()]),
@@ -97,7 +97,7 @@ fn lower_retention_and_topic_deletion_free_a_full_disk() {
             ("log.retention.check.interval.ms", "100"),
             ("log.segment.delete.delay.ms", "0"),
         ];
-        let mut broker = Broker::on_served_disk(&settings, FAULTFS, DISK_BYTES);
+        let mut broker = Broker::on_faultfs(&settings, FAULTFS, DISK_BYTES);
         let mut client = NodeClient::new(broker.port());
         for topic in ["kept", "large"] {
             assert_eq!(client.create_topic(topic, 1, &[KEEP_RECORDS]), Some(ErrorCode::NONE));
@@ -109,10 +109,10 @@ fn lower_retention_and_topic_deletion_free_a_full_disk() {
             );
         }
         // Room for little more than the records, even once preallocated space is released.
-        broker.served_disk().set_capacity((BATCHES + 2) * BATCH_BYTES as u64);
+        broker.faultfs().set_capacity((BATCHES + 2) * BATCH_BYTES as u64);
         let mut acknowledged = 0;
         assert_eq!(fill(&mut client, "kept", &mut acknowledged), ErrorCode::KAFKA_STORAGE_ERROR);
-        broker.logs("log directory is full");
+        broker.await_log("log directory is full");
         if is_deleted {
             assert_eq!(client.delete_topic("large"), Some(ErrorCode::NONE));
         } else {
@@ -121,7 +121,7 @@ fn lower_retention_and_topic_deletion_free_a_full_disk() {
                 broker.connection().alter_configs(ConfigResource::Topic("large"), &change);
             assert_eq!(altered, Ok(()));
         }
-        broker.logs("log directory has space again");
+        broker.await_log("log directory has space again");
         let accepted = client.retry("accept records again", |client| {
             Some(produce(client, "kept", vec![b"x".to_vec()]))
                 .filter(|(error, _)| *error == ErrorCode::NONE)
@@ -137,7 +137,7 @@ fn io_errors_take_only_their_log_dir_offline() {
     }
     for mode in [FailureMode::All, FailureMode::Writes, FailureMode::Syncs] {
         let settings = [("log.dirs", "{node_dir}/data/one,{node_dir}/data/two")];
-        let mut broker = Broker::on_served_disk(&settings, FAULTFS, DISK_BYTES);
+        let mut broker = Broker::on_faultfs(&settings, FAULTFS, DISK_BYTES);
         let mut client = NodeClient::new(broker.port());
         let (mut healthy, mut lost) = (None, None);
         for number in 0.. {
@@ -153,7 +153,7 @@ fn io_errors_take_only_their_log_dir_offline() {
             }
         }
         let (Some(healthy), Some(lost)) = (healthy, lost) else { panic!("two topics") };
-        broker.served_disk().set_failure(Some(("two", mode)));
+        broker.faultfs().set_failure(Some(("two", mode)));
         assert_eq!(
             produce(&mut client, &lost, vec![b"y".to_vec()]).0,
             ErrorCode::KAFKA_STORAGE_ERROR
@@ -162,16 +162,16 @@ fn io_errors_take_only_their_log_dir_offline() {
         broker.client().await_partitions(&lost, |partition| partition.leader == -1);
         // The broker also starts while the directory fails.
         broker.kill();
-        broker.start_again();
+        broker.start_and_wait();
         assert_eq!(produce(&mut client, &healthy, vec![b"y".to_vec()]), (ErrorCode::NONE, 2));
-        broker.served_disk().set_failure(None);
+        broker.faultfs().set_failure(None);
         broker.lose_power(Unsynced::Lost);
-        broker.start_again();
+        broker.start_and_wait();
         // The rejected record may or may not have been stored.
-        let (start, end) = client.retry("lead", |client| client.bounds(&lost, 0));
+        let (start, end) = client.retry("lead", |client| client.offset_range(&lost, 0));
         assert!(start == 0 && (1..=2).contains(&end), "{mode:?}: from {start} to {end}");
         assert_eq!(produce(&mut client, &lost, vec![b"z".to_vec()]), (ErrorCode::NONE, end));
-        let bounds = client.retry("lead", |client| client.bounds(&healthy, 0));
+        let bounds = client.retry("lead", |client| client.offset_range(&healthy, 0));
         assert_eq!(bounds, (0, 3), "{mode:?}");
     }
 }

@@ -51,7 +51,7 @@ fn recreated_topic_has_only_its_own_records_and_the_old_log_is_removed() {
             broker.stop()
         }
         assert!(!deleted_logs(&broker).is_empty(), "the old log is already gone");
-        broker.start_again();
+        broker.start_and_wait();
         broker.tool("get-offsets --topic again --time earliest").ok().prints("again:0:0");
         broker.tool("get-offsets --topic again --time latest").ok().prints("again:0:3");
         let consume = "console-consumer --topic again --partition 0 --offset earliest";
@@ -75,7 +75,7 @@ fn topics_groups_and_settings_survive_a_restart() {
         } else {
             broker.stop()
         }
-        broker.start_again();
+        broker.start_and_wait();
         broker.client().end_offsets("kept");
         broker.tool("topics --describe --topic kept").ok().prints(&described);
     }
@@ -101,7 +101,7 @@ fn full_disk_rejects_writes_and_keeps_acknowledged_records() {
     let code = fill(&broker, "full", &mut acknowledged);
     assert!(code.is_none_or(|code| code == STORAGE_ERROR), "{code:?}");
     assert!(acknowledged > 0, "{code:?}");
-    broker.logs("No space left on device");
+    broker.await_log("No space left on device");
     if target() == Target::Kafka {
         // Kafka exits when its last log directory fails.
         return;
@@ -119,13 +119,13 @@ fn full_disk_rejects_writes_and_keeps_acknowledged_records() {
     // The broker recovers from a kill on a full disk.
     broker.kill();
     fs::remove_file(filler(&broker, 1)).expect("removing");
-    broker.start_again();
+    broker.start_and_wait();
     assert_eq!(broker.client().end_offsets("full"), [acknowledged]);
     assert_eq!(fill(&broker, "full", &mut acknowledged), Some(STORAGE_ERROR));
     // A shutdown does not wait for space.
     broker.stop();
     fs::remove_file(filler(&broker, 2)).expect("removing");
-    broker.start_again();
+    broker.start_and_wait();
     assert_eq!(broker.client().end_offsets("full"), [acknowledged]);
 }
 
@@ -172,7 +172,7 @@ fn failed_log_dir_does_not_affect_the_others() {
     broker.tool(&format!("topics --describe --topic {healthy}")).ok().says("Leader: 1");
     // The broker starts with the directory offline, and does not recreate its logs elsewhere.
     broker.stop();
-    broker.start_again();
+    broker.start_and_wait();
     broker.client().end_offsets(&healthy);
     broker.tool(&describe).ok().says("Leader: none");
     produce_one(&broker, &healthy);
@@ -181,7 +181,7 @@ fn failed_log_dir_does_not_affect_the_others() {
     broker.stop();
     fs::remove_file(broker.path("more")).expect("removing");
     fs::rename(broker.path("away"), broker.path("more")).expect("renaming");
-    broker.start_again();
+    broker.start_and_wait();
     assert_eq!(broker.client().end_offsets(&lost), [acknowledged]);
     produce_one(&broker, &lost);
 }
@@ -250,7 +250,7 @@ fn kill_under_load(settings: &[(&str, &str)]) {
     ));
     consumer.wait_for("record_data");
     broker.kill();
-    broker.start_again();
+    broker.start_and_wait();
     // Both clients resume after the restart.
     producer.wait_for(RECORD_LONG_AFTER_THE_KILL);
     consumer.wait_for(RECORD_LONG_AFTER_THE_KILL);

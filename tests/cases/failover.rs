@@ -28,7 +28,7 @@ fn killed_leaders_are_replaced_and_rejoin_within_their_session() {
                 .filter(|it| it.0 == ErrorCode::NONE)
         });
         assert_eq!(stored, (ErrorCode::NONE, offset));
-        cluster.node(victim).start_again();
+        cluster.node(victim).start_and_wait();
         await_that("the node rejoins the ISR", || leader.partitions(TOPIC)[0].isr.len() == 3);
     }
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use blackbox::{Running, TIME_MAX};
+use blackbox::{Running, WAIT_TIMEOUT};
 use faultfs::{FailureMode, FaultFs, Unsynced};
 use tempfile::TempDir;
 
@@ -130,7 +130,7 @@ fn frozen_disk_neither_executes_nor_acknowledges_requests() {
     disk.faultfs.freeze_after(10);
     let line = "for i in 1 2 3 4 5; do printf $i > $i; sync $i . ; echo $i done; done";
     let writer = disk.shell(line);
-    assert!(disk.faultfs.wait_until_frozen(TIME_MAX));
+    assert!(disk.faultfs.wait_until_frozen(WAIT_TIMEOUT));
     writer.signal("KILL");
     disk.faultfs.power_off();
     let printed = writer.finish().fails().stdout;

@@ -259,7 +259,7 @@ fn acknowledged(client: &mut Client, sent: InFlight<ProduceRequest>) -> i64 {
 fn assert_healthy(broker: &Broker, end_offset: i64) {
     let produced = NodeClient::new(broker.port()).produce(TOPIC, 0, &Batch::default().encode());
     assert_eq!(produced, Some((ErrorCode::NONE, end_offset)));
-    let peak = broker.memory_bytes_most();
+    let peak = broker.peak_rss_bytes();
     assert!(peak < RSS_BYTES_MAX || target() == Target::Kafka, "peak RSS of {peak} bytes");
 }
 

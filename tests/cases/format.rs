@@ -14,12 +14,13 @@ fn formatted_directory_is_read_by_kafkas_tools() {
         .format(&format!("--cluster-id {CLUSTER_ID}"))
         .ok()
         .says(&format!("Formatting metadata directory {data} with metadata.version 4.4-IV2."));
-    broker.tool(&format!("storage info --config {}", broker.settings().display())).ok().prints(
-        &format!(
+    broker
+        .tool(&format!("storage info --config {}", broker.properties_file().display()))
+        .ok()
+        .prints(&format!(
             "Found log directory:\n  {data}\n\nFound metadata: {{cluster.id={CLUSTER_ID}, \
              directory.id=*, node.id=1, version=1}}"
-        ),
-    );
+        ));
     let checkpoint = "__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
     let dumped = broker
         .tool(&format!("dump-log --cluster-metadata-decoder --files {data}/{checkpoint}"))
@@ -92,8 +93,8 @@ fn no_initial_controllers_keeps_a_static_quorum() {
 
 #[test]
 fn invalid_initial_voters_format_nothing() {
-    let broker = Broker::prepare_member(1, free_port(), &[]);
-    broker.change_settings(|file| {
+    let broker = Broker::prepare_broker(1, free_port(), &[]);
+    broker.edit_properties(|file| {
         let lines = file.lines().filter(|line| !line.starts_with("controller.quorum."));
         let kept: String = lines.map(|line| format!("{line}\n")).collect();
         format!("{kept}controller.quorum.bootstrap.servers=127.0.0.1:{}\n", free_port())
@@ -111,7 +112,7 @@ fn invalid_initial_voters_format_nothing() {
 #[test]
 fn an_invalid_value_is_reported_with_its_key_and_line() {
     let broker = Broker::prepare(&[]);
-    broker.change_settings(|file| {
+    broker.edit_properties(|file| {
         let others: String = file
             .lines()
             .filter(|it| !it.starts_with("node.id"))
@@ -120,5 +121,5 @@ fn an_invalid_value_is_reported_with_its_key_and_line() {
         format!("# comment\nnode.id=1\nmy.key=a\\\n  b\n\nnode.id=\"1\"\n{others}")
     });
     let failed = broker.format(&format!("--cluster-id {CLUSTER_ID}")).fails();
-    failed.says(&format!("{}:6: invalid node.id '\"1\"'", broker.settings().display()));
+    failed.says(&format!("{}:6: invalid node.id '\"1\"'", broker.properties_file().display()));
 }

@@ -98,8 +98,8 @@ impl Nodes {
         let mut cluster = Cluster::prepare_combined(3, &settings);
         let admin_ports = NODES.map(|id| {
             let (node, port) = (cluster.node(id), free_port());
-            node.change_settings(|it| format!("{it}corelane.admin.listener=127.0.0.1:{port}\n"));
-            node.mount_served_disk(FAULTFS, DISK_BYTES);
+            node.edit_properties(|it| format!("{it}corelane.admin.listener=127.0.0.1:{port}\n"));
+            node.mount_faultfs(FAULTFS, DISK_BYTES);
             port
         });
         cluster.start_all();
@@ -126,7 +126,7 @@ impl Nodes {
     /// Returns how long the node took to leave every ISR. The others must carry on without it.
     fn fill(&mut self, node: i32, free_bytes: u64) -> Duration {
         let since = Instant::now();
-        self.cluster.node(node).served_disk().set_free(free_bytes);
+        self.cluster.node(node).faultfs().set_free(free_bytes);
         let is_absent = |it: &Partition| it.leader != node && !it.isr.contains(&node);
         let others = Vec::from_iter(NODES.into_iter().filter(|other| *other != node));
         await_that("the full broker has left every ISR", || {
@@ -150,7 +150,7 @@ impl Nodes {
     /// Returns how long the node took to rejoin every ISR. It then leads its partitions again.
     fn free(&mut self, node: i32) -> Duration {
         let since = Instant::now();
-        self.cluster.node(node).served_disk().set_capacity(DISK_BYTES);
+        self.cluster.node(node).faultfs().set_capacity(DISK_BYTES);
         await_that("every replica is in sync", || {
             self.partitions(&NODES).iter().all(|it| it.isr.len() == NODES.len())
         });
@@ -202,7 +202,8 @@ impl Nodes {
             let mut end = None;
             await_that("the partition has a leader", || {
                 // A deposed leader may still report an older high watermark.
-                let bounds = self.clients.iter_mut().filter_map(|it| it.bounds(topic, partition));
+                let bounds =
+                    self.clients.iter_mut().filter_map(|it| it.offset_range(topic, partition));
                 end = bounds.map(|(_, end)| end).max();
                 end.is_some()
             });

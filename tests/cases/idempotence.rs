@@ -4,7 +4,7 @@ use std::time::{Instant, SystemTime};
 
 use blackbox::connection::{pipeline, produce_result};
 use blackbox::wire::Batch;
-use blackbox::{Broker, Running, TIME_MAX, Target, target};
+use blackbox::{Broker, Running, Target, WAIT_TIMEOUT, target};
 use client::{Client, requests};
 use protocol::describe_producers_request::TopicRequest;
 use protocol::produce_response::PartitionProduceResponse;
@@ -34,7 +34,7 @@ impl RawProducer {
             transaction_timeout_ms: 60_000,
             ..Default::default()
         };
-        let deadline = Instant::now() + TIME_MAX;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let response = client.call_at(0, &request).expect("a response");
             match response.error_code {
@@ -225,7 +225,7 @@ fn idle_producer_state_expires() {
     raw.check(&[((0, 0, 1), (ErrorCode::NONE, 0))]);
     let started = Instant::now();
     while raw.describe("idem-old", 0) != (ErrorCode::NONE, None, 0) {
-        assert!(started.elapsed() < TIME_MAX, "the producer has not expired");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "the producer has not expired");
     }
     raw.check(&[((0, 77, 1), (ErrorCode::NONE, 1))]);
 }
@@ -255,7 +255,7 @@ fn producer_state_survives_clean_and_unclean_restarts() {
         } else {
             broker.stop()
         }
-        broker.start_again();
+        broker.start_and_wait();
         start(&broker).check(&[
             ((0, sequence + 2, 1), (ErrorCode::NONE, end + 2)),
             ((0, sequence + 4, 1), OUT_OF_ORDER),
@@ -280,7 +280,7 @@ fn a_java_producer_writes_each_record_once_though_the_broker_is_killed() {
     for _ in 0..kills {
         producer.wait_for("records sent");
         broker.kill();
-        broker.start_again();
+        broker.start_and_wait();
     }
     producer.finish().ok().says(&format!("{RECORDS} records sent"));
     let consumed = broker.client().read_values("idem-once", 0);

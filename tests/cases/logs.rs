@@ -170,7 +170,7 @@ fn metadata_snapshots_are_written_and_loaded() {
         .says("\"type\":\"TOPIC_RECORD\",\"version\":0,\"data\":{\"name\":\"snapped\"")
         .says("\"resourceName\":\"snapped\",\"name\":\"retention.ms\",\"value\":\"5000\"")
         .says("SnapshotFooter");
-    broker.start_again();
+    broker.start_and_wait();
     broker.tool("topics --describe --topic snapped").ok().says("retention.ms=5000");
     broker.tool("topics --describe --topic more-0").ok().says("PartitionCount: 20");
 }

@@ -43,7 +43,7 @@ fn kafka_metadata_renders_as_in_kafka() {
     let sasl = format!("127.0.0.1:{sasl_port}");
     edit_properties(&first, "\nlisteners=", &format!("\nlisteners=SASL_PLAINTEXT://{sasl},"));
     first.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-    first.start_again();
+    first.start_and_wait();
     create_metadata(&first, &["topics", "everything", &sasl]);
 
     let voters = setting(&first, "controller.quorum.voters");
@@ -57,7 +57,7 @@ fn kafka_metadata_renders_as_in_kafka() {
     let (_, own_controller) = own_controller.split_once(',').expect("two listeners");
     edit_properties(&second, &format!(",{own_controller}"), "");
     second.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-    second.start_again();
+    second.start_and_wait();
     create_metadata(&first, &["wait", "2", "replicated"]);
     second.stop();
     create_metadata(&first, &["shrunk", "move"]);
@@ -149,13 +149,13 @@ fn kafka_node(settings: &[(&str, &str)]) -> Broker {
 }
 
 fn edit_properties(broker: &Broker, part: &str, other: &str) {
-    let text = fs::read_to_string(broker.settings()).expect("reading");
+    let text = fs::read_to_string(broker.properties_file()).expect("reading");
     assert_eq!(text.matches(part).count(), 1, "{part} in\n{text}");
-    fs::write(broker.settings(), text.replace(part, other)).expect("writing settings");
+    fs::write(broker.properties_file(), text.replace(part, other)).expect("writing settings");
 }
 
 fn setting(broker: &Broker, key: &str) -> String {
-    let text = fs::read_to_string(broker.settings()).expect("reading");
+    let text = fs::read_to_string(broker.properties_file()).expect("reading");
     let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
     value.expect("the key is set").to_owned()
 }

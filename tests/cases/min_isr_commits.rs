@@ -44,7 +44,7 @@ fn a_commit_times_out_and_reads_see_committed_state() {
     let groups = Vec::from_iter(listed.groups.iter().map(|group| &*group.group_id));
     assert_eq!((listed.error_code, groups), (ErrorCode::NONE, vec!["g"]));
 
-    cluster.node(follower).start_again();
+    cluster.node(follower).start_and_wait();
     client.retry("commit again", |client| succeeds(client.commit("g", "t", 3)));
     assert_eq!(client.committed("g", "t"), Some(3));
 }

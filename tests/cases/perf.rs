@@ -60,8 +60,8 @@ fn verifiable_clients() {
     let produced = broker
         .kafka("verifiable-producer --topic verifiable --max-messages 20 --acks -1")
         .ok()
-        .reports(&json!({ "name": "tool_data", "sent": 20, "acked": 20 }))
-        .reports(&json!({
+        .prints_json(&json!({ "name": "tool_data", "sent": 20, "acked": 20 }))
+        .prints_json(&json!({
             "name": "producer_send_success", "value": "19", "offset": 19, "topic": "verifiable",
             "partition": 0,
         }));
@@ -73,12 +73,12 @@ fn verifiable_clients() {
     broker
         .kafka("verifiable-consumer --topic verifiable --group-id verifiable --max-messages 20")
         .ok()
-        .reports(&json!({
+        .prints_json(&json!({
             "name": "partitions_assigned",
             "partitions": [{ "topic": "verifiable", "partition": 0 }],
         }))
-        .reports(&json!({ "name": "records_consumed", "count": 20, "partitions": [consumed] }))
-        .reports(&json!({
+        .prints_json(&json!({ "name": "records_consumed", "count": 20, "partitions": [consumed] }))
+        .prints_json(&json!({
             "name": "offsets_committed", "offsets": [committed], "success": true,
         }));
 }

@@ -37,8 +37,8 @@ fn three_nodes_fall_back_to_epoll_where_io_uring_is_denied() {
         let settings = [(BACKEND, "auto"), ("min.insync.replicas", "2")];
         let mut cluster = Cluster::start_combined(3, &settings);
         replicate_across_a_failover(&mut cluster);
-        cluster.node(1).logs("falling back to another I/O backend");
-        cluster.node(1).logs("io_uring is not permitted for this process");
+        cluster.node(1).await_log("falling back to another I/O backend");
+        cluster.node(1).await_log("io_uring is not permitted for this process");
         assert_eq!(kernel_interfaces(cluster.node(1)), ["eventpoll"]);
     });
 }
@@ -91,7 +91,7 @@ fn a_cpu_quota_limits_the_threads_and_leaves_them_unpinned() {
              mount --bind own /proc/$$/cgroup && cd \"$OLDPWD\" && exec \"$@\""
         );
         broker.wrap(&["unshare", "--map-root-user", "--mount", "sh", "-c", &script, "quota"]);
-        broker.start_again();
+        broker.start_and_wait();
         assert_eq!(only_shard(&broker).1, own_cpus(), "{files}");
     }
 }
@@ -119,7 +119,7 @@ fn replicate_across_a_failover(cluster: &mut Cluster) {
     });
     let first = admin.retry("know the topic", |it| Some(it.partitions(TOPIC).first()?.leader));
     let mut producer = NodeClient::new(cluster.node(first).port());
-    producer.retry("lead", |client| client.bounds(TOPIC, 0));
+    producer.retry("lead", |client| client.offset_range(TOPIC, 0));
     // Large enough for sendfile and for several segments.
     let values: Vec<Vec<u8>> = (0..12).map(|byte| vec![byte; 200_000]).collect();
     for (offset, value) in (0..).zip(&values) {
@@ -133,10 +133,10 @@ fn replicate_across_a_failover(cluster: &mut Cluster) {
         Some(client.partitions(TOPIC).first()?.leader).filter(|id| ![-1, first].contains(id))
     });
     let mut consumer = NodeClient::new(cluster.node(leader).port());
-    await_that("the records are readable", || consumer.bounds(TOPIC, 0) == Some((0, 12)));
+    await_that("the records are readable", || consumer.offset_range(TOPIC, 0) == Some((0, 12)));
     assert!(consumer.read_all(TOPIC, 0).iter().map(|record| &record.value).eq(&values));
 
-    cluster.node(first).start_again();
+    cluster.node(first).start_and_wait();
     await_that("the ISR is complete", || admin.partitions(TOPIC)[0].isr.len() == 3);
     assert!(cluster.assert_identical_replicas(TOPIC, 0) > values.concat().len());
 }

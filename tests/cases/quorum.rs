@@ -20,7 +20,7 @@ fn standalone_node_writes_kafkas_metadata_log() {
         ("controller.quorum.voters", ""),
     ]);
     node.format(&format!("--cluster-id {CLUSTER_ID} --standalone")).ok();
-    node.start_again();
+    node.start_and_wait();
     let status = node.tool("metadata-quorum describe --status").ok().stdout;
     let fields = status.lines().filter_map(|line| line.split_once(':'));
     let fields: BTreeMap<&str, &str> = fields.map(|(name, value)| (name, value.trim())).collect();
@@ -219,7 +219,7 @@ fn killed_leader_is_replaced_and_rejoins_as_a_follower() {
         state.contains(&format!("\"leaderId\":{next},\"leaderEpoch\":{next_epoch}"))
     });
 
-    cluster.node(leader).start_again();
+    cluster.node(leader).start_and_wait();
     await_that("the old leader follows", || {
         let quorum = cluster.client().describe_quorum();
         let end_offset = |id: i32| {
@@ -250,7 +250,7 @@ fn leader_and_epoch(cluster: &Cluster) -> (i32, i32) {
 fn controllers_with_wildcard_listeners_are_reachable() {
     let mut cluster = Cluster::prepare(3, 1, &[]);
     for id in cluster.controllers() {
-        cluster.node(id).change_settings(|settings| {
+        cluster.node(id).edit_properties(|settings| {
             settings.replace("listeners=CONTROLLER://127.0.0.1:", "listeners=CONTROLLER://:")
         });
     }
@@ -270,7 +270,7 @@ fn broker_reregisters_immediately_after_a_controlled_shutdown() {
     let mut cluster = Cluster::start(1, 1, &[("broker.session.timeout.ms", "3600000")]);
     cluster.node(1).client().create_topic("orders", 1, &[]);
     cluster.node(1).stop();
-    cluster.node(1).start_again();
+    cluster.node(1).start_and_wait();
     cluster
         .client()
         .await_partitions("orders", |it| it.leader == 1 && it.replicas == [1] && it.isr == [1]);
@@ -374,8 +374,8 @@ fn voter_is_added_and_removed() {
     let mut second = Broker::prepare_controller(2, ports[1], &settings);
     first.format(&format!("--cluster-id {CLUSTER_ID} --standalone")).ok();
     second.format(&format!("--cluster-id {CLUSTER_ID} --no-initial-controllers")).ok();
-    first.start_again();
-    second.start_again();
+    first.start_and_wait();
+    second.start_and_wait();
     let row = |status: &str| {
         let tool = "metadata-quorum --bootstrap-controller {controller} describe --replication";
         let output = first.tool(tool).stdout;
@@ -386,7 +386,7 @@ fn voter_is_added_and_removed() {
     let client = TestClient::of_controllers([&first]);
     await_that("the second node fetches", || !client.describe_quorum().observers.is_empty());
     assert!(row("Observer").is_some(), "node 2 starts as an observer");
-    let config = second.settings().display().to_string();
+    let config = second.properties_file().display().to_string();
     let tool = "metadata-quorum --bootstrap-controller {controller}";
     first.tool(&format!("{tool} --command-config {config} add-controller")).ok().says("Added");
     await_that("node 2 is a voter", || client.describe_quorum().current_voters.len() == 2);
@@ -411,7 +411,7 @@ fn auto_join_adds_voters_and_replaces_a_lost_directory() {
     let mut nodes: Vec<Broker> = (1..).zip(ports).map(prepare).collect();
     for (node, quorum) in nodes.iter_mut().zip(["--standalone", OBSERVER, OBSERVER]) {
         node.format(&format!("--cluster-id {CLUSTER_ID} {quorum}")).ok();
-        node.start_again();
+        node.start_and_wait();
     }
     let client = TestClient::of_controllers(&nodes);
     let voters = || {
@@ -425,7 +425,7 @@ fn auto_join_adds_voters_and_replaces_a_lost_directory() {
     last.kill();
     std::fs::remove_dir_all(last.data()).expect("removing");
     last.format(&format!("--cluster-id {CLUSTER_ID} {OBSERVER}")).ok();
-    last.start_again();
+    last.start_and_wait();
     await_that("the third votes with its new directory", || {
         let after = voters();
         after.len() == 3 && after.iter().filter(|voter| !before.contains(voter)).count() == 1
@@ -492,7 +492,7 @@ fn voter_behind_the_log_start_fetches_a_snapshot() {
     let last = last_segment(cluster.node(lagging));
     await_that("the leader trims its log", || first_segment(cluster.node(leader)) > last);
 
-    cluster.node(lagging).start_again();
+    cluster.node(lagging).start_and_wait();
     await_that("the follower resets its log", || first_segment(cluster.node(lagging)) > last);
     let snapshots = |node: &Broker| metadata_files(node, ".checkpoint");
     assert!(!snapshots(cluster.node(lagging)).is_empty());
@@ -500,7 +500,7 @@ fn voter_behind_the_log_start_fetches_a_snapshot() {
     cluster.node(leader).kill();
     cluster.node(1).client().create_topic("afterwards", 1, &[]);
     cluster.node(lagging).stop();
-    cluster.node(lagging).start_again();
+    cluster.node(lagging).start_and_wait();
     cluster.node(1).tool("topics --list").ok().prints_in_any_order(&["meanwhile", "afterwards"]);
 }
 

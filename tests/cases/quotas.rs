@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use blackbox::connection::{self, assert_closed, ping};
 use blackbox::{
-    Broker, Certificates, Running, TIME_MAX, Target, await_that, free_port, kcat, target,
+    Broker, Certificates, Running, Target, WAIT_TIMEOUT, await_that, free_port, kcat, target,
 };
 use client::{Client, ConfigResource, ErrorKind, InFlight, requests};
 use protocol::{ApiVersionsRequest, ErrorCode};
@@ -33,7 +33,7 @@ fn waiting(port: u16) -> (Client, InFlight<ApiVersionsRequest>) {
     let sent = client.send(0, &ApiVersionsRequest::default()).expect("the connection is open");
     client.socket().set_read_timeout(Some(Duration::from_millis(200))).expect("a valid timeout");
     assert_eq!(client.read_frame().expect_err("the request waits").kind(), ErrorKind::Timeout);
-    client.socket().set_read_timeout(Some(TIME_MAX)).expect("a valid timeout");
+    client.socket().set_read_timeout(Some(WAIT_TIMEOUT)).expect("a valid timeout");
     (client, sent)
 }
 
@@ -49,14 +49,14 @@ fn add_external_listener(broker: &mut Broker, port: u16) -> String {
     let plain = format!("PLAINTEXT://{}", broker.address());
     let listeners = format!("{plain},CONTROLLER://127.0.0.1:{}", broker.controller_port());
     broker.stop();
-    broker.change_settings(|file| {
+    broker.edit_properties(|file| {
         format!(
             "{file}advertised.listeners={plain}\n\
              listeners={listeners},EXTERNAL://127.0.0.1:{port}\n\
              listener.security.protocol.map={PROTOCOLS}\n"
         )
     });
-    broker.start_again();
+    broker.start_and_wait();
     listeners
 }
 
@@ -157,7 +157,7 @@ fn listeners_are_added_and_removed_at_run_time() {
     await_served(new);
 
     broker.stop();
-    broker.start_again();
+    broker.start_and_wait();
     let added: Vec<_> = (0..4).map(|_| await_served(new)).collect();
     await_that("the file's listener is closed", || connection::open(external).is_err());
     let admin = &mut broker.connection();
@@ -191,7 +191,7 @@ fn a_listener_added_at_run_time_is_secured_or_stays_closed() {
     };
     if target() == Target::Corelane {
         assert_eq!(add("${env:PASSWORD}"), ErrorCode::NONE);
-        broker.logs("cannot add the listener");
+        broker.await_log("cannot add the listener");
         assert!(connection::open(port).is_err());
         assert_eq!(add("app-secret"), ErrorCode::INVALID_REQUEST);
         assert_eq!(

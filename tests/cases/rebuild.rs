@@ -50,7 +50,7 @@ fn written_by(program: Target, cleaning_step: &str, arguments: &[&str]) -> Broke
     let mut broker = Broker::prepare(&settings);
     broker.set_program(program);
     broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-    broker.start_again();
+    broker.start_and_wait();
     let workload = Workload::new(SEED, STEPS);
     data_interchange::run(&broker, workload.base_timestamp_ms, arguments);
     workload.run(&broker, cleaning_step);
@@ -73,7 +73,7 @@ fn check_rebuild(written: &Broker) {
     file.write_all(&partial_batch).expect("writing");
     let reference = broker.path("reference");
     let ends = rebuild_with_script(&broker.data(), &reference, INTERVAL_BYTES);
-    broker.start_again();
+    broker.start_and_wait();
     // A shutdown closes only the logs that have finished loading.
     let client = broker.client();
     for topic in client.call(&MetadataRequest { topics: None, ..Default::default() }).topics {

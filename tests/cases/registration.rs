@@ -11,10 +11,10 @@ fn fail_to_register(cluster: &mut Cluster, cluster_id: &str, id: i32) -> String 
     // Kafka spends a part of the timeout on its start.
     let timeout_ms = if target() == Target::Kafka { "20000" } else { "5000" };
     let settings = [("initial.broker.registration.timeout.ms", timeout_ms)];
-    let mut broker = Broker::prepare_member(id, controller, &settings);
+    let mut broker = Broker::prepare_broker(id, controller, &settings);
     broker.format(&format!("--cluster-id {cluster_id}")).ok();
     broker.launch();
-    broker.ends();
+    broker.await_exit();
     broker.log_text()
 }
 
@@ -49,13 +49,13 @@ fn paused_broker_exits_after_its_id_is_reused() {
     let mut cluster = Cluster::start(1, 1, &[("broker.session.timeout.ms", "2000")]);
     let controller = cluster.node(101).controller_port();
     cluster.node(1).signal("STOP");
-    let mut replacement = Broker::prepare_member(1, controller, &[]);
+    let mut replacement = Broker::prepare_broker(1, controller, &[]);
     replacement.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-    replacement.start_again();
-    replacement.logs("the broker is running");
+    replacement.start_and_wait();
+    replacement.await_log("the broker is running");
     cluster.node(1).signal("CONT");
-    cluster.node(1).ends();
-    cluster.node(1).logs("Another process was registered as broker 1");
+    cluster.node(1).await_exit();
+    cluster.node(1).await_log("Another process was registered as broker 1");
     replacement.client().create_topic("orders", 1, &[]);
 }
 

@@ -37,7 +37,7 @@ fn damaged_meta_properties_is_rewritten_from_the_metadata() {
     let kept = template.split_inclusive('\n').filter(|line| !line.starts_with("directory.id="));
     fs::write(&file, String::from_iter(kept) + &id).unwrap();
 
-    broker.start_again();
+    broker.start_and_wait();
     assert_eq!(client.read_values("orders", 0), ["a", "b"]);
     assert_eq!(client.produce("orders", 0, &["c"]), 2);
 }
@@ -72,8 +72,8 @@ fn log_moved_offline_keeps_its_start_and_cleaner_offsets() {
     }
 
     // Without the cleaner, its offset can only come from the moved entry.
-    broker.change_settings(|file| format!("{file}log.cleaner.enable=false\n"));
-    broker.start_again();
+    broker.edit_properties(|file| format!("{file}log.cleaner.enable=false\n"));
+    broker.start_and_wait();
     assert_eq!(client.start_offset("table", 0), 1);
     assert_eq!(client.read_values("table", 0)[..2], ["1", "3"]);
     assert_eq!(client.produce_keyed("table", 0, &[("d", "4")]), end_offset);
@@ -95,7 +95,7 @@ fn deleted_topic_is_restored_from_its_delete_directory() {
     let saved = broker.path("saved");
     fs::rename(delete_directory(&broker).expect("a shutdown keeps it"), &saved).unwrap();
 
-    broker.start_again();
+    broker.start_and_wait();
     client.create_topic("orders", 1, &[]);
     assert_eq!(client.end_offset("orders", 0), 0);
     broker.stop();
@@ -104,7 +104,7 @@ fn deleted_topic_is_restored_from_its_delete_directory() {
     fs::rename(&log, broker.path("empty")).unwrap();
     fs::rename(&saved, &log).unwrap();
 
-    broker.start_again();
+    broker.start_and_wait();
     assert_eq!(client.produce("orders", 0, &["c"]), 2);
     assert_eq!(client.read_values("orders", 0), ["a", "b", "c"]);
 }

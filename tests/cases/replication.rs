@@ -73,7 +73,7 @@ fn read_partition(ports: &[u16], partition: i32) -> Vec<PlainRecord> {
     let mut end = None;
     while end.is_none_or(|end| found.last().map_or(0, |last| last.offset + 1) < end) {
         for broker in &mut brokers {
-            let Some((_, known_end)) = broker.bounds(TOPIC, partition) else { continue };
+            let Some((_, known_end)) = broker.offset_range(TOPIC, partition) else { continue };
             end = Some(known_end);
             let from = found.last().map_or(0, |last| last.offset + 1);
             if let Some(Ok(records)) = broker.fetch(TOPIC, partition, from) {
@@ -125,7 +125,7 @@ pub(crate) fn run_with_faults(
         if is_paused {
             node.signal("CONT")
         } else {
-            node.start_again()
+            node.start_and_wait()
         }
         cluster.node(1).client().await_partitions(TOPIC, |it| it.isr.len() == it.replicas.len());
         done += 1;

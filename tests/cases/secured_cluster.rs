@@ -38,7 +38,7 @@ const LOGIN: &str = "sasl.jaas.config=org.apache.kafka.common.security.scram.Scr
 fn launch(node: &mut Broker, id: i32, files: &Certificates, more: &str) {
     let name = format!("node{id}");
     files.issue(&name, "ca");
-    node.change_settings(|before| {
+    node.edit_properties(|before| {
         let (before, stores) = (before.replace("PLAINTEXT", "SASL_SSL"), files.properties(&name));
         format!("{before}{SETTINGS}{more}{stores}listener.name.sasl_ssl.scram-sha-256.{LOGIN}")
     });
@@ -110,7 +110,7 @@ fn a_kafka_node_is_taken_over_with_its_users_and_acls() {
     };
     node.set_program(Target::Kafka);
     launch(&mut node, 1, &files, "");
-    node.logs("Kafka Server started");
+    node.await_log("Kafka Server started");
     grant_app(&files, node.port());
     let produce = "console-producer --topic app-orders --sync --request-timeout-ms 60000 \
                    --message-send-max-retries 1000";
@@ -118,7 +118,7 @@ fn a_kafka_node_is_taken_over_with_its_users_and_acls() {
     node.stop();
     node.set_program(Target::Corelane);
     node.launch();
-    node.logs("the broker is running");
+    node.await_log("the broker is running");
     as_app(&node, "-C -c 1 -o beginning -t app-orders").ok().prints("from Kafka");
     as_app(&node, "-C -e -t payroll").fails().says("Topic authorization failed");
 }

@@ -18,8 +18,8 @@ fn metadata(broker: &Broker, topic: &str) -> (ErrorCode, usize) {
 #[test]
 fn auto_creation_runs_in_the_background_with_the_defaults_of_the_broker() {
     let mut cluster = Cluster::prepare(1, 2, &[]);
-    cluster.node(101).change_settings(|file| format!("{file}num.partitions=2\n"));
-    cluster.node(1).change_settings(|file| format!("{file}num.partitions=5\n"));
+    cluster.node(101).edit_properties(|file| format!("{file}num.partitions=2\n"));
+    cluster.node(1).edit_properties(|file| format!("{file}num.partitions=5\n"));
     cluster.start_all();
     for (broker, topic, partitions) in [(1, "explicit", 5), (2, "inherited", 2)] {
         let broker = cluster.node(broker);
@@ -30,7 +30,7 @@ fn auto_creation_runs_in_the_background_with_the_defaults_of_the_broker() {
 
     cluster.node(101).kill();
     assert_eq!(metadata(cluster.node(1), "later"), (UNKNOWN_TOPIC_OR_PARTITION, 0));
-    cluster.node(101).start_again();
+    cluster.node(101).start_and_wait();
     await_that("the topic is created", || {
         metadata(cluster.node(1), "later") == (ErrorCode::NONE, 5)
     });

@@ -66,7 +66,7 @@ fn kill_each_node(programs: [Target; 3]) {
     for id in NODES {
         cluster.node(id).kill();
         run_round(&mut cluster, &[id % 3 + 1, (id + 1) % 3 + 1], id);
-        cluster.node(id).start_again();
+        cluster.node(id).start_and_wait();
         cluster.node(id).client().await_full_isrs();
     }
 

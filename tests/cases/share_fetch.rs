@@ -104,7 +104,7 @@ impl Script {
                 (_, [member, "disconnect"]) => drop(self.members.remove(*member)),
                 (_, [_, "restart"]) => {
                     self.broker.kill();
-                    self.broker.start_again();
+                    self.broker.start_and_wait();
                     let latest = json!({"ReplicaId": -1, "Timestamp": -1});
                     Client::connect(self.broker.port()).await_ok("ListOffsets", 7, latest);
                 }

@@ -58,7 +58,7 @@ fn state_is_fenced_merged_pruned_reloaded_and_deleted_with_its_topic() {
         log_offset(&mut client, -1) - log_offset(&mut client, -2) == 1
     });
     broker.stop();
-    broker.start_again();
+    broker.start_and_wait();
     let mut client = Client::connect(broker.port());
     client.await_ok("ReadShareGroupStateSummary", 1, json!({"TopicId": topic}));
     check(&mut client, &topic, LAST_READ);

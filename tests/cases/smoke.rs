@@ -15,7 +15,7 @@ fn three_nodes_replicate_a_record_and_serve_it_after_the_leader_stops() {
     });
     let first_leader = admin.partitions(TOPIC)[0].leader;
     let mut producer = NodeClient::new(cluster.node(first_leader).port());
-    producer.retry("lead", |client| client.bounds(TOPIC, 0));
+    producer.retry("lead", |client| client.offset_range(TOPIC, 0));
     let batch = Batch { values: vec![b"hello".to_vec()], ..Batch::default() }.encode();
     assert_eq!(producer.produce(TOPIC, 0, &batch), Some((ErrorCode::NONE, 0)));
 
@@ -25,10 +25,10 @@ fn three_nodes_replicate_a_record_and_serve_it_after_the_leader_stops() {
         Some(client.partitions(TOPIC)[0].leader).filter(|id| ![-1, first_leader].contains(id))
     });
     let mut consumer = NodeClient::new(cluster.node(leader).port());
-    await_that("the record is readable", || consumer.bounds(TOPIC, 0) == Some((0, 1)));
+    await_that("the record is readable", || consumer.offset_range(TOPIC, 0) == Some((0, 1)));
     assert_eq!(consumer.read_all(TOPIC, 0)[0].value, b"hello");
 
-    cluster.node(first_leader).start_again();
+    cluster.node(first_leader).start_and_wait();
     await_that("the ISR is complete", || admin.partitions(TOPIC)[0].isr.len() == 3);
     assert_eq!(cluster.assert_identical_replicas(TOPIC, 0), batch.len());
 }

@@ -61,7 +61,7 @@ fn a_stalled_disk_delays_neither_another_disk_nor_heartbeats() {
         ("replica.high.watermark.checkpoint.interval.ms", "100"),
         ("log.segment.delete.delay.ms", "0"),
     ];
-    let mut broker = Broker::on_served_disk(&settings, FAULTFS, DISK_BYTES);
+    let mut broker = Broker::on_faultfs(&settings, FAULTFS, DISK_BYTES);
     let mut client = NodeClient::new(broker.port());
     let topics = ["a", "b", "c", "d"];
     for topic in topics {
@@ -75,11 +75,11 @@ fn a_stalled_disk_delays_neither_another_disk_nor_heartbeats() {
     };
     // After a restart, the first record can only come from the file.
     broker.stop();
-    broker.start_again();
+    broker.start_and_wait();
     assert_eq!(produce(&mut client, written), 1);
     let [mut producer, mut consumer, mut admin] = [(); 3].map(|()| broker.connection());
 
-    let [.., disk] = broker.served_disk().wrapper();
+    let [.., disk] = broker.faultfs().wrapper();
     let (paused, since) = (Paused::new(disk.parse().unwrap()), Instant::now());
     // An append, a read, a query for free space, a rename and a new directory, beside checkpoints.
     let append = producer.send(8, &requests::produce(written, 0, -1, batch())).unwrap();
@@ -97,8 +97,8 @@ fn a_stalled_disk_delays_neither_another_disk_nor_heartbeats() {
         end += 1;
         std::thread::sleep(Duration::from_millis(100));
     }
-    assert!(!broker.log_text().contains("fencing broker"), "{}", broker.end_of_log());
-    assert_eq!(client.bounds(written, 0), Some((0, 2)), "the append is not acknowledged");
+    assert!(!broker.log_text().contains("fencing broker"), "{}", broker.log_tail());
+    assert_eq!(client.offset_range(written, 0), Some((0, 2)), "the append is not acknowledged");
     drop(paused);
 
     assert_eq!(produce_result(&producer.receive(append).unwrap()), (ErrorCode::NONE, 2));
@@ -125,7 +125,7 @@ fn a_follower_with_a_stalled_disk_replicates_the_partitions_of_its_other_disk() 
         ("min.insync.replicas", "2"),
     ];
     let mut cluster = Cluster::prepare_combined(2, &settings);
-    cluster.node(2).mount_served_disk(FAULTFS, DISK_BYTES);
+    cluster.node(2).mount_faultfs(FAULTFS, DISK_BYTES);
     cluster.start_all();
     let (mut client, topics) = (NodeClient::new(cluster.node(1).port()), ["a", "b"]);
     for topic in topics {
@@ -139,7 +139,7 @@ fn a_follower_with_a_stalled_disk_replicates_the_partitions_of_its_other_disk() 
         panic!("each directory has one log: {healthy:?}, {stalled:?}");
     };
 
-    let [.., disk] = follower.served_disk().wrapper();
+    let [.., disk] = follower.faultfs().wrapper();
     let paused = Paused::new(disk.parse().unwrap());
     let append = producer.send(8, &requests::produce(stalled, 0, -1, batch())).unwrap();
     let segments = ["data", "second"]
@@ -150,7 +150,7 @@ fn a_follower_with_a_stalled_disk_replicates_the_partitions_of_its_other_disk() 
     for end in 1..25 {
         assert_eq!(client.produce(healthy, 0, &batch()), Some((ErrorCode::NONE, end)));
     }
-    assert_eq!(client.bounds(stalled, 0), Some((0, 1)), "the append is not acknowledged");
+    assert_eq!(client.offset_range(stalled, 0), Some((0, 1)), "the append is not acknowledged");
     drop(paused);
 
     assert_eq!(produce_result(&producer.receive(append).unwrap()), (ErrorCode::NONE, 1));

@@ -42,7 +42,7 @@ fn log_dir_of_another_node_is_rejected() {
     let voters = format!("2@127.0.0.1:{}", blackbox::free_port());
     Broker::fails_to_start(&broker, &[("node.id", "2"), ("controller.quorum.voters", &voters)])
         .rejected(&["meta.properties"], "node.id is 2, but node 1 wrote");
-    broker.start_again();
+    broker.start_and_wait();
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn log_dir_of_another_cluster_is_rejected() {
         .rejected(&["cluster.id"], "belong to one cluster")
         .says("b3RoZXItY2x1c3Rlci0xMA");
     fs::write(&path, text).expect("writing");
-    broker.start_again();
+    broker.start_and_wait();
 }
 
 #[test]
@@ -73,10 +73,11 @@ fn aliased_log_dirs_are_rejected() {
             .says(&broker.path(other).display().to_string());
     }
     // Identical entries are deduplicated.
-    let settings = fs::read_to_string(broker.settings()).expect("reading");
+    let settings = fs::read_to_string(broker.properties_file()).expect("reading");
     let data = broker.data().display().to_string();
-    fs::write(broker.settings(), format!("{settings}log.dirs={data},{data}\n")).expect("writing");
-    broker.start_again();
+    fs::write(broker.properties_file(), format!("{settings}log.dirs={data},{data}\n"))
+        .expect("writing");
+    broker.start_and_wait();
 }
 
 #[test]
@@ -88,8 +89,8 @@ fn inaccessible_log_dir_is_reported() {
     let mut broker = Broker::start(&[]);
     broker.stop();
     let dir = broker.data().display().to_string();
-    Broker::fails_to_start_as_nobody(&broker).says(&dir).says("Permission denied");
-    broker.start_again();
+    Broker::fails_to_start_unprivileged(&broker).says(&dir).says("Permission denied");
+    broker.start_and_wait();
 }
 
 #[test]
@@ -128,7 +129,7 @@ fn an_invalid_config_is_named_with_its_value() {
 
 #[test]
 fn unwritable_stderr_does_not_stop_the_broker() {
-    let broker = Broker::without_log();
+    let broker = Broker::with_unwritable_stderr();
     // An oversized frame makes the broker log a line.
     let mut client = broker.connection();
     client.send_bytes(&i32::MAX.to_be_bytes()).expect("the broker reads");

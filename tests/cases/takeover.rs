@@ -21,7 +21,7 @@ impl Node {
         certificates.issue("node", "ca");
         let stores = certificates.properties("node");
         let admin = format!("{SCRAM} username=\"admin\" password=\"admin-secret\";");
-        broker.change_settings(|file| {
+        broker.edit_properties(|file| {
             format!(
                 "{}{stores}\
                  listener.security.protocol.map=CLIENT:SASL_SSL,CONTROLLER:SSL\n\
@@ -110,5 +110,5 @@ fn users_acls_and_quotas_of_a_secured_kafka_node_stay_in_force() {
     node.kcat(alice, "-C -e -t payroll").finish().fails().says("Topic authorization failed");
     node.kcat(bob, "-C -e -t orders-eu").finish().fails().says("Topic authorization failed");
     let _client = node.kcat(("alice", "wrong"), "-L");
-    node.broker.logs("wrong password");
+    node.broker.await_log("wrong password");
 }

@@ -87,7 +87,7 @@ fn no_partition_collides_with_a_file_of_the_log_directory() {
         let suffix = name.rsplit_once('-').map_or("", |(_, suffix)| suffix);
         assert!(suffix.parse::<u32>().is_err(), "{name} is also a partition's name");
     }
-    broker.start_again();
+    broker.start_and_wait();
     assert_eq!(broker.client().read_values(".reserve", 0), ["a"]);
 }
 

@@ -58,8 +58,8 @@ fn check_api(line: &str, id: i16, words: &[&str]) {
     assert_eq!(key.name(), *name, "{line}");
     assert_eq!(range(key.advertised_versions(false)), *stable, "{line}");
     assert_eq!(range(key.advertised_versions(true)), *unstable, "{line}");
-    assert_eq!(key.is_taken_by(Listener::Broker).to_string(), *broker, "{line}");
-    assert_eq!(key.is_taken_by(Listener::Controller).to_string(), *controller, "{line}");
+    assert_eq!(key.is_served_by(Listener::Broker).to_string(), *broker, "{line}");
+    assert_eq!(key.is_served_by(Listener::Controller).to_string(), *controller, "{line}");
     let versions = key.versions().map_or(0, |(first, last)| last - first + 1);
     assert_eq!(headers.len(), usize::try_from(versions).expect("counted"), "{line}");
     for header in headers {

@@ -144,7 +144,7 @@ impl Nodes {
     fn secure(&mut self, id: i32) {
         let Some(certificates) = &self.certificates else { return };
         let (stores, login) = (certificates.properties("node"), login("node"));
-        self.cluster.node(id).change_settings(|file| {
+        self.cluster.node(id).edit_properties(|file| {
             format!("{file}{SECURITY}{stores}listener.name.sasl_ssl.scram-sha-256.{login}")
         });
     }

@@ -10,7 +10,7 @@ pub(crate) enum Condition {
 
 impl Condition {
     pub(crate) fn of(versions: Versions, within: Versions) -> Condition {
-        let both = versions.and(within);
+        let both = versions.intersection(within);
         if both.is_empty() {
             return Condition::Never;
         }
@@ -44,12 +44,12 @@ impl Condition {
 
 /// Whether the field is generated as an `ErrorCode` instead of an `i16`.
 pub(crate) fn is_error_code(field: &Field) -> bool {
-    field.of == Type::Int16 && field.name.ends_with("ErrorCode")
+    field.field_type == Type::Int16 && field.name.ends_with("ErrorCode")
 }
 
 /// The field's Rust type, without `Option`.
 pub(crate) fn rust_type(field: &Field) -> String {
-    if is_error_code(field) { "ErrorCode".to_owned() } else { type_name(&field.of) }
+    if is_error_code(field) { "ErrorCode".to_owned() } else { type_name(&field.field_type) }
 }
 
 fn type_name(of: &Type) -> String {
@@ -87,7 +87,7 @@ pub(crate) fn default_value(field: &Field) -> String {
         return "None".to_owned();
     }
     let given = field.default.as_deref();
-    let value = match &field.of {
+    let value = match &field.field_type {
         _ if is_error_code(field) => format!("ErrorCode({})", given.unwrap_or("0")),
         Type::Bool => given.unwrap_or("false").to_owned(),
         Type::Float64 => given.unwrap_or("0.0").to_owned(),
@@ -107,15 +107,15 @@ pub(crate) fn default_value(field: &Field) -> String {
 /// An expression that is true if `value` differs from the field's default.
 pub(crate) fn differs_from_default(field: &Field, value: &str) -> String {
     let empty_by_default =
-        matches!(field.of, Type::String | Type::Bytes | Type::Array(_) | Type::Records);
+        matches!(field.field_type, Type::String | Type::Bytes | Type::Array(_) | Type::Records);
     match (field.is_option(), field.default.as_deref()) {
         (true, Some("null")) => format!("{value}.is_some()"),
-        (true, _) if field.of == Type::Records => format!("{value}.is_some()"),
+        (true, _) if field.field_type == Type::Records => format!("{value}.is_some()"),
         (true, _) if empty_by_default => {
             format!("!{value}.as_ref().is_some_and(|value| value.is_empty())")
         }
         (false, _) if empty_by_default => format!("!{value}.is_empty()"),
-        (false, _) if field.of == Type::Bool => {
+        (false, _) if field.field_type == Type::Bool => {
             let negation = if field.default.as_deref() == Some("true") { "!" } else { "" };
             format!("{negation}{value}")
         }

@@ -75,7 +75,7 @@ pub struct Field {
     /// The name in the schema.
     pub name: String,
     /// The field's type.
-    pub of: Type,
+    pub field_type: Type,
     /// The versions that include the field.
     pub versions: Versions,
     /// The versions in which it may be null.
@@ -128,7 +128,7 @@ impl Versions {
 
     /// The intersection of two ranges.
     #[must_use]
-    pub fn and(self, other: Versions) -> Versions {
+    pub fn intersection(self, other: Versions) -> Versions {
         let (first, last) = (self.first.max(other.first), self.last.min(other.last));
         if first > last { Versions::NONE } else { Versions { first, last } }
     }
@@ -175,7 +175,7 @@ impl Field {
 
     /// The name of the field's structure type, or that of its array elements.
     pub fn structure(&self) -> Option<&str> {
-        match &self.of {
+        match &self.field_type {
             Type::Structure(name) => Some(name),
             Type::Array(of) => match of.as_ref() {
                 Type::Structure(name) => Some(name),
@@ -202,7 +202,7 @@ impl Schema {
             for field in structure.fields.iter().filter(|field| !field.fields.is_empty()) {
                 if let Some(name) = field.structure() {
                     let (name, fields) = (name.to_owned(), field.fields.clone());
-                    let versions = field.versions.and(structure.versions);
+                    let versions = field.versions.intersection(structure.versions);
                     all.push(Structure { name, versions, fields });
                 }
             }

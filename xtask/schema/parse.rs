@@ -119,7 +119,7 @@ fn field(content: &str, fields: Vec<Field>) -> Result<Field, String> {
     let range = versions(words.next().ok_or("the versions are missing")?)?;
     let mut field = Field {
         name: name.to_owned(),
-        of,
+        field_type: of,
         versions: range,
         nullable: Versions::NONE,
         tag: None,

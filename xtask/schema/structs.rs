@@ -65,7 +65,7 @@ impl Generator<'_> {
 
     /// The versions in which the structure's code runs.
     fn range(&self) -> Versions {
-        self.structure.versions.and(self.schema.versions)
+        self.structure.versions.intersection(self.schema.versions)
     }
 
     fn flexible(&self) -> Condition {
@@ -82,7 +82,7 @@ impl Generator<'_> {
 
     /// Whether null may be written, in the versions that have the field.
     fn nullable(&self, field: &Field) -> Condition {
-        Condition::of(field.nullable, field.versions.and(self.range()))
+        Condition::of(field.nullable, field.versions.intersection(self.range()))
     }
 
     fn tagged(&self) -> Vec<&Field> {
@@ -100,7 +100,7 @@ impl Generator<'_> {
             self.range()
         );
         for field in &self.structure.fields {
-            let mut doc = format!("`{}`, versions {}", field.of, field.versions);
+            let mut doc = format!("`{}`, versions {}", field.field_type, field.versions);
             if field.is_option() {
                 let _ = write!(doc, ", null in {}", field.nullable);
             }
@@ -184,7 +184,7 @@ impl Generator<'_> {
         };
         let nullable = self.nullable(field);
         let length = format!("{flexible}, \"{name}\"");
-        match &field.of {
+        match &field.field_type {
             Type::String => nullable.choose(
                 &format!("decoder.nullable_string(&mut {place}, {length});"),
                 &format!("decoder.string({value}, {length});"),
@@ -303,7 +303,7 @@ impl Generator<'_> {
             let place = place(field);
             return value(&place, &format!("&{place}"));
         }
-        let null = match (&field.of, field.tag) {
+        let null = match (&field.field_type, field.tag) {
             (Type::String, _) => format!("{writer}.null_string({flexible});"),
             (Type::Structure(_), Some(_)) => format!("{writer}.i8(0);"),
             (Type::Structure(_), None) => format!("{writer}.i8(-1);"),
@@ -311,7 +311,7 @@ impl Generator<'_> {
         };
         let reject = format!("{writer}.fail(EncodeError::Null {{ field: \"{name}\" }});");
         let mut some = value("value", "value");
-        if matches!(field.of, Type::Structure(_)) {
+        if matches!(field.field_type, Type::Structure(_)) {
             let marked = format!("{writer}.i8(1);");
             some = format!("{} {some}", self.nullable(field).choose(&marked, ""));
         }
@@ -329,7 +329,7 @@ fn place(field: &Field) -> String {
 
 fn write_value(field: &Field, flexible: &str, writer: &str, place: &str, borrowed: &str) -> String {
     let name = &field.name;
-    match &field.of {
+    match &field.field_type {
         Type::String => format!("{writer}.string({borrowed}, {flexible}, \"{name}\");"),
         Type::Bytes => format!("{writer}.bytes({borrowed}, {flexible}, \"{name}\");"),
         Type::Records => format!("{writer}.records({borrowed}, {flexible}, \"{name}\");"),

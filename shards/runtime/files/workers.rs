@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use api::Token;
 use base::{Instant, SortedMap};
-use uring::{Bell, DiskPool, DiskQueue, JobQueue, Operation, QueueKind, Ring};
+use uring::{DiskPool, DiskQueue, EventFd, JobQueue, Operation, QueueKind, Ring};
 
 use super::jobs::{Job, JobResult};
 use super::reclaimer::Reclaimer;
@@ -33,7 +33,7 @@ pub(super) struct Workers {
     /// would otherwise wake up, preempt the core and sleep again for each short job.
     path_jobs: Vec<(DiskQueue, Box<dyn FnOnce() + Send>)>,
     /// Wakes the core.
-    eventfd: Arc<Bell>,
+    eventfd: Arc<EventFd>,
     /// Whether a job has notified the eventfd since the core last checked for results.
     is_notified: Arc<AtomicBool>,
     shared: Arc<Shared>,

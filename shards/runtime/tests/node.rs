@@ -245,7 +245,7 @@ fn fail_effect_stops_the_node_with_its_message() {
     let make = || {
         let failing = machine(|_, event, effects: &mut Effects<u64>| {
             if let Event::Started = event {
-                effects.push(Effect::Fail { sentence: "The disk is broken.".to_owned() });
+                effects.push(Effect::Fail { message: "The disk is broken.".to_owned() });
                 // The other effects of the failing turn must be dropped.
                 effects.request(ShardId(1), 1);
             }

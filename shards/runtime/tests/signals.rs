@@ -39,7 +39,7 @@ fn node(role: &str) -> ExitCode {
     let fails = role == "node-fails";
     let script = machine(move |_, event, effects: &mut Effects<u64>| match event {
         Event::Started if fails => {
-            effects.push(Effect::Fail { sentence: "Fatal error.".to_owned() });
+            effects.push(Effect::Fail { message: "Fatal error.".to_owned() });
         }
         Event::Started => println!("started"),
         Event::Stop => println!("stopping"),

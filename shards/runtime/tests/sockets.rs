@@ -158,7 +158,7 @@ fn closing_with_flush_sends_everything_first_and_without_ends_at_once() {
         } else {
             assert!(received.len() < BYTES);
         }
-        assert_eq!(closed(&events, socket), CloseReason::Asked);
+        assert_eq!(closed(&events, socket), CloseReason::Requested);
     }
     stop(node);
 }

@@ -53,7 +53,7 @@ pub(super) fn perform(operation: Operation) -> Outcome {
             };
             retry(|| fs::fadvise(&*file, position, NonZeroU64::new(length), advice))
         }
-        Operation::WatchReadable(_)
+        Operation::PollReadable(_)
         | Operation::AwaitWritable(_)
         | Operation::PollEventFd(_)
         | Operation::Accept(_) => unreachable!("{operation:?} is not a file operation"),

@@ -14,7 +14,7 @@ use rustix::event::epoll::EventFlags;
 use self::poller::Poller;
 use super::blocking::{self, Outcome};
 use super::{DiskQueue, OPERATIONS_MAX, Wait, accept_waiting};
-use crate::eventfd::Bell;
+use crate::eventfd::EventFd;
 use crate::operation::{Completion, Operation, OperationId};
 use crate::pool::DiskPool;
 
@@ -31,7 +31,7 @@ pub(super) struct Epoll<U> {
     outcome_sender: Sender<(Token, Outcome)>,
     outcomes: Receiver<(Token, Outcome)>,
     /// Notified by other rings and by the pool.
-    eventfd: Arc<Bell>,
+    eventfd: Arc<EventFd>,
     /// The kernel was polled since completions were last taken.
     is_polled: bool,
     /// The eventfd was notified since completions were last taken.
@@ -56,7 +56,7 @@ struct Registration {
 
 impl<U: Copy> Epoll<U> {
     pub(super) fn new() -> io::Result<Self> {
-        let (poller, eventfd) = (Poller::new()?, Arc::new(Bell::new()?));
+        let (poller, eventfd) = (Poller::new()?, Arc::new(EventFd::new()?));
         // Every write to an eventfd is an edge, so it never needs to be read.
         poller.add(eventfd.as_fd(), EventFlags::IN | EventFlags::ET)?;
         let (outcome_sender, outcomes) = channel();
@@ -74,7 +74,7 @@ impl<U: Copy> Epoll<U> {
         })
     }
 
-    pub(super) fn handle(&self) -> Arc<Bell> {
+    pub(super) fn handle(&self) -> Arc<EventFd> {
         Arc::clone(&self.eventfd)
     }
 
@@ -217,7 +217,7 @@ impl<U> AsFd for Epoll<U> {
 /// The descriptor and events that an operation waits for; none for a file operation.
 fn interest(operation: &Operation) -> Option<(BorrowedFd<'_>, EventFlags)> {
     match operation {
-        Operation::WatchReadable(socket) => Some((socket.as_fd(), INPUT | EventFlags::ET)),
+        Operation::PollReadable(socket) => Some((socket.as_fd(), INPUT | EventFlags::ET)),
         Operation::AwaitWritable(socket) => {
             Some((socket.as_fd(), EventFlags::OUT | EventFlags::ET))
         }

@@ -25,7 +25,7 @@ use self::readiness::Readiness;
 use super::blocking::Outcome;
 use super::epoll::Epoll;
 use super::{DiskQueue, OPERATIONS_MAX, Wait, accept_waiting};
-use crate::eventfd::Bell;
+use crate::eventfd::EventFd;
 use crate::operation::{Completion, Operation, OperationId};
 
 /// A longer timeout is left to the [`Alarm`].
@@ -77,7 +77,7 @@ impl<U: Copy> Glommio<U> {
         })
     }
 
-    pub(super) fn handle(&self) -> Arc<Bell> {
+    pub(super) fn handle(&self) -> Arc<EventFd> {
         self.fallback.handle()
     }
 
@@ -86,7 +86,7 @@ impl<U: Copy> Glommio<U> {
             panic!("{OPERATIONS_MAX} operations are in flight on one ring");
         };
         let input = match &operation {
-            Operation::WatchReadable(socket) => Some(socket.as_fd()),
+            Operation::PollReadable(socket) => Some(socket.as_fd()),
             Operation::Accept(listener) => Some(listener.as_fd()),
             Operation::AwaitWritable(_) | Operation::PollEventFd(_) => None,
             _ if self.pool.has_idle_thread() => {
@@ -194,8 +194,8 @@ impl<U: Copy> Glommio<U> {
         match (mem::replace(&mut poll.had_input, has_input), has_input, &poll.operation) {
             (_, false, _) => self.undelegate(token),
             (false, true, _) => self.on_input(token),
-            (true, true, Operation::WatchReadable(socket)) if delegated.is_none() => {
-                let operation = Operation::WatchReadable(Arc::clone(socket));
+            (true, true, Operation::PollReadable(socket)) if delegated.is_none() => {
+                let operation = Operation::PollReadable(Arc::clone(socket));
                 self.delegate(token, DiskQueue::default(), operation);
             }
             (true, true, _) => {}

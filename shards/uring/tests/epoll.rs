@@ -45,13 +45,13 @@ fn a_stalled_disk_delays_neither_another_disk_nor_the_ring() {
 fn awaiting_output_completes_even_if_the_edge_has_passed() {
     let (mut ring, (socket, mut peer)) = (ring(), pair());
     let socket = Arc::new(socket);
-    ring.start(Operation::WatchReadable(Arc::clone(&socket)), "readable");
+    ring.start(Operation::PollReadable(Arc::clone(&socket)), "readable");
     for _ in 0..3 {
         ring.start(Operation::AwaitWritable(Arc::clone(&socket)), "writable");
         let completion = next(&mut ring);
         assert_eq!((completion.user, completion.more), ("writable", false));
     }
-    assert!(!ring.has_news(), "a socket that stays writable is not reported again");
+    assert!(!ring.has_completions(), "a socket that stays writable is not reported again");
     peer.write_all(b"x").expect("writes");
     assert_eq!(next(&mut ring).user, "readable");
 }
@@ -63,7 +63,7 @@ fn cancelled_poll_releases_its_socket_for_another_ring() {
     peer.write_all(b"unread").expect("writes");
     for index in [0, 1, 0, 0] {
         let ring = &mut rings[index];
-        let poll = ring.start(Operation::WatchReadable(Arc::clone(&socket)), "poll");
+        let poll = ring.start(Operation::PollReadable(Arc::clone(&socket)), "poll");
         assert!(next(ring).more, "bytes that arrived earlier are reported");
         ring.cancel(poll);
         ring.cancel(poll);

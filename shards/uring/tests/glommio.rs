@@ -77,7 +77,7 @@ fn a_paused_connection_is_quiet_until_its_next_input_or_reset() {
     run(async |mut ring| {
         let (socket, mut peer) = pair();
         let socket = Arc::new(socket);
-        ring.start(Operation::WatchReadable(Arc::clone(&socket)), 0);
+        ring.start(Operation::PollReadable(Arc::clone(&socket)), 0);
         for is_last in [false, false, true] {
             peer.write_all(b"a").expect("writes");
             assert!(next(&mut ring).await.more);
@@ -102,7 +102,7 @@ fn cancelled_polls_release_their_socket_and_affect_no_later_poll() {
         let (socket, mut peer) = pair();
         let socket = Arc::new(socket);
         for round in 0..300 {
-            let poll = ring.start(Operation::WatchReadable(Arc::clone(&socket)), round);
+            let poll = ring.start(Operation::PollReadable(Arc::clone(&socket)), round);
             for _ in 0..round % 3 {
                 ring.wait(Wait::No).await.expect("polls");
                 peer.write_all(b"x").expect("writes");
@@ -129,12 +129,12 @@ fn a_cancellation_in_every_turn_delays_no_input() {
     run(async |mut ring| {
         let ((socket, mut peer), (other, _peer)) = (pair(), pair());
         let [socket, other] = [socket, other].map(Arc::new);
-        ring.start(Operation::WatchReadable(Arc::clone(&socket)), 0);
+        ring.start(Operation::PollReadable(Arc::clone(&socket)), 0);
         let (deadline, mut received) = (Instant::now() + TIMEOUT, 0);
         peer.write_all(b"x").expect("writes");
         while received < 5 {
             assert!(Instant::now() < deadline, "no input after {received} bytes");
-            let poll = ring.start(Operation::WatchReadable(Arc::clone(&other)), 1);
+            let poll = ring.start(Operation::PollReadable(Arc::clone(&other)), 1);
             ring.cancel(poll);
             ring.wait(Wait::No).await.expect("polls");
             while let Some(completion) = ring.next_completion() {
@@ -154,7 +154,7 @@ fn more_input_at_once_than_the_completion_queue_holds_is_all_reported() {
         let pairs = (0..1_300).map(|_| pair()).map(|(socket, peer)| (Arc::new(socket), peer));
         let mut pairs = Vec::from_iter(pairs);
         let polls = Vec::from_iter(pairs.iter().enumerate().map(|(index, (socket, _))| {
-            ring.start(Operation::WatchReadable(Arc::clone(socket)), index)
+            ring.start(Operation::PollReadable(Arc::clone(socket)), index)
         }));
         for is_settled in [false, true, false, true] {
             if is_settled {

@@ -25,7 +25,7 @@ fn duplicates_leave_most_descriptors_to_connections() {
             let accepted = listener.accept().expect("a descriptor is left").0;
             accepted.set_nonblocking(true).expect("sets a flag");
             let socket = Socket::accepted(accepted.into()).expect("a socket");
-            ring.start(Operation::WatchReadable(Arc::new(socket)), index);
+            ring.start(Operation::PollReadable(Arc::new(socket)), index);
         }
         peers.iter_mut().for_each(|peer| peer.write_all(b"x").expect("writes"));
         let (mut is_reported, deadline) = ([false; 100], Instant::now() + TIMEOUT);

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use base::Random;
 use bytes::{Bytes, BytesMut};
 use uring::{
-    Backend, Bell, Completion, Listener, OpenCount, OpenFile, Operation, OperationId, Ring, Socket,
-    SocketBuffers, Wait,
+    Backend, Completion, EventFd, Listener, OpenCount, OpenFile, Operation, OperationId, Ring,
+    Socket, SocketBuffers, Wait,
 };
 
 /// The longest time without progress.
@@ -158,7 +158,7 @@ fn cancelled_reads_own_their_buffers_until_completion() {
 fn dropping_a_ring_awaits_reads_in_flight(backend: Backend) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let file = file_on_disk(&dir, 4 << 20);
-    let eventfd = Arc::new(Bell::new().expect("an eventfd"));
+    let eventfd = Arc::new(EventFd::new().expect("an eventfd"));
     for round in 0..20 {
         let mut ring: Ring<u32> = Ring::with_backend(backend).expect("a ring");
         ring.start(Operation::PollEventFd(Arc::clone(&eventfd)), 0);
@@ -176,7 +176,7 @@ fn dropping_a_ring_awaits_reads_in_flight(backend: Backend) {
 }
 
 fn ring_is_woken_by_another_ring_and_by_an_eventfd(backend: Backend) {
-    let eventfd = Arc::new(Bell::new().expect("an eventfd"));
+    let eventfd = Arc::new(EventFd::new().expect("an eventfd"));
     let (sender, handles) = std::sync::mpsc::channel();
     let (woken, seen) = std::sync::mpsc::channel();
     thread::scope(|scope| {
@@ -274,7 +274,7 @@ fn serve(backend: Backend, listener: Listener, count: usize) -> usize {
                 assert!(completion.more, "the accept ended: {:?}", completion.result);
                 let descriptor = completion.accepted.expect("a connection");
                 let socket = Arc::new(Socket::accepted(descriptor).expect("a socket"));
-                let operation = Operation::WatchReadable(Arc::clone(&socket));
+                let operation = Operation::PollReadable(Arc::clone(&socket));
                 let poll = ring.start(operation, UserData::Readable(peers.len()));
                 peers.push(Some(Peer { socket, poll, pending: Vec::new(), is_blocked: false }));
                 return false;

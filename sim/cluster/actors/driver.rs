@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use base::{Duration, Instant};
 use bytes::Bytes;
-use fakeworld::{ClientSocket, World};
 use metadata::Image;
 use node::Message;
 use protocol::ErrorCode;
+use sim_driver::{ClientSocket, World};
 
 use super::actor::{Actor, Context, Exchange, Next, Partition, Pipeline, Progress, Target, leader};
 use crate::client::{Client, Disconnect};

@@ -5,8 +5,8 @@ mod admin;
 mod driver;
 
 use base::{Instant, Random};
-use fakeworld::ClientSocket;
 use node::Message;
+use sim_driver::ClientSocket;
 
 pub(crate) use self::actor::{
     Actor, Context, LatePipeline, Next, Outcome, Partition, Phase, Pipeline, Progress, Target,

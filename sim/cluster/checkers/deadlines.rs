@@ -7,7 +7,7 @@
 //! also restarts whenever one of those makes progress. Admin requests never excuse data requests.
 
 use base::{Duration, Instant};
-use fakeworld::ClientSocket;
+use sim_driver::ClientSocket;
 
 use crate::cluster::burst::{BurstRequest, Mix};
 use crate::cluster::plan::Plan;

@@ -1,9 +1,9 @@
 //! Overload alone is backpressure. It causes no error, no disconnect of a client that reads, no
 //! dropped record at any acks, no change of leader and no ISR shrink.
 
-use fakeworld::ClientSocket;
 use metadata::Image;
 use protocol::ErrorCode;
+use sim_driver::ClientSocket;
 
 use crate::cluster::expected_state::ExpectedState;
 use crate::cluster::requests::Write;

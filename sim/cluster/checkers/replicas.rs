@@ -2,10 +2,10 @@
 //! this compares the disks. Segment boundaries may differ.
 
 use base::NodeId;
-use fakeworld::World;
 use metadata::Image;
 use node::Message;
 use records::{Batch, Batches};
+use sim_driver::World;
 
 use crate::cluster::checkers::transactions::{INPUT, Ledger, OUTPUT};
 use crate::cluster::expected_state::ExpectedState;

@@ -2,8 +2,8 @@
 //! each other, so each gauge has to reach zero once, not all at the same moment.
 
 use base::{Duration, Instant, ShardId};
-use fakeworld::World;
 use node::Message;
+use sim_driver::World;
 
 use crate::violation::{Violation, ensure};
 

@@ -1,7 +1,7 @@
 //! The nodes of the storage workload.
 
 use base::Random;
-use fakeworld::FaultPlan;
+use sim_driver::FaultPlan;
 
 use super::{Focus, Plan};
 use crate::cluster::limits::pick;

@@ -2,7 +2,7 @@
 //! combinations occur often and undisturbed by the others (swarm testing).
 
 use base::Random;
-use fakeworld::{Crash, FaultPlan};
+use sim_driver::{Crash, FaultPlan};
 
 use super::ledger::Ledger;
 use super::script::{
@@ -93,16 +93,16 @@ impl Generator {
         let mut incidents: Vec<_> = INCIDENTS.into_iter().filter(|_| rng.chance(35)).collect();
         incidents.push(pick(&mut rng, &INCIDENTS));
         let topics: Vec<_> = (0..pick(&mut rng, &[1, 1, 1, 2])).map(|_| topic(&mut rng)).collect();
-        let mut faults = FaultPlan::calm();
+        let mut faults = FaultPlan::fault_free();
         if rng.chance(50) {
-            let rough = FaultPlan::rough(&mut rng);
+            let rough = FaultPlan::randomized(&mut rng);
             // Fragmented streams cost many events and do not concern storage.
             faults = FaultPlan { network: faults.network, ..rough };
             faults.network.latency = rough.network.latency;
         }
         let crashes: &[Crash] = match rng.chance(50) {
-            true => &[Crash::Process],
-            false => &[Crash::Process, Crash::Machine, Crash::Machine],
+            true => &[Crash::Kill],
+            false => &[Crash::Kill, Crash::PowerLoss, Crash::PowerLoss],
         };
         Self {
             setup: setup(&mut rng, topics.len()),

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use bytes::Bytes;
-use fakeworld::World;
 use node::Message;
 use records::{BatchHeader, Batches};
+use sim_driver::World;
 
 use super::ledger::Ledger;
 use super::model::Content;

@@ -29,7 +29,7 @@ mod view;
 mod workload;
 
 use base::Random;
-use fakeworld::FaultPlan;
+use sim_driver::FaultPlan;
 
 use self::draw::Generator;
 use self::ledger::Ledger;
@@ -48,7 +48,7 @@ const DIRECTORIES: [&str; 2] = [FIRST_DIRECTORY, SECOND_DIRECTORY];
 
 /// Runs the steps, and then the final checks. The seed selects only latencies and inspections.
 pub fn run_script(setup: Setup, steps: Vec<Step>, options: Options) -> Report {
-    let run = StorageRun::of(setup, [1, 2, 1], FaultPlan::calm(), options);
+    let run = StorageRun::of(setup, [1, 2, 1], FaultPlan::fault_free(), options);
     run.report(|run| steps.into_iter().try_for_each(|step| run.execute(step, true)))
 }
 

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use api::{DirectoryEntry, FileEffect};
 use base::{Token, TopicId};
 use bytes::Bytes;
-use fakeworld::{Crash, Disk};
 use metadata::Image;
 use node::Message;
 use records::Batches;
+use sim_driver::{Crash, Disk};
 
 use super::script::{BROKERS, TOPICS, Trigger, TriggeredCrash, nodes};
 use crate::workload::Env;

@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use base::{Duration, Offset, PartitionIndex, ProducerEpoch, ProducerId};
 use bytes::Bytes;
-use fakeworld::FaultPlan;
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{ErrorCode, InitProducerIdRequest, ProduceRequest, Records};
 use records::{BatchBuilder, Compression, NewRecord};
+use sim_driver::FaultPlan;
 
 use super::Context;
 use super::admin::create;
@@ -106,7 +106,7 @@ impl StorageRun {
     }
 
     fn stop_faults_and_heal(&mut self) -> Result<(), Violation> {
-        self.env.world.set_faults(FaultPlan::calm());
+        self.env.world.set_faults(FaultPlan::fault_free());
         self.heal()?;
         // A pause outlasts its step.
         self.run_for(2 * SETTLING_TIME)?;

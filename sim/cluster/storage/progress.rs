@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use base::Duration;
-use fakeworld::FaultPlan;
+use sim_driver::FaultPlan;
 
 use super::DIRECTORIES;
 use super::admin::setting;
@@ -24,7 +24,7 @@ const MARKER_OFFSET_BYTES: std::ops::Range<usize> = 18..26;
 impl StorageRun {
     /// The end of every run.
     pub(super) fn check_progress(&mut self) -> Result<(), Violation> {
-        self.env.world.set_faults(FaultPlan::calm());
+        self.env.world.set_faults(FaultPlan::fault_free());
         self.workload.clients.enter(Phase::Recovery);
         self.heal()?;
         let topics = (0..TOPICS.len()).filter(|topic| self.ledger().partition(*topic).is_some());

@@ -1,7 +1,7 @@
 //! Executes steps on a cluster.
 
 use base::{Duration, Random};
-use fakeworld::{Delay, FaultPlan, Trouble};
+use sim_driver::{Delay, DirectoryFault, FaultPlan};
 
 use super::DIRECTORIES;
 use super::admin::{AdminClient, CoordinatorLookup};
@@ -144,10 +144,10 @@ impl StorageRun {
             }
             Step::FillSecondDirectory(node) => {
                 self.workload.is_full[node] = true;
-                self.inject(Fault::Directory(node, DIRECTORIES[1], Some(Trouble::Full)))?;
+                self.inject(Fault::Directory(node, DIRECTORIES[1], Some(DirectoryFault::Full)))?;
             }
             Step::SlowSyncs(node, ms) => {
-                let directory_fault = Some(Trouble::SlowSyncs(Delay::us(200, ms * 1_000)));
+                let directory_fault = Some(DirectoryFault::SlowSyncs(Delay::us(200, ms * 1_000)));
                 for directory in DIRECTORIES {
                     self.inject(Fault::Directory(node, directory, directory_fault))?;
                 }

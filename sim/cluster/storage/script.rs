@@ -1,7 +1,7 @@
 //! The operations and faults of a storage run. A seed draws them, and a test spells them out.
 
 use base::NodeId;
-use fakeworld::Crash;
+use sim_driver::Crash;
 
 /// The brokers are nodes 0 to 2. Node 3 is the controller, which has no faults.
 pub const BROKERS: usize = 3;

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use base::Duration;
-use fakeworld::Crash;
 use node::Message;
+use sim_driver::Crash;
 
 use super::durability;
 use super::ledger::{Depth, Ledger};
@@ -76,10 +76,10 @@ impl Workload<Message> for Storage {
             Event::Started(node) if node < BROKERS => {
                 (0..TOPICS.len()).for_each(|topic| ledger.inspect(node, topic, Depth::Everything));
             }
-            Event::Exited(node, Some(Crash::Process)) => {
+            Event::Exited(node, Some(Crash::Kill)) => {
                 ledger.on_broker_event(node, coverage::Event::Kill);
             }
-            Event::Exited(node, Some(Crash::Machine)) => {
+            Event::Exited(node, Some(Crash::PowerLoss)) => {
                 ledger.on_broker_event(node, coverage::Event::PowerLoss);
                 if !self.setup.is_synced {
                     ledger.on_unsynced_writes_lost(node);

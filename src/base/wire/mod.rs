@@ -50,7 +50,7 @@ pub enum Records {
     /// In memory. A decoded message always has this one, sharing the frame's memory.
     Bytes(Bytes),
     /// Held by the caller, usually in a file. Encoding leaves a gap for them.
-    Elsewhere {
+    External {
         /// The size of the gap in bytes.
         length: u32,
         /// Identifies the gap to the caller. It is not sent.
@@ -69,7 +69,7 @@ impl Records {
     pub fn len(&self) -> usize {
         match self {
             Records::Bytes(bytes) => bytes.len(),
-            Records::Elsewhere { length, .. } => *length as usize,
+            Records::External { length, .. } => *length as usize,
         }
     }
 

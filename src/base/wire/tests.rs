@@ -73,8 +73,8 @@ fn large_records_are_parts_and_files_are_gaps() {
         writer.i16(1);
         writer.records(&Records::Bytes(Bytes::from_static(b"small")), false, "r");
         writer.records(&Records::Bytes(large.clone()), true, "r");
-        writer.records(&Records::Elsewhere { length: 9, slot: 3 }, false, "r");
-        writer.records(&Records::Elsewhere { length: 0, slot: 4 }, false, "r");
+        writer.records(&Records::External { length: 9, slot: 3 }, false, "r");
+        writer.records(&Records::External { length: 0, slot: 4 }, false, "r");
         writer
     };
     let counted = write(Writer::counting());
@@ -138,7 +138,7 @@ fn a_frame_is_the_same_whether_it_takes_one_pass_or_two() {
         let write = |writer: &mut Writer| {
             passes.set(passes.get() + 1);
             writer.put(&vec![7; padding]);
-            writer.records(&Records::Elsewhere { length: 9, slot: 3 }, true, "r");
+            writer.records(&Records::External { length: 9, slot: 3 }, true, "r");
         };
         let head = [&(padding as u32 + 10).to_be_bytes()[..], &vec![7; padding], &[10]].concat();
         let expected_passes = if head.len() <= 256 { 1 } else { 2 };

@@ -311,8 +311,8 @@ impl Writer {
                 return self.put(bytes);
             }
             Records::Bytes(bytes) => Part::Bytes(bytes.clone()),
-            Records::Elsewhere { length: 0, .. } => return,
-            Records::Elsewhere { length, slot } => Part::Gap { length: *length, slot: *slot },
+            Records::External { length: 0, .. } => return,
+            Records::External { length, slot } => Part::Gap { length: *length, slot: *slot },
         };
         self.uncopied_bytes += value.len();
         if !self.is_measuring() {

@@ -106,8 +106,8 @@ impl Handlers {
     }
 
     /// A socket that has moved to another shard. [`Self::closed`] releases what it left here.
-    pub(crate) fn next_departed(&mut self) -> Option<SocketId> {
-        self.requests.server_mut().next_departed()
+    pub(crate) fn next_moved_socket(&mut self) -> Option<SocketId> {
+        self.requests.server_mut().next_moved_socket()
     }
 
     pub(crate) fn secured(&mut self, socket: SocketId, user: Option<&str>) {
@@ -213,7 +213,7 @@ impl Handlers {
         }
         let elements = frame.decoded_elements();
         self.requests.charge_decoded(id, elements);
-        cx.mail.count_step(cx.setup.shard, elements);
+        cx.mail.charge_work(cx.setup.shard, elements);
         true
     }
 
@@ -342,7 +342,7 @@ impl Handlers {
         node: NodeState<'_>,
         topics: &[CreatableTopic],
     ) {
-        self.caches.topic_creator.enqueue_own(cx.now.mono, topics);
+        self.caches.topic_creator.enqueue_internal(cx.now.mono, topics);
         if !node.is_stopping {
             self.caches.topic_creator.send_next(cx, node.config.current());
         }

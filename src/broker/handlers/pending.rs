@@ -296,7 +296,7 @@ impl<C> PendingRequests<C> {
         // A delayed fetch outlives its request when another shard had records first.
         let shards = self.delayed_fetches.remove(&socket).unwrap_or_default();
         for to in (0..cx.setup.data_shards).map(ShardId).filter(|it| shards.contains(*it)) {
-            cx.request(to, Token::NONE, Request::Unwatch(socket));
+            cx.request(to, Token::NONE, Request::CancelDelayedFetch(socket));
         }
     }
 

@@ -84,7 +84,7 @@ impl TopicCreator {
     }
 
     /// Queues topics that the broker itself needs.
-    pub(super) fn enqueue_own(&mut self, now: Instant, topics: &[CreatableTopic]) {
+    pub(super) fn enqueue_internal(&mut self, now: Instant, topics: &[CreatableTopic]) {
         let requester = Requester { client_id: None, caller: Caller::node() };
         topics.iter().for_each(|topic| self.queue.enqueue_defined(now, &requester, topic));
     }

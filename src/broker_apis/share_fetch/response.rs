@@ -82,7 +82,7 @@ impl Response {
         let (mut gaps, partitions) = (Vec::new(), self.rows.len());
         for (key, row) in self.rows {
             let data = fetch_data(key, row, &mut gaps);
-            if let Some(Records::Elsewhere { length, .. }) = data.records {
+            if let Some(Records::External { length, .. }) = data.records {
                 let counters = TopicCounters { bytes_out: length.into(), ..Default::default() };
                 exchange.count_traffic("", key.topic, counters);
             }
@@ -141,7 +141,7 @@ fn fetch_data(key: PartitionKey, row: Row, gaps: &mut Vec<Vec<Part>>) -> fetch::
             let length = u32::try_from(length).expect("MaxBytes and batches are below 2 GB");
             let slot = u32::try_from(gaps.len()).expect("a session has fewer partitions");
             gaps.push(parts);
-            data.records = Some(Records::Elsewhere { length, slot });
+            data.records = Some(Records::External { length, slot });
             data.acquired_records = acquired.into_iter().map(acquired_records).collect();
         }
         Some(Err(code)) => data.error_code = code,

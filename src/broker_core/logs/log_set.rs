@@ -211,7 +211,7 @@ impl LogSet {
         count: usize,
         mut visit: impl FnMut(&mut Self, Token),
     ) -> Option<usize> {
-        let end = from.saturating_add(count).min(self.logs.places());
+        let end = from.saturating_add(count).min(self.logs.slot_count());
         for slot in from..end {
             if let Some((token, _)) = self.logs.at(slot)
                 && self.is_current(token)
@@ -219,7 +219,7 @@ impl LogSet {
                 visit(self, token);
             }
         }
-        (end < self.logs.places()).then_some(end)
+        (end < self.logs.slot_count()).then_some(end)
     }
 
     pub(super) fn has_room_for_future(&self) -> bool {

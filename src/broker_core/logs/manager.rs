@@ -9,7 +9,7 @@ use base::{Instant, LogRateLimiter, Map, Offset, Random, SortedSet, Token, Uuid}
 use commitlog::{Case, Cases, FoundTimestamp, LogEvent, LogState, Ticket};
 use intercom::{DiskSpace, LogPosition, LogSize, PartitionKey};
 use protocol::ErrorCode;
-use replica::Restart;
+use replica::OutOfRangeAction;
 
 use super::cache_flush::CacheFlush;
 use super::cleaner::Cleaner;
@@ -157,11 +157,16 @@ impl LogManager {
     }
 
     /// Truncates a follower's log. [`LogUpdate::Truncated`] follows, unless nothing changes.
-    pub(crate) fn truncate(&mut self, cx: &mut Context<'_>, token: Token, restart: Restart) {
+    pub(crate) fn truncate(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        restart: OutOfRangeAction,
+    ) {
         let (offset, fully) = match restart {
-            Restart::GoOn => return,
-            Restart::Cut(offset) => (offset, false),
-            Restart::Anew(offset) => (offset, true),
+            OutOfRangeAction::Continue => return,
+            OutOfRangeAction::Truncate(offset) => (offset, false),
+            OutOfRangeAction::ResetTo(offset) => (offset, true),
         };
         // A future replica would keep the truncated records.
         self.futures.restart(cx, &mut self.logs, token);

@@ -63,7 +63,7 @@ impl TestShard {
             cluster_id: "c".into(),
             log_directories: [0, 1].map(directory).into(),
             dirty_bytes_max: DIRTY_BYTES_MAX,
-            calls_max: 1 << 10,
+            coordinator_requests_max: 1 << 10,
             report_interval: None,
             listeners: Vec::new().into(),
             config: Arc::new(broker_config()),

@@ -18,7 +18,7 @@ use super::produce_purgatory::{PartState, ProducePurgatory};
 use super::validation::{self, Validation};
 use crate::context::Context;
 use crate::logs::{BYTES_PER_TURN, LogSet, ManagedLog, Slice, SliceQueue, VALIDATIONS_MAX};
-use crate::rejections::{Rejections, Sequenced};
+use crate::rejections::{BatchSequence, Rejections};
 
 /// Unwritten bytes of one log at which producers wait. The rest of the log's own limit is left for
 /// the batch in progress and for coordinators.
@@ -302,7 +302,7 @@ fn try_append(
     if log.end_offset() > end_before {
         writer.into_iter().for_each(|writer| partitions.guards_mut().release(writer));
         if !rejections.is_empty()
-            && let Some(batch) = Sequenced::of(header)
+            && let Some(batch) = BatchSequence::of(header)
         {
             rejections.clear(now.mono, (log.key(), ()), batch);
         }
@@ -322,7 +322,7 @@ fn overtaking(
     if rejections.is_empty() {
         return None;
     }
-    let rejection = rejections.check(now, (log.key(), ()), Sequenced::of(header)?)?;
+    let rejection = rejections.check(now, (log.key(), ()), BatchSequence::of(header)?)?;
     match log.check_producer(header) {
         Ok(None) if log.producer(header.producer_id).is_none() => Some(rejection),
         Err(ProducerError::OutOfOrderSequence { .. }) => Some(rejection),

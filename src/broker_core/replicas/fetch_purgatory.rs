@@ -103,7 +103,7 @@ impl FetchPurgatory {
             let token = self.woken[index];
             let Some(fetch) = self.fetches.get_mut(token) else { continue };
             fetch.is_woken = false;
-            cx.mail.count_step(fetch.home, fetch.logs.len());
+            cx.mail.charge_work(fetch.home, fetch.logs.len());
             if let Some(FetchData { partitions, bytes_available }) = read(cx, token, &fetch.params)
                 && bytes_available >= fetch.bytes_needed
             {

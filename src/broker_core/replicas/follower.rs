@@ -7,7 +7,7 @@ use commitlog::{AppendBatch, LogState};
 use flatwire::{FollowerPosition, LeaderData};
 use intercom::DiskSpace;
 use records::{BatchHeader, StoredBatch};
-use replica::{EpochEnd, Restart};
+use replica::{EpochEnd, OutOfRangeAction};
 
 use super::partition::Partition;
 use crate::context::Context;
@@ -33,14 +33,14 @@ impl Followers {
         partition: &mut Partition,
         token: Token,
         data: &LeaderData,
-    ) -> Result<Option<Restart>, InvalidBatches> {
+    ) -> Result<Option<OutOfRangeAction>, InvalidBatches> {
         let (start, log_end) = (logs[token].log_start_offset(), logs[token].end_offset());
         if let Some((epoch, end)) = data.diverging {
             let leader = EpochEnd { epoch, end };
             let (epoch, end) = logs[token].end_offset_for_epoch(epoch);
-            let offset = replica::cut_by_epochs(leader, EpochEnd { epoch, end }, log_end);
+            let offset = replica::truncation_offset(leader, EpochEnd { epoch, end }, log_end);
             *self.reconciled.get_or_default(token) = Some(partition.leader_epoch());
-            return Ok(Some(Restart::Cut(offset)));
+            return Ok(Some(OutOfRangeAction::Truncate(offset)));
         }
         // The leader cannot check an empty log without epochs, whose start offset may come from a
         // history that an unclean election has discarded. As a leader this replica would spread it.
@@ -49,7 +49,7 @@ impl Followers {
             && logs[token].latest_leader_epoch().is_none()
             && self.reconciled.get(token) != Some(&Some(partition.leader_epoch()));
         if is_unchecked && (0..start.0).contains(&data.log_start.0) && data.high_watermark > start {
-            return Ok(Some(Restart::Anew(data.log_start)));
+            return Ok(Some(OutOfRangeAction::ResetTo(data.log_start)));
         }
         *self.leader_starts.get_or_default(token) = data.log_start;
         let spares = &mut self.spare_batches;
@@ -61,7 +61,7 @@ impl Followers {
                 let first = StoredBatch::read(&data.records).ok().flatten().map(|it| it.batch);
                 let first = first.filter(|it| it.header().next_offset() > log_end).ok_or(error)?;
                 self.first_batches.insert(token, (partition.leader_epoch(), data.records.clone()));
-                return Ok(Some(Restart::Anew(first.header().base_offset)));
+                return Ok(Some(OutOfRangeAction::ResetTo(first.header().base_offset)));
             }
             result => result?,
         }
@@ -164,17 +164,17 @@ pub(super) fn delete_below(
     logs: &mut LogSet,
     token: Token,
     leader_start: Offset,
-) -> Restart {
+) -> OutOfRangeAction {
     let log = &logs[token];
     if leader_start >= log.end_offset() {
-        return Restart::Anew(leader_start);
+        return OutOfRangeAction::ResetTo(leader_start);
     }
     // The records above the high watermark may diverge from the leader's.
     let start = leader_start.min(log.high_watermark()).min(log.written_end_offset());
     logs.run(cx, token, |log, now, effects, _| log.delete_records(now, start, effects))
         .expect("the offset is within the log");
     logs.schedule_flush(token);
-    Restart::GoOn
+    OutOfRangeAction::Continue
 }
 
 /// Whether a follower is still storing fetched records or truncating, or its disk is behind.

@@ -3,7 +3,7 @@
 
 use base::{Instant, SortedMap};
 use intercom::{FetchPartition, Follower, PartitionKey};
-use replica::{Change, Fetched, Leader};
+use replica::{FollowerFetch, IsrChange, Leader};
 
 use super::partition::Partition;
 use super::read::diverging_epoch;
@@ -12,7 +12,7 @@ use crate::logs::ManagedLog;
 
 /// The latest ISR change of each partition that has not been sent to the controller yet.
 #[derive(Debug, Default)]
-pub(super) struct IsrChanges(SortedMap<PartitionKey, Change>);
+pub(super) struct IsrChanges(SortedMap<PartitionKey, IsrChange>);
 
 impl IsrChanges {
     /// Records a follower's fetch offset, and expands the ISR if it has caught up. Returns false if
@@ -31,11 +31,15 @@ impl IsrChanges {
             && partition.check_leader_epoch(part.leader_epoch).is_ok()
             && diverging_epoch(log, part) == Ok(None);
         let Some(leader) = partition.followers_mut().filter(|_| is_valid) else { return false };
-        if leader.fetched(now, Fetched { node, broker_epoch, offset, log_start }, end).is_err() {
+        if leader
+            .record_fetch(now, FollowerFetch { node, broker_epoch, offset, log_start }, end)
+            .is_err()
+        {
             return false;
         }
-        let may_join =
-            |node, epoch| cx.image.is_some_and(|image| replica::may_join(image, node, epoch));
+        let may_join = |node, epoch| {
+            cx.image.is_some_and(|image| replica::is_isr_eligible(image, node, epoch))
+        };
         if let Some(change) = leader.propose_expansion(now, node, log.high_watermark(), may_join) {
             self.add(log, leader, change);
         }
@@ -55,12 +59,12 @@ impl IsrChanges {
         self.0.is_empty()
     }
 
-    pub(super) fn take(&mut self) -> SortedMap<PartitionKey, Change> {
+    pub(super) fn take(&mut self) -> SortedMap<PartitionKey, IsrChange> {
         std::mem::take(&mut self.0)
     }
 
     #[cold]
-    fn add(&mut self, log: &ManagedLog, leader: &Leader, change: Change) {
+    fn add(&mut self, log: &ManagedLog, leader: &Leader, change: IsrChange) {
         let from = metadata::ids_of(leader.isr());
         let to: Vec<i32> = change.isr.iter().map(|(node, _)| node.0).collect();
         let action = if to.len() > from.len() { "expanding" } else { "shrinking" };

@@ -106,7 +106,7 @@ impl ReplicaManager {
                 self.subscriptions.close(cx, &mut self.partitions, from.shard, session);
             }
             Request::Partitions(operations) => self.execute(cx, from, operations),
-            Request::Unwatch(connection) => self.fetches.cancel(from.shard, connection),
+            Request::CancelDelayedFetch(connection) => self.fetches.cancel(from.shard, connection),
             Request::Expire => self.expiry.expire(cx.now.mono, from),
             Request::LogSizes => cx.reply(from, Reply::LogSizes(self.storage.sizes())),
             other => base::unexpected(&other),
@@ -237,7 +237,7 @@ impl ReplicaManager {
         let Some(request) = self.produces.park(cx, from, &append) else { return };
         self.expiry.schedule(cx.now.mono);
         let count = append.partitions.len();
-        cx.mail.count_step(from.shard, count);
+        cx.mail.charge_work(from.shard, count);
         for (index, part) in append.partitions.drain(..).enumerate() {
             let batch = ClientBatch { part, slot: Slot { request, index }, guard: None };
             if let Some(batch) = self.backlog.admit(batch, count) {
@@ -279,7 +279,7 @@ impl ReplicaManager {
         if let Some(on) = self.first_loading(params.partitions.iter().map(|part| part.key)) {
             return self.deferred.add(cx, on, Retry::Fetch(from, params));
         }
-        cx.mail.count_step(from.shard, params.partitions.len());
+        cx.mail.charge_work(from.shard, params.partitions.len());
         if let Some(delay) = params.delay {
             self.fetches.cancel(from.shard, delay.connection);
         }

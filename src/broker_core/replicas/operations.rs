@@ -63,7 +63,7 @@ impl Operations {
         operations: Vec<(PartitionKey, Operation)>,
     ) -> Slice {
         let mut slice = Slice::new();
-        cx.mail.count_step(requester.shard, operations.len());
+        cx.mail.charge_work(requester.shard, operations.len());
         if let Some(request) = self.purgatory.park(cx, requester, operations.len()) {
             let limit = if self.arrivals < ARRIVALS_PER_TURN { OPERATIONS_PER_SLICE } else { 0 };
             self.arrivals +=

@@ -105,7 +105,7 @@ impl Partition {
     pub(super) fn on_isr_accepted(&mut self, epochs: (LeaderEpoch, i32), isr: &[NodeId]) {
         let before = self.isr_len();
         if let Some(leader) = &mut self.followers {
-            leader.changed(epochs.0, epochs.1, isr);
+            leader.on_change_applied(epochs.0, epochs.1, isr);
         }
         self.count_isr_change(before);
     }
@@ -121,7 +121,7 @@ impl Partition {
     /// For a leader that was elected while its log was opening or truncating.
     pub(super) fn reset_epoch_start(&mut self, log: &ManagedLog) {
         if let Some(leader) = &mut self.followers {
-            leader.begins_at(log.end_offset());
+            leader.set_epoch_start(log.end_offset());
         }
     }
 
@@ -363,8 +363,9 @@ impl Partition {
         let end = self.stored_end(log);
         let leader = self.followers().filter(|_| self.is_replicated());
         if let Some(leader) = leader {
-            let may_join =
-                |node, epoch| cx.image.is_some_and(|image| replica::may_join(image, node, epoch));
+            let may_join = |node, epoch| {
+                cx.image.is_some_and(|image| replica::is_isr_eligible(image, node, epoch))
+            };
             committed = leader.high_watermark(cx.now.mono, end, log.config().isr_min, may_join);
         } else if !self.is_replicated() && self.check_leader(log).is_ok() {
             // This includes what a sole replica fetched while it was a follower.

@@ -10,7 +10,7 @@ use super::acks::{Milestone, Slot};
 use super::expiry::Expiry;
 use crate::context::Context;
 use crate::mail::Requester;
-use crate::rejections::{Rejections, Sequenced};
+use crate::rejections::{BatchSequence, Rejections};
 
 /// The progress of one partition of a request.
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ pub(super) struct ProducePurgatory {
 #[derive(Debug)]
 struct Part {
     key: PartitionKey,
-    sequenced: Option<Sequenced>,
+    sequenced: Option<BatchSequence>,
     state: PartState,
 }
 
@@ -88,7 +88,7 @@ impl ProducePurgatory {
         let mut parts = self.spare_parts.take();
         parts.extend(request.partitions.iter().map(|part| Part {
             key: part.key,
-            sequenced: Sequenced::read(&part.records),
+            sequenced: BatchSequence::read(&part.records),
             state: PartState::Queued,
         }));
         let delayed = DelayedProduce {

@@ -84,7 +84,7 @@ impl Reader {
         let (now, replica) = (cx.now.mono, (part.key, follower.node));
         let end = logs[token].written_end_offset();
         let leader = partitions[token].followers().expect("the fetch was validated");
-        let is_in_sync = leader.may_be_in_sync(follower.node);
+        let is_in_sync = leader.is_in_maximal_isr(follower.node);
         // Delaying a follower for which the high watermark waits would delay producers.
         let is_admitted = is_in_sync
             || self.throttle.admits_read(now, replica, offset)

@@ -303,7 +303,7 @@ impl Subscriptions {
             State::Delayed { until, .. } if until < cx.now.mono => return,
             _ => {}
         }
-        cx.mail.count_step(id.home, it.active.len());
+        cx.mail.charge_work(id.home, it.active.len());
         if it.active.len() > 1 {
             it.active.sort_by_cached_key(|slot| it.entries.get(slot).map(|it| it.partition.rank));
             it.active.dedup();
@@ -385,7 +385,7 @@ impl Subscription {
             if let (Some(follower), Some(log)) = (self.mode.follower, entry.watched)
                 && let Some(leader) = partitions[log].followers_mut()
             {
-                leader.fetched_again(self.fetched_at, entry.progress(follower));
+                leader.record_repeated_fetch(self.fetched_at, entry.progress(follower));
             }
         }
         Some(entry)
@@ -480,8 +480,8 @@ impl Entry {
         }
     }
 
-    fn progress(&self, Follower { node, broker_epoch, .. }: Follower) -> replica::Fetched {
+    fn progress(&self, Follower { node, broker_epoch, .. }: Follower) -> replica::FollowerFetch {
         let FetchPartition { offset, log_start, .. } = self.partition.part;
-        replica::Fetched { node, broker_epoch, offset, log_start }
+        replica::FollowerFetch { node, broker_epoch, offset, log_start }
     }
 }

@@ -158,7 +158,7 @@ pub(super) fn rejection(partition: &TopicPartition, error: &BatchError) -> Appen
     };
     let name = partition.to_string();
     let index = |index: u32| i32::try_from(index).unwrap_or(i32::MAX);
-    let messages = errors.first.iter().map(|it| (index(it.index), it.why.message(&name)));
+    let messages = errors.first.iter().map(|it| (index(it.index), it.reason.message(&name)));
     let record_errors = messages.collect();
     Appended { record_errors, ..Appended::rejected(code, Some(errors.message(&name))) }
 }

@@ -8,7 +8,7 @@ use protocol::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use protocol::{
     AlterPartitionRequest, AlterPartitionResponse, ErrorCode, RESIGNATION_TAG, UnknownTags,
 };
-use replica::{Change, Refusal};
+use replica::{IsrChange, IsrChangeError};
 
 use crate::context::Context;
 
@@ -21,7 +21,7 @@ pub enum IsrOutcome {
     /// The new leader epoch and partition epoch, and the committed ISR.
     Accepted((LeaderEpoch, i32), Vec<NodeId>),
     /// The partition epoch of the proposal, and why it failed.
-    Rejected(i32, Refusal),
+    Rejected(i32, IsrChangeError),
     /// The controller does not know resignations.
     ResignationUnsupported,
 }
@@ -44,12 +44,12 @@ impl AlterPartitionManager {
     }
 
     /// Sends the changes in one request.
-    pub fn send(&mut self, cx: &mut Context<'_>, changes: SortedMap<PartitionKey, Change>) {
+    pub fn send(&mut self, cx: &mut Context<'_>, changes: SortedMap<PartitionKey, IsrChange>) {
         self.send_tagged(cx, changes, &UnknownTags::default());
     }
 
     /// Sends changes by which this broker leaves ISRs, as the leader or as a follower.
-    pub fn resign(&mut self, cx: &mut Context<'_>, changes: SortedMap<PartitionKey, Change>) {
+    pub fn resign(&mut self, cx: &mut Context<'_>, changes: SortedMap<PartitionKey, IsrChange>) {
         self.send_tagged(cx, changes, &UnknownTags(vec![(RESIGNATION_TAG, Bytes::new())]));
         self.is_resigning = true;
     }
@@ -57,7 +57,7 @@ impl AlterPartitionManager {
     fn send_tagged(
         &mut self,
         cx: &mut Context<'_>,
-        changes: SortedMap<PartitionKey, Change>,
+        changes: SortedMap<PartitionKey, IsrChange>,
         tags: &UnknownTags,
     ) {
         assert!(self.is_idle(), "an AlterPartition request is in flight");
@@ -104,7 +104,7 @@ impl AlterPartitionManager {
         for (key, epoch) in
             std::mem::take(&mut self.in_flight).into_iter().filter(|_| !is_resigning)
         {
-            outcomes.push((key, self.reject(now, key, epoch, Refusal::Unknown)));
+            outcomes.push((key, self.reject(now, key, epoch, IsrChangeError::Unknown)));
         }
         outcomes
     }
@@ -119,8 +119,14 @@ impl AlterPartitionManager {
         due.map_or_else(Vec::new, |_| std::mem::take(&mut self.retries))
     }
 
-    fn reject(&mut self, now: Instant, key: PartitionKey, epoch: i32, why: Refusal) -> IsrOutcome {
-        if why == Refusal::Unknown {
+    fn reject(
+        &mut self,
+        now: Instant,
+        key: PartitionKey,
+        epoch: i32,
+        why: IsrChangeError,
+    ) -> IsrOutcome {
+        if why == IsrChangeError::Unknown {
             self.retries.push(key);
             self.retry_at.get_or_insert(now + RETRY_BACKOFF);
         }
@@ -128,7 +134,7 @@ impl AlterPartitionManager {
     }
 }
 
-fn partition_data(partition: PartitionIndex, change: &Change) -> PartitionData {
+fn partition_data(partition: PartitionIndex, change: &IsrChange) -> PartitionData {
     let member = |(node, epoch): &(NodeId, i64)| BrokerState {
         broker_id: node.0,
         broker_epoch: *epoch,
@@ -144,16 +150,18 @@ fn partition_data(partition: PartitionIndex, change: &Change) -> PartitionData {
 }
 
 /// What an error implies about the change (`Partition.handleAlterPartitionError`).
-fn classify(error: ErrorCode) -> Refusal {
+fn classify(error: ErrorCode) -> IsrChangeError {
     match error {
-        ErrorCode::OPERATION_NOT_ATTEMPTED | ErrorCode::INELIGIBLE_REPLICA => Refusal::NotMade,
+        ErrorCode::OPERATION_NOT_ATTEMPTED | ErrorCode::INELIGIBLE_REPLICA => {
+            IsrChangeError::NotApplied
+        }
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
         | ErrorCode::UNKNOWN_TOPIC_ID
         | ErrorCode::FENCED_LEADER_EPOCH
         | ErrorCode::INVALID_UPDATE_VERSION
         | ErrorCode::INVALID_REQUEST
-        | ErrorCode::NEW_LEADER_ELECTED => Refusal::Outdated,
-        _ => Refusal::Unknown,
+        | ErrorCode::NEW_LEADER_ELECTED => IsrChangeError::Outdated,
+        _ => IsrChangeError::Unknown,
     }
 }
 
@@ -167,7 +175,7 @@ mod tests {
     #[test]
     fn only_changes_with_an_unknown_outcome_are_retried() {
         let (mut fixture, mut manager) = (Fixture::new(""), AlterPartitionManager::default());
-        let change = || Change { leader_epoch: LeaderEpoch(0), partition_epoch: 4, isr: vec![] };
+        let change = || IsrChange { leader_epoch: LeaderEpoch(0), partition_epoch: 4, isr: vec![] };
         manager.send(&mut fixture.cx(), (0..4).map(|index| (key(index), change())).collect());
         assert!(!manager.is_idle());
 
@@ -186,9 +194,9 @@ mod tests {
             manager.on_response(Instant::ZERO, &response),
             [
                 (key(0), IsrOutcome::Accepted((LeaderEpoch(0), 5), vec![NodeId(1)])),
-                (key(1), IsrOutcome::Rejected(4, Refusal::Outdated)),
-                (key(2), IsrOutcome::Rejected(4, Refusal::Unknown)),
-                (key(3), IsrOutcome::Rejected(4, Refusal::Unknown)),
+                (key(1), IsrOutcome::Rejected(4, IsrChangeError::Outdated)),
+                (key(2), IsrOutcome::Rejected(4, IsrChangeError::Unknown)),
+                (key(3), IsrOutcome::Rejected(4, IsrChangeError::Unknown)),
             ]
         );
         assert_eq!(manager.due_retries(Instant::ZERO), []);

@@ -14,7 +14,7 @@
 
 use base::{Duration, Instant, NodeId, Offset, SortedMap};
 use intercom::{DiskSpace, PartitionKey};
-use replica::Change;
+use replica::IsrChange;
 
 use crate::context::Context;
 use crate::logs::{LogSet, ManagedLog};
@@ -55,7 +55,7 @@ impl Resignations {
 
     /// The ISR changes to request now. Each is based on the partition epoch in the metadata, so a
     /// repeated or concurrent one has no effect.
-    pub fn due(&mut self, cx: &Context<'_>, logs: &LogSet) -> SortedMap<PartitionKey, Change> {
+    pub fn due(&mut self, cx: &Context<'_>, logs: &LogSet) -> SortedMap<PartitionKey, IsrChange> {
         let (now, node, mut changes) = (cx.now.mono, cx.setup.node, SortedMap::new());
         if self.scan_at.is_none_or(|at| now < at) {
             return changes;
@@ -126,8 +126,8 @@ fn delay(state: &metadata::Partition, node: NodeId, replica: Replica) -> Option<
     }
 }
 
-fn resignation(state: &metadata::Partition, node: NodeId) -> Change {
-    Change {
+fn resignation(state: &metadata::Partition, node: NodeId) -> IsrChange {
+    IsrChange {
         leader_epoch: state.leader_epoch,
         partition_epoch: state.partition_epoch,
         isr: state.isr.iter().filter(|it| **it != node).map(|it| (*it, -1)).collect(),

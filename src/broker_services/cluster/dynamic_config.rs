@@ -55,7 +55,7 @@ impl DynamicConfig {
         self.move_rate = rate.map(|rate| (rate / u64::from(setup.data_shards)).max(1));
 
         let invalid = self.layers.alter(cluster, own);
-        let unsupported = self.layers.altered_in_vain().into_iter();
+        let unsupported = self.layers.ignored_dynamic_keys().into_iter();
         let unsupported = unsupported.map(|name| match name.starts_with("listener.name.") {
             true => format!("{name} has no effect on an open listener"),
             false => format!("{name} has no effect"),

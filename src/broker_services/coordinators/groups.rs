@@ -5,7 +5,7 @@ use broker_core::topics::OFFSETS_TOPIC;
 use config::BrokerConfig;
 use coordinator::WriteConfig;
 use group::{
-    Assignor, ConsumerConfig, GroupCall, GroupConfig, GroupCoordinator, GroupRequest,
+    Assignor, ConsumerConfig, GroupConfig, GroupCoordinator, GroupEnvelope, GroupRequest,
     MembershipConfig, Overridable,
 };
 use records::Codec;
@@ -35,7 +35,7 @@ impl Hosted for GroupCoordinator {
 }
 
 /// Whether the request becomes group state and waits for the requests of other members.
-pub(super) fn waits_for_members(call: &GroupCall) -> bool {
+pub(super) fn waits_for_members(call: &GroupEnvelope) -> bool {
     matches!(call.request, GroupRequest::Join(_) | GroupRequest::Sync(_))
 }
 

@@ -23,7 +23,7 @@ use broker_core::context::Context;
 use broker_core::mail::Requester;
 use broker_core::replicas::{ReplicaManager, Verification};
 use broker_core::setup::Setup;
-use group::{GroupCall, GroupCoordinator, GroupRequest, StateRequests, StateResponses};
+use group::{GroupCoordinator, GroupEnvelope, GroupRequest, StateRequests, StateResponses};
 use intercom::{CoordinatorRequest, PartitionKey, Progress, Reply};
 use metadata::Image;
 use protocol::{ErrorCode, Str};
@@ -36,8 +36,9 @@ use self::log::ReplicaLogs;
 use self::offset_verifier::{Commit, OffsetVerifier};
 use crate::cluster::is_registered;
 
-/// The limit on pending requests at one host, as a multiple of [`Setup::calls_max`]. A JoinGroup
-/// outlives its connection and is outside the memory budget. Excess requests get a retriable error.
+/// The limit on pending requests at one host, as a multiple of [`Setup::coordinator_requests_max`].
+/// A JoinGroup outlives its connection and is outside the memory budget. Excess requests get a
+/// retriable error.
 const PENDING_PER_CALL_MAX: usize = 8;
 
 /// Offsets that one turn adds to a report. The committed offsets of one group are not split.
@@ -77,12 +78,15 @@ pub struct Coordinators {
 
 impl Coordinators {
     pub fn new(setup: &Setup, random: Random) -> Self {
-        let pending_max = setup.calls_max * PENDING_PER_CALL_MAX;
+        let pending_max = setup.coordinator_requests_max * PENDING_PER_CALL_MAX;
         let group_config = groups::config(&setup.config);
         let transactions =
             Host::new(transactions::config(&setup.config), random.fork("txn"), pending_max);
         Self {
-            verifier: OffsetVerifier::new(setup.calls_max, group_config.write.commit_timeout),
+            verifier: OffsetVerifier::new(
+                setup.coordinator_requests_max,
+                group_config.write.commit_timeout,
+            ),
             shares: Host::new(shares::config(&setup.config), random.fork("share"), pending_max),
             groups: Host::new(group_config, random, pending_max),
             transactions,
@@ -133,7 +137,7 @@ impl Coordinators {
         cx: &mut Context<'_>,
         replicas: &mut ReplicaManager,
         requester: Requester,
-        mut parts: Vec<CoordinatorRequest<GroupCall>>,
+        mut parts: Vec<CoordinatorRequest<GroupEnvelope>>,
     ) {
         self.poll(cx, replicas);
         // A TxnOffsetCommit has exactly one part.

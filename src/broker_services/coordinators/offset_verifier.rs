@@ -5,7 +5,7 @@ use base::{Duration, Instant, Slab, TimerId, Timers, Token, TopicPartition};
 use broker_core::mail::Requester;
 use broker_core::replicas::{Verification, VerificationGuard};
 use broker_core::topics::OFFSETS_TOPIC;
-use group::{GroupCall, GroupRequest, OffsetTransaction};
+use group::{GroupEnvelope, GroupRequest, OffsetTransaction};
 use intercom::{CoordinatorRequest, PartitionKey};
 use protocol::ErrorCode;
 
@@ -18,7 +18,7 @@ const RETRY: ErrorCode = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
 #[derive(Debug)]
 pub(super) struct Commit {
     pub(super) requester: Requester,
-    pub(super) part: CoordinatorRequest<GroupCall>,
+    pub(super) part: CoordinatorRequest<GroupEnvelope>,
 }
 
 impl Commit {
@@ -166,7 +166,8 @@ mod tests {
             verification: Err(ErrorCode::UNKNOWN_SERVER_ERROR),
         };
         let request = GroupRequest::TxnCommit(Default::default(), Box::new(transaction));
-        let request = GroupCall { client_id: "".into(), client_host: "".into(), version, request };
+        let request =
+            GroupEnvelope { client_id: "".into(), client_host: "".into(), version, request };
         let key = PartitionKey { topic: Uuid::ZERO, partition: PartitionIndex(3) };
         let requester = Requester { shard: ShardId(0), id: Token::NONE };
         let commit = Commit { requester, part: CoordinatorRequest { key, request } };

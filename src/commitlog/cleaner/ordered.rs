@@ -4,7 +4,7 @@
 //! stored with the record offsets that its client chose.
 
 use base::{Offset, ProducerId};
-use records::{Batch, BatchError, Keyed, RecordKeys};
+use records::{Batch, BatchError, KeyScanStep, RecordKeys};
 
 use super::{Budget, KeyHash, KeyHasher};
 
@@ -77,9 +77,9 @@ impl OrderedKeys {
         let keyed = self.keys.advance(budget.left(), |piece, left| hasher.push(piece, left))?;
         budget.reads(self.keys.plain_bytes() - before);
         let (offset, has_key, has_value) = match keyed {
-            Keyed::Paused => return Ok(Ordered::Paused),
-            Keyed::Over => return Ok(Ordered::Over),
-            Keyed::Record { offset, has_key, has_value } => (offset, has_key, has_value),
+            KeyScanStep::Paused => return Ok(Ordered::Paused),
+            KeyScanStep::Done => return Ok(Ordered::Over),
+            KeyScanStep::Record { offset, has_key, has_value } => (offset, has_key, has_value),
         };
         let (from, last) = (self.from, self.last);
         if offset < from || offset > last {

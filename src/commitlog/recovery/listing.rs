@@ -49,7 +49,7 @@ impl Recovery {
             }
         }
         if !self.found.clean_shutdown {
-            distrust_half_deleted(&mut segments, &leftovers);
+            mark_half_deleted_for_recovery(&mut segments, &leftovers);
         }
         if !self.is_reload() {
             if let Some(first) = leftovers.first() {
@@ -134,7 +134,10 @@ impl Recovery {
 
 /// A power loss during the deletion of a segment can bring back its `.log` without some indexes. A
 /// missing `.txnindex` would go unnoticed, so such a segment is recovered.
-fn distrust_half_deleted(segments: &mut BTreeMap<Offset, SegmentFiles>, leftovers: &[String]) {
+fn mark_half_deleted_for_recovery(
+    segments: &mut BTreeMap<Offset, SegmentFiles>,
+    leftovers: &[String],
+) {
     let deleted = leftovers.iter().filter_map(|name| {
         let (base, extension) = names::parse_segment_file(name)?;
         Some((base, extension.strip_suffix(names::DELETED)?))

@@ -2,7 +2,9 @@
 
 use base::Offset;
 use bytes::Bytes;
-use records::{Batch, BatchError, BatchHeader, NO_TIMESTAMP, RecordSearch, Searched, StoredBatch};
+use records::{
+    Batch, BatchError, BatchHeader, NO_TIMESTAMP, RecordSearch, SearchStep, StoredBatch,
+};
 
 use super::Next;
 use super::index_search::IndexSearch;
@@ -137,9 +139,9 @@ impl TimestampSearch {
         let start = segments.local_log_start_offset();
         let (leader_epoch, end) = (scan.batch.header().leader_epoch, scan.end);
         match scan.advance(budget, |offset, timestamp| timestamp >= wanted && offset >= start) {
-            Ok(Searched::Paused) => Next::ScanBatch,
-            Ok(Searched::Over) => self.walk_from(segments, at, end),
-            Ok(Searched::Found { offset, timestamp }) => {
+            Ok(SearchStep::Paused) => Next::ScanBatch,
+            Ok(SearchStep::NotFound) => self.walk_from(segments, at, end),
+            Ok(SearchStep::Found { offset, timestamp }) => {
                 Next::Timestamp(Some(FoundTimestamp { timestamp, offset, leader_epoch }))
             }
             Err(error) => {
@@ -235,7 +237,7 @@ impl BatchScan {
         &mut self,
         budget: &mut usize,
         matches: impl Fn(Offset, i64) -> bool,
-    ) -> Result<Searched, BatchError> {
+    ) -> Result<SearchStep, BatchError> {
         let records = match &mut self.records {
             Some(records) => records,
             empty => empty.insert(RecordSearch::new(&self.batch)?),

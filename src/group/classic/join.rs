@@ -10,7 +10,8 @@ use super::reason::Reason;
 use super::record::{group_metadata, new_group_metadata};
 use super::{ClassicConfig, ClassicGroups};
 use crate::message::{
-    GroupCall, GroupReply, JOIN_VERSION_ID_REQUIRED, join_error, own, protocol_name_for, sync_error,
+    GroupEnvelope, GroupReply, JOIN_VERSION_ID_REQUIRED, join_error, own, protocol_name_for,
+    sync_error,
 };
 use crate::record::STRING_BYTES_MAX;
 use crate::turn::Machine;
@@ -270,7 +271,7 @@ fn has_room(group: &Group, id: &str, size_max: usize) -> bool {
 
 pub(crate) fn validate(
     config: &ClassicConfig,
-    call: &GroupCall,
+    call: &GroupEnvelope,
     request: &JoinGroupRequest,
 ) -> Result<(), ErrorCode> {
     if !config.session_timeouts_ms.contains(&request.session_timeout_ms) {
@@ -285,7 +286,7 @@ pub(crate) fn validate(
     if texts.into_iter().all(fits) { Ok(()) } else { Err(ErrorCode::INVALID_REQUEST) }
 }
 
-pub(crate) fn read(call: &GroupCall, request: &JoinGroupRequest, ticket: Token) -> Join {
+pub(crate) fn read(call: &GroupEnvelope, request: &JoinGroupRequest, ticket: Token) -> Join {
     let protocols = request.protocols.iter();
     let protocols =
         protocols.map(|it| (own(&it.name), Bytes::copy_from_slice(&it.metadata))).collect();

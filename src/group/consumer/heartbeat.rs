@@ -18,7 +18,7 @@ use crate::membership::assignment::{JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH}
 use crate::membership::error::{HeartbeatError, is_invalid_id};
 use crate::membership::groups::{Context, PENDING_INTERVAL_MS, revocation_timer};
 use crate::membership::sessions::RebalanceTimer;
-use crate::message::{GroupCall, own};
+use crate::message::{GroupEnvelope, own};
 use crate::partitions::{by_topic, sorted, topic_names};
 
 /// From this version on, the client generates its member id (KIP-1082).
@@ -68,7 +68,7 @@ pub(crate) fn validate(
 pub(crate) fn heartbeat(
     groups: &mut ConsumerGroups,
     cx: Context<'_>,
-    call: &GroupCall,
+    call: &GroupEnvelope,
     request: &Request,
     id: &Str,
     grants: &Grants,
@@ -132,7 +132,7 @@ fn has_subscription(request: &Request) -> bool {
 }
 
 /// Applies the fields that the request sets.
-fn merge(mut details: Details, call: &GroupCall, request: &Request) -> Details {
+fn merge(mut details: Details, call: &GroupEnvelope, request: &Request) -> Details {
     if has_subscription(request) {
         let Subscription { names, regex } = (*details.subscription).clone();
         details.subscription = Arc::new(Subscription {
@@ -167,7 +167,7 @@ fn assignment(partitions: impl Iterator<Item = Partition>) -> Assignment {
 /// nothing, and the member has its current assignment. Nearly all heartbeats are of this kind.
 pub(crate) fn steady_member(
     groups: &ConsumerGroups,
-    call: &GroupCall,
+    call: &GroupEnvelope,
     request: &Request,
 ) -> Option<(Str, Str)> {
     let is_empty = request.member_epoch > 0
@@ -192,7 +192,7 @@ pub(crate) fn steady_member(
 pub(crate) fn steady_heartbeat(
     groups: &mut ConsumerGroups,
     cx: Context<'_>,
-    (call, request, grants): (&GroupCall, &Request, &Grants),
+    (call, request, grants): (&GroupEnvelope, &Request, &Grants),
     id: Str,
 ) -> Response {
     let response = Response {

@@ -12,19 +12,21 @@ use protocol::{
 use super::GroupManager;
 use crate::classic::join::{self, Join};
 use crate::consumer::classic;
-use crate::message::{GroupCall, GroupReply, LEAVE_VERSION_MEMBERS, join_error, own, sync_error};
+use crate::message::{
+    GroupEnvelope, GroupReply, LEAVE_VERSION_MEMBERS, join_error, own, sync_error,
+};
 use crate::turn::{Machine, context};
 
 impl GroupManager {
     pub(crate) fn join(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
-        call: &GroupCall,
+        call: &GroupEnvelope,
         request: &JoinGroupRequest,
         ticket: Token,
     ) {
         if let Err(error) = join::validate(self.classic.config(), call, request) {
-            return turn.respond_now(ticket, call.refuse(error));
+            return turn.respond_now(ticket, call.error_reply(error));
         }
         let join = join::read(call, request, ticket);
         let Join { group_id, member_id, .. } = &join;

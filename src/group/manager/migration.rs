@@ -26,7 +26,7 @@ use crate::membership::assignment::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::membership::error::HeartbeatError;
 use crate::membership::groups::Context;
 use crate::membership::sessions::RebalanceTimer;
-use crate::message::{GroupCall, own};
+use crate::message::{GroupEnvelope, own};
 use crate::turn::{Machine, context};
 
 /// A stored classic group loads as stable. If it needs a rebalance, its record therefore gets a
@@ -39,7 +39,7 @@ impl GroupManager {
     pub(crate) fn consumer_heartbeat(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
-        call: &GroupCall,
+        call: &GroupEnvelope,
         request: &Request,
         grants: &Grants,
     ) -> Result<Response, HeartbeatError> {

@@ -20,7 +20,7 @@ use crate::membership::assignment::{JOIN_EPOCH, LEAVE_EPOCH};
 use crate::membership::error::HeartbeatError;
 use crate::membership::groups::Context;
 use crate::membership::sessions::RebalanceTimer;
-use crate::message::{GroupCall, GroupReply, ShareReply, ShareRequest, StateResponses, own};
+use crate::message::{GroupEnvelope, GroupReply, ShareReply, ShareRequest, StateResponses, own};
 use crate::record::STRING_BYTES_MAX;
 use crate::share::group::Share;
 use crate::share::jobs::{Outcome, Purpose};
@@ -35,7 +35,7 @@ impl GroupManager {
     pub(crate) fn handle_share(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
-        call: &GroupCall,
+        call: &GroupEnvelope,
         request: &ShareRequest,
         ticket: Token,
     ) -> ShareReply {
@@ -67,7 +67,7 @@ impl GroupManager {
                     self.delete_share_offsets(turn, request, ticket).map(ShareReply::DeleteOffsets)
                 }
             };
-        reply.unwrap_or_else(|error| request.refuse(error))
+        reply.unwrap_or_else(|error| request.error_reply(error))
     }
 
     /// Deletes a share group, after its state if it has any.
@@ -170,7 +170,7 @@ impl GroupManager {
     fn share_heartbeat(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
-        call: &GroupCall,
+        call: &GroupEnvelope,
         request: &ShareGroupHeartbeatRequest,
     ) -> Result<ShareGroupHeartbeatResponse, HeartbeatError> {
         heartbeat::validate(request)?;

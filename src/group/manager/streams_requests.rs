@@ -7,7 +7,9 @@ use protocol::{Str, StreamsGroupHeartbeatRequest as Request};
 use super::GroupManager;
 use crate::membership::assignment::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::membership::error::HeartbeatError;
-use crate::message::{GroupCall, GroupReply, StreamsHeartbeatReply, own, streams_heartbeat_error};
+use crate::message::{
+    GroupEnvelope, GroupReply, StreamsHeartbeatReply, own, streams_heartbeat_error,
+};
 use crate::streams::describe::describe;
 use crate::streams::group::Streams;
 use crate::streams::heartbeat::{heartbeat, prepare_leave};
@@ -19,7 +21,7 @@ impl GroupManager {
     pub(crate) fn streams_heartbeat(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
-        call: &GroupCall,
+        call: &GroupEnvelope,
         request: &Request,
     ) -> GroupReply {
         match self.try_streams_heartbeat(turn, call, request) {
@@ -35,7 +37,7 @@ impl GroupManager {
     fn try_streams_heartbeat(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
-        call: &GroupCall,
+        call: &GroupEnvelope,
         request: &Request,
     ) -> Result<StreamsHeartbeatReply, HeartbeatError> {
         let beat = Heartbeat::read(call, request)?;

@@ -61,7 +61,7 @@ impl ShareRequest {
         matches!(self, Self::Describe(_) | Self::Partitions(_))
     }
 
-    pub(crate) fn refuse(&self, error_code: ErrorCode) -> ShareReply {
+    pub(crate) fn error_reply(&self, error_code: ErrorCode) -> ShareReply {
         let reply = match self {
             Self::Heartbeat(_) => ShareReply::Heartbeat(Default::default()),
             Self::Describe(id) => ShareReply::Describe(Box::new(DescribedGroup {

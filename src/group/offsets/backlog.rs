@@ -11,7 +11,7 @@ use coordinator::{CoordinatorError, Marker, Position, Turn};
 use protocol::Str;
 
 use super::commit_progress::AcceptedOffset;
-use crate::message::GroupCall;
+use crate::message::GroupEnvelope;
 use crate::turn::Machine;
 
 /// The work of validating and encoding an offset, or of applying it.
@@ -28,7 +28,7 @@ pub(super) enum Job {
         offsets: IntoIter<AcceptedOffset>,
     },
     End(Marker),
-    Fetch(Box<GroupCall>, Token),
+    Fetch(Box<GroupEnvelope>, Token),
 }
 
 /// Bounded by one commit, one marker per open transaction, and the host's limit on requests.

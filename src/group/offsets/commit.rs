@@ -17,7 +17,7 @@ use super::store::{OffsetAndMetadata, OffsetKey, TopicPartition};
 use crate::classic::group::{Group, GroupState};
 use crate::manager::GroupManager;
 use crate::membership::any::AnyGroup;
-use crate::message::{GroupCall, GroupRequest, committed as partition_result, own};
+use crate::message::{GroupEnvelope, GroupRequest, committed as partition_result, own};
 use crate::turn::Machine;
 
 /// From this version on topics are named by their ids.
@@ -33,7 +33,7 @@ impl OffsetManager {
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &mut GroupManager,
-        call: &GroupCall,
+        call: &GroupEnvelope,
         commit: &mut Commit,
     ) -> Option<OffsetCommitResponse> {
         let (request, mut room) = (commit_request(call), OFFSETS_PER_SLICE);
@@ -152,7 +152,7 @@ impl OffsetManager {
     }
 }
 
-fn commit_request(call: &GroupCall) -> &OffsetCommitRequest {
+fn commit_request(call: &GroupEnvelope) -> &OffsetCommitRequest {
     match &call.request {
         GroupRequest::Commit(request) | GroupRequest::TxnCommit(request, _) => request,
         other => base::unexpected(&other),
@@ -236,7 +236,7 @@ fn read(
 pub(super) fn begin(
     turn: &Turn<'_, impl Machine>,
     groups: &GroupManager,
-    call: &GroupCall,
+    call: &GroupEnvelope,
 ) -> Commit {
     let request = commit_request(call);
     let options = match &call.request {

@@ -14,7 +14,7 @@ use super::commit::VERSION_TOPIC_IDS;
 use super::store::{OffsetAndMetadata, Offsets, TopicPartition, VisibleOffsets};
 use super::sweeper::Sweeper;
 use crate::manager::GroupManager;
-use crate::message::{GroupCall, GroupReply, GroupRequest, no_offset};
+use crate::message::{GroupEnvelope, GroupReply, GroupRequest, no_offset};
 use crate::turn::Machine;
 
 /// One group's part of a request.
@@ -34,7 +34,7 @@ impl OffsetManager {
         &self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &GroupManager,
-        call: &GroupCall,
+        call: &GroupEnvelope,
         ticket: Token,
     ) {
         let GroupRequest::Fetch { group, require_stable } = &call.request else {
@@ -43,7 +43,7 @@ impl OffsetManager {
         let response = if self.in_doubt.contains(&group.group_id) {
             call.failure_response(CoordinatorError::Loading)
         } else if let Err(error) = may_fetch(groups, group) {
-            call.refuse(error)
+            call.error_reply(error)
         } else {
             GroupReply::Fetch(self.fetch(turn.metadata, call.version, group, *require_stable))
         };

@@ -24,13 +24,13 @@ use self::store::{OffsetAndMetadata, OffsetKey, Offsets, TopicPartition};
 use self::sweeper::Sweeper;
 use crate::config::GroupConfig;
 use crate::manager::GroupManager;
-use crate::message::{GroupCall, GroupReply, GroupRequest};
+use crate::message::{GroupEnvelope, GroupReply, GroupRequest};
 use crate::turn::{GROUP_WORK, Machine};
 
 /// A request that writes and may take several turns.
 #[derive(Debug)]
 struct Running {
-    call: GroupCall,
+    call: GroupEnvelope,
     ticket: Token,
     progress: Progress,
     continue_at: Instant,
@@ -97,7 +97,7 @@ impl OffsetManager {
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &mut GroupManager,
-        call: GroupCall,
+        call: GroupEnvelope,
         ticket: Token,
     ) {
         let progress = match &call.request {

@@ -14,7 +14,7 @@ use super::manager::{Operations, ShareGroups};
 use crate::membership::assignment::{JOIN_EPOCH, LEAVE_EPOCH};
 use crate::membership::error::{HeartbeatError, is_invalid_id};
 use crate::membership::groups::{Context, PENDING_INTERVAL_MS};
-use crate::message::{GroupCall, own};
+use crate::message::{GroupEnvelope, own};
 use crate::partitions::{by_topic, topic_names};
 
 /// The longest member id, in UTF-16 units: that of a UUID with dashes.
@@ -44,7 +44,7 @@ pub(crate) fn validate(request: &Request) -> Result<(), HeartbeatError> {
 pub(crate) fn heartbeat(
     groups: &mut ShareGroups,
     cx: Context<'_>,
-    call: &GroupCall,
+    call: &GroupEnvelope,
     request: &Request,
     id: &Str,
     jobs: &Jobs,
@@ -104,7 +104,7 @@ pub(crate) fn heartbeat(
 }
 
 /// Applies the fields that the request sets.
-fn merge(mut details: Details, call: &GroupCall, request: &Request) -> Details {
+fn merge(mut details: Details, call: &GroupEnvelope, request: &Request) -> Details {
     if details.client_id != call.client_id || details.client_host != call.client_host {
         (details.client_id, details.client_host) = (own(&call.client_id), own(&call.client_host));
     }

@@ -11,7 +11,7 @@ use super::task::{Task, TaskOffset, from_roles};
 use super::topology::Topology;
 use crate::membership::assignment::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::membership::error::HeartbeatError;
-use crate::message::{GroupCall, own};
+use crate::message::{GroupEnvelope, own};
 use crate::record::STRING_BYTES_MAX;
 
 /// A rebalance timeout that has not changed.
@@ -26,7 +26,7 @@ const OFFSET_BYTES: usize = 14;
 /// A valid request. `None` means that a field has not changed.
 #[derive(Debug)]
 pub(crate) struct Heartbeat<'a> {
-    pub(super) call: &'a GroupCall,
+    pub(super) call: &'a GroupEnvelope,
     pub(super) request: &'a Request,
     pub(crate) member_id: Str,
     pub(super) topology: Option<Arc<Topology>>,
@@ -37,7 +37,10 @@ pub(crate) struct Heartbeat<'a> {
 }
 
 impl<'a> Heartbeat<'a> {
-    pub(crate) fn read(call: &'a GroupCall, request: &'a Request) -> Result<Self, HeartbeatError> {
+    pub(crate) fn read(
+        call: &'a GroupEnvelope,
+        request: &'a Request,
+    ) -> Result<Self, HeartbeatError> {
         validate(request).map_err(invalid)?;
         let topology = request.topology.as_ref().map(Topology::from_request).transpose();
         let topology = topology.map_err(invalid_topology)?.map(Arc::new);

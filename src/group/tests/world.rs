@@ -16,7 +16,9 @@ use protocol::{
     TopicRecord, VersionedRecord,
 };
 
-use crate::{GroupCall, GroupConfig, GroupCoordinator, GroupReply, GroupRequest, StateRequests};
+use crate::{
+    GroupConfig, GroupCoordinator, GroupEnvelope, GroupReply, GroupRequest, StateRequests,
+};
 
 pub(crate) const TOPIC: &str = "t";
 pub(crate) const TOPIC_ID: Uuid = Uuid([7; 16]);
@@ -100,7 +102,7 @@ impl World {
 
     pub(crate) fn send(&mut self, version: i16, request: GroupRequest) -> u64 {
         self.tickets += 1;
-        let call = GroupCall {
+        let call = GroupEnvelope {
             client_id: "client".into(),
             client_host: "/127.0.0.1".into(),
             version,

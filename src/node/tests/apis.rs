@@ -105,7 +105,7 @@ fn missing_apis() -> String {
         for (kind, name) in [(Listener::Broker, "broker"), (Listener::Controller, "controller")] {
             let is_served =
                 served.iter().any(|(api, on)| api.key == key && [name, "both"].contains(on));
-            if key.is_taken_by(kind) && !is_served {
+            if key.is_served_by(kind) && !is_served {
                 let text = match served.iter().find(|(api, _)| api.key == key) {
                     Some((_, other)) => format!("Send it to a {other} listener."),
                     None => consequence(key).to_owned(),

@@ -6,7 +6,7 @@ use controller::{
     AclCreations, AclRequest, ApiError, MutationQuota, OwnConfig, Params, PerResource, Proposal,
     QuorumVersion, QuotaChanges, Route, Tokens,
 };
-use metadata::{Answerer, Image, ResourceType};
+use metadata::{Image, ResourceType, Responder};
 use network::{ApiDescriptor, apis};
 use protocol::{
     ApiVersionsRequest, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest,
@@ -231,7 +231,7 @@ pub(super) fn find(frame: &RequestFrame) -> Result<Entry, String> {
 }
 
 fn api_versions(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFrame {
-    let node = Answerer {
+    let node = Responder {
         cluster_id: &cx.params.cluster_id,
         node: cx.params.node,
         image: cx.has_caught_up.then_some(cx.image),

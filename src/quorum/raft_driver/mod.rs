@@ -323,7 +323,7 @@ impl RaftDriver {
     pub(crate) fn fail(&mut self, message: String, effects: &mut Effects<Message>) {
         if !self.is_stopped() {
             self.stage = Stage::Stopped;
-            effects.push(Effect::Fail { sentence: message });
+            effects.push(Effect::Fail { message });
         }
     }
 

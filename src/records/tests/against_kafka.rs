@@ -417,7 +417,7 @@ fn a_compression_bomb_is_scanned_in_slices_with_bounded_memory() {
 
         let mut search = RecordSearch::new(&bomb).unwrap();
         let mut pauses = 0;
-        while search.advance(SLICE_BYTES, |_, _| false).unwrap() == Searched::Paused {
+        while search.advance(SLICE_BYTES, |_, _| false).unwrap() == SearchStep::Paused {
             pauses += 1;
         }
         assert!(pauses >= BOMB_BYTES / SLICE_BYTES - 1, "{codec}: {pauses}");
@@ -461,8 +461,8 @@ fn the_decompressed_size_limit_is_exact() {
         if is_accepted {
             assert_eq!(checked.unwrap().plain_bytes, bytes);
         } else {
-            assert_eq!(checked, Err(BatchError::TooLargePlain));
-            assert_eq!(BatchError::TooLargePlain.code(), code::MESSAGE_TOO_LARGE);
+            assert_eq!(checked, Err(BatchError::DecompressedTooLarge));
+            assert_eq!(BatchError::DecompressedTooLarge.code(), code::MESSAGE_TOO_LARGE);
         }
     }
 }
@@ -477,11 +477,11 @@ fn a_search_finds_the_first_match() {
             let mut search = RecordSearch::new(&batch).unwrap();
             let searched = loop {
                 match search.advance(7, |_, timestamp| timestamp >= BASE_TIME + wanted).unwrap() {
-                    Searched::Paused => {}
+                    SearchStep::Paused => {}
                     searched => break searched,
                 }
             };
-            let expected = found.map_or(Searched::Over, |n| Searched::Found {
+            let expected = found.map_or(SearchStep::NotFound, |n| SearchStep::Found {
                 offset: Offset(n),
                 timestamp: BASE_TIME + n * 1_000,
             });

@@ -4,7 +4,7 @@
 use base::{Duration, Instant, LeaderEpoch, NodeId, Offset, Random, SortedMap};
 use metadata::Partition;
 
-use crate::{Change, EpochEnd, Fetched, Leader, Refusal, cut_by_epochs};
+use crate::{EpochEnd, FollowerFetch, IsrChange, IsrChangeError, Leader, truncation_offset};
 
 const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
 const LAG_MAX: Duration = Duration::from_millis(100);
@@ -137,13 +137,13 @@ impl Node {
 
 #[derive(Clone, Debug)]
 enum Message {
-    Fetch { from: Fetched, leader_epoch: LeaderEpoch, last_epoch: LeaderEpoch },
+    Fetch { from: FollowerFetch, leader_epoch: LeaderEpoch, last_epoch: LeaderEpoch },
     Records { from: Offset, entries: Vec<Entry>, high_watermark: Offset, epoch: LeaderEpoch },
     Diverging { end: EpochEnd, epoch: LeaderEpoch },
     Nothing,
-    Alter(NodeId, Change),
+    Alter(NodeId, IsrChange),
     Altered(Partition),
-    AlterFailed(i32, Refusal),
+    AlterFailed(i32, IsrChangeError),
 }
 
 struct Cluster {
@@ -234,7 +234,8 @@ impl Cluster {
                 match (to, message) {
                     // The AlterPartition response is lost, so the leader resends the change.
                     (Some(to), Message::Altered(Partition { partition_epoch, .. })) if is_lost => {
-                        let unknown = Message::AlterFailed(partition_epoch - 1, Refusal::Unknown);
+                        let unknown =
+                            Message::AlterFailed(partition_epoch - 1, IsrChangeError::Unknown);
                         self.messages.push((Some(to), unknown));
                     }
                     (None, message) if self.now < self.controller_frozen_until => {
@@ -339,7 +340,7 @@ impl Cluster {
         }
         state.is_fetching = true;
         let (offset, log_start) = (state.end(), Offset(0));
-        let from = Fetched { node, broker_epoch: state.broker_epoch, offset, log_start };
+        let from = FollowerFetch { node, broker_epoch: state.broker_epoch, offset, log_start };
         let last_epoch = state.log.last().map_or(LeaderEpoch::NONE, |entry| entry.epoch);
         let leader_epoch = state.image.partition.leader_epoch;
         self.messages.push((Some(leader), Message::Fetch { from, leader_epoch, last_epoch }));
@@ -367,9 +368,9 @@ impl Cluster {
         let is_current = partition.leader_epoch == change.leader_epoch
             && partition.partition_epoch == change.partition_epoch;
         let response = if !is_current {
-            Message::AlterFailed(change.partition_epoch, Refusal::Outdated)
+            Message::AlterFailed(change.partition_epoch, IsrChangeError::Outdated)
         } else if !change.isr.iter().all(is_eligible) {
-            Message::AlterFailed(change.partition_epoch, Refusal::NotMade)
+            Message::AlterFailed(change.partition_epoch, IsrChangeError::NotApplied)
         } else {
             let isr: Vec<NodeId> = change.isr.iter().map(|(node, _)| *node).collect();
             for node in NODES.iter().filter(|node| !isr.contains(node)) {
@@ -407,7 +408,7 @@ impl Cluster {
             Message::Diverging { end, epoch } => {
                 state.is_fetching = false;
                 if is_current(epoch) {
-                    let offset = cut_by_epochs(end, state.epoch_end(end.epoch), state.end());
+                    let offset = truncation_offset(end, state.epoch_end(end.epoch), state.end());
                     state.log.truncate(offset.0 as usize);
                     state.high_watermark = state.high_watermark.min(offset);
                 }
@@ -418,7 +419,7 @@ impl Cluster {
                 if self.planted == Planted::ShrinksOnResponse {
                     leader.update(self.now, &partition);
                 } else {
-                    leader.changed(
+                    leader.on_change_applied(
                         partition.leader_epoch,
                         partition.partition_epoch,
                         &partition.isr,
@@ -429,7 +430,10 @@ impl Cluster {
             Message::AlterFailed(epoch, failure) => {
                 let Some(leader) = state.leader.as_mut() else { return };
                 let rolls_back = self.planted == Planted::RollsBackUnknown;
-                leader.refused(epoch, if rolls_back { Refusal::NotMade } else { failure });
+                leader.on_change_failed(
+                    epoch,
+                    if rolls_back { IsrChangeError::NotApplied } else { failure },
+                );
             }
             Message::Alter(..) => unreachable!("only the controller receives Alter"),
         }
@@ -454,7 +458,7 @@ impl Cluster {
     fn serve_fetch(
         &mut self,
         to: NodeId,
-        from: Fetched,
+        from: FollowerFetch,
         leader_epoch: LeaderEpoch,
         last_epoch: LeaderEpoch,
     ) -> Message {
@@ -468,7 +472,7 @@ impl Cluster {
         if diverges && self.planted != Planted::IgnoresDivergence {
             return Message::Diverging { end, epoch };
         }
-        if from.offset > log_end || leader.fetched(now, from, log_end).is_err() {
+        if from.offset > log_end || leader.record_fetch(now, from, log_end).is_err() {
             return Message::Nothing;
         }
         let may_join = |node, epoch| state.image.may_join(node, epoch, self.planted);

@@ -76,7 +76,7 @@ impl Environment {
     }
 
     pub(super) fn log_level(&self) -> Option<LogLevel> {
-        LogLevel::of_name(&self.get("KAFKA_LOG4J_ROOT_LOGLEVEL")?.to_ascii_uppercase())
+        LogLevel::from_name(&self.get("KAFKA_LOG4J_ROOT_LOGLEVEL")?.to_ascii_uppercase())
     }
 
     pub(super) fn settings(&self, secrets: &Path, warn: Warn<'_>) -> Result<Pairs, String> {

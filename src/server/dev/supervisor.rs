@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use client::{Client, ClientSettings};
 use protocol::MetadataRequest;
-use uring::{Bell, Signals};
+use uring::{EventFd, Signals};
 
 use super::plan::Member;
 use crate::output;
@@ -144,7 +144,7 @@ impl<'a> Supervisor<'a> {
 
 /// Forwards SIGINT, SIGTERM and SIGHUP to a channel until the process exits.
 fn forward_signals() -> io::Result<Receiver<()>> {
-    let (signals, silent) = (Signals::block()?, Bell::new()?);
+    let (signals, silent) = (Signals::block()?, EventFd::new()?);
     let (sender, receiver) = mpsc::sync_channel(1);
     std::thread::Builder::new().spawn(move || {
         while signals.wait(&silent).is_ok() {

@@ -52,8 +52,12 @@ impl Codec {
         let (mut out, mut tagged) = (Vec::new(), Vec::new());
         for field in fields.iter().filter(|field| field.versions.contains(self.version)) {
             let value = scopes.iter().rev().find_map(|scope| scope.get(&field.name));
-            let bytes =
-                self.encode_value(field, &field.of, value.unwrap_or(&default(field)), scopes);
+            let bytes = self.encode_value(
+                field,
+                &field.field_type,
+                value.unwrap_or(&default(field)),
+                scopes,
+            );
             match field.tag {
                 None => out.extend(bytes),
                 Some(_) if value.is_none() => {}
@@ -82,7 +86,7 @@ impl Codec {
         match (of, value) {
             (Type::Structure(_), Value::Null) => vec![0xff],
             (Type::Structure(_), _) => {
-                let is_nullable = field.of == *of && field.nullable.contains(self.version);
+                let is_nullable = field.field_type == *of && field.nullable.contains(self.version);
                 let fields = self.encode_fields(self.members(field), &[scopes, &[value]].concat());
                 is_nullable.then_some(1).into_iter().chain(fields).collect()
             }
@@ -110,12 +114,12 @@ impl Codec {
         for field in
             fields.iter().filter(|it| it.versions.contains(self.version) && it.tag.is_none())
         {
-            self.decode_value(field, &field.of, rest, out);
+            self.decode_value(field, &field.field_type, rest, out);
         }
         for _ in 0..if self.is_flexible() { read_varint(rest) } else { 0 } {
             let (tag, _length) = (read_varint(rest) as u32, read_varint(rest));
             let field = fields.iter().find(|field| field.tag == Some(tag)).expect("a known tag");
-            self.decode_value(field, &field.of, rest, out);
+            self.decode_value(field, &field.field_type, rest, out);
         }
     }
 
@@ -139,7 +143,7 @@ impl Codec {
                 return (0..length).for_each(|_| self.decode_value(field, of, rest, out));
             }
             Type::Structure(_) => {
-                let is_nullable = field.of == *of && field.nullable.contains(self.version);
+                let is_nullable = field.field_type == *of && field.nullable.contains(self.version);
                 if !is_nullable || take(rest, 1)[0] == 1 {
                     self.decode_fields(self.members(field), rest, out);
                 }
@@ -159,7 +163,7 @@ impl Codec {
 }
 
 fn default(field: &Field) -> Value {
-    match (&field.of, field.default.as_deref()) {
+    match (&field.field_type, field.default.as_deref()) {
         (_, Some("0x7fffffff")) => json!(i32::MAX),
         (_, Some(text)) if let Ok(value) = text.parse() => value,
         (Type::Array(of), _) if **of == Type::Int32 => json!([0]),

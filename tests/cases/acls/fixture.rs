@@ -52,12 +52,12 @@ impl Secured {
         } else {
             let settings = [&settings[..], &[("controller.quorum.voters", &voters)]].concat();
             vec![
-                Broker::prepare_member(1, quorum_port, &settings),
+                Broker::prepare_broker(1, quorum_port, &settings),
                 Broker::prepare_controller(101, quorum_port, &settings),
             ]
         };
         for node in nodes.iter_mut().rev() {
-            node.change_settings(|text| {
+            node.edit_properties(|text| {
                 text.replace("PLAINTEXT://", &format!("B://127.0.0.1:{broker_port},PLAINTEXT://"))
                     .replace(
                         "CONTROLLER://",
@@ -65,7 +65,7 @@ impl Secured {
                     )
             });
             node.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-            node.start_again();
+            node.start_and_wait();
         }
         let admin = Client::connect(nodes[0].port());
         Self { nodes, broker_port, controller_port, admin }

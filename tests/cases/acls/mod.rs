@@ -36,7 +36,7 @@ fn kafka_acls_grants_and_revokes_access_of_running_clients() {
         --topic t --group g --resource-pattern-type prefixed";
     cluster.nodes[0].kafka(&format!("acls --add {options}")).ok();
     cluster.nodes[0].kill();
-    cluster.nodes[0].start_again();
+    cluster.nodes[0].start_and_wait();
     let (broker, alice) = (&cluster.nodes[0], &mut login(cluster.broker_port, "alice"));
     let listed = broker.kafka("acls --list --topic trades --resource-pattern-type match").ok();
     listed.says("principal=User:alice, host=127.0.0.0/8, operation=WRITE, permissionType=ALLOW");
@@ -111,8 +111,9 @@ fn denied_parts_of_a_request_change_nothing_and_are_audited() {
     }
     assert_eq!(errors(alice, 12, &creating_metadata("u\nINFO forged")), DENIED);
     if target() == Target::Corelane {
-        cluster.nodes[0].logs(r#"name="u\nINFO forged" api=Metadata rule=DenyAcl"#);
-        cluster.nodes[1].logs(r#"denied principal="User:alice" host=127.0.0.1 operation=Create"#);
+        cluster.nodes[0].await_log(r#"name="u\nINFO forged" api=Metadata rule=DenyAcl"#);
+        cluster.nodes[1]
+            .await_log(r#"denied principal="User:alice" host=127.0.0.1 operation=Create"#);
     }
 }
 
@@ -152,11 +153,11 @@ fn a_listener_that_does_not_start_early_waits_for_the_acls() {
             assert!(connection::open(ports[0]).is_err(), "there is no quorum yet");
         }
         let node = cluster.node(id);
-        node.change_settings(|it| {
+        node.edit_properties(|it| {
             it.replace("CONTROLLER://", &format!("LATE://127.0.0.1:{port},CONTROLLER://"))
         });
         node.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-        node.start_again();
+        node.start_and_wait();
     }
     for port in ports {
         await_that("the listener opens", || connection::open(port).is_ok());
@@ -170,11 +171,11 @@ fn nothing_is_allowed_by_default_before_the_acls_are_loaded() {
     let mut cluster = Cluster::prepare(2, 0, &settings);
     let node: &mut Broker = cluster.node(101);
     node.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-    node.start_again();
+    node.start_and_wait();
     let response = Client::connect(node.port()).try_call("DescribeAcls", 3, &json!({}));
     assert!(response.is_none_or(|it| !it.errors().is_empty()));
     if target() == Target::Corelane {
-        node.logs("is not in super.users");
+        node.await_log("is not in super.users");
     }
 }
 
@@ -186,10 +187,10 @@ fn every_read_in_a_fetch_session_is_audited() {
     let mut broker = Broker::prepare(&[AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")]);
     broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
     broker.set_env("CORELANE_LOG", "info,audit=debug");
-    broker.start_again();
+    broker.start_and_wait();
     let mut client = NodeClient::new(broker.port());
     assert_eq!(client.create_topic("audited", 1, &[]), Some(ErrorCode::NONE));
-    client.retry("lead", |it| it.bounds("audited", 0));
+    client.retry("lead", |it| it.offset_range("audited", 0));
     let mut session_id = 0;
     for session_epoch in 0..10 {
         let fetch = requests::fetch("audited", 0, 0, 1_000);

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use blackbox::{Cluster, Running, TIME_MAX, await_that, corelane, free_port};
+use blackbox::{Cluster, Running, WAIT_TIMEOUT, await_that, corelane, free_port};
 use harness::Child;
 
 use super::fixture::{Fixture, rows};
@@ -40,7 +40,7 @@ fn records_arrive_once_and_in_order_while_leaders_die_and_move() {
             .inspect(|it| producer.write_line(&format!("{}:{it:020}", it % KEYS)).unwrap())
             .count();
         producer.close_input();
-        (count, producer.finish(TIME_MAX).unwrap())
+        (count, producer.finish(WAIT_TIMEOUT).unwrap())
     });
     consumer.wait_for("\n");
     let await_progress = |it: &Fixture| {
@@ -50,7 +50,7 @@ fn records_arrive_once_and_in_order_while_leaders_die_and_move() {
     let coordinator = it.rows("group list", "groups", "{coordinator}")[0].parse().unwrap();
     it.cluster.node(coordinator).kill();
     await_progress(&it);
-    it.cluster.node(coordinator).start_again();
+    it.cluster.node(coordinator).start_and_wait();
     it.client.await_full_isrs();
     it.ok("cluster elect").says("elected");
     await_progress(&it);
@@ -107,7 +107,7 @@ fn an_unclean_election_revives_a_partition_with_a_stale_replica() {
     cluster.node(2).stop();
     client.produce("stale", 0, &["lost"]);
     cluster.node(1).stop();
-    cluster.node(2).start_again();
+    cluster.node(2).start_and_wait();
     let run = |line: &str| {
         Running::start(Command::new(corelane()).args(line.split(' ')).args(["-b", &survivor]))
             .finish()

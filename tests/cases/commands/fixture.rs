@@ -4,7 +4,7 @@ use std::process::Command;
 
 use blackbox::{
     CLUSTER_ID, Certificates, Cluster, Finished, Running, Target, TestClient, await_that, corelane,
-    fits, run_java, target, tool_at,
+    line_matches, run_java, target, tool_at,
 };
 use serde_json::Value;
 
@@ -54,7 +54,7 @@ impl Fixture {
         for id in cluster.ids() {
             let node = cluster.node(id);
             node.set_program(program);
-            node.change_settings(|before| before.replace("PLAINTEXT", "SASL_SSL") + &security);
+            node.edit_properties(|before| before.replace("PLAINTEXT", "SASL_SSL") + &security);
             let user = "SCRAM-SHA-256=[name=admin,password=s3cret]";
             node.format(&format!("--cluster-id {CLUSTER_ID} --add-scram {user}")).ok();
             node.launch();
@@ -148,7 +148,7 @@ impl Fixture {
         let ours = self.rows(line, table, template);
         assert!(!ours.is_empty(), "`{line}` has no {table}");
         for row in ours {
-            let is_found = theirs.stdout.lines().any(|it| fits(&normal(it), &normal(&row)));
+            let is_found = theirs.stdout.lines().any(|it| line_matches(&normal(it), &normal(&row)));
             assert!(is_found, "`{line}` has `{row}`, unlike {theirs}");
         }
     }

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 use std::time::Duration;
 
-use blackbox::{CLUSTER_ID, Finished, Running, TIME_MAX, corelane, free_ports};
+use blackbox::{CLUSTER_ID, Finished, Running, WAIT_TIMEOUT, corelane, free_ports};
 use tempfile::TempDir;
 
 use super::{RUNNING, confined, start_node};
@@ -186,6 +186,6 @@ fn systemd_is_notified_only_once_a_node_is_ready() {
     assert!(!is_notified(&of_broker, Duration::from_millis(1500)), "no controller runs");
     let (_controller, of_controller) =
         start(&controller, format!("process.roles=controller\nlisteners=C://{address}"));
-    assert!(is_notified(&of_controller, TIME_MAX) && is_notified(&of_broker, TIME_MAX));
+    assert!(is_notified(&of_controller, WAIT_TIMEOUT) && is_notified(&of_broker, WAIT_TIMEOUT));
     node.stop().ok().says(RUNNING);
 }

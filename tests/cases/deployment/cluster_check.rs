@@ -117,13 +117,13 @@ fn a_secured_cluster_is_checked_without_a_change_and_hidden_topics_are_reported(
         ("sasl.enabled.mechanisms", "PLAIN"),
         ("metadata.max.idle.interval.ms", "0"),
     ]);
-    node.change_settings(|before| {
+    node.edit_properties(|before| {
         let before = before.replace("listeners=", &format!("listeners=S://127.0.0.1:{port},"));
         let users = r#"user_admin="a" user_guest="g";"#;
         format!("{before}{}listener.name.s.plain.{module} {users}\n", files.properties("node"))
     });
     node.format(&format!("--cluster-id {}", blackbox::CLUSTER_ID)).ok();
-    node.start_again();
+    node.start_and_wait();
     create_topic(&node, "secret");
     allow_all(&node, "User:other", "secret");
     let login = |user: &str, password: &str| {

@@ -92,7 +92,7 @@ pub(super) fn assert_forms_a_cluster(containers: &[Container], probes: &[&str]) 
     let is_leader = |it: &&Container| it.variables["KAFKA_NODE_ID"] == partition.leader.to_string();
     let leader = containers.iter().find(is_leader).expect("the leader is a container");
     let mut producer = NodeClient::new(ports.of(&leader.host, CLIENT_PORT));
-    producer.retry("lead", |client| client.bounds("orders", 0));
+    producer.retry("lead", |client| client.offset_range("orders", 0));
     let batch = Batch { values: vec![b"hello".to_vec()], ..Batch::default() }.encode();
     assert_eq!(producer.produce("orders", 0, &batch), Some((ErrorCode::NONE, 0)));
 }

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::Command;
 
-use blackbox::{CLUSTER_ID, Finished, Running, TIME_MAX, corelane, free_ports, tool_at};
+use blackbox::{CLUSTER_ID, Finished, Running, WAIT_TIMEOUT, corelane, free_ports, tool_at};
 use tempfile::TempDir;
 use xtask::dist::{self, Options, Packages};
 
@@ -86,7 +86,7 @@ fn the_packaged_node_takes_load_without_root_and_io_uring() {
     let socket = root.join("notify");
     let systemd = UnixDatagram::bind(&socket).unwrap();
     chmod(&socket, 0o777);
-    systemd.set_read_timeout(Some(TIME_MAX)).unwrap();
+    systemd.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let node =
         start_node(unprivileged(root, &format!("start {file}")).env("NOTIFY_SOCKET", socket));
     let mut message = [0; 256];

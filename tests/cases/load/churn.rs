@@ -3,7 +3,7 @@
 use std::thread;
 
 use blackbox::wire::Batch;
-use blackbox::{NodeClient, PAUSE};
+use blackbox::{NodeClient, POLL_INTERVAL};
 use faultfs::Random;
 use protocol::ErrorCode;
 
@@ -63,7 +63,7 @@ impl Churn {
                 State::Present if deletes => topic.delete(&mut client),
                 State::Present => topic.produce(&mut client),
                 // The next check resolves the state.
-                State::MaybeCreated | State::MaybeDeleted => thread::sleep(PAUSE),
+                State::MaybeCreated | State::MaybeDeleted => thread::sleep(POLL_INTERVAL),
             }
         }
     }
@@ -106,7 +106,7 @@ impl Topic {
         match client.produce(self.name, 0, &Batch { values, ..Batch::default() }.encode()) {
             Some((ErrorCode::NONE, offset)) => self.acknowledged.push((offset, number)),
             // The partition may have no leader yet.
-            _ => thread::sleep(PAUSE),
+            _ => thread::sleep(POLL_INTERVAL),
         }
     }
 
@@ -133,7 +133,7 @@ impl Topic {
         if self.state == State::Absent {
             return;
         }
-        let (_, end) = client.retry("lead", |client| client.bounds(name, 0));
+        let (_, end) = client.retry("lead", |client| client.offset_range(name, 0));
         let mut found = Vec::new();
         while (found.len() as i64) < end {
             let from = found.len() as i64;
@@ -177,7 +177,7 @@ impl Committer {
                 self.acknowledged = self.sent;
             } else {
                 client.find_coordinator(GROUP);
-                thread::sleep(PAUSE);
+                thread::sleep(POLL_INTERVAL);
             }
         }
     }

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use blackbox::wire::Batch;
-use blackbox::{NodeClient, PAUSE, PlainRecord};
+use blackbox::{NodeClient, POLL_INTERVAL, PlainRecord};
 use faultfs::Random;
 use protocol::ErrorCode;
 
@@ -108,7 +108,7 @@ impl Writer {
                 self.sequence = 0;
                 self.allowed_gaps.insert(self.next);
                 if self.id.is_none() {
-                    thread::sleep(PAUSE);
+                    thread::sleep(POLL_INTERVAL);
                     continue;
                 }
             }
@@ -134,7 +134,7 @@ impl Writer {
                 }
                 _ => {
                     clients.rotate_left(1);
-                    thread::sleep(PAUSE);
+                    thread::sleep(POLL_INTERVAL);
                 }
             }
         }
@@ -173,13 +173,13 @@ impl Writer {
         from_start: bool,
     ) {
         let (topic, partition) = (self.spec.topic, self.partition);
-        let (start, end) = client.retry("lead", |client| client.bounds(topic, partition));
+        let (start, end) = client.retry("lead", |client| client.offset_range(topic, partition));
         self.check_bounds(outage, start, end, recovery_point);
         if from_start || self.spec.is_compacted || end < self.checked_offset {
             (self.checked_offset, self.checked_number) = (0, None);
         }
         let records = loop {
-            let (start, _) = client.retry("lead", |client| client.bounds(topic, partition));
+            let (start, _) = client.retry("lead", |client| client.offset_range(topic, partition));
             if start > self.checked_offset {
                 (self.checked_offset, self.checked_number) = (start, None);
             }

@@ -53,7 +53,7 @@ fn from_first_release() {
 /// The old release has written no snapshot yet. On the way back it loads those of this build.
 fn roll_and_return(mut cluster: MixedCluster, old: &Program) {
     for id in cluster.ids() {
-        cluster.node(id).change_settings(|file| format!("{file}{FREQUENT_SNAPSHOTS}"));
+        cluster.node(id).edit_properties(|file| format!("{file}{FREQUENT_SNAPSHOTS}"));
     }
     cluster.request("pauses");
     cluster.roll(&corelane());

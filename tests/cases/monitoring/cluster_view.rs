@@ -95,7 +95,7 @@ fn a_secured_broker_queries_with_its_own_credentials_and_permissions() {
     files.issue("node", "ca");
     let ports = [(101, "node"), (1, "node"), (2, "limited")].map(|(id, user)| {
         let (node, stores) = (cluster.node(id), files.properties("node"));
-        node.change_settings(|file| {
+        node.edit_properties(|file| {
             format!(
                 "{}{stores}\
                  listener.security.protocol.map=INNER:SASL_SSL,CONTROLLER:PLAINTEXT\n\

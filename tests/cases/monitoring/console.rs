@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 
 use blackbox::wire::Batch;
-use blackbox::{PAUSE, Running, connection};
+use blackbox::{POLL_INTERVAL, Running, connection};
 use client::requests;
 use serde_json::json;
 
@@ -60,7 +60,7 @@ fn a_browser_shows_the_cluster_and_treats_ids_as_text() {
 fn produce_with_hostile_id(port: u16, stopped: &Receiver<()>) {
     let mut client = connection::open_as(port, HOSTILE).expect("the broker accepts connections");
     let request = requests::produce(TOPIC, 0, -1, Batch::default().encode());
-    while stopped.recv_timeout(4 * PAUSE) == Err(RecvTimeoutError::Timeout) {
+    while stopped.recv_timeout(4 * POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         client.call_at(8, &request).expect("a response");
     }
 }

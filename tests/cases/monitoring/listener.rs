@@ -19,7 +19,7 @@ fn a_broker_is_live_without_a_quorum_and_ready_with_one() {
     }
     let [quorum, of_broker, of_controller] = [(); 3].map(|()| free_port());
     let mut broker =
-        Broker::prepare_member(1, quorum, &[(LISTENER, &format!("127.0.0.1:{of_broker}"))]);
+        Broker::prepare_broker(1, quorum, &[(LISTENER, &format!("127.0.0.1:{of_broker}"))]);
     broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
     broker.launch();
     await_that("the broker is live", || get(of_broker, "/healthz") == Some((200, "ok\n".into())));
@@ -82,13 +82,13 @@ fn a_secured_node_serves_only_probes_until_it_has_a_password() {
         let response = Running::start_with_input(&mut openssl, &request).finish().ok().stdout;
         response.split(' ').nth(1).expect("a status").to_owned()
     };
-    broker.logs("serves only its probes");
+    broker.await_log("serves only its probes");
     assert_eq!([status("/healthz", ""), status("/metrics", "admin:")], ["200", "403"]);
     assert_eq!(get(port, "/healthz"), None, "plain HTTP is not served");
 
     broker.stop();
-    broker.change_settings(|file| format!("{file}corelane.admin.password=admin-s3cret\n"));
-    broker.start_again();
+    broker.edit_properties(|file| format!("{file}corelane.admin.password=admin-s3cret\n"));
+    broker.start_and_wait();
     for path in ["/metrics", "/api/v1/groups", "/"] {
         let statuses = ["admin:wrong", "admin:admin-s3cret"].map(|it| status(path, it));
         assert_eq!(statuses, ["401", "200"], "{path}");

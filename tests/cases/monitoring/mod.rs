@@ -58,7 +58,7 @@ impl Monitored {
         assert_eq!(admin.create_replicated_topic(TOPIC, 1, 3, &[]), Some(ErrorCode::NONE));
         let leader = admin.partitions(TOPIC)[0].leader;
         let mut producer = NodeClient::new(cluster.node(leader).port());
-        producer.retry("lead", |client| client.bounds(TOPIC, 0));
+        producer.retry("lead", |client| client.offset_range(TOPIC, 0));
         Self { cluster, admin_ports, leader, producer }
     }
 
@@ -139,7 +139,7 @@ impl Monitored {
 /// Returns the listener's port.
 fn add_admin_listener(node: &Broker) -> u16 {
     let port = free_port();
-    node.change_settings(|file| format!("{file}corelane.admin.listener=127.0.0.1:{port}\n"));
+    node.edit_properties(|file| format!("{file}corelane.admin.listener=127.0.0.1:{port}\n"));
     port
 }
 

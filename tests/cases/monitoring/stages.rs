@@ -70,14 +70,14 @@ fn a_stalled_disk_is_in_the_append_stage() {
         ("corelane.shards", "1"),
         ("metadata.log.dir", "{node_dir}/metadata"),
     ];
-    let mut broker = Broker::on_served_disk(&settings, FAULTFS, DISK_BYTES);
+    let mut broker = Broker::on_faultfs(&settings, FAULTFS, DISK_BYTES);
     let mut client = NodeClient::new(broker.port());
     assert_eq!(client.create_topic(TOPIC, 1, &[]), Some(ErrorCode::NONE));
     let batch = Batch::default().encode();
     client.retry("produce", |it| it.produce(TOPIC, 0, &batch).filter(|it| it.0 == ErrorCode::NONE));
     let size = Some(batch.len() as u64);
     await_that("the record is reported", || size_bytes(admin_port) == size);
-    let [.., disk] = broker.served_disk().wrapper();
+    let [.., disk] = broker.faultfs().wrapper();
     // The size includes unwritten records, and the shard keeps reporting it.
     let is_queued = || size_bytes(admin_port) > size;
     let stream = produce_while_paused(&broker, disk.parse().unwrap(), is_queued);

@@ -77,7 +77,7 @@ fn nodes_and_clients_log_in_with_kerberos() {
     let clients = ["Ann", "unmapped/host"].map(|it| properties(broker, "GSSAPI", &realm.jaas(it)));
     let java = run(java_login(broker, &clients).env("JAVA_TOOL_OPTIONS", options));
     java.ok().prints("User:ann\nSaslAuthenticationException");
-    broker.logs("gives no user for unmapped/host@TEST");
+    broker.await_log("gives no user for unmapped/host@TEST");
 
     run(&mut realm.command("kinit", &format!("-k -t {} Ann", realm.path("keytab")))).ok();
     let line = "-X sasl.kerberos.kinit.cmd=true -P -t replicated";

@@ -98,7 +98,7 @@ fn nodes_and_clients_log_in_with_client_credentials_across_a_key_rotation() {
             + &format!("sasl.oauthbearer.token.endpoint.url={token_url}\n")
     });
     run(&mut java_login(broker, &clients)).ok().prints("User:ann\nSaslAuthenticationException");
-    broker.logs("wrong audience");
+    broker.await_log("wrong audience");
     broker.stop();
     let log = broker.log_text();
     assert!(!log.contains("s3cret") && !log.contains("eyJhbGci"), "{log}");

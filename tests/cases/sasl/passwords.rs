@@ -86,7 +86,7 @@ fn nothing_is_served_before_a_login_and_failures_are_audited() {
         client.send(0, &DescribeClusterRequest::default()).unwrap();
         assert_closed(client);
     }
-    broker.logs("unexpected DescribeCluster request before authentication");
+    broker.await_log("unexpected DescribeCluster request before authentication");
     let client = &mut broker.connection();
     let handshake = SaslHandshakeRequest { mechanism: "PLAIN".into(), ..Default::default() };
     let auth_bytes = "\0eve\nforged\0s3cret".into();
@@ -96,7 +96,7 @@ fn nothing_is_served_before_a_login_and_failures_are_audited() {
     assert_eq!(client.receive(handshake).unwrap().error_code, ErrorCode::NONE);
     assert_eq!(client.receive(login).unwrap().error_code, ErrorCode::SASL_AUTHENTICATION_FAILED);
     assert_closed(client);
-    broker.logs(r#"login failed user="eve\nforged" mechanism="PLAIN""#);
+    broker.await_log(r#"login failed user="eve\nforged" mechanism="PLAIN""#);
     assert!(!broker.log_text().contains("s3cret"));
 }
 

@@ -147,14 +147,14 @@ impl Soak {
         if is_pause {
             broker.signal("CONT")
         } else {
-            broker.start_again()
+            broker.start_and_wait()
         }
         node
     }
 
     fn kill(&mut self, node: i32) {
         let broker = self.cluster.node(node);
-        let peak = broker.memory_bytes_most();
+        let peak = broker.peak_rss_bytes();
         assert!(peak < RSS_BYTES_MAX || target() == Target::Kafka, "node {node} took {peak} bytes");
         self.peak_rss_bytes = self.peak_rss_bytes.max(peak);
         broker.kill();
@@ -228,7 +228,8 @@ impl Soak {
         let mut found = None;
         await_that("the partition has a leader", || {
             let mut clients = self.clients.iter_mut();
-            found = clients.find_map(|(node, it)| Some((*node, it.bounds(topic, partition)?.1)));
+            found =
+                clients.find_map(|(node, it)| Some((*node, it.offset_range(topic, partition)?.1)));
             found.is_some()
         });
         found.expect("the wait succeeded")

@@ -13,14 +13,14 @@ use blackbox::{
 /// Starts a broker with a TLS listener `L0`, `L1`, … for each list of listener settings.
 fn start(common: &str, listeners: &[String]) -> (Broker, Vec<u16>) {
     let (mut broker, ports) = prepare(common, listeners);
-    broker.start_again();
+    broker.start_and_wait();
     (broker, ports)
 }
 
 fn prepare(common: &str, listeners: &[String]) -> (Broker, Vec<u16>) {
     let broker = Broker::prepare(&[]);
     let ports: Vec<u16> = listeners.iter().map(|_| free_port()).collect();
-    broker.change_settings(|before| {
+    broker.edit_properties(|before| {
         let mut file = format!("{before}{common}\nssl.client.auth=required\n");
         let mut protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT".to_owned();
         for (index, (own, port)) in listeners.iter().zip(&ports).enumerate() {
@@ -47,7 +47,7 @@ fn handshake(files: &Certificates, port: u16, options: &str) -> bool {
 
 fn check(broker: &Broker, options: impl IntoIterator<Item = String>) -> Finished {
     let mut command = Command::new(blackbox::corelane());
-    Running::start(command.arg("check").arg(broker.settings()).args(options)).finish()
+    Running::start(command.arg("check").arg(broker.properties_file()).args(options)).finish()
 }
 
 /// Starts kcat's metadata request with the certificate `name`.
@@ -126,12 +126,12 @@ fn failures_name_their_cause() {
     files.keytool("-genkeypair -keyalg EC -dname CN=x -keystore k -storetype JKS -keypass s3cret");
     let (mut broker, ports) = start(&files.properties("broker"), &[String::new()]);
     assert!(connection::ping(&mut connection::open(ports[0]).unwrap()).is_err());
-    broker.logs("the peer sent plaintext");
+    broker.await_log("the peer sent plaintext");
     let client = list(&broker, ports[0], &files, "expired", "ca.crt");
-    broker.logs("the certificate \"CN=expired,O=Test\" expired on");
+    broker.await_log("the certificate \"CN=expired,O=Test\" expired on");
     drop(client);
     broker.stop();
-    let valid = std::fs::read_to_string(broker.settings()).unwrap();
+    let valid = std::fs::read_to_string(broker.properties_file()).unwrap();
     let store = |file| format!("ssl.keystore.location={}\n", files.path(file));
     for (setting, cause) in [
         ("ssl.keystore.password=s3cret", "wrong ssl.keystore.password"),
@@ -145,9 +145,9 @@ fn failures_name_their_cause() {
         ("listener.name.l0.ssl.engine.factory.class=my.Factory", "ssl.engine.factory.class"),
         ("listener.name.l0.principal.builder.class=my.Builder", "principal.builder.class"),
     ] {
-        broker.change_settings(|_| format!("{valid}{setting}"));
+        broker.edit_properties(|_| format!("{valid}{setting}"));
         let mut command = Command::new(blackbox::corelane());
-        let ended = Running::start(command.arg("start").arg(broker.settings())).finish();
+        let ended = Running::start(command.arg("start").arg(broker.properties_file())).finish();
         assert!(!ended.fails().says(cause).stderr.contains("s3cret"));
     }
 }
@@ -190,13 +190,13 @@ fn kafka_configs_replaces_a_key_store_unless_it_is_bad() {
     if target() == Target::Corelane {
         assert!(!(described.stdout + &broker.log_text()).contains(STORE_PASSWORD));
         broker.stop();
-        broker.change_settings(|before| before.replace("broker.p12", "admin.p12"));
-        broker.start_again();
+        broker.edit_properties(|before| before.replace("broker.p12", "admin.p12"));
+        broker.start_and_wait();
         await_that("the dynamic config is restored", || files.is_served("broker", ports[0]));
         broker.stop();
         std::fs::remove_file(files.path("new.p12")).unwrap();
         broker.launch();
-        broker.ends();
-        broker.logs("cannot apply the dynamic TLS configs of listener L0");
+        broker.await_exit();
+        broker.await_log("cannot apply the dynamic TLS configs of listener L0");
     }
 }

@@ -35,7 +35,7 @@ fn ec_keys_of_keytool_imported_intermediates_and_ber_are_served() {
     }
     if target() == Target::Corelane {
         let warning = "two.p12\", alias \"a\": unsupported key";
-        broker.logs(warning);
+        broker.await_log(warning);
         check(&broker, []).ok().says(warning);
         let broken = ["l0", "l3"].map(|it| format!("listener.name.{it}.ssl.keystore.password=x"));
         check(&broker, broken.map(|it| format!("--override={it}")))
@@ -68,7 +68,7 @@ fn the_jvms_trust_store_replaces_the_systems_certificates() {
     );
     broker.set_env("JDK_JAVA_OPTIONS", &options);
     broker.set_env("SSL_CERT_FILE", &files.path("public.crt"));
-    broker.start_again();
+    broker.start_and_wait();
     let admitted = ports.iter().map(|port| {
         ["alice", "outsider"]
             .map(|name| handshake(&files, *port, &format!("-cert {name}.crt -key {name}.key")))

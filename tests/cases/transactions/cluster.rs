@@ -84,7 +84,7 @@ fn count_while_processes_are_killed(protocol: &str) {
             application = start(protocol, "state");
         }
         await_progress();
-        cluster.node(id).start_again();
+        cluster.node(id).start_and_wait();
         cluster.node(id).client().await_full_isrs();
     }
     fs::write(directory.path().join("stop"), "").expect("writing a signal");

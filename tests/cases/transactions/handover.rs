@@ -19,14 +19,14 @@ fn a_new_coordinator_waits_for_its_predecessor_until_the_timeout() {
     reassign(cluster.node(2), &[2, 3]);
     await_coordinator(cluster.node(2));
     // If broker 3 applied both moves at once, it would take broker 1 for its predecessor.
-    cluster.node(3).logs("replicas=[2, 3]");
+    cluster.node(3).await_log("replicas=[2, 3]");
 
     cluster.node(2).signal("STOP");
     let started_at = Instant::now();
     reassign(cluster.node(3), &[3]);
     await_coordinator(cluster.node(3));
     assert!(started_at.elapsed() >= HANDOVER_TIMEOUT);
-    cluster.node(3).logs(TIMEOUT_WARNING);
+    cluster.node(3).await_log(TIMEOUT_WARNING);
     assert!(!cluster.node(2).log_text().contains(TIMEOUT_WARNING));
 }
 

@@ -24,7 +24,7 @@ fn each_broker_finishes_the_transactions_of_the_other() {
     ]);
     broker.set_program(Target::Kafka);
     broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-    broker.start_again();
+    broker.start_and_wait();
     let mut client = Running::start(scenario(&broker, "span-restarts", "t").arg(broker.path("")));
     for (round, program) in [Target::Corelane, Target::Kafka].into_iter().enumerate() {
         client.wait_for(&format!("open {round}"));
@@ -36,7 +36,7 @@ fn each_broker_finishes_the_transactions_of_the_other() {
             remove_last_batch(&broker.data().join("t-0"));
         }
         broker.set_program(program);
-        broker.start_again();
+        broker.start_and_wait();
         reject_unknown_id(&broker);
         fs::write(broker.path(&format!("restarted-{round}")), "").unwrap();
     }

@@ -23,7 +23,7 @@ fn scenario(broker: &Broker, scenario: &str, name: &str) -> Command {
 fn start_at_version(level: i16, settings: &[(&str, &str)]) -> Broker {
     let mut broker = Broker::prepare(settings);
     broker.format(&format!("--cluster-id {CLUSTER_ID} --feature transaction.version={level}")).ok();
-    broker.start_again();
+    broker.start_and_wait();
     broker
 }
 

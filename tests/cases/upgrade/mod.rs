@@ -50,7 +50,7 @@ const SETTINGS: [(&str, &str); 9] = [
 #[test]
 fn format_1_opens_after_a_clean_shutdown() {
     let (mut broker, _) = restore("format-1", &[]);
-    broker.start_again();
+    broker.start_and_wait();
     topics::check(&mut broker);
 }
 
@@ -58,7 +58,7 @@ fn format_1_opens_after_a_clean_shutdown() {
 #[test]
 fn format_1_opens_after_a_crash() {
     let (mut broker, _) = restore("format-1", &[CLEAN_SHUTDOWN, RECOVERY_POINTS]);
-    broker.start_again();
+    broker.start_and_wait();
     topics::check(&mut broker);
 }
 
@@ -95,7 +95,7 @@ fn write_fixture() {
         ("metadata.max.idle.interval.ms", "0"),
     ]);
     broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-    broker.start_again();
+    broker.start_and_wait();
     security::write_before_snapshots(&broker);
     topics::write(&broker);
     groups::write(&broker);
@@ -106,7 +106,7 @@ fn write_fixture() {
 }
 
 fn check_all((mut broker, sasl_port): (Broker, u16)) {
-    broker.start_again();
+    broker.start_and_wait();
     security::check(&broker, sasl_port);
     groups::check(&broker);
     transactions::check_open(&broker);
@@ -131,7 +131,7 @@ fn prepare(settings: &[(&str, &str)]) -> (Broker, u16) {
     let broker = Broker::prepare(&[&NO_EXPIRY, &SETTINGS, settings].concat());
     let port = free_port();
     let listeners = format!("U://127.0.0.1:{port},CONTROLLER://");
-    broker.change_settings(|text| text.replace("CONTROLLER://", &listeners));
+    broker.edit_properties(|text| text.replace("CONTROLLER://", &listeners));
     (broker, port)
 }
 

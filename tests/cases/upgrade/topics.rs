@@ -31,7 +31,7 @@ pub(super) fn write(broker: &Broker) {
             Some(ErrorCode::NONE)
         );
         for partition in 0..partitions {
-            client.retry("lead the partition", |client| client.bounds(topic, partition));
+            client.retry("lead the partition", |client| client.offset_range(topic, partition));
             for number in 0..RECORDS {
                 let produced = client.produce(topic, partition, &batch(topic, number));
                 assert_eq!(produced, Some((ErrorCode::NONE, i64::from(number))));
@@ -80,7 +80,7 @@ pub(super) fn check(broker: &mut Broker) {
     assert_eq!(client.create_topic("new", 1, &[]), Some(ErrorCode::NONE));
 
     broker.stop();
-    broker.start_again();
+    broker.start_and_wait();
     assert_eq!(client.read_all("events", 0), records(0..RECORDS + 1));
     assert_eq!(client.topic_error("new"), Some(ErrorCode::NONE));
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use acl::Operation::Write;
 use acl::Resource::TransactionalId;
 use base::{PartitionIndex, Set, ShardId, TopicId};
-use broker_core::rejections::Sequenced;
+use broker_core::rejections::BatchSequence;
 use bytes::Bytes;
 use flatwire::{Produce, TOPIC_ID_FIRST_VERSION};
 use intercom::{AppendPartition, AppendRequest, Appended, Transaction};
@@ -198,7 +198,7 @@ fn keep_order<T>(
     records: Option<&Bytes>,
     place: Result<T, Appended>,
 ) -> Result<T, Appended> {
-    let Some(batch) = records.and_then(Sequenced::read) else { return place };
+    let Some(batch) = records.and_then(BatchSequence::read) else { return place };
     let at = (exchange.request().socket, Set::<()>::default().hasher().hash_one(partition));
     let (now, rejections) = (exchange.cx.now.mono, &mut exchange.caches.rejections);
     let place = place.and_then(|place| rejections.check(now, at, batch).map_or(Ok(place), Err));

@@ -2,9 +2,9 @@
 
 use base::{Duration, Offset};
 use bytes::Bytes;
-use fakeworld::FaultPlan;
 use protocol::ErrorCode;
 use records::{BatchBuilder, Compression, NewRecord};
+use sim_driver::FaultPlan;
 
 use crate::client::{self, DIRECTORY, World};
 
@@ -23,7 +23,7 @@ log.cleaner.min.cleanable.ratio=0.01
                     log.cleaner.backoff.ms=100
 log.roll.ms=50
 ";
-    let mut world = World::with_settings(1, FaultPlan::calm(), &[DIRECTORY], settings);
+    let mut world = World::with_settings(1, FaultPlan::fault_free(), &[DIRECTORY], settings);
     world.create_topic("orders", 1);
     for (timestamp, value) in [(1_000, "old"), (2_000, "new"), (3_000, "newest")] {
         let request = client::produce("orders", 0, keyed(timestamp, "a", value));

@@ -7,9 +7,6 @@ use base::{Duration, Instant, NodeId, Random, ShardId, SortedMap, Uuid};
 use broker::{LogDirectorySetup, Setup, Shard};
 use bytes::{Buf, Bytes, BytesMut};
 use config::BrokerConfig;
-use fakeworld::{
-    ClientSocket, Crash, Exit, FaultPlan, Seat, Trouble, World as Fake, WorldEvent, WorldOptions,
-};
 use intercom::ListenerSetup;
 use intercom::Message;
 use metadata::{Image, SecurityProtocol};
@@ -27,6 +24,10 @@ use protocol::{
     Reader, Records, RemoveTopicRecord, Request, ResponseHeader, TopicRecord, encode_request,
 };
 use records::Batches;
+use sim_driver::{
+    ClientSocket, Crash, DirectoryFault, Exit, FaultPlan, PinnedMachine, World as Fake, WorldEvent,
+    WorldOptions,
+};
 use telemetry::{NodeReport, REPORT_INTERVAL};
 
 use crate::fake_quorum::{Cluster, FakeQuorum, replay};
@@ -41,11 +42,11 @@ pub(crate) const THIRD_DIRECTORY: &str = "/most";
 
 pub(crate) struct World {
     fake: Fake<Message>,
-    node: fakeworld::NodeId,
+    node: sim_driver::NodeId,
     cluster: Cluster,
     shards: u16,
     directories: &'static [&'static str],
-    calls_max: usize,
+    coordinator_requests_max: usize,
     /// Additional lines of the node's properties file.
     settings: &'static str,
     seed: u64,
@@ -65,8 +66,19 @@ impl World {
     }
 
     /// A node with a low limit on pending requests between shards.
-    pub(crate) fn with_pending_limit(seed: u64, shards: u16, calls_max: usize) -> Self {
-        Self::with(seed, shards, FaultPlan::calm(), &[DIRECTORY], calls_max, "")
+    pub(crate) fn with_pending_limit(
+        seed: u64,
+        shards: u16,
+        coordinator_requests_max: usize,
+    ) -> Self {
+        Self::with(
+            seed,
+            shards,
+            FaultPlan::fault_free(),
+            &[DIRECTORY],
+            coordinator_requests_max,
+            "",
+        )
     }
 
     /// A world whose node syncs every record before it acknowledges it, and has two directories.
@@ -100,7 +112,7 @@ impl World {
         shards: u16,
         faults: FaultPlan,
         directories: &'static [&'static str],
-        calls_max: usize,
+        coordinator_requests_max: usize,
         settings: &'static str,
     ) -> Self {
         let options = WorldOptions {
@@ -123,7 +135,7 @@ impl World {
             cluster,
             shards,
             directories,
-            calls_max,
+            coordinator_requests_max,
             settings,
             seed,
             starts,
@@ -140,8 +152,8 @@ impl World {
         Uuid([9 + u8::try_from(index).expect("directories are few"); 16])
     }
 
-    pub(crate) fn set_trouble(&mut self, directory: &str, trouble: Option<Trouble>) {
-        self.fake.set_trouble(self.node, Path::new(directory), trouble);
+    pub(crate) fn set_trouble(&mut self, directory: &str, trouble: Option<DirectoryFault>) {
+        self.fake.set_directory_fault(self.node, Path::new(directory), trouble);
     }
 
     pub(crate) fn image(&self) -> Image {
@@ -322,14 +334,23 @@ impl World {
         let random = Random::new(self.seed ^ self.starts << 32);
         let mut seats = Vec::new();
         for shard in 0..self.shards {
-            let setup = setup(shard, self.shards, self.directories, self.calls_max, self.settings);
+            let setup = setup(
+                shard,
+                self.shards,
+                self.directories,
+                self.coordinator_requests_max,
+                self.settings,
+            );
             let machine = Shard::new(
                 Setup { report_interval: self.report_interval, ..setup },
                 &broker_apis::APIS,
                 random.fork(&shard.to_string()),
             );
             let machine = Recorded::new(machine, &self.turns);
-            seats.push(Seat { core: usize::from(shard), machine: Box::new(machine) as Box<_> });
+            seats.push(PinnedMachine {
+                core: usize::from(shard),
+                machine: Box::new(machine) as Box<_>,
+            });
         }
         let cluster = Arc::clone(&self.cluster);
         let has_many_directories = self.directories.len() > 1;
@@ -339,7 +360,7 @@ impl World {
         let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         fake_quorum.authorizer = acl::Authorizer::new(&settings).expect("valid settings");
         set_up(&mut fake_quorum);
-        seats.push(Seat { core: 0, machine: Box::new(fake_quorum) });
+        seats.push(PinnedMachine { core: 0, machine: Box::new(fake_quorum) });
         self.fake.start(self.node, seats);
     }
 
@@ -606,7 +627,7 @@ fn setup(
     shard: u16,
     data_shards: u16,
     directories: &[&str],
-    calls_max: usize,
+    coordinator_requests_max: usize,
     settings: &str,
 ) -> Setup {
     let list = directories.join(",");
@@ -616,7 +637,7 @@ fn setup(
          listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:PLAINTEXT\n\
          controller.quorum.voters=1@127.0.0.1:9093\nlog.dirs={list}\n{settings}"
     );
-    let address = Fake::<Message>::address(fakeworld::NodeId::default(), PORT);
+    let address = Fake::<Message>::address(sim_driver::NodeId::default(), PORT);
     Setup {
         sasl: Default::default(),
         shard: ShardId(shard),
@@ -637,7 +658,7 @@ fn setup(
             .collect(),
         dirty_bytes_max: 256 << 20,
         report_interval: None,
-        calls_max,
+        coordinator_requests_max,
         listeners: vec![ListenerSetup {
             name: "PLAINTEXT".into(),
             address,

@@ -2,9 +2,9 @@
 
 mod transactional_offsets;
 
-use fakeworld::{Crash, Delay, FaultPlan};
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::{ErrorCode, OffsetCommitRequest, OffsetFetchRequest};
+use sim_driver::{Crash, Delay, FaultPlan};
 
 use crate::ATTEMPTS;
 use crate::client::World;
@@ -54,7 +54,7 @@ fn lose_and_regain_leadership(world: &mut World) {
 
 #[test]
 fn a_load_ignores_the_reads_of_the_load_before_it() {
-    let mut faults = FaultPlan::calm();
+    let mut faults = FaultPlan::fault_free();
     faults.disk.read = SLOW;
     let mut world = world(faults);
     for group in 0..GROUPS {
@@ -72,7 +72,7 @@ fn a_load_ignores_the_reads_of_the_load_before_it() {
 
 #[test]
 fn a_load_includes_the_write_that_the_previous_coordinator_left_in_flight() {
-    let mut faults = FaultPlan::calm();
+    let mut faults = FaultPlan::fault_free();
     (faults.disk.write, faults.disk.writes_inline_percent) = (SLOW, 0);
     let mut world = world(faults);
     let in_flight = world.send(8, &commit(0, 7));
@@ -81,13 +81,13 @@ fn a_load_includes_the_write_that_the_previous_coordinator_left_in_flight() {
     let response = world.finish::<OffsetCommitRequest>(8, in_flight);
     assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::NOT_COORDINATOR);
     assert_eq!(committed(&mut world, 0), Some(7));
-    world.restart(Crash::Process);
+    world.restart(Crash::Kill);
     assert_eq!(committed(&mut world, 0), Some(7));
 }
 
 #[test]
 fn commits_beyond_the_uncommitted_limit_wait_and_succeed() {
-    let mut faults = FaultPlan::calm();
+    let mut faults = FaultPlan::fault_free();
     (faults.disk.write, faults.disk.writes_inline_percent) = (SLOW, 0);
     let mut world = world(faults);
     let in_flight: Vec<_> = (0..12).map(|group| world.send(8, &commit(group, 1))).collect();
@@ -99,7 +99,7 @@ fn commits_beyond_the_uncommitted_limit_wait_and_succeed() {
 
 #[test]
 fn counters_outlive_their_coordinator() {
-    let mut world = world(FaultPlan::calm());
+    let mut world = world(FaultPlan::fault_free());
     world.start_reporting();
     for expected in [100, 200] {
         committed(&mut world, 0);

@@ -1,8 +1,8 @@
 //! Failed, full and slow log directories.
 
 use base::{Duration, NodeId, PartitionIndex};
-use fakeworld::{Crash, Delay, FaultPlan, Trouble};
 use protocol::{DescribeLogDirsRequest, ErrorCode, ProduceRequest};
+use sim_driver::{Crash, Delay, DirectoryFault, FaultPlan};
 
 use crate::client::{self, DIRECTORY, SECOND_DIRECTORY, World};
 use crate::{ATTEMPTS, append, batch, fetched};
@@ -61,7 +61,7 @@ fn directory_assignments_reach_the_controller() {
 #[test]
 fn new_partitions_are_balanced_over_the_directories_of_the_node() {
     for (shards, partitions) in [(2, 2), (3, 4), (16, 6)] {
-        let mut world = World::with_directories(1, shards, FaultPlan::calm(), BOTH);
+        let mut world = World::with_directories(1, shards, FaultPlan::fault_free(), BOTH);
         world.create_topic("orders", partitions);
         for partition in 0..partitions {
             append(&mut world, "orders", partition, &["a"]);
@@ -79,7 +79,7 @@ fn a_directory_that_fails_takes_its_partitions_offline_and_no_others() {
         let (online, lost) = (partitions_in(&world, 0), partitions_in(&world, 1));
         // One I/O error takes the whole directory offline.
         let log_path = format!("{SECOND_DIRECTORY}/orders-{}", lost[0]);
-        world.set_trouble(&log_path, Some(Trouble::Broken));
+        world.set_trouble(&log_path, Some(DirectoryFault::Failed));
         assert_eq!(produce_code(&mut world, lost[0]), ErrorCode::KAFKA_STORAGE_ERROR);
         let mut tries = 0..ATTEMPTS;
         for partition in &lost {
@@ -122,30 +122,30 @@ fn a_directory_that_fails_takes_its_partitions_offline_and_no_others() {
 
 #[test]
 fn an_offline_log_is_not_recreated_in_another_directory() {
-    let mut world = two_directories(1, FaultPlan::calm());
+    let mut world = two_directories(1, FaultPlan::fault_free());
     let (online, lost) = (partitions_in(&world, 0), partitions_in(&world, 1));
     // In the second pass, the metadata has no directory assignment.
     for is_assigned in [true, false] {
         if !is_assigned {
             world.unassign_directories("orders");
         }
-        world.set_trouble(SECOND_DIRECTORY, Some(Trouble::Broken));
-        world.restart(Crash::Process);
+        world.set_trouble(SECOND_DIRECTORY, Some(DirectoryFault::Failed));
+        world.restart(Crash::Kill);
         assert_eq!(fetched(&mut world, "orders", online[0], 0), ["a"]);
         assert_eq!(produce_code(&mut world, lost[0]), ErrorCode::KAFKA_STORAGE_ERROR);
         world.set_trouble(SECOND_DIRECTORY, None);
-        world.restart(Crash::Process);
+        world.restart(Crash::Kill);
         assert_eq!(fetched(&mut world, "orders", lost[0], 0), ["a"]);
     }
 }
 
 #[test]
 fn a_failed_metadata_directory_is_fatal() {
-    let mut world = two_directories(1, FaultPlan::calm());
+    let mut world = two_directories(1, FaultPlan::fault_free());
     let lost = partitions_in(&world, 0);
     // Log creation must finish first, because the node exits at the first I/O error.
     world.pause();
-    world.set_trouble(DIRECTORY, Some(Trouble::Broken));
+    world.set_trouble(DIRECTORY, Some(DirectoryFault::Failed));
     let request = client::produce("orders", lost[0], batch(&["x"]));
     let _in_flight = world.send::<ProduceRequest>(9, &request);
     let message = world.await_fatal_error();
@@ -161,7 +161,7 @@ fn a_slow_disk_makes_its_own_producers_wait() {
     const BATCH_BYTES: usize = 1_000_000;
     // More than twice the dirty limit.
     const BATCHES: usize = 80;
-    let mut world = World::with_directories(1, SHARDS, FaultPlan::calm(), BOTH);
+    let mut world = World::with_directories(1, SHARDS, FaultPlan::fault_free(), BOTH);
     world.create_topic("orders", 1);
     world.create_topic("others", 1);
     // Waits for log creation.
@@ -172,7 +172,7 @@ fn a_slow_disk_makes_its_own_producers_wait() {
     } else {
         [DIRECTORY, SECOND_DIRECTORY]
     };
-    world.set_trouble(slow[0], Some(Trouble::SlowSyncs(Delay::us(60_000_000, 60_000_000))));
+    world.set_trouble(slow[0], Some(DirectoryFault::SlowSyncs(Delay::us(60_000_000, 60_000_000))));
     let started = world.now();
     let request = client::produce("orders", 0, batch(&[value.as_str()]));
     let request = ProduceRequest { timeout_ms: i32::MAX, ..request };
@@ -205,7 +205,7 @@ fn a_full_disk_serves_reads_and_rejects_writes_until_space_is_freed() {
     for seed in 0..10 {
         let mut world = two_directories(seed, crate::slow(seed));
         let (online, full) = (partitions_in(&world, 0), partitions_in(&world, 1));
-        world.set_trouble(SECOND_DIRECTORY, Some(Trouble::Full));
+        world.set_trouble(SECOND_DIRECTORY, Some(DirectoryFault::Full));
         for partition in &full {
             assert_eq!(produce_code(&mut world, *partition), ErrorCode::KAFKA_STORAGE_ERROR);
             assert_eq!(fetched(&mut world, "orders", *partition, 0), ["a"]);
@@ -227,7 +227,7 @@ fn shutdown_on_a_full_disk_loses_no_records() {
         let mut world = World::new(seed, 2, crate::slow(seed));
         world.create_topic("orders", 2);
         append(&mut world, "orders", 0, &["a"]);
-        world.set_trouble(DIRECTORY, Some(Trouble::Full));
+        world.set_trouble(DIRECTORY, Some(DirectoryFault::Full));
         // A log that is created on a full disk returns errors until there is space.
         world.create_topic("late", 1);
         let request = client::produce("late", 0, batch(&["x"]));

@@ -1,7 +1,6 @@
 //! Requests and metadata changes that concern many partitions of one shard take several turns.
 
 use base::Uuid;
-use fakeworld::FaultPlan;
 use protocol::client_quota_record::EntityData;
 use protocol::produce_request::PartitionProduceData;
 use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -10,6 +9,7 @@ use protocol::{
     ErrorCode, FeatureLevelRecord, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest,
     ReadShareGroupStateSummaryRequest, ShareFetchRequest, Str, WriteTxnMarkersRequest,
 };
+use sim_driver::FaultPlan;
 
 use crate::client::{self, World};
 use crate::turns::Turn;
@@ -19,7 +19,7 @@ const PARTITIONS: i32 = 1_100;
 const LAST: i32 = PARTITIONS - 1;
 
 fn world_with_topic(partitions: i32) -> World {
-    let mut world = World::new(1, 1, FaultPlan::calm());
+    let mut world = World::new(1, 1, FaultPlan::fault_free());
     world.create_topic("t", partitions);
     assert_eq!(append(&mut world, "t", partitions - 1, &["first"]), 0);
     world.pause();
@@ -94,7 +94,7 @@ fn appends_markers_and_reads_of_many_partitions_take_several_turns() {
 fn long_lists_of_acls_and_quotas_are_built_and_encoded_in_separate_turns() {
     let settings = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
                     super.users=User:ANONYMOUS\n";
-    let mut world = World::with_settings(1, FaultPlan::calm(), &["/data"], settings);
+    let mut world = World::with_settings(1, FaultPlan::fault_free(), &["/data"], settings);
     for index in 0..1_100_u16 {
         let name = Str::from(format!("User:{}", index / 2));
         world.replay(AccessControlEntryRecord {

@@ -5,7 +5,7 @@ use protocol::join_group_request::JoinGroupRequestProtocol;
 use protocol::{DescribeProducersRequest, ErrorCode, JoinGroupRequest};
 
 use base::{Duration, Instant};
-use fakeworld::{Crash, Delay, FaultPlan};
+use sim_driver::{Crash, Delay, FaultPlan};
 
 use crate::client::World;
 use crate::{append, fetched};
@@ -45,7 +45,7 @@ fn abandoned_joins_do_not_block_producers() {
 
 #[test]
 fn a_repeated_partition_has_its_producers_described_once() {
-    let mut world = World::new(1, 2, FaultPlan::calm());
+    let mut world = World::new(1, 2, FaultPlan::fault_free());
     world.create_topic("orders", 2);
     let partition_indexes = vec![1, 0, 1, 0];
     let topic = TopicRequest { name: "orders".into(), partition_indexes, ..Default::default() };
@@ -57,12 +57,12 @@ fn a_repeated_partition_has_its_producers_described_once() {
 
 /// Restarts a crashed node whose address stays in use for `linger`.
 fn restarted(linger: Delay) -> World {
-    let mut plan = FaultPlan::calm();
+    let mut plan = FaultPlan::fault_free();
     plan.network.linger = linger;
     let mut world = World::new(1, 2, plan);
     world.create_topic("orders", 1);
     append(&mut world, "orders", 0, &["before"]);
-    world.restart(Crash::Process);
+    world.restart(Crash::Kill);
     world
 }
 

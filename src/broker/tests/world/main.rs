@@ -19,9 +19,9 @@ mod turns;
 use base::Duration;
 use bytes::Bytes;
 use client::World;
-use fakeworld::{Crash, FaultPlan};
 use protocol::{ErrorCode, FetchRequest, MetadataRequest, ProduceRequest};
 use records::{BatchBuilder, Compression, NewRecord};
+use sim_driver::{Crash, FaultPlan};
 
 /// The retry limit of a test client.
 const ATTEMPTS: usize = 100;
@@ -46,7 +46,7 @@ fn compressed_batch(bytes: usize) -> Bytes {
 
 /// Random delays without connection resets, so every request gets a response.
 fn slow(seed: u64) -> FaultPlan {
-    let mut plan = FaultPlan::rough(&mut base::Random::new(seed));
+    let mut plan = FaultPlan::randomized(&mut base::Random::new(seed));
     plan.network.resets_per_million = 0;
     plan
 }
@@ -93,7 +93,7 @@ fn records_are_fetched_from_every_shard() {
 
 #[test]
 fn a_highly_compressed_batch_is_appended_and_searched() {
-    let mut world = World::new(1, 2, FaultPlan::calm());
+    let mut world = World::new(1, 2, FaultPlan::fault_free());
     world.create_topic("orders", 1);
     let request = client::produce("orders", 0, compressed_batch(32 << 20));
     let response = world.round_trip(9, &request);
@@ -108,7 +108,7 @@ fn a_highly_compressed_batch_is_appended_and_searched() {
 
 #[test]
 fn metadata_auto_creates_a_topic_only_if_allowed() {
-    let mut world = World::new(1, 2, FaultPlan::calm());
+    let mut world = World::new(1, 2, FaultPlan::fault_free());
     let request = MetadataRequest {
         topics: Some(vec![client::named("fresh")]),
         allow_auto_topic_creation: true,
@@ -132,7 +132,7 @@ fn metadata_auto_creates_a_topic_only_if_allowed() {
 
 #[test]
 fn metadata_lists_a_repeated_topic_once() {
-    let mut world = World::new(1, 1, FaultPlan::calm());
+    let mut world = World::new(1, 1, FaultPlan::fault_free());
     world.create_topic("orders", 3);
     let mut topics = ["orders", "missing", "in valid", "ignored", "ignored"].map(client::named);
     topics[3].topic_id = world.image().topic_id("orders").expect("was created");
@@ -151,7 +151,7 @@ fn metadata_lists_a_repeated_topic_once() {
 
 #[test]
 fn one_metadata_request_creates_topics_in_several_batches() {
-    let mut world = World::new(1, 1, FaultPlan::calm());
+    let mut world = World::new(1, 1, FaultPlan::fault_free());
     let topics = Some((0..120).map(|number| client::named(&format!("t{number}"))).collect());
     world.round_trip(12, &MetadataRequest { topics, ..Default::default() });
     world.pause();
@@ -160,7 +160,7 @@ fn one_metadata_request_creates_topics_in_several_batches() {
 
 #[test]
 fn a_delayed_fetch_completes_on_append_or_at_max_wait() {
-    let mut world = World::new(2, 2, FaultPlan::calm());
+    let mut world = World::new(2, 2, FaultPlan::fault_free());
     world.create_topic("orders", 2);
     let before = world.now();
     let request = client::fetch("orders", 1, 0, 500);
@@ -181,7 +181,7 @@ fn a_delayed_fetch_completes_on_append_or_at_max_wait() {
 
 /// A topic whose first two partitions belong to two shards, and a value that fills a batch.
 fn two_owners(seed: u64) -> (World, String) {
-    let mut world = World::new(seed, 2, FaultPlan::calm());
+    let mut world = World::new(seed, 2, FaultPlan::fault_free());
     world.create_topic("orders", 2);
     (world, "x".repeat(1_000))
 }
@@ -293,7 +293,7 @@ fn a_disconnect_cancels_the_delayed_fetch() {
         world.abandon(waiting);
         append(&mut world, "orders", partition, &["x"]);
     }
-    assert_eq!((world.sent("Unwatch"), world.sent("PartitionUpdates")), (1, 0));
+    assert_eq!((world.sent("CancelDelayedFetch"), world.sent("PartitionUpdates")), (1, 0));
 }
 
 #[test]
@@ -304,7 +304,7 @@ fn a_killed_process_loses_nothing_that_it_acknowledged() {
         for round in 0..5 {
             assert_eq!(append(&mut world, "orders", round % 2, &["x"]), i64::from(round / 2));
         }
-        world.restart(Crash::Process);
+        world.restart(Crash::Kill);
         assert_eq!(fetched(&mut world, "orders", 0, 0), ["x", "x", "x"], "seed {seed}");
         assert_eq!(fetched(&mut world, "orders", 1, 0), ["x", "x"], "seed {seed}");
         assert_eq!(append(&mut world, "orders", 0, &["y"]), 3);
@@ -313,7 +313,7 @@ fn a_killed_process_loses_nothing_that_it_acknowledged() {
 
 #[test]
 fn clean_shutdown_writes_its_marker() {
-    let mut world = World::new(3, 2, FaultPlan::calm());
+    let mut world = World::new(3, 2, FaultPlan::fault_free());
     world.create_topic("orders", 2);
     // A log that is still being created would not be closed cleanly.
     for partition in [0, 1] {
@@ -330,7 +330,7 @@ fn clean_shutdown_writes_its_marker() {
 
 #[test]
 fn a_fetch_session_reports_the_diverging_epoch() {
-    let mut world = World::new(8, 1, FaultPlan::calm());
+    let mut world = World::new(8, 1, FaultPlan::fault_free());
     world.create_topic("orders", 1);
     // The fake quorum assigns the first leader epoch at a restart.
     world.stop();
@@ -350,7 +350,7 @@ fn a_fetch_session_reports_the_diverging_epoch() {
 
 #[test]
 fn every_shard_serves_during_controlled_shutdown() {
-    let mut world = World::new(3, 2, FaultPlan::calm());
+    let mut world = World::new(3, 2, FaultPlan::fault_free());
     world.create_topic("orders", 2);
     world.stop();
     world.start_with_shutdown_delay(Duration::from_secs(10));
@@ -400,7 +400,7 @@ fn shutdown_during_startup_preserves_the_checkpoints() {
 
 #[test]
 fn reading_an_invalid_batch_returns_corrupt_message() {
-    let mut world = World::new(1, 2, FaultPlan::calm());
+    let mut world = World::new(1, 2, FaultPlan::fault_free());
     world.create_topic("orders", 1);
     append(&mut world, "orders", 0, &["a"]);
     world.round_trip(9, &client::produce("orders", 0, compressed_batch(10)));
@@ -424,7 +424,7 @@ fn reading_an_invalid_batch_returns_corrupt_message() {
 
 #[test]
 fn a_node_without_metadata_changes_no_file() {
-    let mut world = World::new(1, 2, FaultPlan::calm());
+    let mut world = World::new(1, 2, FaultPlan::fault_free());
     world.create_topic("orders", 1);
     append(&mut world, "orders", 0, &["x"; 20]);
     world.stop();

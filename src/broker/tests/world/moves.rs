@@ -5,10 +5,10 @@ use std::path::Path;
 use base::{Duration, NodeId, SortedSet, Uuid};
 use bytes::Bytes;
 use commitlog::FUTURE_MARKER;
-use fakeworld::{ClientSocket, Crash, Delay, FaultPlan, Trouble};
 use protocol::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use protocol::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest, ErrorCode, ProduceRequest};
 use records::Batches;
+use sim_driver::{ClientSocket, Crash, Delay, DirectoryFault, FaultPlan};
 
 use crate::client::{self, DIRECTORY, InFlight, SECOND_DIRECTORY, THIRD_DIRECTORY, World};
 use crate::{ATTEMPTS, append, batch};
@@ -164,7 +164,7 @@ fn a_move_keeps_concurrent_appends() {
 /// While this node was paused, another process with its id may have assigned other directories.
 #[test]
 fn a_wrong_directory_assignment_is_corrected() {
-    let mut world = World::with_directories(1, 1, FaultPlan::calm(), &BOTH);
+    let mut world = World::with_directories(1, 1, FaultPlan::fault_free(), &BOTH);
     world.create_topic(TOPIC, 1);
     append(&mut world, TOPIC, 0, &["first"]);
     let directory = await_move(&mut world, TOPIC, 0);
@@ -214,17 +214,17 @@ impl Producer {
 
 #[test]
 fn a_crash_at_any_effect_of_a_move_loses_no_records() {
-    const SLOW: Trouble = Trouble::SlowSyncs(Delay::us(2_000, 3_000));
+    const SLOW: DirectoryFault = DirectoryFault::SlowSyncs(Delay::us(2_000, 3_000));
     // Batches sent, ticks between them, and the step between crash points.
     for (crash, seed, (sent, pace), (trouble, step)) in [
-        (Crash::Process, 1, (12, 1), (None, 1)),
-        (Crash::Machine, 2, (12, 1), (None, 1)),
-        (Crash::Machine, 3, (0, 1), (None, 1)),
-        (Crash::Machine, 4, (60, 5), (Some(SLOW), 3)),
+        (Crash::Kill, 1, (12, 1), (None, 1)),
+        (Crash::PowerLoss, 2, (12, 1), (None, 1)),
+        (Crash::PowerLoss, 3, (0, 1), (None, 1)),
+        (Crash::PowerLoss, 4, (60, 5), (Some(SLOW), 3)),
     ] {
         let mut effects = 0;
         loop {
-            let mut world = World::with_syncs(seed, 1, FaultPlan::calm());
+            let mut world = World::with_syncs(seed, 1, FaultPlan::fault_free());
             world.create_topic(TOPIC, 1);
             for value in ["a", "b", "c"] {
                 append(&mut world, TOPIC, 0, &[value]);
@@ -270,7 +270,7 @@ fn a_crash_at_any_effect_of_a_move_loses_no_records() {
 fn a_move_can_be_cancelled_or_redirected_at_any_time() {
     for ticks in (0..40).step_by(3) {
         for last in ALL {
-            let mut world = World::with_directories(1, 1, FaultPlan::calm(), ALL);
+            let mut world = World::with_directories(1, 1, FaultPlan::fault_free(), ALL);
             world.create_topic(TOPIC, 1);
             let mut expected = vec!["a".to_owned()];
             append(&mut world, TOPIC, 0, &["a"]);
@@ -326,7 +326,7 @@ fn move_requests_do_not_block_shutdown() {
 #[test]
 fn a_topic_can_be_recreated_during_a_move() {
     for ticks in (0..40).step_by(3) {
-        let mut world = World::with_directories(1, 2, FaultPlan::calm(), &BOTH);
+        let mut world = World::with_directories(1, 2, FaultPlan::fault_free(), &BOTH);
         world.create_topic(TOPIC, 1);
         append(&mut world, TOPIC, 0, &["old"]);
         let from = await_move(&mut world, TOPIC, 0);
@@ -337,7 +337,7 @@ fn a_topic_can_be_recreated_during_a_move() {
         assert_eq!(append(&mut world, TOPIC, 0, &["new"]), 0, "after {ticks}");
         await_move(&mut world, TOPIC, 0);
         assert_eq!(partition_dirs(&mut world, "-future"), [], "after {ticks}");
-        world.restart(Crash::Process);
+        world.restart(Crash::Kill);
         assert_eq!(fetched(&mut world, TOPIC, 0, 0), ["new"], "after {ticks}");
     }
 }
@@ -356,12 +356,12 @@ fn an_offline_topic_can_be_deleted_while_its_move_is_cancelled() {
         assert_eq!(alter(&mut world, TOPIC, 0, DIRECTORY), ErrorCode::NONE);
         world.run_ticks(10, |_| {});
         assert_eq!(alter(&mut world, TOPIC, 0, SECOND_DIRECTORY), ErrorCode::NONE);
-        world.set_trouble(SECOND_DIRECTORY, Some(Trouble::Broken));
+        world.set_trouble(SECOND_DIRECTORY, Some(DirectoryFault::Failed));
         world.send_on::<ProduceRequest>(socket, 9, &client::produce(TOPIC, 0, batch(&["b"])));
         world.run_ticks(ticks, |_| {});
         world.delete_topic(TOPIC);
         world.set_trouble(SECOND_DIRECTORY, None);
-        world.restart(Crash::Process);
+        world.restart(Crash::Kill);
         world.create_topic(TOPIC, 1);
         assert_eq!(append(&mut world, TOPIC, 0, &["new"]), 0, "after {ticks}");
     }
@@ -371,7 +371,7 @@ fn an_offline_topic_can_be_deleted_while_its_move_is_cancelled() {
 fn a_directory_failure_during_a_move_loses_no_records() {
     for ticks in (0..40).step_by(3) {
         for target_fails in [true, false] {
-            let mut world = World::with_syncs(1, 1, FaultPlan::calm());
+            let mut world = World::with_syncs(1, 1, FaultPlan::fault_free());
             world.create_topic(TOPIC, 1);
             append(&mut world, TOPIC, 0, &["a"]);
             let from = await_move(&mut world, TOPIC, 0);
@@ -387,7 +387,7 @@ fn a_directory_failure_during_a_move_loses_no_records() {
             let mut producer = Producer::new(&mut world, 12);
             assert_eq!(alter(&mut world, TOPIC, 0, to), ErrorCode::NONE);
             world.run_ticks(ticks, |world| producer.send(world));
-            world.set_trouble(SECOND_DIRECTORY, Some(Trouble::Broken));
+            world.set_trouble(SECOND_DIRECTORY, Some(DirectoryFault::Failed));
             world.run_ticks(100, |world| producer.send(world));
             let mut acknowledged = vec!["a".to_owned()];
             if target_fails {
@@ -401,7 +401,7 @@ fn a_directory_failure_during_a_move_loses_no_records() {
                 assert_eq!(missing, None, "after {ticks}");
             }
             world.set_trouble(SECOND_DIRECTORY, None);
-            world.restart(Crash::Process);
+            world.restart(Crash::Kill);
             append(&mut world, TOPIC, 0, &["later"]);
             let found = fetched(&mut world, TOPIC, 0, 0);
             let missing = acknowledged.iter().find(|value| !found.contains(value));
@@ -412,7 +412,7 @@ fn a_directory_failure_during_a_move_loses_no_records() {
 
 #[test]
 fn moves_are_rejected_while_a_directory_is_offline() {
-    let mut world = World::with_directories(1, 1, FaultPlan::calm(), ALL);
+    let mut world = World::with_directories(1, 1, FaultPlan::fault_free(), ALL);
     world.create_topic(TOPIC, 3);
     for partition in 0..3 {
         append(&mut world, TOPIC, partition, &["a"]);
@@ -421,7 +421,7 @@ fn moves_are_rejected_while_a_directory_is_offline() {
         (0..3).map(|partition| await_move(&mut world, TOPIC, partition)).collect();
     let lost = replica_dirs.iter().position(|it| it == THIRD_DIRECTORY).unwrap() as i32;
     let online = replica_dirs.iter().position(|it| it == DIRECTORY).unwrap() as i32;
-    world.set_trouble(THIRD_DIRECTORY, Some(Trouble::Broken));
+    world.set_trouble(THIRD_DIRECTORY, Some(DirectoryFault::Failed));
     let request = client::produce(TOPIC, lost, batch(&["x"]));
     world.round_trip(9, &request);
     let storage = ErrorCode::KAFKA_STORAGE_ERROR;
@@ -436,8 +436,8 @@ fn moves_are_rejected_while_a_directory_is_offline() {
 
 /// Slow directory operations, such as renames.
 fn slow_renames(shortest_us: u64, longest_us: u64) -> FaultPlan {
-    let mut faults = FaultPlan::calm();
-    faults.disk.names = Delay::us(shortest_us, longest_us);
+    let mut faults = FaultPlan::fault_free();
+    faults.disk.metadata = Delay::us(shortest_us, longest_us);
     faults
 }
 
@@ -488,7 +488,7 @@ fn redirecting_a_move_after_directory_failures_loses_no_records() {
         for (directory, writer) in fails.iter().zip(writers) {
             // A write detects the failure.
             let partition = i32::from(*directory == THIRD_DIRECTORY);
-            world.set_trouble(directory, Some(Trouble::Broken));
+            world.set_trouble(directory, Some(DirectoryFault::Failed));
             let write = client::produce(OTHERS, partition, batch(&["x"]));
             world.send_on::<ProduceRequest>(writer, 9, &write);
             world.run_ticks(10, |_| {});
@@ -505,7 +505,7 @@ fn redirecting_a_move_after_directory_failures_loses_no_records() {
         for directory in [SECOND_DIRECTORY, THIRD_DIRECTORY] {
             world.set_trouble(directory, None);
         }
-        world.restart(Crash::Process);
+        world.restart(Crash::Kill);
         append(&mut world, TOPIC, 0, &["c"]);
         let expected: &[&str] = if is_written { &["a", "b", "c"] } else { &["a", "c"] };
         let found = fetched(&mut world, TOPIC, 0, 0);
@@ -517,8 +517,8 @@ fn redirecting_a_move_after_directory_failures_loses_no_records() {
 
 /// Restarts with an unreadable path, and returns whether the partition is offline.
 fn is_offline_after_restart(world: &mut World, unreadable: &str) -> bool {
-    world.set_trouble(unreadable, Some(Trouble::Broken));
-    world.restart(Crash::Process);
+    world.set_trouble(unreadable, Some(DirectoryFault::Failed));
+    world.restart(Crash::Kill);
     let write = client::produce(TOPIC, 0, batch(&["x"]));
     let response = world.round_trip(9, &write);
     world.set_trouble(unreadable, None);
@@ -543,7 +543,7 @@ fn a_stale_future_replica_does_not_replace_an_offline_log() {
         assert_eq!(await_move(&mut world, TOPIC, 0), SECOND_DIRECTORY);
         assert_eq!(alter(&mut world, TOPIC, 0, THIRD_DIRECTORY), ErrorCode::NONE);
         world.run_ticks(ticks, |_| {});
-        world.set_trouble(THIRD_DIRECTORY, Some(Trouble::Broken));
+        world.set_trouble(THIRD_DIRECTORY, Some(DirectoryFault::Failed));
         world.run_ticks(200, |_| {});
         if partition_dirs(&mut world, "").len() != 2 {
             // The future replica was not renamed yet, or has replaced the current log.
@@ -554,7 +554,7 @@ fn a_stale_future_replica_does_not_replace_an_offline_log() {
         world.set_trouble(THIRD_DIRECTORY, None);
         let unreadable = if futures % 2 == 0 { &*marker } else { SECOND_DIRECTORY };
         assert!(is_offline_after_restart(&mut world, unreadable), "after {ticks}: {unreadable}");
-        world.restart(Crash::Process);
+        world.restart(Crash::Kill);
         assert_eq!(append(&mut world, TOPIC, 0, &["c"]), 2, "after {ticks}");
         assert_eq!(fetched(&mut world, TOPIC, 0, 0), ["a", "b", "c"], "after {ticks}");
         assert_eq!(await_move(&mut world, TOPIC, 0), SECOND_DIRECTORY);
@@ -582,7 +582,7 @@ fn an_assigned_future_replica_waits_for_the_offline_log() {
         }
         assigned_futures += usize::from(assigned_dir(&world) == Some(THIRD_DIRECTORY));
         assert!(is_offline_after_restart(&mut world, SECOND_DIRECTORY), "after {ticks}");
-        world.restart(Crash::Process);
+        world.restart(Crash::Kill);
         assert_eq!(append(&mut world, TOPIC, 0, &["b"]), 1, "after {ticks}");
         assert_eq!(fetched(&mut world, TOPIC, 0, 0), ["a", "b"], "after {ticks}");
         assert_eq!(await_move(&mut world, TOPIC, 0), THIRD_DIRECTORY);
@@ -602,7 +602,7 @@ fn await_marker_sync(world: &mut World, directory: &str, sync_us: u64) {
         let is_copied = world.contents().get(&segment).is_some_and(|content| !content.is_empty());
         if slow.is_none() && is_copied {
             let delay = Delay::us(sync_us, sync_us);
-            world.set_trouble(&log_path, Some(Trouble::SlowFolderSyncs(delay)));
+            world.set_trouble(&log_path, Some(DirectoryFault::SlowDirectorySyncs(delay)));
             slow = Some(log_path);
         } else if slow.is_some()
             && world.files().contains(&Path::new(&log_path).join(FUTURE_MARKER))
@@ -615,7 +615,7 @@ fn await_marker_sync(world: &mut World, directory: &str, sync_us: u64) {
 
 #[test]
 fn a_failed_marker_sync_of_a_cancelled_move_does_not_affect_the_next() {
-    let mut world = World::with_directories(1, 1, FaultPlan::calm(), ALL);
+    let mut world = World::with_directories(1, 1, FaultPlan::fault_free(), ALL);
     world.create_topic(TOPIC, 1);
     append(&mut world, TOPIC, 0, &["a"]);
     if await_move(&mut world, TOPIC, 0) != DIRECTORY {
@@ -641,7 +641,7 @@ fn a_corrupt_log_does_not_move_but_accepts_appends() {
     // Corrupts the length (by 64 KiB or 16 MiB), the records, or the next batch's base offset.
     for byte in [9, 8, 62, 70] {
         for large in [false, true] {
-            let mut world = World::with_directories(1, 1, FaultPlan::calm(), &BOTH);
+            let mut world = World::with_directories(1, 1, FaultPlan::fault_free(), &BOTH);
             world.create_topic(TOPIC, 1);
             let value = if large { "v".repeat(200_000) } else { "v".to_owned() };
             for _ in 0..5 {
@@ -675,14 +675,14 @@ fn a_moving_partition_is_readable_on_a_full_disk() {
         let to = other(&from);
         if ticks.is_none() {
             // The current log cannot checkpoint its start offset.
-            world.set_trouble(&from, Some(Trouble::Full));
+            world.set_trouble(&from, Some(DirectoryFault::Full));
         }
         world.delete_records(TOPIC, 0, 1);
         assert_eq!(alter(&mut world, TOPIC, 0, to), ErrorCode::NONE);
         if let Some(ticks) = ticks {
             // At some tick, the future replica cannot either.
             world.run_ticks(ticks, |_| {});
-            world.set_trouble(to, Some(Trouble::Full));
+            world.set_trouble(to, Some(DirectoryFault::Full));
         }
         world.run_ticks(300, |_| {});
         let begins = world.now();

@@ -1,9 +1,9 @@
 //! Client quotas on a node with several shards, with clients that ignore their throttle time.
 
 use base::Duration;
-use fakeworld::{ClientSocket, FaultPlan};
 use protocol::client_quota_record::EntityData;
 use protocol::{ApiVersionsRequest, ClientQuotaRecord, FetchRequest, MetadataRequest};
+use sim_driver::{ClientSocket, FaultPlan};
 
 use crate::client::{self, World};
 use crate::{append, batch};
@@ -16,7 +16,7 @@ const RUN: Duration = Duration::from_secs(60);
 const SPREADS: [(usize, usize); 3] = [(1, 1), (4, SHARDS as usize), (7, 1)];
 
 fn node() -> World {
-    let mut world = World::new(1, SHARDS, FaultPlan::calm());
+    let mut world = World::new(1, SHARDS, FaultPlan::fault_free());
     world.create_topic("orders", 1);
     append(&mut world, "orders", 0, &[&"x".repeat(VALUE_BYTES)]);
     world

@@ -1,7 +1,7 @@
 //! Topics that are deleted and recreated with the same name.
 
 use base::Uuid;
-use fakeworld::{Crash, Delay, FaultPlan, Trouble};
+use sim_driver::{Crash, Delay, DirectoryFault, FaultPlan};
 
 use crate::client::{DIRECTORY, SECOND_DIRECTORY, THIRD_DIRECTORY, World};
 use crate::{ATTEMPTS, append, batch, client, fetched, slow};
@@ -18,7 +18,7 @@ const SHUTDOWNS: [Shutdown; 2] = [Shutdown::Stop, Shutdown::Crash];
 fn shut_down(world: &mut World, kind: Shutdown) {
     match kind {
         Shutdown::Stop => world.stop(),
-        Shutdown::Crash => world.crash(Crash::Process),
+        Shutdown::Crash => world.crash(Crash::Kill),
     }
 }
 
@@ -75,7 +75,7 @@ fn a_recreated_topic_starts_empty() {
 #[test]
 fn startup_removes_logs_marked_for_deletion() {
     for shutdown in SHUTDOWNS {
-        let mut world = World::new(1, 2, FaultPlan::calm());
+        let mut world = World::new(1, 2, FaultPlan::fault_free());
         world.create_topic("orders", 2);
         for partition in [0, 1] {
             append(&mut world, "orders", partition, &["a"]);
@@ -99,15 +99,21 @@ fn shutdown_completes_the_renames_of_deleted_logs() {
     // Each rolls the log, so that a segment is being synced.
     const BATCHES: i64 = 12;
     let settings = "log.segment.bytes=1048576\n";
-    let mut world =
-        World::with(1, 2, FaultPlan::calm(), &[DIRECTORY], broker::Setup::CALLS_MAX, settings);
+    let mut world = World::with(
+        1,
+        2,
+        FaultPlan::fault_free(),
+        &[DIRECTORY],
+        broker::Setup::CALLS_MAX,
+        settings,
+    );
     world.create_topic("orders", 1);
     let value = "x".repeat(BATCH_BYTES);
     append(&mut world, "orders", 0, &[&value]);
     let slow = Delay::us(20_000_000, 20_000_000);
     // Only the log's syncs are slow, so the checkpoints are written first.
     let log_path = format!("{DIRECTORY}/orders-0");
-    world.set_trouble(&log_path, Some(Trouble::SlowSyncs(slow)));
+    world.set_trouble(&log_path, Some(DirectoryFault::SlowSyncs(slow)));
     for offset in 1..BATCHES {
         assert_eq!(append(&mut world, "orders", 0, &[&value]), offset);
     }
@@ -161,12 +167,12 @@ fn old_logs_in_a_restored_directory_become_strays() {
     const PARTITIONS: i32 = 6;
     let directories: &[&str] = &[DIRECTORY, SECOND_DIRECTORY, THIRD_DIRECTORY];
     for shutdown in SHUTDOWNS {
-        let mut world = World::with_directories(1, 1, FaultPlan::calm(), directories);
+        let mut world = World::with_directories(1, 1, FaultPlan::fault_free(), directories);
         world.create_topic("orders", PARTITIONS);
         for partition in 0..PARTITIONS {
             append(&mut world, "orders", partition, &["a"; 3]);
         }
-        world.set_trouble(SECOND_DIRECTORY, Some(Trouble::Broken));
+        world.set_trouble(SECOND_DIRECTORY, Some(DirectoryFault::Failed));
         let mut offline = 0;
         for partition in 0..PARTITIONS {
             let request = client::produce("orders", partition, batch(&["x"]));

@@ -19,7 +19,6 @@ use base::{
 use broker::{LogDirectorySetup, Setup, Shard};
 use bytes::BytesMut;
 use config::BrokerConfig;
-use fakeworld::{Crash, Exit, FaultPlan, Seat, World as Fake, WorldEvent, WorldOptions};
 use intercom::{
     ListenerSetup, Message, Placement, Published, QuorumReply, QuorumRequest, Reply, Request,
 };
@@ -35,6 +34,7 @@ use protocol::{
     PartitionChangeRecord, PartitionRecord, ProduceRequest, RegisterBrokerRecord, TopicRecord,
     encode_request,
 };
+use sim_driver::{Crash, Exit, FaultPlan, PinnedMachine, World as Fake, WorldEvent, WorldOptions};
 
 use crate::client;
 use crate::fake_quorum::{Cluster, replay};
@@ -261,7 +261,7 @@ impl Brokers {
 
     /// A fault-free cluster that has committed one record, with its leader and its followers.
     fn running(settings: &'static str) -> (Self, usize, [usize; 2]) {
-        let mut world = Self::with_settings(1, FaultPlan::calm(), settings);
+        let mut world = Self::with_settings(1, FaultPlan::fault_free(), settings);
         world.await_full_isr();
         assert_eq!(world.produce("first"), Some(0));
         let leader = world.leader().expect("a leader");
@@ -336,8 +336,8 @@ impl Brokers {
         let quorum =
             Quorum { node: id, cluster, placement, published, broker_epoch, is_controller_down };
         let seats = vec![
-            Seat { core: 0, machine: Box::new(shard) as Box<_> },
-            Seat { core: 1, machine: Box::new(quorum) },
+            PinnedMachine { core: 0, machine: Box::new(shard) as Box<_> },
+            PinnedMachine { core: 1, machine: Box::new(quorum) },
         ];
         self.fake.start(node, seats);
     }
@@ -349,7 +349,7 @@ impl Brokers {
     }
 
     fn crash_unfenced(&mut self, node: usize) {
-        let crash = if self.random.chance(50) { Crash::Process } else { Crash::Machine };
+        let crash = if self.random.chance(50) { Crash::Kill } else { Crash::PowerLoss };
         self.crash_with(node, crash);
     }
 
@@ -494,7 +494,7 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
         config: Arc::new(config),
         log_directories: vec![directory].into(),
         dirty_bytes_max: 256 << 20,
-        calls_max: Setup::CALLS_MAX,
+        coordinator_requests_max: Setup::CALLS_MAX,
         report_interval: None,
         listeners: vec![ListenerSetup {
             name: "PLAINTEXT".into(),
@@ -510,7 +510,7 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
 #[test]
 fn acknowledged_records_survive_leader_crashes() {
     for seed in 0..15 {
-        let mut world = Brokers::new(seed, FaultPlan::rough(&mut Random::new(seed)));
+        let mut world = Brokers::new(seed, FaultPlan::randomized(&mut Random::new(seed)));
         let mut acknowledged = SortedMap::new();
         let mut down = None;
         for round in 0..ROUNDS {
@@ -556,7 +556,7 @@ fn acknowledged_records_survive_leader_crashes() {
 /// No other event at the followers would trigger the write.
 #[test]
 fn an_idle_follower_appends_without_delay() {
-    let mut world = Brokers::new(1, FaultPlan::calm());
+    let mut world = Brokers::new(1, FaultPlan::fault_free());
     world.await_full_isr();
     for value in ["a", "b", "c"] {
         world.pause(Duration::from_millis(130));
@@ -569,7 +569,7 @@ fn an_idle_follower_appends_without_delay() {
 
 #[test]
 fn acks_all_requires_min_isr() {
-    let mut world = Brokers::new(1, FaultPlan::calm());
+    let mut world = Brokers::new(1, FaultPlan::fault_free());
     world.produce_with_retries("first");
     let leader = world.leader().expect("a leader");
     let followers: Vec<usize> = (0..NODES).filter(|node| *node != leader).collect();
@@ -594,7 +594,7 @@ fn acks_all_requires_min_isr() {
 /// to lead, so the high watermark must not pass its log end.
 #[test]
 fn an_isr_shrink_uses_the_min_isr_of_the_same_image() {
-    let mut world = Brokers::new(1, FaultPlan::calm());
+    let mut world = Brokers::new(1, FaultPlan::fault_free());
     world.produce_with_retries("first");
     let leader = world.leader().expect("a leader");
     let behind = (leader + 1) % NODES;
@@ -619,7 +619,8 @@ fn an_isr_shrink_uses_the_min_isr_of_the_same_image() {
 #[test]
 fn a_follower_with_a_full_disk_backs_off() {
     // The produce request waits for a second, in which five backoffs fit.
-    let mut world = Brokers::with_settings(1, FaultPlan::calm(), "replica.fetch.backoff.ms=200\n");
+    let mut world =
+        Brokers::with_settings(1, FaultPlan::fault_free(), "replica.fetch.backoff.ms=200\n");
     world.produce_with_retries("first");
     let leader = world.leader().expect("a leader");
     let follower = (leader + 1) % NODES;
@@ -635,10 +636,10 @@ fn a_follower_with_a_full_disk_backs_off() {
 
 #[test]
 fn an_isolated_follower_leaves_and_rejoins_the_isr() {
-    let mut world = Brokers::new(2, FaultPlan::calm());
+    let mut world = Brokers::new(2, FaultPlan::fault_free());
     world.produce_with_retries("first");
     let leader = world.leader().expect("a leader");
-    world.fake.cut((leader + 1) % NODES, Duration::from_secs(8));
+    world.fake.isolate((leader + 1) % NODES, Duration::from_secs(8));
     assert_eq!(world.try_produce("late").map(|it| it.0), Some(ErrorCode::REQUEST_TIMED_OUT));
     world.pause(Duration::from_secs(3));
     assert_eq!(partition(&world.cluster, TOPIC).isr.len(), 2);
@@ -648,11 +649,11 @@ fn an_isolated_follower_leaves_and_rejoins_the_isr() {
 
 #[test]
 fn a_lost_alter_partition_is_retried_promptly() {
-    let mut world = Brokers::new(2, FaultPlan::calm());
+    let mut world = Brokers::new(2, FaultPlan::fault_free());
     world.produce_with_retries("first");
     let leader = world.leader().expect("a leader");
     world.is_controller_down.store(true, Ordering::Relaxed);
-    world.fake.cut((leader + 1) % NODES, Duration::from_secs(60));
+    world.fake.isolate((leader + 1) % NODES, Duration::from_secs(60));
     assert_eq!(world.try_produce("late").map(|it| it.0), Some(ErrorCode::REQUEST_TIMED_OUT));
     world.pause(Duration::from_millis(3_500));
     assert_eq!(partition(&world.cluster, TOPIC).isr.len(), 3);
@@ -663,7 +664,7 @@ fn a_lost_alter_partition_is_retried_promptly() {
 
 #[test]
 fn delete_records_survives_failover() {
-    let mut world = Brokers::new(3, FaultPlan::calm());
+    let mut world = Brokers::new(3, FaultPlan::fault_free());
     for value in ["first", "second"] {
         world.produce_with_retries(value);
     }
@@ -681,7 +682,7 @@ fn delete_records_survives_failover() {
 
 #[test]
 fn a_new_replica_accepts_a_log_start_inside_a_batch() {
-    let mut world = Brokers::new(4, FaultPlan::calm());
+    let mut world = Brokers::new(4, FaultPlan::fault_free());
     let request = client::produce("t", 0, crate::batch(&["a", "b", "c"]));
     let leader = loop {
         if let Some(leader) = world.leader()
@@ -735,10 +736,10 @@ impl Brokers {
 
 #[test]
 fn the_latest_offset_is_monotonic_across_restarts() {
-    let mut world = Brokers::new(5, FaultPlan::calm());
+    let mut world = Brokers::new(5, FaultPlan::fault_free());
     world.produce_with_retries("first");
     for node in 0..NODES {
-        world.crash_with(node, Crash::Process);
+        world.crash_with(node, Crash::Kill);
         fence(&world.cluster, NodeId(id_of(node)));
     }
     // The node has the record, but cannot know alone that it was committed.

@@ -19,7 +19,7 @@ impl Consumer {
     /// A session at the end of partitions that have one record each. The world opens a connection
     /// for each request, and each goes to the same shard while no other is open.
     fn start(seed: u64) -> (World, Self) {
-        let mut world = World::new(seed, 4, FaultPlan::calm());
+        let mut world = World::new(seed, 4, FaultPlan::fault_free());
         world.create_topic("t", PARTITIONS);
         let all = (0..PARTITIONS).map(|index| (index, append(&mut world, "t", index, &["a"]) + 1));
         let (all, mut consumer) = (all.collect::<Vec<_>>(), Self { id: 0, epoch: 0 });
@@ -179,7 +179,7 @@ fn only_the_session_of_a_follower_ends_with_its_connection() {
 
 #[test]
 fn a_waiting_request_fails_once_another_has_continued_its_session() {
-    let mut world = World::new(6, 1, FaultPlan::calm());
+    let mut world = World::new(6, 1, FaultPlan::fault_free());
     world.create_topic("t", 1);
     let mut consumer = Consumer { id: 0, epoch: 0 };
     consumer.id = consumer.round_trip(&mut world, client::fetch("t", 0, 0, 0)).session_id;
@@ -238,7 +238,7 @@ fn only_the_first_batch_of_a_response_exceeds_the_limit_of_its_partition() {
 /// The codes are those of Kafka 4.4.0.
 #[test]
 fn a_session_with_topic_ids_reports_deletion_and_recreation() {
-    let mut world = World::new(10, 2, FaultPlan::calm());
+    let mut world = World::new(10, 2, FaultPlan::fault_free());
     world.create_topic("t", 2);
     let mut request = client::fetch_all("", &[(0, 0), (1, 0)], 0);
     request.topics[0].topic_id = world.image().topic_id("t").expect("the topic exists");
@@ -266,7 +266,7 @@ fn a_session_with_topic_ids_reports_deletion_and_recreation() {
 /// The code is that of Kafka 4.4.0.
 #[test]
 fn a_session_that_continues_in_a_version_without_diverging_epochs_gets_an_error() {
-    let mut world = World::new(11, 4, FaultPlan::calm());
+    let mut world = World::new(11, 4, FaultPlan::fault_free());
     world.create_topic("t", 1);
     // The fake quorum assigns the first leader epoch at a restart.
     world.stop();

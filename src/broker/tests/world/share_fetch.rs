@@ -2,13 +2,13 @@
 
 use base::{Duration, TopicId};
 use broker::Setup;
-use fakeworld::{ClientSocket, Delay, FaultPlan};
 use protocol::initialize_share_group_state_request::{InitializeStateData, PartitionData};
 use protocol::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
 use protocol::{
     ConfigRecord, ErrorCode, FeatureLevelRecord, InitializeShareGroupStateRequest,
     ShareFetchRequest, ShareFetchResponse, fetch_response,
 };
+use sim_driver::{ClientSocket, Delay, FaultPlan};
 
 use crate::client::{self, DIRECTORY, InFlight, World};
 use crate::{ATTEMPTS, append, cleaning, quotas, slow};
@@ -169,7 +169,7 @@ fn batches_of_every_size_are_delivered_once_after_a_restart_with_slow_disks() {
 
 #[test]
 fn partitions_beyond_the_limit_on_reads_wait_their_turn() {
-    let mut faults = FaultPlan::calm();
+    let mut faults = FaultPlan::fault_free();
     faults.disk.read = Delay::us(100_000, 100_000);
     let mut world = node(1, faults, "");
     append(&mut world, "t", 0, &[&"x".repeat(5_000)]);
@@ -191,7 +191,7 @@ fn partitions_beyond_the_limit_on_reads_wait_their_turn() {
 
 #[test]
 fn waiting_members_get_new_records_in_turn() {
-    let mut world = node(1, FaultPlan::calm(), "");
+    let mut world = node(1, FaultPlan::fault_free(), "");
     let mut members = ["a", "b", "c", "d"].map(|id| Member::new(&mut world, id));
     let mut waiting = Vec::new();
     for member in &mut members {
@@ -212,7 +212,7 @@ fn waiting_members_get_new_records_in_turn() {
 
 #[test]
 fn an_unwritten_acknowledgement_fails_and_keeps_its_lock_until_that_expires() {
-    let mut world = node(1, FaultPlan::calm(), "");
+    let mut world = node(1, FaultPlan::fault_free(), "");
     append(&mut world, "t", 0, &["a", "b"]);
     let (mut first, mut second) = (Member::new(&mut world, "a"), Member::new(&mut world, "b"));
     assert_eq!(acquired(&first.fetch(&mut world)), [(0, 0, 1, 1)]);
@@ -231,7 +231,7 @@ fn an_unwritten_acknowledgement_fails_and_keeps_its_lock_until_that_expires() {
 
 #[test]
 fn a_lost_leadership_ends_waits_and_locks_but_not_acknowledgements() {
-    let mut world = node(1, FaultPlan::calm(), "");
+    let mut world = node(1, FaultPlan::fault_free(), "");
     append(&mut world, "t", 0, &["a", "b"]);
     let mut member = Member::new(&mut world, "a");
     member.fetch(&mut world);
@@ -248,7 +248,7 @@ fn a_lost_leadership_ends_waits_and_locks_but_not_acknowledgements() {
 
 #[test]
 fn an_offset_reset_is_seen_after_the_last_session_or_by_the_next_write() {
-    let mut world = node(1, FaultPlan::calm(), "");
+    let mut world = node(1, FaultPlan::fault_free(), "");
     append(&mut world, "t", 0, &["a", "b", "c"]);
     let mut member = Member::new(&mut world, "a");
     member.fetch(&mut world);
@@ -270,7 +270,7 @@ fn a_group_without_a_start_offset_follows_its_reset_policy() {
     let cases =
         [("earliest", 0), ("latest", 2), ("by_duration:P99999D", 0), ("by_duration:PT1S", 2)];
     for (policy, first) in cases {
-        let mut world = node(1, FaultPlan::calm(), "");
+        let mut world = node(1, FaultPlan::fault_free(), "");
         initialize(&mut world, 2, -1);
         configure(&mut world, "share.auto.offset.reset", policy);
         append(&mut world, "t", 0, &["a", "b"]);
@@ -286,7 +286,7 @@ fn a_group_without_a_start_offset_follows_its_reset_policy() {
 fn released_records_that_were_compacted_away_are_not_delivered_again() {
     let settings = "log.cleanup.policy=compact\nlog.cleaner.min.cleanable.ratio=0.01\n\
         log.cleaner.backoff.ms=100\nlog.roll.ms=50\n";
-    let (mut world, value) = (node(1, FaultPlan::calm(), settings), "x".repeat(5_000));
+    let (mut world, value) = (node(1, FaultPlan::fault_free(), settings), "x".repeat(5_000));
     let produce = |world: &mut World, timestamp, key| {
         world.round_trip(9, &client::produce("t", 0, cleaning::keyed(timestamp, key, &value)));
     };
@@ -307,7 +307,7 @@ fn released_records_that_were_compacted_away_are_not_delivered_again() {
 
 #[test]
 fn a_throttled_member_locks_nothing() {
-    let mut world = node(1, FaultPlan::calm(), "");
+    let mut world = node(1, FaultPlan::fault_free(), "");
     quotas::set_quota(&mut world, "consumer_byte_rate", Some(1_000.0));
     let mut member = Member::new(&mut world, "a");
     append(&mut world, "t", 0, &[&"x".repeat(20_000)]);
@@ -321,7 +321,7 @@ fn a_throttled_member_locks_nothing() {
 
 #[test]
 fn a_session_that_collects_unknown_partitions_is_closed() {
-    let mut world = node(1, FaultPlan::calm(), "");
+    let mut world = node(1, FaultPlan::fault_free(), "");
     let mut member = Member::new(&mut world, "a");
     for (first, rows) in [(100, 3_000), (10_000, 6_000)] {
         let partition = |partition_index| FetchPartition { partition_index, ..Default::default() };
@@ -335,7 +335,7 @@ fn a_session_that_collects_unknown_partitions_is_closed() {
 
 #[test]
 fn reports_have_the_records_in_flight_and_the_stored_progress() {
-    let mut world = node(1, FaultPlan::calm(), "");
+    let mut world = node(1, FaultPlan::fault_free(), "");
     world.start_reporting();
     append(&mut world, "t", 0, &["a", "b", "c", "d"]);
     let mut member = Member::new(&mut world, "a");
@@ -358,7 +358,7 @@ fn reports_have_the_records_in_flight_and_the_stored_progress() {
 
 #[test]
 fn reports_count_requests_per_topic_and_expired_locks_per_partition() {
-    let mut world = node(1, FaultPlan::calm(), "");
+    let mut world = node(1, FaultPlan::fault_free(), "");
     world.start_reporting();
     append(&mut world, "t", 1, &["a", "b", "c"]);
     let mut member = Member::new(&mut world, "a");

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use fakeworld::{Crash, FaultPlan};
 use protocol::{ErrorCode, FetchRequest, ListOffsetsRequest};
+use sim_driver::{Crash, FaultPlan};
 
 use crate::client::{self, DIRECTORY, World};
 use crate::slow;
@@ -64,7 +64,7 @@ fn offset(world: &mut World, isolation_level: i8, timestamp: i64) -> i64 {
 
 #[test]
 fn read_committed_stops_at_the_last_stable_offset() {
-    for (seed, crash) in [(1, None), (2, Some(Crash::Process)), (3, Some(Crash::Machine))] {
+    for (seed, crash) in [(1, None), (2, Some(Crash::Kill)), (3, Some(Crash::PowerLoss))] {
         let mut world = world_of_kafka(seed, slow(seed), crash);
         assert_eq!(offset(&mut world, READ_UNCOMMITTED, LATEST), END);
         assert_eq!(offset(&mut world, READ_COMMITTED, LATEST), OPEN);
@@ -114,7 +114,7 @@ fn check_fetch(world: &mut World, from: i64, isolation_level: i8, end: i64, byte
 
 #[test]
 fn an_open_transaction_hides_later_records_from_read_committed() {
-    let mut world = world_of_kafka(4, FaultPlan::calm(), None);
+    let mut world = world_of_kafka(4, FaultPlan::fault_free(), None);
     let waiting = FetchRequest { max_wait_ms: 500, ..fetch(OPEN, READ_COMMITTED, 1 << 20) };
     let waiting = world.send::<FetchRequest>(12, &waiting);
     assert_eq!(crate::append(&mut world, "orders", 0, &["news"]), END);

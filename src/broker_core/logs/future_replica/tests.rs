@@ -56,7 +56,11 @@ fn a_cancelled_move_acknowledges_nothing_until_the_assignment_is_reverted() {
 fn a_move_continues_after_a_truncation_that_waits_for_its_checkpoint() {
     let (mut test, token) = assigning();
     test.manager.logs_mut()[token].set_high_watermark(Offset(2));
-    test.manager.truncate(&mut test.shard.cx(), token, replica::Restart::Cut(Offset(0)));
+    test.manager.truncate(
+        &mut test.shard.cx(),
+        token,
+        replica::OutOfRangeAction::Truncate(Offset(0)),
+    );
     test.settle();
     assert!(test.manager.take_events().contains(&ReplicaEvent::CheckpointNeeded));
     assert_eq!(test.manager.logs()[token].end_offset(), Offset(2));

@@ -86,7 +86,7 @@ impl ReplicaManager {
         (start, end): (Offset, Offset),
     ) {
         let Some(token) = self.follower_at(key, position) else { return };
-        self.storage.truncate(cx, token, replica::restart_after(start, end, position.offset));
+        self.storage.truncate(cx, token, replica::out_of_range_action(start, end, position.offset));
         self.apply_log_updates(cx);
     }
 

@@ -2,7 +2,7 @@
 
 use base::{LeaderEpoch, NodeId, Now, SortedMap, Token};
 use intercom::{FetchPartition, Follower, PartitionKey};
-use replica::{Change, Refusal};
+use replica::{IsrChange, IsrChangeError};
 
 use super::ReplicaManager;
 use crate::context::Context;
@@ -26,7 +26,7 @@ impl ReplicaManager {
         !self.isr_changes.is_empty()
     }
 
-    pub fn take_isr_changes(&mut self) -> SortedMap<PartitionKey, Change> {
+    pub fn take_isr_changes(&mut self) -> SortedMap<PartitionKey, IsrChange> {
         self.isr_changes.take()
     }
 
@@ -53,10 +53,15 @@ impl ReplicaManager {
         }
     }
 
-    pub fn isr_change_rejected(&mut self, key: PartitionKey, epoch: i32, rejection: Refusal) {
+    pub fn isr_change_rejected(
+        &mut self,
+        key: PartitionKey,
+        epoch: i32,
+        rejection: IsrChangeError,
+    ) {
         let Some(token) = self.logs().find(key) else { return };
         if let Some(leader) = self.partitions[token].followers_mut() {
-            leader.refused(epoch, rejection);
+            leader.on_change_failed(epoch, rejection);
         }
     }
 

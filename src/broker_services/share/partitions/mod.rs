@@ -125,7 +125,7 @@ impl SharePartitions {
             ShareAction::CloseSession => self.close_session(&member),
             ShareAction::Acknowledge(parts) => self.acknowledge(cx, logs, from, &member, parts),
             ShareAction::Acquire(demand, budget) => {
-                cx.mail.count_step(from.shard, demand.partitions.len());
+                cx.mail.charge_work(from.shard, demand.partitions.len());
                 let reply = self.acquire(cx, logs, &member, &demand, budget);
                 cx.reply(from, Reply::SharePartitions(reply));
             }
@@ -165,7 +165,7 @@ impl SharePartitions {
         member: &ShareMember,
         parts: Vec<(PartitionKey, Acknowledgements)>,
     ) {
-        cx.mail.count_step(requester.shard, parts.len());
+        cx.mail.charge_work(requester.shard, parts.len());
         let mut outcomes = Vec::with_capacity(parts.len());
         for (index, (key, acknowledgements)) in parts.into_iter().enumerate() {
             let Some(id) = self.find(cx, logs, &member.group, key) else {
@@ -253,7 +253,7 @@ impl SharePartitions {
         member: &ShareMember,
         demand: &ShareDemand,
     ) {
-        cx.mail.count_step(requester.shard, demand.partitions.len());
+        cx.mail.charge_work(requester.shard, demand.partitions.len());
         let group = self.groups.get(&member.group);
         let ids = demand.partitions.iter().map(|key| group?.partitions.get(key).copied());
         let Some(partitions) = ids.collect::<Option<Vec<Token>>>() else {
@@ -385,7 +385,7 @@ impl SharePartitions {
     /// Adds a slice of the partitions to a report. Returns where to continue, if any are left.
     pub fn list(&self, from: usize, report: &mut DataReport) -> Option<usize> {
         let listed = &mut report.led_share_partitions;
-        let end = self.entries.places().min(from + LISTED_PER_TURN);
+        let end = self.entries.slot_count().min(from + LISTED_PER_TURN);
         let entries = (from..end).filter_map(|index| self.entries.at(index));
         listed.extend(entries.take(LISTED_MAX - listed.len()).map(|(_, it)| LedSharePartition {
             group: Arc::clone(&it.group),
@@ -399,7 +399,7 @@ impl SharePartitions {
                 self.entries.len().saturating_sub(LISTED_MAX) as u64;
             return None;
         }
-        (end < self.entries.places()).then_some(end)
+        (end < self.entries.slot_count()).then_some(end)
     }
 
     fn advance(

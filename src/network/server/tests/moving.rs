@@ -22,7 +22,7 @@ fn departed(next: Bytes) -> Box<dyn Any + Send> {
     source.settle();
     assert_eq!(source.client(socket).output, b"first");
     assert_eq!(
-        (source.server.next_departed(), source.server.connection_count()),
+        (source.server.next_moved_socket(), source.server.connection_count()),
         (Some(socket), 0)
     );
     assert!(source.server.held().iter().all(|(_, held)| *held == 0));

@@ -9,14 +9,14 @@ use api::{Effect, Effects, Event, Machine};
 use base::{Duration, Instant, LeaderEpoch, Now, Offset, Token};
 use bytes::Bytes;
 use commitlog::LogConfig;
-use fakeworld::{
-    Change, Crash, CrashPoint, Exit, FaultPlan, Moment, Rest, Seat, Trouble, World, WorldEvent,
-    WorldOptions,
-};
 use intercom::Message;
 use metadata::VersionedRecord;
 use raft::snapshot::{Snapshot, SnapshotError, SnapshotId};
 use records::{Batch, BatchBuilder, Batches, Compression, NewRecord};
+use sim_driver::{
+    Change, Crash, CrashPoint, DirectoryFault, Exit, FaultPlan, Moment, PinnedMachine, Survivors,
+    World, WorldEvent, WorldOptions,
+};
 
 use super::{COMMITTED_FILE, DownloadError, Installed, Store, StoreEvent, StoreReadError};
 
@@ -254,7 +254,7 @@ struct Fixture {
 
 impl Fixture {
     fn new(seed: u64) -> Self {
-        let faults = FaultPlan::calm();
+        let faults = FaultPlan::fault_free();
         let options = WorldOptions { seed, faults, planted: None, lane_slots: 64, trace_lines: 0 };
         let mut world = World::new(options);
         let node = world.add_node();
@@ -284,7 +284,7 @@ impl Fixture {
             committed: self.committed,
             awaits: None,
         };
-        self.world.start(self.node, vec![Seat { core: 0, machine: Box::new(driver) }]);
+        self.world.start(self.node, vec![PinnedMachine { core: 0, machine: Box::new(driver) }]);
         observed
     }
 
@@ -320,29 +320,29 @@ fn crash_at_every_write(script: &[Operation], check: impl Fn(&Observed, i64, &[(
     let mut baseline = Fixture::new(1);
     baseline.run(&before);
     baseline.stop();
-    baseline.world.watch_changes(baseline.node, None);
+    baseline.world.record_changes(baseline.node, None);
     baseline.run(script);
-    let changes: Vec<Change> = baseline.world.watched_changes(baseline.node);
+    let changes: Vec<Change> = baseline.world.take_changes(baseline.node);
     assert!(changes.len() > 10, "{changes:?}");
     for (change, kind) in (0..).zip(changes) {
         for (crash, rest) in [
-            (Crash::Process, Rest::Nothing),
-            (Crash::Machine, Rest::Nothing),
-            (Crash::Machine, Rest::Names),
-            (Crash::Machine, Rest::Bytes),
+            (Crash::Kill, Survivors::Nothing),
+            (Crash::PowerLoss, Survivors::Nothing),
+            (Crash::PowerLoss, Survivors::DirectoryEntries),
+            (Crash::PowerLoss, Survivors::FileData),
         ] {
             let moments = match kind {
-                Change::Write => &[Moment::Before, Moment::Within][..],
+                Change::Write => &[Moment::Before, Moment::During][..],
                 _ => &[Moment::Before],
             };
             for &moment in moments {
-                let point = CrashPoint { change, moment, crash, rest };
+                let point = CrashPoint { change, moment, crash, survivors: rest };
                 let mut fixture = Fixture::new(1);
                 fixture.run(&before);
                 fixture.stop();
-                fixture.world.watch_changes(fixture.node, Some(point));
+                fixture.world.record_changes(fixture.node, Some(point));
                 let observed = fixture.run(script);
-                fixture.world.watched_changes(fixture.node);
+                fixture.world.take_changes(fixture.node);
                 if fixture.world.is_running(fixture.node) {
                     fixture.stop();
                 }
@@ -436,9 +436,9 @@ fn operations_resume_after_a_full_disk() {
         let observed = fixture.start(&script);
         fixture.run_for(Duration::from_micros(200 * step));
         let log_dir = Path::new("/data");
-        fixture.world.set_trouble(fixture.node, log_dir, Some(Trouble::Full));
+        fixture.world.set_directory_fault(fixture.node, log_dir, Some(DirectoryFault::Full));
         fixture.run_for(Duration::from_secs(3));
-        fixture.world.set_trouble(fixture.node, log_dir, None);
+        fixture.world.set_directory_fault(fixture.node, log_dir, None);
         fixture.run_to_end(&observed);
         fixture.stop();
         let recovered = fixture.run(&[]).borrow().recovered.clone();
@@ -461,11 +461,11 @@ fn unwritten_records_are_not_required_after_a_restart() {
     fixture.stop();
     fixture.committed = Offset(12);
     let log_dir = Path::new("/data");
-    fixture.world.set_trouble(fixture.node, log_dir, Some(Trouble::Full));
+    fixture.world.set_directory_fault(fixture.node, log_dir, Some(DirectoryFault::Full));
     fixture.start(&[Operation::AppendOnly(1, 12)]);
     fixture.run_for(Duration::from_secs(1));
     fixture.stop();
-    fixture.world.set_trouble(fixture.node, log_dir, None);
+    fixture.world.set_directory_fault(fixture.node, log_dir, None);
     assert_eq!(fixture.run(&[]).borrow().recovered, Some((0, of_epoch(1, 0..8))));
 }
 

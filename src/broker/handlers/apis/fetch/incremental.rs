@@ -126,7 +126,7 @@ impl IncrementalFetch {
                 is_shared: session.owners().len() > 1 || !self.rejected.is_empty(),
                 until: self.wait.until,
             };
-            exchange.cx.mail.count_step(exchange.cx.setup.shard, fetch.changes.len());
+            exchange.cx.mail.charge_work(exchange.cx.setup.shard, fetch.changes.len());
             exchange.send::<Self>(*owner, fetch);
         }
         self.complete_or_wait(exchange);

@@ -49,7 +49,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     if elements > LARGE_STEP_ITEMS && request.session_epoch <= 0 {
         let frame = frame.detached();
         let stage = move |exchange: &mut Exchange<'_>| {
-            exchange.cx.mail.count_step(exchange.cx.setup.shard, elements);
+            exchange.cx.mail.charge_work(exchange.cx.setup.shard, elements);
             route(exchange, &frame, &request);
         };
         next_stage(exchange, elements, stage);

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use base::Duration;
-use fakeworld::{Crash, FaultPlan};
 use protocol::offset_fetch_request::OffsetFetchRequestTopic;
 use protocol::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
@@ -12,6 +11,7 @@ use protocol::{
     AddOffsetsToTxnRequest, EndTxnRequest, ErrorCode, InitProducerIdRequest, OffsetFetchRequest,
     TxnOffsetCommitRequest,
 };
+use sim_driver::{Crash, FaultPlan};
 
 use super::OFFSETS;
 use crate::ATTEMPTS;
@@ -109,7 +109,7 @@ impl Producer {
 
 #[test]
 fn every_version_commits_only_within_a_transaction() {
-    let mut producer = Producer::new(World::new(1, 2, FaultPlan::calm()));
+    let mut producer = Producer::new(World::new(1, 2, FaultPlan::fault_free()));
     for version in 0..=6 {
         let offset = i64::from(version);
         if version < 5 {
@@ -134,7 +134,7 @@ fn every_version_commits_only_within_a_transaction() {
 fn compaction_and_a_crash_keep_the_committed_and_the_pending_offset() {
     let settings = "log.cleanup.policy=compact\nlog.cleaner.min.cleanable.ratio=0.01\n\
                     log.cleaner.backoff.ms=100\nlog.roll.ms=1\n";
-    let world = World::with_settings(1, FaultPlan::calm(), &[DIRECTORY], settings);
+    let world = World::with_settings(1, FaultPlan::fault_free(), &[DIRECTORY], settings);
     let mut producer = Producer::new(world);
     for (offset, commits, expected) in [(1, true, 1), (2, true, 2), (3, false, 2)] {
         assert_eq!(producer.send_offset(5, offset), NONE);
@@ -149,7 +149,7 @@ fn compaction_and_a_crash_keep_the_committed_and_the_pending_offset() {
         assert!(producer.world.now() < deadline, "the three finished transactions are compacted");
         (0..10).for_each(|_| producer.world.pause());
     }
-    producer.world.restart(Crash::Process);
+    producer.world.restart(Crash::Kill);
     assert_eq!(producer.await_offset(true, UNSTABLE), -1);
     assert_eq!(producer.await_offset(false, NONE), 2);
     assert_eq!(producer.end(true), 4);

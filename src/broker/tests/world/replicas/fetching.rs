@@ -158,7 +158,7 @@ fn an_unknown_selector_warns_and_does_not_redirect() {
 fn a_follower_serves_records_as_soon_as_they_are_committed_and_no_sooner() {
     let (mut world, _, [follower, slow]) = Brokers::running(BY_RACK);
     let committed_at = world.fake.now() + Duration::from_millis(1_200);
-    world.fake.cut(slow, Duration::from_millis(1_200));
+    world.fake.isolate(slow, Duration::from_millis(1_200));
     assert_eq!(world.produce("second"), None);
     let data = world.fetch_from(follower, 12, &fetch_near(follower, 1));
     assert_eq!(client::values(&data), ["second"]);
@@ -183,7 +183,7 @@ fn a_follower_with_a_slow_disk_holds_one_response_and_knows_which_offsets_it_lac
     let settings = "replica.fetch.response.max.bytes=35000\nlog.flush.interval.messages=1\n";
     let (mut world, _, [follower, _]) = Brokers::running(settings);
     world.pause(Duration::from_millis(50));
-    world.fake.cut(follower, Duration::from_secs(2));
+    world.fake.isolate(follower, Duration::from_secs(2));
     fence(&world.cluster, NodeId(id_of(follower)));
     world.pause(Duration::from_secs(1));
     for offset in 1..20 {

@@ -1,6 +1,6 @@
 //! The memory that delayed requests hold and release under a small budget.
 
-use fakeworld::ClientSocket;
+use sim_driver::ClientSocket;
 
 use super::*;
 
@@ -33,7 +33,7 @@ impl Brokers {
 /// A leader whose followers are in the ISR and do not fetch.
 fn without_followers() -> (Brokers, usize) {
     let (mut world, leader, followers) = Brokers::running(SMALL_BUDGET);
-    followers.into_iter().for_each(|node| world.crash_with(node, Crash::Process));
+    followers.into_iter().for_each(|node| world.crash_with(node, Crash::Kill));
     (world, leader)
 }
 

@@ -1,7 +1,7 @@
 //! What the brokers report about their traffic, their replicas and the time of requests.
 
-use fakeworld::{Delay, Trouble};
 use protocol::Records;
+use sim_driver::{Delay, DirectoryFault};
 use telemetry::{BrokerState, NodeReport, REPORT_INTERVAL, SlowRequest, Stage};
 
 use super::*;
@@ -14,7 +14,7 @@ const NOISE: Duration = Duration::from_millis(10);
 impl Brokers {
     /// A cluster in sync that has had no Produce yet, and its leader.
     fn reporting() -> (Self, usize) {
-        let mut world = Self::create(1, FaultPlan::calm(), "", Some(REPORT_INTERVAL));
+        let mut world = Self::create(1, FaultPlan::fault_free(), "", Some(REPORT_INTERVAL));
         world.await_full_isr();
         world.pause(Duration::from_secs(1));
         let leader = world.leader().expect("a leader");
@@ -55,7 +55,11 @@ fn a_slow_sync_of_the_leader_is_in_the_sync_stage() {
     world.pause(Duration::from_millis(50));
     assert_eq!(world.produce("creates the files"), Some(0));
     world.pause(Duration::from_secs(1));
-    world.fake.set_trouble(leader, Path::new(DATA), Some(Trouble::SlowSyncs(DELAY_US)));
+    world.fake.set_directory_fault(
+        leader,
+        Path::new(DATA),
+        Some(DirectoryFault::SlowSyncs(DELAY_US)),
+    );
     assert_eq!(world.produce("slow"), Some(1));
     assert_slow_in(&world.report(leader), Stage::Sync, DELAY);
 }
@@ -65,7 +69,7 @@ fn a_slow_write_is_in_the_append_stage() {
     let (mut world, leader) = Brokers::reporting();
     assert_eq!(world.produce("creates the files"), Some(0));
     world.pause(Duration::from_secs(1));
-    let mut faults = FaultPlan::calm();
+    let mut faults = FaultPlan::fault_free();
     (faults.disk.write, faults.disk.writes_inline_percent) = (DELAY_US, 0);
     world.fake.set_faults(faults);
     let request = ProduceRequest { acks: 1, ..client::produce("t", 0, crate::batch(&["slow"])) };
@@ -96,12 +100,16 @@ fn a_produce_that_its_client_abandons_names_its_stage_and_partition() {
         world.pause(Duration::from_secs(1));
         match stage {
             Stage::Append => {
-                let mut faults = FaultPlan::calm();
+                let mut faults = FaultPlan::fault_free();
                 (faults.disk.write, faults.disk.writes_inline_percent) = (stall_us, 0);
                 world.fake.set_faults(faults);
             }
             Stage::Sync => {
-                world.fake.set_trouble(leader, Path::new(DATA), Some(Trouble::SlowSyncs(stall_us)));
+                world.fake.set_directory_fault(
+                    leader,
+                    Path::new(DATA),
+                    Some(DirectoryFault::SlowSyncs(stall_us)),
+                );
             }
             _ => world.fake.pause((leader + 1) % NODES, stall),
         }

@@ -1,6 +1,6 @@
 //! What a follower may append, when it counts as in sync, and what counts as committed.
 
-use fakeworld::{Delay, Trouble};
+use sim_driver::{Delay, DirectoryFault};
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn a_follower_rejects_batches_of_a_later_epoch_than_its_fetch() {
     const EPOCH_BYTE: usize = 14;
     let (mut world, leader, [follower, _]) = Brokers::running("");
     let before = world.log_of(leader);
-    world.crash_with(follower, Crash::Process);
+    world.crash_with(follower, Crash::Kill);
     fence(&world.cluster, NodeId(id_of(follower)));
     // A batch of this size is sent from the file.
     assert_eq!(world.produce(&"x".repeat(10_000)), Some(1));
@@ -42,7 +42,7 @@ fn a_stopped_follower_leaves_the_isr_once() {
 fn the_timeout_of_a_parked_fetch_does_not_expand_the_isr() {
     let (mut world, leader, [stopped, other]) = Brokers::running("");
     world.pause(Duration::from_millis(50));
-    world.fake.cut(stopped, Duration::from_secs(60));
+    world.fake.isolate(stopped, Duration::from_secs(60));
     let isr = vec![id_of(leader), id_of(other)];
     change(&world.cluster, TOPIC, |record| record.isr = Some(isr.clone()));
     world.pause(Duration::from_secs(3));
@@ -53,8 +53,8 @@ const SYNCS: &str = "log.flush.interval.messages=1\n";
 
 impl Brokers {
     pub(super) fn slow_down_syncs(&mut self, node: usize) {
-        let trouble = Trouble::SlowSyncs(Delay::us(1_500_000, 1_500_000));
-        self.fake.set_trouble(node, Path::new(DATA), Some(trouble));
+        let trouble = DirectoryFault::SlowSyncs(Delay::us(1_500_000, 1_500_000));
+        self.fake.set_directory_fault(node, Path::new(DATA), Some(trouble));
     }
 
     fn high_watermark_of(&mut self, node: usize) -> i64 {
@@ -108,9 +108,9 @@ fn a_follower_that_syncs_every_record_rejoins_after_recovery_and_after_a_full_tr
 #[test]
 fn a_follower_learns_the_high_watermark_of_an_idle_partition_after_truncating() {
     let (mut world, old, followers) = Brokers::running("");
-    followers.iter().for_each(|node| world.crash_with(*node, Crash::Process));
+    followers.iter().for_each(|node| world.crash_with(*node, Crash::Kill));
     assert_eq!(world.produce("lost"), None);
-    world.crash_with(old, Crash::Process);
+    world.crash_with(old, Crash::Kill);
     fence(&world.cluster, NodeId(id_of(old)));
     followers.iter().for_each(|node| world.start(*node));
     world.pause(Duration::from_secs(3));

@@ -14,7 +14,7 @@ impl Brokers {
     }
 
     fn kill(&mut self, node: usize) {
-        self.crash_with(node, Crash::Process);
+        self.crash_with(node, Crash::Kill);
         fence(&self.cluster, NodeId(id_of(node)));
     }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::disk::{Disk, Inode, OpenFile, error, no_space};
 use crate::fault::{
-    Crash, CrashPoint, Delay, DiskFaults, DriverBug, Moment, Rest, Trouble, occurs,
+    Crash, CrashPoint, Delay, DirectoryFault, DiskFaults, DriverBug, Moment, Survivors, occurs,
 };
 use crate::queue::Queue;
 use crate::sendfile::{Pages, Truncations};
@@ -97,7 +97,7 @@ pub(crate) struct Storage {
     syncs: u64,
     /// How often each file was to be truncated to each length above zero.
     truncation_counts: BTreeMap<(Arc<Path>, u64), u32>,
-    directory_faults: BTreeMap<PathBuf, Trouble>,
+    directory_faults: BTreeMap<PathBuf, DirectoryFault>,
     completions: VecDeque<(ShardId, Token, FileOutcome)>,
 }
 
@@ -122,7 +122,7 @@ impl Storage {
         }
     }
 
-    pub(crate) fn set_directory_fault(&mut self, directory: &Path, fault: Option<Trouble>) {
+    pub(crate) fn set_directory_fault(&mut self, directory: &Path, fault: Option<DirectoryFault>) {
         match fault {
             Some(fault) => drop(self.directory_faults.insert(directory.to_owned(), fault)),
             None => drop(self.directory_faults.remove(directory)),
@@ -155,7 +155,12 @@ impl Storage {
             && change_of(effect).is_some()
             && let Some(crash) = observe(&self.disk, effect)
         {
-            let point = CrashPoint { change: 0, moment: Moment::After, crash, rest: Rest::Random };
+            let point = CrashPoint {
+                change: 0,
+                moment: Moment::After,
+                crash,
+                survivors: Survivors::Random,
+            };
             self.due_crash = Some((point, None));
         }
     }
@@ -205,7 +210,7 @@ impl Storage {
                 self.steps.push(at, Step { shard, action: Action::Perform(effect) });
             }
             FileEffect::Allocate { ref file, .. } | FileEffect::Truncate { ref file, .. } => {
-                let at = self.schedule_on_file(now, file, self.faults.names);
+                let at = self.schedule_on_file(now, file, self.faults.metadata);
                 self.steps.push(at, Step { shard, action: Action::Perform(effect) });
             }
             FileEffect::Advise { .. } => {}
@@ -260,7 +265,7 @@ impl Storage {
         &mut self,
         wall_ms: i64,
         crash: Crash,
-        survivors: Rest,
+        survivors: Survivors,
         interrupted: Option<FileEffect<Token>>,
     ) {
         (self.recording, self.due_crash) = (None, None);
@@ -271,7 +276,7 @@ impl Storage {
             self.perform_partially(wall_ms, effect);
         }
         let planted = self.planted == Some(DriverBug::SendBeforeWrite);
-        let mut continues = !planted && survivors == Rest::Random;
+        let mut continues = !planted && survivors == Survivors::Random;
         for step in pending {
             match step.action {
                 Action::Perform(effect) if continues => {
@@ -292,13 +297,14 @@ impl Storage {
         self.completions.clear();
         self.file_busy_until.clear();
         self.metadata_busy_until = Instant::ZERO;
-        if crash == Crash::Machine {
+        if crash == Crash::PowerLoss {
             self.disk.lose_power(survivors, &mut self.random);
         }
     }
 
     fn submit_directory_op(&mut self, now: Instant, shard: ShardId, effect: FileEffect<Token>) {
-        let mut at = self.faults.names.after(now, &mut self.random).max(self.metadata_busy_until);
+        let mut at =
+            self.faults.metadata.after(now, &mut self.random).max(self.metadata_busy_until);
         if let FileEffect::Rename { ref files, .. } = effect {
             // A rename is ordered with the other effects on the files that it moves.
             for file in files {
@@ -309,7 +315,7 @@ impl Storage {
             }
         }
         if let FileEffect::SyncDirectory { directory, .. } = &effect
-            && let Some(Trouble::SlowFolderSyncs(delay)) = self.fault(directory)
+            && let Some(DirectoryFault::SlowDirectorySyncs(delay)) = self.fault(directory)
         {
             let at = delay.after(at, &mut self.random);
             return self.steps.push(at, Step { shard, action: Action::Perform(effect) });
@@ -339,21 +345,21 @@ impl Storage {
         at
     }
 
-    fn fault(&self, path: &Path) -> Option<Trouble> {
+    fn fault(&self, path: &Path) -> Option<DirectoryFault> {
         let mut directory_faults = self.directory_faults.iter();
         directory_faults.find(|(directory, _)| path.starts_with(directory)).map(|(_, fault)| *fault)
     }
 
     fn check_online(&self, action: &'static str, path: &Path) -> IoResult<()> {
         match self.fault(path) {
-            Some(Trouble::Broken) => Err(io_error(action, path)),
+            Some(DirectoryFault::Failed) => Err(io_error(action, path)),
             _ => Ok(()),
         }
     }
 
     fn check_space(&self, action: &'static str, path: &Path) -> IoResult<()> {
         match self.fault(path) {
-            Some(Trouble::Full) => Err(no_space(action, path)),
+            Some(DirectoryFault::Full) => Err(no_space(action, path)),
             _ => self.check_online(action, path),
         }
     }
@@ -381,7 +387,7 @@ impl Storage {
         if let Some(point) = change_of(&effect).and_then(|change| self.count(change)) {
             match point.moment {
                 Moment::Before => return self.due_crash = Some((point, None)),
-                Moment::Within => return self.due_crash = Some((point, Some(effect))),
+                Moment::During => return self.due_crash = Some((point, Some(effect))),
                 Moment::After => self.due_crash = Some((point, None)),
             }
         }
@@ -475,7 +481,7 @@ impl Storage {
 
     fn space(&self, path: &Path) -> Space {
         match self.fault(path) {
-            Some(Trouble::Full) => Space { usable_bytes: 0, ..self.disk.space() },
+            Some(DirectoryFault::Full) => Space { usable_bytes: 0, ..self.disk.space() },
             _ => self.disk.space(),
         }
     }
@@ -531,7 +537,7 @@ impl Storage {
 
     fn sync_delay(&self, path: &Path) -> Delay {
         match self.fault(path) {
-            Some(Trouble::SlowSyncs(delay)) => delay,
+            Some(DirectoryFault::SlowSyncs(delay)) => delay,
             _ => self.faults.sync,
         }
     }

@@ -64,7 +64,7 @@ pub struct DiskFaults {
     /// How long a sync takes.
     pub sync: Delay,
     /// How long directory operations, allocations and truncations take.
-    pub names: Delay,
+    pub metadata: Delay,
     /// The rate of failed reads.
     pub read_errors_per_million: u32,
     /// The rate of failed writes. A failed write may have written a prefix.
@@ -76,15 +76,15 @@ pub struct DiskFaults {
 
 /// A fault of one directory tree, as if it were on a separate disk.
 #[derive(Clone, Copy, Debug)]
-pub enum Trouble {
+pub enum DirectoryFault {
     /// Every operation fails with EIO.
-    Broken,
+    Failed,
     /// Writes, allocations and new directories fail with ENOSPC.
     Full,
     /// File syncs and write-back take this long.
     SlowSyncs(Delay),
     /// Directory syncs take this long, without delaying other directory operations.
-    SlowFolderSyncs(Delay),
+    SlowDirectorySyncs(Delay),
 }
 
 /// Network latencies and error rates.
@@ -109,14 +109,14 @@ pub struct NetworkFaults {
 
 impl FaultPlan {
     /// Low latencies and no errors.
-    pub fn calm() -> Self {
+    pub fn fault_free() -> Self {
         Self {
             disk: DiskFaults {
                 read: Delay::us(20, 100),
                 write: Delay::us(20, 100),
                 writes_inline_percent: 100,
                 sync: Delay::us(200, 1_000),
-                names: Delay::us(10, 50),
+                metadata: Delay::us(10, 50),
                 read_errors_per_million: 0,
                 write_errors_per_million: 0,
                 sync_errors_per_million: 0,
@@ -139,13 +139,13 @@ impl FaultPlan {
     }
 
     /// Random latencies, fragmentation, stalls, preemption and connection resets. No disk errors.
-    pub fn rough(random: &mut Random) -> Self {
-        let mut plan = Self::calm();
+    pub fn randomized(random: &mut Random) -> Self {
+        let mut plan = Self::fault_free();
         plan.disk.writes_inline_percent = [0, 50, 100][random.below(3) as usize];
         plan.disk.write = Delay::us(20, 100 + random.below(5_000));
         plan.disk.read = Delay::us(20, 100 + random.below(5_000));
         plan.disk.sync = Delay::us(200, 1_000 + random.below(30_000));
-        plan.disk.names = Delay::us(10, 50 + random.below(5_000));
+        plan.disk.metadata = Delay::us(10, 50 + random.below(5_000));
         plan.network.latency = Delay::us(10, 60 + random.below(3_000));
         plan.network.small_packet_bytes_max =
             [7, 100, 1_500, 65_536, 262_144][random.below(5) as usize];
@@ -179,9 +179,9 @@ pub enum DriverBug {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
     /// The process is killed. The page cache survives.
-    Process,
+    Kill,
     /// The host loses power. Synced data survives, and possibly some unsynced data.
-    Machine,
+    PowerLoss,
 }
 
 /// A crash at one [`Change`](crate::Change) of a disk, for exhaustive crash testing.
@@ -194,7 +194,7 @@ pub struct CrashPoint {
     /// A kill or a power loss.
     pub crash: Crash,
     /// The unsynced state that survives.
-    pub rest: Rest,
+    pub survivors: Survivors,
 }
 
 /// The time of a crash relative to a disk change.
@@ -203,20 +203,20 @@ pub enum Moment {
     /// The change does not execute.
     Before,
     /// A write executes partially, and other changes not at all.
-    Within,
+    During,
     /// The change executes, but its completion is not delivered.
     After,
 }
 
 /// The pending operations that survive a crash, and the unsynced state that survives a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rest {
+pub enum Survivors {
     /// No pending operation and no unsynced state.
     Nothing,
     /// All unsynced directory entries, but no unsynced file data.
-    Names,
+    DirectoryEntries,
     /// All unsynced file data, but no unsynced directory entries.
-    Bytes,
+    FileData,
     /// A random subset.
     Random,
 }

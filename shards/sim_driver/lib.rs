@@ -22,11 +22,11 @@ mod world;
 
 pub use disk::Disk;
 pub use fault::{
-    Crash, CrashPoint, Delay, DiskFaults, DriverBug, FaultPlan, Moment, NetworkFaults, Rest,
-    Trouble,
+    Crash, CrashPoint, Delay, DirectoryFault, DiskFaults, DriverBug, FaultPlan, Moment,
+    NetworkFaults, Survivors,
 };
 pub use network::{ClientSocket, Direction, Route};
-pub use process::{Exit, Seat};
+pub use process::{Exit, PinnedMachine};
 pub use storage::Change;
 pub use trace::{TRACE_LINES_MAX, Trace};
 pub use world::{NodeId, World, WorldEvent, WorldOptions};

@@ -10,9 +10,9 @@ use base::{Duration, Instant, Now, Random, ShardId, Token};
 use bytes::Bytes;
 
 use crate::disk::Disk;
-use crate::fault::{Crash, CrashPoint, DriverBug, FaultPlan, Rest, Trouble, occurs};
+use crate::fault::{Crash, CrashPoint, DirectoryFault, DriverBug, FaultPlan, Survivors, occurs};
 use crate::network::{ClientSocket, Disks, NetEvent, Network, Recipient, Route, ShardAddr};
-use crate::process::{Exit, Input, Process, Seat};
+use crate::process::{Exit, Input, PinnedMachine, Process};
 use crate::queue::Queue;
 use crate::storage::{Change, ChangeObserver, Storage};
 use crate::trace::Trace;
@@ -162,7 +162,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
     ///
     /// # Panics
     /// If one is running already.
-    pub fn start(&mut self, node: NodeId, machines: Vec<Seat<M>>) {
+    pub fn start(&mut self, node: NodeId, machines: Vec<PinnedMachine<M>>) {
         assert!(self.nodes[node].process.is_none(), "node {node} is running");
         self.processes += 1;
         let shards = machines.len();
@@ -190,11 +190,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
     /// Crashes a node between two turns. A power loss also applies if no process is running.
     pub fn crash(&mut self, node: NodeId, crash: Crash) {
         if self.is_running(node) {
-            self.end_process(node, Exit::Crashed(crash), Rest::Random, None);
-        } else if crash == Crash::Machine {
+            self.end_process(node, Exit::Crashed(crash), Survivors::Random, None);
+        } else if crash == Crash::PowerLoss {
             self.note(format_args!("n{node} loses power"), &[]);
             let wall_ms = self.clock_of(node).wall_ms;
-            self.nodes[node].storage.crash(wall_ms, crash, Rest::Random, None);
+            self.nodes[node].storage.crash(wall_ms, crash, Survivors::Random, None);
         }
     }
 
@@ -206,23 +206,23 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
     }
 
     /// Starts recording a node's disk changes, and arms a crash at `point`.
-    pub fn watch_changes(&mut self, node: NodeId, point: Option<CrashPoint>) {
+    pub fn record_changes(&mut self, node: NodeId, point: Option<CrashPoint>) {
         self.nodes[node].storage.record_changes(point);
     }
 
     /// Stops recording, disarms the crash point and returns the changes in order.
-    pub fn watched_changes(&mut self, node: NodeId) -> Vec<Change> {
+    pub fn take_changes(&mut self, node: NodeId) -> Vec<Change> {
         self.nodes[node].storage.take_changes()
     }
 
     fn crash_if_due(&mut self, node: NodeId) {
         if let Some((point, interrupted)) = self.nodes[node].storage.take_due_crash() {
-            self.end_process(node, Exit::Crashed(point.crash), point.rest, interrupted);
+            self.end_process(node, Exit::Crashed(point.crash), point.survivors, interrupted);
         }
     }
 
     /// Partitions a node from the network. Its packets are delayed until the partition heals.
-    pub fn cut(&mut self, node: NodeId, duration: Duration) {
+    pub fn isolate(&mut self, node: NodeId, duration: Duration) {
         self.note(format_args!("n{node} is isolated for {duration:?}"), &[]);
         self.network.isolate(node, self.now + duration);
     }
@@ -306,7 +306,12 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
     }
 
     /// Sets or clears the fault of a directory tree.
-    pub fn set_trouble(&mut self, node: NodeId, directory: &Path, fault: Option<Trouble>) {
+    pub fn set_directory_fault(
+        &mut self,
+        node: NodeId,
+        directory: &Path,
+        fault: Option<DirectoryFault>,
+    ) {
         self.note(format_args!("n{node} {}: {fault:?}", directory.display()), &[]);
         self.nodes[node].storage.set_directory_fault(directory, fault);
     }
@@ -548,7 +553,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                         Effect::File(effect) => Some(effect),
                         _ => None,
                     };
-                    self.end_process(node, Exit::Crashed(crash), Rest::Random, interrupted);
+                    self.end_process(node, Exit::Crashed(crash), Survivors::Random, interrupted);
                     return;
                 }
                 *left -= 1;
@@ -592,11 +597,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 self.process(from.node).shard(from.shard).stopped = true;
                 self.network.on_shard_stopped(self.now, from);
                 if self.process(from.node).has_stopped() {
-                    self.end_process(from.node, Exit::Stopped, Rest::Random, None);
+                    self.end_process(from.node, Exit::Stopped, Survivors::Random, None);
                 }
             }
-            Effect::Fail { sentence } => {
-                self.end_process(from.node, Exit::Failed(sentence), Rest::Random, None);
+            Effect::Fail { message } => {
+                self.end_process(from.node, Exit::Failed(message), Survivors::Random, None);
             }
         }
     }
@@ -730,7 +735,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         &mut self,
         node: NodeId,
         exit: Exit,
-        survivors: Rest,
+        survivors: Survivors,
         interrupted: Option<FileEffect<Token>>,
     ) {
         if self.nodes[node].process.is_none() {
@@ -740,13 +745,13 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         let wall_ms = self.clock_of(node).wall_ms;
         let crash = match &exit {
             Exit::Crashed(crash) => *crash,
-            Exit::Stopped | Exit::Failed(_) => Crash::Process,
+            Exit::Stopped | Exit::Failed(_) => Crash::Kill,
         };
         self.network.on_process_exit(self.now, node);
         let state = &mut self.nodes[node];
         state.process = None;
         state.storage.crash(wall_ms, crash, survivors, interrupted);
-        if crash == Crash::Machine {
+        if crash == Crash::PowerLoss {
             // A reboot changes the origin of the monotonic clock.
             state.uptime = Duration::from_millis(self.streams.node.below(UPTIME_MS_MAX));
         }

@@ -827,7 +827,7 @@ impl Network {
             Owner::Shard { shard, socket } => {
                 self.emit(
                     shard,
-                    NetEvent::Closed { socket: Some(socket), reason: CloseReason::Asked },
+                    NetEvent::Closed { socket: Some(socket), reason: CloseReason::Requested },
                 );
                 self.release_socket(shard, socket);
             }

@@ -7,8 +7,8 @@ use api::{
 };
 use base::{Instant, Now, Random, ShardId, Token};
 use bytes::Bytes;
-use fakeworld::{
-    ClientSocket, Crash, DriverBug, Exit, FaultPlan, Seat, World, WorldEvent, WorldOptions,
+use sim_driver::{
+    ClientSocket, Crash, DriverBug, Exit, FaultPlan, PinnedMachine, World, WorldEvent, WorldOptions,
 };
 
 const PORT: u16 = 9092;
@@ -186,15 +186,15 @@ impl Machine for Log {
     }
 }
 
-fn machines(syncs: bool) -> Vec<Seat<Message>> {
+fn machines(syncs: bool) -> Vec<PinnedMachine<Message>> {
     vec![
-        Seat { core: 0, machine: Box::new(Frontend::default()) },
-        Seat { core: 1, machine: Box::new(Log::new(syncs)) },
+        PinnedMachine { core: 0, machine: Box::new(Frontend::default()) },
+        PinnedMachine { core: 1, machine: Box::new(Log::new(syncs)) },
     ]
 }
 
 fn world(seed: u64, planted: Option<DriverBug>) -> World<Message> {
-    let faults = FaultPlan::rough(&mut Random::new(seed).fork("plan"));
+    let faults = FaultPlan::randomized(&mut Random::new(seed).fork("plan"));
     let options = WorldOptions { seed, faults, planted, lane_slots: 4_096, trace_lines: 0 };
     let mut world = World::new(options);
     world.add_node();
@@ -286,8 +286,7 @@ fn run(seed: u64, syncs: bool, crash: Crash, planted: Option<DriverBug>) -> Run 
 #[test]
 fn synced_lines_survive_power_losses_and_written_lines_survive_kills() {
     for seed in 0..25 {
-        for (syncs, crash) in
-            [(true, Crash::Process), (true, Crash::Machine), (false, Crash::Process)]
+        for (syncs, crash) in [(true, Crash::Kill), (true, Crash::PowerLoss), (false, Crash::Kill)]
         {
             let run = run(seed, syncs, crash, None);
             assert_eq!((run.lost, run.stuck), (0, false), "seed {seed} {crash:?}: {run:?}");
@@ -298,9 +297,15 @@ fn synced_lines_survive_power_losses_and_written_lines_survive_kills() {
 #[test]
 fn a_seed_is_reproducible() {
     for seed in 0..5 {
-        assert_eq!(run(seed, true, Crash::Machine, None), run(seed, true, Crash::Machine, None));
+        assert_eq!(
+            run(seed, true, Crash::PowerLoss, None),
+            run(seed, true, Crash::PowerLoss, None)
+        );
     }
-    assert_ne!(run(1, true, Crash::Machine, None).hash, run(2, true, Crash::Machine, None).hash);
+    assert_ne!(
+        run(1, true, Crash::PowerLoss, None).hash,
+        run(2, true, Crash::PowerLoss, None).hash
+    );
 }
 
 #[test]
@@ -308,12 +313,11 @@ fn driver_bugs_lose_data_or_stall_the_writer() {
     let lost = |syncs, crash, planted| -> usize {
         (0..25).map(|seed| run(seed, syncs, crash, planted).lost).sum()
     };
-    assert!(lost(true, Crash::Machine, Some(DriverBug::SkipSync)) > 0);
-    assert_eq!(lost(true, Crash::Process, Some(DriverBug::SkipSync)), 0, "the page cache stays");
-    assert!(lost(false, Crash::Process, Some(DriverBug::SendBeforeWrite)) > 0);
-    assert!(lost(false, Crash::Machine, None) > 0, "nothing is durable without a sync");
-    let stuck =
-        |seed: &u64| run(*seed, true, Crash::Process, Some(DriverBug::DropMeshMessage)).stuck;
+    assert!(lost(true, Crash::PowerLoss, Some(DriverBug::SkipSync)) > 0);
+    assert_eq!(lost(true, Crash::Kill, Some(DriverBug::SkipSync)), 0, "the page cache stays");
+    assert!(lost(false, Crash::Kill, Some(DriverBug::SendBeforeWrite)) > 0);
+    assert!(lost(false, Crash::PowerLoss, None) > 0, "nothing is durable without a sync");
+    let stuck = |seed: &u64| run(*seed, true, Crash::Kill, Some(DriverBug::DropMeshMessage)).stuck;
     assert!((0..25).filter(stuck).count() > 0);
 }
 
@@ -345,7 +349,7 @@ impl Machine for FileServer {
                 let path = "/data/payload".into();
                 effects.file(FileEffect::Remove { token: Token::NONE, path, files: Vec::new() });
             }
-            Event::Closed { reason, .. } => assert_eq!(reason, api::CloseReason::Asked),
+            Event::Closed { reason, .. } => assert_eq!(reason, api::CloseReason::Requested),
             Event::Stop => effects.push(Effect::Stopped),
             _ => {}
         }
@@ -354,14 +358,14 @@ impl Machine for FileServer {
 
 #[test]
 fn a_slow_reader_receives_the_whole_slice_of_an_unlinked_file() {
-    let faults = FaultPlan::calm();
+    let faults = FaultPlan::fault_free();
     let options = WorldOptions { seed: 1, faults, planted: None, lane_slots: 4, trace_lines: 9 };
     let mut world = World::new(options);
     let node = world.add_node();
     let payload: Vec<u8> = (0..100_000_u32).map(|n| (n % 251) as u8).collect();
     world.disk(node).install("/data/payload".as_ref(), &payload);
-    world.start(node, vec![Seat { core: 0, machine: Box::new(FileServer) }]);
-    let mut faults = FaultPlan::calm();
+    world.start(node, vec![PinnedMachine { core: 0, machine: Box::new(FileServer) }]);
+    let mut faults = FaultPlan::fault_free();
     faults.network.window_bytes = 1_000;
     world.set_faults(faults);
     world.wake_at(Instant::from_nanos(2_000_000_000), 0);

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use api::{Effects, Event, Machine, Part, SocketEffect, SocketId};
 use base::{Duration, HostPort, Instant, Now, ShardId, Token};
-use fakeworld::{Direction, FaultPlan, Route, Seat, World, WorldOptions};
+use sim_driver::{Direction, FaultPlan, PinnedMachine, Route, World, WorldOptions};
 
 const PORT: u16 = 9092;
 const SERVER: usize = 0;
@@ -52,13 +52,13 @@ impl Machine for Peer {
 
 /// The bytes that server and client receive during a fault of one second. All arrive after it.
 fn received_during(fault: impl FnOnce(&mut World<()>)) -> [usize; 2] {
-    let faults = FaultPlan::calm();
+    let faults = FaultPlan::fault_free();
     let options = WorldOptions { seed: 1, faults, planted: None, lane_slots: 1, trace_lines: 0 };
     let (mut world, reads) = (World::new(options), Rc::default());
     for _ in [SERVER, CLIENT] {
         let node = world.add_node();
         let machine = Box::new(Peer { node, reads: Rc::clone(&reads) });
-        world.start(node, vec![Seat { core: 0, machine }]);
+        world.start(node, vec![PinnedMachine { core: 0, machine }]);
     }
     world.next_event(Instant::ZERO);
     fault(&mut world);

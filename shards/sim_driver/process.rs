@@ -10,14 +10,14 @@ use crate::fault::Crash;
 use crate::lanes::Lanes;
 
 /// A machine and the core that it runs on. Machines of one core share its turns.
-pub struct Seat<M> {
+pub struct PinnedMachine<M> {
     /// Which core, from 0.
     pub core: usize,
     /// The machine.
     pub machine: Box<dyn Machine<Message = M>>,
 }
 
-impl<M> fmt::Debug for Seat<M> {
+impl<M> fmt::Debug for PinnedMachine<M> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "a machine on core {}", self.core)
     }
@@ -86,11 +86,11 @@ impl<M> fmt::Debug for Process<M> {
 }
 
 impl<M> Process<M> {
-    pub(crate) fn new(number: u64, machines: Vec<Seat<M>>, lane_slots: usize) -> Self {
+    pub(crate) fn new(number: u64, machines: Vec<PinnedMachine<M>>, lane_slots: usize) -> Self {
         let core_count = machines.iter().map(|pinned| pinned.core + 1).max().unwrap_or(0);
         let core =
             |_| Core { inbox: VecDeque::new(), turn_is_due: false, busy_until: Instant::ZERO };
-        let shard = |pinned: Seat<M>| Shard {
+        let shard = |pinned: PinnedMachine<M>| Shard {
             core: pinned.core,
             machine: pinned.machine,
             effects: Effects::new(),

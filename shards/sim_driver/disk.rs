@@ -10,7 +10,7 @@ use api::{DirectoryEntry, IoError, IoErrorKind, IoResult, Space};
 use base::Random;
 
 use crate::content::{Content, Flushed};
-use crate::fault::Rest;
+use crate::fault::Survivors;
 
 /// Unreachable inodes are freed after this many allocations.
 const SWEEP_EVERY_INODES: usize = 256;
@@ -364,12 +364,12 @@ impl Disk {
     }
 
     /// Discards the unsynced state, except for `survivors`.
-    pub(crate) fn lose_power(&mut self, survivors: Rest, random: &mut Random) {
+    pub(crate) fn lose_power(&mut self, survivors: Survivors, random: &mut Random) {
         let pending = std::mem::take(&mut self.pending);
         let mode = match survivors {
-            Rest::Nothing | Rest::Bytes => 0,
-            Rest::Names => 1,
-            Rest::Random => random.below(4),
+            Survivors::Nothing | Survivors::FileData => 0,
+            Survivors::DirectoryEntries => 1,
+            Survivors::Random => random.below(4),
         };
         let prefix = random.below(pending.len() as u64 + 1) as usize;
         for (index, change) in pending.iter().enumerate() {
@@ -386,9 +386,9 @@ impl Disk {
             }
         }
         let flushed = match survivors {
-            Rest::Nothing | Rest::Names => Flushed::Nothing,
-            Rest::Bytes => Flushed::Everything,
-            Rest::Random => {
+            Survivors::Nothing | Survivors::DirectoryEntries => Flushed::Nothing,
+            Survivors::FileData => Flushed::Everything,
+            Survivors::Random => {
                 let all = [Flushed::Nothing, Flushed::Everything, Flushed::Torn, Flushed::Torn];
                 all[random.below(4) as usize]
             }
@@ -584,7 +584,7 @@ mod tests {
         let mut outcomes = (false, false);
         for seed in 0..50 {
             let mut disk = make();
-            disk.lose_power(Rest::Random, &mut Random::new(seed));
+            disk.lose_power(Survivors::Random, &mut Random::new(seed));
             match disk.peek(path(at)) {
                 Some(_) => outcomes.0 = true,
                 None => outcomes.1 = true,
@@ -619,7 +619,7 @@ mod tests {
         };
         for seed in 0..50 {
             let mut disk = make();
-            disk.lose_power(Rest::Random, &mut Random::new(seed));
+            disk.lose_power(Survivors::Random, &mut Random::new(seed));
             let bytes = disk.peek(path("/data/final")).map(<[u8]>::to_vec);
             assert!(matches!(bytes.as_deref(), Some(b"old" | b"new")), "{bytes:?}");
         }
@@ -633,7 +633,7 @@ mod tests {
         write(&mut disk, "/a/x", b"x");
         disk.rename(path("/a/x"), path("/b/x"), 0).expect("the path exists");
         disk.sync_directory(path("/b")).expect("the path exists");
-        disk.lose_power(Rest::Random, &mut Random::new(1));
+        disk.lose_power(Survivors::Random, &mut Random::new(1));
         assert_eq!(disk.files(), [PathBuf::from("/b/x")]);
     }
 
