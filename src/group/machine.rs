@@ -33,7 +33,7 @@ impl GroupCoordinator {
     }
 
     /// A summary of the loaded records that were skipped, if there are any.
-    pub fn unserved(&self) -> Option<String> {
+    pub fn skipped_records(&self) -> Option<String> {
         (self.unknown_records > 0)
             .then(|| format!("records of unknown types: {}", self.unknown_records))
     }
@@ -106,60 +106,60 @@ impl StateMachine for GroupCoordinator {
         self.groups.rollback(turn, position);
     }
 
-    fn may_write(call: &GroupEnvelope) -> bool {
-        !call.request.is_read() && !matches!(call.request, GroupRequest::Heartbeat(_))
+    fn may_write(envelope: &GroupEnvelope) -> bool {
+        !envelope.request.is_read() && !matches!(envelope.request, GroupRequest::Heartbeat(_))
     }
 
     fn is_busy(&self) -> bool {
         self.offsets.is_busy()
     }
 
-    fn handle(&mut self, turn: &mut Turn<'_, Self>, call: GroupEnvelope, ticket: Token) {
-        if let Err(error) = check_group_id(&call) {
-            return turn.respond_now(ticket, call.error_reply(error));
+    fn handle(&mut self, turn: &mut Turn<'_, Self>, envelope: GroupEnvelope, ticket: Token) {
+        if let Err(error) = check_group_id(&envelope) {
+            return turn.respond_now(ticket, envelope.error_reply(error));
         }
-        let (groups, image, version) = (&mut self.groups, turn.metadata, call.version);
-        let response = match &call.request {
-            GroupRequest::Join(request) => return groups.join(turn, &call, request, ticket),
+        let (groups, image, version) = (&mut self.groups, turn.metadata, envelope.version);
+        let response = match &envelope.request {
+            GroupRequest::Join(request) => return groups.join(turn, &envelope, request, ticket),
             GroupRequest::Sync(request) => return groups.sync(turn, request, ticket),
             // As in Kafka, the session is renewed at once but the response waits for earlier
             // writes: a coordinator that cannot commit must not report success to members.
             GroupRequest::Heartbeat(request) => match groups.heartbeat(turn, request) {
                 Ok(()) => GroupReply::Heartbeat(heartbeat(ErrorCode::NONE)),
-                Err(error) => return turn.respond_now(ticket, call.error_reply(error)),
+                Err(error) => return turn.respond_now(ticket, envelope.error_reply(error)),
             },
             GroupRequest::Leave(request) => match groups.leave(turn, version, request) {
                 Ok(response) => GroupReply::Leave(response),
-                Err(error) => call.error_reply(error),
+                Err(error) => envelope.error_reply(error),
             },
             GroupRequest::Commit(_)
             | GroupRequest::TxnCommit(..)
             | GroupRequest::Fetch { .. }
             | GroupRequest::Delete(_)
             | GroupRequest::DeleteOffsets(_) => {
-                return self.offsets.handle(turn, groups, call, ticket);
+                return self.offsets.handle(turn, groups, envelope, ticket);
             }
             GroupRequest::List(request) => GroupReply::List(groups.list(request)),
             GroupRequest::Describe(request) => {
                 GroupReply::Describe(groups.describe(version, request))
             }
             GroupRequest::Share(request) => {
-                GroupReply::Share(groups.handle_share(turn, &call, request, ticket))
+                GroupReply::Share(groups.handle_share(turn, &envelope, request, ticket))
             }
             GroupRequest::StreamsHeartbeat(request) => {
-                groups.streams_heartbeat(turn, &call, request)
+                groups.streams_heartbeat(turn, &envelope, request)
             }
             GroupRequest::StreamsDescribe(id) => groups.streams_describe(turn, id),
             GroupRequest::ConsumerHeartbeat(heartbeat) => {
                 let (request, grants) = &**heartbeat;
-                let response = groups.consumer_heartbeat(turn, &call, request, grants);
+                let response = groups.consumer_heartbeat(turn, &envelope, request, grants);
                 GroupReply::ConsumerHeartbeat(response.unwrap_or_else(Into::into))
             }
             GroupRequest::ConsumerDescribe(id) => {
                 GroupReply::ConsumerDescribe(Box::new(describe(groups.consumers(), image, id)))
             }
         };
-        if call.request.is_read() {
+        if envelope.request.is_read() {
             turn.charge(response.entries());
             turn.respond_now(ticket, response);
         } else {
@@ -182,8 +182,8 @@ impl StateMachine for GroupCoordinator {
         self.groups.on_unload(turn);
     }
 
-    fn error_response(call: &GroupEnvelope, failure: CoordinatorError) -> GroupReply {
-        call.failure_response(failure)
+    fn error_response(envelope: &GroupEnvelope, failure: CoordinatorError) -> GroupReply {
+        envelope.failure_response(failure)
     }
 
     fn fail_response(response: GroupReply, failure: CoordinatorError) -> GroupReply {
@@ -191,8 +191,8 @@ impl StateMachine for GroupCoordinator {
     }
 }
 
-fn check_group_id(call: &GroupEnvelope) -> Result<(), ErrorCode> {
-    let (id, may_be_empty) = match &call.request {
+fn check_group_id(envelope: &GroupEnvelope) -> Result<(), ErrorCode> {
+    let (id, may_be_empty) = match &envelope.request {
         GroupRequest::Join(request) => (&request.group_id, false),
         GroupRequest::Sync(request) => (&request.group_id, false),
         GroupRequest::Heartbeat(request) => (&request.group_id, false),

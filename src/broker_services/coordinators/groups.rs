@@ -24,8 +24,8 @@ impl Hosted for GroupCoordinator {
     }
 
     fn report_load(&self, partition: &TopicPartition) {
-        if let Some(unserved) = self.unserved() {
-            tracing::warn!(%partition, "kept, but not served by this version: {unserved}");
+        if let Some(skipped_records) = self.skipped_records() {
+            tracing::warn!(%partition, "kept, but not served by this version: {skipped_records}");
         }
     }
 
@@ -35,8 +35,8 @@ impl Hosted for GroupCoordinator {
 }
 
 /// Whether the request becomes group state and waits for the requests of other members.
-pub(super) fn waits_for_members(call: &GroupEnvelope) -> bool {
-    matches!(call.request, GroupRequest::Join(_) | GroupRequest::Sync(_))
+pub(super) fn waits_for_members(envelope: &GroupEnvelope) -> bool {
+    matches!(envelope.request, GroupRequest::Join(_) | GroupRequest::Sync(_))
 }
 
 pub(super) fn config(config: &BrokerConfig) -> GroupConfig {

@@ -271,7 +271,7 @@ fn has_room(group: &Group, id: &str, size_max: usize) -> bool {
 
 pub(crate) fn validate(
     config: &ClassicConfig,
-    call: &GroupEnvelope,
+    envelope: &GroupEnvelope,
     request: &JoinGroupRequest,
 ) -> Result<(), ErrorCode> {
     if !config.session_timeouts_ms.contains(&request.session_timeout_ms) {
@@ -279,38 +279,41 @@ pub(crate) fn validate(
     }
     let names = request.protocols.iter().map(|protocol| &protocol.name);
     let instance = request.group_instance_id.iter();
-    let texts =
-        names.chain(instance).chain([&request.protocol_type, &call.client_id, &call.client_host]);
+    let texts = names.chain(instance).chain([
+        &request.protocol_type,
+        &envelope.client_id,
+        &envelope.client_host,
+    ]);
     // These strings, and a member id built from them, must fit into a record.
     let fits = |text: &Str| text.len() + ID_SUFFIX_BYTES <= STRING_BYTES_MAX;
     if texts.into_iter().all(fits) { Ok(()) } else { Err(ErrorCode::INVALID_REQUEST) }
 }
 
-pub(crate) fn read(call: &GroupEnvelope, request: &JoinGroupRequest, ticket: Token) -> Join {
+pub(crate) fn read(envelope: &GroupEnvelope, request: &JoinGroupRequest, ticket: Token) -> Join {
     let protocols = request.protocols.iter();
     let protocols =
         protocols.map(|it| (own(&it.name), Bytes::copy_from_slice(&it.metadata))).collect();
     let rebalance_timeout_ms = match request.rebalance_timeout_ms {
         // Version 0 has one timeout for both.
-        _ if call.version == 0 => request.session_timeout_ms,
+        _ if envelope.version == 0 => request.session_timeout_ms,
         given => given.max(0),
     };
     let as_member = Member {
         instance_id: request.group_instance_id.as_ref().map(own),
-        client_id: own(&call.client_id),
-        client_host: own(&call.client_host),
+        client_id: own(&envelope.client_id),
+        client_host: own(&envelope.client_host),
         rebalance_timeout_ms,
         session_timeout_ms: request.session_timeout_ms,
         protocols,
         assignment: Bytes::new(),
         is_new: true,
-        awaiting_join: Some((ticket, call.version)),
+        awaiting_join: Some((ticket, envelope.version)),
         awaiting_sync: None,
         session_timer: None,
     };
     Join {
         ticket,
-        version: call.version,
+        version: envelope.version,
         group_id: own(&request.group_id),
         member_id: own(&request.member_id),
         protocol_type: own(&request.protocol_type),

@@ -68,7 +68,7 @@ pub(crate) fn validate(
 pub(crate) fn heartbeat(
     groups: &mut ConsumerGroups,
     cx: Context<'_>,
-    call: &GroupEnvelope,
+    envelope: &GroupEnvelope,
     request: &Request,
     id: &Str,
     grants: &Grants,
@@ -92,7 +92,8 @@ pub(crate) fn heartbeat(
     }
     let member = group.members().get(replaced.as_ref().unwrap_or(id));
     let before = member.map(|it| Arc::clone(&it.assignment)).unwrap_or_default();
-    let details = merge(member.map(|it| (*it.details).clone()).unwrap_or_default(), call, request);
+    let details =
+        merge(member.map(|it| (*it.details).clone()).unwrap_or_default(), envelope, request);
     let regex = details.subscription.regex.clone();
     if let Some(replaced) = replaced {
         groups.replace_member(cx, &replaced, id);
@@ -132,7 +133,7 @@ fn has_subscription(request: &Request) -> bool {
 }
 
 /// Applies the fields that the request sets.
-fn merge(mut details: Details, call: &GroupEnvelope, request: &Request) -> Details {
+fn merge(mut details: Details, envelope: &GroupEnvelope, request: &Request) -> Details {
     if has_subscription(request) {
         let Subscription { names, regex } = (*details.subscription).clone();
         details.subscription = Arc::new(Subscription {
@@ -143,8 +144,9 @@ fn merge(mut details: Details, call: &GroupEnvelope, request: &Request) -> Detai
     if request.rebalance_timeout_ms != UNCHANGED {
         details.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
-    if details.client_id != call.client_id || details.client_host != call.client_host {
-        (details.client_id, details.client_host) = (own(&call.client_id), own(&call.client_host));
+    if details.client_id != envelope.client_id || details.client_host != envelope.client_host {
+        (details.client_id, details.client_host) =
+            (own(&envelope.client_id), own(&envelope.client_host));
     }
     Details {
         rack_id: request.rack_id.as_ref().map(own).or(details.rack_id),
@@ -167,7 +169,7 @@ fn assignment(partitions: impl Iterator<Item = Partition>) -> Assignment {
 /// nothing, and the member has its current assignment. Nearly all heartbeats are of this kind.
 pub(crate) fn steady_member(
     groups: &ConsumerGroups,
-    call: &GroupEnvelope,
+    envelope: &GroupEnvelope,
     request: &Request,
 ) -> Option<(Str, Str)> {
     let is_empty = request.member_epoch > 0
@@ -181,7 +183,7 @@ pub(crate) fn steady_member(
     let Details { client_id, client_host, classic, .. } = &*member.details;
     let is_steady = group.regexes().len() == 0
         && classic.is_none()
-        && (client_id, client_host) == (&call.client_id, &call.client_host)
+        && (client_id, client_host) == (&envelope.client_id, &envelope.client_host)
         && (request.instance_id.is_none() || request.instance_id == member.instance_id)
         && member.assignment.epoch == request.member_epoch
         && member.assignment.is_reconciled(group.target_epoch());
@@ -192,7 +194,7 @@ pub(crate) fn steady_member(
 pub(crate) fn steady_heartbeat(
     groups: &mut ConsumerGroups,
     cx: Context<'_>,
-    (call, request, grants): (&GroupEnvelope, &Request, &Grants),
+    (envelope, request, grants): (&GroupEnvelope, &Request, &Grants),
     id: Str,
 ) -> Response {
     let response = Response {
@@ -202,7 +204,7 @@ pub(crate) fn steady_heartbeat(
         ..Default::default()
     };
     debug_assert!(matches!(
-        heartbeat(groups, cx, call, request, &id, grants),
+        heartbeat(groups, cx, envelope, request, &id, grants),
         Ok((full, RebalanceTimer::Stop)) if full == response && !groups.has_staged()
     ));
     groups.extend_session(cx, id);

@@ -1,4 +1,4 @@
-//! ListGroups, DescribeGroups and DeleteGroups for one coordinator's groups.
+//! ListGroups, DescribeGroups, and the removal of an empty group of any type.
 
 use base::SortedSet;
 use coordinator::Turn;

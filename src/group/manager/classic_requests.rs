@@ -21,14 +21,14 @@ impl GroupManager {
     pub(crate) fn join(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
-        call: &GroupEnvelope,
+        envelope: &GroupEnvelope,
         request: &JoinGroupRequest,
         ticket: Token,
     ) {
-        if let Err(error) = join::validate(self.classic.config(), call, request) {
-            return turn.respond_now(ticket, call.error_reply(error));
+        if let Err(error) = join::validate(self.classic.config(), envelope, request) {
+            return turn.respond_now(ticket, envelope.error_reply(error));
         }
-        let join = join::read(call, request, ticket);
+        let join = join::read(envelope, request, ticket);
         let Join { group_id, member_id, .. } = &join;
         if let Some(group) = self.find(group_id) {
             let (is_empty, is_consumer) =

@@ -39,14 +39,19 @@ impl GroupManager {
     pub(crate) fn consumer_heartbeat(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
-        call: &GroupEnvelope,
+        envelope: &GroupEnvelope,
         request: &Request,
         grants: &Grants,
     ) -> Result<Response, HeartbeatError> {
-        heartbeat::validate(self.consumers.config(), call.version, request)?;
-        if let Some((id, member)) = heartbeat::steady_member(&self.consumers, call, request) {
+        heartbeat::validate(self.consumers.config(), envelope.version, request)?;
+        if let Some((id, member)) = heartbeat::steady_member(&self.consumers, envelope, request) {
             let (groups, cx) = (&mut self.consumers, context(turn, &id));
-            return Ok(heartbeat::steady_heartbeat(groups, cx, (call, request, grants), member));
+            return Ok(heartbeat::steady_heartbeat(
+                groups,
+                cx,
+                (envelope, request, grants),
+                member,
+            ));
         }
         let id = own(&request.group_id);
         let cx = context(turn, &id);
@@ -63,7 +68,7 @@ impl GroupManager {
             self.stage_upgrade(cx, request)?;
         }
         let (response, timer) =
-            heartbeat::heartbeat(&mut self.consumers, cx, call, request, &member, grants)
+            heartbeat::heartbeat(&mut self.consumers, cx, envelope, request, &member, grants)
                 .inspect_err(|_| self.consumers.discard(cx))?;
         self.write_group::<Consumer>(turn, cx)?;
         if upgrades {

@@ -35,14 +35,14 @@ impl GroupManager {
     pub(crate) fn handle_share(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
-        call: &GroupEnvelope,
+        envelope: &GroupEnvelope,
         request: &ShareRequest,
         ticket: Token,
     ) -> ShareReply {
         let reply =
             match request {
                 ShareRequest::Heartbeat(request) => {
-                    let response = self.share_heartbeat(turn, call, request);
+                    let response = self.share_heartbeat(turn, envelope, request);
                     Ok(ShareReply::Heartbeat(response.unwrap_or_else(
                         |HeartbeatError(error_code, it)| {
                             let error_message = Some(it.into());
@@ -170,7 +170,7 @@ impl GroupManager {
     fn share_heartbeat(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
-        call: &GroupEnvelope,
+        envelope: &GroupEnvelope,
         request: &ShareGroupHeartbeatRequest,
     ) -> Result<ShareGroupHeartbeatResponse, HeartbeatError> {
         heartbeat::validate(request)?;
@@ -187,8 +187,14 @@ impl GroupManager {
                 ..Default::default()
             });
         }
-        let (response, operations) =
-            heartbeat::heartbeat(&mut self.shares, cx, call, request, &member, &self.share_jobs)?;
+        let (response, operations) = heartbeat::heartbeat(
+            &mut self.shares,
+            cx,
+            envelope,
+            request,
+            &member,
+            &self.share_jobs,
+        )?;
         self.shares.write(turn, cx, [None, None])?;
         self.shares.renew_session(cx, &member, RebalanceTimer::Stop);
         self.share_jobs.start(turn, id, Purpose::Initialize, operations);

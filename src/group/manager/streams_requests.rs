@@ -21,10 +21,10 @@ impl GroupManager {
     pub(crate) fn streams_heartbeat(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
-        call: &GroupEnvelope,
+        envelope: &GroupEnvelope,
         request: &Request,
     ) -> GroupReply {
-        match self.try_streams_heartbeat(turn, call, request) {
+        match self.try_streams_heartbeat(turn, envelope, request) {
             Ok(reply) => GroupReply::StreamsHeartbeat(Box::new(reply)),
             Err(HeartbeatError(code, text)) => streams_heartbeat_error(code, Some(text.into())),
         }
@@ -37,10 +37,10 @@ impl GroupManager {
     fn try_streams_heartbeat(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
-        call: &GroupEnvelope,
+        envelope: &GroupEnvelope,
         request: &Request,
     ) -> Result<StreamsHeartbeatReply, HeartbeatError> {
-        let beat = Heartbeat::read(call, request)?;
+        let beat = Heartbeat::read(envelope, request)?;
         let (id, member) = (own(&request.group_id), &beat.member_id);
         let cx = context(turn, &id);
         self.check_type::<Streams>(&id, request.member_epoch)?;

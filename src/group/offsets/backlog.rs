@@ -65,8 +65,11 @@ impl Backlog {
 
     pub(super) fn on_unload(&mut self, turn: &mut Turn<'_, impl Machine>) {
         for (_, job) in self.jobs.drain(..) {
-            if let Job::Fetch(call, ticket) = job {
-                turn.respond_now(ticket, call.failure_response(CoordinatorError::NotCoordinator));
+            if let Job::Fetch(envelope, ticket) = job {
+                turn.respond_now(
+                    ticket,
+                    envelope.failure_response(CoordinatorError::NotCoordinator),
+                );
             }
         }
     }

@@ -33,10 +33,10 @@ impl OffsetManager {
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &mut GroupManager,
-        call: &GroupEnvelope,
+        envelope: &GroupEnvelope,
         commit: &mut Commit,
     ) -> Option<OffsetCommitResponse> {
-        let (request, mut room) = (commit_request(call), OFFSETS_PER_SLICE);
+        let (request, mut room) = (commit_request(envelope), OFFSETS_PER_SLICE);
         let first = commit.topics.len().saturating_sub(1);
         for (index, requested) in request.topics.iter().enumerate().skip(first) {
             if index == commit.topics.len() {
@@ -152,8 +152,8 @@ impl OffsetManager {
     }
 }
 
-fn commit_request(call: &GroupEnvelope) -> &OffsetCommitRequest {
-    match &call.request {
+fn commit_request(envelope: &GroupEnvelope) -> &OffsetCommitRequest {
+    match &envelope.request {
         GroupRequest::Commit(request) | GroupRequest::TxnCommit(request, _) => request,
         other => base::unexpected(&other),
     }
@@ -236,13 +236,13 @@ fn read(
 pub(super) fn begin(
     turn: &Turn<'_, impl Machine>,
     groups: &GroupManager,
-    call: &GroupEnvelope,
+    envelope: &GroupEnvelope,
 ) -> Commit {
-    let request = commit_request(call);
-    let options = match &call.request {
+    let request = commit_request(envelope);
+    let options = match &envelope.request {
         GroupRequest::TxnCommit(_, transaction) => CommitOptions {
-            uses_topic_ids: call.version >= TXN_VERSION_TOPIC_IDS,
-            knows_member_epochs: call.version >= TXN_VERSION_TOPIC_IDS,
+            uses_topic_ids: envelope.version >= TXN_VERSION_TOPIC_IDS,
+            knows_member_epochs: envelope.version >= TXN_VERSION_TOPIC_IDS,
             producer: Some(TransactionalProducer {
                 id: transaction.producer_id,
                 epoch: transaction.producer_epoch,
@@ -251,8 +251,8 @@ pub(super) fn begin(
             verified: transaction.verification.map(|_| ()),
         },
         _ => CommitOptions {
-            uses_topic_ids: call.version >= VERSION_TOPIC_IDS,
-            knows_member_epochs: call.version >= VERSION_MEMBER_EPOCHS,
+            uses_topic_ids: envelope.version >= VERSION_TOPIC_IDS,
+            knows_member_epochs: envelope.version >= VERSION_MEMBER_EPOCHS,
             producer: None,
             verified: Ok(()),
         },

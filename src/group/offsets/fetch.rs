@@ -34,18 +34,18 @@ impl OffsetManager {
         &self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &GroupManager,
-        call: &GroupEnvelope,
+        envelope: &GroupEnvelope,
         ticket: Token,
     ) {
-        let GroupRequest::Fetch { group, require_stable } = &call.request else {
-            base::unexpected(&call.request)
+        let GroupRequest::Fetch { group, require_stable } = &envelope.request else {
+            base::unexpected(&envelope.request)
         };
         let response = if self.in_doubt.contains(&group.group_id) {
-            call.failure_response(CoordinatorError::Loading)
+            envelope.failure_response(CoordinatorError::Loading)
         } else if let Err(error) = may_fetch(groups, group) {
-            call.error_reply(error)
+            envelope.error_reply(error)
         } else {
-            GroupReply::Fetch(self.fetch(turn.metadata, call.version, group, *require_stable))
+            GroupReply::Fetch(self.fetch(turn.metadata, envelope.version, group, *require_stable))
         };
         turn.charge(response.entries());
         turn.respond_now(ticket, response);

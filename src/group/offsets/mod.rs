@@ -30,7 +30,7 @@ use crate::turn::{GROUP_WORK, Machine};
 /// A request that writes and may take several turns.
 #[derive(Debug)]
 struct Running {
-    call: GroupEnvelope,
+    envelope: GroupEnvelope,
     ticket: Token,
     progress: Progress,
     continue_at: Instant,
@@ -47,7 +47,7 @@ enum Progress {
 
 impl Running {
     fn fail(self, turn: &mut Turn<'_, impl Machine>, error: CoordinatorError) {
-        turn.respond_now(self.ticket, self.call.failure_response(error));
+        turn.respond_now(self.ticket, self.envelope.failure_response(error));
     }
 }
 
@@ -97,20 +97,22 @@ impl OffsetManager {
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &mut GroupManager,
-        call: GroupEnvelope,
+        envelope: GroupEnvelope,
         ticket: Token,
     ) {
-        let progress = match &call.request {
+        let progress = match &envelope.request {
             GroupRequest::Fetch { .. } if self.backlog.has_changes() => {
-                return self.submit(turn, groups, Job::Fetch(Box::new(call), ticket));
+                return self.submit(turn, groups, Job::Fetch(Box::new(envelope), ticket));
             }
-            GroupRequest::Fetch { .. } => return self.handle_fetch(turn, groups, &call, ticket),
+            GroupRequest::Fetch { .. } => {
+                return self.handle_fetch(turn, groups, &envelope, ticket);
+            }
             GroupRequest::Delete(_) => Progress::DeleteGroups(0),
             GroupRequest::DeleteOffsets(_) => Progress::DeleteOffsets(Vec::new()),
-            _ => Progress::Commit(commit::begin(turn, groups, &call)),
+            _ => Progress::Commit(commit::begin(turn, groups, &envelope)),
         };
         let continue_at = turn.now.mono;
-        self.run_request(turn, groups, Running { call, ticket, progress, continue_at });
+        self.run_request(turn, groups, Running { envelope, ticket, progress, continue_at });
     }
 
     pub(crate) fn replay(
@@ -231,9 +233,9 @@ impl OffsetManager {
         groups: &mut GroupManager,
         mut running: Running,
     ) {
-        let response = match (&mut running.progress, &running.call.request) {
+        let response = match (&mut running.progress, &running.envelope.request) {
             (Progress::Commit(commit), _) => {
-                self.run_commit(turn, groups, &running.call, commit).map(GroupReply::Commit)
+                self.run_commit(turn, groups, &running.envelope, commit).map(GroupReply::Commit)
             }
             (Progress::DeleteOffsets(results), GroupRequest::DeleteOffsets(request)) => {
                 self.delete_offsets(turn, groups, request, results).map(GroupReply::DeleteOffsets)
@@ -284,8 +286,10 @@ impl OffsetManager {
                 Job::Fetch(..) => (1, true),
             };
             turn.charge(count * OFFSET_WORK);
-            if is_done && let Some((_, Job::Fetch(call, ticket))) = self.backlog.jobs.pop_front() {
-                self.handle_fetch(turn, groups, &call, ticket);
+            if is_done
+                && let Some((_, Job::Fetch(envelope, ticket))) = self.backlog.jobs.pop_front()
+            {
+                self.handle_fetch(turn, groups, &envelope, ticket);
             }
         }
     }

@@ -44,7 +44,7 @@ pub(crate) fn validate(request: &Request) -> Result<(), HeartbeatError> {
 pub(crate) fn heartbeat(
     groups: &mut ShareGroups,
     cx: Context<'_>,
-    call: &GroupEnvelope,
+    envelope: &GroupEnvelope,
     request: &Request,
     id: &Str,
     jobs: &Jobs,
@@ -55,7 +55,7 @@ pub(crate) fn heartbeat(
     let member = group.members().get(id).cloned();
     let before = member.as_ref().map(|it| Arc::clone(&it.assignment)).unwrap_or_default();
     let previous = member.map(|it| it.details);
-    let details = merge(previous.as_deref().cloned().unwrap_or_default(), call, request);
+    let details = merge(previous.as_deref().cloned().unwrap_or_default(), envelope, request);
     let has_resubscribed = previous.as_ref().is_none_or(|it| it.topics != details.topics);
     if previous.is_none() {
         tracing::info!(group = ?cx.id, member = ?id, "member joined");
@@ -104,9 +104,10 @@ pub(crate) fn heartbeat(
 }
 
 /// Applies the fields that the request sets.
-fn merge(mut details: Details, call: &GroupEnvelope, request: &Request) -> Details {
-    if details.client_id != call.client_id || details.client_host != call.client_host {
-        (details.client_id, details.client_host) = (own(&call.client_id), own(&call.client_host));
+fn merge(mut details: Details, envelope: &GroupEnvelope, request: &Request) -> Details {
+    if details.client_id != envelope.client_id || details.client_host != envelope.client_host {
+        (details.client_id, details.client_host) =
+            (own(&envelope.client_id), own(&envelope.client_host));
     }
     Details {
         rack_id: request.rack_id.as_ref().map(own).or(details.rack_id),

@@ -254,7 +254,7 @@ fn statuses(
     }
     let mut tags = GroupSettings::new(groups.config(), cx.image, cx.id).rack_aware_tags();
     tags.retain(|tag| !details.tags.contains_key(*tag));
-    if beat.call.version >= VERSION_CLIENT_TAGS && !tags.is_empty() {
+    if beat.envelope.version >= VERSION_CLIENT_TAGS && !tags.is_empty() {
         let detail = format!("set client.tag.NAME in the application for: {}", abbreviate(tags));
         statuses.push(StreamsStatus::MissingClientTags.with_detail(detail));
     }

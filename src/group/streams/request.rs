@@ -26,7 +26,7 @@ const OFFSET_BYTES: usize = 14;
 /// A valid request. `None` means that a field has not changed.
 #[derive(Debug)]
 pub(crate) struct Heartbeat<'a> {
-    pub(super) call: &'a GroupEnvelope,
+    pub(super) envelope: &'a GroupEnvelope,
     pub(super) request: &'a Request,
     pub(crate) member_id: Str,
     pub(super) topology: Option<Arc<Topology>>,
@@ -38,7 +38,7 @@ pub(crate) struct Heartbeat<'a> {
 
 impl<'a> Heartbeat<'a> {
     pub(crate) fn read(
-        call: &'a GroupEnvelope,
+        envelope: &'a GroupEnvelope,
         request: &'a Request,
     ) -> Result<Self, HeartbeatError> {
         validate(request).map_err(invalid)?;
@@ -47,7 +47,7 @@ impl<'a> Heartbeat<'a> {
         let lists = task_lists(request).map(|list| list.unwrap_or_default());
         let reported = || from_roles(lists, |it| (&it.subtopology_id, &it.partitions));
         Ok(Self {
-            call,
+            envelope,
             request,
             member_id: own(&request.member_id),
             topology,
@@ -63,13 +63,13 @@ impl<'a> Heartbeat<'a> {
 
     /// Applies the fields that the request sets.
     pub(super) fn merge(&self, mut details: Details) -> Details {
-        let Self { call, request, .. } = self;
+        let Self { envelope, request, .. } = self;
         if request.rebalance_timeout_ms != UNCHANGED {
             details.rebalance_timeout_ms = request.rebalance_timeout_ms;
         }
-        if details.client_id != call.client_id || details.client_host != call.client_host {
-            details.client_id = own(&call.client_id);
-            details.client_host = own(&call.client_host);
+        if details.client_id != envelope.client_id || details.client_host != envelope.client_host {
+            details.client_id = own(&envelope.client_id);
+            details.client_host = own(&envelope.client_host);
         }
         if self.is_join() || request.user_endpoint.is_some() {
             details.endpoint = request.user_endpoint.as_ref().map(|it| (own(&it.host), it.port));

@@ -11,7 +11,6 @@ use crate::offsets::backlog::{OFFSET_WORK, OFFSETS_PER_SLICE};
 
 const COUNT: usize = 3 * OFFSETS_PER_SLICE + 7;
 const LAST: i32 = COUNT as i32 - 1;
-const NONE: ErrorCode = ErrorCode::NONE;
 
 fn wide() -> World {
     let mut world = world();
@@ -93,10 +92,10 @@ fn a_commit_is_invisible_until_it_is_replicated_and_leaves_nothing_if_it_fails()
     world.append_error = Some(ErrorCode::KAFKA_STORAGE_ERROR);
     let ticket = write(&mut world, 9, GroupRequest::Commit(request(5)));
     assert!(commit_codes(world.response(ticket)).iter().all(|it| it.is_error()));
-    world.pass(0);
+    world.advance_ms(0);
     assert_eq!(stored(&world), 0);
 
-    (world.append_error, world.holds_back) = (None, true);
+    (world.append_error, world.is_replication_paused) = (None, true);
     write(&mut world, 9, GroupRequest::Commit(request(6)));
     let read = send_fetch(&mut world);
     assert_eq!(fetched(&mut world, read), []);
@@ -126,7 +125,7 @@ fn a_topic_that_is_deleted_during_a_commit_keeps_no_offsets() {
     let record = protocol::RemoveTopicRecord { topic_id: TOPIC_ID, ..Default::default() };
     world.image.replay(&record.into()).unwrap();
     world.coordinator.update_metadata(world.now(), Arc::new(world.image.clone()));
-    world.pass(0);
+    world.advance_ms(0);
     let codes = commit_codes(world.response(ticket));
     assert_eq!((codes[0], codes[COUNT - 1]), (NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
     assert_eq!((stored(&world), world.reloaded().machine().offsets.store().count()), (0, 0));
@@ -151,7 +150,7 @@ fn a_limit_that_rises_between_slices_admits_no_part_of_a_commit() {
     world.coordinator.set_batch_bytes_max(1_000);
     let ticket = world.send(9, GroupRequest::Commit(request(5)));
     world.coordinator.set_batch_bytes_max(1 << 20);
-    world.pass(0);
+    world.advance_ms(0);
     assert_eq!(commit_codes(world.response(ticket)), [ErrorCode::UNKNOWN_SERVER_ERROR; COUNT]);
     assert_eq!(stored(&world), 0);
 }

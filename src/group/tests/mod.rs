@@ -29,8 +29,8 @@ use protocol::{
 use records::{BatchBuilder, Compression, ControlKey, ControlType, NewRecord};
 
 use self::world::{
-    TOPIC, TOPIC_ID, World, commit, commit_request, join, join_request, loading, protocols,
-    records_in, shown, sync,
+    TOPIC, TOPIC_ID, World, commit, commit_request, durable_state, join, join_request, loading,
+    protocols, records_in, sync,
 };
 use crate::classic::group::GroupState;
 use crate::offsets::record::offset_commit;
@@ -38,7 +38,10 @@ use crate::*;
 
 /// `__consumer_offsets-0` of Apache Kafka 4.4.0 after kcat was in group `kg`, an admin client
 /// reset the offsets of `simple`, and kcat was in `kg2` and committed.
-const KAFKAS_LOG: &[u8] = include_bytes!("../testdata/kafka-consumer-offsets.log");
+const KAFKA_LOG: &[u8] = include_bytes!("../testdata/kafka-consumer-offsets.log");
+const NONE: ErrorCode = ErrorCode::NONE;
+const UNAVAILABLE: ErrorCode = ErrorCode::COORDINATOR_NOT_AVAILABLE;
+const STORAGE_ERROR: Option<ErrorCode> = Some(ErrorCode::KAFKA_STORAGE_ERROR);
 
 fn world() -> World {
     World::new(GroupConfig::default())
@@ -84,7 +87,7 @@ fn commit_codes(response: GroupReply) -> Vec<ErrorCode> {
     let GroupReply::Commit(OffsetCommitResponse { topics, .. }) = response else {
         panic!("{response:?}")
     };
-    topics.iter().flat_map(|topic| topic.partitions.iter().map(|own| own.error_code)).collect()
+    topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| it.error_code)).collect()
 }
 
 fn fetch(world: &mut World, version: i16, group: &str, topics: Option<&[(&str, i32)]>) -> Fetched {
@@ -109,7 +112,7 @@ type Fetched = Vec<(i32, i64, ErrorCode)>;
 
 fn fetched(response: &OffsetFetchResponseGroup) -> Fetched {
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-    partitions.map(|own| (own.partition_index, own.committed_offset, own.error_code)).collect()
+    partitions.map(|it| (it.partition_index, it.committed_offset, it.error_code)).collect()
 }
 
 fn delete_offsets(world: &mut World, group: &str, topic: &str) -> (ErrorCode, Vec<ErrorCode>) {
@@ -124,7 +127,7 @@ fn delete_offsets(world: &mut World, group: &str, topic: &str) -> (ErrorCode, Ve
     match world.round_trip(0, GroupRequest::DeleteOffsets(request)) {
         GroupReply::DeleteOffsets(response) => {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            (response.error_code, partitions.map(|own| own.error_code).collect())
+            (response.error_code, partitions.map(|it| it.error_code).collect())
         }
         other => panic!("{other:?}"),
     }
@@ -176,34 +179,34 @@ fn list(world: &mut World, states: &[&str], types: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn two_members_meet_in_one_generation_and_get_what_the_leader_assigned() {
+fn two_members_join_one_generation_and_receive_the_leaders_assignment() {
     let mut world = world();
-    let (first, first_join) = world.enter("g");
-    world.pass(2_000);
-    let (second, second_join) = world.enter("g");
-    world.pass(1_500);
-    assert!(world.responses.is_empty(), "the delay begins again when someone came in it");
-    world.pass(2_600);
-    let (leads, follows) = (world.joined(first_join), world.joined(second_join));
-    assert_eq!((leads.generation_id, follows.generation_id), (1, 1));
-    assert_eq!((&leads.leader, &follows.leader), (&first, &first));
-    assert_eq!((leads.members.len(), follows.members.len()), (2, 0));
-    assert_eq!(leads.protocol_name.as_deref(), Some("range"), "both like it best");
+    let (first, first_join) = world.join_new_member("g");
+    world.advance_ms(2_000);
+    let (second, second_join) = world.join_new_member("g");
+    world.advance_ms(1_500);
+    assert!(world.responses.is_empty(), "a join extends the initial rebalance delay");
+    world.advance_ms(2_600);
+    let (leader, follower) = (world.joined(first_join), world.joined(second_join));
+    assert_eq!((leader.generation_id, follower.generation_id), (1, 1));
+    assert_eq!((&leader.leader, &follower.leader), (&first, &first));
+    assert_eq!((leader.members.len(), follower.members.len()), (2, 0));
+    assert_eq!(leader.protocol_name.as_deref(), Some("range"), "both members prefer it");
 
-    let waits = world.send(5, sync("g", &second, 1, &[]));
-    assert!(!world.responses.contains_key(&waits), "the leader has not assigned yet");
-    assert_eq!(heartbeat(&mut world, &second, 1), ErrorCode::NONE);
-    world.holds_back = true;
+    let pending = world.send(5, sync("g", &second, 1, &[]));
+    assert!(!world.responses.contains_key(&pending), "the leader has not assigned yet");
+    assert_eq!(heartbeat(&mut world, &second, 1), NONE);
+    world.is_replication_paused = true;
     let leader_sync = world.send(5, sync("g", &first, 1, &[(&first, "a"), (&second, "b")]));
     assert!(world.responses.is_empty(), "SyncGroup waits for the commit");
     world.commit_all();
-    assert_eq!(world.synced(waits).assignment, "b");
+    assert_eq!(world.synced(pending).assignment, "b");
     assert_eq!(world.synced(leader_sync).assignment, "a");
     let again = world.send(5, sync("g", &second, 1, &[]));
     assert_eq!(world.synced(again).assignment, "b");
 
-    // The second leaves: the first has to join again, and then has a generation of its own.
-    assert_eq!(leave(&mut world, 5, &[(&second, None)]).members[0].error_code, ErrorCode::NONE);
+    // After the second member leaves, the first must rejoin in a new generation.
+    assert_eq!(leave(&mut world, 5, &[(&second, None)]).members[0].error_code, NONE);
     assert_eq!(heartbeat(&mut world, &first, 1), ErrorCode::REBALANCE_IN_PROGRESS);
     let ticket = world.send(9, join("g", &first, None));
     assert_eq!(world.joined(ticket).generation_id, 2);
@@ -219,58 +222,54 @@ fn invalid_joins_get_their_error_codes() {
         GroupRequest::Join(request)
     };
     let cases = [
-        (with(|own| own.group_id = "".into()), ErrorCode::INVALID_GROUP_ID),
-        (with(|own| own.group_id = " ".into()), ErrorCode::MEMBER_ID_REQUIRED),
-        (with(|own| own.group_id = "x".repeat(40_000).into()), ErrorCode::INVALID_GROUP_ID),
-        (with(|own| own.session_timeout_ms = 5_999), ErrorCode::INVALID_SESSION_TIMEOUT),
-        (with(|own| own.session_timeout_ms = 1_800_001), ErrorCode::INVALID_SESSION_TIMEOUT),
-        (with(|own| own.protocols = vec![]), ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
-        (with(|own| own.protocol_type = "".into()), ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
-        (with(|own| own.protocol_type = "connect".into()), ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
-        (with(|own| own.protocols = protocols(&["other"])), ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
-        (with(|own| own.member_id = "someone".into()), ErrorCode::UNKNOWN_MEMBER_ID),
-        (with(|own| own.protocol_type = "x".repeat(32_767).into()), ErrorCode::INVALID_REQUEST),
+        (with(|it| it.group_id = "".into()), ErrorCode::INVALID_GROUP_ID),
+        (with(|it| it.group_id = " ".into()), ErrorCode::MEMBER_ID_REQUIRED),
+        (with(|it| it.group_id = "x".repeat(40_000).into()), ErrorCode::INVALID_GROUP_ID),
+        (with(|it| it.session_timeout_ms = 5_999), ErrorCode::INVALID_SESSION_TIMEOUT),
+        (with(|it| it.session_timeout_ms = 1_800_001), ErrorCode::INVALID_SESSION_TIMEOUT),
+        (with(|it| it.protocols = vec![]), ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
+        (with(|it| it.protocol_type = "".into()), ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
+        (with(|it| it.protocol_type = "connect".into()), ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
+        (with(|it| it.protocols = protocols(&["other"])), ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
+        (with(|it| it.member_id = "someone".into()), ErrorCode::UNKNOWN_MEMBER_ID),
+        (with(|it| it.protocol_type = "x".repeat(32_767).into()), ErrorCode::INVALID_REQUEST),
         (
-            with(|own| {
-                own.member_id = "someone".into();
-                own.group_instance_id = Some("i".into());
+            with(|it| {
+                it.member_id = "someone".into();
+                it.group_instance_id = Some("i".into());
             }),
             ErrorCode::UNKNOWN_MEMBER_ID,
         ),
         (with(|_| ()), ErrorCode::MEMBER_ID_REQUIRED),
     ];
     let mut world = world();
-    let empty = |own: &mut protocol::JoinGroupRequest| own.protocols = vec![];
+    let empty = |it: &mut protocol::JoinGroupRequest| it.protocols = vec![];
     let response = world.round_trip(9, with(empty));
-    assert_eq!(join_code(&response), ErrorCode::INCONSISTENT_GROUP_PROTOCOL, "also to a new group");
+    assert_eq!(join_code(&response), ErrorCode::INCONSISTENT_GROUP_PROTOCOL, "for a new group");
     let unknown = world.round_trip(9, join("other", "someone", None));
-    assert_eq!(join_code(&unknown), ErrorCode::UNKNOWN_MEMBER_ID, "a group begins without ids");
-    world.stable("g");
+    assert_eq!(join_code(&unknown), ErrorCode::UNKNOWN_MEMBER_ID, "the group does not exist");
+    world.stable_group("g");
     for (request, code) in cases {
-        let shown = format!("{request:?}");
-        assert_eq!(join_code(&world.round_trip(9, request)), code, "{shown:.200}");
+        let case = format!("{request:?}");
+        assert_eq!(join_code(&world.round_trip(9, request)), code, "{case:.200}");
     }
-    let before_ids = world.send(3, join("old", "", None));
-    world.pass(3_000);
-    assert_eq!(
-        world.joined(before_ids).generation_id,
-        1,
-        "before version 4 no id is requested for"
-    );
+    let ticket = world.send(3, join("old", "", None));
+    world.advance_ms(3_000);
+    assert_eq!(world.joined(ticket).generation_id, 1, "MEMBER_ID_REQUIRED needs version 4");
 }
 
 #[test]
 fn a_full_group_rejects_new_members() {
     let mut world = World::new(GroupConfig { group_size_max: 1, ..Default::default() });
-    let member = world.stable("g");
+    let member = world.stable_group("g");
     let response = world.round_trip(9, join("g", "", None));
     assert_eq!(join_code(&response), ErrorCode::GROUP_MAX_SIZE_REACHED);
     let ticket = world.send(9, join("g", &member, None));
-    assert_eq!(world.joined(ticket).generation_id, 2, "who is in it stays");
+    assert_eq!(world.joined(ticket).generation_id, 2, "an existing member may rejoin");
 }
 
 #[test]
-fn the_protocol_with_the_most_votes_among_those_of_all_is_chosen() {
+fn the_common_protocol_with_the_most_votes_is_selected() {
     let mut world = world();
     let preferences: [&[&str]; 3] = [&["mine", "b", "a"], &["a", "b"], &["a", "b", "other"]];
     let mut tickets = Vec::new();
@@ -279,7 +278,7 @@ fn the_protocol_with_the_most_votes_among_those_of_all_is_chosen() {
         let request = protocol::JoinGroupRequest { protocols: protocols(names), ..request };
         tickets.push(world.send(3, GroupRequest::Join(request)));
     }
-    world.pass(20_000);
+    world.advance_ms(20_000);
     for ticket in tickets {
         assert_eq!(world.joined(ticket).protocol_name.as_deref(), Some("a"));
     }
@@ -288,35 +287,35 @@ fn the_protocol_with_the_most_votes_among_those_of_all_is_chosen() {
 #[test]
 fn a_session_expires_unless_the_member_has_a_pending_request() {
     let mut world = world();
-    let member = world.stable("g");
-    world.pass(9_900);
-    assert_eq!(heartbeat(&mut world, &member, 1), ErrorCode::NONE);
-    world.pass(9_900);
-    let (_, waits) = world.enter("g");
-    world.pass(9_999);
-    assert_eq!(describe(&mut world, 5, "g").0, "CompletingRebalance", "the first was silent");
-    let joined = world.joined(waits);
+    let member = world.stable_group("g");
+    world.advance_ms(9_900);
+    assert_eq!(heartbeat(&mut world, &member, 1), NONE);
+    world.advance_ms(9_900);
+    let (_, pending) = world.join_new_member("g");
+    world.advance_ms(9_999);
+    assert_eq!(describe(&mut world, 5, "g").0, "CompletingRebalance", "the first member expired");
+    let joined = world.joined(pending);
     assert_eq!((joined.generation_id, joined.members.len()), (2, 1));
-    world.pass(100_000);
+    world.advance_ms(100_000);
     assert_eq!(describe(&mut world, 5, "g").0, "Empty");
 
     // An unused pending member id does not hold up the others for longer than a session.
     let first = world.send(9, join("h", "", None));
     let id = world.joined(first).member_id;
     world.send(9, join("h", "", None));
-    let waits = world.send(9, join("h", &id, None));
-    world.pass(30_000);
-    assert_eq!(world.joined(waits).generation_id, 1);
+    let pending = world.send(9, join("h", &id, None));
+    world.advance_ms(30_000);
+    assert_eq!(world.joined(pending).generation_id, 1);
 }
 
 #[test]
 fn a_member_that_does_not_sync_is_removed() {
     let mut world = world();
-    let (_, ticket) = world.enter("g");
-    world.pass(3_000);
+    let (_, ticket) = world.join_new_member("g");
+    world.advance_ms(3_000);
     let generation = world.joined(ticket).generation_id;
     for _ in 0..4 {
-        world.pass(5_000);
+        world.advance_ms(5_000);
         let groups = world.coordinator.machine();
         let id = groups.groups.classic().latest()["g"].members().keys().next().cloned();
         if let Some(id) = id {
@@ -327,20 +326,24 @@ fn a_member_that_does_not_sync_is_removed() {
 }
 
 #[test]
-fn a_static_member_keeps_its_place_and_fences_its_former_self() {
+fn a_rejoining_static_member_keeps_its_assignment_and_fences_its_old_member_id() {
     let mut world = world();
     let ticket = world.send(9, join("g", "", Some("i")));
-    world.pass(3_000);
+    world.advance_ms(3_000);
     let old = world.joined(ticket).member_id;
     assert!(old.starts_with("i-"), "{old}");
     let ticket = world.send(5, sync("g", &old, 1, &[(&old, "all")]));
     assert_eq!(world.synced(ticket).assignment, "all");
 
     let ticket = world.send(9, join("g", "", Some("i")));
-    let back = world.joined(ticket);
-    assert_eq!((back.generation_id, back.error_code), (1, ErrorCode::NONE), "no rebalance");
-    assert!(back.skip_assignment && back.leader == back.member_id && back.members.len() == 1);
-    let new = back.member_id;
+    let rejoined = world.joined(ticket);
+    assert_eq!((rejoined.generation_id, rejoined.error_code), (1, NONE), "no rebalance");
+    assert!(
+        rejoined.skip_assignment
+            && rejoined.leader == rejoined.member_id
+            && rejoined.members.len() == 1
+    );
+    let new = rejoined.member_id;
     assert_ne!(new, old);
     let ticket = world.send(5, sync("g", &new, 1, &[]));
     assert_eq!(world.synced(ticket).assignment, "all", "the same assignment");
@@ -350,13 +353,13 @@ fn a_static_member_keeps_its_place_and_fences_its_former_self() {
     request.group_instance_id = Some("i".into());
     let codes = commit_codes(world.round_trip(9, GroupRequest::Commit(request)));
     assert_eq!(codes, [ErrorCode::FENCED_INSTANCE_ID]);
-    let live = shown(&world.coordinator, "g");
-    assert_eq!(shown(&world.reloaded(), "g"), live, "the new id is in the log");
+    let live = durable_state(&world.coordinator, "g");
+    assert_eq!(durable_state(&world.reloaded(), "g"), live, "the new id is in the log");
 
     let response = leave(&mut world, 5, &[("", Some("i")), ("", Some("i")), ("x", None)]);
     let codes: Vec<_> = response.members.iter().map(|member| member.error_code).collect();
     let unknown = ErrorCode::UNKNOWN_MEMBER_ID;
-    assert_eq!(codes, [ErrorCode::NONE, unknown, unknown]);
+    assert_eq!(codes, [NONE, unknown, unknown]);
     assert_eq!(describe(&mut world, 5, "g").0, "Empty");
 }
 
@@ -366,8 +369,8 @@ fn a_zero_rebalance_timeout_does_not_cause_a_busy_loop() {
     let mut request = join_request("g", "", Some("i"));
     request.rebalance_timeout_ms = 0;
     let first = world.send(9, GroupRequest::Join(request));
-    let (other, second) = world.enter("g");
-    world.pass(10_000);
+    let (other, second) = world.join_new_member("g");
+    world.advance_ms(10_000);
     let id = world.joined(first).member_id;
     world.joined(second);
     world.send(5, sync("g", &id, 1, &[]));
@@ -375,39 +378,39 @@ fn a_zero_rebalance_timeout_does_not_cause_a_busy_loop() {
     assert_eq!(describe(&mut world, 5, "g").0, "Stable");
     // No member rejoins. The rebalance ends when the session of the static member does.
     leave(&mut world, 5, &[(&other, None)]);
-    world.pass(10_100);
+    world.advance_ms(10_100);
     assert_eq!(describe(&mut world, 5, "g").0, "Empty");
 }
 
 #[test]
-fn a_second_static_member_of_the_name_fences_the_one_that_waits() {
+fn a_duplicate_instance_id_fences_the_pending_join() {
     let mut world = world();
     let first = world.send(9, join("g", "", Some("i")));
     let second = world.send(9, join("g", "", Some("i")));
     assert_eq!(world.joined(first).error_code, ErrorCode::FENCED_INSTANCE_ID);
-    world.pass(3_000);
+    world.advance_ms(3_000);
     assert_eq!(world.joined(second).generation_id, 1);
 }
 
 #[test]
-fn old_versions_of_leave_and_join_have_their_shapes() {
+fn leave_group_has_per_member_errors_from_version_3() {
     let mut world = world();
-    let member = world.stable("g");
+    let member = world.stable_group("g");
     let response = leave(&mut world, 1, &[("unknown", None)]);
     assert_eq!((response.error_code, response.members.len()), (ErrorCode::UNKNOWN_MEMBER_ID, 0));
-    assert_eq!(leave(&mut world, 2, &[(&member, None)]).error_code, ErrorCode::NONE);
+    assert_eq!(leave(&mut world, 2, &[(&member, None)]).error_code, NONE);
     assert_eq!(describe(&mut world, 5, "g").0, "Empty");
     let mut missing = World::new(GroupConfig::default());
     assert_eq!(leave(&mut missing, 2, &[("a", None)]).error_code, ErrorCode::UNKNOWN_MEMBER_ID);
     let response = leave(&mut missing, 3, &[("a", None), ("b", Some("i"))]);
-    assert_eq!((response.error_code, response.members.len()), (ErrorCode::NONE, 2));
+    assert_eq!((response.error_code, response.members.len()), (NONE, 2));
     assert_eq!(response.members[1].error_code, ErrorCode::UNKNOWN_MEMBER_ID);
 }
 
 #[test]
 fn invalid_syncs_get_their_error_codes() {
     let mut world = world();
-    let member = world.stable("g");
+    let member = world.stable_group("g");
     let typed = |kind: Option<&str>, name: Option<&str>| {
         let GroupRequest::Sync(request) = sync("g", &member, 1, &[]) else { unreachable!() };
         GroupRequest::Sync(protocol::SyncGroupRequest {
@@ -423,13 +426,13 @@ fn invalid_syncs_get_their_error_codes() {
         (sync("", &member, 1, &[]), ErrorCode::INVALID_GROUP_ID),
         (typed(Some("connect"), None), ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
         (typed(None, Some("sticky")), ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
-        (typed(Some("consumer"), Some("range")), ErrorCode::NONE),
+        (typed(Some("consumer"), Some("range")), NONE),
     ];
     for (request, code) in cases {
         let ticket = world.send(5, request);
         assert_eq!(world.synced(ticket).error_code, code);
     }
-    world.enter("g");
+    world.join_new_member("g");
     let ticket = world.send(5, sync("g", &member, 1, &[]));
     assert_eq!(world.synced(ticket).error_code, ErrorCode::REBALANCE_IN_PROGRESS);
 }
@@ -438,8 +441,8 @@ fn invalid_syncs_get_their_error_codes() {
 fn an_oversized_assignment_fails_and_the_group_rebalances() {
     let write = WriteConfig { batch_bytes_max: 1_000, ..WriteConfig::default() };
     let mut world = World::new(GroupConfig { write, ..Default::default() });
-    let (id, ticket) = world.enter("g");
-    world.pass(3_000);
+    let (id, ticket) = world.join_new_member("g");
+    world.advance_ms(3_000);
     world.joined(ticket);
     let large = "x".repeat(2_000);
     let ticket = world.send(5, sync("g", &id, 1, &[(&id, &large)]));
@@ -453,26 +456,25 @@ fn an_oversized_assignment_fails_and_the_group_rebalances() {
 #[test]
 fn commits_are_validated_against_the_membership() {
     let mut world = world();
-    let member = world.stable("g");
+    let member = world.stable_group("g");
     let at = [(TOPIC, 0, 5)];
-    let none = ErrorCode::NONE;
     let cases = [
-        (9, commit("g", &member, 1, &at), none),
-        (10, commit("g", &member, 1, &at), none),
+        (9, commit("g", &member, 1, &at), NONE),
+        (10, commit("g", &member, 1, &at), NONE),
         (9, commit("g", &member, 2, &at), ErrorCode::ILLEGAL_GENERATION),
         (9, commit("g", "unknown", 1, &at), ErrorCode::UNKNOWN_MEMBER_ID),
         (9, commit("g", "", -1, &at), ErrorCode::UNKNOWN_MEMBER_ID),
         (9, commit("g", &member, -1, &at), ErrorCode::ILLEGAL_GENERATION),
         (8, commit("none", &member, 1, &at), ErrorCode::ILLEGAL_GENERATION),
         (9, commit("none", &member, 1, &at), ErrorCode::GROUP_ID_NOT_FOUND),
-        (2, commit("simple", "", -1, &at), none),
+        (2, commit("simple", "", -1, &at), NONE),
         (9, commit("g", &member, 1, &[("gone", 0, 5)]), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         (10, commit("g", &member, 1, &[("gone", 0, 5)]), ErrorCode::UNKNOWN_TOPIC_ID),
         (10, commit("g", &member, 1, &[(TOPIC, 2, 5)]), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
     ];
     for (version, request, code) in cases {
-        let shown = format!("{request:?}");
-        assert_eq!(commit_codes(world.round_trip(version, request)), [code], "{version} {shown}");
+        let case = format!("{request:?}");
+        assert_eq!(commit_codes(world.round_trip(version, request)), [code], "{version} {case}");
     }
     let mixed = commit("g", &member, 7, &[("gone", 0, 1), (TOPIC, 0, 1)]);
     let codes = commit_codes(world.round_trip(9, mixed));
@@ -481,59 +483,58 @@ fn commits_are_validated_against_the_membership() {
     long.topics[0].partitions[0].committed_metadata = Some("ä".repeat(4_097).into());
     long.topics[1].partitions[0].committed_metadata = Some("ä".repeat(4_096).into());
     let codes = commit_codes(world.round_trip(9, GroupRequest::Commit(long)));
-    assert_eq!(codes, [ErrorCode::OFFSET_METADATA_TOO_LARGE, none]);
+    assert_eq!(codes, [ErrorCode::OFFSET_METADATA_TOO_LARGE, NONE]);
 
-    world.enter("g");
+    world.join_new_member("g");
     assert_eq!(
         commit_codes(world.round_trip(9, commit("g", &member, 1, &[(TOPIC, 0, 8)]))),
-        [none],
-        "while the others gather a member may still commit"
+        [NONE],
+        "a member may commit during PreparingRebalance"
     );
     let ticket = world.send(9, join("g", &member, None));
     world.joined(ticket);
     let codes = commit_codes(world.round_trip(9, commit("g", &member, 2, &at)));
     assert_eq!(codes, [ErrorCode::REBALANCE_IN_PROGRESS]);
-    assert_eq!(fetch(&mut world, 8, "g", Some(&[(TOPIC, 0)])), [(0, 8, none)]);
+    assert_eq!(fetch(&mut world, 8, "g", Some(&[(TOPIC, 0)])), [(0, 8, NONE)]);
 }
 
 #[test]
 fn a_commit_renews_the_session() {
     let mut world = world();
-    let member = world.stable("g");
+    let member = world.stable_group("g");
     for _ in 0..3 {
-        world.pass(9_000);
+        world.advance_ms(9_000);
         let codes = commit_codes(world.round_trip(9, commit("g", &member, 1, &[(TOPIC, 0, 5)])));
-        assert_eq!(codes, [ErrorCode::NONE]);
+        assert_eq!(codes, [NONE]);
     }
 }
 
 #[test]
-fn offsets_are_read_as_each_version_has_them() {
+fn offset_fetch_returns_committed_offsets_by_topic_name_or_id() {
     let mut world = world();
     world.round_trip(9, commit("s", "", -1, &[(TOPIC, 0, 5), (TOPIC, 1, 6)]));
-    let none = ErrorCode::NONE;
-    assert_eq!(fetch(&mut world, 8, "s", None), [(0, 5, none), (1, 6, none)]);
-    assert_eq!(fetch(&mut world, 10, "s", None), [(0, 5, none), (1, 6, none)]);
+    assert_eq!(fetch(&mut world, 8, "s", None), [(0, 5, NONE), (1, 6, NONE)]);
+    assert_eq!(fetch(&mut world, 10, "s", None), [(0, 5, NONE), (1, 6, NONE)]);
     let requested: &[(&str, i32)] = &[(TOPIC, 0), ("gone", 3), (TOPIC, 9)];
     let found = fetch(&mut world, 9, "s", Some(requested));
-    assert_eq!(found, [(0, 5, none), (3, -1, none), (9, -1, none)]);
+    assert_eq!(found, [(0, 5, NONE), (3, -1, NONE), (9, -1, NONE)]);
     let found = fetch(&mut world, 10, "s", Some(requested));
-    assert_eq!(found, [(0, 5, none), (3, -1, ErrorCode::UNKNOWN_TOPIC_ID), (9, -1, none)]);
-    assert_eq!(fetch(&mut world, 8, "none", Some(&[(TOPIC, 0)])), [(0, -1, none)]);
+    assert_eq!(found, [(0, 5, NONE), (3, -1, ErrorCode::UNKNOWN_TOPIC_ID), (9, -1, NONE)]);
+    assert_eq!(fetch(&mut world, 8, "none", Some(&[(TOPIC, 0)])), [(0, -1, NONE)]);
     assert_eq!(fetch(&mut world, 8, "none", None), []);
 
     // An in-flight offset is not read before it is committed.
-    world.holds_back = true;
+    world.is_replication_paused = true;
     let commit_ticket = world.send(9, commit("s", "", -1, &[(TOPIC, 0, 7)]));
-    assert_eq!(fetch(&mut world, 8, "s", None)[0], (0, 5, none));
+    assert_eq!(fetch(&mut world, 8, "s", None)[0], (0, 5, NONE));
     assert!(world.responses.is_empty());
     world.commit_all();
-    assert_eq!(commit_codes(world.response(commit_ticket)), [none]);
-    assert_eq!(fetch(&mut world, 8, "s", None)[0], (0, 7, none));
+    assert_eq!(commit_codes(world.response(commit_ticket)), [NONE]);
+    assert_eq!(fetch(&mut world, 8, "s", None)[0], (0, 7, NONE));
 }
 
 #[test]
-fn an_offset_of_a_former_topic_of_the_name_is_not_given_by_id() {
+fn offset_fetch_by_id_ignores_offsets_from_before_a_topic_was_recreated() {
     let mut world = world();
     world.round_trip(9, commit("s", "", -1, &[(TOPIC, 0, 5)]));
     let again = Uuid([8; 16]);
@@ -554,8 +555,8 @@ fn an_offset_of_a_former_topic_of_the_name_is_not_given_by_id() {
     };
     let response = world.round_trip(10, GroupRequest::Fetch { group, require_stable: false });
     let GroupReply::Fetch(response) = response else { panic!() };
-    assert_eq!(fetched(&response), [(0, -1, ErrorCode::NONE)]);
-    assert_eq!(fetch(&mut world, 9, "s", Some(&[(TOPIC, 0)])), [(0, 5, ErrorCode::NONE)]);
+    assert_eq!(fetched(&response), [(0, -1, NONE)]);
+    assert_eq!(fetch(&mut world, 9, "s", Some(&[(TOPIC, 0)])), [(0, 5, NONE)]);
 }
 
 #[test]
@@ -563,24 +564,24 @@ fn offsets_and_groups_expire() {
     let day = 24 * 3_600_000;
     let config = GroupConfig { offsets_retention_ms: day, ..Default::default() };
     let mut world = World::new(config);
-    // A simple group by its commits; old clients say for how long.
+    // A simple group's retention starts at each commit. Old clients can set its length.
     world.round_trip(9, commit("simple", "", -1, &[(TOPIC, 0, 5)]));
     let mut short = commit_request("short", "", -1, &[(TOPIC, 0, 5)]);
     short.retention_time_ms = 60_000;
     world.round_trip(4, GroupRequest::Commit(short));
-    // A group of consumers from when it became empty on.
-    let member = world.stable("g");
+    // The retention of a group with members starts when it becomes empty.
+    let member = world.stable_group("g");
     world.round_trip(9, commit("g", &member, 1, &[(TOPIC, 0, 5)]));
     leave(&mut world, 5, &[(&member, None)]);
 
-    world.pass(601_000);
+    world.advance_ms(601_000);
     assert_eq!(list(&mut world, &[], &[]), ["g", "simple"]);
-    world.pass(day / 2);
+    world.advance_ms(day / 2);
     world.round_trip(9, commit("simple", "", -1, &[(TOPIC, 1, 6)]));
-    world.pass(day / 2 + 600_000);
+    world.advance_ms(day / 2 + 600_000);
     assert_eq!(list(&mut world, &[], &[]), ["simple"]);
-    assert_eq!(fetch(&mut world, 8, "simple", None), [(1, 6, ErrorCode::NONE)]);
-    world.pass(day);
+    assert_eq!(fetch(&mut world, 8, "simple", None), [(1, 6, NONE)]);
+    world.advance_ms(day);
     assert_eq!(list(&mut world, &[], &[]), [""; 0]);
     world.restart();
     assert_eq!(list(&mut world, &[], &[]), [""; 0], "tombstones were written");
@@ -591,77 +592,71 @@ fn offsets_and_groups_expire() {
 fn offsets_of_subscribed_topics_do_not_expire() {
     let config = GroupConfig { offsets_retention_ms: 1_000_000, ..Default::default() };
     let mut world = World::new(config);
-    let member = world.stable("g");
+    let member = world.stable_group("g");
     world.round_trip(9, commit("g", &member, 1, &[(TOPIC, 0, 5)]));
     for _ in 0..500 {
-        world.pass(9_000);
-        assert_eq!(heartbeat(&mut world, &member, 1), ErrorCode::NONE);
+        world.advance_ms(9_000);
+        assert_eq!(heartbeat(&mut world, &member, 1), NONE);
     }
-    assert_eq!(fetch(&mut world, 8, "g", None), [(0, 5, ErrorCode::NONE)]);
+    assert_eq!(fetch(&mut world, 8, "g", None), [(0, 5, NONE)]);
 }
 
 #[test]
 fn deleting_a_topic_deletes_its_offsets() {
     let mut world = world();
     world.round_trip(9, commit("s", "", -1, &[(TOPIC, 0, 5), (TOPIC, 1, 6)]));
-    let (name, topic_id) = ("other".into(), Uuid([1; 16]));
-    world
-        .image
-        .replay(&protocol::TopicRecord { name, topic_id, ..Default::default() }.into())
-        .unwrap();
-    let partition = protocol::PartitionRecord { topic_id, partition_id: 0, ..Default::default() };
-    world.image.replay(&partition.into()).unwrap();
+    consumer::add_topic(&mut world, "other", u128::from_be_bytes([1; 16]), 1);
     world.restart();
     world.round_trip(9, commit("s", "", -1, &[("other", 0, 7)]));
     world.delete_topic();
-    assert_eq!(fetch(&mut world, 8, "s", None), [(0, 7, ErrorCode::NONE)]);
+    assert_eq!(fetch(&mut world, 8, "s", None), [(0, 7, NONE)]);
     world.restart();
-    assert_eq!(fetch(&mut world, 8, "s", None), [(0, 7, ErrorCode::NONE)]);
+    assert_eq!(fetch(&mut world, 8, "s", None), [(0, 7, NONE)]);
 }
 
 #[test]
 fn groups_are_listed_described_and_deleted() {
     let mut world = world();
-    let member = world.stable("g");
+    let member = world.stable_group("g");
     world.round_trip(9, commit("g", &member, 1, &[(TOPIC, 0, 5)]));
     world.round_trip(9, commit("simple", "", -1, &[(TOPIC, 0, 5)]));
-    let (none, not_found) = (ErrorCode::NONE, ErrorCode::GROUP_ID_NOT_FOUND);
+    let not_found = ErrorCode::GROUP_ID_NOT_FOUND;
     assert_eq!(list(&mut world, &[], &[]), ["g", "simple"]);
     assert_eq!(list(&mut world, &[" stable", "Dead"], &["CLASSIC"]), ["g"]);
     assert_eq!(list(&mut world, &["empty"], &[]), ["simple"]);
     assert_eq!(list(&mut world, &[], &["consumer"]), [""; 0]);
-    assert_eq!(describe(&mut world, 6, "g"), ("Stable".into(), 1, none, None));
-    assert_eq!(describe(&mut world, 5, "no"), ("Dead".into(), 0, none, None));
+    assert_eq!(describe(&mut world, 6, "g"), ("Stable".into(), 1, NONE, None));
+    assert_eq!(describe(&mut world, 5, "no"), ("Dead".into(), 0, NONE, None));
     let missing = Some("group 'no' does not exist".into());
     assert_eq!(describe(&mut world, 6, "no"), ("Dead".into(), 0, not_found, missing));
 
     assert_eq!(delete(&mut world, "g"), ErrorCode::NON_EMPTY_GROUP);
     assert_eq!(delete(&mut world, "no"), not_found);
     let subscribed = ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC;
-    assert_eq!(delete_offsets(&mut world, "g", TOPIC), (none, vec![subscribed]));
+    assert_eq!(delete_offsets(&mut world, "g", TOPIC), (NONE, vec![subscribed]));
     let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-    assert_eq!(delete_offsets(&mut world, "g", "gone"), (none, vec![unknown]));
+    assert_eq!(delete_offsets(&mut world, "g", "gone"), (NONE, vec![unknown]));
     assert_eq!(delete_offsets(&mut world, "no", TOPIC), (not_found, vec![]));
     assert_eq!(delete_offsets(&mut world, "no", "gone"), (not_found, vec![]));
     assert_eq!(delete_offsets(&mut world, "", TOPIC), (ErrorCode::INVALID_GROUP_ID, vec![]));
-    assert_eq!(delete_offsets(&mut world, "simple", TOPIC), (none, vec![none]));
+    assert_eq!(delete_offsets(&mut world, "simple", TOPIC), (NONE, vec![NONE]));
     assert_eq!(fetch(&mut world, 8, "simple", None), []);
 
     leave(&mut world, 5, &[(&member, None)]);
-    assert_eq!(delete(&mut world, "g"), none);
+    assert_eq!(delete(&mut world, "g"), NONE);
     assert_eq!(fetch(&mut world, 8, "g", None), []);
     world.restart();
-    assert_eq!(fetch(&mut world, 8, "g", None), [], "the offsets went with the group");
+    assert_eq!(fetch(&mut world, 8, "g", None), [], "the offsets were deleted with the group");
     assert_eq!(list(&mut world, &[], &[]), ["simple"]);
 }
 
 #[test]
-fn other_protocols_than_the_consumers_keep_their_offsets_while_members_are_there() {
+fn offset_delete_fails_for_a_non_empty_group_of_another_protocol_type() {
     let mut world = world();
     let mut request = join_request("g", "", None);
     request.protocol_type = "connect".into();
     let ticket = world.send(3, GroupRequest::Join(request));
-    world.pass(3_000);
+    world.advance_ms(3_000);
     world.joined(ticket);
     assert_eq!(delete_offsets(&mut world, "g", TOPIC).0, ErrorCode::NON_EMPTY_GROUP);
 }
@@ -674,7 +669,7 @@ fn requests_fail_during_a_load_and_after_an_unload() {
     std::mem::swap(&mut world.coordinator, &mut coordinator);
     let loading = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
     assert_eq!(join_code(&world.round_trip(9, join("g", "", None))), loading);
-    assert_eq!(heartbeat(&mut world, "m", 1), ErrorCode::NONE, "it need not join reloaded");
+    assert_eq!(heartbeat(&mut world, "m", 1), NONE, "a load does not force a rejoin");
     assert_eq!(commit_codes(world.round_trip(9, commit("g", "m", 1, &[(TOPIC, 0, 1)]))), [loading]);
     let group = OffsetFetchRequestGroup {
         group_id: "g".into(),
@@ -687,45 +682,38 @@ fn requests_fail_during_a_load_and_after_an_unload() {
     };
     let request = GroupRequest::Fetch { group, require_stable: false };
     let GroupReply::Fetch(response) = world.round_trip(1, request.clone()) else { panic!() };
-    assert_eq!(fetched(&response), [(4, -1, loading)], "version 1 says it of each partition");
+    assert_eq!(fetched(&response), [(4, -1, loading)], "version 1 has per-partition errors");
     let GroupReply::Fetch(response) = world.round_trip(2, request) else { panic!() };
     assert_eq!((response.error_code, response.topics.len()), (loading, 0));
 
     std::mem::swap(&mut world.coordinator, &mut coordinator);
-    let (_, waits) = world.enter("g");
+    let (_, pending) = world.join_new_member("g");
     let now = world.now();
     world.coordinator.unload(now);
     world.pump();
-    assert_eq!(world.joined(waits).error_code, ErrorCode::NOT_COORDINATOR);
+    assert_eq!(world.joined(pending).error_code, ErrorCode::NOT_COORDINATOR);
     assert_eq!(join_code(&world.round_trip(9, join("g", "", None))), ErrorCode::NOT_COORDINATOR);
 }
 
 #[test]
-fn a_log_of_kafka_is_loaded() {
+fn a_log_written_by_kafka_is_loaded() {
     let mut coordinator = loading(&GroupConfig::default(), &metadata::Image::default(), 1);
-    coordinator.load(Bytes::from_static(KAFKAS_LOG)).unwrap();
+    coordinator.load(Bytes::from_static(KAFKA_LOG)).unwrap();
     let groups = coordinator.machine();
     let names: Vec<&str> = groups.groups.classic().latest().keys().map(|name| &**name).collect();
     assert_eq!(names, ["kg2", "simple"], "kg had no offsets and expired");
     let kg2 = &groups.groups.classic().latest()["kg2"];
     assert_eq!((kg2.state, kg2.generation), (GroupState::Empty, 2));
     assert_eq!(kg2.protocol_type.as_deref(), Some("consumer"));
-    let offsets: SortedMap<i32, i64> = groups
-        .offsets
-        .store()
-        .of("kg2")
-        .unwrap()
-        .iter()
-        .map(|(at, own)| (at.1, own.offset))
-        .collect();
+    let store = groups.offsets.store();
+    let offsets: SortedMap<i32, i64> =
+        store.of("kg2").unwrap().iter().map(|(key, it)| (key.1, it.offset)).collect();
     assert_eq!(offsets, SortedMap::from([(0, 2), (1, 3)]));
-    assert!(
-        groups.offsets.store().of("simple").unwrap().values().all(|own| !own.topic_id.is_zero())
-    );
+    assert!(store.of("simple").unwrap().values().all(|it| !it.topic_id.is_zero()));
 }
 
-/// A record without what differs from run to run.
-fn without_the_particular(record: (i16, Option<i16>, GroupRecord)) -> String {
+/// A record as text, with fixed values for ids, timestamps and client-specific fields.
+fn normalized(record: (i16, Option<i16>, GroupRecord)) -> String {
     let (kind, version, mut record) = record;
     match &mut record {
         GroupRecord::GroupMetadata(key, Some(value)) => {
@@ -752,20 +740,20 @@ fn without_the_particular(record: (i16, Option<i16>, GroupRecord)) -> String {
 }
 
 #[test]
-fn the_same_records_are_written_as_kafka_writes() {
+fn written_records_match_those_of_kafka() {
     let of_kg2 = |record: &(i16, Option<i16>, GroupRecord)| match &record.2 {
         GroupRecord::GroupMetadata(key, _) => key.group == "kg2",
         GroupRecord::OffsetCommit(key, _) => key.group == "kg2",
         _ => false,
     };
-    let kafkas = records_in(KAFKAS_LOG).into_iter().filter(of_kg2);
-    let kafkas: Vec<String> = kafkas.map(without_the_particular).collect();
+    let from_kafka = records_in(KAFKA_LOG).into_iter().filter(of_kg2);
+    let from_kafka: Vec<String> = from_kafka.map(normalized).collect();
     let mut world = world();
-    let member = world.stable("g");
+    let member = world.stable_group("g");
     world.round_trip(7, commit("g", &member, 1, &[(TOPIC, 0, 2), (TOPIC, 1, 3)]));
     leave(&mut world, 1, &[(&member, None)]);
-    let ours: Vec<String> = world.records().into_iter().map(without_the_particular).collect();
-    assert_eq!(ours, kafkas);
+    let ours: Vec<String> = world.records().into_iter().map(normalized).collect();
+    assert_eq!(ours, from_kafka);
 }
 
 fn batch(offset: i64, producer: Option<i64>, records: &[KeyValue]) -> Bytes {
@@ -803,7 +791,7 @@ fn offset_record(group: &str, partition: i32, offset: i64) -> KeyValue {
 }
 
 #[test]
-fn offsets_of_transactions_count_when_they_end() {
+fn transactional_offsets_apply_at_the_commit_marker() {
     let mut world = world();
     let log = [
         batch(0, Some(1), &[offset_record("s", 0, 10)]),
@@ -821,7 +809,7 @@ fn offsets_of_transactions_count_when_they_end() {
     world.restart();
     let unstable = ErrorCode::UNSTABLE_OFFSET_COMMIT;
     let found = fetch(&mut world, 8, "s", None);
-    assert_eq!(found, [(0, -1, unstable), (1, 14, ErrorCode::NONE)], "3 and 5 are open");
+    assert_eq!(found, [(0, -1, unstable), (1, 14, NONE)], "producers 3 and 5 are open");
     let group =
         OffsetFetchRequestGroup { group_id: "s".into(), topics: None, ..Default::default() };
     let GroupReply::Fetch(response) =
@@ -829,11 +817,11 @@ fn offsets_of_transactions_count_when_they_end() {
     else {
         panic!()
     };
-    assert_eq!(fetched(&response)[0], (0, 13, ErrorCode::NONE), "1 was overtaken");
+    assert_eq!(fetched(&response)[0], (0, 13, NONE), "the later plain commit wins");
 }
 
 #[test]
-fn records_of_unknown_types_are_reported_and_left_alone() {
+fn records_of_unknown_types_are_reported_and_kept() {
     let unknown = KeyValue {
         key: Bytes::from_static(&[0x40, 0, 9]),
         value: Some(Bytes::from_static(&[1, 2, 3])),
@@ -841,22 +829,22 @@ fn records_of_unknown_types_are_reported_and_left_alone() {
     let mut world = world();
     (world.log, world.end) = (batch(0, None, &[unknown]).to_vec(), 1);
     world.restart();
-    let unserved = world.coordinator.machine().unserved();
-    assert_eq!(unserved.as_deref(), Some("records of unknown types: 1"));
-    world.pass(30 * 24 * 3_600_000);
-    assert_eq!(world.end, 1, "nothing is written over it");
+    let skipped_records = world.coordinator.machine().skipped_records();
+    assert_eq!(skipped_records.as_deref(), Some("records of unknown types: 1"));
+    world.advance_ms(30 * 24 * 3_600_000);
+    assert_eq!(world.end, 1, "no tombstone is written");
 }
 
 #[test]
-fn a_damaged_record_fails_the_loading() {
+fn a_corrupt_record_fails_the_load() {
     let mut coordinator = loading(&GroupConfig::default(), &metadata::Image::default(), 1);
     let record = KeyValue { key: Bytes::from_static(&[0, 1, 0]), value: None };
     assert!(coordinator.load(batch(0, None, &[record])).is_err());
 }
 
 #[test]
-fn groups_have_kafkas_partitions() {
-    // Of `abs("…".hashCode()) % 50` in Java; the last hash is the smallest integer.
+fn group_ids_map_to_the_same_partitions_as_in_kafka() {
+    // Computed as `abs("…".hashCode()) % 50` in Java; the last hash is the smallest integer.
     let cases = [("", 0), ("g", 3), ("test-group", 12), ("ä€😀", 1), ("polygenelubricants", 0)];
     for (group, partition) in cases {
         assert_eq!(coordinator_partition(group, 50), partition, "{group}");
@@ -867,7 +855,7 @@ fn groups_have_kafkas_partitions() {
 }
 
 #[test]
-fn one_request_for_offsets_is_split_and_joined() {
+fn offset_fetch_is_split_by_group_and_its_responses_are_merged() {
     let old = OffsetFetchRequest { group_id: "g".into(), topics: None, ..Default::default() };
     let groups = split_offset_fetch(old, 7);
     assert_eq!((groups.len(), &*groups[0].group_id, &groups[0].topics), (1, "g", &None));
@@ -900,7 +888,7 @@ proptest! {
         world.send(version, GroupRequest::Join(request));
         world.send(version.min(5), sync(&group, &member, generation, &[]));
         world.send(version.max(2), commit(&group, &member, generation, &[(TOPIC, generation, 5)]));
-        world.pass(1_000_000);
+        world.advance_ms(1_000_000);
         world.restart();
         prop_assert_eq!(world.responses.len() as u64, world.sent());
     }

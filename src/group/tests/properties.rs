@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use protocol::leave_group_request::MemberIdentity;
 use protocol::{ErrorCode, HeartbeatRequest, LeaveGroupRequest, Str};
 
-use super::world::{World, commit, join, shown, sync};
+use super::world::{World, commit, durable_state, join, sync};
 use crate::classic::group::{Group, GroupState};
 use crate::{GroupConfig, GroupReply, GroupRequest};
 
@@ -16,12 +16,12 @@ const CLIENTS: usize = 5;
 enum Step {
     Join(usize),
     Sync(usize),
-    Beat(usize),
+    Heartbeat(usize),
     Commit(usize),
     Leave(usize),
-    /// The client forgets who it is.
+    /// The client loses its member id, as in a restart.
     Forget(usize),
-    Pass(i64),
+    AdvanceMs(i64),
     Restart,
 }
 
@@ -30,11 +30,11 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         6 => client.clone().prop_map(Step::Join),
         6 => client.clone().prop_map(Step::Sync),
-        3 => client.clone().prop_map(Step::Beat),
+        3 => client.clone().prop_map(Step::Heartbeat),
         2 => client.clone().prop_map(Step::Commit),
         1 => client.clone().prop_map(Step::Leave),
         1 => client.prop_map(Step::Forget),
-        3 => (1_i64..15_000).prop_map(Step::Pass),
+        3 => (1_i64..15_000).prop_map(Step::AdvanceMs),
         1 => Just(Step::Restart),
     ]
 }
@@ -45,7 +45,7 @@ struct Client {
     generation: i32,
     is_leader: bool,
     members: Vec<Str>,
-    waits: Vec<u64>,
+    pending: Vec<u64>,
 }
 
 #[derive(Debug)]
@@ -65,38 +65,38 @@ fn instance(client: usize) -> Option<String> {
 impl Simulation {
     fn run(&mut self, step: &Step) {
         match *step {
-            Step::Join(at) => {
-                let member = self.clients[at].member.clone();
-                let request = join(GROUP, &member, instance(at).as_deref());
-                self.send(at, 9, request);
+            Step::Join(index) => {
+                let member = self.clients[index].member.clone();
+                let request = join(GROUP, &member, instance(index).as_deref());
+                self.send(index, 9, request);
             }
-            Step::Sync(at) => {
-                let client = &self.clients[at];
+            Step::Sync(index) => {
+                let client = &self.clients[index];
                 let all = client.members.iter().map(|id| (&**id, "work")).collect::<Vec<_>>();
-                let given = if client.is_leader { &all[..] } else { &[] };
-                let request = sync(GROUP, &client.member, client.generation, given);
-                self.send(at, 5, request);
+                let assignments = if client.is_leader { &all[..] } else { &[] };
+                let request = sync(GROUP, &client.member, client.generation, assignments);
+                self.send(index, 5, request);
             }
-            Step::Beat(at) => {
-                let client = &self.clients[at];
+            Step::Heartbeat(index) => {
+                let client = &self.clients[index];
                 let request = HeartbeatRequest {
                     group_id: GROUP.into(),
                     generation_id: client.generation,
                     member_id: client.member.clone(),
-                    group_instance_id: instance(at).map(Str::from),
+                    group_instance_id: instance(index).map(Str::from),
                     ..Default::default()
                 };
-                self.send(at, 4, GroupRequest::Heartbeat(request));
+                self.send(index, 4, GroupRequest::Heartbeat(request));
             }
-            Step::Commit(at) => {
-                let client = &self.clients[at];
+            Step::Commit(index) => {
+                let client = &self.clients[index];
                 let request = commit(GROUP, &client.member, client.generation, &[("t", 0, 5)]);
-                self.send(at, 9, request);
+                self.send(index, 9, request);
             }
-            Step::Leave(at) => {
+            Step::Leave(index) => {
                 let member = MemberIdentity {
-                    member_id: self.clients[at].member.clone(),
-                    group_instance_id: instance(at).map(Str::from),
+                    member_id: self.clients[index].member.clone(),
+                    group_instance_id: instance(index).map(Str::from),
                     ..Default::default()
                 };
                 let request = LeaveGroupRequest {
@@ -104,13 +104,13 @@ impl Simulation {
                     members: vec![member],
                     ..Default::default()
                 };
-                self.send(at, 5, GroupRequest::Leave(request));
+                self.send(index, 5, GroupRequest::Leave(request));
             }
-            Step::Forget(at) => {
-                let waits = std::mem::take(&mut self.clients[at].waits);
-                self.clients[at] = Client { waits, ..Default::default() };
+            Step::Forget(index) => {
+                let pending = std::mem::take(&mut self.clients[index].pending);
+                self.clients[index] = Client { pending, ..Default::default() };
             }
-            Step::Pass(ms) => self.world.pass(ms),
+            Step::AdvanceMs(ms) => self.world.advance_ms(ms),
             Step::Restart => {
                 self.world.restart();
                 self.receive();
@@ -123,16 +123,16 @@ impl Simulation {
         self.receive();
     }
 
-    fn send(&mut self, at: usize, version: i16, request: GroupRequest) {
+    fn send(&mut self, index: usize, version: i16, request: GroupRequest) {
         let ticket = self.world.send(version, request);
-        self.clients[at].waits.push(ticket);
+        self.clients[index].pending.push(ticket);
     }
 
     fn receive(&mut self) {
         for (ticket, response) in std::mem::take(&mut self.world.responses) {
-            let found = self.clients.iter_mut().find(|client| client.waits.contains(&ticket));
+            let found = self.clients.iter_mut().find(|client| client.pending.contains(&ticket));
             let client = found.expect("every response has a pending request");
-            client.waits.retain(|waits| *waits != ticket);
+            client.pending.retain(|pending| *pending != ticket);
             let GroupReply::Join(response) = response else { continue };
             if response.error_code == ErrorCode::MEMBER_ID_REQUIRED {
                 client.member = response.member_id;
@@ -145,15 +145,15 @@ impl Simulation {
                     .entry(response.generation_id)
                     .or_insert_with(|| agreed.clone());
                 // A static member may come back under a new id, also as the leader.
-                let place = |leader: &Str| leader.get(..10).map(str::to_owned);
-                let is_back =
-                    agreed.0.starts_with("instance-") && place(&first.0) == place(&agreed.0);
-                assert!(first.0 == agreed.0 || is_back, "a generation has one leader");
-                assert_eq!(first.1, agreed.1, "and one protocol");
+                let instance_of = |leader: &Str| leader.get(..10).map(str::to_owned);
+                let has_rejoined = agreed.0.starts_with("instance-")
+                    && instance_of(&first.0) == instance_of(&agreed.0);
+                assert!(first.0 == agreed.0 || has_rejoined, "a generation has one leader");
+                assert_eq!(first.1, agreed.1, "a generation has one protocol");
                 *first = agreed;
                 client.is_leader = response.leader == response.member_id;
                 assert!(response.members.is_empty() || client.is_leader, "only a leader assigns");
-                client.members = response.members.into_iter().map(|own| own.member_id).collect();
+                client.members = response.members.into_iter().map(|it| it.member_id).collect();
                 client.member = response.member_id;
                 client.generation = response.generation_id;
             } else if response.error_code == ErrorCode::UNKNOWN_MEMBER_ID
@@ -168,28 +168,28 @@ impl Simulation {
         let groups = self.world.coordinator.machine();
         let Some(group) = groups.groups.classic().latest().get(GROUP) else { return };
         check_group(group);
-        let sessions = group.members().values().filter(|own| own.session_timer.is_some()).count();
+        let sessions = group.members().values().filter(|it| it.session_timer.is_some()).count();
         let group_timers = [group.join_timer, group.sync_timer].iter().flatten().count();
         let timers = sessions + group.pending.len() + group_timers;
         assert_eq!(groups.groups.classic().timer_count(), timers, "no timer is lost");
         if matches!(group.state, GroupState::Stable | GroupState::Empty) {
             let reloaded = self.world.reloaded();
-            let live = shown(&self.world.coordinator, GROUP);
-            assert_eq!(shown(&reloaded, GROUP), live, "replay gives the live state");
+            let live = durable_state(&self.world.coordinator, GROUP);
+            assert_eq!(durable_state(&reloaded, GROUP), live, "replay gives the live state");
         }
     }
 }
 
 fn check_group(group: &Group) {
     let members = group.members();
-    let joined = members.values().filter(|own| own.awaiting_join.is_some()).count();
+    let joined = members.values().filter(|it| it.awaiting_join.is_some()).count();
     assert_eq!(group.joined(), joined);
     for (id, member) in members {
         if let Some(instance_id) = &member.instance_id {
             assert_eq!(group.static_member(instance_id), Some(id));
         }
-        assert!(!group.pending.contains_key(id), "a member is not awaited any more");
-        assert!(member.session_timer.is_some() || member.is_waiting(), "a silent member goes");
+        assert!(!group.pending.contains_key(id), "a joined member is not pending");
+        assert!(member.session_timer.is_some() || member.is_waiting(), "an idle member can expire");
         if member.awaiting_join.is_some() {
             assert_eq!(group.state, GroupState::PreparingRebalance);
         }
@@ -200,7 +200,7 @@ fn check_group(group: &Group) {
     assert!(group.pending_sync.iter().all(|id| members.contains_key(id)));
     match group.state {
         GroupState::Empty => assert!(members.is_empty()),
-        GroupState::PreparingRebalance => assert!(group.join_timer.is_some(), "it ends"),
+        GroupState::PreparingRebalance => assert!(group.join_timer.is_some(), "no join timeout"),
         GroupState::CompletingRebalance => {
             assert!(group.sync_timer.is_some() || group.pending_sync.is_empty());
             assert!(group.protocol_name.is_some());
@@ -239,6 +239,6 @@ proptest! {
         }
         simulation.world.restart();
         simulation.receive();
-        prop_assert!(simulation.clients.iter().all(|client| client.waits.is_empty()));
+        prop_assert!(simulation.clients.iter().all(|client| client.pending.is_empty()));
     }
 }

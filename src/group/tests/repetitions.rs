@@ -68,6 +68,5 @@ fn the_last_offset_of_a_repeated_partition_is_committed() {
     let mut world = world();
     let offsets = Vec::from_iter((0..100).map(|offset| (TOPIC, 1 - offset % 2, i64::from(offset))));
     world.round_trip(9, commit("g", "", -1, &offsets));
-    let none = ErrorCode::NONE;
-    assert_eq!(fetch(&mut world, 8, "g", None), [(0, 99, none), (1, 98, none)]);
+    assert_eq!(fetch(&mut world, 8, "g", None), [(0, 99, NONE), (1, 98, NONE)]);
 }

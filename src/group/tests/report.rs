@@ -27,7 +27,7 @@ pub(super) fn counters(world: &World) -> GroupCounters {
 
 fn three_groups() -> World {
     let mut world = world();
-    world.stable("b");
+    world.stable_group("b");
     world.round_trip(8, commit("a", "", -1, &[(TOPIC, 0, 5), (TOPIC, 1, 7)]));
     world.round_trip(8, commit("c", "", -1, &[(TOPIC, 0, 9)]));
     world
@@ -47,7 +47,7 @@ fn slices_give_the_same_groups_as_one_pass() {
 }
 
 #[test]
-fn what_exceeds_the_limits_is_counted() {
+fn entries_beyond_the_report_limits_are_counted() {
     let world = three_groups();
     let nearly_full = Groups { offsets_listed: 19_999, ..Groups::default() };
     let (groups, _) = report(&world, 100, nearly_full);
@@ -69,7 +69,7 @@ fn offsets_and_classic_rebalances_are_counted() {
         delete_offsets(&mut world, "a", TOPIC);
     }
     assert_eq!(offsets(&world), 2);
-    world.pass(world.config.offsets_retention_ms + 600_000);
+    world.advance_ms(world.config.offsets_retention_ms + 600_000);
     let expected = GroupCounters {
         classic_rebalances: 1,
         offset_commits: 4,

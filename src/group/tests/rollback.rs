@@ -2,8 +2,6 @@
 
 use super::*;
 
-const STORAGE_ERROR: Option<ErrorCode> = Some(ErrorCode::KAFKA_STORAGE_ERROR);
-
 #[test]
 fn a_failed_commit_is_rolled_back_and_its_error_is_translated() {
     let cases = [
@@ -23,7 +21,7 @@ fn a_failed_commit_is_rolled_back_and_its_error_is_translated() {
             assert_eq!(commit_codes(response), [expected; 2]);
             assert_eq!(offsets_of(&world, group), if group == "old" { vec![4] } else { vec![] });
         }
-        assert_eq!(shown(&world.coordinator, "new"), None);
+        assert_eq!(durable_state(&world.coordinator, "new"), None);
     }
 }
 
@@ -36,10 +34,10 @@ fn offsets_of(world: &World, group: &str) -> Vec<i64> {
 fn a_failed_deletion_restores_the_group_and_its_offsets() {
     let mut world = world();
     world.round_trip(9, commit("s", "", -1, &[(TOPIC, 0, 4)]));
-    let before = shown(&world.coordinator, "s");
+    let before = durable_state(&world.coordinator, "s");
     world.append_error = STORAGE_ERROR;
     assert_eq!(delete(&mut world, "s"), ErrorCode::NOT_COORDINATOR);
-    assert_eq!(shown(&world.coordinator, "s"), before);
+    assert_eq!(durable_state(&world.coordinator, "s"), before);
 }
 
 #[test]
@@ -53,9 +51,9 @@ fn a_failed_creation_fails_the_join_and_leaves_no_timer() {
 #[test]
 fn a_failed_assignment_rebalances_only_its_group() {
     let mut world = world();
-    let bystander = world.stable("g");
-    let (member, _) = world.enter("h");
-    world.pass(6_000);
+    let bystander = world.stable_group("g");
+    let (member, _) = world.join_new_member("h");
+    world.advance_ms(6_000);
     world.append_error = STORAGE_ERROR;
     let ticket = world.send(5, sync("h", &member, 1, &[(&member, "all")]));
     assert_eq!(world.synced(ticket).error_code, ErrorCode::NOT_COORDINATOR);

@@ -1,7 +1,5 @@
 //! Removals of many offsets are spread over turns.
 
-use std::sync::Arc;
-
 use coordinator::RECORD_WORK;
 
 use super::consumer::{add_partitions, add_topic};
@@ -11,7 +9,6 @@ use crate::assignor::SLICE_WORK;
 
 const PARTITIONS: i32 = 1_000;
 const GROUPS: [&str; 3] = ["a", "b", "c"];
-const NONE: ErrorCode = ErrorCode::NONE;
 
 fn filled() -> World {
     let mut world = world();
@@ -25,13 +22,6 @@ fn filled() -> World {
 
 fn stored(world: &World) -> u64 {
     world.coordinator.machine().offsets.store().count()
-}
-
-/// Deletes the topic without running a timer.
-fn announce_deletion(world: &mut World) {
-    let record = protocol::RemoveTopicRecord { topic_id: TOPIC_ID, ..Default::default() };
-    world.image.replay(&record.into()).unwrap();
-    world.coordinator.update_metadata(world.now(), Arc::new(world.image.clone()));
 }
 
 /// Checks the records and the work of `turn`.
@@ -59,7 +49,7 @@ fn run_slices(world: &mut World) -> usize {
 fn the_offsets_of_a_deleted_topic_vanish_at_once_and_are_removed_in_slices() {
     let mut world = filled();
     world.round_trip(5, in_transaction(7, commit_request("a", "", -1, &[(TOPIC, 0, 6)])));
-    bounded(&mut world, announce_deletion);
+    bounded(&mut world, World::publish_topic_deletion);
     assert_eq!(fetch(&mut world, 8, "c", None), []);
     assert_eq!(fetch(&mut world, 8, "c", Some(&[(TOPIC, 9)])), [(9, -1, NONE)]);
     run_slices(&mut world);
@@ -70,7 +60,7 @@ fn the_offsets_of_a_deleted_topic_vanish_at_once_and_are_removed_in_slices() {
 #[test]
 fn the_offsets_of_a_recreated_topic_survive_the_removal() {
     let mut world = filled();
-    announce_deletion(&mut world);
+    world.publish_topic_deletion();
     add_topic(&mut world, TOPIC, 1, 2);
     world.round_trip(9, commit("c", "", -1, &[(TOPIC, 0, 1)]));
     world.round_trip(5, in_transaction(7, commit_request("c", "", -1, &[(TOPIC, 1, 2)])));
@@ -83,15 +73,15 @@ fn the_offsets_of_a_recreated_topic_survive_the_removal() {
 #[test]
 fn a_removal_waits_for_its_commits_and_is_repeated_after_a_failed_append() {
     let mut world = filled();
-    announce_deletion(&mut world);
-    world.holds_back = true;
+    world.publish_topic_deletion();
+    world.is_replication_paused = true;
     assert_eq!(run_slices(&mut world), 1);
     world.commit_all();
     world.append_error = Some(ErrorCode::KAFKA_STORAGE_ERROR);
     assert_eq!(run_slices(&mut world), 1);
     assert_eq!(fetch(&mut world, 8, "a", None), []);
     world.append_error = None;
-    world.pass(1_000);
+    world.advance_ms(1_000);
     assert_eq!(world.reloaded().machine().offsets.store().count(), 0);
 }
 

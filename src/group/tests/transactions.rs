@@ -4,7 +4,6 @@ use coordinator::Marker;
 
 use super::*;
 
-const NONE: ErrorCode = ErrorCode::NONE;
 const UNSTABLE: (i32, i64, ErrorCode) = (0, -1, ErrorCode::UNSTABLE_OFFSET_COMMIT);
 const ABSENT: (i32, i64, ErrorCode) = (0, -1, NONE);
 
@@ -31,7 +30,7 @@ pub(super) fn end(world: &mut World, producer: i64, is_commit: bool) {
     let marker = Marker { offset: Offset(world.end), producer_id: ProducerId(producer), is_commit };
     world.coordinator.on_marker(world.now(), marker);
     world.end += 1;
-    if !world.holds_back {
+    if !world.is_replication_paused {
         world.commit_all();
     }
 }
@@ -47,7 +46,7 @@ fn an_offset_is_unstable_until_its_marker_is_committed() {
         world.round_trip(9, commit("g", "", -1, &[(TOPIC, 0, 1)]));
         send_offset(&mut world, 7, 2);
         assert_eq!(read(&mut world), UNSTABLE);
-        world.holds_back = true;
+        world.is_replication_paused = true;
         end(&mut world, 7, is_commit);
         assert_eq!(read(&mut world), UNSTABLE);
         world.commit_all();
@@ -74,7 +73,7 @@ fn a_marker_loaded_from_above_the_high_watermark_delays_reads() {
 fn stale_members_are_fenced() {
     let mut world = world();
     let ticket = world.send(9, join("g", "", Some("instance")));
-    world.pass(6_000);
+    world.advance_ms(6_000);
     let member = world.joined(ticket).member_id;
     let cases = [
         // The group still awaits its assignment, which fails only a plain commit.
@@ -100,11 +99,11 @@ fn stale_members_are_fenced() {
 fn a_pending_offset_does_not_expire() {
     let mut world = World::new(GroupConfig { offsets_retention_ms: 1, ..Default::default() });
     send_offset(&mut world, 7, 2);
-    world.pass(700_000);
+    world.advance_ms(700_000);
     assert_eq!(list(&mut world, &[], &[]), ["g"]);
     end(&mut world, 7, true);
     assert_eq!(read(&mut world), (0, 2, NONE));
-    world.pass(700_000);
+    world.advance_ms(700_000);
     assert_eq!(list(&mut world, &[], &[]), [""; 0]);
 }
 
@@ -127,7 +126,7 @@ fn a_deleted_pending_offset_does_not_return_with_the_marker() {
 }
 
 #[test]
-fn a_fenced_producer_does_not_fail_the_heartbeats_behind_it() {
+fn a_fenced_producer_does_not_fail_later_heartbeats() {
     let success = GroupReply::Heartbeat(message::heartbeat(NONE));
     let fenced = coordinator::CoordinatorError::AppendFailed(ErrorCode::INVALID_PRODUCER_EPOCH.0);
     assert_eq!(success.clone().into_error(fenced), success);

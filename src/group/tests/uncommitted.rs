@@ -2,13 +2,10 @@
 
 use super::*;
 
-const NONE: ErrorCode = ErrorCode::NONE;
-const UNAVAILABLE: ErrorCode = ErrorCode::COORDINATOR_NOT_AVAILABLE;
-
 #[test]
 fn reads_follow_the_high_watermark_write_by_write() {
     let mut world = world();
-    world.holds_back = true;
+    world.is_replication_paused = true;
     let delete = DeleteGroupsRequest { groups_names: vec!["s".into()], ..Default::default() };
     let writes = [
         (commit("s", "", -1, &[(TOPIC, 0, 1), (TOPIC, 0, 2)]), vec![(0, 2, NONE)]),
@@ -37,11 +34,11 @@ fn reads_follow_the_high_watermark_write_by_write() {
 #[test]
 fn a_commit_times_out_and_may_still_take_effect() {
     let mut world = world();
-    world.holds_back = true;
+    world.is_replication_paused = true;
     let ticket = world.send(9, commit("s", "", -1, &[(TOPIC, 0, 7)]));
-    world.pass(4_999);
+    world.advance_ms(4_999);
     assert!(world.responses.is_empty());
-    world.pass(1);
+    world.advance_ms(1);
     assert_eq!(commit_codes(world.response(ticket)), [UNAVAILABLE]);
     assert_eq!(fetch(&mut world, 8, "s", None), []);
     world.commit_all();
@@ -52,12 +49,12 @@ fn a_commit_times_out_and_may_still_take_effect() {
 #[test]
 fn an_uncommitted_assignment_is_hidden_and_its_sync_times_out() {
     let mut world = world();
-    let (id, _) = world.enter("g");
-    world.pass(6_000);
-    world.holds_back = true;
+    let (id, _) = world.join_new_member("g");
+    world.advance_ms(6_000);
+    world.is_replication_paused = true;
     let ticket = world.send(5, sync("g", &id, 1, &[(&id, "all")]));
-    world.enter("uncommitted");
-    world.pass(5_000);
+    world.join_new_member("uncommitted");
+    world.advance_ms(5_000);
     assert_eq!(world.synced(ticket).error_code, UNAVAILABLE);
     assert_eq!(describe(&mut world, 5, "g").0, "CompletingRebalance");
     assert_eq!(list(&mut world, &["CompletingRebalance", "PreparingRebalance"], &[]), ["g"]);
@@ -69,9 +66,9 @@ fn an_uncommitted_assignment_is_hidden_and_its_sync_times_out() {
 fn a_full_writer_queues_writes_but_serves_reads_and_renews_sessions() {
     let write = WriteConfig { uncommitted_bytes_max: 1, ..WriteConfig::default() };
     let mut world = World::new(GroupConfig { write, ..GroupConfig::default() });
-    let id = world.stable("g");
+    let id = world.stable_group("g");
     let end = world.end;
-    world.holds_back = true;
+    world.is_replication_paused = true;
     for offset in 0..5 {
         let committing = world.send(9, commit("g", &id, 1, &[(TOPIC, 0, offset)]));
         let (group_id, member_id) = ("g".into(), id.clone());
@@ -79,7 +76,7 @@ fn a_full_writer_queues_writes_but_serves_reads_and_renews_sessions() {
             HeartbeatRequest { group_id, member_id, generation_id: 1, ..Default::default() };
         let beating = world.send(4, GroupRequest::Heartbeat(request));
         assert_eq!(fetch(&mut world, 8, "g", None), []);
-        world.pass(5_000);
+        world.advance_ms(5_000);
         assert_eq!(commit_codes(world.response(committing)), [UNAVAILABLE]);
         assert_eq!(world.response(beating), GroupReply::Heartbeat(message::heartbeat(UNAVAILABLE)));
     }

@@ -13,7 +13,7 @@ use protocol::sync_group_request::SyncGroupRequestAssignment;
 use protocol::{
     ConsumerProtocolSubscription, ErrorCode, GroupRecord, JoinGroupRequest, JoinGroupResponse,
     Message, OffsetCommitRequest, PartitionRecord, Str, SyncGroupRequest, SyncGroupResponse,
-    TopicRecord, VersionedRecord,
+    TopicRecord,
 };
 
 use crate::{
@@ -34,8 +34,8 @@ pub(crate) struct World {
     pub(crate) responses: SortedMap<u64, GroupReply>,
     /// The pending requests to the share coordinator.
     pub(crate) actions: VecDeque<StateRequests>,
-    /// Whether the high watermark stays where it is.
-    pub(crate) holds_back: bool,
+    /// While set, appends do not advance the high watermark.
+    pub(crate) is_replication_paused: bool,
     /// The error with which appends fail.
     pub(crate) append_error: Option<ErrorCode>,
     tickets: u64,
@@ -45,7 +45,7 @@ impl World {
     pub(crate) fn new(config: GroupConfig) -> Self {
         let mut image = Image::default();
         let topic = TopicRecord { name: TOPIC.into(), topic_id: TOPIC_ID, ..Default::default() };
-        let mut records = vec![VersionedRecord { record: topic.into(), version: 0 }];
+        image.replay(&topic.into()).expect("a valid topic");
         for partition_id in 0..2 {
             let partition = PartitionRecord {
                 partition_id,
@@ -56,10 +56,7 @@ impl World {
                 directories: vec![Uuid([9; 16])],
                 ..Default::default()
             };
-            records.push(VersionedRecord { record: partition.into(), version: 2 });
-        }
-        for record in records {
-            image.replay(&record.record).expect("a topic");
+            image.replay(&partition.into()).expect("a valid partition");
         }
         let mut world = Self {
             coordinator: loading(&config, &image, 1),
@@ -70,7 +67,7 @@ impl World {
             end: 0,
             responses: SortedMap::new(),
             actions: VecDeque::new(),
-            holds_back: false,
+            is_replication_paused: false,
             append_error: None,
             tickets: 0,
         };
@@ -83,7 +80,7 @@ impl World {
         Now { mono: Instant::from_nanos(nanos), wall_ms: self.now_ms }
     }
 
-    /// Loads the log into a new coordinator, which must not make the ids of the former one.
+    /// Loads the log into a new coordinator, with a new seed so that member ids do not repeat.
     pub(crate) fn reloaded(&self) -> Coordinator<GroupCoordinator> {
         let mut coordinator = loading(&self.config, &self.image, 1 + self.tickets);
         coordinator.on_high_watermark(self.now(), Offset(self.end));
@@ -102,14 +99,14 @@ impl World {
 
     pub(crate) fn send(&mut self, version: i16, request: GroupRequest) -> u64 {
         self.tickets += 1;
-        let call = GroupEnvelope {
+        let envelope = GroupEnvelope {
             client_id: "client".into(),
             client_host: "/127.0.0.1".into(),
             version,
             request,
         };
         let ticket = Token::from_bits(self.tickets);
-        self.coordinator.handle(self.now(), call, ticket);
+        self.coordinator.handle(self.now(), envelope, ticket);
         self.pump();
         self.tickets
     }
@@ -118,6 +115,7 @@ impl World {
         self.tickets
     }
 
+    /// Appends the pending batches, and collects the responses and actions.
     pub(crate) fn pump(&mut self) {
         loop {
             let mut batches = Vec::new();
@@ -142,16 +140,21 @@ impl World {
         }
     }
 
-    pub(crate) fn delete_topic(&mut self) {
+    /// Deletes the topic from the metadata without running a timer.
+    pub(crate) fn publish_topic_deletion(&mut self) {
         let record = protocol::RemoveTopicRecord { topic_id: TOPIC_ID, ..Default::default() };
         self.image.replay(&record.into()).unwrap();
         self.coordinator.update_metadata(self.now(), Arc::new(self.image.clone()));
+    }
+
+    pub(crate) fn delete_topic(&mut self) {
+        self.publish_topic_deletion();
         self.pump();
-        self.pass(0);
+        self.advance_ms(0);
     }
 
     fn append(&mut self, batch: &Bytes) {
-        let batch = records::Batch::read(batch).unwrap().expect("whole");
+        let batch = records::Batch::read(batch).unwrap().expect("a complete batch");
         let header = batch.stamp(&records::Stamp {
             base_offset: Offset(self.end),
             leader_epoch: LeaderEpoch(0),
@@ -161,22 +164,22 @@ impl World {
         self.log.extend_from_slice(&batch.record_bytes());
         self.end += i64::from(batch.header().record_count);
         self.coordinator.on_appended(self.now(), Ok(Offset(self.end - 1)));
-        if !self.holds_back {
+        if !self.is_replication_paused {
             self.coordinator.on_high_watermark(self.now(), Offset(self.end));
         }
     }
 
     pub(crate) fn commit_all(&mut self) {
-        self.holds_back = false;
+        self.is_replication_paused = false;
         self.coordinator.on_high_watermark(self.now(), Offset(self.end));
         self.pump();
     }
 
     /// Advances the clock and runs the timers that come due.
-    pub(crate) fn pass(&mut self, ms: i64) {
+    pub(crate) fn advance_ms(&mut self, ms: i64) {
         let until = self.now_ms + ms;
         while let Some(at) = self.coordinator.next_timer() {
-            let at_ms = i64::try_from(at.as_nanos().div_ceil(1_000_000)).expect("soon");
+            let at_ms = i64::try_from(at.as_nanos().div_ceil(1_000_000)).expect("fits in i64");
             if at_ms > until {
                 break;
             }
@@ -210,8 +213,8 @@ impl World {
         }
     }
 
-    /// Joins without an id and then with the one that was given.
-    pub(crate) fn enter(&mut self, group: &str) -> (Str, u64) {
+    /// Obtains a member id (KIP-394) and joins with it. Returns it and the JoinGroup's ticket.
+    pub(crate) fn join_new_member(&mut self, group: &str) -> (Str, u64) {
         let ticket = self.send(9, join(group, "", None));
         let response = self.joined(ticket);
         assert_eq!(response.error_code, ErrorCode::MEMBER_ID_REQUIRED);
@@ -220,10 +223,10 @@ impl World {
         (id, ticket)
     }
 
-    /// Brings a group with one member to Stable: its id.
-    pub(crate) fn stable(&mut self, group: &str) -> Str {
-        let (id, ticket) = self.enter(group);
-        self.pass(10_000);
+    /// Creates a Stable group with one member, and returns the member id.
+    pub(crate) fn stable_group(&mut self, group: &str) -> Str {
+        let (id, ticket) = self.join_new_member(group);
+        self.advance_ms(10_000);
         let response = self.joined(ticket);
         assert_eq!((response.error_code, &response.leader), (ErrorCode::NONE, &id));
         let ticket = self.send(5, sync(group, &id, response.generation_id, &[(&id, "all")]));
@@ -351,7 +354,10 @@ pub(crate) fn commit(
 }
 
 /// The state of a group that must survive a restart, as text.
-pub(crate) fn shown(coordinator: &Coordinator<GroupCoordinator>, group: &str) -> Option<String> {
+pub(crate) fn durable_state(
+    coordinator: &Coordinator<GroupCoordinator>,
+    group: &str,
+) -> Option<String> {
     let groups = coordinator.machine();
     let offsets: Vec<_> = groups
         .offsets
@@ -359,8 +365,8 @@ pub(crate) fn shown(coordinator: &Coordinator<GroupCoordinator>, group: &str) ->
         .of(group)
         .into_iter()
         .flatten()
-        .map(|(topic_partition, own)| {
-            (topic_partition, own.offset, &own.metadata, own.commit_timestamp_ms)
+        .map(|(topic_partition, it)| {
+            (topic_partition, it.offset, &it.metadata, it.commit_timestamp_ms)
         })
         .collect();
     let group = groups.groups.classic().latest().get(group)?;
@@ -368,9 +374,9 @@ pub(crate) fn shown(coordinator: &Coordinator<GroupCoordinator>, group: &str) ->
     let members: Vec<_> = group
         .members()
         .iter()
-        .map(|(id, own)| {
-            let timeouts = (own.session_timeout_ms, own.rebalance_timeout_ms);
-            (id, &own.instance_id, timeouts, own.metadata(&protocol), own.assignment.clone())
+        .map(|(id, it)| {
+            let timeouts = (it.session_timeout_ms, it.rebalance_timeout_ms);
+            (id, &it.instance_id, timeouts, it.metadata(&protocol), it.assignment.clone())
         })
         .collect();
     Some(format!(

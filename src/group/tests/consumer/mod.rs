@@ -18,8 +18,6 @@ use super::transactions::in_transaction;
 use super::*;
 use crate::membership::group::GroupType;
 
-const STORAGE_ERROR: Option<ErrorCode> = Some(ErrorCode::KAFKA_STORAGE_ERROR);
-
 fn configured(change: impl FnOnce(&mut GroupConfig)) -> World {
     let mut config = GroupConfig::default();
     config.consumer.membership.assignment_interval.default_ms = 0;
@@ -110,8 +108,8 @@ pub(super) fn set_config(
 
 /// A classic group in generation 1 whose only member has not synced.
 fn classic_member(world: &mut World) -> Str {
-    let (id, _) = world.enter("g");
-    world.pass(3_000);
+    let (id, _) = world.join_new_member("g");
+    world.advance_ms(3_000);
     id
 }
 
@@ -122,12 +120,12 @@ fn sessions_expire_as_the_group_config_says() {
         set_config(&mut world, 32, "g", "consumer.session.timeout.ms", value);
         set_config(&mut world, 32, "g", "consumer.heartbeat.interval.ms", "7000");
         assert_eq!(send(&mut world, request("a", 0, &[])).heartbeat_interval_ms, 7_000);
-        world.pass(30_000);
+        world.advance_ms(30_000);
         let end = world.end;
         beat(&mut world, "a", 2, &[0, 1]);
-        world.pass(timeout_ms - 1);
+        world.advance_ms(timeout_ms - 1);
         assert_eq!(world.end, end, "a stable group writes nothing");
-        world.pass(1);
+        world.advance_ms(1);
         assert_eq!(described(&mut world).group_state, "Empty");
     }
 }
@@ -142,9 +140,9 @@ fn a_member_that_does_not_revoke_is_fenced_also_after_a_reload() {
         if reloads {
             world.restart();
         }
-        world.pass(19_999);
+        world.advance_ms(19_999);
         assert_eq!(beat(&mut world, "a", 2, &[0, 1]), (2, vec![0]));
-        world.pass(1);
+        world.advance_ms(1);
         assert_eq!(beat(&mut world, "b", 3, &[]), (4, vec![0, 1]));
     }
 }
@@ -154,7 +152,7 @@ fn assignments_keep_their_interval() {
     let mut world = world();
     beat(&mut world, "a", 0, &[]);
     assert_eq!(beat(&mut world, "b", 0, &[]).0, 2);
-    world.pass(1_000);
+    world.advance_ms(1_000);
     assert_eq!(beat(&mut world, "b", 2, &[]).0, 3);
     set_config(&mut world, 4, "", "group.consumer.assignment.interval.ms", "0");
     assert_eq!(beat(&mut world, "c", 0, &[]).0, 4);
@@ -183,9 +181,9 @@ fn a_static_member_may_repeat_its_join_and_is_awaited_for_one_session() {
         let request = Request { instance_id: Some("i".into()), ..request("a", sent, &[]) };
         assert_eq!(send(&mut world, request).member_epoch, received);
     }
-    world.pass(44_999);
+    world.advance_ms(44_999);
     assert_eq!(beat(&mut world, "b", 0, &[]), (3, vec![]));
-    world.pass(1);
+    world.advance_ms(1);
     assert_eq!(beat(&mut world, "b", 3, &[]), (4, vec![0, 1]));
 }
 
@@ -195,6 +193,10 @@ fn regular_expressions_follow_topics_and_permissions() {
     let settings = [("authorizer.class.name", class), ("allow.everyone.if.no.acl.found", "true")];
     let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let (mut authorizer, user) = (Authorizer::new(&settings).unwrap(), base::Principal::user("u"));
+    let topic_count = |world: &mut World| {
+        let groups = world.coordinator.machine().groups.consumers();
+        groups.get("g").unwrap().own().topics().names().len()
+    };
     let mut matched = |world: &mut World, wait_ms| {
         authorizer.update(world.image.acls());
         let grants = Access::new(&authorizer, &user, [127, 0, 0, 1].into()).grants();
@@ -202,18 +204,8 @@ fn regular_expressions_follow_topics_and_permissions() {
         (request.subscribed_topic_names, request.subscribed_topic_regex) =
             (None, Some("x.*".into()));
         world.round_trip(1, GroupRequest::ConsumerHeartbeat(Box::new((request, grants))));
-        world.pass(wait_ms);
-        world
-            .coordinator
-            .machine()
-            .groups
-            .consumers()
-            .get("g")
-            .unwrap()
-            .own()
-            .topics()
-            .names()
-            .len()
+        world.advance_ms(wait_ms);
+        topic_count(world)
     };
     let mut world = configured(|_| ());
     (0..1_000).for_each(|id| add_topic(&mut world, &format!("x{id}"), 10 + id, 1));
@@ -236,20 +228,7 @@ fn regular_expressions_follow_topics_and_permissions() {
     publish(&mut world, [acl]);
     assert_eq!(matched(&mut world, 1_000), 890);
     beat(&mut world, "a", -1, &[]);
-    assert_eq!(
-        world
-            .coordinator
-            .machine()
-            .groups
-            .consumers()
-            .get("g")
-            .unwrap()
-            .own()
-            .topics()
-            .names()
-            .len(),
-        0
-    );
+    assert_eq!(topic_count(&mut world), 0);
 }
 
 #[test]
@@ -261,26 +240,16 @@ fn members_change_while_an_assignment_is_computed() {
     assert_eq!((response.member_epoch, response.heartbeat_interval_ms), (1, 100));
     send(&mut world, fixed("a", -2));
     send(&mut world, fixed("b", 0));
-    world.pass(100);
+    world.advance_ms(100);
     assert_eq!(beat(&mut world, "b", 1, &[]).1.len(), 5_000);
     beat(&mut world, "c", 0, &[]);
     beat(&mut world, "b", -1, &[]);
-    world.pass(100);
+    world.advance_ms(100);
     assert_eq!(beat(&mut world, "c", 2, &[]).1.len(), 2_500);
     beat(&mut world, "c", -1, &[]);
-    world.pass(100);
-    assert!(
-        world
-            .coordinator
-            .machine()
-            .groups
-            .consumers()
-            .get("g")
-            .unwrap()
-            .roster()
-            .targets()
-            .is_empty()
-    );
+    world.advance_ms(100);
+    let group = world.coordinator.machine().groups.consumers().get("g").unwrap();
+    assert!(group.roster().targets().is_empty());
 }
 
 #[test]
@@ -292,7 +261,7 @@ fn records_that_exceed_a_batch_change_nothing() {
     assert_eq!((beat(&mut world, "a", 2, &[0, 1]), world.end), ((2, vec![0, 1]), end));
     add_partitions(&mut world, TOPIC_ID, 2..5_000);
     beat(&mut world, "a", 2, &[0, 1]);
-    world.pass(100);
+    world.advance_ms(100);
     let response = send(&mut world, request("a", 2, &[0, 1]));
     assert_eq!((response.member_epoch, response.heartbeat_interval_ms), (2, 5_000));
 }
@@ -301,7 +270,7 @@ fn records_that_exceed_a_batch_change_nothing() {
 fn responses_and_reads_wait_for_the_commit() {
     let mut world = configured(|_| ());
     beat(&mut world, "a", 0, &[]);
-    world.holds_back = true;
+    world.is_replication_paused = true;
     let ticket = world.send(1, wrap(request("b", 0, &[])));
     world.append_error = STORAGE_ERROR;
     assert_eq!(send(&mut world, request("c", 0, &[])).error_code, ErrorCode::NOT_COORDINATOR);
@@ -342,9 +311,9 @@ fn offsets_expire_without_subscribers_and_then_the_group() {
     });
     beat(&mut world, "a", 0, &[]);
     world.round_trip(10, commit("g", "a", 2, &[(TOPIC, 0, 7)]));
-    world.pass(40_000);
+    world.advance_ms(40_000);
     assert_eq!(fetch(&mut world, 10, "g", None), [(0, 7, ErrorCode::NONE)]);
-    world.pass(6_000);
+    world.advance_ms(6_000);
     world.restart();
     assert!(fetch(&mut world, 10, "g", None).is_empty() && list(&mut world, &[], &[]).is_empty());
 }
@@ -382,7 +351,7 @@ fn a_classic_member_that_does_not_rejoin_is_fenced() {
     beat(&mut world, "a", 0, &[]);
     for _ in 0..4 {
         assert_eq!(heartbeat(&mut world, &id, 1), ErrorCode::REBALANCE_IN_PROGRESS);
-        world.pass(5_000);
+        world.advance_ms(5_000);
     }
     assert_eq!(members(&mut world), ["a"]);
 }
@@ -428,7 +397,7 @@ fn the_rebalance_after_a_downgrade_survives_a_failover() {
 #[test]
 fn a_consumer_group_is_reported_among_the_classic_ones() {
     let mut world = configured(|_| ());
-    world.stable("a");
+    world.stable_group("a");
     world.round_trip(8, commit("z", "", -1, &[(TOPIC, 0, 5)]));
     beat(&mut world, "m", 0, &[]);
     let (groups, _) = super::report::report(&world, 1, Default::default());
@@ -470,7 +439,7 @@ fn a_member_that_unsubscribes_during_a_revocation_loses_the_topic_at_once() {
         let mut world =
             configured(|it| it.consumer.membership.assignment_interval.default_ms = interval_ms);
         beat(&mut world, "a", 0, &[]);
-        world.pass(10_000);
+        world.advance_ms(10_000);
         beat(&mut world, "b", 0, &[]);
         assert_eq!(beat(&mut world, "a", 2, &[0, 1]), (2, vec![0]));
         let subscribed_topic_names = Some(vec!["other".into()]);

@@ -230,7 +230,7 @@ fn run(seed: u64) {
     let mut clients: Vec<_> = (0..size as usize).map(|slot| Client::new(slot, random)).collect();
     let mut committed = (0, 0);
     for _ in 0..1_000 {
-        if !world.holds_back {
+        if !world.is_replication_paused {
             committed = (world.log.len(), world.end);
         }
         world.append_error = STORAGE_ERROR.filter(|_| random.chance(8));
@@ -238,11 +238,11 @@ fn run(seed: u64) {
         match random.below(300) {
             0..6 => std::mem::replace(&mut clients[slot], Client::new(slot, random)).leave(world),
             6 => clients[slot] = Client::new(slot, random),
-            7..12 => world.holds_back = true,
+            7..12 => world.is_replication_paused = true,
             12..30 => world.commit_all(),
             30..33 => {
                 world.log.truncate(committed.0);
-                (world.end, world.holds_back) = (committed.1, false);
+                (world.end, world.is_replication_paused) = (committed.1, false);
                 world.restart();
             }
             33 => compact_and_reload(world, random.chance(50), seed),
@@ -251,8 +251,8 @@ fn run(seed: u64) {
                 let count = partition_count(world);
                 add_partitions(world, TOPIC_ID, count..count + 1);
             }
-            35 => world.pass(9_000),
-            36..80 => world.pass(random.below(600) as i64),
+            35 => world.advance_ms(9_000),
+            36..80 => world.advance_ms(random.below(600) as i64),
             _ => clients[slot].step(world, random, 10),
         }
         owned(world, &clients, seed);
@@ -264,7 +264,7 @@ fn run(seed: u64) {
             clients[slot].step(world, random, 0);
             owned(world, &clients, seed);
         }
-        world.pass(500);
+        world.advance_ms(500);
     }
     let all = Vec::from_iter(0..partition_count(world));
     assert_eq!(owned(world, &clients, seed), all, "seed {seed}: {clients:?}");

@@ -14,7 +14,7 @@ fn settle(world: &mut World, member: &str, topics: &[&str]) -> Targets {
         while !world.actions.is_empty() {
             persist(world, &[]);
         }
-        world.pass(100);
+        world.advance_ms(100);
     }
     let group = world.coordinator.machine().groups.shares().get("g").unwrap();
     assert_eq!(group.target_epoch(), group.epoch());

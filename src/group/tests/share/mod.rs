@@ -18,10 +18,6 @@ use share_state::{Operation, State};
 use super::consumer::{add_partitions, add_topic, set_config};
 use super::*;
 
-const NONE: ErrorCode = ErrorCode::NONE;
-const UNAVAILABLE: ErrorCode = ErrorCode::COORDINATOR_NOT_AVAILABLE;
-const STORAGE_ERROR: Option<ErrorCode> = Some(ErrorCode::KAFKA_STORAGE_ERROR);
-
 fn world() -> World {
     let mut config = GroupConfig::default();
     config.share.assignment_interval.default_ms = 0;
@@ -148,11 +144,11 @@ fn codes(world: &mut World, ticket: u64) -> Vec<ErrorCode> {
 #[test]
 fn partitions_are_initialized_after_the_commit_and_assigned_after_that() {
     let mut world = world();
-    world.holds_back = true;
+    world.is_replication_paused = true;
     world.send(1, request("a", 0, &[TOPIC]));
     assert!(world.actions.is_empty());
     world.commit_all();
-    world.pass(1_000);
+    world.advance_ms(1_000);
     let waiting = send(&mut world, "a", 2, &[TOPIC]);
     assert_eq!((waiting.member_epoch, waiting.heartbeat_interval_ms), (2, 500));
     assert_eq!(persist(&mut world, &[]), [(0, 2, -1), (1, 2, -1)]);
@@ -176,7 +172,7 @@ fn a_repeated_initialization_fences_the_earlier_one_and_keeps_the_reset_policy()
         } else {
             persist(&mut world, &[1]);
             assert_eq!((beat(&mut world, "a", 2), world.actions.len()), ((2, vec![]), 0));
-            world.pass(1_000);
+            world.advance_ms(1_000);
         }
         assert_eq!(beat(&mut world, "a", 2), (3, vec![]));
         assert_eq!(persist(&mut world, &[]), [(0, 3, -1), (1, 3, -1)]);
@@ -226,13 +222,13 @@ fn sessions_expire_as_the_group_config_says_but_the_group_does_not() {
     set_config(&mut world, 32, "g", "share.heartbeat.interval.ms", "7000");
     assert_eq!(send(&mut world, "a", 0, &[TOPIC]).heartbeat_interval_ms, 7_000);
     world.restart();
-    world.pass(49_999);
+    world.advance_ms(49_999);
     let (report, _) = report::report(&world, 100, Default::default());
     let row = report.listed.iter().map(|it| (it.kind, it.state, it.members));
     assert_eq!(row.collect::<Vec<_>>(), [("share", "Stable", 1)]);
-    world.pass(1);
+    world.advance_ms(1);
     assert_eq!(described(&mut world).group_state, "Empty");
-    world.pass(30 * 24 * 3_600_000);
+    world.advance_ms(30 * 24 * 3_600_000);
     assert_eq!(topics(&world), [0, 1, 0]);
 }
 
@@ -275,7 +271,7 @@ fn altered_offsets_report_each_partition_and_exclude_other_jobs() {
 fn a_waiting_administrator_gets_an_error_at_the_deadline_and_at_an_unload() {
     let mut world = idle_group();
     let ticket = world.send(0, drop_offsets());
-    world.pass(25_000);
+    world.advance_ms(25_000);
     assert_eq!(codes(&mut world, ticket), [UNAVAILABLE]);
     persist(&mut world, &[0]);
     let ticket = world.send(0, drop_offsets());

@@ -4,25 +4,21 @@
 mod simulation;
 mod stored;
 
-use std::sync::Arc;
-
 use protocol::streams_group_describe_response::DescribedGroup;
 use protocol::streams_group_heartbeat_request::{
     CopartitionGroup, Endpoint, KeyValue as Pair, Subtopology, TaskIds, TaskOffset, TopicInfo,
     Topology,
 };
 use protocol::{
-    MetadataRecord, PartitionRecord, StreamsGroupHeartbeatRequest as Request,
-    StreamsGroupHeartbeatResponse as Response, TopicRecord,
+    StreamsGroupHeartbeatRequest as Request, StreamsGroupHeartbeatResponse as Response,
 };
 
+use super::consumer::{add_partitions, add_topic};
 use super::transactions::in_transaction;
 use super::*;
 use crate::streams::layout::TASKS_MAX;
 use crate::streams::task::{Role, Task, by_role, from_roles};
 use crate::streams::topology::ENTRIES_MAX;
-
-const NONE: ErrorCode = ErrorCode::NONE;
 
 /// A world without delays, in which `log` is the changelog of `t`.
 fn configured(change: impl FnOnce(&mut StreamsConfig)) -> World {
@@ -33,24 +29,6 @@ fn configured(change: impl FnOnce(&mut StreamsConfig)) -> World {
     let mut world = World::new(config);
     add_topic(&mut world, "log", 1, 2);
     world
-}
-
-fn publish<R: Into<MetadataRecord>>(world: &mut World, records: impl IntoIterator<Item = R>) {
-    records.into_iter().for_each(|record| world.image.replay(&record.into()).unwrap());
-    world.coordinator.update_metadata(world.now(), Arc::new(world.image.clone()));
-    world.pump();
-}
-
-fn add_partitions(world: &mut World, topic_id: Uuid, indexes: std::ops::Range<i32>) {
-    let record =
-        PartitionRecord { topic_id, replicas: vec![1], isr: vec![1], ..Default::default() };
-    publish(world, indexes.map(|partition_id| PartitionRecord { partition_id, ..record.clone() }));
-}
-
-fn add_topic(world: &mut World, name: &str, id: u128, partitions: i32) {
-    let topic_id = Uuid(id.to_be_bytes());
-    publish(world, [TopicRecord { name: name.into(), topic_id, ..Default::default() }]);
-    add_partitions(world, topic_id, 0..partitions);
 }
 
 fn internal(name: &str) -> TopicInfo {
@@ -121,7 +99,7 @@ fn assigned(response: &Response) -> Option<Vec<Task>> {
 
 /// The epoch, the tasks if they are sent, and the status codes.
 #[track_caller]
-fn shown(response: &Response) -> String {
+fn summary(response: &Response) -> String {
     assert_eq!(response.error_code, NONE, "{response:?}");
     let letter = |it: &Task| [b'0', b'a'][it.role as usize] + it.partition as u8;
     let tasks = assigned(response).map(|it| Vec::from_iter(it.iter().map(letter)));
@@ -132,12 +110,12 @@ fn shown(response: &Response) -> String {
 
 #[track_caller]
 fn join(world: &mut World, member: &str) -> String {
-    shown(&send(world, joining(member, vec![stateful()])))
+    summary(&send(world, joining(member, vec![stateful()])))
 }
 
 #[track_caller]
 fn beat(world: &mut World, member: &str, epoch: i32, owned: Option<&str>) -> String {
-    shown(&send(world, request(member, epoch, owned.map(tasks).as_deref())))
+    summary(&send(world, request(member, epoch, owned.map(tasks).as_deref())))
 }
 
 fn described(world: &mut World, group: &str) -> DescribedGroup {
@@ -150,14 +128,14 @@ fn described(world: &mut World, group: &str) -> DescribedGroup {
 fn the_first_assignment_waits_for_the_initial_delay_and_later_ones_for_the_interval() {
     let mut world = configured(|config| *config = StreamsConfig::default());
     assert_eq!(join(&mut world, "a"), "1 [] !5");
-    world.pass(2_999);
+    world.advance_ms(2_999);
     assert_eq!(join(&mut world, "b"), "1 [] !5");
-    world.pass(1);
+    world.advance_ms(1);
     assert_eq!(beat(&mut world, "a", 1, None), "3 [0]");
     beat(&mut world, "b", -1, None);
-    world.pass(999);
+    world.advance_ms(999);
     assert_eq!(beat(&mut world, "a", 3, None), "3 !5");
-    world.pass(1);
+    world.advance_ms(1);
     assert_eq!(beat(&mut world, "a", 3, None), "4 [01]");
     beat(&mut world, "a", -1, None);
     assert_eq!(join(&mut world, "c"), "5 [] !5");
@@ -169,13 +147,13 @@ fn members_that_stop_or_do_not_revoke_are_removed() {
     join(&mut world, "a");
     join(&mut world, "b");
     assert_eq!(beat(&mut world, "a", 2, None), "2 [0]");
-    world.pass(20_000);
+    world.advance_ms(20_000);
     assert_eq!(beat(&mut world, "b", 3, None), "4 [01]");
     let end = world.end;
-    world.pass(44_999);
+    world.advance_ms(44_999);
     assert_eq!(beat(&mut world, "b", 4, Some("01")), "4");
     assert_eq!(world.end, end, "a stable group writes nothing");
-    world.pass(45_000);
+    world.advance_ms(45_000);
     assert_eq!(described(&mut world, "g").group_state, "Empty");
 }
 
@@ -210,10 +188,10 @@ fn a_static_member_does_not_bring_a_task_into_a_process_that_has_it() {
         process_id: Some(process.into()),
         ..joining(member, vec![stateful()])
     };
-    assert_eq!(shown(&send(&mut world, restart("a", "old"))), "2 [01]");
+    assert_eq!(summary(&send(&mut world, restart("a", "old"))), "2 [01]");
     assert_eq!(join(&mut world, "b"), "3 [a]");
     send(&mut world, Request { instance_id: Some("i".into()), ..request("a", -2, None) });
-    assert_eq!(shown(&send(&mut world, restart("c", "b"))), "4 []");
+    assert_eq!(summary(&send(&mut world, restart("c", "b"))), "4 []");
     assert_eq!(beat(&mut world, "b", 3, Some("a")), "3 []");
     assert_eq!(beat(&mut world, "b", 3, Some("")), "4 [1]");
     assert_eq!(beat(&mut world, "c", 4, None), "4 [0]");
@@ -247,7 +225,7 @@ fn missing_internal_topics_are_defined_for_the_broker() {
         ..Default::default()
     };
     let reply = unwrap(world.round_trip(1, wrap(joining("a", vec![writer, reader]))));
-    assert_eq!(shown(&reply.response), "2 [] !3");
+    assert_eq!(summary(&reply.response), "2 [] !3");
     let topics = reply.missing_topics.unwrap();
     let topics = topics
         .iter()
@@ -309,8 +287,8 @@ fn a_large_assignment_is_computed_between_heartbeats() {
     let mut world = configured(|_| ());
     add_topic(&mut world, "wide", 2, 1_000);
     let first = send(&mut world, joining("a", (0..10).map(|id| reading(id, "wide")).collect()));
-    assert_eq!((shown(&first), first.heartbeat_interval_ms), ("1 [] !5".into(), 100));
-    world.pass(100);
+    assert_eq!((summary(&first), first.heartbeat_interval_ms), ("1 [] !5".into(), 100));
+    world.advance_ms(100);
     let second = send(&mut world, request("a", 1, None));
     assert_eq!((assigned(&second).unwrap().len(), second.heartbeat_interval_ms), (10_000, 5_000));
 }
@@ -351,7 +329,7 @@ fn reported_offsets_steer_the_assignment() {
             Request { task_offsets: Some(vec![offset]), ..joining("a", vec![stateful()]) },
         );
         join(&mut world, "b");
-        world.pass(1);
+        world.advance_ms(1);
         assert_eq!(beat(&mut world, "a", 1, None), format!("3 [{partition}]"));
     }
 }
@@ -392,13 +370,13 @@ fn a_group_is_reported_until_it_expires_with_its_offsets() {
     let mut world = configured(|config| config.membership.session_timeout.default_ms = i32::MAX);
     join(&mut world, "a");
     world.round_trip(9, commit("g", "a", 2, &[(TOPIC, 0, 5)]));
-    world.pass(world.config.offsets_retention_ms + 600_000);
+    world.advance_ms(world.config.offsets_retention_ms + 600_000);
     let (report, _) = report::report(&world, 100, Default::default());
     let rows = report.listed.iter().map(|it| (it.kind, it.state, it.members, it.offsets.len()));
     assert_eq!(Vec::from_iter(rows), [("streams", "Stable", 1, 1)]);
     assert_eq!(report::counters(&world).streams_rebalances, 1);
     beat(&mut world, "a", -1, None);
-    world.pass(600_000);
+    world.advance_ms(600_000);
     world.restart();
     assert!(list(&mut world, &[], &[]).is_empty());
 }

@@ -106,7 +106,7 @@ fn run(seed: u64) {
                 threads[slot].apply(random.chance(50));
             }
         }
-        world.pass(5);
+        world.advance_ms(5);
         check_exclusive(&threads, seed);
     }
     for _ in 0..10 {
@@ -115,7 +115,7 @@ fn run(seed: u64) {
             thread.heartbeat(&mut world, false);
             thread.apply(true);
         }
-        world.pass(20);
+        world.advance_ms(20);
         check_exclusive(&threads, seed);
     }
     let running: usize = threads.iter().map(|it| it.running.len()).sum();
