@@ -5,7 +5,7 @@ use bytes::Bytes;
 use protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use protocol::{DeleteRecordsRequest, ErrorCode};
 
-use super::{by_topic, decode_response, frame, sample_matching, tolerate, version};
+use super::{by_topic, decode_response, frame, sample_matching, take_requested, tolerate, version};
 use crate::checkers::watermark::Floor;
 use crate::history::{History, TopicHistory};
 use crate::ids::TopicPartition;
@@ -81,11 +81,8 @@ impl DeleteRecords {
             let index = history.by_name(&topic.name);
             for partition in &topic.partitions {
                 let tp = index.map(|topic| (topic, partition.partition_index as usize));
-                let requested = remaining.iter().position(|(requested, ..)| Some(*requested) == tp);
-                let Some(requested) = requested else {
-                    return Err(Violation(format!("{partition:?} was not requested")));
-                };
-                let (tp, before, floor) = remaining.swap_remove(requested);
+                let (tp, before, floor) =
+                    take_requested(&mut remaining, partition, |it| Some(it.0) == tp)?;
                 let low_watermark = partition.low_watermark;
                 let name = history.name(tp);
                 let known = history.partition(tp);

@@ -8,7 +8,7 @@ use protocol::fetch_request::{FetchPartition, FetchTopic};
 use protocol::fetch_response::PartitionData;
 use protocol::{ErrorCode, FetchRequest, Records};
 
-use super::{by_topic, decode_response, frame, sample_partitions, tolerate};
+use super::{by_topic, decode_response, frame, sample_partitions, take_requested, tolerate};
 use crate::checkers::watermark::Floor;
 use crate::checkers::{contiguity, durability};
 use crate::history::{History, Outcome, RecordId};
@@ -64,24 +64,10 @@ impl Fetch {
             let partition = &history.topics[tp.0].partitions[tp.1];
             (tp, offset, Floor::of(partition))
         });
-        let topics = by_topic(from.to_vec()).into_iter().map(|(topic, partitions)| FetchTopic {
-            topic: history.topics[topic].name.as_str().into(),
-            topic_id: history.topics[topic].id.unwrap_or_default(),
-            partitions: partitions
-                .into_iter()
-                .map(|(partition, fetch_offset)| FetchPartition {
-                    partition: partition as i32,
-                    fetch_offset,
-                    partition_max_bytes: bytes_max,
-                    ..FetchPartition::default()
-                })
-                .collect(),
-            ..FetchTopic::default()
-        });
         let request = FetchRequest {
             max_wait_ms: wait_ms,
             min_bytes: 1,
-            topics: topics.collect(),
+            topics: fetch_topics(history, from.to_vec(), bytes_max),
             ..FetchRequest::default()
         };
         Self { version, cycle: history.cycle, partitions: partitions.collect(), request }
@@ -107,11 +93,8 @@ impl Fetch {
             let index = history.by_name_or_id(self.version >= 13, &topic.topic, topic.topic_id);
             for data in &topic.partitions {
                 let tp = index.map(|topic| (topic, data.partition_index as usize));
-                let requested = remaining.iter().position(|(requested, ..)| Some(*requested) == tp);
-                let Some(requested) = requested else {
-                    return Err(Violation(format!("{data:?} was not requested")));
-                };
-                let (tp, offset, floor) = remaining.swap_remove(requested);
+                let (tp, offset, floor) =
+                    take_requested(&mut remaining, data, |it| Some(it.0) == tp)?;
                 let next =
                     classify_partition(self.version, self.cycle, data, history, tp, offset, floor)?;
                 match next {
@@ -128,6 +111,27 @@ impl Fetch {
         }
         ensure(remaining.is_empty(), || format!("Fetch omits {remaining:?}"))
     }
+}
+
+/// The topics of a request that reads each partition from the given offset.
+pub(super) fn fetch_topics(
+    history: &History,
+    from: Vec<(TopicPartition, i64)>,
+    partition_max_bytes: i32,
+) -> Vec<FetchTopic> {
+    let partition = |(index, fetch_offset): (usize, i64)| FetchPartition {
+        partition: index as i32,
+        fetch_offset,
+        partition_max_bytes,
+        ..FetchPartition::default()
+    };
+    let topics = by_topic(from).into_iter().map(|(topic, partitions)| FetchTopic {
+        topic: history.topics[topic].name.as_str().into(),
+        topic_id: history.topics[topic].id.unwrap_or_default(),
+        partitions: partitions.into_iter().map(partition).collect(),
+        ..FetchTopic::default()
+    });
+    topics.collect()
 }
 
 /// A consumer's position after a fetch.

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use base::Random;
 use bytes::Bytes;
-use protocol::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use protocol::fetch_request::ForgottenTopic;
 use protocol::fetch_response::PartitionData;
 use protocol::{ErrorCode, FetchRequest, Records};
 
-use super::fetch::{Next, classify_partition};
-use super::{ClientState, by_topic, decode_response, frame, sample_partitions, tolerate};
+use super::fetch::{Next, classify_partition, fetch_topics};
+use super::{ClientState, decode_response, frame, sample_partitions, tolerate};
 use crate::checkers::watermark::Floor;
 use crate::history::History;
 use crate::ids::{Incarnation, PowerCycle, TopicPartition};
@@ -150,21 +150,7 @@ impl FetchSession {
             cached.sent_offset = cached.offset;
             (tp, cached.offset)
         });
-        let changed = by_topic(changed.collect()).into_iter();
-        let topics = changed.map(|(topic, partitions)| FetchTopic {
-            topic: history.topics[topic].name.as_str().into(),
-            topic_id: history.topics[topic].id.unwrap_or_default(),
-            partitions: partitions
-                .into_iter()
-                .map(|(partition, fetch_offset)| FetchPartition {
-                    partition: partition as i32,
-                    fetch_offset,
-                    partition_max_bytes: PARTITION_BYTES_MAX,
-                    ..FetchPartition::default()
-                })
-                .collect(),
-            ..FetchTopic::default()
-        });
+        let topics = fetch_topics(history, changed.collect(), PARTITION_BYTES_MAX);
         let forgotten = forgotten.map(|(topic, partition)| ForgottenTopic {
             topic: history.topics[topic].name.as_str().into(),
             topic_id: history.topics[topic].id.unwrap_or_default(),
@@ -175,7 +161,7 @@ impl FetchSession {
             min_bytes: 1,
             session_id: session.id,
             session_epoch: session.epoch,
-            topics: topics.collect(),
+            topics,
             forgotten_topics_data: forgotten.into_iter().collect(),
             ..FetchRequest::default()
         };

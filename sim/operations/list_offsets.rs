@@ -6,7 +6,7 @@ use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::list_offsets_response::ListOffsetsPartitionResponse;
 use protocol::{ErrorCode, ListOffsetsRequest};
 
-use super::{by_topic, decode_response, frame, sample_matching, tolerate, version};
+use super::{by_topic, decode_response, frame, sample_matching, take_requested, tolerate, version};
 use crate::checkers::watermark::Floor;
 use crate::history::History;
 use crate::ids::TopicPartition;
@@ -74,11 +74,7 @@ impl ListOffsets {
             let index = history.by_name(&topic.name);
             for partition in &topic.partitions {
                 let tp = index.map(|topic| (topic, partition.partition_index as usize));
-                let requested = remaining.iter().position(|(requested, _)| Some(*requested) == tp);
-                let Some(requested) = requested else {
-                    return Err(Violation(format!("{partition:?} was not requested")));
-                };
-                let (tp, floor) = remaining.swap_remove(requested);
+                let (tp, floor) = take_requested(&mut remaining, partition, |it| Some(it.0) == tp)?;
                 let name = history.name(tp);
                 self.classify_partition(history, tp, floor, partition)
                     .map_err(|violation| Violation(format!("{name}: {violation}")))?;

@@ -331,6 +331,18 @@ impl Naming {
     }
 }
 
+/// Removes the entry of the request that a partition's `result` belongs to.
+fn take_requested<T>(
+    remaining: &mut Vec<T>,
+    result: &impl std::fmt::Debug,
+    is_match: impl Fn(&T) -> bool,
+) -> Result<T, Violation> {
+    match remaining.iter().position(is_match) {
+        Some(index) => Ok(remaining.swap_remove(index)),
+        None => Err(Violation(format!("{result:?} was not requested"))),
+    }
+}
+
 /// Groups partitions by their topic, in order.
 fn by_topic<T>(partitions: Vec<(TopicPartition, T)>) -> Vec<(usize, Vec<(usize, T)>)> {
     let mut topics: Vec<(usize, Vec<(usize, T)>)> = Vec::new();

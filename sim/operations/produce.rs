@@ -6,7 +6,7 @@ use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{ErrorCode, ProduceRequest, Records};
 use records::{BatchBuilder, Compression, NewRecord, RecordHeader};
 
-use super::{by_topic, decode_response, frame, sample_partitions, tolerate};
+use super::{by_topic, decode_response, frame, sample_partitions, take_requested, tolerate};
 use crate::checkers::durability;
 use crate::checkers::watermark::Floor;
 use crate::history::{History, Outcome, RecordId, SentBatch, has_tombstones};
@@ -94,11 +94,8 @@ impl Produce {
             let index = history.by_name_or_id(self.version >= 13, &topic.name, topic.topic_id);
             for partition in &topic.partition_responses {
                 let tp = index.map(|topic| (topic, partition.index as usize));
-                let requested = remaining.iter().position(|(requested, ..)| Some(*requested) == tp);
-                let Some(requested) = requested else {
-                    return Err(Violation(format!("{partition:?} was not requested")));
-                };
-                let (tp, batch, floor) = remaining.swap_remove(requested);
+                let (tp, batch, floor) =
+                    take_requested(&mut remaining, partition, |it| Some(it.0) == tp)?;
                 if partition.error_code == ErrorCode::NONE {
                     self.acknowledged(history, tp, batch, floor, partition.base_offset)?;
                 } else {

@@ -1,8 +1,8 @@
-//! A data shard as a machine: its connections, its routing, and the Produce and Fetch APIs.
+//! The part of a broker that runs on one core (a data shard): it serves client connections, handles
+//! Produce and Fetch, and routes I/O events to the other components.
 //!
 //! The replicas are in `broker_core` and the other components in `broker_services`. `broker_apis`
-//! adds the remaining APIs. Nothing here waits, and the quorum shard makes the controller's
-//! decisions.
+//! adds the remaining APIs. Deliberately absent: I/O, and the controller, which runs in `quorum`.
 
 #![allow(
     missing_docs,

@@ -187,7 +187,7 @@ fn setup(settings: &str) -> Setup {
         config: Arc::new(BrokerConfig::parse(text.as_bytes()).expect("a valid config")),
         log_directories: ["/a", "/b"].into_iter().zip(DIRECTORY_IDS).map(directory).collect(),
         dirty_bytes_max: 256 << 20,
-        coordinator_requests_max: Setup::CALLS_MAX,
+        coordinator_requests_max: Setup::PENDING_REQUESTS_MAX,
         report_interval: None,
         listeners: Arc::new([ListenerSetup {
             name: "PLAINTEXT".into(),

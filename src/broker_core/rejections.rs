@@ -1,7 +1,7 @@
 //! Keeps the batches of an idempotent producer in order after one of them was rejected
 //! (decision 0008).
 //!
-//! A producer pipelines its batches, and two things can go wrong with those behind a rejected one.
+//! A producer pipelines its batches, and two things can go wrong with those after a rejected one.
 //! A log that does not know the producer accepts any sequence, and the client then takes the
 //! rejected batch for delivered. A log that knows it returns OUT_OF_ORDER_SEQUENCE_NUMBER, and
 //! librdkafka then bumps its epoch, which duplicates the batches in flight to other partitions. So
@@ -16,11 +16,11 @@ use protocol::ErrorCode;
 use records::{BatchHeader, increment_sequence};
 
 /// Remembered rejections per table. Beyond the limit, a rejection blocks its whole scope for
-/// [`HOLD`].
+/// [`BLOCK_TIME`].
 const REJECTIONS_MAX: usize = 1 << 16;
 /// How long a rejection blocks every later sequence. It cannot block them for good, because the
 /// producer may have continued on another broker. The direct successor is blocked for longer.
-const HOLD: Duration = Duration::from_secs(5);
+const BLOCK_TIME: Duration = Duration::from_secs(5);
 /// How long a rejection is kept: longer than a batch stays in flight by default.
 const RETENTION: Duration = Duration::from_secs(120);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,7 +31,7 @@ pub struct BatchSequence {
     producer_id: ProducerId,
     epoch: ProducerEpoch,
     first: i32,
-    /// The first sequence of the batch behind it.
+    /// The first sequence of the batch after it.
     next: i32,
 }
 
@@ -52,12 +52,13 @@ impl BatchSequence {
     }
 }
 
-/// The latest rejection of each producer at each destination. A destination is a scope `S`, of
-/// which there are few, and a partition `P` within it.
+/// The latest rejection of each producer and partition. The scope `S` is what gets blocked as a
+/// whole if the table is full: a connection on the shard that serves it, or a partition on the
+/// shard that owns it. `P` identifies the partition if `S` does not.
 #[derive(Debug)]
 pub struct Rejections<S, P = ()> {
     entries: Map<(S, P, ProducerId), Rejection>,
-    /// Scopes with a rejection that did not fit, and the end of their hold.
+    /// Scopes with a rejection that did not fit, and until when they are blocked.
     overflowed: Map<S, Instant>,
     limit: usize,
     next_expiry: Instant,
@@ -69,7 +70,7 @@ struct Rejection {
     /// The sequence that the producer must resend, and when that was rejected.
     first: i32,
     rejected_at: Instant,
-    /// The sequence behind the batch that was rejected last.
+    /// The sequence after the batch that was rejected last.
     next: i32,
     is_retriable: bool,
 }
@@ -98,17 +99,17 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
         match self.entries.get_mut(&key) {
             // A fenced producer must not displace its successor.
             Some(old) if old.epoch > epoch => {}
-            Some(old) if old.holds(now, batch) => old.next = next,
+            Some(old) if old.blocks(now, batch) => old.next = next,
             Some(old) => *old = new,
             None if has_room => drop(self.entries.insert(key, new)),
-            None => drop(self.overflowed.entry(at.0).or_insert(now + HOLD)),
+            None => drop(self.overflowed.entry(at.0).or_insert(now + BLOCK_TIME)),
         }
     }
 
     /// The result of a batch that would overtake a rejected one.
     pub fn check(&self, now: Instant, at: (S, P), batch: BatchSequence) -> Option<Appended> {
         let is_retriable = match self.entries.get(&(at.0, at.1, batch.producer_id)) {
-            Some(it) if it.holds(now, batch) || it.precedes(batch) => it.is_retriable,
+            Some(it) if it.blocks(now, batch) || it.precedes(batch) => it.is_retriable,
             _ if batch.first != 0 && self.overflowed.get(&at.0).is_some_and(|it| now < *it) => true,
             _ => return None,
         };
@@ -130,7 +131,7 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
     fn expire(&mut self, now: Instant) {
         if self.next_expiry <= now {
             self.next_expiry = now + EXPIRY_INTERVAL;
-            let kept_for = if self.entries.len() < self.limit { RETENTION } else { HOLD };
+            let kept_for = if self.entries.len() < self.limit { RETENTION } else { BLOCK_TIME };
             self.entries.retain(|_, it| now < it.rejected_at + kept_for);
             self.overflowed.retain(|_, until| now < *until);
         }
@@ -138,13 +139,13 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
 }
 
 impl Rejection {
-    /// Whether the batch comes later than the one to resend, and the hold has not ended.
-    fn holds(&self, now: Instant, batch: BatchSequence) -> bool {
+    /// Whether the batch comes later than the one to resend, and [`BLOCK_TIME`] has not elapsed.
+    fn blocks(&self, now: Instant, batch: BatchSequence) -> bool {
         // Sequences wrap at 2^31.
         let distance = batch.first.wrapping_sub(self.first) & i32::MAX;
         self.epoch == batch.epoch
             && (1..1 << 30).contains(&distance)
-            && now < self.rejected_at + HOLD
+            && now < self.rejected_at + BLOCK_TIME
     }
 
     /// Whether the batch directly follows the one that was rejected last.
@@ -204,7 +205,7 @@ mod tests {
         let mut table = Rejections::default();
         table.record(Instant::ZERO, (0, ()), batch(1, 0, 0), FULL);
         assert_eq!(send(&mut table, Instant::ZERO, batch(1, 0, 100)), RETRY);
-        let later = Instant::ZERO + HOLD;
+        let later = Instant::ZERO + BLOCK_TIME;
         let results = [102, 104, 100, 102].map(|it| send(&mut table, later, batch(1, 0, it)));
         assert_eq!(results, [RETRY, RETRY, None, None]);
 
@@ -221,7 +222,7 @@ mod tests {
         assert_eq!(table.entries.len(), 1);
         assert_eq!([2, 0].map(|it| send(&mut table, now, batch(2, 0, it))), [RETRY, None]);
         assert!(table.check(now, (2, ()), batch(2, 0, 2)).is_none());
-        assert_eq!(send(&mut table, now + HOLD, batch(3, 0, 6)), None);
+        assert_eq!(send(&mut table, now + BLOCK_TIME, batch(3, 0, 6)), None);
         assert!(table.is_empty());
     }
 }

@@ -54,7 +54,7 @@ impl Setup {
     /// The data shard that accepts connections, registers the broker and writes the checkpoints.
     pub const PRIMARY: ShardId = ShardId(0);
     /// The production value of [`Setup::coordinator_requests_max`].
-    pub const CALLS_MAX: usize = 1 << 16;
+    pub const PENDING_REQUESTS_MAX: usize = 1 << 16;
 
     /// Whether this is the [primary](Self::PRIMARY) shard.
     pub fn is_primary(&self) -> bool {

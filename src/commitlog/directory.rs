@@ -319,7 +319,7 @@ impl Directory {
         let reading = self.reading.expect("the directory is being read");
         let next = match reading {
             Reading::Listing => {
-                self.take_listing(outcome)?;
+                self.on_listing(outcome)?;
                 self.read_topic_ids(0, 0, out);
                 return Ok(());
             }
@@ -392,7 +392,7 @@ impl Directory {
         out.push(FileEffect::Read { token, file, position: 0, length: TEXT_BYTES_MAX });
     }
 
-    fn take_listing(&mut self, outcome: FileOutcome) -> Result<(), IoError> {
+    fn on_listing(&mut self, outcome: FileOutcome) -> Result<(), IoError> {
         for entry in outcome.listed()?.into_iter().filter(|entry| entry.is_directory) {
             match parse_directory_name(&entry.name) {
                 DirectoryName::Log(partition) => self.found.logs.push((partition, None)),

@@ -279,7 +279,7 @@ impl Recovery {
             Stage::Listing => return self.on_listing(now, &outcome.listed()?, out),
             Stage::Swapping(swap) => return self.on_swap(swap, outcome, out),
             Stage::ReadingEpochs => {
-                self.take_epochs(&found_text(outcome)?);
+                self.on_epochs(&found_text(outcome)?);
                 return self.read_metadata(now, out);
             }
             Stage::ReadingMetadata => {
@@ -299,7 +299,7 @@ impl Recovery {
                 }
                 self.stage = Stage::WritingMetadata(file);
             }
-            Stage::LoadingAborted(files) => return self.take_aborted(now, files, outcome, out),
+            Stage::LoadingAborted(files) => return self.on_aborted(now, files, outcome, out),
             Stage::LoadingOffsets(files) => {
                 let offsets = found_bytes(outcome)?;
                 self.read(&files, names::TIME_INDEX, INDEX_BYTES_MAX, out);
@@ -352,7 +352,7 @@ impl Recovery {
             self.note(Case::CompactionInterrupted, format_args!("{swap}"));
             swap.begin(out);
             self.stage = Stage::Swapping(Box::new(swap));
-        } else if let Some(message) = self.take_listing(entries) {
+        } else if let Some(message) = self.classify_files(entries) {
             return Ok(Progress::Unreadable(message));
         } else {
             return self.read_epochs(now, out);
@@ -508,7 +508,7 @@ impl Recovery {
     }
 
     /// Loads a segment's `.txnindex`, or recovers the segment if that is unreadable.
-    fn take_aborted(
+    fn on_aborted(
         &mut self,
         now: Now,
         mut files: SegmentFiles,
@@ -617,7 +617,7 @@ impl Recovery {
         out: &mut Out,
     ) -> IoResult<Progress> {
         let Some(files) = self.waiting.pop_back() else {
-            return self.take_segment(now, *walk, out);
+            return self.on_segment(now, *walk, out);
         };
         let segment = files.segment(&self.params.directory, 0);
         // Kafka would continue after the gap, so the records that it would serve are kept.
@@ -630,7 +630,7 @@ impl Recovery {
     }
 
     /// Adds a segment to the log, truncated to its valid batches.
-    fn take_segment(&mut self, now: Now, mut walk: Walk, out: &mut Out) -> IoResult<Progress> {
+    fn on_segment(&mut self, now: Now, mut walk: Walk, out: &mut Out) -> IoResult<Progress> {
         let bytes = u32::try_from(walk.valid_bytes).expect("oversized segments were rejected");
         let mut segment = walk.files.segment(&self.params.directory, bytes);
         segment.log = walk.log;

@@ -32,17 +32,6 @@ fn fixture() -> Disk {
     harness::kafka_log("small-0")
 }
 
-fn fixture_batches() -> Vec<Batch> {
-    let mut batches = Vec::new();
-    for (path, content) in fixture().files {
-        if path.extension().is_some_and(|extension| extension == "log") {
-            let read = Batches::new(Bytes::from(content));
-            batches.extend(read.map(|batch| batch.expect("Kafka wrote it")));
-        }
-    }
-    batches
-}
-
 fn read_at(offset: i64, bytes_max: u32) -> ReadRequest {
     ReadRequest { offset: Offset(offset), up_to: Offset(i64::MAX), bytes_max, at_least_one: true }
 }
@@ -50,7 +39,7 @@ fn read_at(offset: i64, bytes_max: u32) -> ReadRequest {
 #[test]
 fn appends_produce_the_same_files_as_kafka() {
     let mut bench = Bench::create(fixture_config());
-    for batch in fixture_batches() {
+    for batch in fixture().batches() {
         bench.log.append(bench.now, &[appended(&batch)]).expect("there is room");
         bench.run();
     }
@@ -61,7 +50,7 @@ fn appends_produce_the_same_files_as_kafka() {
 #[test]
 fn one_turn_with_many_rolls_makes_the_same_files() {
     let mut bench = Bench::create(fixture_config());
-    let all: Vec<_> = fixture_batches().iter().map(appended).collect();
+    let all: Vec<_> = fixture().batches().iter().map(appended).collect();
     bench.log.append(bench.now, &all).expect("there is room");
     assert_eq!(bench.log.written_end_offset(), Offset(0));
     bench.run();
@@ -127,7 +116,7 @@ fn a_padded_kafka_index_is_not_corrupt() {
 fn recovery_truncates_at_the_first_invalid_byte() {
     let file = Bench::path("00000000000000000276.log");
     let whole = fixture().files[&file].clone();
-    let last = fixture_batches().pop().expect("there are some");
+    let last = fixture().batches().pop().expect("there are some");
     let last_at = whole.len() - last.size();
     let before_last = last.header().base_offset;
     type Corruption = fn(&mut Vec<u8>, usize);
@@ -205,7 +194,7 @@ fn unreadable_metadata_is_refused() {
 
 #[test]
 fn every_offset_of_a_kafka_log_is_readable() {
-    let batches = fixture_batches();
+    let batches = fixture().batches();
     let mut bench = Bench::open(fixture(), fixture_config(), clean());
     for offset in 0..FIXTURE_END.0 {
         let plan = bench.read(read_at(offset, 1)).expect("it is there");
@@ -686,7 +675,7 @@ fn segments_roll_by_size_time_and_offset() {
 
 #[test]
 fn timestamps_are_found_as_kafka_finds_them() {
-    let batches = fixture_batches();
+    let batches = fixture().batches();
     let mut all = Vec::new();
     for batch in &batches {
         let mut reader = batch.records(1 << 20).expect("its codec is known");
@@ -877,7 +866,7 @@ fn retention_by_size_and_by_age() {
 
 #[test]
 fn truncation_works_at_every_batch() {
-    let batches = fixture_batches();
+    let batches = fixture().batches();
     for kept in [0, 1, 7, 30, batches.len() - 1] {
         let offset = batches[kept].header().base_offset;
         let mut bench = Bench::open(fixture(), fixture_config(), clean());
@@ -971,7 +960,7 @@ fn a_log_is_deleted_with_a_delay() {
 #[test]
 fn deletion_waits_for_effects_in_flight() {
     let mut bench = Bench::create(fixture_config());
-    let all: Vec<_> = fixture_batches().iter().map(appended).collect();
+    let all: Vec<_> = fixture().batches().iter().map(appended).collect();
     bench.log.append(bench.now, &all).expect("there is room");
     bench.log.flush_turn(bench.now, &mut bench.out);
     let under_way = bench.out.len();
@@ -1496,7 +1485,7 @@ fn segments_after_the_end_are_deleted_durably_newest_first() {
     assert_eq!(taken[..wanted.len()], wanted[..], "when it is recovered");
 
     let mut bench = Bench::open(fixture(), fixture_config(), clean());
-    let batches = fixture_batches().into_iter().map(|batch| batch.header().base_offset);
+    let batches = fixture().batches().into_iter().map(|batch| batch.header().base_offset);
     let within = batches.filter(|base| *base > Offset(last_kept)).min().expect("it has several");
     bench.log.truncate_to(bench.now, within, &mut bench.out, &mut bench.events);
     let taken = renames_and_truncations(&mut bench);

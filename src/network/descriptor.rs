@@ -1,6 +1,6 @@
 //! Everything that the server needs to know about an API, in one value.
 
-use acl::{Access, Operation, Permission, Resource};
+use acl::{Access, Permission, Resource};
 use base::Duration;
 use bytes::Bytes;
 use protocol::{ApiKey, ErrorCode, Listener, Request, RequestFrame, Str};
@@ -147,11 +147,6 @@ impl ApiDescriptor {
         let needed: Vec<_> = self.authorization.iter().map(|(it, _)| format!("{it:?}")).collect();
         let message = format!("{} requires {} on the cluster.", self.key, needed.join(" or "));
         self.error_response(frame, ErrorCode::CLUSTER_AUTHORIZATION_FAILED, Some(&message))
-    }
-
-    /// Whether only cluster members may send it.
-    pub fn is_cluster_action(&self) -> bool {
-        self.authorization == [(Operation::ClusterAction, Resource::Cluster)]
     }
 
     /// Whether it must make progress however much clients send.

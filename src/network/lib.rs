@@ -1,6 +1,6 @@
-//! Requests and responses on connections.
+//! The connection layer of the Kafka protocol: framing, authentication and flow control.
 //!
-//! The [`Server`] runs the connections that others have opened, for brokers and controllers alike:
+//! The [`Server`] manages the inbound connections of brokers and controllers alike:
 //! it splits streams into requests, admits them within a memory budget and sends responses in
 //! order. An [`ApiDescriptor`] tells it about each API. [`Peers`] are outbound connections.
 //!

@@ -134,7 +134,7 @@ fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId) -> Setup {
         sasl: plan.sasl.clone(),
         log_directories: Arc::clone(&plan.log_directories),
         dirty_bytes_max: plan.dirty_bytes_max,
-        coordinator_requests_max: Setup::CALLS_MAX,
+        coordinator_requests_max: Setup::PENDING_REQUESTS_MAX,
         listeners: Arc::clone(&plan.listeners),
         report_interval: plan.report_interval,
     }

@@ -142,11 +142,11 @@ impl Cluster {
             random: Random::new(self.starts),
             ..crate::testing::params()
         });
-        let seats = vec![
+        let machines = vec![
             PinnedMachine { core: 0, machine: Box::new(shard) },
             PinnedMachine { core: 1, machine: Box::new(quorum) },
         ];
-        self.world.start(self.node, seats);
+        self.world.start(self.node, machines);
         received
     }
 

@@ -278,8 +278,8 @@ impl Validator {
     #[inline(always)]
     fn record(&mut self, head: Head) {
         let timestamp = self.context.timestamp(head.timestamp_delta);
-        if let Some(why) = self.reject(&head, timestamp) {
-            self.errors.push(RecordError { index: self.index, reason: why });
+        if let Some(reason) = self.reject(&head, timestamp) {
+            self.errors.push(RecordError { index: self.index, reason });
         }
         self.max_timestamp = self.max_timestamp.max(timestamp);
         self.offsets_contiguous &= head.offset_delta as u32 == self.index;

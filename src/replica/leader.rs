@@ -96,9 +96,9 @@ impl Follower {
     }
 
     /// Whether this is its last recorded Fetch, and the leader's log ended there at that time.
-    fn reached_end_with(&self, fetched: FollowerFetch) -> bool {
-        (self.end, self.leader_end) == (fetched.offset, fetched.offset)
-            && (self.log_start, self.broker_epoch) == (fetched.log_start, fetched.broker_epoch)
+    fn reached_end_with(&self, fetch: FollowerFetch) -> bool {
+        (self.end, self.leader_end) == (fetch.offset, fetch.offset)
+            && (self.log_start, self.broker_epoch) == (fetch.log_start, fetch.broker_epoch)
     }
 
     /// Whether the follower is at the log end, or was within `lag_max`.
@@ -264,24 +264,24 @@ impl Leader {
     pub fn record_fetch(
         &mut self,
         now: Instant,
-        fetched: FollowerFetch,
+        fetch: FollowerFetch,
         leader_end: Offset,
     ) -> Result<(), InvalidFollower> {
-        let follower = self.followers.get_mut(&fetched.node).ok_or(InvalidFollower::Unknown)?;
-        if fetched.broker_epoch != NO_BROKER_EPOCH && fetched.broker_epoch < follower.broker_epoch {
+        let follower = self.followers.get_mut(&fetch.node).ok_or(InvalidFollower::Unknown)?;
+        if fetch.broker_epoch != NO_BROKER_EPOCH && fetch.broker_epoch < follower.broker_epoch {
             return Err(InvalidFollower::Stale);
         }
-        let caught_up_at = if fetched.offset >= leader_end {
+        let caught_up_at = if fetch.offset >= leader_end {
             Some(now)
-        } else if fetched.offset >= follower.leader_end {
+        } else if fetch.offset >= follower.leader_end {
             Some(follower.fetched_at)
         } else {
             None
         };
         *follower = Follower {
-            end: fetched.offset,
-            log_start: fetched.log_start,
-            broker_epoch: fetched.broker_epoch,
+            end: fetch.offset,
+            log_start: fetch.log_start,
+            broker_epoch: fetch.broker_epoch,
             fetched_at: now,
             leader_end,
             caught_up_at: caught_up_at.max(follower.caught_up_at),
@@ -291,19 +291,19 @@ impl Leader {
 
     /// Whether repeating this Fetch at the log end can change nothing but the follower's times:
     /// it is recorded, the whole ISR has reached its offset, and no change is pending.
-    pub fn is_settled(&self, fetched: FollowerFetch) -> bool {
-        let is_level = |node| self.followers.get(node).is_none_or(|it| it.end == fetched.offset);
+    pub fn is_fetch_redundant(&self, fetch: FollowerFetch) -> bool {
+        let is_at_offset = |node| self.followers.get(node).is_none_or(|it| it.end == fetch.offset);
         self.pending.is_none()
-            && self.isr.contains(&fetched.node)
-            && self.isr.iter().all(is_level)
-            && self.followers.get(&fetched.node).is_some_and(|it| it.reached_end_with(fetched))
+            && self.isr.contains(&fetch.node)
+            && self.isr.iter().all(is_at_offset)
+            && self.followers.get(&fetch.node).is_some_and(|it| it.reached_end_with(fetch))
     }
 
     /// Records afterwards that a follower kept repeating a Fetch at the log end until `last_at`.
     /// Does nothing if another Fetch, or its removal from the ISR, was recorded since.
-    pub fn record_repeated_fetch(&mut self, last_at: Instant, fetched: FollowerFetch) {
-        if let Some(follower) = self.followers.get_mut(&fetched.node)
-            && follower.reached_end_with(fetched)
+    pub fn record_repeated_fetch(&mut self, last_at: Instant, fetch: FollowerFetch) {
+        if let Some(follower) = self.followers.get_mut(&fetch.node)
+            && follower.reached_end_with(fetch)
         {
             follower.fetched_at = follower.fetched_at.max(last_at);
             follower.caught_up_at = follower.caught_up_at.max(Some(last_at));
@@ -319,7 +319,7 @@ impl Leader {
         now: Instant,
         leader_end: Offset,
         isr_min: usize,
-        may_join: impl Fn(NodeId, i64) -> bool,
+        is_eligible: impl Fn(NodeId, i64) -> bool,
     ) -> Option<Offset> {
         if self.is_under_min_isr(isr_min) {
             return None;
@@ -327,7 +327,7 @@ impl Leader {
         let counts = |node: &NodeId, follower: &Follower| {
             let is_caught_up = || follower.is_caught_up(now, leader_end, self.lag_max);
             self.is_in_maximal_isr(*node)
-                || (is_caught_up() && may_join(*node, follower.broker_epoch))
+                || (is_caught_up() && is_eligible(*node, follower.broker_epoch))
         };
         let mut lowest = leader_end;
         for (node, follower) in self.followers.iter() {
@@ -376,14 +376,14 @@ impl Leader {
         now: Instant,
         node: NodeId,
         high_watermark: Offset,
-        may_join: impl Fn(NodeId, i64) -> bool,
+        is_eligible: impl Fn(NodeId, i64) -> bool,
     ) -> Option<IsrChange> {
         if self.pending.is_some() || self.isr.contains(&node) {
             return None;
         }
         let follower = self.followers.get_mut(&node)?;
         let has_caught_up = follower.end >= high_watermark.max(self.epoch_start);
-        if !has_caught_up || !may_join(node, follower.broker_epoch) {
+        if !has_caught_up || !is_eligible(node, follower.broker_epoch) {
             return None;
         }
         // A new member gets the full lag time to reach the log end before it can be removed.
@@ -490,8 +490,8 @@ mod tests {
     fn fetch(leader: &mut Leader, seconds: u64, node: i32, offset: i64, end: i64) {
         let node = NodeId(node);
         let (offset, log_start) = (Offset(offset), Offset(0));
-        let fetched = FollowerFetch { node, broker_epoch: 100, offset, log_start };
-        leader.record_fetch(at(seconds), fetched, Offset(end)).expect("valid fetch");
+        let fetch = FollowerFetch { node, broker_epoch: 100, offset, log_start };
+        leader.record_fetch(at(seconds), fetch, Offset(end)).expect("valid fetch");
     }
 
     fn isr_of(change: Option<IsrChange>) -> Option<Vec<i32>> {
@@ -508,11 +508,11 @@ mod tests {
             (&[1, 2], (20, 20), true, Some(20)),
             (&[1], (20, 20), true, None),
         ];
-        for (isr, (second, third), may_join, expected) in table {
+        for (isr, (second, third), is_eligible, expected) in table {
             let mut leader = leader(isr);
             fetch(&mut leader, 1, 2, second, 20);
             fetch(&mut leader, 1, 3, third, 20);
-            let found = leader.high_watermark(at(1), Offset(20), 2, |_, _| may_join);
+            let found = leader.high_watermark(at(1), Offset(20), 2, |_, _| is_eligible);
             assert_eq!(found, expected.map(Offset), "{isr:?} {second} {third}");
         }
         let mut leader = leader(&[1, 2]);
@@ -601,8 +601,8 @@ mod tests {
         fetch(&mut leader, 1, 2, 15, 20);
         let mut again = |node, broker_epoch| {
             let (offset, log_start) = (Offset(20), Offset(0));
-            let fetched = FollowerFetch { node: NodeId(node), broker_epoch, offset, log_start };
-            leader.record_fetch(at(2), fetched, Offset(20))
+            let fetch = FollowerFetch { node: NodeId(node), broker_epoch, offset, log_start };
+            leader.record_fetch(at(2), fetch, Offset(20))
         };
         assert_eq!(again(2, 99), Err(InvalidFollower::Stale));
         assert_eq!(again(4, 100), Err(InvalidFollower::Unknown));

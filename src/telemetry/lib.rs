@@ -1,4 +1,4 @@
-//! What the shards measure, and the reports in which it leaves them (decision 0032).
+//! The counters, histograms and state snapshots behind metrics and the console (decision 0032).
 //!
 //! Each shard counts in its own memory and periodically publishes an immutable [`DataReport`] or
 //! [`QuorumReport`]. A reader on another thread combines the latest ones in a [`NodeReport`].

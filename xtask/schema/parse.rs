@@ -115,11 +115,11 @@ fn fields(lines: &[Line<'_>]) -> Result<Vec<Field>, String> {
 fn field(content: &str, fields: Vec<Field>) -> Result<Field, String> {
     let (name, rest) = content.split_once(": ").ok_or("a field is a name, ': ' and a type")?;
     let mut words = rest.split_whitespace();
-    let of = type_of(words.next().ok_or("the type is missing")?);
+    let field_type = type_of(words.next().ok_or("the type is missing")?);
     let range = versions(words.next().ok_or("the versions are missing")?)?;
     let mut field = Field {
         name: name.to_owned(),
-        field_type: of,
+        field_type,
         versions: range,
         nullable: Versions::NONE,
         tag: None,
@@ -156,7 +156,7 @@ fn type_of(word: &str) -> Type {
         "bytes" => Type::Bytes,
         "records" => Type::Records,
         _ => match word.strip_prefix("[]") {
-            Some(of) => Type::Array(Box::new(type_of(of))),
+            Some(element) => Type::Array(Box::new(type_of(element))),
             None => Type::Structure(word.to_owned()),
         },
     }

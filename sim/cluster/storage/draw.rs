@@ -95,10 +95,10 @@ impl Generator {
         let topics: Vec<_> = (0..pick(&mut rng, &[1, 1, 1, 2])).map(|_| topic(&mut rng)).collect();
         let mut faults = FaultPlan::fault_free();
         if rng.chance(50) {
-            let rough = FaultPlan::randomized(&mut rng);
+            let randomized = FaultPlan::randomized(&mut rng);
             // Fragmented streams cost many events and do not concern storage.
-            faults = FaultPlan { network: faults.network, ..rough };
-            faults.network.latency = rough.network.latency;
+            faults = FaultPlan { network: faults.network, ..randomized };
+            faults.network.latency = randomized.network.latency;
         }
         let crashes: &[Crash] = match rng.chance(50) {
             true => &[Crash::Kill],

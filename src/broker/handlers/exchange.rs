@@ -340,7 +340,7 @@ impl Exchange<'_> {
         self.respond_with_gaps::<R>(response, Vec::new());
     }
 
-    /// Responds, with `gaps[n]` in place of the response's `Records::Elsewhere` slot `n`.
+    /// Responds, with `gaps[n]` in place of the response's `Records::External` slot `n`.
     pub fn respond_with_gaps<R: ErrorCodes>(
         &mut self,
         response: &R::Response,

@@ -30,57 +30,44 @@ pub(super) fn add_to_produce(exchange: &Exchange<'_>, response: &mut ProduceResp
     });
 }
 
-/// Adds hints to the partitions that failed with `NOT_LEADER_OR_FOLLOWER` or `FENCED_LEADER_EPOCH`.
-pub(super) fn add_to_fetch(exchange: &Exchange<'_>, response: &mut FetchResponse) {
-    let Some(mut hints) = Hints::new(exchange, FETCH_FIRST_VERSION) else { return };
-    for topic in &mut response.responses {
-        for row in &mut topic.partitions {
-            if let ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH =
-                row.error_code
-            {
-                let hint = &mut row.current_leader;
-                (hint.leader_id, hint.leader_epoch) =
-                    hints.leader_of(topic.topic_id, row.partition_index);
+/// Fetch and the share APIs have responses of the same shape, but of distinct generated types.
+macro_rules! add_hints {
+    ($exchange:ident, $response:ident, $module:ident, $first_version:expr, $($error:ident)|+) => {
+        let Some(mut hints) = Hints::new($exchange, $first_version) else { return };
+        for topic in &mut $response.responses {
+            for row in &mut topic.partitions {
+                if matches!(row.error_code, $(ErrorCode::$error)|+) {
+                    let hint = &mut row.current_leader;
+                    (hint.leader_id, hint.leader_epoch) =
+                        hints.leader_of(topic.topic_id, row.partition_index);
+                }
             }
         }
-    }
-    response.node_endpoints = hints.endpoints(|node_id, host, port, rack| {
-        fetch_response::NodeEndpoint { node_id, host, port, rack, ..Default::default() }
-    });
+        $response.node_endpoints = hints.endpoints(|node_id, host, port, rack| {
+            $module::NodeEndpoint { node_id, host, port, rack, ..Default::default() }
+        });
+    };
+}
+
+/// Adds hints to the partitions that failed with `NOT_LEADER_OR_FOLLOWER` or `FENCED_LEADER_EPOCH`.
+pub(super) fn add_to_fetch(exchange: &Exchange<'_>, response: &mut FetchResponse) {
+    add_hints!(
+        exchange,
+        response,
+        fetch_response,
+        FETCH_FIRST_VERSION,
+        NOT_LEADER_OR_FOLLOWER | FENCED_LEADER_EPOCH
+    );
 }
 
 /// Adds hints to the partitions that failed with `NOT_LEADER_OR_FOLLOWER`.
 pub fn add_to_share_fetch(exchange: &Exchange<'_>, response: &mut ShareFetchResponse) {
-    let Some(mut hints) = Hints::new(exchange, 0) else { return };
-    for topic in &mut response.responses {
-        for row in &mut topic.partitions {
-            if row.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER {
-                let hint = &mut row.current_leader;
-                (hint.leader_id, hint.leader_epoch) =
-                    hints.leader_of(topic.topic_id, row.partition_index);
-            }
-        }
-    }
-    response.node_endpoints = hints.endpoints(|node_id, host, port, rack| {
-        share_fetch_response::NodeEndpoint { node_id, host, port, rack, ..Default::default() }
-    });
+    add_hints!(exchange, response, share_fetch_response, 0, NOT_LEADER_OR_FOLLOWER);
 }
 
 /// Adds hints to the partitions that failed with `NOT_LEADER_OR_FOLLOWER`.
 pub fn add_to_share_acknowledge(exchange: &Exchange<'_>, response: &mut ShareAcknowledgeResponse) {
-    let Some(mut hints) = Hints::new(exchange, 0) else { return };
-    for topic in &mut response.responses {
-        for row in &mut topic.partitions {
-            if row.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER {
-                let hint = &mut row.current_leader;
-                (hint.leader_id, hint.leader_epoch) =
-                    hints.leader_of(topic.topic_id, row.partition_index);
-            }
-        }
-    }
-    response.node_endpoints = hints.endpoints(|node_id, host, port, rack| {
-        share_acknowledge_response::NodeEndpoint { node_id, host, port, rack, ..Default::default() }
-    });
+    add_hints!(exchange, response, share_acknowledge_response, 0, NOT_LEADER_OR_FOLLOWER);
 }
 
 /// The leaders that one response names.

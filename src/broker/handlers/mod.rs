@@ -1,7 +1,8 @@
-//! The home side of a data shard: client connections and the handlers of their requests.
+//! A data shard's client connections and the handlers of their requests.
 //!
-//! A handler reads metadata and sends messages. It cannot reach a partition or a coordinator, even
-//! on its own shard.
+//! The shard that serves a connection is its *home shard*: it decodes each request, sends the parts
+//! to the shards that own the partitions, and builds the response from their replies. A handler
+//! cannot access a partition or a coordinator directly, even on its own shard.
 
 pub mod apis;
 mod connection_notices;
@@ -45,7 +46,7 @@ use telemetry::ServerReport;
 
 use crate::topic_traffic::TopicTraffic;
 
-/// Starts a handler for each admitted request and resumes it when what it waits for arrives.
+/// Starts a handler for each admitted request and resumes it on replies, updates and timers.
 #[derive(Debug)]
 pub struct Handlers {
     apis: &'static ApiTable,
@@ -105,7 +106,7 @@ impl Handlers {
         connection_notices::report_closed(cx, self.requests.server_mut());
     }
 
-    /// A socket that has moved to another shard. [`Self::closed`] releases what it left here.
+    /// A socket that has moved to another shard. [`Self::closed`] frees its state on this one.
     pub(crate) fn next_moved_socket(&mut self) -> Option<SocketId> {
         self.requests.server_mut().next_moved_socket()
     }
@@ -118,7 +119,7 @@ impl Handlers {
         self.requests.server_mut().received(now, socket, bytes);
     }
 
-    /// Returns whether that has unblocked a connection.
+    /// Records a completed send. Returns whether it has unblocked a connection.
     pub(crate) fn sent(&mut self, now: Instant, socket: SocketId, bytes: u64) -> bool {
         self.requests.server_mut().sent(now, socket, bytes);
         self.requests.server().has_work()
@@ -173,6 +174,7 @@ impl Handlers {
         self.requests.server().receive_window(socket)
     }
 
+    /// Gauges of the resources in use, to detect leaks: without clients, each returns to zero.
     pub(crate) fn held(&self) -> Vec<(&'static str, u64)> {
         self.requests.server().held()
     }

@@ -161,9 +161,9 @@ impl LogManager {
         &mut self,
         cx: &mut Context<'_>,
         token: Token,
-        restart: OutOfRangeAction,
+        action: OutOfRangeAction,
     ) {
-        let (offset, fully) = match restart {
+        let (offset, fully) = match action {
             OutOfRangeAction::Continue => return,
             OutOfRangeAction::Truncate(offset) => (offset, false),
             OutOfRangeAction::ResetTo(offset) => (offset, true),

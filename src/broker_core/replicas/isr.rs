@@ -37,10 +37,11 @@ impl IsrChanges {
         {
             return false;
         }
-        let may_join = |node, epoch| {
+        let is_eligible = |node, epoch| {
             cx.image.is_some_and(|image| replica::is_isr_eligible(image, node, epoch))
         };
-        if let Some(change) = leader.propose_expansion(now, node, log.high_watermark(), may_join) {
+        if let Some(change) = leader.propose_expansion(now, node, log.high_watermark(), is_eligible)
+        {
             self.add(log, leader, change);
         }
         true

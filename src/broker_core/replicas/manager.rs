@@ -309,14 +309,14 @@ impl ReplicaManager {
             self.subscriptions.take_arrival(cx.now.mono, id, &mut self.positions)
         {
             let mut positions = std::mem::take(&mut self.positions);
-            let is_level = self.record_progress(cx, follower, &positions);
+            let is_caught_up = self.record_progress(cx, follower, &positions);
             positions.clear();
             self.positions = positions;
             if self.operations.has_deletions() {
                 // A deletion in an idle partition may wait for a broker that is fenced by now.
                 self.operations.deleting().into_iter().for_each(|it| self.check_followers(cx, it));
             }
-            if is_level
+            if is_caught_up
                 && !follower.awaits_high_watermark
                 && self.subscriptions.try_wait(cx, self.storage.logs(), id)
             {

@@ -363,10 +363,10 @@ impl Partition {
         let end = self.stored_end(log);
         let leader = self.followers().filter(|_| self.is_replicated());
         if let Some(leader) = leader {
-            let may_join = |node, epoch| {
+            let is_eligible = |node, epoch| {
                 cx.image.is_some_and(|image| replica::is_isr_eligible(image, node, epoch))
             };
-            committed = leader.high_watermark(cx.now.mono, end, log.config().isr_min, may_join);
+            committed = leader.high_watermark(cx.now.mono, end, log.config().isr_min, is_eligible);
         } else if !self.is_replicated() && self.check_leader(log).is_ok() {
             // This includes what a sole replica fetched while it was a follower.
             committed = committed.max(Some(end));

@@ -472,7 +472,7 @@ impl Entry {
             Status::Pending
         } else if must_be_sent
             || log.high_watermark() < offset
-            || !leader.is_settled(self.progress(follower))
+            || !leader.is_fetch_redundant(self.progress(follower))
         {
             Status::Settling
         } else {

@@ -8,7 +8,7 @@ use api::IoErrorKind;
 use base::{Offset, ProducerEpoch, ProducerId};
 use bytes::Bytes;
 use proptest::prelude::*;
-use records::{Batch, BatchBuilder, BatchHeader, Batches, Compression, NewRecord};
+use records::{Batch, BatchBuilder, BatchHeader, Compression, NewRecord};
 
 use super::*;
 use crate::tests::harness::{Bench, DIRECTORY, Disk, appended, clean, kafka_log};
@@ -27,17 +27,6 @@ fn fixture_config() -> LogConfig {
 
 fn snapshot_name(offset: i64) -> String {
     format!("{offset:020}.snapshot")
-}
-
-fn fixture_batches() -> Vec<Batch> {
-    let mut batches = Vec::new();
-    for (path, content) in fixture().files {
-        if path.extension().is_some_and(|extension| extension == "log") {
-            let read = Batches::new(Bytes::from(content));
-            batches.extend(read.map(|batch| batch.expect("Kafka wrote it")));
-        }
-    }
-    batches
 }
 
 fn states_of(bench: &Bench) -> Vec<ProducerState> {
@@ -244,7 +233,7 @@ fn snapshots_are_read_and_written_as_kafka_writes_them() {
 fn appends_produce_the_same_snapshots_as_kafka() {
     for turns in [true, false] {
         let mut bench = Bench::create(fixture_config());
-        for batch in fixture_batches() {
+        for batch in fixture().batches() {
             bench.log.append(bench.now, &[appended(&batch)]).expect("there is room");
             if turns {
                 bench.run();
@@ -409,7 +398,7 @@ fn the_first_unstable_offset_precedes_undecided_transactions() {
         .collect();
     assert!(starts.contains(&(producer, first)), "{starts:?}");
     // Its marker comes again, and counts once readers see it.
-    let marker = fixture_batches().into_iter().find(|it| it.header().base_offset == Offset(last));
+    let marker = fixture().batches().into_iter().find(|it| it.header().base_offset == Offset(last));
     let marker = marker.expect("Kafka wrote it");
     bench.log.append(bench.now, &[appended(&marker)]).expect("there is room");
     let before = bench.log.first_unstable_offset(Offset(last));
@@ -429,7 +418,7 @@ fn the_first_unstable_offset_precedes_undecided_transactions() {
 #[test]
 fn a_rollback_reverts_transaction_state() {
     // A transaction of one record, and the marker that aborts it.
-    let batches = fixture_batches();
+    let batches = fixture().batches();
     let of = |offset| {
         let batch = batches.iter().find(|batch| batch.header().base_offset == Offset(offset));
         let batch = batch.expect("Kafka wrote it");
@@ -482,7 +471,7 @@ fn recovered_segments_get_their_snapshots_again() {
 
 #[test]
 fn truncation_restores_the_producer_state_at_its_offset() {
-    let batches = fixture_batches();
+    let batches = fixture().batches();
     for kept in [0, 1, 25, 60, batches.len() - 1] {
         let offset = batches[kept].header().base_offset;
         let mut model = Producers::default();

@@ -23,7 +23,7 @@ impl Recovery {
     ) -> IoResult<Progress> {
         let next = self.waiting.front().map(|next| next.base);
         let Some(next) = next.filter(|next| walk.recovers && *next > walk.end) else {
-            return self.take_segment(now, *walk, out);
+            return self.on_segment(now, *walk, out);
         };
         let found = &self.found;
         // The cleaner works only on durable segments.
@@ -75,7 +75,7 @@ impl Recovery {
         if let Some(next) = self.waiting.front().map(|next| next.base).filter(|_| !is_expected) {
             self.note(Case::Gap, format_args!("no records from {} up to {next}", walk.end));
         }
-        self.take_segment(now, *walk, out)
+        self.on_segment(now, *walk, out)
     }
 
     fn end_at_gap(&mut self, now: Now, walk: Box<Walk>, out: &mut Out) -> IoResult<Progress> {

@@ -14,10 +14,10 @@ use crate::recovery_case::Case;
 use crate::segment::SegmentFiles;
 
 impl Recovery {
-    /// Classifies the files. Returns an error message if the log cannot be opened.
-    pub(super) fn take_listing(&mut self, entries: &[DirectoryEntry]) -> Option<String> {
+    /// Finds the segments and leftovers. Returns an error message if the log cannot be opened.
+    pub(super) fn classify_files(&mut self, entries: &[DirectoryEntry]) -> Option<String> {
         let mut segments = BTreeMap::new();
-        let (mut leftovers, mut alone) = (Vec::new(), Vec::new());
+        let (mut leftovers, mut orphans) = (Vec::new(), Vec::new());
         for entry in entries.iter().filter(|entry| !entry.is_directory) {
             self.has_epochs |= entry.name == names::LEADER_EPOCH_CHECKPOINT;
             self.has_metadata |= entry.name == names::PARTITION_METADATA;
@@ -43,7 +43,7 @@ impl Recovery {
                     segment.aborted_bytes = Some(entry.length).filter(|length| *length > 0);
                 }
                 (names::INDEX | names::TIME_INDEX | names::TRANSACTION_INDEX, None) => {
-                    alone.push(entry.name.clone());
+                    orphans.push(entry.name.clone());
                 }
                 _ => {}
             }
@@ -55,11 +55,11 @@ impl Recovery {
             if let Some(first) = leftovers.first() {
                 self.note(Case::Leftover, format_args!("removing temporary files, first {first}"));
             }
-            for name in &alone {
+            for name in &orphans {
                 let detail = format_args!("removing orphaned index {name}");
                 self.note(Case::IndexAlone, detail);
             }
-            leftovers.append(&mut alone);
+            leftovers.append(&mut orphans);
             self.leftovers = leftovers;
         }
         let too_long = segments.values().find(|files| files.log_bytes > i32::MAX as u64);
@@ -80,7 +80,7 @@ impl Recovery {
         Ok(Progress::Pending)
     }
 
-    pub(super) fn take_epochs(&mut self, text: &str) {
+    pub(super) fn on_epochs(&mut self, text: &str) {
         match checkpoint_format::parse_epochs(text) {
             Ok(entries) => self.epochs = Epochs::from_entries(entries),
             Err(bad) => {

@@ -102,13 +102,13 @@ impl Recovery {
     ) -> IoResult<Progress> {
         match stage {
             ProducersStage::Loading { offset, up_to, then } => {
-                match self.take_snapshot(now, offset, outcome)? {
+                match self.on_snapshot(now, offset, outcome)? {
                     true => self.resume(now, then, out),
                     false => self.load_snapshot(now, up_to, then, out),
                 }
             }
             ProducersStage::Crossing { offset, then } => {
-                match self.take_snapshot(now, offset, outcome)? {
+                match self.on_snapshot(now, offset, outcome)? {
                     true => self.resume(now, then, out),
                     false => self.write_snapshot(now, offset, then, out),
                 }
@@ -189,7 +189,7 @@ impl Recovery {
     }
 
     /// Returns whether the snapshot is intact and has become the state.
-    fn take_snapshot(&mut self, now: Now, offset: Offset, outcome: FileOutcome) -> IoResult<bool> {
+    fn on_snapshot(&mut self, now: Now, offset: Offset, outcome: FileOutcome) -> IoResult<bool> {
         let expiration_ms = self.params.config.producer_id_expiration_ms;
         let loaded = self.rebuild.load(now, expiration_ms, offset, &found_bytes(outcome)?);
         if let Err(bad) = &loaded {

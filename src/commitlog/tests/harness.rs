@@ -28,6 +28,14 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
+    /// The batches of all segments, in offset order.
+    pub(crate) fn batches(self) -> Vec<Batch> {
+        let logs =
+            self.files.into_iter().filter(|(path, _)| path.extension() == Some("log".as_ref()));
+        let batches = logs.flat_map(|(_, content)| Batches::new(Bytes::from(content)));
+        batches.map(|batch| batch.expect("a valid batch")).collect()
+    }
+
     pub(crate) fn perform<T>(&mut self, effect: FileEffect<T>) -> Option<(T, FileOutcome)> {
         let (kind, token, outcome) = match effect {
             FileEffect::Read { token, file, position, length } => {

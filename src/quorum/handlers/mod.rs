@@ -192,7 +192,8 @@ impl Handlers {
     }
 }
 
-/// The records of a node's request cannot wait: they can contain their own offset.
+/// Whether this is an admin API, whose records may be staged over several turns. Records for a
+/// broker's or controller's request are appended at once, as they can contain their own offset.
 fn is_admin(frame: &RequestFrame) -> bool {
     descriptor(frame).is_ok_and(|api| api.class == network::Class::Controller)
 }

@@ -66,7 +66,7 @@ struct Metadata {
 }
 
 impl Metadata {
-    fn may_join(&self, node: NodeId, epoch: i64, planted: Planted) -> bool {
+    fn is_eligible(&self, node: NodeId, epoch: i64, planted: Planted) -> bool {
         let (newest, fenced) = self.brokers[&node];
         !fenced && (newest == epoch || planted == Planted::IgnoresBrokerEpochs)
     }
@@ -363,7 +363,7 @@ impl Cluster {
         let Message::Alter(from, change) = message else { unreachable!("{message:?}") };
         let partition = &self.metadata.partition;
         let is_eligible = |(node, epoch): &(NodeId, i64)| {
-            *epoch == -1 || self.metadata.may_join(*node, *epoch, self.planted)
+            *epoch == -1 || self.metadata.is_eligible(*node, *epoch, self.planted)
         };
         let is_current = partition.leader_epoch == change.leader_epoch
             && partition.partition_epoch == change.partition_epoch;
@@ -444,9 +444,9 @@ impl Cluster {
         let (now, planted) = (self.now, self.planted);
         let state = &mut self.nodes[node.0 as usize];
         let Some(leader) = &state.leader else { return };
-        let may_join = |node, epoch| state.image.may_join(node, epoch, planted);
+        let is_eligible = |node, epoch| state.image.is_eligible(node, epoch, planted);
         if let Some(reached) =
-            leader.high_watermark(now, state.end(), state.image.isr_min, may_join)
+            leader.high_watermark(now, state.end(), state.image.isr_min, is_eligible)
         {
             let before = state.high_watermark.0 as usize;
             state.high_watermark = state.high_watermark.max(reached);
@@ -475,9 +475,9 @@ impl Cluster {
         if from.offset > log_end || leader.record_fetch(now, from, log_end).is_err() {
             return Message::Nothing;
         }
-        let may_join = |node, epoch| state.image.may_join(node, epoch, self.planted);
+        let is_eligible = |node, epoch| state.image.is_eligible(node, epoch, self.planted);
         if let Some(change) =
-            leader.propose_expansion(now, from.node, state.high_watermark, may_join)
+            leader.propose_expansion(now, from.node, state.high_watermark, is_eligible)
         {
             self.messages.push((None, Message::Alter(to, change)));
         }

@@ -85,7 +85,7 @@ impl World {
     pub(crate) fn with_syncs(seed: u64, shards: u16, faults: FaultPlan) -> Self {
         let directories = &[DIRECTORY, SECOND_DIRECTORY];
         let settings = "log.flush.interval.messages=1\n";
-        Self::with(seed, shards, faults, directories, Setup::CALLS_MAX, settings)
+        Self::with(seed, shards, faults, directories, Setup::PENDING_REQUESTS_MAX, settings)
     }
 
     pub(crate) fn with_directories(
@@ -94,7 +94,7 @@ impl World {
         faults: FaultPlan,
         directories: &'static [&'static str],
     ) -> Self {
-        Self::with(seed, shards, faults, directories, Setup::CALLS_MAX, "")
+        Self::with(seed, shards, faults, directories, Setup::PENDING_REQUESTS_MAX, "")
     }
 
     /// A node with one shard and additional settings.
@@ -104,7 +104,7 @@ impl World {
         directories: &'static [&'static str],
         settings: &'static str,
     ) -> Self {
-        Self::with(seed, 1, faults, directories, Setup::CALLS_MAX, settings)
+        Self::with(seed, 1, faults, directories, Setup::PENDING_REQUESTS_MAX, settings)
     }
 
     pub(crate) fn with(
@@ -152,8 +152,8 @@ impl World {
         Uuid([9 + u8::try_from(index).expect("directories are few"); 16])
     }
 
-    pub(crate) fn set_trouble(&mut self, directory: &str, trouble: Option<DirectoryFault>) {
-        self.fake.set_directory_fault(self.node, Path::new(directory), trouble);
+    pub(crate) fn set_directory_fault(&mut self, directory: &str, fault: Option<DirectoryFault>) {
+        self.fake.set_directory_fault(self.node, Path::new(directory), fault);
     }
 
     pub(crate) fn image(&self) -> Image {
@@ -332,7 +332,7 @@ impl World {
     fn start_with(&mut self, set_up: impl FnOnce(&mut FakeQuorum)) {
         self.starts += 1;
         let random = Random::new(self.seed ^ self.starts << 32);
-        let mut seats = Vec::new();
+        let mut machines = Vec::new();
         for shard in 0..self.shards {
             let setup = setup(
                 shard,
@@ -347,7 +347,7 @@ impl World {
                 random.fork(&shard.to_string()),
             );
             let machine = Recorded::new(machine, &self.turns);
-            seats.push(PinnedMachine {
+            machines.push(PinnedMachine {
                 core: usize::from(shard),
                 machine: Box::new(machine) as Box<_>,
             });
@@ -360,8 +360,8 @@ impl World {
         let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         fake_quorum.authorizer = acl::Authorizer::new(&settings).expect("valid settings");
         set_up(&mut fake_quorum);
-        seats.push(PinnedMachine { core: 0, machine: Box::new(fake_quorum) });
-        self.fake.start(self.node, seats);
+        machines.push(PinnedMachine { core: 0, machine: Box::new(fake_quorum) });
+        self.fake.start(self.node, machines);
     }
 
     pub(crate) fn restart(&mut self, crash: Crash) {

@@ -79,7 +79,7 @@ fn a_directory_that_fails_takes_its_partitions_offline_and_no_others() {
         let (online, lost) = (partitions_in(&world, 0), partitions_in(&world, 1));
         // One I/O error takes the whole directory offline.
         let log_path = format!("{SECOND_DIRECTORY}/orders-{}", lost[0]);
-        world.set_trouble(&log_path, Some(DirectoryFault::Failed));
+        world.set_directory_fault(&log_path, Some(DirectoryFault::Failed));
         assert_eq!(produce_code(&mut world, lost[0]), ErrorCode::KAFKA_STORAGE_ERROR);
         let mut tries = 0..ATTEMPTS;
         for partition in &lost {
@@ -111,7 +111,7 @@ fn a_directory_that_fails_takes_its_partitions_offline_and_no_others() {
         let markers = files.iter().filter(|file| file.ends_with(".kafka_cleanshutdown"));
         assert!(markers.clone().all(|file| file.starts_with(DIRECTORY)), "{files:?}");
         assert_eq!(markers.count(), 1);
-        world.set_trouble(&log_path, None);
+        world.set_directory_fault(&log_path, None);
         world.start();
         for partition in lost {
             assert_eq!(fetched(&mut world, "orders", partition, 0), ["a"], "seed {seed}");
@@ -129,11 +129,11 @@ fn an_offline_log_is_not_recreated_in_another_directory() {
         if !is_assigned {
             world.unassign_directories("orders");
         }
-        world.set_trouble(SECOND_DIRECTORY, Some(DirectoryFault::Failed));
+        world.set_directory_fault(SECOND_DIRECTORY, Some(DirectoryFault::Failed));
         world.restart(Crash::Kill);
         assert_eq!(fetched(&mut world, "orders", online[0], 0), ["a"]);
         assert_eq!(produce_code(&mut world, lost[0]), ErrorCode::KAFKA_STORAGE_ERROR);
-        world.set_trouble(SECOND_DIRECTORY, None);
+        world.set_directory_fault(SECOND_DIRECTORY, None);
         world.restart(Crash::Kill);
         assert_eq!(fetched(&mut world, "orders", lost[0], 0), ["a"]);
     }
@@ -145,7 +145,7 @@ fn a_failed_metadata_directory_is_fatal() {
     let lost = partitions_in(&world, 0);
     // Log creation must finish first, because the node exits at the first I/O error.
     world.pause();
-    world.set_trouble(DIRECTORY, Some(DirectoryFault::Failed));
+    world.set_directory_fault(DIRECTORY, Some(DirectoryFault::Failed));
     let request = client::produce("orders", lost[0], batch(&["x"]));
     let _in_flight = world.send::<ProduceRequest>(9, &request);
     let message = world.await_fatal_error();
@@ -172,7 +172,10 @@ fn a_slow_disk_makes_its_own_producers_wait() {
     } else {
         [DIRECTORY, SECOND_DIRECTORY]
     };
-    world.set_trouble(slow[0], Some(DirectoryFault::SlowSyncs(Delay::us(60_000_000, 60_000_000))));
+    world.set_directory_fault(
+        slow[0],
+        Some(DirectoryFault::SlowSyncs(Delay::us(60_000_000, 60_000_000))),
+    );
     let started = world.now();
     let request = client::produce("orders", 0, batch(&[value.as_str()]));
     let request = ProduceRequest { timeout_ms: i32::MAX, ..request };
@@ -205,7 +208,7 @@ fn a_full_disk_serves_reads_and_rejects_writes_until_space_is_freed() {
     for seed in 0..10 {
         let mut world = two_directories(seed, crate::slow(seed));
         let (online, full) = (partitions_in(&world, 0), partitions_in(&world, 1));
-        world.set_trouble(SECOND_DIRECTORY, Some(DirectoryFault::Full));
+        world.set_directory_fault(SECOND_DIRECTORY, Some(DirectoryFault::Full));
         for partition in &full {
             assert_eq!(produce_code(&mut world, *partition), ErrorCode::KAFKA_STORAGE_ERROR);
             assert_eq!(fetched(&mut world, "orders", *partition, 0), ["a"]);
@@ -213,7 +216,7 @@ fn a_full_disk_serves_reads_and_rejects_writes_until_space_is_freed() {
         assert_eq!(append(&mut world, "orders", online[0], &["b"]), 1);
         let response = world.round_trip(4, &DescribeLogDirsRequest::default());
         assert!(response.results.iter().all(|one| one.error_code == ErrorCode::NONE));
-        world.set_trouble(SECOND_DIRECTORY, None);
+        world.set_directory_fault(SECOND_DIRECTORY, None);
         for partition in &full {
             assert_eq!(append(&mut world, "orders", *partition, &["b"]), 1, "seed {seed}");
             assert_eq!(fetched(&mut world, "orders", *partition, 0), ["a", "b"]);
@@ -227,7 +230,7 @@ fn shutdown_on_a_full_disk_loses_no_records() {
         let mut world = World::new(seed, 2, crate::slow(seed));
         world.create_topic("orders", 2);
         append(&mut world, "orders", 0, &["a"]);
-        world.set_trouble(DIRECTORY, Some(DirectoryFault::Full));
+        world.set_directory_fault(DIRECTORY, Some(DirectoryFault::Full));
         // A log that is created on a full disk returns errors until there is space.
         world.create_topic("late", 1);
         let request = client::produce("late", 0, batch(&["x"]));
@@ -236,7 +239,7 @@ fn shutdown_on_a_full_disk_loses_no_records() {
         let codes = [ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION];
         assert!(codes.contains(&code) || code == ErrorCode::NOT_LEADER_OR_FOLLOWER, "{code:?}");
         world.stop();
-        world.set_trouble(DIRECTORY, None);
+        world.set_directory_fault(DIRECTORY, None);
         world.start();
         assert_eq!(fetched(&mut world, "orders", 0, 0), ["a"], "seed {seed}");
         assert_eq!(append(&mut world, "late", 0, &["x"]), 0, "seed {seed}");

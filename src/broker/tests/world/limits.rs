@@ -24,13 +24,13 @@ fn join() -> JoinGroupRequest {
 
 #[test]
 fn abandoned_joins_do_not_block_producers() {
-    const CALLS_MAX: usize = 4;
+    const PENDING_MAX: usize = 4;
     for shards in [1, 2] {
-        let mut world = World::with_pending_limit(1, shards, CALLS_MAX);
+        let mut world = World::with_pending_limit(1, shards, PENDING_MAX);
         world.create_topic("__consumer_offsets", 1);
         world.create_topic("orders", 2);
         append(&mut world, "orders", 0, &["before"]);
-        for _ in 0..20 * CALLS_MAX {
+        for _ in 0..20 * PENDING_MAX {
             let in_flight = world.send::<JoinGroupRequest>(0, &join());
             world.pause();
             world.abandon(in_flight);

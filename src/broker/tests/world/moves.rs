@@ -216,7 +216,7 @@ impl Producer {
 fn a_crash_at_any_effect_of_a_move_loses_no_records() {
     const SLOW: DirectoryFault = DirectoryFault::SlowSyncs(Delay::us(2_000, 3_000));
     // Batches sent, ticks between them, and the step between crash points.
-    for (crash, seed, (sent, pace), (trouble, step)) in [
+    for (crash, seed, (sent, pace), (fault, step)) in [
         (Crash::Kill, 1, (12, 1), (None, 1)),
         (Crash::PowerLoss, 2, (12, 1), (None, 1)),
         (Crash::PowerLoss, 3, (0, 1), (None, 1)),
@@ -233,7 +233,7 @@ fn a_crash_at_any_effect_of_a_move_loses_no_records() {
             let to = other(&from);
             let socket = world.connect();
             let mut producer = Producer::new(&mut world, sent);
-            world.set_trouble(to, trouble);
+            world.set_directory_fault(to, fault);
             world.send_on::<AlterReplicaLogDirsRequest>(socket, 2, &request(TOPIC, 0, to));
             let has_crashed = world.crashes_after(effects, crash, |world, tick| {
                 if tick % pace == 0 {
@@ -244,7 +244,7 @@ fn a_crash_at_any_effect_of_a_move_loses_no_records() {
             acknowledged.extend(producer.acknowledged(&world));
             if has_crashed {
                 assert_kafka_can_recover(&mut world, &acknowledged);
-                world.set_trouble(to, None);
+                world.set_directory_fault(to, None);
                 world.start();
             }
             append(&mut world, TOPIC, 0, &["z"]);
@@ -356,11 +356,11 @@ fn an_offline_topic_can_be_deleted_while_its_move_is_cancelled() {
         assert_eq!(alter(&mut world, TOPIC, 0, DIRECTORY), ErrorCode::NONE);
         world.run_ticks(10, |_| {});
         assert_eq!(alter(&mut world, TOPIC, 0, SECOND_DIRECTORY), ErrorCode::NONE);
-        world.set_trouble(SECOND_DIRECTORY, Some(DirectoryFault::Failed));
+        world.set_directory_fault(SECOND_DIRECTORY, Some(DirectoryFault::Failed));
         world.send_on::<ProduceRequest>(socket, 9, &client::produce(TOPIC, 0, batch(&["b"])));
         world.run_ticks(ticks, |_| {});
         world.delete_topic(TOPIC);
-        world.set_trouble(SECOND_DIRECTORY, None);
+        world.set_directory_fault(SECOND_DIRECTORY, None);
         world.restart(Crash::Kill);
         world.create_topic(TOPIC, 1);
         assert_eq!(append(&mut world, TOPIC, 0, &["new"]), 0, "after {ticks}");
@@ -387,7 +387,7 @@ fn a_directory_failure_during_a_move_loses_no_records() {
             let mut producer = Producer::new(&mut world, 12);
             assert_eq!(alter(&mut world, TOPIC, 0, to), ErrorCode::NONE);
             world.run_ticks(ticks, |world| producer.send(world));
-            world.set_trouble(SECOND_DIRECTORY, Some(DirectoryFault::Failed));
+            world.set_directory_fault(SECOND_DIRECTORY, Some(DirectoryFault::Failed));
             world.run_ticks(100, |world| producer.send(world));
             let mut acknowledged = vec!["a".to_owned()];
             if target_fails {
@@ -400,7 +400,7 @@ fn a_directory_failure_during_a_move_loses_no_records() {
                 let missing = acknowledged.iter().find(|value| !found.contains(value));
                 assert_eq!(missing, None, "after {ticks}");
             }
-            world.set_trouble(SECOND_DIRECTORY, None);
+            world.set_directory_fault(SECOND_DIRECTORY, None);
             world.restart(Crash::Kill);
             append(&mut world, TOPIC, 0, &["later"]);
             let found = fetched(&mut world, TOPIC, 0, 0);
@@ -421,7 +421,7 @@ fn moves_are_rejected_while_a_directory_is_offline() {
         (0..3).map(|partition| await_move(&mut world, TOPIC, partition)).collect();
     let lost = replica_dirs.iter().position(|it| it == THIRD_DIRECTORY).unwrap() as i32;
     let online = replica_dirs.iter().position(|it| it == DIRECTORY).unwrap() as i32;
-    world.set_trouble(THIRD_DIRECTORY, Some(DirectoryFault::Failed));
+    world.set_directory_fault(THIRD_DIRECTORY, Some(DirectoryFault::Failed));
     let request = client::produce(TOPIC, lost, batch(&["x"]));
     world.round_trip(9, &request);
     let storage = ErrorCode::KAFKA_STORAGE_ERROR;
@@ -488,7 +488,7 @@ fn redirecting_a_move_after_directory_failures_loses_no_records() {
         for (directory, writer) in fails.iter().zip(writers) {
             // A write detects the failure.
             let partition = i32::from(*directory == THIRD_DIRECTORY);
-            world.set_trouble(directory, Some(DirectoryFault::Failed));
+            world.set_directory_fault(directory, Some(DirectoryFault::Failed));
             let write = client::produce(OTHERS, partition, batch(&["x"]));
             world.send_on::<ProduceRequest>(writer, 9, &write);
             world.run_ticks(10, |_| {});
@@ -503,7 +503,7 @@ fn redirecting_a_move_after_directory_failures_loses_no_records() {
         };
         outcomes.insert((fails.len(), is_written));
         for directory in [SECOND_DIRECTORY, THIRD_DIRECTORY] {
-            world.set_trouble(directory, None);
+            world.set_directory_fault(directory, None);
         }
         world.restart(Crash::Kill);
         append(&mut world, TOPIC, 0, &["c"]);
@@ -517,11 +517,11 @@ fn redirecting_a_move_after_directory_failures_loses_no_records() {
 
 /// Restarts with an unreadable path, and returns whether the partition is offline.
 fn is_offline_after_restart(world: &mut World, unreadable: &str) -> bool {
-    world.set_trouble(unreadable, Some(DirectoryFault::Failed));
+    world.set_directory_fault(unreadable, Some(DirectoryFault::Failed));
     world.restart(Crash::Kill);
     let write = client::produce(TOPIC, 0, batch(&["x"]));
     let response = world.round_trip(9, &write);
-    world.set_trouble(unreadable, None);
+    world.set_directory_fault(unreadable, None);
     match response.responses[0].partition_responses[0].error_code {
         ErrorCode::NONE => false,
         ErrorCode::KAFKA_STORAGE_ERROR => true,
@@ -529,21 +529,27 @@ fn is_offline_after_restart(world: &mut World, unreadable: &str) -> bool {
     }
 }
 
+/// A log with one record, `ticks` into its move from the second to the third directory.
+fn during_second_move(ticks: usize) -> World {
+    let settings = "log.flush.interval.messages=1\n";
+    let mut world = World::with_settings(1, slow_renames(1_000, 2_000), ALL, settings);
+    world.create_topic(TOPIC, 1);
+    append(&mut world, TOPIC, 0, &["a"]);
+    await_move(&mut world, TOPIC, 0);
+    assert_eq!(alter(&mut world, TOPIC, 0, SECOND_DIRECTORY), ErrorCode::NONE);
+    assert_eq!(await_move(&mut world, TOPIC, 0), SECOND_DIRECTORY);
+    assert_eq!(alter(&mut world, TOPIC, 0, THIRD_DIRECTORY), ErrorCode::NONE);
+    world.run_ticks(ticks, |_| {});
+    world
+}
+
 #[test]
 fn a_stale_future_replica_does_not_replace_an_offline_log() {
     let marker = format!("{SECOND_DIRECTORY}/{TOPIC}-0/{FUTURE_MARKER}");
     let mut futures = 0;
     for ticks in (0..400).step_by(2) {
-        let settings = "log.flush.interval.messages=1\n";
-        let mut world = World::with_settings(1, slow_renames(1_000, 2_000), ALL, settings);
-        world.create_topic(TOPIC, 1);
-        append(&mut world, TOPIC, 0, &["a"]);
-        await_move(&mut world, TOPIC, 0);
-        assert_eq!(alter(&mut world, TOPIC, 0, SECOND_DIRECTORY), ErrorCode::NONE);
-        assert_eq!(await_move(&mut world, TOPIC, 0), SECOND_DIRECTORY);
-        assert_eq!(alter(&mut world, TOPIC, 0, THIRD_DIRECTORY), ErrorCode::NONE);
-        world.run_ticks(ticks, |_| {});
-        world.set_trouble(THIRD_DIRECTORY, Some(DirectoryFault::Failed));
+        let mut world = during_second_move(ticks);
+        world.set_directory_fault(THIRD_DIRECTORY, Some(DirectoryFault::Failed));
         world.run_ticks(200, |_| {});
         if partition_dirs(&mut world, "").len() != 2 {
             // The future replica was not renamed yet, or has replaced the current log.
@@ -551,7 +557,7 @@ fn a_stale_future_replica_does_not_replace_an_offline_log() {
         }
         futures += 1;
         assert_eq!(append(&mut world, TOPIC, 0, &["b"]), 1, "after {ticks}");
-        world.set_trouble(THIRD_DIRECTORY, None);
+        world.set_directory_fault(THIRD_DIRECTORY, None);
         let unreadable = if futures % 2 == 0 { &*marker } else { SECOND_DIRECTORY };
         assert!(is_offline_after_restart(&mut world, unreadable), "after {ticks}: {unreadable}");
         world.restart(Crash::Kill);
@@ -566,15 +572,7 @@ fn a_stale_future_replica_does_not_replace_an_offline_log() {
 fn an_assigned_future_replica_waits_for_the_offline_log() {
     let mut assigned_futures = 0;
     for ticks in (0..400).step_by(4) {
-        let settings = "log.flush.interval.messages=1\n";
-        let mut world = World::with_settings(1, slow_renames(1_000, 2_000), ALL, settings);
-        world.create_topic(TOPIC, 1);
-        append(&mut world, TOPIC, 0, &["a"]);
-        await_move(&mut world, TOPIC, 0);
-        assert_eq!(alter(&mut world, TOPIC, 0, SECOND_DIRECTORY), ErrorCode::NONE);
-        assert_eq!(await_move(&mut world, TOPIC, 0), SECOND_DIRECTORY);
-        assert_eq!(alter(&mut world, TOPIC, 0, THIRD_DIRECTORY), ErrorCode::NONE);
-        world.run_ticks(ticks, |_| {});
+        let mut world = during_second_move(ticks);
         let current = partition_dirs(&mut world, "");
         let is_log_left = current.iter().any(|(directory, _)| directory == SECOND_DIRECTORY);
         if partition_dirs(&mut world, "-future").is_empty() || !is_log_left {
@@ -602,7 +600,7 @@ fn await_marker_sync(world: &mut World, directory: &str, sync_us: u64) {
         let is_copied = world.contents().get(&segment).is_some_and(|content| !content.is_empty());
         if slow.is_none() && is_copied {
             let delay = Delay::us(sync_us, sync_us);
-            world.set_trouble(&log_path, Some(DirectoryFault::SlowDirectorySyncs(delay)));
+            world.set_directory_fault(&log_path, Some(DirectoryFault::SlowDirectorySyncs(delay)));
             slow = Some(log_path);
         } else if slow.is_some()
             && world.files().contains(&Path::new(&log_path).join(FUTURE_MARKER))
@@ -675,14 +673,14 @@ fn a_moving_partition_is_readable_on_a_full_disk() {
         let to = other(&from);
         if ticks.is_none() {
             // The current log cannot checkpoint its start offset.
-            world.set_trouble(&from, Some(DirectoryFault::Full));
+            world.set_directory_fault(&from, Some(DirectoryFault::Full));
         }
         world.delete_records(TOPIC, 0, 1);
         assert_eq!(alter(&mut world, TOPIC, 0, to), ErrorCode::NONE);
         if let Some(ticks) = ticks {
             // At some tick, the future replica cannot either.
             world.run_ticks(ticks, |_| {});
-            world.set_trouble(to, Some(DirectoryFault::Full));
+            world.set_directory_fault(to, Some(DirectoryFault::Full));
         }
         world.run_ticks(300, |_| {});
         let begins = world.now();
@@ -691,7 +689,7 @@ fn a_moving_partition_is_readable_on_a_full_disk() {
         assert!(world.now() < begins + Duration::from_secs(5), "after {ticks:?}");
         assert_eq!(client::values(&response.responses[0].partitions[0]), ["b"]);
         for directory in BOTH {
-            world.set_trouble(directory, None);
+            world.set_directory_fault(directory, None);
         }
         append(&mut world, TOPIC, 0, &["z"]);
         // A move that blocked appends was cancelled.

@@ -104,7 +104,7 @@ fn shutdown_completes_the_renames_of_deleted_logs() {
         2,
         FaultPlan::fault_free(),
         &[DIRECTORY],
-        broker::Setup::CALLS_MAX,
+        broker::Setup::PENDING_REQUESTS_MAX,
         settings,
     );
     world.create_topic("orders", 1);
@@ -113,7 +113,7 @@ fn shutdown_completes_the_renames_of_deleted_logs() {
     let slow = Delay::us(20_000_000, 20_000_000);
     // Only the log's syncs are slow, so the checkpoints are written first.
     let log_path = format!("{DIRECTORY}/orders-0");
-    world.set_trouble(&log_path, Some(DirectoryFault::SlowSyncs(slow)));
+    world.set_directory_fault(&log_path, Some(DirectoryFault::SlowSyncs(slow)));
     for offset in 1..BATCHES {
         assert_eq!(append(&mut world, "orders", 0, &[&value]), offset);
     }
@@ -172,7 +172,7 @@ fn old_logs_in_a_restored_directory_become_strays() {
         for partition in 0..PARTITIONS {
             append(&mut world, "orders", partition, &["a"; 3]);
         }
-        world.set_trouble(SECOND_DIRECTORY, Some(DirectoryFault::Failed));
+        world.set_directory_fault(SECOND_DIRECTORY, Some(DirectoryFault::Failed));
         let mut offline = 0;
         for partition in 0..PARTITIONS {
             let request = client::produce("orders", partition, batch(&["x"]));
@@ -187,7 +187,7 @@ fn old_logs_in_a_restored_directory_become_strays() {
             assert_eq!(append(&mut world, "orders", partition, &["b"]), 0);
         }
         shut_down(&mut world, shutdown);
-        world.set_trouble(SECOND_DIRECTORY, None);
+        world.set_directory_fault(SECOND_DIRECTORY, None);
         world.start();
         for partition in 0..PARTITIONS {
             assert_eq!(fetched(&mut world, "orders", partition, 0), ["b"], "{shutdown:?}");

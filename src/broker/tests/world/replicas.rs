@@ -335,11 +335,11 @@ impl Brokers {
         let (published, broker_epoch) = (Offset(-1), None);
         let quorum =
             Quorum { node: id, cluster, placement, published, broker_epoch, is_controller_down };
-        let seats = vec![
+        let machines = vec![
             PinnedMachine { core: 0, machine: Box::new(shard) as Box<_> },
             PinnedMachine { core: 1, machine: Box::new(quorum) },
         ];
-        self.fake.start(node, seats);
+        self.fake.start(node, machines);
     }
 
     /// Kills the process or the machine, at random, and fences the broker.
@@ -494,7 +494,7 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
         config: Arc::new(config),
         log_directories: vec![directory].into(),
         dirty_bytes_max: 256 << 20,
-        coordinator_requests_max: Setup::CALLS_MAX,
+        coordinator_requests_max: Setup::PENDING_REQUESTS_MAX,
         report_interval: None,
         listeners: vec![ListenerSetup {
             name: "PLAINTEXT".into(),

@@ -20,7 +20,8 @@ const PARTITIONS: i32 = 3;
 
 /// A node with three shards and the topic `t`, which the group `g` reads from offset 0.
 fn node(seed: u64, faults: FaultPlan, settings: &'static str) -> World {
-    let mut world = World::with(seed, 3, faults, &[DIRECTORY], Setup::CALLS_MAX, settings);
+    let mut world =
+        World::with(seed, 3, faults, &[DIRECTORY], Setup::PENDING_REQUESTS_MAX, settings);
     let name = "share.version".into();
     world.publish(FeatureLevelRecord { name, feature_level: 1, ..Default::default() });
     world.create_topic("t", PARTITIONS);

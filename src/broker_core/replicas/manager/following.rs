@@ -39,8 +39,8 @@ impl ReplicaManager {
         let Some(token) = self.logs().find(key) else { return };
         let (logs, partition) = (self.storage.logs_mut(), &self.partitions[token]);
         if partition.leader_epoch() == epoch && follower::is_suspended(logs, partition, token) {
-            let restart = follower::delete_below(cx, logs, token, start);
-            self.storage.truncate(cx, token, restart);
+            let action = follower::delete_below(cx, logs, token, start);
+            self.storage.truncate(cx, token, action);
             self.apply_log_updates(cx);
         }
     }
@@ -71,7 +71,7 @@ impl ReplicaManager {
         let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
         match self.followers.apply(cx, logs, partition, token, data).map_err(|it| it.to_string())? {
             None => self.wake_fetches(token),
-            Some(restart) => self.storage.truncate(cx, token, restart),
+            Some(action) => self.storage.truncate(cx, token, action),
         }
         self.apply_log_updates(cx);
         Ok(())

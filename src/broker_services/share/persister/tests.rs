@@ -126,7 +126,7 @@ fn a_list_is_batched_by_group_and_completes_once_in_request_order() {
 }
 
 #[test]
-fn only_errors_that_can_pass_are_retried() {
+fn only_transient_errors_are_retried() {
     for (partition, code, is_retried) in [
         (0, ErrorCode::NOT_COORDINATOR, true),
         (0, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, true),

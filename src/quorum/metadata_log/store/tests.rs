@@ -325,7 +325,7 @@ fn crash_at_every_write(script: &[Operation], check: impl Fn(&Observed, i64, &[(
     let changes: Vec<Change> = baseline.world.take_changes(baseline.node);
     assert!(changes.len() > 10, "{changes:?}");
     for (change, kind) in (0..).zip(changes) {
-        for (crash, rest) in [
+        for (crash, survivors) in [
             (Crash::Kill, Survivors::Nothing),
             (Crash::PowerLoss, Survivors::Nothing),
             (Crash::PowerLoss, Survivors::DirectoryEntries),
@@ -336,7 +336,7 @@ fn crash_at_every_write(script: &[Operation], check: impl Fn(&Observed, i64, &[(
                 _ => &[Moment::Before],
             };
             for &moment in moments {
-                let point = CrashPoint { change, moment, crash, survivors: rest };
+                let point = CrashPoint { change, moment, crash, survivors };
                 let mut fixture = Fixture::new(1);
                 fixture.run(&before);
                 fixture.stop();

@@ -53,8 +53,8 @@ const SYNCS: &str = "log.flush.interval.messages=1\n";
 
 impl Brokers {
     pub(super) fn slow_down_syncs(&mut self, node: usize) {
-        let trouble = DirectoryFault::SlowSyncs(Delay::us(1_500_000, 1_500_000));
-        self.fake.set_directory_fault(node, Path::new(DATA), Some(trouble));
+        let fault = DirectoryFault::SlowSyncs(Delay::us(1_500_000, 1_500_000));
+        self.fake.set_directory_fault(node, Path::new(DATA), Some(fault));
     }
 
     fn high_watermark_of(&mut self, node: usize) -> i64 {
