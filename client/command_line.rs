@@ -29,8 +29,9 @@ impl ClientSettings {
     }
 }
 
-/// Parses a `HOST:PORT` argument.
+/// Parses a `HOST:PORT` argument. Ignores a `LISTENER://` prefix, as Kafka's clients do.
 pub fn parse_address(text: &str) -> std::result::Result<String, &'static str> {
+    let text = text.split_once("://").map_or(text, |(_, address)| address);
     match text.trim().rsplit_once(':').map(|(host, port)| (host, port.parse::<u16>())) {
         Some((host, Ok(1..))) if !host.is_empty() && !host.contains('/') => Ok(text.trim().into()),
         _ => Err("expected HOST:PORT"),

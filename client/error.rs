@@ -79,7 +79,7 @@ impl Error {
     }
 
     /// Appends a likely cause to the message.
-    pub(crate) fn hint(self, hint: &str) -> Self {
+    pub fn hint(self, hint: &str) -> Self {
         Self::new(self.kind, format!("{self} ({hint})"))
     }
 

@@ -10,7 +10,7 @@ use protocol::{
     CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeAclsResponse, Str,
 };
 
-use crate::error::{check, omitted};
+use crate::error::{check, fatal, omitted};
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row};
 use crate::session::{Route, Session};
@@ -82,8 +82,8 @@ pub(crate) struct Selector {
     /// An owner of delegation tokens, as the resource (repeatable).
     #[arg(long = "user-principal", group = "resource", value_name = "PRINCIPAL")]
     user: Vec<String>,
-    /// The pattern type. As a filter, match finds every ACL that applies to the name [new ACLs:
-    /// literal].
+    /// The pattern type. As a filter, match finds every ACL that applies to the name [default:
+    /// literal when creating or deleting for a named resource].
     #[arg(long, value_parser = PossibleValuesParser::new(PATTERNS.split(' ')))]
     pattern: Option<String>,
     /// Whether the operations are allowed or denied [new ACLs: allow].
@@ -112,9 +112,17 @@ impl Action {
                 Ok(plan::unapplied(table(&selector.expand())))
             }
             Self::Create { selector, .. } => create(session, &selector.expand()),
-            Self::List(selector) => Ok(table(&selector.find(session)?).into()),
+            Self::List(selector) => Ok(table(&selector.find(session, ANY)?).into()),
             Self::Delete { selector, confirmation, .. } => {
-                let acls = selector.find(session)?;
+                // A prefixed ACL with the same name also governs other resources.
+                let is_named = !selector.resources().is_empty();
+                let acls = selector
+                    .find(session, if is_named { code(PATTERNS, "literal") } else { ANY })?;
+                if acls.is_empty() {
+                    let needs_hint = is_named && selector.pattern.is_none();
+                    let hint = if needs_hint { "; --pattern defaults to literal" } else { "" };
+                    return Err(fatal(format!("no ACL matches{hint}")));
+                }
                 let action = format!("delete {}", counted(acls.len(), "ACL"));
                 match confirmation.approves(&table(&acls), &action)? {
                     true => delete(session, &acls),
@@ -147,7 +155,7 @@ impl Selector {
     }
 
     /// The existing ACLs that match.
-    fn find(&self, session: &mut Session) -> Result<SortedSet<Acl>> {
+    fn find(&self, session: &mut Session, default_pattern: i8) -> Result<SortedSet<Acl>> {
         let mut resources =
             Vec::from_iter(self.resources().into_iter().map(|it| (it.0, Some(it.1))));
         if resources.is_empty() {
@@ -155,8 +163,10 @@ impl Selector {
         }
         let mut acls = SortedSet::new();
         for (resource_type, name) in resources {
-            let request =
-                filter(resource_type, name, self.pattern_of(resource_type).unwrap_or(ANY));
+            let is_cluster = resource_type == code(RESOURCE_TYPES, "cluster");
+            let default_pattern = if is_cluster { ANY } else { default_pattern };
+            let pattern = self.pattern_of(resource_type).unwrap_or(default_pattern);
+            let request = filter(resource_type, name, pattern);
             let found = session.query(Route::Any, &request, &read);
             acls.extend(found.map_err(|error| error.context("cannot list ACLs"))?);
         }

@@ -8,6 +8,7 @@ use protocol::{DescribeConfigsResponse, Str};
 
 use crate::error::{check, fatal, is_denied, single};
 use crate::parse::{self, Pair};
+use crate::plan::Confirmation;
 use crate::report::{Table, row};
 use crate::session::{Route, Session};
 use crate::terminal;
@@ -15,13 +16,19 @@ use crate::terminal;
 /// By `ConfigSource` id.
 const SOURCES: [&str; 9] =
     ["unknown", "topic", "broker", "cluster", "static", "default", "logger", "metrics", "group"];
+/// Broker configs that are described only while they are set.
+const UNLISTED: [&str; 3] = [
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
 
 pub(crate) type Configs = SortedMap<Str, Config>;
 
 #[derive(Debug, Args)]
 pub(crate) struct Changes {
     /// Set a config (repeatable).
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair)]
+    #[arg(long, alias = "config", value_name = "KEY=VALUE", value_parser = parse::pair)]
     set: Vec<Pair>,
     /// Return a config to its default (repeatable).
     #[arg(long, value_name = "KEY")]
@@ -29,6 +36,9 @@ pub(crate) struct Changes {
     /// Let the cluster validate the changes, and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Do not ask before a change that can lose records, such as a shorter retention.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 impl Changes {
@@ -37,12 +47,16 @@ impl Changes {
     }
 
     /// Brokers store any key, so a misspelt one would go unnoticed.
-    pub(crate) fn warn_of_unknown_keys(&self, known: &Configs) {
-        for (key, _) in self.set.iter().filter(|(key, _)| !known.contains_key(key.as_str())) {
-            if !key.starts_with("listener.name.") && !key.contains("throttled.rate") {
-                terminal::note(&format!("Warning: the brokers do not list a config {key:?}"));
-            }
-        }
+    pub(crate) fn reject_unknown_keys(&self, known: &Configs) -> Result<()> {
+        let is_known = |key: &str| {
+            known.contains_key(key) || key.starts_with("listener.name.") || UNLISTED.contains(&key)
+        };
+        let Some((key, _)) = self.set.iter().find(|it| !is_known(&it.0)) else { return Ok(()) };
+        let hint = match is_known(&format!("log.{key}")) {
+            true => format!("did you mean log.{key}?"),
+            false => "--force stores it anyway".to_owned(),
+        };
+        Err(fatal(format!("the brokers have no config {key:?}; {hint}")))
     }
 
     /// Applies or validates all changes at once, and returns a row for each.
@@ -56,24 +70,41 @@ impl Changes {
             return Ok(table);
         }
         let set = self.set.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
-        let changes = Vec::from_iter(set.chain(self.delete.iter().map(|key| (key.as_str(), None))));
+        let mut changes =
+            Vec::from_iter(set.chain(self.delete.iter().map(|key| (key.as_str(), None))));
         let before = describe(session, resource)?;
         if let Some(key) = self.delete.iter().find(|key| !before.contains_key(key.as_str())) {
             return Err(fatal(format!("config {key:?} is not set")));
         }
-        let mut request = requests::alter_configs(resource, &changes);
-        request.validate_only = self.dry_run;
-        session.write(route(resource), &request, &|response, _| {
-            single(response.responses).and_then(|it| check(it.error_code, &it.error_message))
-        })?;
-        if !self.dry_run {
-            await_changes(session, resource, &changes, &before);
+        // Deleting an inherited value changes nothing.
+        let is_own =
+            |key: &str| before.get(key).is_some_and(|it| source(it) == own_source(resource));
+        changes.retain(|(key, value)| value.is_some() || is_own(key));
+        if changes.is_empty() {
+            return Ok(table);
         }
-        for (key, value) in changes {
-            let previous = before.get(key);
-            let is_secret = previous.map_or_else(|| may_be_secret(key), |it| it.is_sensitive);
+        let previous = |key: &str| before.get(key).and_then(|it| it.value.as_deref());
+        for &(key, value) in &changes {
+            let is_secret =
+                before.get(key).map_or_else(|| may_be_secret(key), |it| it.is_sensitive);
             let value = value.map(|value| if is_secret { "(hidden)" } else { value });
-            table.push(row![key, previous.and_then(|it| it.value.as_deref()), value]);
+            table.push(row![key, previous(key), value]);
+        }
+        let mut request = requests::alter_configs(resource, &changes);
+        let mut send = |validate_only| {
+            request.validate_only = validate_only;
+            session.write(route(resource), &request, &|response, _| {
+                single(response.responses).and_then(|it| check(it.error_code, &it.error_message))
+            })
+        };
+        send(true)?;
+        let risky = changes.iter().filter(|(key, new)| can_lose_records(key, previous(key), *new));
+        let risky = Vec::from_iter(risky.map(|(key, _)| *key)).join(" and ");
+        let confirmation =
+            Confirmation { dry_run: self.dry_run, yes: self.yes || risky.is_empty() };
+        if confirmation.approves(&table, &format!("risk losing records by changing {risky}"))? {
+            send(false)?;
+            await_changes(session, resource, &changes, &before);
         }
         Ok(table)
     }
@@ -133,16 +164,12 @@ fn await_changes(
     changes: &[(&str, Option<&str>)],
     before: &Configs,
 ) {
-    let (brokers, own_source) = match resource {
-        ConfigResource::Broker(id) => (vec![id], "broker"),
-        ConfigResource::BrokerDefaults => (session.broker_ids(), "cluster"),
-        ConfigResource::Topic(_) => (session.broker_ids(), "topic"),
-        ConfigResource::Group(_) => (session.broker_ids(), "group"),
-    };
+    let brokers =
+        if let ConfigResource::Broker(id) = resource { vec![id] } else { session.broker_ids() };
     session.await_brokers(brokers, &|client| {
         let now = read(client.call(&requests::describe_configs(resource, None))?)?;
         Ok(changes.iter().all(|&(key, value)| {
-            let own = now.get(key).filter(|it| source(it) == own_source);
+            let own = now.get(key).filter(|it| source(it) == own_source(resource));
             // Brokers normalise values, so any difference also counts.
             own.map_or(value.is_none(), |it| {
                 it.is_sensitive || it.value.as_deref() == value || before.get(key) != own
@@ -161,6 +188,15 @@ fn route(resource: ConfigResource<'_>) -> Route<'static> {
     if let ConfigResource::Broker(id) = resource { Route::Broker(id) } else { Route::Any }
 }
 
+fn own_source(resource: ConfigResource<'_>) -> &'static str {
+    match resource {
+        ConfigResource::Broker(_) => "broker",
+        ConfigResource::BrokerDefaults => "cluster",
+        ConfigResource::Topic(_) => "topic",
+        ConfigResource::Group(_) => "group",
+    }
+}
+
 fn source(config: &Config) -> &'static str {
     SOURCES.get(config.config_source as usize).unwrap_or(&SOURCES[0])
 }
@@ -168,4 +204,23 @@ fn source(config: &Config) -> &'static str {
 /// For a key that the broker has not described.
 fn may_be_secret(key: &str) -> bool {
     ["password", "secret", "jaas", "key", "token"].iter().any(|word| key.contains(word))
+}
+
+/// For a topic config or its broker default. `None` is an inherited value, which may be anything.
+fn can_lose_records(key: &str, previous: Option<&str>, new: Option<&str>) -> bool {
+    // A negative limit is unlimited.
+    let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
+    match key.trim_start_matches("log.").trim_start_matches("cleaner.") {
+        "retention.ms" | "retention.bytes" | "delete.retention.ms" | "min.compaction.lag.ms" => {
+            new.map_or(0, limit) < previous.map_or(u64::MAX, limit)
+        }
+        "cleanup.policy" => ["compact", "delete"].iter().any(|policy| {
+            new.is_none_or(|it| it.contains(policy))
+                && previous.is_none_or(|it| !it.contains(policy))
+        }),
+        "unclean.leader.election.enable" | "remote.log.delete.on.disable" => {
+            previous != Some("true") && new.is_none_or(|it| it.trim().eq_ignore_ascii_case("true"))
+        }
+        _ => false,
+    }
 }

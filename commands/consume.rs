@@ -2,6 +2,7 @@
 
 mod assignor;
 mod fetcher;
+mod keepalive;
 mod membership;
 mod printer;
 
@@ -39,6 +40,8 @@ pub(crate) struct Options {
     from_beginning: bool,
     /// Start at this offset in each partition. -N starts N offsets before the end.
     #[arg(short, long, group = "start", allow_negative_numbers = true, conflicts_with = "group")]
+    #[arg(value_parser = |text: &str| text.parse::<i64>()
+        .map_err(|_| "expected a number; see also --from-beginning and --from-time"))]
     offset: Option<i64>,
     /// Start at this time, such as 2026-01-31T08:00:00Z, or 15m for 15 minutes ago.
     #[arg(long, group = "start", value_name = "TIME", value_parser = parse::time)]
@@ -69,7 +72,13 @@ impl Options {
             None => Arc::default(),
         };
         let partitions = session.select(Some(&self.topic), &self.partition)?;
-        let located = offsets::locate(session, &partitions, self.start(), self.isolation_level)?;
+        let located = offsets::locate(session, &partitions, self.start(), self.isolation_level);
+        let can_skip = partitions.len() > 1 && self.group.is_none();
+        let located = located.map_err(|error| match can_skip && error.is_retriable() {
+            true => fatal(format!("{error}; --partition selects others")),
+            false => error,
+        })?;
+        self.explain_omissions(session, &partitions);
         let last = located.iter().map(|it| it.end).max().unwrap_or(0);
         if let Some(offset) = self.offset.filter(|offset| *offset > last) {
             return Err(fatal(format!("offset {offset} is beyond the end offset, {last}")));
@@ -93,6 +102,20 @@ impl Options {
         let result = consumer.run(&stop);
         let left = consumer.member.map_or(Ok(()), |member| member.leave(&consumer.printed));
         result.and(left).map(|()| Report::default())
+    }
+
+    /// Says why records that exist may not be printed.
+    fn explain_omissions(&self, session: &mut Session, partitions: &[Partition]) {
+        let has_start = self.from_beginning || self.from_time.is_some();
+        if self.group.is_some() && has_start && io::stderr().is_terminal() {
+            terminal::note("The group resumes at any committed offsets; `group reset` moves them.");
+        }
+        if self.until_end && self.isolation_level == Isolation::ReadCommitted {
+            let mut logs = offsets::logs(session, partitions).into_values().flatten();
+            if logs.any(|log| log.unstable_records() > 0) {
+                terminal::note("Warning: an open transaction holds records back; see `txn list`");
+            }
+        }
     }
 
     fn start(&self) -> Position {
@@ -129,8 +152,13 @@ impl Consumer<'_> {
                 break;
             }
             let mut written = Vec::new();
-            for fetched in self.fetcher.poll()? {
-                written.push((fetched.partition, self.printer.write(&fetched)?));
+            // The rest of the fetch can be dropped, since a new assignment restarts at the commits.
+            let is_interrupted = || {
+                stop.load(Ordering::Relaxed)
+                    || self.member.as_ref().is_some_and(Membership::is_revoked)
+            };
+            for fetched in self.fetcher.poll()?.iter().take_while(|_| !is_interrupted()) {
+                written.push((fetched.partition, self.printer.write(fetched, &is_interrupted)?));
             }
             if !self.printer.flush()? {
                 break;

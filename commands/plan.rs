@@ -19,7 +19,7 @@ pub(crate) struct Confirmation {
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Do not ask for confirmation. Required without a terminal.
-    #[arg(short, long)]
+    #[arg(short, long, alias = "execute")]
     pub(crate) yes: bool,
 }
 

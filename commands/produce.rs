@@ -83,6 +83,11 @@ impl Options {
         report.field("topic", &*self.topic);
         report.field("acknowledged", sender.acknowledged());
         match result {
+            Err(error) if error.is_retriable() => {
+                report.fail(fatal(format!(
+                    "{error}; {records} acknowledged, and others may still appear"
+                )));
+            }
             Err(error) => report.fail(fatal(format!("{error}; {records} acknowledged"))),
             Ok(()) if io::stderr().is_terminal() => {
                 terminal::note(&format!("Produced {records} to {}.", self.topic));

@@ -14,6 +14,7 @@ use crate::error::{check, fatal, single};
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row};
 use crate::session::{Route, Session};
+use crate::terminal;
 
 const ENTITY_TYPES: [&str; 3] = ["user", "client-id", "ip"];
 const KEYS: [&str; 5] = [
@@ -88,6 +89,9 @@ impl Action {
         let entity = selector.entity();
         match self {
             Self::Create { limits, dry_run, .. } => {
+                if selector.user.as_ref().is_some_and(|name| name.starts_with("User:")) {
+                    terminal::note("Warning: quotas name a user without the prefix \"User:\"");
+                }
                 let quotas =
                     limits.iter().map(|(key, it)| ((entity.clone(), key.as_str().into()), *it));
                 let quotas = quotas.collect();

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use base::SortedMap;
-use client::{Client, ClientSettings, Error, Result, join_address};
+use client::{Client, ClientSettings, Error, ErrorKind, Result, join_address};
 use cluster_state::PartitionId;
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::{ErrorCode, FindCoordinatorRequest, MetadataRequest, Request, Str};
@@ -341,7 +341,14 @@ impl Session {
             let result = self.resolve(next).and_then(|it| attempt(&mut self.connections, it));
             let Err(error) = result else { return Ok(()) };
             let is_misrouted = is_for_controller && has_code(&error, ErrorCode::NOT_CONTROLLER);
-            backoff.after(error)?;
+            backoff.after(error).map_err(|error| {
+                let is_late = error.kind() == ErrorKind::Timeout
+                    || has_code(&error, ErrorCode::REQUEST_TIMED_OUT);
+                match is_for_controller && is_late {
+                    true => error.hint("is the quorum lost? see `cluster status`"),
+                    false => error,
+                }
+            })?;
             self.coordinator = None;
             next = route;
             if is_misrouted {

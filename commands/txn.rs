@@ -5,9 +5,11 @@ use clap::{Args, Subcommand};
 use client::Result;
 use cluster_state::{OpenProducer, Transaction};
 use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
-use protocol::{ErrorCode, InitProducerIdRequest, WriteTxnMarkersRequest};
+use protocol::{
+    DescribeTransactionsRequest, ErrorCode, InitProducerIdRequest, WriteTxnMarkersRequest,
+};
 
-use crate::error::{check, fatal, has_code, single};
+use crate::error::{check, fatal, has_code, is_denied, single};
 use crate::offsets;
 use crate::parse::now_ms;
 use crate::plan::{self, Confirmation};
@@ -51,7 +53,7 @@ pub(crate) struct List {
 pub(crate) struct Abort {
     /// The transactional id.
     #[arg(required_unless_present = "topic")]
-    #[arg( conflicts_with_all = ["topic", "partition", "start_offset"])]
+    #[arg(conflicts_with_all = ["topic", "partition", "start_offset"])]
     id: Option<String>,
     /// The topic of a hanging transaction, which no coordinator knows.
     #[arg(short, long, requires_all = ["partition", "start_offset"])]
@@ -126,14 +128,22 @@ impl List {
 
 impl Abort {
     fn fence(&self, session: &mut Session, id: &str) -> Result<Report> {
-        let (coordinator, transaction) = find(session, id)?;
+        let (_, transaction) = find(session, id)?;
         if transaction.state != "Ongoing" {
             return Err(fatal(format!("transaction {id:?} is not open but {}", transaction.state)));
         }
-        let mut table = Table::new("transactions", COLUMNS);
-        table.push(summary(coordinator, &transaction));
+        let mut table =
+            Table::new("transactions", "transactional_id producer_id age_ms partition_count");
+        let (age_ms, partitions) = (transaction.age_ms(now_ms()), transaction.partitions.len());
+        table.push(row![id, transaction.producer_id, age_ms, partitions]);
         if !self.confirmation.approves(&table, &format!("abort {id:?} and fence its producer"))? {
             return Ok(plan::unapplied(table));
+        }
+        // The producer may have committed while the question was open.
+        let identity = |it: &Transaction| (it.producer_id, it.producer_epoch, it.started_ms);
+        let (_, current) = find(session, id)?;
+        if current.state != "Ongoing" || identity(&current) != identity(&transaction) {
+            return Err(fatal(format!("transaction {id:?} has ended; nothing was changed")));
         }
         // The coordinator returns CONCURRENT_TRANSACTIONS until every marker is written.
         let request = InitProducerIdRequest {
@@ -149,6 +159,7 @@ impl Abort {
     fn hanging(&self, session: &mut Session) -> Result<Report> {
         let partitions = session.select(self.topic.as_deref(), self.partition.as_slice())?;
         let partition = &partitions[0];
+        require_all_ids_visible(session)?;
         let find_producer = |session: &mut Session| {
             let open = offsets::logs(session, &partitions)[partition].clone()?.open;
             let found = open.into_iter().find(|it| Some(it.first_offset) == self.start_offset);
@@ -209,6 +220,20 @@ fn find(session: &mut Session, id: &str) -> Result<(i32, Transaction)> {
     found.map_err(|error| match has_code(&error, ErrorCode::TRANSACTIONAL_ID_NOT_FOUND) {
         true => fatal(format!("transactional id {id:?} does not exist")),
         false => error.context(format!("transactional id {id:?}")),
+    })
+}
+
+/// ListTransactions silently omits the ids that the principal may not describe, which would make
+/// their transactions look hanging.
+fn require_all_ids_visible(session: &mut Session) -> Result<()> {
+    let transactional_ids = vec!["*".into()];
+    let request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };
+    session.query(Route::Any, &request, &|response| match check(
+        single(response.transaction_states)?.error_code,
+        &None,
+    ) {
+        Err(it) if is_denied(&it) => Err(it.context("cannot describe all transactional ids")),
+        _ => Ok(()),
     })
 }
 

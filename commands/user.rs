@@ -20,6 +20,7 @@ use crate::error::{check, fatal, single};
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, row};
 use crate::session::{Route, Session};
+use crate::terminal;
 
 const SALT_BYTES: usize = 32;
 const PASSWORD_BYTES_MAX: usize = 4 << 10;
@@ -103,6 +104,9 @@ impl Create {
             &key,
             &AlterUserScramCredentialsRequest { upsertions, ..Default::default() },
         )?;
+        if self.replace && existing.keys().any(|it| it.0 == key.0 && it.1 != key.1) {
+            terminal::note("Warning: the user's other SCRAM mechanism keeps its password");
+        }
         let status = if existing.contains_key(&key) { "replaced" } else { "created" };
         Ok(plan::all_applied(table(&[(key, self.iterations)].into()), status))
     }

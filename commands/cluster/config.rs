@@ -23,6 +23,9 @@ pub(crate) struct Config {
     /// Include configs that have their default value.
     #[arg(short, long, conflicts_with_all = ["set", "delete"])]
     all: bool,
+    /// Set a key that the brokers do not list, such as that of a plugin.
+    #[arg(long, requires = "set")]
+    force: bool,
     #[command(flatten)]
     changes: Changes,
 }
@@ -41,8 +44,8 @@ impl Config {
         if self.changes.is_empty() {
             return self.show(session, resource);
         }
-        if self.group.is_none() {
-            self.changes.warn_of_unknown_keys(&first_broker(session)?.1);
+        if self.group.is_none() && !self.force {
+            self.changes.reject_unknown_keys(&first_broker(session)?.1)?;
         }
         let table = self.changes.apply(session, resource)?;
         Ok(if self.changes.dry_run {
@@ -53,6 +56,9 @@ impl Config {
     }
 
     fn show(&self, session: &mut Session, resource: ConfigResource<'_>) -> Result<Report> {
+        if self.keys.iter().any(|key| key.contains('=')) {
+            return Err(fatal("to change a config, pass --set KEY=VALUE"));
+        }
         let (broker, mut configs) = match resource {
             ConfigResource::BrokerDefaults => first_broker(session).map(|it| (Some(it.0), it.1))?,
             _ => (self.broker, configs::describe(session, resource)?),

@@ -6,7 +6,7 @@ use protocol::elect_leaders_request::TopicPartitions;
 use protocol::{ElectLeadersRequest, ErrorCode};
 
 use super::Scope;
-use crate::error::check;
+use crate::error::{check, fatal};
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row};
 use crate::session::{ByPartition, Partition, Route, Session, by_topic, metadata_request};
@@ -73,6 +73,9 @@ impl Elect {
                 for it in topic.partition_result {
                     let result = match it.error_code {
                         ErrorCode::ELECTION_NOT_NEEDED => Ok(()),
+                        ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE => Err(fatal(
+                            "its first replica is down or out of sync; see `cluster status`",
+                        )),
                         code => check(code, &it.error_message),
                     };
                     results.insert((topic.topic.clone(), it.partition_id), result);

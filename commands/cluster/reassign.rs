@@ -17,7 +17,7 @@ use crate::log_dirs;
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row, size};
 use crate::session::{ByPartition, Partition, Route, Session, by_topic, label, metadata_request};
-use crate::terminal::Progress;
+use crate::terminal::{self, Progress};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -89,7 +89,7 @@ impl Start {
             None => self.plan(session, selected)?,
         };
         let mut table = Table::new("partitions", "topic partition previous_replicas replicas");
-        let mut targets = Targets::new();
+        let (mut targets, mut reduced) = (Targets::new(), 0);
         for (partition, replicas) in planned {
             let previous = &session.metadata.partition(&partition.0, partition.1)?.replica_nodes;
             if moving.contains_key(&partition) {
@@ -100,9 +100,20 @@ impl Start {
                     label(&partition)
                 )));
             } else if *previous != replicas {
+                // Nothing could be copied, and the controller would also reject a cancellation.
+                let leader = session.metadata.leader(&partition.0, partition.1);
+                leader
+                    .map_err(|it| it.context(format!("cannot reassign {}", label(&partition))))?;
+                reduced += usize::from(replicas.len() < previous.len());
                 table.push(row![&*partition.0, partition.1, &previous[..], &replicas[..]]);
                 targets.insert(partition, replicas);
             }
+        }
+        if reduced > 0 {
+            let count = counted(reduced, "partition");
+            terminal::note(&format!(
+                "Warning: {count} will have fewer replicas, and so survive fewer failures"
+            ));
         }
         let action = format!("reassign {}", counted(table.len(), "partition"));
         if !self.confirmation.approves(&table, &action)? {
@@ -135,7 +146,10 @@ impl Start {
         }
         let eligible = metadata.brokers.iter().filter(|(id, _)| !self.drain.contains(id));
         let racks = eligible.map(|(id, broker)| (*id, broker.rack.clone())).collect();
-        placement::place(&mut replicas, &racks, self.replication_factor.map(usize::from))?;
+        let widest = selected.iter().zip(&replicas).max_by_key(|it| it.1.len());
+        let topic = widest.map(|(partition, _)| partition.0.clone()).unwrap_or_default();
+        placement::place(&mut replicas, &racks, self.replication_factor.map(usize::from))
+            .map_err(|error| error.context(format!("topic {topic:?}")))?;
         if self.balance {
             placement::balance(&mut replicas, &racks);
         }
@@ -186,9 +200,10 @@ fn remaining_bytes(session: &mut Session, moving: &ByPartition<Ongoing>) -> Vec<
     let sizes = log_dirs::replica_sizes(session, &Vec::from_iter(moving.keys().cloned()));
     let remaining = moving.iter().map(|(partition, it)| {
         let sizes = sizes.get(partition)?;
-        let full = sizes.iter().map(|(_, bytes)| *bytes).max()?;
+        let originals = sizes.iter().filter(|(id, _)| !it.adding_replicas.contains(id));
+        let full = originals.map(|(_, bytes)| *bytes).max()?;
         let copied = |id: &i32| sizes.iter().find(|it| it.0 == *id).map_or(0, |it| it.1);
-        Some(it.adding_replicas.iter().map(|id| full - copied(id)).sum())
+        Some(it.adding_replicas.iter().map(|id| (full - copied(id)).max(0)).sum())
     });
     remaining.collect()
 }

@@ -1,6 +1,6 @@
 //! `cluster status`.
 
-use base::{SortedMap, SortedSet};
+use base::{CompactSort, SortedMap, SortedSet};
 use client::{Result, join_address};
 use protocol::describe_log_dirs_response::DescribeLogDirsResult;
 use protocol::metadata_response::MetadataResponsePartition;
@@ -55,7 +55,12 @@ pub(super) fn run(session: &mut Session) -> Result<Report> {
     let (brokers, reachable) = examine_brokers(session, &mut problems)?;
     let topics = Vec::from_iter(session.metadata.topics.iter().filter_map(|(name, topic)| {
         let mut partitions = topic.partitions.iter();
-        partitions.any(|it| it.isr_nodes.len() < it.replica_nodes.len()).then(|| name.clone())
+        partitions
+            .any(|it| {
+                it.isr_nodes.iter().filter(|id| reachable.contains(*id)).count()
+                    < it.replica_nodes.len()
+            })
+            .then(|| name.clone())
     }));
     let min_isrs = configs::of_topics(session, &topics, "min.insync.replicas")?;
     let mut affected = SortedMap::<Condition, Vec<String>>::new();
@@ -70,6 +75,7 @@ pub(super) fn run(session: &mut Session) -> Result<Report> {
     problems.extend(affected.iter().map(|(condition, names)| summarize(*condition, names)));
     let health = problems.iter().map(|(health, _)| *health).max().unwrap_or(Health::Healthy);
     let mut table = Table::new("problems", "severity problem");
+    problems.compact_sort_by(|a, b| b.0.cmp(&a.0));
     problems.into_iter().for_each(|(health, text)| table.push(row![health.name(), text]));
     let mut report = Report::from(brokers).with(table);
     let count = |condition| affected.get(&condition).map_or(0, Vec::len);
@@ -94,7 +100,8 @@ fn condition(
     min_isr: usize,
 ) -> Option<Condition> {
     let expected = partition.replica_nodes.len().saturating_sub(adding);
-    match partition.isr_nodes.len() {
+    // Without a quorum, a dead broker stays in the ISR.
+    match partition.isr_nodes.iter().filter(|id| reachable.contains(*id)).count() {
         _ if !reachable.contains(&partition.leader_id) => Some(Condition::Offline),
         in_sync if in_sync >= expected => None,
         in_sync if in_sync < min_isr => Some(Condition::UnderMinIsr),
@@ -108,7 +115,9 @@ fn summarize(condition: Condition, names: &[String]) -> (Health, String) {
         Condition::UnderMinIsr => (Health::Unavailable, "below min.insync.replicas"),
         Condition::UnderReplicated => (Health::Degraded, "under-replicated"),
     };
-    let examples = names[..names.len().min(EXAMPLES_MAX)].join(", ");
+    let (internal, own): (Vec<&str>, Vec<&str>) =
+        names.iter().map(String::as_str).partition(|name| name.starts_with("__"));
+    let examples = Vec::from_iter(own.into_iter().chain(internal).take(EXAMPLES_MAX)).join(", ");
     let more = if names.len() > EXAMPLES_MAX { ", ..." } else { "" };
     (health, format!("{} {text}: {examples}{more}", counted(names.len(), "partition")))
 }
@@ -225,12 +234,12 @@ mod tests {
                 isr_nodes,
                 ..Default::default()
             };
-            condition(&partition, &[1, 2].into(), adding, 2)
+            condition(&partition, &[1, 2, 3].into(), adding, 2)
         };
         assert_eq!(of(1, 3, 0), None);
         assert_eq!(of(1, 2, 1), None);
         assert_eq!(of(1, 2, 0), Some(Condition::UnderReplicated));
         assert_eq!(of(1, 1, 0), Some(Condition::UnderMinIsr));
-        assert_eq!([of(-1, 1, 0), of(3, 3, 0)], [Some(Condition::Offline); 2]);
+        assert_eq!([of(-1, 1, 0), of(4, 3, 0)], [Some(Condition::Offline); 2]);
     }
 }

@@ -101,11 +101,12 @@ impl<'a> Fetcher<'a> {
 
     /// Waits briefly for responses. The next requests are in flight when it returns.
     pub(super) fn poll(&mut self) -> Result<Vec<Fetched>> {
+        let mut fetched = Vec::new();
         if Instant::now() >= self.next_refresh {
             self.refresh()?;
+            self.reset_out_of_range(&mut fetched)?;
         }
         self.send()?;
-        let mut fetched = Vec::new();
         for (broker, timeout) in self.await_responses() {
             let request = self.in_flight.remove(&broker).expect("a request is in flight").request;
             let response = self.session.connections.receive(request, timeout);
@@ -133,11 +134,12 @@ impl<'a> Fetcher<'a> {
         }
         self.next_refresh = Instant::now() + METADATA_AGE_MAX;
         self.replace_state(State::AwaitingMetadata, State::Ready);
-        self.reset_out_of_range()
+        Ok(())
     }
 
-    /// Moves to the nearest existing offset, after retention or a truncation.
-    fn reset_out_of_range(&mut self) -> Result<()> {
+    /// Moves to the nearest existing offset, after retention or a truncation. Reports each move as
+    /// an empty fetch, so that a group commits it.
+    fn reset_out_of_range(&mut self, fetched: &mut Vec<Fetched>) -> Result<()> {
         let indexes = self.replace_state(State::OutOfRange, State::Ready);
         if indexes.is_empty() {
             return Ok(());
@@ -152,6 +154,8 @@ impl<'a> Fetcher<'a> {
             terminal::note(&format!(
                 "Warning: {topic}-{index} has no offset {old}; resuming at {new}"
             ));
+            let (batches, aborted) = Default::default();
+            fetched.push(Fetched { partition: index, offsets: new..new, batches, aborted });
             let is_bounded = remaining.end < i64::MAX;
             self.add(index, new..if is_bounded { remaining.end.min(bounds.end) } else { i64::MAX });
         }

@@ -12,6 +12,7 @@ use protocol::{
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, Str, SyncGroupRequest, static_str,
 };
 
+use super::keepalive::Keepalive;
 use super::{Offsets, assignor};
 use crate::commits;
 use crate::error::{check, has_code, unavailable};
@@ -19,8 +20,8 @@ use crate::session::{Backoff, Route, Session};
 
 const PROTOCOL_TYPE: &str = "consumer";
 const SESSION_TIMEOUT_MS: i32 = 45_000;
-const REBALANCE_TIMEOUT_MS: i32 = 60_000;
-/// A rebalance waits for its slowest member, which in Java may take five minutes.
+const REBALANCE_TIMEOUT_MS: i32 = 300_000;
+/// A rebalance waits for its slowest member, which may take five minutes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(305);
 /// Also the interval of commits.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,13 +38,20 @@ pub(super) struct Membership {
     generation: Option<i32>,
     committed: Offsets,
     next_heartbeat: Instant,
+    keepalive: Keepalive,
 }
 
 impl Membership {
     pub(super) fn new(session: Session, group: &str, topic: &Str) -> Self {
         let (group, topic, next_heartbeat) = (group.into(), topic.clone(), Instant::now());
         let (member_id, generation, committed) = Default::default();
-        Self { session, group, topic, member_id, generation, committed, next_heartbeat }
+        let keepalive = Keepalive::start(session.fork());
+        Self { session, group, topic, member_id, generation, committed, next_heartbeat, keepalive }
+    }
+
+    /// Whether a rebalance began while the output was blocked. The next poll then joins again.
+    pub(super) fn is_revoked(&self) -> bool {
+        self.generation.is_some_and(|generation| self.keepalive.has_ended(generation))
     }
 
     /// Commits and heartbeats when due. Returns the new assignment after a rebalance.
@@ -52,6 +60,7 @@ impl Membership {
         printed: &Offsets,
         must_rejoin: bool,
     ) -> Result<Option<Assignment>> {
+        let must_rejoin = must_rejoin || self.is_revoked();
         if let Some(generation) = self.generation {
             if Instant::now() < self.next_heartbeat && !must_rejoin {
                 return Ok(None);
@@ -62,6 +71,7 @@ impl Membership {
                 Err(error) => self.prepare_rejoin(error)?,
             }
         }
+        self.keepalive.pause();
         let mut backoff = Backoff::new(JOIN_TIMEOUT);
         loop {
             match self.join() {
@@ -139,6 +149,7 @@ impl Membership {
         let partitions = Vec::from_iter(own.flat_map(|it| it.partitions));
         self.committed = self.fetch_committed(&partitions)?;
         self.generation = Some(joined.generation_id);
+        self.keepalive.renew(self.heartbeat_request(joined.generation_id));
         Ok(partitions.into_iter().map(|it| (it, self.committed.get(&it).copied())).collect())
     }
 
@@ -179,9 +190,14 @@ impl Membership {
 
     fn heartbeat(&mut self, generation_id: i32) -> Result<()> {
         self.next_heartbeat = Instant::now() + HEARTBEAT_INTERVAL;
-        let (group_id, member_id) = (self.group.clone(), self.member_id.clone());
-        let request = HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() };
+        let request = self.heartbeat_request(generation_id);
+        self.keepalive.renew(request.clone());
         self.session.query(Route::Group(&self.group), &request, &|it| check(it.error_code, &None))
+    }
+
+    fn heartbeat_request(&self, generation_id: i32) -> HeartbeatRequest {
+        let (group_id, member_id) = (self.group.clone(), self.member_id.clone());
+        HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() }
     }
 
     fn commit(&mut self, printed: &Offsets) -> Result<()> {

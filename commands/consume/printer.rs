@@ -25,7 +25,7 @@ pub(super) struct Fields {
     /// The text between fields.
     #[arg(long, default_value = "\\t", value_name = "TEXT", value_parser = parse::separator)]
     separator: String,
-    /// The text for a null key or value [default: none].
+    /// The text for a null key or value [default: empty].
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     null_marker: String,
 }
@@ -74,8 +74,13 @@ impl<'a> Printer<'a> {
         self.count == self.count_max || terminal::is_output_closed()
     }
 
-    /// Returns the offset of the first record that it did not write.
-    pub(super) fn write(&mut self, fetched: &Fetched) -> Result<i64> {
+    /// Returns the offset of the first record that it did not write. Checks `is_interrupted` after
+    /// each full buffer.
+    pub(super) fn write(
+        &mut self,
+        fetched: &Fetched,
+        is_interrupted: &dyn Fn() -> bool,
+    ) -> Result<i64> {
         let (partition, topic) = (fetched.partition, self.topic.clone());
         for batch in visible_batches(fetched) {
             let corrupt = |error| corrupt(&topic, partition, batch.header().base_offset.0, &error);
@@ -87,7 +92,7 @@ impl<'a> Printer<'a> {
                     continue;
                 }
                 if self.count == self.count_max
-                    || self.buffer.len() >= BUFFER_BYTES && !self.flush()?
+                    || self.buffer.len() >= BUFFER_BYTES && (!self.flush()? || is_interrupted())
                 {
                     return Ok(offset);
                 }

@@ -139,7 +139,11 @@ impl<'a> Parser<'a> {
         }
         let timestamp = match &record["timestamp"] {
             Value::Null => now_ms,
-            it => it.as_i64().ok_or_else(|| fatal("\"timestamp\" must be milliseconds"))?,
+            // -1 means that the record has no timestamp.
+            it => it
+                .as_i64()
+                .filter(|ms| *ms >= -1)
+                .ok_or_else(|| fatal("\"timestamp\" must be milliseconds since 1970"))?,
         };
         let fields = match &record["headers"] {
             Value::Null => Vec::new(),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use base::SortedMap;
 use client::{Client, ClientSettings, Error, ErrorKind, InFlight, Result};
-use protocol::{ApiKey, Request};
+use protocol::{ApiKey, MetadataRequest, Request};
 
 use crate::error::{explain_denial, fatal, unavailable};
 
@@ -225,12 +225,23 @@ impl Connections {
             return Err(error.clone());
         }
         let message = Vec::from_iter(errors.iter().map(Error::to_string)).join("; ");
-        Err(if self.opened == 0 { fatal(message) } else { unavailable(message) })
+        Err(if self.opened == 0 {
+            fatal(format!("{message}; -b sets the address"))
+        } else {
+            unavailable(message)
+        })
     }
 }
 
 fn open(address: &str, settings: &ClientSettings) -> Result<Client> {
-    Client::open(address, settings).map_err(|it| it.context(format!("cannot connect to {address}")))
+    let client = Client::open(address, settings);
+    let client = client.map_err(|it| it.context(format!("cannot connect to {address}")))?;
+    match client.version::<MetadataRequest>() {
+        Ok(_) => Ok(client),
+        Err(_) => {
+            Err(fatal(format!("{address} is a controller listener; pass a broker's address")))
+        }
+    }
 }
 
 /// The last version that names topics, or takes a single key. One form then suits all brokers.

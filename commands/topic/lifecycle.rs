@@ -8,7 +8,7 @@ use protocol::{CreatePartitionsRequest, DeleteTopicsRequest, ErrorCode, Str};
 
 use super::describe::replication_factor;
 use crate::configs::Changes;
-use crate::error::{check, has_code, single};
+use crate::error::{check, fatal, has_code, single};
 use crate::parse::{self, Pair};
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row};
@@ -58,6 +58,9 @@ pub(crate) struct Delete {
     /// Skip topics that do not exist.
     #[arg(long)]
     if_exists: bool,
+    /// Allow internal topics, which hold the state of all groups and transactions.
+    #[arg(long)]
+    internal: bool,
     #[command(flatten)]
     confirmation: Confirmation,
 }
@@ -177,7 +180,13 @@ impl Delete {
         }
         let mut table = Table::new("topics", "topic partitions");
         for name in &names {
-            table.push(row![&**name, session.metadata.topic(name)?.partitions.len()]);
+            let topic = session.metadata.topic(name)?;
+            if topic.is_internal && !self.internal {
+                return Err(fatal(format!(
+                    "topic {name:?} holds coordinator state; --internal deletes it anyway"
+                )));
+            }
+            table.push(row![&**name, topic.partitions.len()]);
         }
         let action = format!("delete {} with all records", counted(names.len(), "topic"));
         if !self.confirmation.approves(&table, &action)? {

@@ -1,16 +1,16 @@
 //! `topic trim`.
 
 use clap::{ArgGroup, Args, value_parser};
-use client::Result;
+use client::{ConfigResource, Result};
 use protocol::DeleteRecordsRequest;
 use protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 
 use crate::error::{check, fatal, single};
 use crate::offsets::{self, Isolation, Position};
-use crate::parse;
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row};
 use crate::session::{ByPartition, Partition, Session, label};
+use crate::{configs, parse};
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("limit").required(true))]
@@ -37,6 +37,7 @@ pub(crate) struct Trim {
 impl Trim {
     pub(super) fn run(&self, session: &mut Session) -> Result<Report> {
         let partitions = session.select(Some(&self.topic), &self.partition)?;
+        self.validate(session)?;
         let position = self.before_offset.map(Position::Offset);
         let position = position.or(self.before_time.map(Position::Time)).unwrap_or(Position::End);
         let located = offsets::locate(session, &partitions, position, Isolation::ReadUncommitted)?;
@@ -48,7 +49,7 @@ impl Trim {
             if self.before_offset.is_some_and(|offset| offset > it.end) {
                 let (name, end) = (label(partition), it.end);
                 return Err(fatal(format!(
-                    "{name} ends at offset {end}; --all deletes all records"
+                    "{name} ends at offset {end}; lower the offset, or choose a --partition"
                 )));
             }
             table.push(row![partition.1, it.start, it.offset, it.end]);
@@ -79,5 +80,20 @@ impl Trim {
             Ok(results.collect())
         });
         Ok(plan::applied(table, "trimmed", &Vec::from_iter(results.into_values())))
+    }
+
+    fn validate(&self, session: &mut Session) -> Result<()> {
+        if self.before_time.is_some_and(|ms| ms > parse::now_ms()) {
+            return Err(fatal("--before-time is in the future"));
+        }
+        // DeleteRecords has no validation mode. If the configs are unreadable, the leaders decide.
+        let configs =
+            configs::describe(session, ConfigResource::Topic(&self.topic)).unwrap_or_default();
+        match configs.get("cleanup.policy").and_then(|it| it.value.as_deref()) {
+            Some("compact") => {
+                Err(fatal(format!("cannot trim {:?}: its cleanup.policy lacks delete", self.topic)))
+            }
+            _ => Ok(()),
+        }
     }
 }

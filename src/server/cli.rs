@@ -22,7 +22,7 @@ pub(crate) enum Command {
     /// Starts a node from a Kafka server.properties file.
     Start(StartOptions),
     /// Checks a node's configuration, kernel, limits and directories, or whether a live cluster
-    /// can migrate and a node can be stopped. Changes nothing.
+    /// is healthy, can migrate from Kafka, or can spare a node. Changes nothing.
     Check(CheckOptions),
     /// Starts a node from the variables of Apache Kafka's or Bitnami's container image, and
     /// formats it on its first start.
@@ -95,7 +95,8 @@ pub(crate) struct CheckOptions {
 
 #[derive(Debug, Args)]
 pub(crate) struct ClusterCheckOptions {
-    /// Check whether the cluster of these brokers, separated by commas, can migrate to Corelane.
+    /// Check the health of the cluster of these brokers, separated by commas. If it has Kafka
+    /// nodes, also report whether it can migrate.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     #[arg(value_parser = client::parse_address)]
     pub(crate) bootstrap_server: Vec<String>,

@@ -19,6 +19,7 @@ pub(crate) fn completions(shell: Shell) -> Result<(), String> {
 
 /// `corelane man-pages`.
 pub(crate) fn man_pages(directory: &Path) -> Result<(), String> {
-    clap_mangen::generate_to(Cli::command(), directory)
+    std::fs::create_dir_all(directory)
+        .and_then(|()| clap_mangen::generate_to(Cli::command(), directory))
         .map_err(|error| format!("cannot write to {}: {error}", directory.display()))
 }

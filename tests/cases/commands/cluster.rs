@@ -30,6 +30,10 @@ pub(super) fn status_and_configs(it: &Fixture) {
     assert!(!it.ok("cluster config --all").says("message.max.bytes").stdout.contains("s3cret"));
     it.ok("cluster config -g queue --set share.auto.offset.reset=earliest");
     it.ok("cluster config -g queue").says("earliest");
+    it.fails("cluster config --set retention.ms=5 --yes", "did you mean log.retention.ms?");
+    it.ok("cluster config --set plugin.size=5 --force");
+    it.ok("cluster config --delete plugin.size").says("altered");
+    it.ok("cluster config --delete message.max.bytes --broker 2").says("Nothing to change");
     it.fails("cluster config no.such.key", "does not exist");
     it.fails("cluster config --broker 9", "broker 9 does not exist");
 }

@@ -153,7 +153,7 @@ impl Fixture {
         }
     }
 
-    fn with_environment(&self, mut command: Command) -> Command {
+    pub(super) fn with_environment(&self, mut command: Command) -> Command {
         command.env("CORELANE_BOOTSTRAP_SERVER", &self.bootstrap);
         command.env("CORELANE_COMMAND_CONFIG", &self.config);
         command

@@ -1,6 +1,8 @@
 //! `corelane group`, and `corelane consume` in a group.
 
-use blackbox::{Running, await_that};
+use std::process::Command;
+
+use blackbox::{Running, await_that, corelane};
 use client::succeeded;
 use protocol::{
     ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest,
@@ -36,6 +38,7 @@ pub(super) fn resume_and_reset(it: &Fixture) {
     }
     it.ok("group reset seeded -t jobs --to-offset 4 --create --yes");
     it.ok("consume jobs -g seeded -e").prints("e");
+    it.fails("topic delete __consumer_offsets --yes", "--internal");
     it.fails("group delete seeded", "pass --yes");
     it.ok("group delete seeded --dry-run");
     it.ok("group delete seeded --yes");
@@ -98,6 +101,29 @@ pub(super) fn other_types(it: &Fixture) {
         it.ok(&format!("group delete {group} --yes"));
         it.fails(&describe, "does not exist");
     }
+}
+
+#[test]
+fn a_member_with_a_slow_reader_rebalances_and_commits_exactly_what_it_printed() {
+    let it = Fixture::plain();
+    it.ok("topic create slow idle");
+    // These fit in one fetch.
+    it.run("produce slow", &String::from_iter((0..950).map(|it| format!("{it} {:999}\n", ""))))
+        .ok();
+    let script = r#"exec "$0" consume slow -g slow --from-beginning \
+        > >(while read -r number; do echo "$number"; sleep 0.04; done)"#;
+    let mut shell = it.with_environment(Command::new("bash"));
+    let mut slow = Running::start(shell.args(["-c", script]).arg(corelane()));
+    slow.wait_for("0\n");
+    it.ok("consume idle -g slow -e");
+    let printed = slow.stop().ok();
+    let committed = it.client.committed_offset("slow", "slow", 0).unwrap();
+    assert!(committed < 950, "the rebalance waited for the whole fetch");
+    printed.prints(&Vec::from_iter((0..committed).map(|it| it.to_string())).join("\n"));
+
+    it.ok("topic trim slow --all --yes");
+    it.ok("consume slow -g slow -e").says("resuming at 950");
+    assert_eq!(it.client.committed_offset("slow", "slow", 0), Some(950));
 }
 
 /// Returns the member's new epoch.

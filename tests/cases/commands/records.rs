@@ -60,6 +60,7 @@ pub(super) fn rejections(it: &Fixture) {
     it.run("produce small", &"x".repeat(300_000)).fails().says("(MESSAGE_TOO_LARGE); 0 records");
     let cause = "line 2: the key separator is missing; 1 record acknowledged";
     it.run("produce small -K :", "a:b\nc\nd:e\n").fails().says(cause);
+    it.run("produce small --from-json", r#"{"value":"","timestamp":-5}"#).fails().says("1970");
     assert_eq!(it.client.end_offset("small", 0), 501);
 }
 

@@ -6,6 +6,7 @@ pub(super) fn users_and_quotas(it: &Fixture) {
     it.run("user create bob", "one\n").ok();
     it.run("user create bob -m scram-sha-512 --iterations 5000", "two\n").ok();
     it.fails("user create bob", "--replace");
+    it.run("user create bob --replace", "three\n").ok().says("keeps its password");
     it.run("user create eve", "\n").fails().says("expected a password");
     let users = it.rows("user list", "users", "{user} {mechanism} {iterations}").join(";");
     assert!(users.ends_with("bob SCRAM-SHA-256 4096;bob SCRAM-SHA-512 5000"), "{users}");
@@ -51,6 +52,8 @@ pub(super) fn acls(it: &Fixture) {
         it.compare("acl list", "acls", "acls --list", template);
     }
     assert_eq!(it.run("acl delete --yes", "").status.code(), Some(2));
+    it.fails("acl delete -t app- --yes", "no ACL matches; --pattern defaults to literal");
+    it.fails("acl delete -t app- --pattern prefixed", "pass --yes to delete 2 ACLs");
     it.fails("acl delete --principal bob", "pass --yes to delete 4 ACLs");
     it.ok("acl delete --all --dry-run");
     it.ok("acl delete --principal bob --yes");
@@ -98,6 +101,7 @@ pub(super) fn permissions(it: &Fixture) {
         it.fails(&as_app(line), "permission denied");
     }
     it.ok("acl create --principal app -o read,write -t jobs");
+    it.fails(&as_app("txn abort -t jobs -p 0 --start-offset 0 --yes"), "all transactional ids");
     it.run(&as_app("produce jobs"), "granted\n").ok();
     it.ok(&as_app("consume jobs -o -1 -e")).prints("granted");
 }

@@ -18,6 +18,16 @@ pub(super) fn lifecycle(it: &Fixture) {
     it.ok("topic alter orders -p 4 --set retention.ms=1 --dry-run");
     it.fails("topic alter orders -p 1 --set retention.ms=1", "INVALID_PARTITIONS");
     it.fails("topic alter orders --set retention.ms=soon", "INVALID_CONFIG");
+    for change in [
+        "topic alter orders -p 4 --set retention.ms=1",
+        "topic alter orders --delete retention.ms",
+        "topic alter orders --set retention.bytes=1000",
+        "topic alter orders --set cleanup.policy=compact,delete",
+        "topic alter orders --set unclean.leader.election.enable=true",
+        "cluster config --set log.retention.ms=1",
+    ] {
+        it.fails(change, "pass --yes to risk losing records");
+    }
     let describe = "topic describe orders";
     let mut configs = it.rows(describe, "configs", "{source} {config}={value}");
     configs.retain(|config| config.starts_with("topic"));
@@ -26,6 +36,7 @@ pub(super) fn lifecycle(it: &Fixture) {
     it.client.produce("orders", 1, &["a", "b", "c"]);
     it.fails("topic trim orders --all", "pass --yes to delete up to 3 records");
     it.fails("topic trim orders -p 1 --before-offset 4 --yes", "orders-1 ends at offset 3");
+    it.fails("topic trim orders --before-time 2999-01-01 --yes", "in the future");
     it.ok("topic trim orders --all --dry-run --yes");
     it.ok("topic trim orders -p 1 --before-offset 2 --yes");
     assert_eq!(it.client.read_values("orders", 1), ["c"]);
@@ -35,6 +46,8 @@ pub(super) fn lifecycle(it: &Fixture) {
     );
     assert_eq!(it.rows(describe, "", "{size_bytes}"), ["85"]);
     compare_description(it);
+    it.ok("topic alter orders --set cleanup.policy=compact --yes");
+    it.fails("topic trim orders --all --dry-run", "cleanup.policy lacks delete");
 
     it.fails("topic delete orders", "pass --yes");
     it.fails("topic delete orders missing --yes", "does not exist");

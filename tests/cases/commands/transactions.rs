@@ -1,10 +1,12 @@
 //! `corelane txn`, and the diagnosis of a group that a transaction blocks.
 
+use std::process::Command;
 use std::time::UNIX_EPOCH;
 
 use base::{Offset, ProducerEpoch, ProducerId};
-use blackbox::Running;
+use blackbox::{Running, WAIT_TIMEOUT, corelane};
 use client::{requests, succeeded};
+use harness::Child;
 use protocol::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use protocol::{AddPartitionsToTxnRequest, FindCoordinatorRequest, InitProducerIdRequest};
 use records::{BatchBuilder, Compression, NewRecord};
@@ -19,7 +21,7 @@ pub(super) fn blocked_group(it: &Fixture) {
     append(it, "ledger", begin(it, "ledger"));
     it.client.produce("ledger", 0, &["after"]);
     it.ok("consume ledger -e").prints("before\nopen\nafter");
-    it.ok("consume ledger -e --isolation-level read_committed").prints("before");
+    it.ok("consume ledger -e --isolation-level read_committed").prints("before").says("holds");
     let line = "consume ledger -g blocked --from-beginning -n 2 --isolation-level read_committed";
     let (consumer, describe) = (Running::start(&mut it.command(line)), "group describe blocked");
     it.await_rows(describe, "partitions", "{committed} {lag} {cause}", &["1 2 open_transaction"]);
@@ -74,6 +76,22 @@ pub(super) fn hanging(it: &Fixture) {
     it.fails("txn abort -t stuck -p 0 --start-offset 1 --yes", "no transaction of stuck-0");
     it.ok("txn abort -t stuck -p 0 --start-offset 0 --yes");
     it.ok("consume stuck -e --isolation-level read_committed").prints("after");
+}
+
+#[test]
+fn an_abort_spares_a_transaction_that_began_after_the_question() {
+    let it = Fixture::plain();
+    it.ok("topic create ledger");
+    begin(&it, "ledger");
+    let mut script = it.with_environment(Command::new("script"));
+    script.args(["-qec", "\"$CORELANE\" txn abort billing", "/dev/null"]);
+    script.env("CORELANE", corelane()).env("SHELL", "/bin/sh");
+    let mut abort = Child::spawn_interactive(&mut script).unwrap();
+    abort.await_text("billing", WAIT_TIMEOUT).unwrap();
+    begin(&it, "ledger");
+    abort.write_line("y").unwrap();
+    assert_eq!(abort.finish(WAIT_TIMEOUT).unwrap().status.code(), Some(1));
+    assert_eq!(it.rows("txn list", "transactions", "{state}"), ["Ongoing"]);
 }
 
 /// Opens a transaction on partition 0, and returns its producer id and epoch.
