@@ -15,7 +15,7 @@ const FETCHES_MAX: usize = 8;
 const FETCH_BYTES_MAX: i32 = 1 << 20;
 /// The last version of Fetch that identifies topics by name.
 const FETCH_VERSION_MAX: i16 = 12;
-/// A larger record, after decompression, fails the page.
+/// A larger record, after decompression, is shown as a placeholder.
 const RECORD_BYTES_MAX: usize = 16 << 20;
 const VALUE_BYTES_MAX: usize = 16 << 10;
 /// Also applies to the keys and values of headers.
@@ -69,7 +69,15 @@ fn append(
             aborted.retain(|it| !covers_batch(it));
         } else {
             let is_aborted = header.is_transactional() && aborted.iter().any(covers_batch);
-            append_batch(page, &batch, is_aborted)?;
+            if let Err(error) = append_batch(page, &batch, is_aborted) {
+                page.records.push(RecordPreview {
+                    offset: page.next_offset.max(header.base_offset.0),
+                    is_aborted,
+                    unreadable: Some((header.last_offset().0, error.to_string())),
+                    ..RecordPreview::default()
+                });
+                page.next_offset = page.next_offset.max(header.next_offset().0);
+            }
         }
         if page.records.len() == PAGE_RECORDS {
             break;
@@ -85,6 +93,11 @@ fn append_batch(
     is_aborted: bool,
 ) -> std::result::Result<(), BatchError> {
     let short = |bytes: &[u8]| excerpt(bytes, KEY_BYTES_MAX);
+    let header = batch.header();
+    let open = page.log.open.iter().find(|it| {
+        it.producer_id == header.producer_id.0 && it.first_offset <= header.last_offset().0
+    });
+    let open_producer_id = open.map(|it| it.producer_id);
     let mut reader = batch.records(RECORD_BYTES_MAX)?;
     while page.records.len() < PAGE_RECORDS
         && let Some(mut record) = reader.next_record()?
@@ -103,6 +116,8 @@ fn append_batch(
             header_count: headers.len() + record.headers.count(),
             headers,
             is_aborted,
+            open_producer_id,
+            unreadable: None,
         });
     }
     Ok(())
@@ -110,4 +125,28 @@ fn append_batch(
 
 fn excerpt(bytes: &[u8], bytes_max: usize) -> Excerpt {
     Excerpt { prefix: bytes.get(..bytes_max).unwrap_or(bytes).to_vec(), size_bytes: bytes.len() }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::Offset;
+    use records::{BatchBuilder, Compression, NewRecord};
+
+    use super::{RECORD_BYTES_MAX, RecordPage, append};
+
+    #[test]
+    fn an_oversized_record_hides_only_the_rest_of_its_batch() {
+        let batch = |offset, sizes: &[usize]| {
+            let mut batch = BatchBuilder::new(Offset(offset), Compression::Zstd { level: 1 });
+            for size in sizes {
+                batch.append(&NewRecord { value: Some(&vec![0; *size]), ..Default::default() });
+            }
+            batch.build().bytes().to_vec()
+        };
+        let batches = [batch(0, &[1, RECORD_BYTES_MAX + 1, 1]), batch(3, &[1])].concat();
+        let mut page = RecordPage::default();
+        append(&mut page, batches.into(), Vec::new()).unwrap();
+        let rows = page.records.into_iter().map(|it| (it.offset, it.unreadable.map(|it| it.0)));
+        assert_eq!(Vec::from_iter(rows), [(0, None), (1, Some(2)), (3, None)]);
+    }
 }

@@ -8,7 +8,9 @@ use client::{Client, Error, ErrorKind, Result, succeeded};
 use cluster_state::{LogOffsets, OpenProducer, PartitionId};
 use protocol::describe_producers_request::TopicRequest;
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use protocol::{DescribeLogDirsRequest, DescribeProducersRequest, ListOffsetsRequest, Str};
+use protocol::{
+    DescribeLogDirsRequest, DescribeProducersRequest, ErrorCode, ListOffsetsRequest, Str,
+};
 
 pub(crate) const READ_UNCOMMITTED: i8 = 0;
 pub(crate) const READ_COMMITTED: i8 = 1;
@@ -33,7 +35,8 @@ pub fn log_offsets(
             let log = offset_of(&ends, id).and_then(|high_watermark| {
                 let last_stable = offset_of(&stable_ends, id)?.min(high_watermark);
                 let start = offset_of(&starts, id)?;
-                Ok(LogOffsets { start, last_stable, high_watermark, open: Vec::new() })
+                let (open, is_open_unknown) = (Vec::new(), last_stable < high_watermark);
+                Ok(LogOffsets { start, last_stable, high_watermark, open, is_open_unknown })
             });
             if log.as_ref().is_ok_and(|log| log.unstable_records() > 0) {
                 unstable.push(id);
@@ -126,6 +129,7 @@ fn add_open_producers(
                 first_offset: it.current_txn_start_offset,
                 last_timestamp_ms: it.last_timestamp,
             });
+            log.is_open_unknown = partition.error_code != ErrorCode::NONE;
             log.open = producers.filter(|it| it.first_offset >= 0).collect();
             log.open.compact_sort_by_key(|it| it.first_offset);
         }

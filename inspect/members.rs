@@ -1,13 +1,14 @@
 //! The members and assignments of groups. Each group type has its own API.
 
-use base::Map;
+use base::{Map, SortedSet};
 use bytes::Bytes;
 use client::{Client, Result, succeeded};
 use cluster_state::{Group, GroupType, Member, PartitionId};
-use protocol::streams_group_describe_response::{TaskIds, Topology};
+use protocol::metadata_request::MetadataRequestTopic;
+use protocol::streams_group_describe_response::{Subtopology, TaskIds, Topology};
 use protocol::{
-    ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DescribeGroupsRequest, Message,
-    Reader, ShareGroupDescribeRequest, Str, StreamsGroupDescribeRequest,
+    ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DescribeGroupsRequest, ErrorCode,
+    Message, MetadataRequest, Reader, ShareGroupDescribeRequest, Str, StreamsGroupDescribeRequest,
 };
 
 use crate::logs::partition_ids;
@@ -87,10 +88,16 @@ fn share(client: &mut Client, group_ids: Vec<Str>) -> Result<Described> {
 
 fn streams(client: &mut Client, group_ids: Vec<Str>) -> Result<Described> {
     let response = client.call(&StreamsGroupDescribeRequest { group_ids, ..Default::default() })?;
+    let all = response.groups.iter().flat_map(|it| subtopologies(it.topology.as_ref()));
+    let counts = partition_counts(client, all.flat_map(sources).collect())?;
     let groups = response.groups.iter().map(|group| {
         let members = group.members.iter().map(|it| Member {
             instance_id: it.instance_id.as_ref().map(Str::to_string),
-            assignment: source_partitions(group.topology.as_ref(), &it.assignment.active_tasks),
+            assignment: source_partitions(
+                group.topology.as_ref(),
+                &it.assignment.active_tasks,
+                &counts,
+            ),
             ..member(&it.member_id, &it.client_id, &it.client_host)
         });
         let described = succeeded("StreamsGroupDescribe", group.error_code).map(|()| Group {
@@ -127,15 +134,42 @@ fn classic_assignment(protocol_type: &str, bytes: &Bytes) -> Vec<PartitionId> {
     partition_ids(topics.map(|it| (&it.topic, &it.partitions)))
 }
 
-fn source_partitions(topology: Option<&Topology>, tasks: &[TaskIds]) -> Vec<PartitionId> {
-    let subtopologies = topology.and_then(|it| it.subtopologies.as_deref()).unwrap_or_default();
+/// A subtopology has as many tasks as its largest source topic has partitions.
+fn source_partitions(
+    topology: Option<&Topology>,
+    tasks: &[TaskIds],
+    counts: &Map<Str, usize>,
+) -> Vec<PartitionId> {
     let mut topics = Vec::new();
     for task in tasks {
-        if let Some(it) = subtopologies.iter().find(|it| it.subtopology_id == task.subtopology_id) {
-            let repartitioned = it.repartition_source_topics.iter().map(|topic| &topic.name);
-            let sources = it.source_topics.iter().chain(repartitioned);
-            topics.extend(sources.map(|topic| (topic, &task.partitions)));
+        let found =
+            subtopologies(topology).iter().find(|it| it.subtopology_id == task.subtopology_id);
+        for topic in found.into_iter().flat_map(sources) {
+            let count = counts.get(topic).copied().unwrap_or(usize::MAX);
+            let existing = task.partitions.iter().copied().filter(|it| (*it as usize) < count);
+            topics.push((topic, Vec::from_iter(existing)));
         }
     }
-    partition_ids(topics.into_iter())
+    partition_ids(topics.iter().map(|(topic, partitions)| (*topic, partitions)))
+}
+
+fn subtopologies(topology: Option<&Topology>) -> &[Subtopology] {
+    topology.and_then(|it| it.subtopologies.as_deref()).unwrap_or_default()
+}
+
+fn sources(subtopology: &Subtopology) -> impl Iterator<Item = &Str> {
+    let repartitioned = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
+    subtopology.source_topics.iter().chain(repartitioned)
+}
+
+/// Omits the topics that the broker does not describe.
+fn partition_counts(client: &mut Client, names: SortedSet<&Str>) -> Result<Map<Str, usize>> {
+    let topic =
+        |name: &Str| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
+    let topics = Some(names.into_iter().map(topic).collect());
+    let request =
+        MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+    let topics = client.call(&request)?.topics.into_iter();
+    let described = topics.filter(|it| it.error_code == ErrorCode::NONE);
+    Ok(described.filter_map(|it| Some((it.name?, it.partitions.len()))).collect())
 }

@@ -29,6 +29,9 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const GROUPS_MAX: usize = 10_000;
 /// Members, assigned partitions and offsets. Further groups are listed but not described.
 const GROUP_ENTRIES_MAX: usize = 500_000;
+/// The same for one group, so that it cannot take the place of all others.
+const SINGLE_GROUP_ENTRIES_MAX: usize = 50_000;
+const TOO_MANY_ENTRIES: &str = "its coordinator has too many members and offsets to read them all";
 
 /// A broker to query.
 #[derive(Debug)]
@@ -210,7 +213,8 @@ impl Query {
     /// Adds the results to the snapshot, and returns the connection if it is usable.
     fn finish(self, snapshot: &mut Snapshot) -> Option<Client> {
         let (coordinator, responded) = (self.target.id, self.client.is_some());
-        snapshot.brokers.push(BrokerStatus { id: coordinator, responded, error: self.error });
+        let (was_queried, error) = (self.target.endpoint.is_ok(), self.error);
+        snapshot.brokers.push(BrokerStatus { id: coordinator, was_queried, responded, error });
         snapshot.partitions.extend(self.partitions);
         for state in self.groups {
             // Two brokers can list a group while its coordinator moves.
@@ -228,17 +232,47 @@ impl Query {
 fn describe_bounded(client: &mut Client, groups: &mut [Group], entries: &mut usize) -> Result<()> {
     for batch in groups.chunks_mut(GROUPS_PER_REQUEST) {
         if *entries >= GROUP_ENTRIES_MAX {
-            let reason = "its coordinator has too many members and offsets to read them all";
-            batch.iter_mut().for_each(|group| group.error = Some(reason.to_owned()));
+            batch.iter_mut().for_each(|group| group.error = Some(TOO_MANY_ENTRIES.to_owned()));
             continue;
         }
         describe_groups(client, batch)?;
-        let sizes = batch.iter().map(|it| it.members.len() + it.mentioned_partitions().count());
-        *entries += sizes.sum::<usize>();
+        batch.iter_mut().for_each(|group| limit_entries(group, entries));
     }
     Ok(())
 }
 
+/// Counts a group's entries, or drops them if they exceed a limit.
+fn limit_entries(group: &mut Group, entries: &mut usize) {
+    let size = group.members.len() + group.mentioned_partitions().count();
+    let reason = if size > SINGLE_GROUP_ENTRIES_MAX {
+        "it is too large for the console; use corelane group describe"
+    } else {
+        *entries += size;
+        if *entries <= GROUP_ENTRIES_MAX {
+            return;
+        }
+        TOO_MANY_ENTRIES
+    };
+    (group.members, group.offsets) = Default::default();
+    group.error = Some(reason.to_owned());
+}
+
 fn is_timeout(error: &Error) -> bool {
     error.kind() == ErrorKind::Timeout
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_state::{Group, Member};
+
+    #[test]
+    fn entries_are_limited_for_each_group_and_in_total() {
+        let mut entries = super::GROUP_ENTRIES_MAX - 10;
+        for (size, is_kept) in [(super::SINGLE_GROUP_ENTRIES_MAX, false), (9, true), (1, false)] {
+            let member = Member { assignment: vec![("t".into(), 0); size], ..Member::default() };
+            let mut group = Group { members: vec![member], ..Group::default() };
+            super::limit_entries(&mut group, &mut entries);
+            assert_eq!((group.error.is_none(), group.members.len()), (is_kept, is_kept.into()));
+        }
+    }
 }

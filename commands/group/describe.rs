@@ -19,7 +19,7 @@ pub(super) fn run(session: &mut Session, id: &str) -> Result<Report> {
         logs.extend(report.partial(log).map(|log| (partition_id(&partition), log)));
     }
     let lag = group.lag(|id| logs.get(id));
-    let open = match lag.partitions.iter().any(|it| it.cause == Some(Cause::OpenTransaction)) {
+    let open = match lag.partitions.iter().any(|it| it.causes().any(Cause::is_transaction)) {
         true => transactions::list(session, true, &mut report)?,
         false => Transactions::new(),
     };

@@ -27,6 +27,18 @@ pub struct History {
     baselines: [Baseline; 2],
 }
 
+/// This node's traffic by topic. It is a copy, so that a slow page does not hold the [`History`].
+#[derive(Debug, Default)]
+pub struct TopicRates(pub(crate) Option<SortedMap<String, Rates>>);
+
+impl TopicRates {
+    /// The rates of the last interval.
+    pub fn new(history: &History, now: &Sample) -> Self {
+        let owned = |(name, rates): (&str, Rates)| (name.to_owned(), rates);
+        Self(history.topic_rates(now).map(|it| it.into_iter().map(owned).collect()))
+    }
+}
+
 /// One interval between reports.
 #[derive(Clone, Debug)]
 pub(crate) struct Point {

@@ -26,7 +26,7 @@ pub use access::Access;
 pub use api::cluster_view::ClusterView;
 pub use api::lookup::{Brokers, Lookup};
 pub use health::Probe;
-pub use history::History;
+pub use history::{History, TopicRates};
 pub use process::Process;
 pub use routes::{Route, View};
 pub use sample::{Identity, Sample, Thread};

@@ -21,7 +21,7 @@ pub struct Finding<'t> {
     pub producer_id: Option<i64>,
     /// That transaction, if a coordinator reports it.
     pub transaction: Option<&'t Transaction>,
-    /// Whether the cause is a transaction that is not known to be older than a few seconds.
+    /// Whether the cause is a transaction that has ended or is only a few seconds old.
     pub is_routine: bool,
     /// The explanation, in full sentences. Control characters are escaped.
     pub message: String,
@@ -36,13 +36,10 @@ impl GroupLag<'_> {
     ) -> Vec<Finding<'t>> {
         let mut by_cause = SortedMap::<_, Vec<&PartitionLag<'_>>>::new();
         for partition in &self.partitions {
-            let Some(cause) = partition.cause else { continue };
-            let is_blocked = cause == Cause::OpenTransaction;
-            let producer = partition.log.and_then(|log| log.open.first()).filter(|_| is_blocked);
-            by_cause.entry((cause, producer.map(|it| it.producer_id))).or_default().push(partition);
-            // The end of the transaction would not be enough for an empty group.
-            if is_blocked && self.group.members.is_empty() {
-                by_cause.entry((Cause::NoMembers, None)).or_default().push(partition);
+            let producer = partition.log.and_then(|log| log.open.first()).map(|it| it.producer_id);
+            for cause in partition.causes() {
+                let producer = producer.filter(|_| cause.is_transaction());
+                by_cause.entry((cause, producer)).or_default().push(partition);
             }
         }
         let findings = by_cause.into_iter().map(|((cause, producer_id), partitions)| {
@@ -50,13 +47,17 @@ impl GroupLag<'_> {
             let transaction = producer_id.and_then(&transaction_of).filter(|transaction| {
                 partitions.iter().any(|it| transaction.partitions.binary_search(it.id).is_ok())
             });
-            let is_blocked = cause == Cause::OpenTransaction;
+            let is_blocked = cause.is_transaction();
             let records = partitions.iter().filter_map(|it| match is_blocked {
                 true => Some(it.log?.unstable_records()),
                 false => it.lag,
             });
             let producer = partitions[0].log.and_then(|log| log.open.first());
-            let idle_ms = producer.map(|it| now_ms.saturating_sub(it.last_timestamp_ms));
+            // The producer chooses the timestamp, so one in the future is no sign of activity.
+            let idle_ms =
+                producer.map(|it| now_ms.saturating_sub(it.last_timestamp_ms).saturating_abs());
+            // If the leaders list no producer, the transaction has ended in the meantime.
+            let is_listed = partitions.iter().filter_map(|it| it.log).all(|it| !it.is_open_unknown);
             let age_ms = transaction.and_then(|it| it.age_ms(now_ms)).or(idle_ms);
             let finding = Finding {
                 cause,
@@ -64,7 +65,7 @@ impl GroupLag<'_> {
                 records: records.fold(0, u64::saturating_add),
                 producer_id,
                 transaction,
-                is_routine: is_blocked && age_ms.is_none_or(|age| age < ROUTINE_AGE_MS_MAX),
+                is_routine: is_blocked && age_ms.map_or(is_listed, |age| age < ROUTINE_AGE_MS_MAX),
                 message: String::new(),
             };
             Finding { message: finding.explain(self.group, now_ms), ..finding }
@@ -79,6 +80,11 @@ impl Finding<'_> {
         let records = format!("{} in {partitions}", counted(self.records, "record"));
         match self.cause {
             Cause::OpenTransaction => self.explain_transaction(&records, now_ms),
+            Cause::TransactionAhead => format!(
+                "{} The group's commit is further back: such consumers will stop there, or have \
+                 stopped already if the records in between are aborted.",
+                self.explain_transaction(&records, now_ms)
+            ),
             Cause::Unavailable => {
                 format!("No leader reported the offsets of {partitions}, so that lag is unknown.")
             }
@@ -108,17 +114,25 @@ impl Finding<'_> {
         let effect = format!("holds back {records} from read_committed consumers");
         match (self.transaction, self.producer_id) {
             (Some(it), _) => format!(
-                "Transaction {:?} {effect}. It has been open for {} s, and its timeout is {} s.",
+                "Transaction {:?} {effect}. It has been open for {}, and its timeout is {}.",
                 it.id,
-                it.age_ms(now_ms).unwrap_or(0) / 1000,
-                it.timeout_ms / 1000,
+                duration(it.age_ms(now_ms).unwrap_or(0)),
+                duration(it.timeout_ms.into()),
             ),
             (None, Some(producer)) => format!(
                 "A transaction of producer {producer} {effect}. No coordinator reported it. If \
                  that persists while all brokers respond, it is hanging and must be aborted."
             ),
-            (None, None) => format!("An open transaction {effect}."),
+            (None, None) => format!("An open transaction of unknown age {effect}."),
         }
+    }
+}
+
+fn duration(ms: i64) -> String {
+    match (ms / 60_000, ms / 1000 % 60) {
+        (0, seconds) => format!("{seconds} s"),
+        (minutes, 0) => format!("{minutes} min"),
+        (minutes, seconds) => format!("{minutes} min {seconds} s"),
     }
 }
 

@@ -32,6 +32,8 @@ pub struct PartitionLag<'a> {
     pub lag: Option<u64>,
     /// None if nothing that a broker can see prevents progress.
     pub cause: Option<Cause>,
+    /// A less specific cause that applies too.
+    pub second_cause: Option<Cause>,
 }
 
 /// Why a group makes no progress in a partition, most specific first.
@@ -51,6 +53,9 @@ pub enum Cause {
     Unassigned,
     /// The partition is assigned and has records, but no position.
     NoCommit,
+    /// Most of the lag is before the last stable offset. If those records are aborted, the group
+    /// is blocked already.
+    TransactionAhead,
 }
 
 impl Cause {
@@ -64,7 +69,20 @@ impl Cause {
             Self::NoMembers => "no_members",
             Self::Unassigned => "unassigned",
             Self::NoCommit => "no_commit",
+            Self::TransactionAhead => "transaction_ahead",
         }
+    }
+
+    /// Whether the cause is an open transaction.
+    pub fn is_transaction(self) -> bool {
+        matches!(self, Self::OpenTransaction | Self::TransactionAhead)
+    }
+}
+
+impl PartitionLag<'_> {
+    /// The causes, most specific first.
+    pub fn causes(&self) -> impl Iterator<Item = Cause> {
+        self.cause.into_iter().chain(self.second_cause)
     }
 }
 
@@ -101,7 +119,15 @@ impl Group {
         for member in &self.members {
             member.assignment.iter().for_each(|id| owners.entry(id).or_default().push(member));
         }
-        let each = owners.into_iter().map(|(id, members)| self.lag_in(id, members, logs(id)));
+        // A transaction cannot explain why the stable records were not committed either.
+        let has_stable_records = |id| logs(id).is_some_and(|log| log.last_stable > log.start);
+        let never_commits =
+            self.offsets.is_empty() && owners.keys().copied().any(has_stable_records);
+        let each = owners.into_iter().map(|(id, members)| {
+            let partition = self.lag_in(id, members, logs(id));
+            let (cause, second_cause) = self.causes(&partition, never_commits);
+            PartitionLag { cause, second_cause, ..partition }
+        });
         GroupLag::new(self, each.collect())
     }
 
@@ -120,20 +146,33 @@ impl Group {
             None => Some(log.records_from(log.start)),
         });
         let committed = position.map(|it| it.offset);
-        let partition = PartitionLag { id, members, committed, log, lag, cause: None };
-        PartitionLag { cause: self.cause(&partition), ..partition }
+        PartitionLag { id, members, committed, log, lag, cause: None, second_cause: None }
     }
 
-    fn cause(&self, partition: &PartitionLag<'_>) -> Option<Cause> {
-        let Some(log) = partition.log else { return Some(Cause::Unavailable) };
+    fn causes(
+        &self,
+        partition: &PartitionLag<'_>,
+        never_commits: bool,
+    ) -> (Option<Cause>, Option<Cause>) {
+        let Some(log) = partition.log else { return (Some(Cause::Unavailable), None) };
         let is_outside = |offset| !(log.start..=log.high_watermark).contains(&offset);
         if self.kind != GroupType::Share && partition.committed.is_some_and(is_outside) {
-            Some(Cause::OutOfRange)
+            return (Some(Cause::OutOfRange), None);
         } else if partition.lag == Some(0) || self.error.is_some() {
-            None
-        } else if self.waits_for_transaction(partition.committed, log) {
-            Some(Cause::OpenTransaction)
-        } else if !partition.members.is_empty() {
+            return (None, None);
+        }
+        let transaction =
+            self.transaction_cause(partition.committed, log).filter(|_| !never_commits);
+        match (transaction, self.member_cause(partition)) {
+            // The members have had nothing to commit.
+            (Some(_), Some(Cause::NoCommit)) if log.last_stable <= log.start => (transaction, None),
+            (Some(one), Some(other)) => (Some(one.min(other)), Some(one.max(other))),
+            (one, other) => (one.or(other), None),
+        }
+    }
+
+    fn member_cause(&self, partition: &PartitionLag<'_>) -> Option<Cause> {
+        if !partition.members.is_empty() {
             partition.committed.is_none().then_some(Cause::NoCommit)
         } else if self.members.is_empty() {
             Some(Cause::NoMembers)
@@ -146,13 +185,17 @@ impl Group {
 
     /// Brokers do not know a consumer's isolation level, so this goes by its position. A blocked
     /// consumer's commit can be short of the last stable offset by markers and aborted records.
-    fn waits_for_transaction(&self, committed: Option<i64>, log: &LogOffsets) -> bool {
-        let unstable = log.unstable_records();
-        let is_near = |it: i64| it <= log.last_stable && log.last_stable.abs_diff(it) <= unstable;
-        match self.kind {
-            _ if unstable == 0 => false,
-            GroupType::Share => committed == Some(log.last_stable),
-            _ => committed.is_none_or(is_near),
+    fn transaction_cause(&self, committed: Option<i64>, log: &LogOffsets) -> Option<Cause> {
+        let (unstable, is_share) = (log.unstable_records(), self.kind == GroupType::Share);
+        let distance_max = if is_share { 0 } else { unstable };
+        match committed {
+            _ if unstable == 0 => None,
+            None => (!is_share).then_some(Cause::OpenTransaction),
+            Some(it) if it > log.last_stable => None,
+            Some(it) if log.last_stable.abs_diff(it) <= distance_max => {
+                Some(Cause::OpenTransaction)
+            }
+            Some(_) => Some(Cause::TransactionAhead),
         }
     }
 }

@@ -103,8 +103,10 @@ pub struct LogOffsets {
     pub last_stable: i64,
     /// The end of the log for other consumers.
     pub high_watermark: i64,
-    /// The open transactions, lowest offset first. Empty without Read permission on the topic.
+    /// The open transactions, lowest offset first.
     pub open: Vec<OpenProducer>,
+    /// Whether the leader did not list them, for example without Read permission on the topic.
+    pub is_open_unknown: bool,
 }
 
 impl LogOffsets {
@@ -203,6 +205,10 @@ pub struct RecordPreview {
     pub header_count: usize,
     /// Whether it is below the last stable offset and its transaction was aborted.
     pub is_aborted: bool,
+    /// The producer id of its transaction, if that is still open.
+    pub open_producer_id: Option<i64>,
+    /// Set in a placeholder for the rest of a batch: its last offset, and why it cannot be read.
+    pub unreadable: Option<(i64, String)>,
 }
 
 /// The start of a byte string.

@@ -28,6 +28,8 @@ pub struct Snapshot {
 pub struct BrokerStatus {
     /// The node id.
     pub id: i32,
+    /// False if it is fenced, or has no listener that this node can use.
+    pub was_queried: bool,
     /// Whether it responded to every request, even if with error codes.
     pub responded: bool,
     /// The first reason why some of its state is missing.

@@ -1,7 +1,8 @@
 use base::Duration;
 
 use crate::Cause::{
-    NoCommit, NoMembers, OpenTransaction, OutOfRange, Rebalancing, Unassigned, Unavailable,
+    NoCommit, NoMembers, OpenTransaction, OutOfRange, Rebalancing, TransactionAhead, Unassigned,
+    Unavailable,
 };
 use crate::{
     Group, GroupType, LogOffsets, Member, OpenProducer, PartitionId, PartitionState, Position,
@@ -16,7 +17,7 @@ fn id(partition: i32) -> PartitionId {
 fn log(start: i64, last_stable: i64, high_watermark: i64) -> LogOffsets {
     let producer = OpenProducer { producer_id: 7, ..OpenProducer::default() };
     let open = Vec::from_iter((last_stable < high_watermark).then_some(producer));
-    LogOffsets { start, last_stable, high_watermark, open }
+    LogOffsets { start, last_stable, high_watermark, open, is_open_unknown: false }
 }
 
 /// A stable group with one member. The commit is that of partition 0.
@@ -47,15 +48,28 @@ fn lag_and_cause_follow_position_assignment_and_log() {
         (Group { error: Some("loading".into()), ..group(1, None) }, &plain, None, None),
         (group(1, Some(80)), &blocked, Some(20), Some(OpenTransaction)),
         (group(1, Some(79)), &blocked, Some(21), Some(OpenTransaction)),
-        (group(1, None), &blocked, Some(90), Some(OpenTransaction)),
+        (group(1, None), &blocked, Some(90), Some(NoCommit)),
         (group(1, Some(81)), &blocked, Some(19), None),
-        (group(1, Some(20)), &blocked, Some(80), None),
+        (group(1, Some(20)), &blocked, Some(80), Some(TransactionAhead)),
         (share(None), &blocked, None, Some(NoCommit)),
         (share(Some(80)), &blocked, Some(20), Some(OpenTransaction)),
         (Group { offsets: acknowledged, ..share(None) }, &plain, Some(3), None),
     ] {
         let found = group.lag(|_| log.as_ref());
         assert_eq!((found.total(), found.partitions[0].cause), (lag, cause), "{group:?} {log:?}");
+    }
+}
+
+#[test]
+fn a_group_without_commits_is_blocked_only_if_it_had_nothing_to_read() {
+    for (committed, logs, cause) in [
+        (None, [log(3, 3, 3), log(4, 4, 9)], OpenTransaction),
+        (None, [log(0, 3, 3), log(4, 4, 9)], NoCommit),
+        (Some(3), [log(0, 3, 3), log(0, 4, 9)], OpenTransaction),
+    ] {
+        let group = group(2, committed);
+        let lag = group.lag(|id| logs.get(id.1 as usize));
+        assert_eq!(lag.partitions[1].cause, Some(cause), "{logs:?}");
     }
 }
 
@@ -75,13 +89,34 @@ fn a_finding_counts_uncommitted_partitions_and_names_the_transaction() {
     assert_eq!(
         Vec::from_iter(at(31_000).into_iter().map(|it| it.message)),
         ["Transaction \"pay\\u{1b}\" holds back 600 records in 2 partitions from read_committed \
-          consumers. It has been open for 30 s, and its timeout is 60 s."]
+          consumers. It has been open for 30 s, and its timeout is 1 min."]
     );
     assert_eq!([1_100, 31_000].map(|now_ms| at(now_ms)[0].is_routine), [true, false]);
 
     transaction.partitions = vec![id(2)];
     let hanging = lag.findings(|_| Some(&transaction), 31_000).remove(0);
     assert_eq!((hanging.producer_id, hanging.transaction), (Some(7), None));
+}
+
+#[test]
+fn findings_keep_both_causes_and_only_young_transactions_are_routine() {
+    let near = log(0, 5, 9);
+    let ended = LogOffsets { open: Vec::new(), ..near.clone() };
+    let denied = LogOffsets { is_open_unknown: true, ..ended.clone() };
+    for (assigned, log, now_ms, expected) in [
+        (1, &log(0, 102, 123), 9_000, vec![(TransactionAhead, false)]),
+        (0, &near, 100, vec![(OpenTransaction, true), (Unassigned, false)]),
+        (2, &near, 100, vec![(OpenTransaction, true), (NoCommit, false)]),
+        (1, &near, -100, vec![(OpenTransaction, true)]),
+        (1, &near, -9_000, vec![(OpenTransaction, false)]),
+        (1, &ended, 9_000, vec![(OpenTransaction, true)]),
+        (1, &denied, 9_000, vec![(OpenTransaction, false)]),
+    ] {
+        let findings = group(assigned, Some(5)).lag(|_| Some(log)).findings(|_| None, now_ms);
+        let found = Vec::from_iter(findings.iter().map(|it| (it.cause, it.is_routine)));
+        assert_eq!(found, expected, "{log:?} at {now_ms}");
+        assert_eq!(findings[0].producer_id, log.open.first().map(|it| it.producer_id));
+    }
 }
 
 #[test]

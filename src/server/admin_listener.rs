@@ -12,7 +12,7 @@ use std::net::TcpListener;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
-use admin::{ClusterView, History, Identity, Process, Route, Sample, Thread, View};
+use admin::{ClusterView, History, Identity, Process, Route, Sample, Thread, TopicRates, View};
 use httpd::{Limits, ReloadingTls, Throttle, ThrottleLimits};
 use inspect::Collector;
 use node::NodePlan;
@@ -25,8 +25,9 @@ use crate::listeners;
 /// Shorter than the interval of the shards' reports, so that the history misses none.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(400);
 const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(60);
-/// Lookups wait for a broker, so they have their own queue and cannot delay a scrape.
-const LOOKUP_LIMITS: ThrottleLimits =
+/// Cluster pages are costly and lookups wait for a broker. Each kind has its own queue, so that
+/// neither can delay a scrape.
+const CONSOLE_LIMITS: ThrottleLimits =
     ThrottleLimits { requests: 8, timeout: Duration::from_secs(5), unsent_bytes: 32 << 20 };
 
 /// Listens until the process exits. Returns the monitor for the runtime, or none if the listener
@@ -78,7 +79,8 @@ fn handler(
     observer: Arc<Observer>,
     brokers: BrokerClient,
 ) -> httpd::Handler {
-    let (views, lookups) = (Throttle::new(ThrottleLimits::default()), Throttle::new(LOOKUP_LIMITS));
+    let views = Throttle::new(ThrottleLimits::default());
+    let [pages, lookups] = [CONSOLE_LIMITS; 2].map(Throttle::new);
     let queried = brokers.clone();
     let collector = Collector::new(move || queried.targets());
     Box::new(move |request| {
@@ -89,7 +91,11 @@ fn handler(
                 views.run(|| view.render(&observer.sample(), &observer.history(), process))
             }
             Route::Cluster(view) => match collector.snapshot() {
-                Some(it) => views.run(|| view.render(&it, &observer.sample(), &observer.history())),
+                Some(it) => pages.run(|| {
+                    let sample = observer.sample();
+                    let rates = TopicRates::new(&observer.history(), &sample);
+                    view.render(&it, &sample, &rates)
+                }),
                 None => Some(ClusterView::pending()),
             },
             Route::Lookup(lookup) => lookups.run(|| lookup.respond(&observer.sample(), &brokers)),

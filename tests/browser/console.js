@@ -76,36 +76,54 @@ try {
   await showsHostileId("payments", "1", "–", "572");
   await click("Show the transaction");
   await row("billing", "600");
+  await page.getByText(/^aborted in [\d.]+ min$/).waitFor();
+  assert.equal(
+    await page.locator(".command").textContent(),
+    "corelane txn abort -- TRANSACTIONAL_ID",
+  );
   await click("payments");
   await page.getByRole("heading", { name: "Consumers" }).waitFor();
   await row("billing", "600");
   await showsHostileId("3", "31");
   await click("Configs");
   await row("retention.ms", "-1", "topic");
+  await row("delete.retention.ms", "86400000", "(1 d)");
   await row("cleanup.policy", "delete", "default");
 
   await click("Records");
   await showsHostileId("first-key");
   await row("hex", "00 ff 07");
-  await row("not stable", "pending");
+  await row("in open transaction", "pending");
   await page.locator("summary", { hasText: "€€€" }).click();
-  await page.getByText("truncated from 30 kB").waitFor();
+  await page.getByText("truncated from 29.3 KiB").waitFor();
   await page.getByLabel("Partition").fill("1");
   await page.getByLabel("From offset").fill("100");
   await page.getByRole("button", { name: "Load" }).click();
   const startsAt = (offset) =>
-    page.locator("tbody tr:first-child", { hasText: new RegExp(`^${offset}not`) }).waitFor();
+    page.locator("tbody tr:first-child", { hasText: new RegExp(`^${offset}in open`) }).waitFor();
   await startsAt(100);
   await click("Newer");
   await startsAt(150);
   await click("Newest");
   await startsAt(522);
 
+  const load = async (partition) => {
+    await page.getByLabel("Partition").fill(partition);
+    await page.getByRole("button", { name: "Load" }).click();
+  };
+  console.log("produce behind the transaction");
+  await click("Groups");
+  await row("billing", "601");
+  await page.goBack();
+  await load("0");
+  await row("held back", "ordinary");
+
   console.log("abort the transaction");
   await click("Groups");
-  await row("billing", "No commit", "602");
+  await row("billing", "No commit", "603");
   await page.goBack();
   await row("aborted", "pending");
+  await row("32", "transaction marker, or removed by compaction");
 
   await click("Topics");
   await click("wide");
@@ -137,9 +155,14 @@ try {
   await page.locator("path.line.amber").first().waitFor({ state: "attached" });
   assert.deepEqual(problems, []);
 
+  await page.goto(`${facts.leader}#topics/payments?tab=records&partition=2`);
+  await page.getByText("This partition does not exist.").waitFor();
+  await load("0");
+  await row("first-key");
+
   console.log("kill the victim");
   await page.goto(`${facts.leader}#topics/orders`);
-  await row(`${facts.victim} out`);
+  await row(`node ${facts.victim} out of sync`);
   await health("Under-replicated");
   await notice(`Node ${facts.victim} did not answer`);
   await page.goto(`${facts.leader}#groups/%zz`);
@@ -156,8 +179,26 @@ try {
   await page.getByRole("link", { name: "Overview" }).click();
   await health("Unreachable");
   await context.setOffline(false);
-  await row("fenced");
+  await row("down (fenced)");
   assert.equal(await page.getByRole("alert").count(), 0);
+
+  // Without a quorum nobody fences the second dead broker.
+  console.log("kill the leader");
+  await page.goto(facts.survivor);
+  await page.getByRole("alert").getByText("The metadata is frozen").waitFor();
+  await row(`${facts.leaderId}`, "unreachable");
+  await page.getByText("1 / 3").waitFor();
+  await page.getByText(/\d with an unreachable leader/).waitFor();
+  await page.getByRole("link", { name: /^≥ \d+$/ }).waitFor();
+  await click("Topics");
+  await row("wide", "120 not reported", "unknown");
+
+  // The hash of a one-character id is its code, which selects the coordinator partition.
+  const response = await context.request.get(`${facts.survivor}api/v1/topics/__consumer_offsets`);
+  const { items, total } = await response.json();
+  const { partition } = items.find((it) => it.leader === facts.leaderId);
+  await page.goto(`${facts.survivor}#groups/${String.fromCharCode(200 * total + partition)}`);
+  await page.getByText(`Its coordinator, node ${facts.leaderId}, does not answer`).waitFor();
 } finally {
   await browser.close();
 }

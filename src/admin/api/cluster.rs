@@ -94,6 +94,7 @@ fn quorum(raft: &RaftReport) -> Value {
     json!({
         "state": raft.state,
         "leader": raft.leader.map(|id| id.0),
+        "has_live_leader": raft.has_live_leader,
         "epoch": raft.epoch.0,
         "high_watermark": raft.high_watermark.map(|offset| offset.0),
         "voters": ids_of(&raft.voters),

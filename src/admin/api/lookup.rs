@@ -89,7 +89,7 @@ impl Lookup {
                 let found = topic.partition(PartitionIndex(partition));
                 let leader = found.ok_or_else(|| missing("partition"))?.leader;
                 if leader == NodeId::NONE {
-                    return Err(unavailable("this partition has no leader"));
+                    return Err(unavailable(&format!("partition {partition} has no leader")));
                 }
                 let page = brokers.records(leader, &(topic.name.clone(), partition), offset);
                 Ok(records(&page.map_err(|it| failed(leader, it))?, topic.partitions.len()))
@@ -116,6 +116,7 @@ fn records(page: &RecordPage, partitions: usize) -> Value {
         let headers = record.headers.iter().map(
             |(key, value)| json!({ "key": payload(key), "value": value.as_ref().map(payload) }),
         );
+        let unreadable = record.unreadable.as_ref();
         json!({
             "offset": record.offset,
             "timestamp_ms": record.timestamp_ms,
@@ -123,6 +124,8 @@ fn records(page: &RecordPage, partitions: usize) -> Value {
             "value": record.value.as_ref().map(payload),
             "headers": { "total": record.header_count, "items": Value::from_iter(headers) },
             "aborted": record.is_aborted,
+            "open_producer_id": record.open_producer_id,
+            "unreadable": unreadable.map(|it| json!({ "last_offset": it.0, "reason": it.1 })),
         })
     };
     json!({

@@ -69,9 +69,13 @@ pub(super) fn apis(sample: &Sample, history: &History, filter: &str) -> Value {
     list
 }
 
-/// The errors by name, without the redirects of the metadata log's Fetch.
+/// The errors by name, without those that are a normal step of a protocol.
 fn failures(api: &ApiReport) -> Value {
-    let errors = api.errors.iter().filter(|it| api.name != "Fetch" || !REDIRECTS.contains(&it.0));
+    let errors = api.errors.iter().filter(|(code, _)| match api.name {
+        "Fetch" => !REDIRECTS.contains(code),
+        "JoinGroup" => *code != ErrorCode::MEMBER_ID_REQUIRED,
+        _ => true,
+    });
     errors.map(|(code, count)| (code.name(), *count)).collect()
 }
 

@@ -48,6 +48,7 @@
  * @typedef {object} Quorum
  * @property {string} state This node's role.
  * @property {number | null} leader
+ * @property {boolean} has_live_leader This node leads, or has recently heard from the leader.
  * @property {number} epoch
  * @property {number | null} high_watermark
  * @property {number[]} voters
@@ -93,7 +94,7 @@
  * @property {string} api
  * @property {number} requests
  * @property {Record<string, number>} errors Since the start, like `requests` and `failures`.
- * @property {Record<string, number>} failures The errors without redirects to the quorum's leader.
+ * @property {Record<string, number>} failures The errors that are not a normal step of a protocol.
  * @property {Record<string, number>} recent_failures
  * @property {number} requests_per_second
  * @property {StageSummary[]} stages
@@ -175,6 +176,7 @@
  * @property {number} time_ms When the brokers were queried.
  * @property {number | null} rate_window_ms
  * @property {{id: number, responded: boolean, error: string | null}[]} brokers
+ * @property {number[]} unreachable The unfenced brokers that were queried and did not respond.
  * @property {number} offline_coordinators Partitions of internal topics without a leader.
  */
 
@@ -199,7 +201,7 @@
 
 /**
  * @typedef {"open_transaction" | "unavailable" | "out_of_range" | "rebalancing" | "no_members"
- *   | "unassigned" | "no_commit"} Cause
+ *   | "unassigned" | "no_commit" | "transaction_ahead"} Cause
  */
 
 /**
@@ -208,7 +210,7 @@
  * @property {number} partitions
  * @property {number} records
  * @property {string | null} transaction
- * @property {boolean} routine The transaction is not known to be 5 s old.
+ * @property {boolean} routine The transaction has ended or is less than 5 s old.
  * @property {string} message
  */
 
@@ -242,6 +244,7 @@
  * @property {number | null} high_watermark
  * @property {number | null} lag
  * @property {Cause | null} cause
+ * @property {Cause | null} second_cause
  * @property {string | null} transaction
  */
 
@@ -281,6 +284,9 @@
  * @property {Payload | null} value
  * @property {List<{key: Payload, value: Payload | null}>} headers
  * @property {boolean} aborted
+ * @property {number | null} open_producer_id The producer of its transaction, if that is open.
+ * @property {{last_offset: number, reason: string} | null} unreadable Set in a placeholder for
+ *   the rest of a batch.
  */
 
 /**
@@ -300,9 +306,16 @@
  */
 
 /**
- * A response with status 404 has only the snapshot.
+ * A response with status 404.
+ * @typedef {object} Missing
+ * @property {Snapshot} snapshot
+ * @property {number | null} [coordinator] The node that would have this group or transactional id.
+ *   -1 if that partition has no leader, and null if the internal topic does not exist.
+ */
+
+/**
  * @template T
- * @typedef {{snapshot: Snapshot} | (T & {snapshot: Snapshot})} Detail
+ * @typedef {Missing | (T & {snapshot: Snapshot})} Detail
  */
 
 /** @typedef {Record<string, string>} Query */
@@ -340,6 +353,9 @@
 
 const TIMEOUT_MS = 10_000;
 
+/** The last snapshot that any response had. */
+export let latestSnapshot = /** @type {Snapshot | null} */ (null);
+
 /** A response without a resource. */
 export class StatusError extends Error {
   /**
@@ -368,5 +384,7 @@ export async function get(resource, query = {}) {
     const reason = type.startsWith("text/plain") ? await response.text() : "";
     throw new StatusError(response.status, reason.trim());
   }
-  return response.json();
+  const body = await response.json();
+  latestSnapshot = body.snapshot ?? latestSnapshot;
+  return body;
 }

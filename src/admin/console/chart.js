@@ -21,12 +21,15 @@ const hovered = /** @type {Map<Series[], number>} */ (new Map());
  * @param {Point[]} points
  * @param {Series[]} series
  * @param {Format} format
+ * @param {number} [unitRatio] The ratio between the units of `format`.
  * @returns {{legend: HTMLElement, plot: HTMLElement}}
  */
-export function chart(points, series, format) {
+export function chart(points, series, format, unitRatio = 1000) {
   const end = points.at(-1)?.time_ms ?? Date.now();
   const start = Math.min(points[0]?.time_ms ?? end, end - SPAN_MS_MIN);
-  const top = axisTop(Math.max(0, ...series.flatMap((it) => points.map((p) => it.value(p) ?? 0))));
+  const max = Math.max(0, ...series.flatMap((it) => points.map((p) => it.value(p) ?? 0)));
+  const unit = unitRatio ** Math.floor(Math.log(Math.max(max, 1)) / Math.log(unitRatio));
+  const top = axisTop(max / unit) * unit;
   /** @param {Point} point */
   const place = (point) => (point.time_ms - start) / (end - start);
 

@@ -24,8 +24,8 @@ function scaled(units) {
 
 /** @param {string} suffix */
 function byteUnits(suffix) {
-  const prefixes = ["T", "G", "M", "k", ""];
-  return scaled(prefixes.map((prefix, index) => [1000 ** (4 - index), ` ${prefix}B${suffix}`]));
+  const prefixes = ["Ti", "Gi", "Mi", "Ki", ""];
+  return scaled(prefixes.map((prefix, index) => [1024 ** (4 - index), ` ${prefix}B${suffix}`]));
 }
 
 export const bytes = byteUnits("");

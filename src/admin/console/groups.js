@@ -32,6 +32,7 @@ const CAUSES = {
   no_members: ["plain", "No members"],
   unassigned: ["warn", "Unassigned"],
   no_commit: ["warn", "No commit"],
+  transaction_ahead: ["warn", "Transaction ahead"],
 };
 
 /** @param {Query} query */
@@ -57,7 +58,7 @@ export async function groupsPage(query) {
 export async function groupPage(id, query) {
   const found = await get("cluster/group", { ...query, id });
   if (!("group" in found)) {
-    return notFound("groups", id, "No coordinator reports this group.", found.snapshot);
+    return notFound("groups", id, "No coordinator reports this group.", found);
   }
   const { group, members, partitions, snapshot } = found;
   const at = `at ${clock(snapshot.time_ms)}`;
@@ -136,7 +137,7 @@ function lagText({ lag, known_lag: known }) {
 function memberTable(list) {
   return table(list, "No members.", [
     ["Client", (it) => name(it.client_id)],
-    ["Member id", (it) => name(it.id), "muted"],
+    ["Member id", (it) => element("bdi", "", it.id), "muted wrapped"],
     ["Instance id", (it) => name(it.instance_id ?? "–"), "muted"],
     ["Host", (it) => it.host, "muted"],
     ["Assignment", assignment, "wrapped"],
@@ -160,16 +161,17 @@ function assignment({ assignment, partitions }) {
  */
 function partitionTable(list, { type, findings }) {
   /** @param {GroupPartition} partition */
-  const cause = ({ cause, transaction }) => {
-    if (cause === null) {
-      return "";
-    }
-    const finding = findings.find((it) => it.cause === cause && it.transaction === transaction);
-    const label = finding?.routine ? badge("plain", "In a transaction") : badge(...CAUSES[cause]);
+  const cause = ({ cause, second_cause, transaction }) => {
+    const labels = [cause, second_cause]
+      .filter((it) => it !== null)
+      .map((cause) => {
+        const finding = findings.find((it) => it.cause === cause && it.transaction === transaction);
+        return finding?.routine ? badge("plain", "In a transaction") : badge(...CAUSES[cause]);
+      });
     return element(
       "span",
       "badges",
-      label,
+      ...labels,
       transaction === null ? "" : nameLink("transactions", transaction),
     );
   };
@@ -185,7 +187,7 @@ function partitionTable(list, { type, findings }) {
     ["Assigned to", owners],
     [type === "share" ? "Start offset" : "Committed", (it) => count(it.committed_offset), "number"],
     ["Last stable offset", (it) => count(it.last_stable_offset), "number"],
-    ["High watermark", (it) => count(it.high_watermark), "number"],
+    ["End offset", (it) => count(it.high_watermark), "number"],
     ["Lag", (it) => element("b", "", it.lag === null ? "unknown" : count(it.lag)), "number"],
     ["Cause", cause, "spaced"],
   ]);

@@ -138,6 +138,7 @@ function showHeader(node, cluster, page) {
     ...facts.map((fact) => element("span", "", fact)),
   );
   byId("health").replaceChildren(health(node, cluster));
+  byId("frozen").hidden = cluster.quorum?.has_live_leader !== false;
   for (const tab of document.querySelectorAll("header nav a")) {
     tab.ariaCurrent = tab.getAttribute("href") === `#${page}` ? "page" : null;
   }

@@ -6,7 +6,7 @@ import { badge, bar, card, element, link, name, table, tile } from "./dom.js";
 import { byteRate, bytes, count, duration, percent, rate, seconds } from "./format.js";
 import { groupColumns } from "./groups.js";
 import { STAGES, slowRequestsCard } from "./requests.js";
-import { asOf, warnings } from "./snapshot.js";
+import { asOf, isComplete, unreachableBrokers, warnings } from "./snapshot.js";
 import { topicColumns } from "./topics.js";
 
 /** @import { Api, Broker, Cluster, List, NodeInfo, Point, Resources } from "./api.js" */
@@ -48,7 +48,7 @@ export async function overview(node, cluster) {
     clusterCards(),
     get("slow-requests"),
   ]);
-  const throughput = chart(points, THROUGHPUT, byteRate);
+  const throughput = chart(points, THROUGHPUT, byteRate, 1024);
   const latency = chart(points, LATENCY, duration);
   const now = points.findLast((it) => node.time_ms - it.time_ms < POINT_AGE_MAX_MS);
   const produce = apis.items.find((it) => it.api === "Produce");
@@ -60,7 +60,7 @@ export async function overview(node, cluster) {
     card([`Node ${node.node_id} traffic`, "each second"], throughput.legend, 6, throughput.plot),
     card(["Produce latency", "each second"], latency.legend, 6, latency.plot),
     card(["Cluster", "now"], epoch, 6, nodes(node, cluster)),
-    card("Core load", "last 10 s", 3, cores(node)),
+    card("Cores and memory", "load, last 10 s", 3, cores(node)),
     card("Produce stages", `mean, ${window}`, 3, stages(produce)),
     ...cards,
     slowRequestsCard(first(slow)),
@@ -74,15 +74,17 @@ export async function overview(node, cluster) {
  */
 export function health(node, cluster) {
   const fenced = cluster.brokers.filter((it) => it.state === "fenced").length;
+  const unreachable = unreachableBrokers(node, cluster).length;
   /** @type {[boolean, Tone, string][]} */
   const problems = [
     [node.not_ready !== null, "bad", `Not ready: ${node.not_ready}`],
-    [(cluster.quorum?.leader ?? null) === null, "bad", "No quorum leader"],
+    [!cluster.quorum?.has_live_leader, "bad", "No quorum leader"],
+    [unreachable > 0, "bad", `${unreachable} unreachable`],
     [cluster.offline_partitions > 0, "bad", "Offline partitions"],
     [node.log_dirs.some((it) => !it.online), "bad", "Log directory offline"],
     [node.log_dirs.some((it) => it.full), "bad", "Log directory full"],
     [cluster.under_replicated_partitions > 0, "warn", "Under-replicated"],
-    [fenced > 0, "warn", `${fenced} fenced`],
+    [fenced > 0, "warn", `${fenced} down`],
   ];
   const [, tone, text] = problems.find(([applies]) => applies) ?? [true, "good", "Healthy"];
   return badge(tone, text);
@@ -103,12 +105,13 @@ async function clusterCards() {
   }
   const [topics, groups] = lists;
   const topicTable = table(first(topics), "No topics.", topicColumns(topics.snapshot, true));
-  const groupTable = table(first(groups), "No groups.", groupColumns(groups, true));
-  /** @type {(page: string, list: List<unknown>) => HTMLElement} */
-  const all = (page, list) => link(page, `all ${count(list.total)}`);
+  const groupTable = table(first(groups), "No groups reported.", groupColumns(groups, true));
+  const allTopics = link("topics", `all ${count(topics.total)}`);
+  const isAll = isComplete(groups.snapshot);
+  const allGroups = link("groups", `${isAll ? "all" : "≥"} ${count(groups.total)}`);
   const cards = [
-    card(["Topics", asOf(topics.snapshot)], all("topics", topics), 6, topicTable),
-    card(["Groups", asOf(groups.snapshot)], all("groups", groups), 6, groupTable),
+    card(["Topics", asOf(topics.snapshot)], allTopics, 6, topicTable),
+    card(["Groups", asOf(groups.snapshot)], allGroups, 6, groupTable),
   ];
   return { notices: warnings(groups.snapshot), cards };
 }
@@ -131,10 +134,15 @@ function first(list) {
  * @param {string} window The time that `produce` covers.
  */
 function tiles(node, cluster, now, produce, window) {
-  const active = cluster.brokers.filter((it) => it.state === "active").length;
+  const unreachable = unreachableBrokers(node, cluster);
+  const active = cluster.brokers.filter(
+    (it) => it.state === "active" && !unreachable.includes(it),
+  ).length;
+  const stranded = unreachable.reduce((sum, it) => sum + it.leaders, 0);
+  const strandedNote = stranded > 0 ? `, ${count(stranded)} with an unreachable leader` : "";
   const total = produce?.stages.find((it) => it.stage === "total");
   const { under_replicated_partitions: short, offline_partitions: offline } = cluster;
-  const replication = `${count(short)} under-replicated, ${count(offline)} offline`;
+  const replication = `${count(short)} under-replicated, ${count(offline)} offline${strandedNote}`;
   const hosted = cluster.brokers.find((it) => it.id === node.node_id)?.replicas ?? 0;
   const connections = `last 1 s; ${count(node.connections)} connections`;
   /** @type {[string, string, string][]} */
@@ -170,14 +178,16 @@ function tiles(node, cluster, now, produce, window) {
  * @param {NodeInfo} self
  * @param {Cluster} cluster
  */
-function nodes(self, { brokers, quorum }) {
+function nodes(self, cluster) {
+  const { brokers, quorum } = cluster;
+  const unreachable = unreachableBrokers(self, cluster);
   const ids = new Set([...brokers.map((it) => it.id), ...(quorum?.voters ?? [])]);
   const items = [...ids]
     .sort((one, other) => one - other)
     .map((id) => ({ id, broker: brokers.find((it) => it.id === id) }));
   /** @param {number} id */
   const quorumRole = (id) => {
-    if (id === quorum?.leader) {
+    if (id === quorum?.leader && quorum.has_live_leader) {
       return badge("info", "leader");
     }
     const role = quorum?.voters.includes(id) ? "voter" : "observer";
@@ -190,17 +200,22 @@ function nodes(self, { brokers, quorum }) {
   return table({ items }, "The metadata is not loaded yet.", [
     ["Node", (it) => title(it.id)],
     ["Address", ({ broker }) => name(broker?.endpoints[0] ?? "–", broker?.endpoints.join("\n"))],
-    ["Broker", ({ broker }) => (broker ? brokerState(broker) : "–")],
+    ["Broker", ({ broker }) => (broker ? brokerState(broker, unreachable.includes(broker)) : "–")],
     ["Quorum", (it) => quorumRole(it.id)],
     ["Leaders", (it) => count(it.broker?.leaders), "number"],
     ["Replicas", (it) => count(it.broker?.replicas), "number"],
   ]);
 }
 
-/** @param {Broker} broker */
-function brokerState({ state }) {
-  const tones = /** @type {const} */ ({ active: "good", "shutting down": "warn", fenced: "bad" });
-  return badge(tones[state], state);
+/**
+ * @param {Broker} broker
+ * @param {boolean} isUnreachable
+ */
+function brokerState({ state }, isUnreachable) {
+  if (isUnreachable || state === "fenced") {
+    return badge("bad", isUnreachable ? "unreachable" : "down (fenced)");
+  }
+  return badge(state === "active" ? "good" : "warn", state);
 }
 
 /** @param {NodeInfo} node */

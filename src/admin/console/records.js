@@ -1,47 +1,113 @@
 // The records of one partition.
 
-import { get } from "./api.js";
+import { get, StatusError } from "./api.js";
 import { badge, card, element, link, table } from "./dom.js";
-import { bytes, clock, count, dateTime } from "./format.js";
+import { bytes, clock, count, dateTime, sentence } from "./format.js";
 import { withParams } from "./route.js";
 
 /** @import { Payload, Query, RecordPage, TopicRecord } from "./api.js" */
+/** @import { Child } from "./dom.js" */
+/** @typedef {{offsets: string, reason: string}} Gap */
 
 const PAGE_RECORDS = 50;
 /** Longer text is collapsed. */
 const PREVIEW_LENGTH = 80;
+const GAP = "transaction marker, or removed by compaction";
 
 /**
  * @param {string} id
  * @param {Query} query
  */
 export async function recordsCard(id, query) {
-  const page = await get("cluster/records", { ...query, id });
-  /** @param {TopicRecord} record */
-  const offset = ({ offset, aborted }) => {
-    const unstable = offset >= page.last_stable_offset ? badge("warn", "not stable") : "";
-    return element("span", "badges", count(offset), aborted ? badge("bad", "aborted") : unstable);
-  };
-  const records = table(page, "No records at this offset.", [
-    ["Offset", offset],
-    ["Timestamp", (it) => dateTime(it.timestamp_ms), "muted"],
-    ["Key", (it) => payload(it.key), "wrapped"],
-    ["Value", (it) => payload(it.value), "wrapped half"],
-    ["Headers", headers, "wrapped"],
-    ["Value size", (it) => bytes(it.value?.size_bytes), "number"],
-  ]);
-  const bounds = `start offset ${count(page.start_offset)}, high watermark ${count(page.high_watermark)}`;
-  return card("Records", `${bounds}, at ${clock(Date.now())}`, 12, controls(page, query), records);
+  try {
+    return pageCard(await get("cluster/records", { ...query, id }), query);
+  } catch (error) {
+    // Unless browsing is forbidden, another partition or offset may be readable.
+    if (!(error instanceof StatusError) || error.status === 403) {
+      throw error;
+    }
+    const reason = element("p", "empty", sentence(error.message));
+    return card("Records", badge("warn", "Not available"), 12, controls(null, query), reason);
+  }
 }
 
 /**
  * @param {RecordPage} page
  * @param {Query} query
  */
+function pageCard(page, query) {
+  /** @param {TopicRecord | Gap} row */
+  const offset = (row) =>
+    "reason" in row
+      ? element("span", "muted", row.offsets)
+      : element("span", "badges", count(row.offset), status(row, page));
+  /** @type {(render: (it: TopicRecord) => Child) => (row: TopicRecord | Gap) => Child} */
+  const cell = (render) => (row) => ("reason" in row ? "" : render(row));
+  const records = table({ items: withGaps(page) }, "No records at this offset.", [
+    ["Offset", offset],
+    ["Timestamp", cell((it) => dateTime(it.timestamp_ms)), "muted"],
+    ["Key", cell((it) => payload(it.key)), "wrapped"],
+    [
+      "Value",
+      (it) => ("reason" in it ? element("i", "muted", it.reason) : payload(it.value)),
+      "wrapped half",
+    ],
+    ["Headers", cell(headers), "wrapped"],
+    ["Value size", cell((it) => bytes(it.value?.size_bytes)), "number"],
+  ]);
+  const bounds = `start offset ${count(page.start_offset)}, end offset ${count(page.high_watermark)}`;
+  return card("Records", `${bounds}, at ${clock(Date.now())}`, 12, controls(page, query), records);
+}
+
+/**
+ * The records, and between them the ranges of offsets that have none.
+ * @param {RecordPage} page
+ */
+function withGaps({ items, offset, next_offset }) {
+  const rows = /** @type {(TopicRecord | Gap)[]} */ ([]);
+  let next = offset;
+  /** @type {(end: number, reason: string) => void} */
+  const skipTo = (end, reason) => {
+    if (next < end) {
+      rows.push({ offsets: count(next) + (end - next > 1 ? `–${count(end - 1)}` : ""), reason });
+    }
+    next = end;
+  };
+  for (const it of items) {
+    skipTo(it.offset, GAP);
+    if (it.unreadable) {
+      skipTo(it.unreadable.last_offset + 1, `too large or malformed: ${it.unreadable.reason}`);
+    } else {
+      rows.push(it);
+      next += 1;
+    }
+  }
+  skipTo(next_offset, GAP);
+  return rows;
+}
+
+/**
+ * @param {TopicRecord} record
+ * @param {RecordPage} page
+ */
+function status({ offset, aborted, open_producer_id: producer }, page) {
+  if (aborted) {
+    return badge("bad", "aborted");
+  }
+  if (producer !== null) {
+    return Object.assign(badge("warn", "in open transaction"), { title: `Producer ${producer}` });
+  }
+  return offset >= page.last_stable_offset ? badge("plain", "held back") : "";
+}
+
+/**
+ * @param {RecordPage | null} page Null if it could not be loaded.
+ * @param {Query} query
+ */
 function controls(page, query) {
   const numeric = { type: "number", min: "0" };
   const partition = Object.assign(element("input", ""), numeric, {
-    max: `${page.partitions - 1}`,
+    max: page ? `${page.partitions - 1}` : "",
     value: query.partition ?? "0",
   });
   const offset = Object.assign(element("input", ""), numeric, {
@@ -49,12 +115,14 @@ function controls(page, query) {
     value: query.offset ?? "",
   });
   /** @type {[string, boolean, number | ""][]} */
-  const steps = [
-    ["Oldest", page.offset > page.start_offset, page.start_offset],
-    ["Older", page.offset > page.start_offset, Math.max(page.offset - PAGE_RECORDS, 0)],
-    ["Newer", page.next_offset < page.high_watermark, page.next_offset],
-    ["Newest", query.offset !== undefined, ""],
-  ];
+  const steps = page
+    ? [
+        ["Oldest", page.offset > page.start_offset, page.start_offset],
+        ["Older", page.offset > page.start_offset, Math.max(page.offset - PAGE_RECORDS, 0)],
+        ["Newer", page.next_offset < page.high_watermark, page.next_offset],
+        ["Newest", query.offset !== undefined, ""],
+      ]
+    : [];
   const links = steps.map(([text, isPossible, to]) =>
     isPossible ? link(withParams({ offset: `${to}` }), text) : element("span", "", text),
   );

@@ -13,13 +13,13 @@ import {
   table,
   tile,
 } from "./dom.js";
-import { byteRate, bytes, clock, count, rate, sentence } from "./format.js";
+import { byteRate, bytes, clock, count, duration, rate, sentence } from "./format.js";
 import { groupColumns } from "./groups.js";
 import { recordsCard } from "./records.js";
 import { fragment } from "./route.js";
 import { asOf, notFound, rateWindow, warnings } from "./snapshot.js";
 
-/** @import { ClusterPartition, ClusterTopic, List, Query, Snapshot } from "./api.js" */
+/** @import { ClusterPartition, ClusterTopic, Config, List, Query, Snapshot } from "./api.js" */
 /** @import { Column } from "./dom.js" */
 /** @import { Format } from "./format.js" */
 
@@ -44,7 +44,7 @@ export async function topicPage(id, query) {
   }
   const found = await get("cluster/topic", { ...query, id });
   if (!("topic" in found)) {
-    return notFound("topics", id, "This topic does not exist.", found.snapshot);
+    return notFound("topics", id, "This topic does not exist.", found);
   }
   const { topic, partitions, groups, snapshot } = found;
   const at = `at ${clock(snapshot.time_ms)}`;
@@ -80,7 +80,7 @@ export function topicColumns(snapshot, isBrief = false) {
       (it) => sum(it, rate, it.messages_in_per_second),
       "number",
     ],
-    [`In, ${window}`, (it) => sum(it, byteRate, it.bytes_in_per_second), "number"],
+    [`Bytes in, ${window}`, (it) => sum(it, byteRate, it.bytes_in_per_second), "number"],
     !isBrief && [
       "Out of this node, last 1 s",
       (it) => byteRate(it.node_bytes_out_per_second),
@@ -98,7 +98,10 @@ export function topicColumns(snapshot, isBrief = false) {
  * @param {number | null} value
  */
 function sum(topic, format, value) {
-  return (value !== null && topic.unreported_partitions > 0 ? "≥ " : "") + format(value);
+  if (topic.unreported_partitions === 0) {
+    return format(value);
+  }
+  return value ? `≥ ${format(value)}` : "unknown";
 }
 
 /** @param {ClusterTopic} topic */
@@ -108,6 +111,9 @@ function health(topic) {
   }
   if (topic.under_replicated_partitions > 0) {
     return badge("warn", `${count(topic.under_replicated_partitions)} under-replicated`);
+  }
+  if (topic.unreported_partitions > 0) {
+    return badge("warn", `${count(topic.unreported_partitions)} not reported`);
   }
   return badge("good", "in sync");
 }
@@ -133,7 +139,12 @@ function tabs(id, current) {
 function partitionTable(topic, list, snapshot) {
   /** @param {ClusterPartition} partition */
   const replicas = ({ replicas, isr }) =>
-    replicas.map((id) => (isr.includes(id) ? badge("good", `${id}`) : badge("warn", `${id} out`)));
+    replicas.map((id) => {
+      if (snapshot.unreachable.includes(id)) {
+        return badge("bad", `node ${id} unreachable`);
+      }
+      return isr.includes(id) ? badge("good", `${id}`) : badge("warn", `node ${id} out of sync`);
+    });
   /** @param {ClusterPartition} partition */
   const open = ({ transaction, open_producer_id: producer }) => {
     if (transaction !== null) {
@@ -148,7 +159,7 @@ function partitionTable(topic, list, snapshot) {
     ["Leader epoch", (it) => count(it.leader_epoch), "number"],
     ["Start offset", (it) => count(it.start_offset), "number"],
     ["Last stable offset", (it) => count(it.last_stable_offset), "number"],
-    ["High watermark", (it) => count(it.high_watermark), "number"],
+    ["End offset", (it) => count(it.high_watermark), "number"],
     [`Records in, ${rateWindow(snapshot)}`, (it) => rate(it.messages_in_per_second), "number"],
     ["Size", (it) => bytes(it.size_bytes), "number"],
     ["Open transaction", open, "spaced"],
@@ -166,11 +177,7 @@ async function configsCard(id) {
   const configs = await get("cluster/configs", { id });
   const content = table(configs, "No configs.", [
     ["Config", (it) => it.name],
-    [
-      "Value",
-      (it) => (it.sensitive ? badge("plain", "hidden") : element("code", "", it.value ?? "–")),
-      "wrapped",
-    ],
+    ["Value", configValue, "wrapped"],
     ["Set by", (it) => (it.source === "default" ? it.source : badge("info", it.source)), "muted"],
   ]);
   return card(
@@ -179,6 +186,19 @@ async function configsCard(id) {
     12,
     content,
   );
+}
+
+/** @param {Config} config */
+function configValue({ name, value, sensitive }) {
+  if (sensitive) {
+    return badge("plain", "hidden");
+  }
+  const number = Number(value);
+  const format = name.endsWith(".ms") ? duration : name.endsWith(".bytes") ? bytes : null;
+  // The largest 64-bit value means no limit.
+  const hint =
+    format && number >= 1000 && Number.isSafeInteger(number) ? ` (${format(number)})` : "";
+  return element("span", "", element("code", "", value ?? "–"), element("span", "muted", hint));
 }
 
 /** @param {unknown} error */

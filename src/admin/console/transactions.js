@@ -1,7 +1,7 @@
 // The list of open transactions, and the page of one.
 
 import { get } from "./api.js";
-import { badge, bar, card, heading, nameLink, pagedTable, table, tile } from "./dom.js";
+import { badge, bar, card, element, heading, nameLink, pagedTable, table, tile } from "./dom.js";
 import { clock, count, duration } from "./format.js";
 import { groupColumns } from "./groups.js";
 import { asOf, notFound, warnings } from "./snapshot.js";
@@ -43,7 +43,7 @@ export async function transactionPage(id, query) {
   const found = await get("cluster/transaction", { ...query, id });
   if (!("transaction" in found)) {
     const message = "No coordinator reports an open transaction with this id. It may have ended.";
-    return notFound("transactions", id, message, found.snapshot);
+    return notFound("transactions", id, message, found);
   }
   const { transaction, groups, snapshot } = found;
   const at = `at ${clock(snapshot.time_ms)}`;
@@ -52,7 +52,7 @@ export async function transactionPage(id, query) {
     ["Partition", (it) => `${it.partition}`],
     ["First offset", (it) => count(it.first_offset), "number"],
     ["Last stable offset", (it) => count(it.last_stable_offset), "number"],
-    ["High watermark", (it) => count(it.high_watermark), "number"],
+    ["End offset", (it) => count(it.high_watermark), "number"],
     ["Records held back", (it) => count(it.held_records), "number"],
   ]);
   const waiting = table(groups, "No group waits for this transaction.", groupColumns(groups));
@@ -60,14 +60,36 @@ export async function transactionPage(id, query) {
     heading("transactions", transaction.id, state(transaction)),
     ...warnings(snapshot),
     tile("Open for", duration(transaction.age_ms), at),
-    tile("Timeout", duration(transaction.timeout_ms), "then it is aborted"),
-    tile("Waiting groups", count(groups.total), at),
+    tile("Timeout", duration(transaction.timeout_ms), timeLeft(transaction)),
+    tile("Affected groups", count(groups.total), at),
     tile("Partitions", count(transaction.partitions), at),
     tile("Producer id", `${transaction.producer_id}`, `epoch ${transaction.producer_epoch}`),
     tile("Coordinator", `Node ${transaction.coordinator}`, at),
-    card("Waiting groups", `lag in the blocked partitions, ${at}`, 12, waiting),
+    card("Affected groups", `lag in the blocked partitions, ${at}`, 12, waiting),
     card("Partitions", asOf(snapshot), 12, partitions),
+    ...(transaction.state === "Ongoing" ? [abortCard(transaction)] : []),
   ];
+}
+
+/** @param {Transaction} transaction */
+function timeLeft({ age_ms, timeout_ms, state }) {
+  if (state !== "Ongoing") {
+    return "it is already ending";
+  }
+  const leftMs = timeout_ms - (age_ms ?? 0);
+  return leftMs > 0 ? `aborted in ${duration(leftMs)}` : "its abort is due";
+}
+
+/** @param {Transaction} transaction */
+function abortCard({ id }) {
+  // A client chooses the id, and shells differ in their quoting, so only a plain id is inserted.
+  const isPlain = /^\w[\w./:@+-]*$/.test(id);
+  const command = `corelane txn abort ${isPlain ? id : "-- TRANSACTIONAL_ID"}`;
+  const effect =
+    "If its producer is stuck, abort it. That discards its own records, releases the others and " +
+    "fences the producer. Add --bootstrap-server unless this cluster is your default.";
+  const note = isPlain ? "" : "insert the id, quoted for your shell";
+  return card("End this transaction", note, 12, effect, element("pre", "command", command));
 }
 
 /** @param {Transaction} transaction */

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use telemetry::ApiReport;
 
 use super::{api, sample, settings};
-use crate::{History, Route};
+use crate::{History, Route, TopicRates};
 
 fn route(lines: &str, resource: &str) -> Route {
     let request = Request::get(format!("/api/v1/cluster/{resource}"));
@@ -17,7 +17,7 @@ fn route(lines: &str, resource: &str) -> Route {
 
 fn render(resource: &str, snapshot: &Snapshot) -> Value {
     let Route::Cluster(view) = route("~listener=:1", resource) else { panic!("{resource}") };
-    let response = view.render(snapshot, &sample(1, |_| {}), &History::default());
+    let response = view.render(snapshot, &sample(1, |_| {}), &TopicRates::default());
     serde_json::from_slice(response.body()).unwrap()
 }
 
@@ -102,4 +102,12 @@ fn failures_omit_quorum_redirects_and_leave_the_window() {
     let later = api("requests", &at(61), &history);
     assert_eq!(later["items"][1]["recent_failures"], json!({}));
     assert_eq!(later["window_ms"], 31_000.0);
+}
+
+#[test]
+fn the_first_step_of_joining_a_group_is_no_failure() {
+    let errors = vec![(ErrorCode::MEMBER_ID_REQUIRED, 9), (ErrorCode::UNKNOWN_MEMBER_ID, 1)];
+    let report = ApiReport { name: "JoinGroup", requests: 10, errors, stages: vec![] };
+    let list = api("requests", &sample(1, |it| it.server.apis = vec![report]), &History::default());
+    assert_eq!(list["items"][0]["failures"], json!({ "UNKNOWN_MEMBER_ID": 1 }));
 }

@@ -57,6 +57,12 @@ impl BlockedGroup {
         Self { ports: ports.to_vec(), producer: (id, epoch) }
     }
 
+    /// Appends offset 31 to partition 0.
+    pub(super) fn produce_behind_transaction(&self) {
+        let batch = Batch { values: vec![b"ordinary".to_vec()], ..Batch::default() }.encode();
+        on_some_broker(&self.ports, "produce", |it| ok(it.produce(TOPIC, 0, &batch)?.0));
+    }
+
     pub(super) fn abort_transaction(&self) {
         let ((producer_id, producer_epoch), transactional_id) = (self.producer, HOSTILE.into());
         let end =

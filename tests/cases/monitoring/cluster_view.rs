@@ -34,6 +34,15 @@ fn every_node_shows_all_group_types_and_names_a_hung_broker() {
         }
     }
     let (leader, port) = (nodes.leader, nodes.admin_port(nodes.leader % 3 + 1));
+    let mut client = nodes.cluster.node(1).connection();
+    client.create_topic_on(leader, "wider", 3).expect("creating a topic");
+    let uneven = streams_join("uneven", "m", "p", &[TOPIC, "wider"]);
+    nodes.on_some_node("assign the tasks", |client| {
+        client.call(0, &uneven)?.active_tasks?.pop().map(drop)
+    });
+    await_view(port, "group?id=uneven", |it| {
+        it["group"]["partitions"] == 4 && it["group"]["lag"] == 100
+    });
     assert_eq!(get(port, "/api/v1/cluster/records?id=orders").map(|it| it.0), Some(403));
     await_view(port, "topic?id=orders", |it| {
         nodes.produce(1);
@@ -47,6 +56,7 @@ fn every_node_shows_all_group_types_and_names_a_hung_broker() {
             && it["topic"]["unreported_partitions"] == 1
     });
     assert!(has_error(&partial, leader, "timed out"), "{partial}");
+    assert_eq!(partial["snapshot"]["unreachable"], json!([leader]));
     assert_eq!(partial["topic"]["records"], Value::Null);
     nodes.cluster.node(leader).signal("CONT");
     await_view(port, "topic?id=orders", |it| it["topic"]["records"].as_u64() > Some(100));
@@ -122,7 +132,8 @@ fn a_secured_broker_queries_with_its_own_credentials_and_permissions() {
     let complete = json!([1, 2].map(|id| json!({ "id": id, "responded": true, "error": null })));
     await_view(super_user, "groups", |it| it["snapshot"]["brokers"] == complete);
     await_view(limited, "groups", |it| has_error(it, 1, "CLUSTER_AUTHORIZATION_FAILED"));
-    await_view(controller, "groups", |it| has_error(it, 1, "open a broker's console"));
+    let view = await_view(controller, "groups", |it| has_error(it, 1, "open a broker's console"));
+    assert_eq!(view["snapshot"]["unreachable"], json!([]));
     assert_eq!(get(super_user, "/api/v1/cluster/groups").map(|it| it.0), Some(401));
 }
 

@@ -39,11 +39,15 @@ fn a_browser_shows_the_cluster_and_treats_ids_as_text() {
         "password": PASSWORD,
         "hostile": HOSTILE,
         "victim": victim,
+        "leaderId": nodes.leader,
+        "survivor": url(victim % 3 + 1),
     });
     let package = xtask::workspace_root().join("tests/browser");
     assert!(package.join("node_modules").is_dir(), "run `cargo xtask test --only javascript`");
     let mut node = Command::new("node");
     let mut browser = Running::start(node.arg(package.join("console.js")).arg(facts.to_string()));
+    browser.wait_for("produce behind the transaction");
+    blocked.produce_behind_transaction();
     browser.wait_for("abort the transaction");
     blocked.abort_transaction();
     browser.wait_for("start producing");
@@ -53,6 +57,8 @@ fn a_browser_shows_the_cluster_and_treats_ids_as_text() {
     drop(producing);
     producer.join().expect("it has produced");
     nodes.cluster.node(victim).kill();
+    browser.wait_for("kill the leader");
+    nodes.cluster.node(nodes.leader).kill();
     browser.finish().ok();
 }
 

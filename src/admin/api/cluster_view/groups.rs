@@ -47,14 +47,16 @@ pub(super) fn detail(context: &Context<'_>) -> Option<Value> {
     }))
 }
 
-/// The groups that have partitions which `selects` accepts, and with this cause if there is one.
-/// Each is summarised over only those partitions.
+/// The groups that have partitions which `selects` accepts, and if `by_transaction`, in which
+/// an open transaction is a cause. Each is summarised over only those partitions.
 pub(super) fn restricted(
     context: &Context<'_>,
     selects: &dyn Fn(&PartitionId) -> bool,
-    cause: Option<Cause>,
+    by_transaction: bool,
 ) -> Value {
-    let keep = |it: &PartitionLag<'_>| selects(it.id) && (cause.is_none() || it.cause == cause);
+    let keep = |it: &PartitionLag<'_>| {
+        selects(it.id) && (!by_transaction || it.causes().any(Cause::is_transaction))
+    };
     let lag = |group| context.snapshot.lag(group).filter(keep);
     let groups = context.snapshot.groups.values();
     let groups = groups.filter(|it| it.state.mentioned_partitions().any(selects));
@@ -133,7 +135,7 @@ fn partition(context: &Context<'_>, partition: &PartitionLag<'_>) -> Value {
     let members =
         members.map(|it| json!({ "id": shown(&it.id), "client_id": shown(&it.client_id) }));
     let transaction = context.snapshot.blocking_transaction(partition.id);
-    let transaction = transaction.filter(|_| partition.cause == Some(Cause::OpenTransaction));
+    let transaction = transaction.filter(|_| partition.causes().any(Cause::is_transaction));
     json!({
         "topic": &*partition.id.0,
         "partition": partition.id.1,
@@ -143,6 +145,7 @@ fn partition(context: &Context<'_>, partition: &PartitionLag<'_>) -> Value {
         "high_watermark": partition.log.map(|it| it.high_watermark),
         "lag": partition.lag,
         "cause": partition.cause.map(Cause::name),
+        "second_cause": partition.second_cause.map(Cause::name),
         "transaction": transaction.map(|it| shown(&it.id)),
     })
 }

@@ -4,7 +4,7 @@ mod groups;
 mod topics;
 mod transactions;
 
-use base::NodeId;
+use base::{NodeId, PartitionIndex};
 use bytes::Bytes;
 use cluster_state::Snapshot;
 use http::{Response, StatusCode};
@@ -13,12 +13,13 @@ use serde_json::{Value, json};
 
 use super::millis;
 use super::params::Params;
-use crate::{History, Sample, response};
+use crate::{Sample, TopicRates, response};
 
 /// The most items of a list in one response.
 const PAGE_ITEMS: usize = 100;
 
-type Render = fn(&Context<'_>) -> Option<Value>;
+/// An error is the body of a 404.
+type Render = fn(&Context<'_>) -> Result<Value, Value>;
 
 /// A request for the topics, groups or transactions of the whole cluster.
 #[derive(Debug)]
@@ -31,8 +32,7 @@ pub struct ClusterView {
 struct Context<'a> {
     snapshot: &'a Snapshot,
     image: &'a Image,
-    sample: &'a Sample,
-    history: &'a History,
+    rates: &'a TopicRates,
     params: &'a Params,
     skip: usize,
 }
@@ -41,12 +41,14 @@ impl ClusterView {
     /// None if the resource does not exist. An error names an invalid parameter.
     pub(crate) fn parse(resource: &str, params: Params) -> Result<Option<Self>, String> {
         let render: Render = match resource {
-            "topics" => |context| Some(topics::list(context)),
-            "topic" => topics::detail,
-            "groups" => |context| Some(groups::list(context)),
-            "group" => groups::detail,
-            "transactions" => |context| Some(transactions::list(context)),
-            "transaction" => transactions::detail,
+            "topics" => |context| Ok(topics::list(context)),
+            "topic" => |context| topics::detail(context).ok_or_else(|| json!({})),
+            "groups" => |context| Ok(groups::list(context)),
+            "group" => |it| groups::detail(it).ok_or_else(|| it.missing("__consumer_offsets")),
+            "transactions" => |context| Ok(transactions::list(context)),
+            "transaction" => {
+                |it| transactions::detail(it).ok_or_else(|| it.missing("__transaction_state"))
+            }
             _ => return Ok(None),
         };
         Ok(Some(Self { render, skip: params.number("skip")?.unwrap_or(0), params }))
@@ -62,16 +64,15 @@ impl ClusterView {
         &self,
         snapshot: &Snapshot,
         sample: &Sample,
-        history: &History,
+        rates: &TopicRates,
     ) -> Response<Bytes> {
         let Some(image) = sample.node.image() else {
             return response::unavailable("the metadata is not loaded yet");
         };
-        let context =
-            Context { snapshot, image, sample, history, params: &self.params, skip: self.skip };
+        let context = Context { snapshot, image, rates, params: &self.params, skip: self.skip };
         let (status, mut value) = match (self.render)(&context) {
-            Some(value) => (StatusCode::OK, value),
-            None => (StatusCode::NOT_FOUND, json!({})),
+            Ok(value) => (StatusCode::OK, value),
+            Err(value) => (StatusCode::NOT_FOUND, value),
         };
         value["snapshot"] = context.coverage();
         response::json(status, &value)
@@ -89,7 +90,20 @@ impl Context<'_> {
         page_at(if self.skip < items.len() { self.skip } else { last }, items, render)
     }
 
+    /// Names the coordinator of the requested id, whose failure may be why the id is missing.
+    /// Transactional ids are placed by the same hash as group ids.
+    fn missing(&self, coordinator_topic: &str) -> Value {
+        let topic = self.image.topic_by_name(coordinator_topic);
+        let partition = topic.and_then(|topic| {
+            let count = i32::try_from(topic.partitions.len()).ok().filter(|count| *count > 0)?;
+            let index = group::coordinator_partition(self.params.text("id"), count);
+            topic.partition(PartitionIndex(index))
+        });
+        json!({ "coordinator": partition.map(|it| it.leader.0) })
+    }
+
     fn coverage(&self) -> Value {
+        let unreachable = self.snapshot.brokers.iter().filter(|it| it.was_queried && !it.responded);
         let brokers = self.snapshot.brokers.iter();
         let brokers =
             brokers.map(|it| json!({ "id": it.id, "responded": it.responded, "error": it.error }));
@@ -100,6 +114,7 @@ impl Context<'_> {
             "time_ms": self.snapshot.time_ms,
             "rate_window_ms": self.snapshot.rate_window.map(millis),
             "brokers": Value::from_iter(brokers),
+            "unreachable": Value::from_iter(unreachable.map(|it| it.id)),
             "offline_coordinators": coordinators.filter(|it| it.leader == NodeId::NONE).count(),
         })
     }

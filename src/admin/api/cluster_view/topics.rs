@@ -22,19 +22,19 @@ pub(super) fn list(context: &Context<'_>) -> Value {
         }
         topics.compact_sort_by_key(|(size, it)| (it.rank(), Reverse(*size)));
     }
-    let local = context.history.topic_rates(context.sample);
+    let local = &context.rates.0;
     context.page(topics, |(_, health)| summary(context, &health, local.as_ref()))
 }
 
 pub(super) fn detail(context: &Context<'_>) -> Option<Value> {
     let topic = context.image.topic_by_name(context.params.text("id"))?;
-    let local = context.history.topic_rates(context.sample);
+    let local = &context.rates.0;
     let partitions = context
         .page(partitions_by_health(topic), |(index, it)| partition(context, topic, index, it));
     Some(json!({
         "topic": summary(context, &TopicHealth::of(topic), local.as_ref()),
         "partitions": partitions,
-        "groups": groups::restricted(context, &|id| id.0 == topic.name, None),
+        "groups": groups::restricted(context, &|id| id.0 == topic.name, false),
     }))
 }
 
@@ -50,7 +50,7 @@ fn states<'a>(
 fn summary(
     context: &Context<'_>,
     health: &TopicHealth<'_>,
-    local: Option<&SortedMap<&str, Rates>>,
+    local: Option<&SortedMap<String, Rates>>,
 ) -> Value {
     let topic = health.topic;
     let reported = states(context, topic).count();

@@ -1,7 +1,7 @@
 //! The open transactions of the cluster, and what they block.
 
 use base::CompactSort;
-use cluster_state::{Cause, Coordinated, PartitionId, Transaction};
+use cluster_state::{Coordinated, PartitionId, Transaction};
 use serde_json::{Value, json};
 
 use super::{Context, groups};
@@ -25,7 +25,7 @@ pub(super) fn detail(context: &Context<'_>) -> Option<Value> {
     Some(json!({
         "transaction": summary(context, found),
         "partitions": context.page(partitions, |id| partition(context, id, producer_id)),
-        "groups": groups::restricted(context, &is_blocked, Some(Cause::OpenTransaction)),
+        "groups": groups::restricted(context, &is_blocked, true),
     }))
 }
 
