@@ -5,11 +5,11 @@ use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
 use group::GroupRequest;
 use intercom::typed::{DescribeConsumerGroup, TypedRequest};
-use network::{RequestError, descriptor};
+use network::descriptor;
 use protocol::consumer_group_describe_response::DescribedGroup;
 use protocol::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse, DecodeError, ErrorCode, RequestFrame, Str,
+    DecodeError, ErrorCode, RequestFrame, Str,
 };
 
 use crate::group_descriptions::{Description, describe_error, describe_slice};
@@ -19,7 +19,7 @@ use crate::group_routing::send_to_group;
 pub(crate) const HEARTBEAT: Api = Api {
     descriptor: descriptor!(
         ConsumerGroupHeartbeatRequest, Coordinator, Heartbeat,
-        [Read on Group, Describe on Topic], heartbeat_error
+        [Read on Group, Describe on Topic]
     ),
     handle: heartbeat,
 };
@@ -102,11 +102,4 @@ fn is_enabled(exchange: &Exchange<'_>) -> bool {
     let protocols = &exchange.config().simple.group_coordinator_rebalance_protocols;
     protocols.iter().any(|it| it == "consumer")
         && exchange.cx.image.is_none_or(|image| image.feature_level("group.version") >= 1)
-}
-
-fn heartbeat_error(
-    _: ConsumerGroupHeartbeatRequest,
-    error: &RequestError,
-) -> ConsumerGroupHeartbeatResponse {
-    ConsumerGroupHeartbeatResponse { error_code: error.code, ..Default::default() }
 }

@@ -13,10 +13,9 @@ use protocol::alter_share_group_offsets_response::{
 use protocol::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
 use protocol::share_group_describe_response::DescribedGroup;
 use protocol::{
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DecodeError,
-    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, ErrorCode, RequestFrame,
-    ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
-    ShareGroupHeartbeatResponse, Str,
+    AlterShareGroupOffsetsRequest, DecodeError, DeleteShareGroupOffsetsRequest, ErrorCode,
+    RequestFrame, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+    ShareGroupHeartbeatRequest, Str,
 };
 
 use crate::group_descriptions::{Description, describe_error, describe_slice};
@@ -25,8 +24,7 @@ use crate::group_routing::send_to_group;
 
 pub(crate) const HEARTBEAT: Api = Api {
     descriptor: descriptor!(
-        ShareGroupHeartbeatRequest, Coordinator, Heartbeat, [Read on Group, Describe on Topic],
-        |_, error| ShareGroupHeartbeatResponse { error_code: error.code, ..Default::default() }
+        ShareGroupHeartbeatRequest, Coordinator, Heartbeat, [Read on Group, Describe on Topic]
     ),
     handle: heartbeat,
 };
@@ -43,16 +41,14 @@ pub(crate) const DESCRIBE: Api = Api {
 
 pub(crate) const ALTER_OFFSETS: Api = Api {
     descriptor: descriptor!(
-        AlterShareGroupOffsetsRequest, Coordinator, Group, [Read on Group, Read on Topic],
-        |_, error| AlterShareGroupOffsetsResponse { error_code: error.code, ..Default::default() }
+        AlterShareGroupOffsetsRequest, Coordinator, Group, [Read on Group, Read on Topic]
     ),
     handle: alter_offsets,
 };
 
 pub(crate) const DELETE_OFFSETS: Api = Api {
     descriptor: descriptor!(
-        DeleteShareGroupOffsetsRequest, Coordinator, Group, [Delete on Group, Read on Topic],
-        |_, error| DeleteShareGroupOffsetsResponse { error_code: error.code, ..Default::default() }
+        DeleteShareGroupOffsetsRequest, Coordinator, Group, [Delete on Group, Read on Topic]
     ),
     handle: delete_offsets,
 };

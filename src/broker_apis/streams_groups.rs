@@ -7,7 +7,7 @@ use broker::handlers::exchange::Exchange;
 use broker_core::topics;
 use group::{GroupRequest, StreamsHeartbeatReply, StreamsStatus, abbreviate};
 use intercom::typed::{DescribeStreamsGroup, TypedRequest};
-use network::{RequestError, descriptor};
+use network::descriptor;
 use protocol::create_topics_request::CreatableTopic;
 use protocol::streams_group_describe_response::DescribedGroup;
 use protocol::{
@@ -25,7 +25,7 @@ const DESCRIPTION_NOT_STORED: i8 = 1;
 pub(crate) const HEARTBEAT: Api = Api {
     descriptor: descriptor!(
         StreamsGroupHeartbeatRequest, Coordinator, Heartbeat,
-        [Read on Group, Describe on Topic], heartbeat_error
+        [Read on Group, Describe on Topic], with_message
     ),
     handle: heartbeat,
 };
@@ -168,12 +168,4 @@ fn is_enabled(exchange: &Exchange<'_>) -> bool {
     let protocols = &exchange.config().simple.group_coordinator_rebalance_protocols;
     protocols.iter().any(|it| it == "streams")
         && exchange.cx.image.is_none_or(|image| image.feature_level("streams.version") >= 1)
-}
-
-fn heartbeat_error(
-    _: StreamsGroupHeartbeatRequest,
-    error: &RequestError,
-) -> StreamsGroupHeartbeatResponse {
-    let (error_code, error_message) = (error.code, error.message.clone());
-    StreamsGroupHeartbeatResponse { error_code, error_message, ..Default::default() }
 }

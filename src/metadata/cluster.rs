@@ -21,11 +21,6 @@ impl SecurityProtocol {
     pub fn uses_tls(self) -> bool {
         matches!(self.0, 1 | 3)
     }
-
-    /// Whether it is SASL_PLAINTEXT or SASL_SSL.
-    pub fn uses_sasl(self) -> bool {
-        matches!(self.0, 2 | 3)
-    }
 }
 
 /// One endpoint of a node.

@@ -160,11 +160,6 @@ impl MetadataVersion {
         self.0 >= 30
     }
 
-    /// Whether eligible leader replicas can be written (KIP-966).
-    pub fn has_elr(self) -> bool {
-        self.0 >= 23
-    }
-
     /// Whether shrinking the ISR must raise the leader epoch (KAFKA-15021).
     pub fn bumps_epoch_on_isr_shrink(self) -> bool {
         self.0 < 12

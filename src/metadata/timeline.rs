@@ -20,13 +20,6 @@ pub struct Batch<'a> {
     pub records: &'a [VersionedRecord],
 }
 
-impl Batch<'_> {
-    /// The offset after the last record.
-    pub fn end_offset(&self) -> Offset {
-        self.base_offset.plus(i64::try_from(self.records.len()).expect("a batch is in memory"))
-    }
-}
-
 /// A replay error with its offset.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the metadata record at offset {offset} cannot be applied: {error}")]

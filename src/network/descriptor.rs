@@ -13,7 +13,7 @@ const LARGE_RESPONSE_BYTES: usize = 256 << 10;
 
 /// Declares an [`ApiDescriptor`]: the request type, its [`Routing`], its [`Class`], its
 /// authorization rule, and a function that builds its error response. Without that function, the
-/// error goes into the response's top-level `error_code`.
+/// error goes into the response's top-level `error_code`; `with_message` also sets the message.
 ///
 /// The rule is `Anyone`, or a list of [`Permission`]s that must not be empty. If all of them are on
 /// the cluster, the dispatcher requires one of them ([`ApiDescriptor::admits`]). Otherwise the
@@ -30,6 +30,13 @@ macro_rules! descriptor {
         $crate::descriptor!($request, $routing, $class, $permissions, |_, error| {
             type Response = <$request as protocol::Request>::Response;
             Response { error_code: error.code, ..Default::default() }
+        })
+    };
+    ($request:ty, $routing:ident, $class:ident, $permissions:tt, with_message) => {
+        $crate::descriptor!($request, $routing, $class, $permissions, |_, error| {
+            type Response = <$request as protocol::Request>::Response;
+            let (error_code, error_message) = (error.code, error.message.clone());
+            Response { error_code, error_message, ..Default::default() }
         })
     };
     ($request:ty, $routing:ident, $class:ident, $permissions:tt, $error_response:expr $(,)?) => {

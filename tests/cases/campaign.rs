@@ -5,11 +5,12 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
+use base::Random;
 use blackbox::wire::Batch;
 use blackbox::{Broker, Target, WAIT_TIMEOUT, target};
 use client::Client;
 use client::requests::{self, LATEST};
-use faultfs::{Random, Unsynced};
+use faultfs::Unsynced;
 use protocol::produce_request::PartitionProduceData;
 use protocol::{ErrorCode, ListOffsetsRequest};
 

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use base::Random;
 use blackbox::wire::Batch;
 use blackbox::{Cluster, NodeClient, PlainRecord, await_that};
-use faultfs::Random;
 use protocol::ErrorCode;
 
 const TOPIC: &str = "orders";

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use base::Random;
+
 use crate::disk::{Disk, FailureMode};
 use crate::mount::Mounted;
-use crate::random::Random;
 
 /// Mounts an empty disk and executes commands from standard input until it closes. The arguments
 /// are the mount point and the size in bytes. The mount and each command get one response line,

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::time::SystemTime;
 
+use base::Random;
 use fuser::Errno;
 
 use crate::pages::Pages;
-use crate::random::Random;
 
 /// Inode numbers are never reused.
 pub(crate) type Inode = u64;

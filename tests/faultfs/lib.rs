@@ -4,8 +4,8 @@
 //! file, and a directory entry only by a sync of its directory. [`serve`] is the server process,
 //! and a test controls it through [`FaultFs`].
 //!
-//! Depends on `fuser`. Deliberately absent: code of the broker or the simulator, whose mistakes it
-//! would share; and links, extended attributes and permission checks.
+//! It shares only the random generator with the simulator, so that they do not share mistakes. It
+//! has no links, extended attributes or permission checks.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -18,9 +18,7 @@ mod disk;
 mod handle;
 mod mount;
 mod pages;
-mod random;
 
 pub use control::serve;
 pub use disk::FailureMode;
 pub use handle::{FaultFs, Unsynced, nsenter_command};
-pub use random::Random;

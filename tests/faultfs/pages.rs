@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::random::Random;
+use base::Random;
 
 /// The unit of caching and write-back.
 pub(crate) const PAGE_BYTES: u64 = 4096;

@@ -13,10 +13,10 @@ use broker::handlers::share_sessions::{FINAL_EPOCH, INITIAL_EPOCH};
 use delivery::{Delivery, Wait};
 use intercom::typed::NoRequest;
 use intercom::{AcknowledgeFailure, PartitionKey, ShareMember};
-use network::{RequestError, descriptor};
+use network::descriptor;
 use protocol::{
-    DecodeError, ErrorCode, RequestFrame, ShareAcknowledgeRequest, ShareAcknowledgeResponse,
-    ShareFetchRequest, ShareFetchResponse, Str,
+    DecodeError, ErrorCode, RequestFrame, ShareAcknowledgeRequest, ShareFetchRequest,
+    ShareFetchResponse, Str,
 };
 use response::Response;
 use share_partition::{AcknowledgeError, Acknowledgements, Budget};
@@ -34,7 +34,7 @@ const RECORD_LIMIT: i8 = 1;
 
 pub(super) const FETCH: Api = Api {
     descriptor: descriptor!(
-        ShareFetchRequest, Partitions, Fetch, [Read on Group, Read on Topic], fetch_error
+        ShareFetchRequest, Partitions, Fetch, [Read on Group, Read on Topic], with_message
     ),
     handle: handle_fetch,
 };
@@ -43,7 +43,7 @@ pub(super) const FETCH: Api = Api {
 pub(super) const ACKNOWLEDGE: Api = Api {
     descriptor: descriptor!(
         ShareAcknowledgeRequest, Partitions, Fetch, [Read on Group, Read on Topic],
-        acknowledge_error
+        with_message
     ),
     handle: handle_acknowledge,
 };
@@ -246,14 +246,4 @@ impl Continuation for SessionLimitReached {
             ..Default::default()
         });
     }
-}
-
-fn fetch_error(_: ShareFetchRequest, error: &RequestError) -> ShareFetchResponse {
-    let (error_code, error_message) = (error.code, error.message.clone());
-    ShareFetchResponse { error_code, error_message, ..Default::default() }
-}
-
-fn acknowledge_error(_: ShareAcknowledgeRequest, error: &RequestError) -> ShareAcknowledgeResponse {
-    let (error_code, error_message) = (error.code, error.message.clone());
-    ShareAcknowledgeResponse { error_code, error_message, ..Default::default() }
 }

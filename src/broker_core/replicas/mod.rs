@@ -12,6 +12,7 @@ mod deferred;
 mod expiry;
 mod fetch_purgatory;
 mod follower;
+mod follower_logs;
 mod guards;
 mod isr;
 mod manager;
@@ -31,7 +32,7 @@ mod verifier;
 
 pub use append_backlog::APPENDS_PER_TURN;
 pub use coordinator_feed::{CoordinatorLog, LoadRead, PartitionEvent};
-
+pub use follower_logs::FollowerLogs;
 pub use guards::VerificationGuard;
 pub use manager::ReplicaManager;
 pub use share_feed::ShareLogs;

@@ -12,11 +12,11 @@ use network::{PeerError, PeerResponse};
 use protocol::ErrorCode;
 
 use super::fetch_session::FetchSession;
-use super::follower_logs::FollowerLogs;
 use super::stale::StaleKeys;
 use super::wire;
 use crate::context::Context;
 use crate::inter_broker::RequestId;
+use crate::replicas::FollowerLogs;
 use crate::throttle::Throttle;
 
 /// How soon a lane is checked again when none of its partitions can be fetched.

@@ -11,11 +11,11 @@ use intercom::PartitionKey;
 use protocol::{ApiKey, ErrorCode};
 
 use super::fetch_lane::FetchLane;
-use super::follower_logs::FollowerLogs;
 use super::wire;
 use crate::context::Context;
 use crate::inter_broker::{Channel, Completion, InterBrokerClient, RequestId};
 use crate::replicas::APPENDS_PER_TURN;
+use crate::replicas::FollowerLogs;
 use crate::setup::Setup;
 use crate::throttle::{Quota, Throttle};
 

@@ -4,7 +4,6 @@ mod alter_partition;
 mod fetch_lane;
 mod fetch_session;
 mod fetcher;
-mod follower_logs;
 mod log_starts;
 mod resignations;
 mod stale;

@@ -1,6 +1,6 @@
 //! The contents of the tree's files, in the `toString` formats of Kafka's classes.
 
-use std::fmt::{Display, Write};
+use std::fmt::Display;
 
 use base::{CompactSort, Uuid, java_double};
 use time::OffsetDateTime;
@@ -234,9 +234,5 @@ fn name_of<'a>(names: &[&'a str], number: i8) -> &'a str {
 }
 
 fn hexadecimal(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        write!(text, "{byte:02x}").expect("String writes succeed");
-    }
-    text
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

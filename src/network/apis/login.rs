@@ -9,10 +9,7 @@ use crate::descriptor::ApiDescriptor;
 pub static SASL_HANDSHAKE: ApiDescriptor =
     descriptor!(SaslHandshakeRequest, Local, Handshake, Anyone);
 pub static SASL_AUTHENTICATE: ApiDescriptor =
-    descriptor!(SaslAuthenticateRequest, Local, Handshake, Anyone, |_, error| {
-        let (error_code, error_message) = (error.code, error.message.clone());
-        SaslAuthenticateResponse { error_code, error_message, ..Default::default() }
-    });
+    descriptor!(SaslAuthenticateRequest, Local, Handshake, Anyone, with_message);
 
 /// The response on a listener without SASL, or in a session that cannot re-authenticate now.
 pub fn unexpected_sasl_request(frame: &RequestFrame) -> Result<Bytes, String> {

@@ -2,9 +2,9 @@
 
 use std::thread;
 
+use base::Random;
 use blackbox::wire::Batch;
 use blackbox::{NodeClient, POLL_INTERVAL};
-use faultfs::Random;
 use protocol::ErrorCode;
 
 use super::{LoadState, Outage};

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use base::Random;
 use blackbox::wire::Batch;
 use blackbox::{NodeClient, POLL_INTERVAL, PlainRecord};
-use faultfs::Random;
 use protocol::ErrorCode;
 
 use super::{LoadState, Outage};

@@ -3,8 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use base::Random;
 use blackbox::{Layout, MixedCluster, Program, Quorum, Roles};
-use faultfs::Random;
 
 use super::{corelane, kafka};
 use crate::campaign::{log_progress, seed};

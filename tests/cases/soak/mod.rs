@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use base::Random;
 use blackbox::{Cluster, NodeClient, Running, Target, await_that, target};
-use faultfs::Random;
 use protocol::ErrorCode;
 
 use self::pipeliners::{Acknowledged, Pipeliners};

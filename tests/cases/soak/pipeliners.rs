@@ -11,11 +11,11 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use base::Random;
 use blackbox::await_that;
 use blackbox::connection::{CLIENT_ID, pipeline, produce_result};
 use blackbox::wire::Batch;
 use client::{Client, ClientSettings, Error, ErrorKind, requests};
-use faultfs::Random;
 use protocol::ErrorCode;
 
 /// Requests in flight on one connection. While a node is down, thousands are parked on each shard.

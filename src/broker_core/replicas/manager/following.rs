@@ -6,21 +6,62 @@ use intercom::PartitionKey;
 
 use super::ReplicaManager;
 use crate::context::Context;
-use crate::replicas::follower::{self};
+use crate::replicas::{FollowerLogs, follower};
 
-impl ReplicaManager {
-    /// The position of the next fetch, or `None` while the log cannot take records.
-    pub(crate) fn fetch_position(&self, key: PartitionKey) -> Option<FollowerPosition> {
+impl FollowerLogs for ReplicaManager {
+    fn position(&self, key: PartitionKey) -> Option<FollowerPosition> {
         let token = self.logs().find(key)?;
         follower::fetch_position(self.logs(), &self.partitions[token], token)
     }
 
-    /// Whether a follower's log is open, and its log directory lets it fetch.
-    pub(crate) fn may_fetch(&self, key: PartitionKey) -> bool {
+    fn is_open(&self, key: PartitionKey) -> bool {
         let logs = self.logs();
         logs.find(key).is_some_and(|it| follower::may_fetch(logs, &self.partitions[it], it))
     }
 
+    fn is_busy(&self, key: PartitionKey) -> bool {
+        let logs = self.logs();
+        logs.find(key).is_some_and(|it| follower::waits_for_disk(logs, &self.partitions[it], it))
+    }
+
+    fn is_caught_up(&self, key: PartitionKey) -> bool {
+        self.logs().find(key).is_some_and(|token| {
+            let committed = self.partitions[token].leader_high_watermark();
+            committed.is_some_and(|offset| offset <= self.logs()[token].end_offset())
+        })
+    }
+
+    fn on_fetched(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        position: FollowerPosition,
+        data: &LeaderData,
+    ) -> Result<(), String> {
+        let Some(token) = self.follower_at(key, position) else { return Ok(()) };
+        let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
+        match self.followers.apply(cx, logs, partition, token, data).map_err(|it| it.to_string())? {
+            None => self.wake_fetches(token),
+            Some(action) => self.storage.truncate(cx, token, action),
+        }
+        self.apply_log_updates(cx);
+        Ok(())
+    }
+
+    fn on_out_of_range(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        position: FollowerPosition,
+        (start, end): (Offset, Offset),
+    ) {
+        let Some(token) = self.follower_at(key, position) else { return };
+        self.storage.truncate(cx, token, replica::out_of_range_action(start, end, position.offset));
+        self.apply_log_updates(cx);
+    }
+}
+
+impl ReplicaManager {
     /// The followers that hold records, and do not fetch for lack of space.
     pub(crate) fn suspended_followers(&self) -> impl Iterator<Item = PartitionKey> {
         let (logs, all) = (self.logs(), self.partitions.iter());
@@ -43,51 +84,6 @@ impl ReplicaManager {
             self.storage.truncate(cx, token, action);
             self.apply_log_updates(cx);
         }
-    }
-
-    /// Whether a follower is still storing fetched records or truncating, or its disk is behind.
-    pub(crate) fn waits_for_disk(&self, key: PartitionKey) -> bool {
-        let logs = self.logs();
-        logs.find(key).is_some_and(|it| follower::waits_for_disk(logs, &self.partitions[it], it))
-    }
-
-    /// Whether a follower has everything that it knows to be committed.
-    pub(crate) fn has_caught_up(&self, key: PartitionKey) -> bool {
-        self.logs().find(key).is_some_and(|token| {
-            let committed = self.partitions[token].leader_high_watermark();
-            committed.is_some_and(|offset| offset <= self.logs()[token].end_offset())
-        })
-    }
-
-    /// Applies the response to a fetch from `position`, unless it is stale.
-    pub(crate) fn append_from_leader(
-        &mut self,
-        cx: &mut Context<'_>,
-        key: PartitionKey,
-        position: FollowerPosition,
-        data: &LeaderData,
-    ) -> Result<(), String> {
-        let Some(token) = self.follower_at(key, position) else { return Ok(()) };
-        let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
-        match self.followers.apply(cx, logs, partition, token, data).map_err(|it| it.to_string())? {
-            None => self.wake_fetches(token),
-            Some(action) => self.storage.truncate(cx, token, action),
-        }
-        self.apply_log_updates(cx);
-        Ok(())
-    }
-
-    /// `position` is outside the leader's log, which reaches from `start` to `end`.
-    pub(crate) fn handle_out_of_range(
-        &mut self,
-        cx: &mut Context<'_>,
-        key: PartitionKey,
-        position: FollowerPosition,
-        (start, end): (Offset, Offset),
-    ) {
-        let Some(token) = self.follower_at(key, position) else { return };
-        self.storage.truncate(cx, token, replica::out_of_range_action(start, end, position.offset));
-        self.apply_log_updates(cx);
     }
 
     fn follower_at(&self, key: PartitionKey, sent: FollowerPosition) -> Option<Token> {

@@ -9,10 +9,10 @@ impl Fixture {
 
     /// Appends what leader 2 has sent, and issues the write.
     fn replicate(&mut self, records: &Bytes) {
-        let position = self.replicas.fetch_position(key(0)).unwrap();
+        let position = self.replicas.position(key(0)).unwrap();
         let (records, start) = (stamped(records, position.offset.0, 1), Offset(0));
         let data = LeaderData { records, high_watermark: start, log_start: start, diverging: None };
-        self.replicas.append_from_leader(&mut self.shard.cx(), key(0), position, &data).unwrap();
+        self.replicas.on_fetched(&mut self.shard.cx(), key(0), position, &data).unwrap();
         self.replicas.end_of_turn(&mut self.shard.cx());
     }
 
@@ -45,7 +45,7 @@ fn a_follower_acknowledges_only_after_a_sync_that_is_due() {
             let done = test.shard.perform_io();
             test.complete(done);
         }
-        assert_eq!(test.replicas.fetch_position(key(0)).is_none(), needs_sync);
+        assert_eq!(test.replicas.position(key(0)).is_none(), needs_sync);
         test.run();
     }
 }
@@ -56,11 +56,11 @@ fn a_follower_at_the_dirty_cap_counts_as_busy_so_that_its_leader_does_not_park_t
     test.shard.stalled = Some(Vec::new());
     test.replicate(&batch(&vec![0; 2 * DIRTY_BYTES_MAX as usize]));
     test.run();
-    assert!(test.replicas.waits_for_disk(key(0)));
+    assert!(test.replicas.is_busy(key(0)));
     let stalled = test.shard.stalled.take().unwrap();
     test.complete(stalled);
     test.run();
-    assert!(!test.replicas.waits_for_disk(key(0)));
+    assert!(!test.replicas.is_busy(key(0)));
 }
 
 #[test]

@@ -17,6 +17,7 @@ use super::{APPENDS_PER_TURN, PartitionEvent, ReplicaManager};
 use crate::context::Context;
 use crate::logs::testing::*;
 use crate::logs::{BYTES_PER_TURN, VALIDATIONS_MAX};
+use crate::replicas::FollowerLogs;
 
 const BOMB_BYTES: usize = 4 * BYTES_PER_TURN;
 const BOMB_RECORDS: i32 = 128;
@@ -195,8 +196,8 @@ fn a_rollback_of_fetched_batches_lowers_the_high_watermark_and_the_epoch_start()
         test.set_leader(&[1, 2], 2, 1);
         let (records, high_watermark) = (stamped(&batch(b"fetched"), 0, 1), Offset(1));
         let data = LeaderData { records, high_watermark, log_start: Offset(0), diverging: None };
-        let position = test.replicas.fetch_position(key(0)).unwrap();
-        test.replicas.append_from_leader(&mut test.shard.cx(), key(0), position, &data).unwrap();
+        let position = test.replicas.position(key(0)).unwrap();
+        test.replicas.on_fetched(&mut test.shard.cx(), key(0), position, &data).unwrap();
         test.replicas.end_of_turn(&mut test.shard.cx());
         test.shard.error = Some(IoErrorKind::NoSpace);
         let completions = test.shard.perform_io();
@@ -448,9 +449,9 @@ fn a_log_that_fails_during_a_truncation_defers_no_request() {
     test.run();
     assert_eq!(test.results(), (vec![(0, OK, 0)], 0));
     test.set_leader(&[1, 2], 2, 1);
-    let position = test.replicas.fetch_position(key(0)).unwrap();
+    let position = test.replicas.position(key(0)).unwrap();
     let cx = &mut test.shard.cx();
-    test.replicas.handle_out_of_range(cx, key(0), position, (Offset(0), Offset(0)));
+    test.replicas.on_out_of_range(cx, key(0), position, (Offset(0), Offset(0)));
     let mut opening = new_log(1, config(&[]));
     opening.directory = 1;
     test.replicas.add_partition(cx, opening, &state(&[1], 1, 0));

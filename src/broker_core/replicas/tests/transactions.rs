@@ -299,8 +299,8 @@ fn a_follower_tracks_transactions_and_fences_once_it_leads() {
     ] {
         let (high_watermark, log_start) = (Offset(high_watermark), Offset(0));
         let data = LeaderData { records, high_watermark, log_start, diverging: None };
-        let position = test.replicas.fetch_position(key(0)).unwrap();
-        test.replicas.append_from_leader(&mut test.shard.cx(), key(0), position, &data).unwrap();
+        let position = test.replicas.position(key(0)).unwrap();
+        test.replicas.on_fetched(&mut test.shard.cx(), key(0), position, &data).unwrap();
         test.turn();
         assert_eq!(test.read_committed(None).last_stable_offset, Offset(stable));
     }

@@ -5,7 +5,6 @@ use flatwire::{FollowerPosition, LeaderData};
 use intercom::PartitionKey;
 
 use crate::context::Context;
-use crate::replicas::ReplicaManager;
 
 /// The logs of the partitions that this shard follows.
 pub trait FollowerLogs {
@@ -22,7 +21,7 @@ pub trait FollowerLogs {
     /// Whether the log has reached the leader's high watermark.
     fn is_caught_up(&self, key: PartitionKey) -> bool;
 
-    /// Applies the leader's response to a fetch from `position`.
+    /// Applies the leader's response to a fetch from `position`, unless it is stale.
     fn on_fetched(
         &mut self,
         cx: &mut Context<'_>,
@@ -39,42 +38,4 @@ pub trait FollowerLogs {
         position: FollowerPosition,
         range: (Offset, Offset),
     );
-}
-
-impl FollowerLogs for ReplicaManager {
-    fn position(&self, key: PartitionKey) -> Option<FollowerPosition> {
-        self.fetch_position(key)
-    }
-
-    fn is_open(&self, key: PartitionKey) -> bool {
-        self.may_fetch(key)
-    }
-
-    fn is_busy(&self, key: PartitionKey) -> bool {
-        self.waits_for_disk(key)
-    }
-
-    fn is_caught_up(&self, key: PartitionKey) -> bool {
-        self.has_caught_up(key)
-    }
-
-    fn on_fetched(
-        &mut self,
-        cx: &mut Context<'_>,
-        key: PartitionKey,
-        position: FollowerPosition,
-        data: &LeaderData,
-    ) -> Result<(), String> {
-        self.append_from_leader(cx, key, position, data)
-    }
-
-    fn on_out_of_range(
-        &mut self,
-        cx: &mut Context<'_>,
-        key: PartitionKey,
-        position: FollowerPosition,
-        range: (Offset, Offset),
-    ) {
-        self.handle_out_of_range(cx, key, position, range);
-    }
 }
