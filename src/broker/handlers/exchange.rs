@@ -1,4 +1,8 @@
 //! A handler's interface to one request.
+//!
+//! A handler does no I/O. It queues operations in `cx.effects`, which the event loop performs.
+//! `cx.image` is the cluster metadata, and `cx.view` adds the authorizer and each partition's
+//! shard. A [`Part`] is a piece of a response's bytes; the parts of a request are its sub-requests.
 
 use std::any::type_name;
 use std::cell::RefCell;
@@ -169,8 +173,8 @@ impl<'a> Exchange<'a> {
         access(&self.cx, self.request(), &self.caches.audit)
     }
 
-    /// The fetch sessions, beside what routing their partitions needs. There are permissions only
-    /// with an authorizer.
+    /// Borrows the fetch sessions together with the metadata and, if there is an authorizer, the
+    /// client's permissions.
     #[inline]
     pub(super) fn sessions(&mut self) -> (&mut Sessions, &Context<'a>, Option<Access<'_>>) {
         let access = self.has_authorizer().then(|| {
@@ -255,7 +259,7 @@ impl Exchange<'_> {
         self.requests.send(&mut self.cx, self.id, to, request.pack());
     }
 
-    /// Charges the request for elements that are not in its frame, such as a session's partitions.
+    /// Charges the memory budget for partitions that the request implies, such as a session's.
     pub fn count_partitions(&mut self, count: usize) {
         self.requests.count_partitions(self.id, count);
     }
@@ -290,7 +294,7 @@ impl Exchange<'_> {
         self.requests.await_metadata(self.id);
     }
 
-    /// Has the driver read the listeners' stores and check that they may replace the current ones.
+    /// Loads the listeners' TLS stores and checks that they may replace the current ones.
     pub fn validate_tls(&mut self, listeners: Vec<TlsListener>) {
         let update = Box::new(TlsUpdate { listeners, mode: TlsUpdateMode::Validate });
         self.cx.effects.socket(SocketEffect::ConfigureTls { token: self.id, update });
