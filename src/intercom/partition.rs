@@ -410,7 +410,7 @@ pub struct ActiveProducer {
 }
 
 /// One log of a DescribeLogDirs response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSize {
     /// The partition.
     pub key: PartitionKey,
@@ -422,6 +422,8 @@ pub struct LogSize {
     pub offset_lag: i64,
     /// Whether it is a future replica.
     pub is_future: bool,
+    /// Set on the leader of a tiered partition.
+    pub tiering: Option<Box<telemetry::TieredPartition>>,
 }
 
 /// One replica of AlterReplicaLogDirs. Every data shard gets it, because any of them may create a

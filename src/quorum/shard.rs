@@ -590,6 +590,7 @@ impl Quorum {
             image: self.publisher.shared_image(),
             raft: (!self.driver.is_loading()).then(raft),
             controller: self.params.config.roles.controller.then_some(controller),
+            balancer: None,
             is_metadata_stalled: self.stalls_at().is_some_and(|at| at <= now.mono),
             server: self.listeners.report(now),
         }

@@ -1,13 +1,13 @@
 //! The report of a data shard.
 
-use std::ops::AddAssign;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use base::{Offset, PartitionIndex, ProducerId, ShardId, SortedMap, TopicId, TopicPartition};
 use protocol::Str;
 
-use crate::ServerReport;
+use crate::summable::summable;
+use crate::{ServerReport, TieringReport};
 
 /// The state of one data shard. Its lists are bounded, and what they omit is counted.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +56,8 @@ pub struct DataReport {
     pub dead_letters: DeadLetterCounts,
     /// The node's log directories. Every shard reports all of them.
     pub log_dirs: Vec<LogDirReport>,
+    /// None without `remote.log.storage.system.enable`.
+    pub tiering: Option<TieringReport>,
 }
 
 /// Share consumption on one shard.
@@ -117,22 +119,6 @@ pub struct TopicReport {
     pub name: Arc<str>,
     /// Its counters.
     pub counters: TopicCounters,
-}
-
-macro_rules! summable {
-    ($(#[$doc:meta])* $name:ident { $($(#[$field_doc:meta])* $field:ident,)* }) => {
-        $(#[$doc])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-        pub struct $name {
-            $($(#[$field_doc])* pub $field: u64,)*
-        }
-
-        impl AddAssign for $name {
-            fn add_assign(&mut self, other: Self) {
-                $(self.$field += other.$field;)*
-            }
-        }
-    };
 }
 
 summable! {

@@ -7,15 +7,19 @@
 //! Depends on: `base`, `protocol`, `metadata`, `hdrhistogram`. Deliberately absent: clocks, shared
 //! counters, metric names and exposition formats.
 
+mod balancer;
 mod data;
 mod latency;
 mod node;
 mod quorum;
 mod requests;
 mod schedule;
+mod summable;
 #[cfg(test)]
 mod tests;
+mod tiering;
 
+pub use balancer::{BalancerReport, MoveReport};
 pub use data::{
     BrokerState, CommittedOffset, CoordinatorCounts, DataReport, DeadLetterCounts, GroupCounters,
     GroupReport, Groups, LedSharePartition, LogDirReport, OpenTransaction, PartitionReport,
@@ -30,6 +34,10 @@ pub use requests::{
     StageTimes,
 };
 pub use schedule::Schedule;
+pub use tiering::{
+    CopyDelay, RemoteCounters, RemoteReads, RemoteSizes, StoreFailure, StoreHealth,
+    TieredPartition, TieringReport,
+};
 
 use base::Duration;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base::{LeaderEpoch, NodeId, Offset};
 use metadata::Image;
 
-use crate::ServerReport;
+use crate::{BalancerReport, ServerReport};
 
 /// The state of the quorum shard, which every node has.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +18,8 @@ pub struct QuorumReport {
     pub raft: Option<RaftReport>,
     /// None unless the node has the controller role.
     pub controller: Option<ControllerReport>,
+    /// None unless it is the active controller, with continuous balancing enabled.
+    pub balancer: Option<BalancerReport>,
     /// Whether its metadata log has stopped, for lack of space or on a hung disk.
     pub is_metadata_stalled: bool,
     /// The controller listeners.

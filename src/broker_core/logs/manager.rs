@@ -294,6 +294,7 @@ impl LogManager {
             size_bytes: log.size_bytes(),
             offset_lag,
             is_future,
+            tiering: None,
         };
         let futures = self.futures.pairs().map(|(source, future)| {
             let (source, future) = (&self.logs[source], &self.logs[future]);
