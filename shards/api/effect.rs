@@ -6,7 +6,7 @@ use std::sync::Arc;
 use base::{Instant, LogLevels, ShardId, Spares, Token};
 
 use crate::socket::Part;
-use crate::{FileEffect, SocketEffect};
+use crate::{FileEffect, RemoteEffect, RemoteOperation, RemoteSegment, SocketEffect};
 
 /// One of the two queues from a shard to another. They are separate so that a reply never waits
 /// behind a burst of requests. Receiving a request frees its slot, without waiting for the reply.
@@ -28,6 +28,8 @@ pub enum Effect<M> {
     File(FileEffect<Token>),
     /// A socket operation.
     Socket(SocketEffect),
+    /// An operation on the object store of tiered storage.
+    Remote(Box<RemoteEffect>),
     /// Sends `message` to a shard of this node, possibly the sender. Messages of one lane arrive in
     /// order. A full lane delays them.
     Mesh {
@@ -99,6 +101,11 @@ impl<M> Effects<M> {
     #[inline]
     pub fn socket(&mut self, effect: SocketEffect) {
         self.push(Effect::Socket(effect));
+    }
+
+    /// Appends an operation on a remote segment.
+    pub fn remote(&mut self, token: Token, segment: RemoteSegment, operation: RemoteOperation) {
+        self.push(Effect::Remote(Box::new(RemoteEffect { token, segment, operation })));
     }
 
     /// Sends `message` to `to` by the request lane.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base::{ShardId, Token};
 use bytes::Bytes;
 
-use crate::{CloseReason, FileOutcome, IoResult, SocketId};
+use crate::{CloseReason, FileOutcome, IoResult, RemoteEvent, SocketId};
 
 /// An input of a machine. Events of one socket, one lane or one file arrive in order.
 #[derive(Debug)]
@@ -106,6 +106,8 @@ pub enum Event<M> {
         /// The effect's result.
         outcome: FileOutcome,
     },
+    /// An operation on the object store completed.
+    Remote(Box<RemoteEvent>),
 
     /// A message from a shard of this node.
     Mesh {

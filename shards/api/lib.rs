@@ -10,12 +10,13 @@
 //! messages, then sockets); poll the kernel once. An effect's result always arrives in a later
 //! turn, and the driver does not sleep while results are pending.
 //!
-//! Depends on: `base`, `bytes`. Deliberately absent: anything specific to Kafka.
+//! Depends on: `base`, `bytes`. Deliberately absent: Kafka's protocol and file formats.
 
 mod effect;
 mod event;
 mod file;
 mod machine;
+mod remote;
 mod socket;
 mod tls;
 
@@ -26,6 +27,11 @@ pub use file::{
     IoResult, Space, WeakFileRef,
 };
 pub use machine::Machine;
+pub use remote::{
+    RemoteCallback, RemoteEffect, RemoteError, RemoteErrorKind, RemoteEvent, RemoteIndex,
+    RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment, RemoteStorage, SegmentDescription,
+    SegmentUpload,
+};
 pub use socket::{CloseReason, Part, SocketEffect, SocketId};
 pub use tls::{TlsListener, TlsUpdate, TlsUpdateMode};
 

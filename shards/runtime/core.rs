@@ -17,6 +17,7 @@ use crate::links::{HandedOver, Links, Moved, Transfer};
 use crate::load::LoadMeter;
 use crate::monitor::Monitor;
 use crate::network::Network;
+use crate::remote::Remote;
 use crate::settings::Settings;
 use crate::shared::{RunError, Shared};
 use crate::spin::{Spin, Spinner};
@@ -63,6 +64,7 @@ pub(crate) struct Core<M> {
     ring: Ring<UserData>,
     network: Network,
     files: Files,
+    remote: Remote,
     links: Links<M>,
     events: Events<M>,
     // Reused across turns to avoid allocation.
@@ -117,6 +119,7 @@ impl<M: Send + 'static> Core<M> {
         });
         let files = Files::new(settings, Arc::clone(&shared), links.thread());
         Self {
+            remote: Remote::new(settings.remote_storage.clone(), Arc::clone(&eventfd)),
             network: Network::new(settings, machines.len(), Arc::clone(&counters), eventfd),
             files,
             machines,
@@ -280,6 +283,7 @@ impl<M: Send + 'static> Core<M> {
         let mut ctx = Context { ring: &mut self.ring, events: &mut self.events, now };
         match completion.user {
             UserData::Notified => {
+                self.remote.take_completed(&mut self.events);
                 if !completion.more {
                     let eventfd = Arc::clone(self.shared.eventfd(self.links.thread()));
                     self.ring.start(Operation::PollEventFd(eventfd), UserData::Notified);
@@ -354,6 +358,7 @@ impl<M: Send + 'static> Core<M> {
                     Effect::Post { to, message } => {
                         self.deferred.mesh.push((owner, MeshEffect::Post { to, message }));
                     }
+                    Effect::Remote(effect) => self.remote.start(owner, *effect),
                     Effect::WakeAt(at) => hosted.wake_at = at,
                     Effect::SetLogLevels(levels) => (self.set_log_levels)(&levels),
                     Effect::Report(report) => {

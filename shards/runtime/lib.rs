@@ -22,6 +22,7 @@ mod load;
 mod monitor;
 mod network;
 mod node;
+mod remote;
 mod resolver;
 mod sending;
 mod settings;

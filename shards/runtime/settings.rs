@@ -1,5 +1,8 @@
 //! Limits and modes of a node.
 
+use std::sync::Arc;
+
+use api::RemoteStorage;
 use base::{Duration, LogLevels};
 use uring::{Backend, SocketBuffers};
 
@@ -38,6 +41,8 @@ pub struct Settings {
     pub tls: Option<TlsWorkers>,
     /// A connection whose TLS handshake takes longer is closed.
     pub handshake_timeout: Duration,
+    /// Performs [`api::Effect::Remote`]. Without it, those operations fail.
+    pub remote_storage: Option<Arc<dyn RemoteStorage>>,
     /// Performs [`api::Effect::SetLogLevels`].
     pub set_log_levels: fn(&LogLevels),
     /// Returns the calling thread's free memory to the kernel. A core calls it every few seconds,
@@ -63,6 +68,7 @@ impl Default for Settings {
             spin: Spin::Adaptive,
             tls: None,
             handshake_timeout: Duration::from_secs(10),
+            remote_storage: None,
             set_log_levels: |_| {},
             release_memory: || {},
             monitor: None,

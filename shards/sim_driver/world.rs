@@ -587,6 +587,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                     self.queue.push(at, Item::Arrive { node, process: number, to, input });
                 }
             }
+            Effect::Remote(_) => unreachable!("simulated nodes have no object store"),
             Effect::WakeAt(at) => self.set_timer(from, at),
             // All simulated nodes share one logger.
             Effect::SetLogLevels(_) => {}

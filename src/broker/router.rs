@@ -153,6 +153,7 @@ impl Router {
                 self.acceptor.report_load(cx, self.handlers.connection_count());
             }
             Event::File { token, outcome } => self.on_file(cx, token, outcome),
+            Event::Remote(_) => unreachable!("no component uses the object store"),
             Event::Mesh { from, message } => self.on_message(cx, from, message),
             Event::WakeUp => self.on_time(cx),
             Event::Stop => {

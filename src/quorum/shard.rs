@@ -149,6 +149,7 @@ impl Quorum {
             Event::Accepted { token, socket, peer } => {
                 self.listeners.accepted(now, token, socket, peer, effects);
             }
+            Event::Remote(_) => unreachable!("only data shards use the object store"),
             Event::Moved { .. } => unreachable!("connections move between data shards"),
             Event::Opened { socket, listener, peer } => {
                 self.listeners.opened(now, socket, listener, peer);
