@@ -165,7 +165,7 @@ impl RemoteError {
 /// The class of a [`RemoteError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RemoteErrorKind {
-    /// An object, the bucket, or the local file of a copy is missing.
+    /// An object or the local file of a copy is missing.
     NotFound,
     /// An object is malformed, too short, or fails authentication.
     Corrupt,

@@ -13,6 +13,7 @@ mod context;
 mod disabled;
 mod error;
 mod file;
+mod https;
 mod java;
 mod mapping;
 mod names;
@@ -30,6 +31,7 @@ mod verifier;
 
 pub use context::{Context, client_config, client_config_with, server_config};
 pub use error::{ConfigError, RegistryError, SessionError};
+pub use https::{TlsConnector, TlsTransport};
 pub use java::SystemProperties;
 pub use properties::check_supported;
 pub use registry::Registry;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use rustls::ClientConfig;
 use sasl::jaas::Module;
+use tls::TlsConnector;
 use ureq::Agent;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{Connector as _, TcpConnector};
 
-use super::https::TlsConnector;
 use crate::settings::Settings;
 
 const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";

@@ -2,7 +2,6 @@
 
 mod claims;
 mod endpoint;
-mod https;
 mod jwk;
 mod keys;
 mod refresh;

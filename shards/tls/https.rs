@@ -1,4 +1,4 @@
-//! Gives `ureq` the TLS configuration of the `tls` crate. Its own connector cannot take a verifier.
+//! Gives `ureq` this crate's TLS configuration. Its own connector cannot take a verifier.
 
 use std::fmt;
 use std::io::{Read as _, Write as _};
@@ -12,9 +12,9 @@ use ureq::unversioned::transport::{
     TransportAdapter,
 };
 
-/// Without a configuration, HTTPS URLs fail.
+/// Adds TLS to the connections of HTTPS URLs. Without a configuration, they fail.
 #[derive(Debug)]
-pub(super) struct TlsConnector(pub(super) Option<Arc<ClientConfig>>);
+pub struct TlsConnector(pub Option<Arc<ClientConfig>>);
 
 impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
     type Out = Either<Tcp, TlsTransport>;
@@ -43,7 +43,8 @@ impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
     }
 }
 
-pub(super) struct TlsTransport {
+/// A connection of [`TlsConnector`].
+pub struct TlsTransport {
     stream: StreamOwned<ClientConnection, TransportAdapter>,
     buffers: LazyBuffers,
 }
@@ -53,6 +54,7 @@ impl Transport for TlsTransport {
         &mut self.buffers
     }
 
+    #[allow(clippy::indexing_slicing, reason = "ureq has filled `length` bytes of this buffer")]
     fn transmit_output(&mut self, length: usize, timeout: NextTimeout) -> Result<(), Error> {
         self.stream.sock.set_timeout(timeout);
         Ok(self.stream.write_all(&self.buffers.output()[..length])?)
@@ -65,9 +67,8 @@ impl Transport for TlsTransport {
         Ok(length != 0)
     }
 
-    /// Connections are never reused.
     fn is_open(&mut self) -> bool {
-        false
+        self.stream.sock.get_mut().is_open()
     }
 
     fn is_tls(&self) -> bool {
