@@ -1,0 +1,12 @@
+//! Decides which replicas move where, for the commands and the controller.
+//!
+//! The planner is a pure function of a [`Cluster`] and [`Goals`]. Depends only on `base`.
+//! Deliberately absent: wire types, the metadata image, and any measure of traffic or CPU load.
+
+mod model;
+mod planner;
+
+pub use model::{
+    Broker, Cluster, Directory, Goals, Load, Move, Partition, Plan, Refusal, Replica, Space, Topic,
+};
+pub use planner::{Planner, SLICE_WORK, plan};

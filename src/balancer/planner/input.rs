@@ -1,0 +1,150 @@
+//! Loads a cluster into the layout, and frees it on the way.
+
+use std::vec::IntoIter;
+
+use base::{Map, NodeId, SortedMap, SortedSet};
+
+use super::Pass;
+use super::layout::{Disk, Layout, Node, Part, Role, Slot, bounded, percent};
+use crate::model::{Broker, Cluster, Directory, Goals, Load, Partition, Refusal, Topic};
+
+/// Sizes come from other nodes. Capping their sum keeps all arithmetic in range.
+const CLUSTER_BYTES_MAX: i64 = 1 << 60;
+
+#[derive(Debug)]
+pub(super) struct Input {
+    nodes: Map<NodeId, usize>,
+    topics: IntoIter<Topic>,
+    partitions: IntoIter<Partition>,
+    replication_factor: Option<usize>,
+    bytes: i64,
+}
+
+impl Input {
+    pub(super) fn new(cluster: Cluster, layout: &mut Layout) -> Self {
+        let (mut nodes, mut racks) = (Map::default(), SortedMap::new());
+        for broker in &cluster.brokers {
+            let next = racks.len();
+            let rack = *racks.entry(broker.rack.clone()).or_insert(next);
+            nodes.entry(broker.id).or_insert_with(|| add_node(layout, broker, Some(rack)));
+        }
+        let open_racks = layout.open.iter().filter_map(|node| layout.nodes[*node].rack);
+        layout.open_racks = SortedSet::from_iter(open_racks).into_iter().collect();
+        // Growing a large table would take longer than a slice.
+        let count: usize = cluster.topics.iter().map(|it| it.partitions.len()).sum();
+        layout.topics.reserve(cluster.topics.len());
+        layout.parts.reserve(count);
+        layout.slots.reserve(count * 4);
+        layout.origins.reserve(count * 4);
+        let (topics, partitions) = (cluster.topics.into_iter(), IntoIter::default());
+        Self { nodes, topics, partitions, replication_factor: None, bytes: 0 }
+    }
+
+    fn add_partition(&mut self, layout: &mut Layout, partition: &Partition) {
+        let (part, first_slot) = (layout.parts.len(), layout.slots.len());
+        let wanted = self.replication_factor.unwrap_or(partition.replicas.len()).max(1);
+        let capacity = wanted.min(layout.nodes.len()).max(partition.replicas.len());
+        let size_max = (CLUSTER_BYTES_MAX - self.bytes) / capacity as i64;
+        let size = bounded(partition.size_bytes).min(size_max);
+        self.bytes += size * capacity as i64;
+        let (mut must_change, mut is_fixed) = (false, partition.is_pinned);
+        for replica in &partition.replicas {
+            let unregistered = || Broker { id: replica.broker, ..Broker::default() };
+            let entry = self.nodes.entry(replica.broker);
+            let index = *entry.or_insert_with(|| add_node(layout, &unregistered(), None));
+            let node = &mut layout.nodes[index];
+            if node.held.last() == Some(&part) {
+                continue;
+            }
+            let offset = replica.directory.or((node.disks.len() == 1).then_some(0));
+            let disk = offset.and_then(|it| node.disks.clone().nth(it.into()));
+            let disk = disk.unwrap_or(node.disks.end);
+            node.held.push(part);
+            node.leaders += usize::from(layout.slots.len() == first_slot);
+            node.bytes += size;
+            layout.disks[disk].bytes += size;
+            layout.disks[disk].replicas += 1;
+            layout.slots.push(Slot { node: index, disk });
+            must_change |= node.role == Role::Drained || layout.disks[disk].is_drained;
+            is_fixed |= node.role != Role::Open;
+        }
+        let (width, topic) = (layout.slots.len() - first_slot, layout.topics.len() - 1);
+        layout.slots.resize(first_slot + capacity, Slot::default());
+        layout.origins.extend_from_slice(&layout.slots[first_slot..]);
+        let (index, original_width) = (partition.index, width);
+        layout.parts.push(Part { topic, index, size, first_slot, width, original_width, is_fixed });
+        layout.topics[topic].1.end = part + 1;
+        if !partition.is_pinned && (must_change || wanted != width) {
+            layout.required.entry(size.max(1).ilog2() / 2).or_default().push((part, wanted));
+        }
+        layout.charge(3 * capacity);
+    }
+}
+
+impl Pass for Input {
+    fn step(&mut self, layout: &mut Layout) -> Option<()> {
+        if let Some(partition) = self.partitions.find(|it| !it.replicas.is_empty()) {
+            self.add_partition(layout, &partition);
+        } else if let Some(topic) = self.topics.next() {
+            layout.topics.push((topic.name, layout.parts.len()..layout.parts.len()));
+            self.partitions = topic.partitions.into_iter();
+            self.replication_factor = topic.replication_factor;
+        } else {
+            layout.nodes.iter_mut().for_each(|node| node.before = node.load());
+            let unknown = layout.goals.drain.iter().find(|id| !self.nodes.contains_key(id));
+            layout.refusal = unknown.copied().map(Refusal::UnknownBroker);
+            return None;
+        }
+        Some(())
+    }
+}
+
+fn add_node(layout: &mut Layout, broker: &Broker, rack: Option<usize>) -> usize {
+    let (goals, index, first_disk) = (&layout.goals, layout.nodes.len(), layout.disks.len());
+    let unknown = [Directory::default()];
+    let directories = if broker.directories.is_empty() { &unknown } else { &*broker.directories };
+    let is_cordoned = directories.iter().all(|it| it.is_cordoned);
+    let role = if goals.drain.contains(&broker.id) || is_cordoned && goals.drain_cordoned {
+        Role::Drained
+    } else if is_cordoned || rack.is_none() {
+        Role::Closed
+    } else if broker.is_down {
+        Role::Down
+    } else {
+        layout.open.push(index);
+        Role::Open
+    };
+    layout.disks.extend(directories.iter().map(|it| disk(it, role, goals)));
+    layout.nodes.push(Node {
+        id: broker.id,
+        role,
+        rack,
+        disks: first_disk..layout.disks.len(),
+        held: Vec::new(),
+        arrived: Vec::new(),
+        leaders: 0,
+        bytes: 0,
+        before: Load::default(),
+    });
+    layout.disks.push(Disk::default());
+    index
+}
+
+fn disk(directory: &Directory, role: Role, goals: &Goals) -> Disk {
+    let space = directory.space.filter(|it| it.total_bytes > 0);
+    let room_below = |limit: u8| {
+        space.map_or(CLUSTER_BYTES_MAX, |it| {
+            let used = bounded(it.total_bytes.saturating_sub(it.usable_bytes));
+            percent(bounded(it.total_bytes), limit) - used
+        })
+    };
+    let relief_percent = goals.relieve_above_percent.map(|it| it.max(goals.disk_percent_max));
+    Disk {
+        is_open: role == Role::Open && !directory.is_cordoned,
+        is_drained: role != Role::Down && directory.is_cordoned && goals.drain_cordoned,
+        needs_relief: role == Role::Open && relief_percent.is_some_and(|it| room_below(it) < 0),
+        total_bytes: space.map(|it| bounded(it.total_bytes)),
+        room_bytes: room_below(goals.disk_percent_max),
+        ..Disk::default()
+    }
+}

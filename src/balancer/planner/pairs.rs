@@ -1,0 +1,81 @@
+//! Walks through pairs of brokers: the most uneven one, with each partner until one helps.
+
+use super::layout::Layout;
+
+#[derive(Debug, Default)]
+pub(super) struct Pairs {
+    /// The brokers that may yet find a partner.
+    pending: Vec<usize>,
+    subject: Option<usize>,
+    /// The partners that the subject has not tried.
+    partners: Vec<usize>,
+    failures: usize,
+}
+
+/// How far the subject's replicas got towards a partner. Less rules out more partners.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reach {
+    /// None may move.
+    Nowhere,
+    /// None may enter the partner's rack.
+    OtherRacks,
+    Rack,
+}
+
+impl Reach {
+    pub(super) fn of(layout: &Layout, part: usize, from: usize, to: usize) -> Self {
+        match layout.is_movable(part, from) {
+            false => Self::Nowhere,
+            true if layout.keeps_spread(part, from, to) => Self::Rack,
+            true => Self::OtherRacks,
+        }
+    }
+}
+
+impl Pairs {
+    pub(super) fn new(pending: Vec<usize>) -> Self {
+        Self { pending, ..Self::default() }
+    }
+
+    /// The current subject, or else the pending broker with the largest key.
+    pub(super) fn subject<K: Ord>(
+        &mut self,
+        layout: &Layout,
+        key: impl Fn(usize) -> K,
+    ) -> Option<usize> {
+        layout.charge(layout.open.len() / 8);
+        if self.subject.is_none() {
+            self.subject = self.pending.iter().copied().max_by_key(|node| key(*node));
+            self.partners.clone_from(&layout.open);
+            self.failures = 0;
+        }
+        self.subject
+    }
+
+    /// The untried partner with the smallest key.
+    pub(super) fn partner<K: Ord>(&self, key: impl Fn(usize) -> K) -> Option<usize> {
+        self.partners.iter().copied().min_by_key(|node| key(*node))
+    }
+
+    pub(super) fn failures(&self) -> usize {
+        self.failures
+    }
+
+    pub(super) fn succeed(&mut self) {
+        self.subject = None;
+    }
+
+    pub(super) fn fail(&mut self, layout: &Layout, partner: usize, reach: Reach) {
+        self.failures += 1;
+        self.partners.retain(|node| match reach {
+            Reach::Nowhere => false,
+            Reach::OtherRacks => layout.nodes[*node].rack != layout.nodes[partner].rack,
+            Reach::Rack => *node != partner,
+        });
+    }
+
+    pub(super) fn give_up(&mut self) {
+        let subject = self.subject.take();
+        self.pending.retain(|node| Some(*node) != subject);
+    }
+}
