@@ -256,6 +256,8 @@ pub struct Counts {
     pub share_archived: u64,
     /// Records of a share group that were found in its dead-letter topic.
     pub dead_letters: u64,
+    /// Operations of the object store.
+    pub store: sim_driver::StoreCounts,
     /// The storage events that met on one partition.
     pub event_pairs: crate::coverage::EventPairs,
 }
@@ -284,6 +286,9 @@ impl Counts {
         self.share_redelivered += other.share_redelivered;
         self.share_archived += other.share_archived;
         self.dead_letters += other.dead_letters;
+        self.store.copies += other.store.copies;
+        self.store.reads += other.store.reads;
+        self.store.snapshot_reads += other.store.snapshot_reads;
         self.event_pairs.add(&other.event_pairs);
     }
 }

@@ -31,23 +31,26 @@ struct Arguments {
     #[arg(long)]
     plant: Option<PlantedFault>,
     /// Crash a node at every disk change of several short cases.
-    #[arg(long, conflicts_with = "plant")]
+    #[arg(long, group = "workload", conflicts_with = "plant")]
     boundaries: bool,
     /// With --boundaries, run only these cases [default: all].
     #[arg(long, alias = "course", value_delimiter = ',', requires = "boundaries")]
     case: Vec<CrashCase>,
     /// Run clusters of several nodes.
-    #[arg(long, conflicts_with = "boundaries")]
+    #[arg(long, group = "workload")]
     cluster: bool,
     /// Run clusters with transactional applications.
-    #[arg(long, conflicts_with_all = ["boundaries", "cluster", "focus"])]
+    #[arg(long, group = "workload")]
     transactions: bool,
     /// Run clusters with consumer, streams and share groups.
-    #[arg(long, conflicts_with_all = ["boundaries", "cluster", "focus", "transactions"])]
+    #[arg(long, group = "workload")]
     groups: bool,
     /// Run clusters with retention, compaction, moves, unclean elections and full disks.
-    #[arg(long, conflicts_with_all = ["boundaries", "cluster", "focus", "transactions", "groups"])]
+    #[arg(long, group = "workload")]
     storage: bool,
+    /// Run the storage workload with tiered topics and a faulty object store.
+    #[arg(long, group = "workload")]
+    tiering: bool,
     /// Run only the cluster seeds with this focus.
     #[arg(long, requires = "cluster", conflicts_with = "seed")]
     focus: Option<Focus>,
@@ -68,6 +71,8 @@ impl Arguments {
             Some(Focus::Groups)
         } else if self.storage {
             Some(Focus::Storage)
+        } else if self.tiering {
+            Some(Focus::Tiering)
         } else {
             self.cluster.then(|| Focus::of(seed))
         }
@@ -127,6 +132,9 @@ fn main() -> ExitCode {
     if failures > 0 {
         println!("seeds {}..{}: {failures} of {runs} failed", seeds.start, seeds.end);
         return ExitCode::FAILURE;
+    }
+    if arguments.tiering {
+        println!("{:?}", total.store);
     }
     if arguments.storage {
         let (Ok(summary) | Err(summary)) = &total.event_pairs.check(runs);
@@ -211,6 +219,7 @@ fn show(seed: u64, arguments: &Arguments) {
         Some(Focus::Transactions) => " --transactions",
         Some(Focus::Groups) => " --groups",
         Some(Focus::Storage) => " --storage",
+        Some(Focus::Tiering) => " --tiering",
         Some(_) => " --cluster",
         None => "",
     };

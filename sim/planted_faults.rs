@@ -16,6 +16,10 @@ pub enum PlantedFault {
     /// A truncation has no effect.
     #[value(alias = "lose-cuts")]
     SkipTruncation,
+    /// The object store confirms a copy without storing it.
+    SkipUpload,
+    /// The object store confirms a deletion without effect.
+    SkipRemoteDeletion,
     /// The log start offset returns to 0.
     #[value(alias = "start-goes-back")]
     LogStartRegresses,
@@ -59,6 +63,8 @@ impl PlantedFault {
             Self::SendBeforeWrite => Some(DriverBug::SendBeforeWrite),
             Self::DropMeshMessage => Some(DriverBug::DropMeshMessage),
             Self::SkipTruncation => Some(DriverBug::SkipTruncation),
+            Self::SkipUpload => Some(DriverBug::SkipUpload),
+            Self::SkipRemoteDeletion => Some(DriverBug::SkipRemoteDeletion),
             _ => None,
         }
     }

@@ -173,6 +173,10 @@ pub enum DriverBug {
     DropMeshMessage,
     /// Truncations to a nonzero length have no effect.
     SkipTruncation,
+    /// The object store confirms a copy without storing it.
+    SkipUpload,
+    /// The object store confirms a deletion without effect.
+    SkipRemoteDeletion,
 }
 
 /// An unclean end of a node.

@@ -13,6 +13,7 @@ mod disk;
 mod fault;
 mod lanes;
 mod network;
+mod object_store;
 mod process;
 mod queue;
 mod sendfile;
@@ -26,6 +27,7 @@ pub use fault::{
     NetworkFaults, Survivors,
 };
 pub use network::{ClientSocket, Direction, Route};
+pub use object_store::{ObjectStore, StoreCounts, StoreFaults};
 pub use process::{Exit, PinnedMachine};
 pub use storage::Change;
 pub use trace::{TRACE_LINES_MAX, Trace};

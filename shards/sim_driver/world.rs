@@ -5,13 +5,16 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use api::{CloseReason, Effect, Event, FileEffect, Lane, Report, SocketEffect};
+use api::{
+    CloseReason, Effect, Event, FileEffect, Lane, RemoteEffect, RemoteEvent, Report, SocketEffect,
+};
 use base::{Duration, Instant, Now, Random, ShardId, Token};
 use bytes::Bytes;
 
 use crate::disk::Disk;
 use crate::fault::{Crash, CrashPoint, DirectoryFault, DriverBug, FaultPlan, Survivors, occurs};
 use crate::network::{ClientSocket, Disks, NetEvent, Network, Recipient, Route, ShardAddr};
+use crate::object_store::{ObjectStore, StoreFaults};
 use crate::process::{Exit, Input, PinnedMachine, Process};
 use crate::queue::Queue;
 use crate::storage::{Change, ChangeObserver, Storage};
@@ -59,6 +62,7 @@ enum Item<M> {
     Turn { node: NodeId, process: u64, core: usize },
     Wake { node: NodeId, process: u64, shard: ShardId, count: u64 },
     Arrive { node: NodeId, process: u64, to: ShardId, input: Input<M> },
+    Remote { from: ShardAddr, process: u64, effect: Box<RemoteEffect> },
     Timer(u64),
 }
 
@@ -94,6 +98,7 @@ pub struct World<M> {
     streams: Streams,
     nodes: Vec<Node<M>>,
     network: Network,
+    object_store: ObjectStore,
     queue: Queue<Item<M>>,
     processes: u64,
     events: VecDeque<WorldEvent>,
@@ -123,6 +128,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
             },
             nodes: Vec::new(),
             network: Network::new(options.faults.network.clone(), random.fork("network")),
+            object_store: ObjectStore::new(options.planted, random.fork("object store")),
             queue: Queue::default(),
             processes: 0,
             events: VecDeque::new(),
@@ -316,6 +322,16 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.nodes[node].storage.set_directory_fault(directory, fault);
     }
 
+    /// Replaces the object store's latency and error rates.
+    pub fn set_store_faults(&mut self, faults: StoreFaults) {
+        self.object_store.faults = faults;
+    }
+
+    /// The object store, for checkers.
+    pub fn object_store(&self) -> &ObjectStore {
+        &self.object_store
+    }
+
     /// The simulated time.
     pub fn now(&self) -> Instant {
         self.now
@@ -443,6 +459,14 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
             }
             Item::Arrive { node, process, to, input } if self.is_current(node, process) => {
                 self.deliver(ShardAddr { node, shard: to }, input);
+            }
+            Item::Remote { from: ShardAddr { node, shard: to }, process, effect } => {
+                let token = effect.token;
+                let result =
+                    self.object_store.perform(node, &mut self.nodes[node].storage, *effect);
+                let input = Input::Event(Event::Remote(Box::new(RemoteEvent { token, result })));
+                let at = self.now + self.object_store.latency();
+                self.queue.push(at, Item::Arrive { node, process, to, input });
             }
             // The target process has exited.
             Item::Turn { .. } | Item::Wake { .. } | Item::Arrive { .. } => {}
@@ -587,7 +611,12 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                     self.queue.push(at, Item::Arrive { node, process: number, to, input });
                 }
             }
-            Effect::Remote(_) => unreachable!("simulated nodes have no object store"),
+            Effect::Remote(effect) => {
+                self.object_store.on_submitted(from.node, &effect);
+                let (at, process) =
+                    (self.now + self.object_store.latency(), self.process(from.node).number);
+                self.queue.push(at, Item::Remote { from, process, effect });
+            }
             Effect::WakeAt(at) => self.set_timer(from, at),
             // All simulated nodes share one logger.
             Effect::SetLogLevels(_) => {}
@@ -749,6 +778,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
             Exit::Stopped | Exit::Failed(_) => Crash::Kill,
         };
         self.network.on_process_exit(self.now, node);
+        self.object_store.on_process_exit(node);
         let state = &mut self.nodes[node];
         state.process = None;
         state.storage.crash(wall_ms, crash, survivors, interrupted);

@@ -40,7 +40,7 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
     match focus {
         Focus::Transactions => transactions::run(plan, options),
         Focus::Groups => groups::run(plan, options),
-        Focus::Storage => storage::run(options),
+        Focus::Storage | Focus::Tiering => storage::run(focus, options),
         _ => ClusterRun::of(plan, options, ()).run(|run| {
             run.start_cluster(plan)?;
             run.run_incidents(plan)?;
@@ -53,7 +53,7 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
 /// The nodes, topics, limits and settings of a seed.
 pub fn describe(focus: Focus, seed: u64) -> String {
     match focus {
-        Focus::Storage => storage::describe(seed),
+        Focus::Storage | Focus::Tiering => storage::describe(focus, seed),
         _ => format!("{:?}", Plan::draw(&Random::new(seed), focus)),
     }
 }

@@ -40,6 +40,9 @@ pub enum Focus {
     /// Storage events combined with replication, also with its own seeds.
     #[value(skip)]
     Storage,
+    /// The same with tiered storage instead of compaction.
+    #[value(skip)]
+    Tiering,
 }
 
 impl Focus {

@@ -2,17 +2,19 @@
 //! combinations occur often and undisturbed by the others (swarm testing).
 
 use base::Random;
-use sim_driver::{Crash, FaultPlan};
+use sim_driver::{Crash, FaultPlan, StoreFaults};
 
 use super::ledger::Ledger;
 use super::script::{
     Admin, BROKERS, Batch, Library, ProducerKind, Settings, Setup, Step, Trigger, TriggeredCrash,
     nodes, settings,
 };
+use super::tiering;
 use crate::cluster::limits::pick;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Incident {
+    /// Changes `cleanup.policy`, or the tiering settings.
     PolicyChange,
     FlushChange,
     Retention,
@@ -27,6 +29,8 @@ enum Incident {
     UncleanElection,
     FullDisk,
     SlowDisk,
+    /// Only with tiered storage.
+    FaultyStore,
 }
 
 const INCIDENTS: [Incident; 13] = [
@@ -88,11 +92,12 @@ impl Subject {
 }
 
 impl Generator {
-    pub(super) fn new(random: &Random) -> Self {
+    pub(super) fn new(is_tiered: bool, random: &Random) -> Self {
         let mut rng = random.fork("storage steps");
         let mut incidents: Vec<_> = INCIDENTS.into_iter().filter(|_| rng.chance(35)).collect();
         incidents.push(pick(&mut rng, &INCIDENTS));
-        let topics: Vec<_> = (0..pick(&mut rng, &[1, 1, 1, 2])).map(|_| topic(&mut rng)).collect();
+        let mut topics: Vec<_> =
+            (0..pick(&mut rng, &[1, 1, 1, 2])).map(|_| topic(&mut rng)).collect();
         let mut faults = FaultPlan::fault_free();
         if rng.chance(50) {
             let randomized = FaultPlan::randomized(&mut rng);
@@ -104,8 +109,22 @@ impl Generator {
             true => &[Crash::Kill],
             false => &[Crash::Kill, Crash::PowerLoss, Crash::PowerLoss],
         };
+        let mut setup = Setup { is_tiered, ..setup(&mut rng, topics.len()) };
+        if is_tiered {
+            incidents.extend(rng.chance(70).then_some(Incident::FaultyStore));
+            let skips_tiered = rng.chance(50).to_string();
+            setup.settings.push(("follower.fetch.last.tiered.offset.enable", skips_tiered));
+            let cache_bytes = pick(&mut rng, &["-1", "65536", "16384"]).to_owned();
+            setup.settings.push(("corelane.remote.fetch.cache.bytes", cache_bytes));
+            for topic in &mut topics {
+                topic.retain(|(name, _)| *name != "cleanup.policy");
+                if rng.chance(90) {
+                    topic.extend(tiering::draw_enabled(&mut rng));
+                }
+            }
+        }
         Self {
-            setup: setup(&mut rng, topics.len()),
+            setup,
             data_shards: [(); BROKERS].map(|()| pick(&mut rng, &[1, 1, 2, 3])),
             faults,
             incidents,
@@ -149,6 +168,8 @@ impl Generator {
         let (topic, any) = (subject.topic, pick(&mut self.rng, &subject.replicas()));
         let node = pick(&mut self.rng, &[subject.leader, any]);
         match incident {
+            Incident::PolicyChange if self.setup.is_tiered => self.tiering_change(topic),
+            Incident::FaultyStore => self.faulty_store(subject),
             Incident::PolicyChange => {
                 let policy = policy(&mut self.rng);
                 self.admin(topic, Admin::Alter(settings(&[policy])));
@@ -197,6 +218,28 @@ impl Generator {
                 self.steps.extend(self.rng.chance(70).then_some(Step::RepairDisk(node)));
             }
         }
+    }
+
+    fn tiering_change(&mut self, topic: usize) {
+        if self.rng.chance(40) {
+            let disabled = tiering::draw_disabled(&mut self.rng);
+            self.admin(topic, Admin::Alter(disabled));
+            if self.rng.chance(70) {
+                self.traffic();
+            }
+        }
+        if self.rng.chance(80) {
+            let enabled = tiering::draw_enabled(&mut self.rng);
+            self.admin(topic, Admin::Alter(enabled));
+        }
+    }
+
+    /// The faults often last into the next incidents.
+    fn faulty_store(&mut self, subject: &Subject) {
+        self.steps.push(Step::Store(tiering::draw_store_faults(&mut self.rng)));
+        self.traffic();
+        self.meanwhile(subject);
+        self.steps.extend(self.rng.chance(50).then_some(Step::Store(StoreFaults::NONE)));
     }
 
     /// The model expects a synced setup to stay so.
@@ -390,6 +433,7 @@ fn setup(rng: &mut Random, topics: usize) -> Setup {
         is_synced: rng.chance(50),
         pacing_percent: pick(rng, &[0, 30, 70]),
         reserve_bytes: pick(rng, &[0, 16_384, 65_536]),
+        is_tiered: false,
     }
 }
 

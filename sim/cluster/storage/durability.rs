@@ -27,6 +27,7 @@ pub(super) fn check(
     let (batch, rules) = (&model.entries[index].batch, ledger.rules(topic, world.now()));
     if model.unclean_epoch.is_some_and(|epoch| batch.epoch() < epoch)
         || model.is_deletable(index, batch.base(), rules)
+        || world.object_store().segments().any(|(_, log)| log.is_some_and(|it| contains(it, batch)))
     {
         return Ok(());
     }

@@ -25,6 +25,8 @@ use crate::violation::{Violation, ensure};
 /// The first version with topic ids.
 const FETCH_VERSION: i16 = 13;
 const LIST_OFFSETS_VERSION: i16 = 7;
+/// How long a fetch waits for a download.
+const REMOTE_WAIT_MS: i32 = 100;
 /// Failed pipelines after which an inspection is dropped.
 const FAILURES_MAX: u32 = 12;
 
@@ -136,7 +138,9 @@ impl Inspection {
         self.sent_in = (model.replicas[node].rewinds, partition.partition_epoch);
         if let Some(scan) = &self.scan {
             self.is_read_committed = self.offset < scan.offsets.stable;
-            return Some(vec![self.fetch(pick(cx.random, &[1_500, 1 << 20]))]);
+            let is_tiered = cx.ledger.topics[self.topic].policy.was_tiered;
+            let wait_ms = if is_tiered { REMOTE_WAIT_MS } else { 0 };
+            return Some(vec![self.fetch(pick(cx.random, &[1_500, 1 << 20]), wait_ms)]);
         }
         let path = &model.replicas[node].path;
         let mut recent = |count: usize| {
@@ -156,19 +160,25 @@ impl Inspection {
         let topic =
             TopicRequest { name: name.into(), partition_indexes: vec![0], ..Default::default() };
         let describe = DescribeProducersRequest { topics: vec![topic], ..Default::default() };
-        let mut frames = vec![self.fetch(pick(cx.random, &[1, 700])), frame(1, 0, &describe)];
+        let mut frames = vec![self.fetch(pick(cx.random, &[1, 700]), 0), frame(1, 0, &describe)];
         frames.extend(self.timestamps.iter().map(|timestamp| list_offset(name, *timestamp)));
-        frames.push(self.fetch(1));
+        frames.push(self.fetch(1, 0));
         Some(frames)
     }
 
-    fn fetch(&self, partition_max_bytes: i32) -> Bytes {
+    fn fetch(&self, partition_max_bytes: i32, max_wait_ms: i32) -> Bytes {
         let partition =
             FetchPartition { fetch_offset: self.offset, partition_max_bytes, ..Default::default() };
         let topic =
             FetchTopic { topic_id: self.id, partitions: vec![partition], ..Default::default() };
         let isolation_level = self.is_read_committed.into();
-        let request = FetchRequest { isolation_level, topics: vec![topic], ..Default::default() };
+        let request = FetchRequest {
+            isolation_level,
+            max_wait_ms,
+            min_bytes: (max_wait_ms > 0).into(),
+            topics: vec![topic],
+            ..Default::default()
+        };
         frame(1, FETCH_VERSION, &request)
     }
 
@@ -183,6 +193,9 @@ impl Inspection {
         if let Some(failed) =
             [&first, &last].into_iter().find(|it| it.error_code != ErrorCode::NONE)
         {
+            if failed.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
+                self.check_out_of_range(cx, node)?;
+            }
             return Ok(Err(failed.error_code));
         }
         let model = &cx.ledger.topics[self.topic].models[&self.id];
@@ -203,7 +216,9 @@ impl Inspection {
             // A follower's high watermark can be ahead of its writes.
             let limit =
                 if self.is_read_committed { offsets.stable } else { offsets.high_watermark };
-            self.offset = if batches.is_empty() { limit.max(end) } else { end };
+            let is_pending = batches.is_empty() && rules.policy.was_tiered;
+            self.failures += u32::from(is_pending);
+            self.offset = if batches.is_empty() && !is_pending { limit.max(end) } else { end };
         } else {
             if self.is_in_sync(cx.ledger, model, node) {
                 view.check_start(offsets.start)?;
@@ -226,6 +241,19 @@ impl Inspection {
         let is_read = self.scan.as_ref().is_some_and(|it| self.offset >= it.offsets.high_watermark);
         let is_behind = self.offset >= offsets.high_watermark;
         Ok(Ok(is_read || is_behind || self.depth == Depth::Sample))
+    }
+
+    /// The error makes a consumer skip records, so a fault of the store must never cause it.
+    fn check_out_of_range(&self, cx: &Context<'_>, node: usize) -> Result<(), Violation> {
+        let model = &cx.ledger.topics[self.topic].models[&self.id];
+        let rules = cx.ledger.rules(self.topic, cx.now);
+        let is_committed = self.scan.is_some() && model.unclean_epoch.is_none();
+        if !(rules.policy.was_tiered && is_committed && self.is_in_sync(cx.ledger, model, node)) {
+            return Ok(());
+        }
+        ensure(View::new(model, node, rules).check_start(self.offset + 1).is_ok(), || {
+            format!("missing record: offset {} is out of range on n{node}", self.offset)
+        })
     }
 
     /// Returns the batches, and the offset up to which the response covers the log.

@@ -12,6 +12,7 @@ use records::Batches;
 use super::model::{BatchId, Content, Model, Policy, Rules};
 use super::observer::Observation;
 use super::script::{BROKERS, Batch, Settings, TOPICS, Trigger, node_id, nodes};
+use super::tiering;
 use super::view::Offsets;
 use crate::coverage::Event;
 use crate::history::Counts;
@@ -137,6 +138,8 @@ impl Ledger {
                 "delete.retention.ms" => policy.expires_markers = true,
                 "retention.ms" => policy.retention_ms_min = lower(policy.retention_ms_min),
                 "retention.bytes" => policy.retention_bytes_min = lower(policy.retention_bytes_min),
+                tiering::ENABLE if value == "true" => policy.was_tiered = true,
+                tiering::ENABLE => policy.deletions.push((i64::MAX, Instant::FAR_FUTURE)),
                 _ => {}
             }
         }
@@ -233,6 +236,8 @@ impl Ledger {
                 let is_unclean = leadership.update(new);
                 match own {
                     Some(own) => self.on_partition((own, topic.id), &old, new, is_unclean),
+                    // Its records are synced, so it must survive any power loss.
+                    None if *topic.name == *tiering::METADATA_TOPIC => {}
                     None => self.has_lost_coordinator_state |= is_unclean,
                 }
             }

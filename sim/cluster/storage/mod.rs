@@ -7,6 +7,7 @@
 //! | `script`, `draw` | the steps of a run, and how a seed draws them |
 //! | `run`, `progress` | execute the steps, then require that the brokers catch up |
 //! | `probes` | checks at the limits of coordinators and logs |
+//! | `tiering` | the settings and final checks of tiered storage |
 //! | `workload` | passes the runner's events to the clients and the ledger |
 //! | `producer`, `admin`, `inspector` | the clients |
 //! | `observer`, `ledger` | collect the brokers' appends and metadata |
@@ -25,6 +26,7 @@ mod producer;
 mod progress;
 mod run;
 mod script;
+mod tiering;
 mod view;
 mod workload;
 
@@ -38,7 +40,7 @@ pub use self::script::{
     Admin, BROKERS, Batch, Library, ProducerKind, Settings, Setup, Step, Trigger, TriggeredCrash,
     settings,
 };
-use crate::cluster::actors;
+use crate::cluster::{Focus, actors};
 use crate::node::{FIRST_DIRECTORY, SECOND_DIRECTORY};
 use crate::runner::{Options, Report};
 
@@ -52,8 +54,8 @@ pub fn run_script(setup: Setup, steps: Vec<Step>, options: Options) -> Report {
     run.report(|run| steps.into_iter().try_for_each(|step| run.execute(step, true)))
 }
 
-pub(super) fn run(options: Options) -> Report {
-    let mut generator = Generator::new(&Random::new(options.seed));
+pub(super) fn run(focus: Focus, options: Options) -> Report {
+    let mut generator = Generator::new(focus == Focus::Tiering, &Random::new(options.seed));
     let Generator { setup, data_shards, faults, .. } = &generator;
     StorageRun::of(setup.clone(), *data_shards, faults.clone(), options).report(|run| {
         while let Some(steps) = generator.next(run.ledger()) {
@@ -63,6 +65,6 @@ pub(super) fn run(options: Options) -> Report {
     })
 }
 
-pub(super) fn describe(seed: u64) -> String {
-    format!("{:?}", Generator::new(&Random::new(seed)))
+pub(super) fn describe(focus: Focus, seed: u64) -> String {
+    format!("{:?}", Generator::new(focus == Focus::Tiering, &Random::new(seed)))
 }

@@ -122,11 +122,13 @@ pub(super) struct Entry {
 #[derive(Debug, Default)]
 pub(super) struct Policy {
     pub(super) was_compacted: bool,
+    pub(super) was_tiered: bool,
     /// Whether `delete.retention.ms` was short enough to expire within a run.
     pub(super) expires_markers: bool,
     pub(super) retention_ms_min: Option<i64>,
     pub(super) retention_bytes_min: Option<i64>,
     /// The offset of each DeleteRecords request, and the latest time at which it took effect.
+    /// Disabling tiered storage counts as one without limits.
     pub(super) deletions: Vec<(i64, Instant)>,
 }
 

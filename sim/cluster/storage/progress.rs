@@ -49,11 +49,16 @@ impl StorageRun {
             self.write_probe(topic)?;
             if self.ledger().model(topic).is_some_and(|model| !model.is_undefined) {
                 self.expect_convergence(topic)?;
-                self.expect_compaction(topic)?;
+                if self.workload.setup.is_tiered {
+                    self.expect_tiering(topic)?;
+                    self.reset_local_retention(topic)?;
+                } else {
+                    self.expect_compaction(topic)?;
+                }
                 self.expect_retention(topic)?;
             }
         }
-        Ok(())
+        self.expect_empty_store()
     }
 
     pub(super) fn heal(&mut self) -> Result<(), Violation> {
@@ -96,7 +101,7 @@ impl StorageRun {
     }
 
     /// Every replica reaches the end of the model, and has its state.
-    fn expect_convergence(&mut self, topic: usize) -> Result<(), Violation> {
+    pub(super) fn expect_convergence(&mut self, topic: usize) -> Result<(), Violation> {
         self.await_replicas(topic, false, |run, view, node, scan| {
             let ledger = run.ledger();
             let model = ledger.model(topic).expect("the topic exists");
@@ -114,16 +119,16 @@ impl StorageRun {
                 ensure(scan.offsets.stable == end, || format!("no progress: {:?}", scan.offsets))?;
             }
             let indexed = run.indexed_markers(node, topic);
-            let missing =
-                view.abort_markers(&scan.present).into_iter().find(|it| !indexed.contains(it));
+            let start = run.local_start_offset(node, topic);
+            let mut markers = view.abort_markers(&scan.present).into_iter();
+            let missing = markers.find(|it| *it >= start && !indexed.contains(it));
             ensure(missing.is_none(), || format!("abort not indexed: the marker at {missing:?}"))
         })
     }
 
     /// Compaction must reach the last stable offset. Further writes roll the active segment.
     fn expect_compaction(&mut self, topic: usize) -> Result<(), Violation> {
-        let scans = self.ledger().topics[topic].scans.iter().flatten();
-        let end = scans.map(|scan| scan.offsets.stable).min().unwrap_or_default();
+        let end = self.stable_offset(topic);
         if self.ledger().model(topic).is_some_and(|model| end < model.end_offset()) {
             return Ok(());
         }
@@ -148,7 +153,7 @@ impl StorageRun {
     }
 
     /// Reads all replicas until each passes `check` against the leader's log.
-    fn await_replicas(
+    pub(super) fn await_replicas(
         &mut self,
         topic: usize,
         keeps_writing: bool,
@@ -194,6 +199,19 @@ impl StorageRun {
             replicas.iter().all(|node| run.ledger().topics[topic].scans[*node].is_some())
         })?;
         Ok(replicas)
+    }
+
+    /// The lowest last stable offset that the replicas last reported.
+    pub(super) fn stable_offset(&self, topic: usize) -> i64 {
+        let scans = self.ledger().topics[topic].scans.iter().flatten();
+        scans.map(|scan| scan.offsets.stable).min().unwrap_or_default()
+    }
+
+    /// The base offset of a replica's first segment file.
+    pub(super) fn local_start_offset(&self, node: usize, topic: usize) -> i64 {
+        let (disk, directories) = (self.env.world.peek_disk(node), replica_directories(topic));
+        let files = directories.iter().flat_map(|it| disk.list(it).unwrap_or_default());
+        files.filter_map(|file| file.name.strip_suffix(".log")?.parse().ok()).min().unwrap_or(0)
     }
 
     /// The offsets of the abort markers in a replica's `.txnindex` files.

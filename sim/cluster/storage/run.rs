@@ -1,9 +1,8 @@
 //! Executes steps on a cluster.
 
 use base::{Duration, Random};
-use sim_driver::{Delay, DirectoryFault, FaultPlan};
+use sim_driver::{Delay, DirectoryFault, FaultPlan, StoreFaults};
 
-use super::DIRECTORIES;
 use super::admin::{AdminClient, CoordinatorLookup};
 use super::inspector::Inspector;
 use super::ledger::{Ledger, Work};
@@ -13,10 +12,12 @@ use super::script::{
     Admin, BROKERS, Batch, ProducerKind, Settings, Setup, Step, TOPICS, nodes, settings,
 };
 use super::workload::Storage;
+use super::{DIRECTORIES, tiering};
 use crate::cluster::actors::{Clients, Phase, STATE_TOPIC};
 use crate::cluster::plan::{Plan, WORKLOAD_PARTITIONS};
 use crate::coverage::Event;
 use crate::fault::Fault;
+use crate::history::Counts;
 use crate::runner::{Options, Report, Runner};
 use crate::violation::{Violation, ensure};
 
@@ -71,7 +72,8 @@ impl StorageRun {
             run.check_progress()?;
             run.workload.clients.enter(Phase::Shutdown);
             run.expect("a client does not exit", |run| run.workload.clients.is_idle())?;
-            run.stop_nodes(&run.workload.plan.clone()).map(|()| run.ledger().counts)
+            run.stop_nodes(&run.workload.plan.clone())?;
+            Ok(Counts { store: run.env.world.object_store().counts(), ..run.ledger().counts })
         })
     }
 
@@ -159,6 +161,7 @@ impl StorageRun {
                     self.inject(Fault::Directory(node, directory, None))?;
                 }
             }
+            Step::Store(faults) => self.env.world.set_store_faults(faults),
             _ => unreachable!("{step:?} waits"),
         }
         Ok(())
@@ -212,6 +215,7 @@ impl StorageRun {
 
     pub(super) fn repair_brokers(&mut self) -> Result<(), Violation> {
         self.workload.observer.borrow_mut().armed_crashes = Default::default();
+        self.env.world.set_store_faults(StoreFaults::NONE);
         for node in 0..BROKERS {
             self.apply(&Step::RepairDisk(node))?;
             self.start(node)?;
@@ -257,6 +261,9 @@ fn broker_settings(setup: &Setup) -> Settings {
     defaults.push(("transaction.state.log.num.partitions", WORKLOAD_PARTITIONS.to_string()));
     defaults.push(("corelane.log.dir.reserve.bytes", setup.reserve_bytes.to_string()));
     defaults.extend(setup.is_synced.then(|| ("log.flush.interval.messages", "1".to_owned())));
+    if setup.is_tiered {
+        defaults.extend(settings(tiering::BROKER_SETTINGS));
+    }
     defaults.retain(|(name, _)| setup.settings.iter().all(|(other, _)| other != name));
     [defaults, setup.settings.clone()].concat()
 }

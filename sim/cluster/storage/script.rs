@@ -1,7 +1,7 @@
 //! The operations and faults of a storage run. A seed draws them, and a test spells them out.
 
 use base::NodeId;
-use sim_driver::Crash;
+use sim_driver::{Crash, StoreFaults};
 
 /// The brokers are nodes 0 to 2. Node 3 is the controller, which has no faults.
 pub const BROKERS: usize = 3;
@@ -24,6 +24,8 @@ pub struct Setup {
     pub pacing_percent: u64,
     /// `corelane.log.dir.reserve.bytes`. With 0, only a failed write reveals a full disk.
     pub reserve_bytes: u64,
+    /// Whether the brokers have tiered storage. No topic may then be compacted.
+    pub is_tiered: bool,
 }
 
 /// A producer's delivery guarantees.
@@ -144,6 +146,8 @@ pub enum Step {
     SlowSyncs(usize, u64),
     /// Gives a broker a fast disk with unlimited space again.
     RepairDisk(usize),
+    /// Sets the latency and error rates of the object store.
+    Store(StoreFaults),
     /// Ends all faults, and requires that every replica gets in sync.
     Heal,
     /// Requires that a topic takes a write, if enough in-sync replicas have space.
