@@ -129,6 +129,7 @@ simple_settings! {
     corelane_io_backend: Option<String> = "corelane.io.backend",
     corelane_log_dir_reserve_bytes: i64 = "corelane.log.dir.reserve.bytes",
     corelane_quorum_cores: CountOrAuto = "corelane.quorum.cores",
+    corelane_remote_fetch_cache_bytes: i64 = "corelane.remote.fetch.cache.bytes",
     corelane_shards: CountOrAuto = "corelane.shards",
     broker_rack: Option<String> = "broker.rack",
     delegation_token_max_lifetime_ms: i64 = "delegation.token.max.lifetime.ms",
@@ -283,6 +284,20 @@ simple_settings! {
     log_cleaner_dedupe_buffer_size_bytes: i64 = "log.cleaner.dedupe.buffer.size",
     log_cleaner_io_buffer_load_factor: f64 = "log.cleaner.io.buffer.load.factor",
     log_cleaner_io_max_bytes_per_second: f64 = "log.cleaner.io.max.bytes.per.second",
+    remote_log_storage_system_enable: bool = "remote.log.storage.system.enable",
+    remote_task_interval_ms: i64 = "remote.log.manager.task.interval.ms",
+    remote_task_retry_backoff_ms: i64 = "remote.log.manager.task.retry.backoff.ms",
+    remote_task_retry_backoff_max_ms: i64 = "remote.log.manager.task.retry.backoff.max.ms",
+    remote_task_retry_jitter: f64 = "remote.log.manager.task.retry.jitter",
+    remote_copier_pool_size: i32 = "remote.log.manager.copier.thread.pool.size",
+    remote_expiration_pool_size: i32 = "remote.log.manager.expiration.thread.pool.size",
+    remote_custom_metadata_max_bytes: i32 = "remote.log.metadata.custom.metadata.max.bytes",
+    remote_copy_max_bytes_per_second: i64 = "remote.log.manager.copy.max.bytes.per.second",
+    remote_copy_quota_window_num: i32 = "remote.log.manager.copy.quota.window.num",
+    remote_copy_quota_window_seconds: i32 = "remote.log.manager.copy.quota.window.size.seconds",
+    remote_fetch_max_bytes_per_second: i64 = "remote.log.manager.fetch.max.bytes.per.second",
+    remote_list_offsets_request_timeout_ms: i64 = "remote.list.offsets.request.timeout.ms",
+    follower_fetch_last_tiered_offset_enable: bool = "follower.fetch.last.tiered.offset.enable",
 }
 
 /// The used keys other than those of [`SimpleSettings`] and the topic defaults.
@@ -309,6 +324,12 @@ const OTHER_KEYS: &[&str] = &[
     "metadata.log.dir",
     "node.id",
     "process.roles",
+    "remote.log.metadata.manager.class.name",
+    "remote.log.metadata.manager.impl.prefix",
+    "remote.log.reader.max.pending.tasks",
+    "remote.log.reader.threads",
+    "remote.log.storage.manager.class.name",
+    "remote.log.storage.manager.impl.prefix",
     "replica.alter.log.dirs.io.max.bytes.per.second",
     "replica.selector.class",
     "security.inter.broker.protocol",
@@ -322,17 +343,11 @@ const FILE_ONLY_KEYS: &[&str] = &[
     "log.cleaner.dedupe.buffer.size",
     "log.cleaner.io.buffer.load.factor",
     "log.cleaner.io.max.bytes.per.second",
+    "remote.log.reader.threads",
 ];
 
 /// Topic defaults that have no effect.
-const IGNORED_TOPIC_DEFAULTS: &[&str] = &[
-    "compression.lz4.level",
-    "log.local.retention.bytes",
-    "log.local.retention.ms",
-    "log.preallocate",
-    "log.remote.copy.lag.bytes",
-    "log.remote.copy.lag.ms",
-];
+const IGNORED_TOPIC_DEFAULTS: &[&str] = &["compression.lz4.level", "log.preallocate"];
 
 /// The only value of `replica.selector.class` that is implemented.
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";

@@ -19,6 +19,7 @@ mod listener;
 mod offset_reset;
 pub mod properties;
 mod quorum;
+mod remote_metadata;
 mod resources;
 mod sasl_keys;
 mod settings;
@@ -44,6 +45,7 @@ pub use listener::{Listener, ProtocolMap, SecurityProtocol};
 pub use offset_reset::OffsetReset;
 pub use properties::{Pairs, PropertiesError, parse as parse_properties};
 pub use quorum::Voter;
+pub use remote_metadata::RemoteMetadataTopic;
 pub use resources::{apply_to_values, replace_client_metrics, replace_group};
 pub use settings::{Settings, unprefixed};
 pub use tls::{

@@ -175,6 +175,18 @@ pub struct TopicConfig {
     pub min_compaction_lag_ms: i64,
     /// `min.insync.replicas`.
     pub min_insync_replicas: i32,
+    /// `local.retention.bytes`: −2 for `retention.bytes`, −1 for no limit.
+    pub local_retention_bytes: i64,
+    /// `local.retention.ms`: −2 for `retention.ms`, −1 for no limit.
+    pub local_retention_ms: i64,
+    /// `remote.copy.lag.bytes`: −1 for the local retention.
+    pub remote_copy_lag_bytes: i64,
+    /// `remote.copy.lag.ms`: −1 for the local retention.
+    pub remote_copy_lag_ms: i64,
+    /// `remote.log.copy.disable`.
+    pub remote_log_copy_disable: bool,
+    /// `remote.storage.enable`.
+    pub remote_storage_enable: bool,
     /// `retention.bytes`: negative for no limit.
     pub retention_bytes: i64,
     /// `retention.ms`: −1 for no limit.
@@ -213,6 +225,12 @@ impl TopicConfig {
             min_cleanable_dirty_ratio: ratio(values),
             min_compaction_lag_ms: values.integer("min.compaction.lag.ms"),
             min_insync_replicas: values.int("min.insync.replicas"),
+            local_retention_bytes: values.integer("local.retention.bytes"),
+            local_retention_ms: values.integer("local.retention.ms"),
+            remote_copy_lag_bytes: values.integer("remote.copy.lag.bytes"),
+            remote_copy_lag_ms: values.integer("remote.copy.lag.ms"),
+            remote_log_copy_disable: values.boolean("remote.log.copy.disable"),
+            remote_storage_enable: values.boolean("remote.storage.enable"),
             retention_bytes: values.integer("retention.bytes"),
             retention_ms: values.integer("retention.ms"),
             segment_bytes: match values.value("internal.segment.bytes") {
@@ -273,7 +291,7 @@ pub(crate) fn check(
     values.check_compaction_lag()?;
     if values.boolean("remote.storage.enable") {
         if !remote_system_enabled {
-            return Err("remote.storage.enable needs tiered storage, which this broker lacks"
+            return Err("remote.storage.enable requires remote.log.storage.system.enable=true"
                 .to_owned()
                 .into());
         }

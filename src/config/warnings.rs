@@ -9,6 +9,7 @@ use crate::checks::LISTENER_LIMITS;
 use crate::key::{self, Type};
 use crate::listener::SecurityProtocol;
 use crate::properties::Pairs;
+use crate::remote_metadata;
 use crate::sasl_keys::SASL_KEYS;
 use crate::settings::{listener_base, mechanism_base, type_of};
 use crate::value::Value;
@@ -21,16 +22,7 @@ const PROVIDER_KEYS: [&str; 3] = ["class", "param.allowed.paths", "param.allowli
 const EDITS_MAX: usize = 3;
 
 /// Topic configs that are stored and have no effect.
-const IGNORED_TOPIC_KEYS: [&str; 8] = [
-    "compression.lz4.level",
-    "local.retention.bytes",
-    "local.retention.ms",
-    "preallocate",
-    "remote.copy.lag.bytes",
-    "remote.copy.lag.ms",
-    "remote.log.copy.disable",
-    "remote.log.delete.on.disable",
-];
+const IGNORED_TOPIC_KEYS: [&str; 2] = ["compression.lz4.level", "preallocate"];
 /// Group configs that are stored and have no effect.
 const IGNORED_GROUP_KEYS: [&str; 5] = [
     "consumer.assignor.offload.enable",
@@ -129,7 +121,7 @@ fn status(config: &BrokerConfig, name: &str) -> Status {
         return inactive("it can only be set dynamically");
     }
     if config.settings().get(name).is_none() {
-        return Status::Unknown;
+        return tiering_status(config, name);
     }
     if !is_used(name) {
         return Status::Unimplemented;
@@ -138,6 +130,19 @@ fn status(config: &BrokerConfig, name: &str) -> Status {
         return Status::Inactive(format!("{winner} takes precedence"));
     }
     protocol_status(name, protocols(config).map(|(_, protocol)| protocol), "no listener uses")
+}
+
+/// The keys of the two plugins of tiered storage. The object store reports its own unknown keys.
+fn tiering_status(config: &BrokerConfig, name: &str) -> Status {
+    let suffix = |key| name.strip_prefix(config.settings().text(key)?);
+    match (suffix(remote_metadata::PREFIX_KEY), suffix("remote.log.storage.manager.impl.prefix")) {
+        (None, None) => Status::Unknown,
+        _ if !config.simple.remote_log_storage_system_enable => {
+            Status::Inactive("remote.log.storage.system.enable is not set".to_owned())
+        }
+        (Some(key), None) if !remote_metadata::KEYS.contains(&key) => Status::Unimplemented,
+        _ => Status::Used,
+    }
 }
 
 fn provider_status(config: &BrokerConfig, rest: &str) -> Status {

@@ -1,0 +1,136 @@
+//! The remote segments of one partition (`RemoteLogMetadataCache`).
+//!
+//! Replicas roll at different offsets, so segments can overlap. The records have no fencing token,
+//! so after an unclean election some belong to another log. Lookups therefore take a [`Lineage`].
+
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+
+use api::RemoteSegment;
+use base::{LeaderEpoch, Map, Offset, Uuid};
+
+use crate::lineage::Lineage;
+use crate::record::Change;
+use crate::segment::{PartitionId, Segment, SegmentState};
+
+/// The segments of a partition whose objects may exist.
+#[derive(Debug)]
+pub struct SegmentIndex {
+    partition: PartitionId,
+    /// By start offset.
+    segments: VecDeque<Segment>,
+    start_offsets: Map<Uuid, Offset>,
+    /// No segment ends further from its start. It bounds the search for overlapping ones.
+    span_max: i64,
+}
+
+/// A finished segment with records of a replica's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Located<'a> {
+    /// The segment.
+    pub segment: &'a Segment,
+    /// The last offset that may be read from it. After an unclean election, this can be below the
+    /// segment's end.
+    pub last_offset: Offset,
+}
+
+impl SegmentIndex {
+    /// An index without segments.
+    pub fn new(partition: PartitionId) -> Self {
+        Self { partition, segments: VecDeque::new(), start_offsets: Map::default(), span_max: 0 }
+    }
+
+    /// The partition.
+    pub fn partition(&self) -> &PartitionId {
+        &self.partition
+    }
+
+    /// Replays a record. One that is repeated or comes too late has no effect.
+    pub fn apply(&mut self, change: Change) {
+        match change {
+            Change::Add(segment) => self.add(segment),
+            Change::Update { id, state, custom_metadata } => {
+                let Some(position) = self.position(id) else { return };
+                let segment = &mut self.segments[position];
+                if !segment.state.may_become(state) {
+                    return;
+                }
+                segment.state = state;
+                segment.set_custom_metadata(custom_metadata.as_deref());
+                if state == SegmentState::DeleteFinished {
+                    self.segments.remove(position);
+                    self.start_offsets.remove(&id);
+                }
+            }
+            Change::Clear => *self = Self::new(self.partition.clone()),
+        }
+    }
+
+    /// All segments, in any state, by start offset.
+    pub fn segments(&self) -> impl ExactSizeIterator<Item = &Segment> + DoubleEndedIterator {
+        self.segments.iter()
+    }
+
+    /// The segment with this id, in any state.
+    pub fn get(&self, id: Uuid) -> Option<&Segment> {
+        self.segments.get(self.position(id)?)
+    }
+
+    /// The segment to read `offset` from: of those that have it, the one that reaches furthest.
+    pub fn find(&self, lineage: Lineage<'_>, offset: Offset) -> Option<Located<'_>> {
+        let locate = |segment| Some(Located { segment, last_offset: lineage.shared_end(segment)? });
+        let found = self.covering(offset).filter_map(locate).filter(|it| it.last_offset >= offset);
+        found.max_by_key(|it| (it.last_offset, Reverse(it.segment.end_offset)))
+    }
+
+    /// The consecutive segments to read from `offset` on. They end at the first missing offset.
+    pub fn chain<'a>(
+        &'a self,
+        lineage: Lineage<'a>,
+        offset: Offset,
+    ) -> impl Iterator<Item = Located<'a>> {
+        let next = move |previous: &Located<'_>| self.find(lineage, previous.last_offset.plus(1));
+        std::iter::successors(self.find(lineage, offset), next)
+    }
+
+    /// A finished segment in which `offset` has `epoch`, for a follower that has no lineage yet.
+    /// It prefers the newest leader's and then the shortest, whose end is least likely to have
+    /// been truncated by an unclean election.
+    pub fn find_in_epoch(&self, epoch: LeaderEpoch, offset: Offset) -> Option<&Segment> {
+        let found = self.covering(offset).filter(|it| it.epoch_at(offset) == Some(epoch));
+        found.max_by_key(|it| (it.last_epoch(), Reverse(it.end_offset)))
+    }
+
+    /// What the store needs to find a segment's objects.
+    pub fn address(&self, segment: &Segment) -> RemoteSegment {
+        let PartitionId { topic, topic_id, partition } = self.partition.clone();
+        let Segment { id, start_offset, .. } = *segment;
+        let custom_metadata = segment.custom_metadata();
+        RemoteSegment { topic, topic_id, partition, start_offset, id, custom_metadata }
+    }
+
+    /// The finished segments whose range includes `offset`.
+    pub fn covering(&self, offset: Offset) -> impl Iterator<Item = &Segment> {
+        let end = self.segments.partition_point(|it| it.start_offset <= offset);
+        let earliest = offset.0.saturating_sub(self.span_max);
+        let near = self.segments.range(..end).rev();
+        near.take_while(move |it| it.start_offset.0 >= earliest)
+            .filter(move |it| it.is_finished() && it.end_offset >= offset)
+    }
+
+    fn add(&mut self, segment: Segment) {
+        if self.start_offsets.contains_key(&segment.id) {
+            return;
+        }
+        self.start_offsets.insert(segment.id, segment.start_offset);
+        self.span_max = self.span_max.max(segment.end_offset.0 - segment.start_offset.0);
+        let position = self.segments.partition_point(|it| it.start_offset <= segment.start_offset);
+        self.segments.insert(position, segment);
+    }
+
+    fn position(&self, id: Uuid) -> Option<usize> {
+        let start = *self.start_offsets.get(&id)?;
+        let end = self.segments.partition_point(|it| it.start_offset <= start);
+        self.segments.range(..end).rposition(|it| it.id == id)
+    }
+}

@@ -1,0 +1,46 @@
+//! A replica's leader epochs, which decide what remote segments belong to its log.
+
+use base::{LeaderEpoch, Offset};
+
+use crate::segment::Segment;
+
+/// The leader epoch history of a log, over both tiers.
+#[derive(Clone, Copy, Debug)]
+pub struct Lineage<'a> {
+    epochs: &'a [(LeaderEpoch, Offset)],
+    log_end: Offset,
+}
+
+impl<'a> Lineage<'a> {
+    /// `epochs` has each epoch with its first offset, ascending.
+    pub fn new(epochs: &'a [(LeaderEpoch, Offset)], log_end: Offset) -> Self {
+        Self { epochs, log_end }
+    }
+
+    /// The last offset up to which `segment` has this log's records, if it has any.
+    ///
+    /// Two logs that have the same epoch at an offset are equal up to that offset.
+    pub fn shared_end(&self, segment: &Segment) -> Option<Offset> {
+        let mut end = segment.end_offset.plus(1);
+        for (epoch, start) in segment.epochs().rev() {
+            if let Some((own_start, own_end)) = self.range_of(epoch)
+                && start.max(own_start) < end.min(own_end)
+            {
+                return Some(end.min(own_end).plus(-1));
+            }
+            end = start;
+        }
+        None
+    }
+
+    /// Whether all records of `segment` belong to this log.
+    pub fn contains(&self, segment: &Segment) -> bool {
+        self.shared_end(segment) == Some(segment.end_offset)
+    }
+
+    fn range_of(&self, epoch: LeaderEpoch) -> Option<(Offset, Offset)> {
+        let index = self.epochs.binary_search_by_key(&epoch, |entry| entry.0).ok()?;
+        let end = self.epochs.get(index + 1).map_or(self.log_end, |next| next.1);
+        Some((self.epochs[index].1, end))
+    }
+}
