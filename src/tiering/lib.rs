@@ -5,12 +5,26 @@
 //! the operations on a store, and `telemetry`. Deliberately absent: I/O, local logs, and the layout
 //! of the objects. `broker_services` connects these.
 
+mod catalog;
+mod host;
 mod index;
 mod lineage;
+mod manager;
+mod partition;
+mod policy;
+mod queue;
 mod record;
+mod replay;
+mod retention;
 mod segment;
+mod snapshot;
+mod sweeper;
+mod tasks;
 
+pub use host::{Answer, Asker, Candidate, Host, Query, Replica, Settings};
 pub use index::{Located, SegmentIndex};
 pub use lineage::Lineage;
+pub use manager::{Completion, RemoteLogManager, Status};
+pub use policy::Policy;
 pub use record::{Change, METADATA_TOPIC, Record, metadata_partition};
-pub use segment::{PartitionId, Segment, SegmentState};
+pub use segment::{Key, PartitionId, Segment, SegmentState};

@@ -38,6 +38,11 @@ impl<'a> Lineage<'a> {
         self.shared_end(segment) == Some(segment.end_offset)
     }
 
+    /// The oldest epoch and its first offset.
+    pub(crate) fn first(&self) -> Option<(LeaderEpoch, Offset)> {
+        self.epochs.first().copied()
+    }
+
     fn range_of(&self, epoch: LeaderEpoch) -> Option<(Offset, Offset)> {
         let index = self.epochs.binary_search_by_key(&epoch, |entry| entry.0).ok()?;
         let end = self.epochs.get(index + 1).map_or(self.log_end, |next| next.1);

@@ -7,6 +7,9 @@ use api::SegmentDescription;
 use base::{LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 use bytes::Bytes;
 
+/// Identifies a partition.
+pub type Key = (TopicId, PartitionIndex);
+
 /// A partition as the records and the objects name it (`TopicIdPartition`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionId {
@@ -16,6 +19,13 @@ pub struct PartitionId {
     pub topic_id: TopicId,
     /// The partition.
     pub partition: PartitionIndex,
+}
+
+impl PartitionId {
+    /// Its key.
+    pub fn key(&self) -> Key {
+        (self.topic_id, self.partition)
+    }
 }
 
 impl fmt::Display for PartitionId {

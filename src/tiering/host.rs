@@ -1,0 +1,153 @@
+//! What the [`RemoteLogManager`](crate::RemoteLogManager) needs from the shard that runs it.
+
+use api::{RemoteOperation, RemoteSegment, SegmentUpload};
+use base::{Duration, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, Token, TopicId};
+use bytes::Bytes;
+
+use crate::lineage::Lineage;
+use crate::policy::Policy;
+use crate::record::Record;
+use crate::segment::{Key, PartitionId};
+
+/// The shard's logs, its view of the cluster, and its I/O. Each request has exactly one outcome,
+/// within a deadline, which the host passes to the manager later.
+pub trait Host {
+    /// The time of this step.
+    fn now(&self) -> Now;
+
+    /// A replica whose log is open.
+    fn replica(&self, key: Key) -> Option<Replica<'_>>;
+    /// The size of a replica's local segments that start at or after `offset`.
+    fn local_bytes_from(&self, key: Key, offset: Offset) -> u64;
+    /// The size and the number of its closed segments above the highest remote offset.
+    fn copy_lag(&self, key: Key) -> (u64, usize);
+    /// Lets local retention delete the segments that end at or below `offset`.
+    fn set_highest_remote_offset(&mut self, key: Key, offset: Option<Offset>);
+    /// Moves the start of both tiers.
+    fn raise_log_start(&mut self, key: Key, offset: Offset);
+    /// The closed segment that contains `offset`.
+    fn closed_segment(&mut self, key: Key, offset: Offset) -> Candidate;
+
+    /// The id of the metadata topic, or why it cannot be used.
+    fn metadata_topic(&self) -> Result<TopicId, String>;
+    /// Whether this broker leads a partition of the metadata topic.
+    fn leads_metadata(&self, partition: PartitionIndex) -> bool;
+    /// Whether the image lacks the topic, or asks for the deletion of its remote data.
+    fn is_orphaned(&self, partition: &PartitionId) -> bool;
+    /// This shard's fraction of the tiered partitions that the broker leads.
+    fn leader_share(&self) -> f64;
+
+    /// Reads from a partition of the metadata topic, or from its snapshot.
+    fn ask(&mut self, asker: Asker, query: Query);
+    /// Appends records about one partition as one batch, with `acks=all` and without retries.
+    fn write(&mut self, task: Token, records: &[Record]);
+    /// Starts an operation on the store.
+    fn store(&mut self, task: Token, segment: RemoteSegment, operation: RemoteOperation);
+    /// Waits until the image has everything that the controller has committed so far.
+    fn refresh_image(&mut self);
+    /// Replaces the snapshot of a partition of the metadata topic.
+    fn save_snapshot(&mut self, partition: PartitionIndex, content: Bytes);
+}
+
+/// The broker's settings, as they apply to one shard.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The broker.
+    pub node: NodeId,
+    /// The index of this shard, and the number of data shards.
+    pub shard: (u16, u16),
+    /// The number of partitions of the metadata topic.
+    pub metadata_partitions: i32,
+    /// `remote.log.manager.task.interval.ms`.
+    pub task_interval: Duration,
+    /// The delay after a partition's first failed copy. It doubles with each further one.
+    pub backoff_min: Duration,
+    /// The limit of that delay.
+    pub backoff_max: Duration,
+    /// The fraction by which the delay varies.
+    pub backoff_jitter: f64,
+    /// This shard's copies at a time.
+    pub copies_max: usize,
+    /// This shard's deletions at a time.
+    pub deletions_max: usize,
+    /// The broker's copy quota in bytes a second.
+    pub copy_rate: Option<f64>,
+    /// The seconds of unused quota that can be saved.
+    pub copy_burst_seconds: f64,
+    /// `remote.log.metadata.custom.metadata.max.bytes`.
+    pub custom_metadata_bytes_max: usize,
+}
+
+/// The state of a local replica.
+#[derive(Clone, Copy, Debug)]
+pub struct Replica<'a> {
+    /// Its topic's configuration.
+    pub policy: Policy,
+    /// The leader epoch, if it leads a tiered partition.
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// Its epochs.
+    pub lineage: Lineage<'a>,
+    /// The first offset of either tier.
+    pub log_start: Offset,
+    /// The lowest log start in the ISR. A deposed leader has no followers to raise it.
+    pub replicated_log_start: Offset,
+    /// The first offset on its disk, which is at least `log_start`.
+    pub local_start: Offset,
+    /// Whether the last stable offset is below the high watermark.
+    pub has_open_transaction: bool,
+}
+
+/// The result of [`Host::closed_segment`].
+#[derive(Debug)]
+pub enum Candidate {
+    /// The segment is active, or ends above the last stable offset.
+    None,
+    /// Its files are being prepared.
+    Loading,
+    /// It can be copied.
+    Ready {
+        /// Its base offset.
+        start_offset: Offset,
+        /// Its content.
+        upload: Box<SegmentUpload>,
+    },
+}
+
+/// Identifies a [`Query`]. Each asker has at most one in progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Asker {
+    /// The id of the metadata topic.
+    pub topic: TopicId,
+    /// Its partition.
+    pub partition: PartitionIndex,
+    /// The sweeper reads independently of the replicas.
+    pub is_sweeper: bool,
+}
+
+/// A read of the metadata topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Query {
+    /// Some bytes of the snapshot from this position; none at its end or if it does not exist.
+    Snapshot(u64),
+    /// The log start offset.
+    Earliest,
+    /// The high watermark, which is never below what an earlier leader has acknowledged.
+    Latest,
+    /// Batches from an offset, whose predecessor has this epoch.
+    Fetch(Offset, LeaderEpoch),
+}
+
+/// The outcome of a [`Query`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// Batches, of which the last may be incomplete.
+    Bytes(Bytes),
+    /// The earliest or latest offset.
+    Offset(Offset),
+    /// The log does not have the fetch offset.
+    OutOfRange,
+    /// The log was truncated below the fetch offset.
+    Diverged,
+    /// Any other error.
+    Failed(String),
+}

@@ -1,0 +1,217 @@
+//! The progress of one tiered replica. Everything durable is in the metadata topic.
+
+use api::RemoteSegment;
+use base::{Duration, Instant, LeaderEpoch, Offset, Random, Uuid};
+use telemetry::{CopyDelay, RemoteSizes};
+
+use crate::host::{Candidate, Host, Settings};
+use crate::index::SegmentIndex;
+use crate::retention;
+use crate::segment::{Key, Segment, SegmentState};
+use crate::tasks::{Failure, Origin, SEGMENTS_PER_DELETION, Tasks};
+
+/// The task intervals after which an unfinished copy counts as abandoned.
+const INTERVALS_UNTIL_ABANDONED: u32 = 20;
+/// How long after tiering is enabled again a deletion from before may still arrive.
+const DOOMED_TIMEOUT: Duration = Duration::from_secs(300);
+
+#[derive(Debug)]
+pub(crate) struct Partition {
+    key: Key,
+    highest_remote_offset: Option<Offset>,
+    /// Copies of local segments from before tiering was disabled. A sweeper may be deleting them.
+    doomed: Vec<Uuid>,
+    doomed_until: Instant,
+    leader: Option<Box<Leader>>,
+}
+
+#[derive(Debug, Default)]
+struct Leader {
+    epoch: LeaderEpoch,
+    /// Why the last attempt found nothing to copy.
+    delay: Option<CopyDelay>,
+    /// The last offset and the largest timestamp of a segment that awaits its copy lag.
+    postponed: Option<(Offset, i64)>,
+    failure: Option<Failure>,
+    backoff: Duration,
+    copy_at: Instant,
+    /// The last copy, until it has been read back.
+    unconfirmed: Option<RemoteSegment>,
+    sizes: RemoteSizes,
+    /// When retention last ran, and the offsets and the number of segments that it saw.
+    surveyed: Option<(Instant, SurveyInputs)>,
+    delete_at: Instant,
+}
+
+type SurveyInputs = ([Option<Offset>; 3], usize);
+
+impl Partition {
+    pub(crate) fn new(key: Key, now: Instant, doomed: Vec<Uuid>) -> Self {
+        let doomed_until = now + DOOMED_TIMEOUT;
+        Self { key, highest_remote_offset: None, doomed, doomed_until, leader: None }
+    }
+
+    /// Follows the replica's role and the index. Returns whether a leader epoch has begun.
+    pub(crate) fn update(&mut self, host: &mut dyn Host, index: Option<&SegmentIndex>) -> bool {
+        if host.now().mono >= self.doomed_until {
+            self.doomed = Vec::new();
+        }
+        let replica = host.replica(self.key);
+        let epoch = replica.and_then(|it| it.leader_epoch);
+        self.highest_remote_offset = index.zip(replica).and_then(|(index, replica)| {
+            retention::highest_remote_offset(index, &replica, &self.doomed)
+        });
+        host.set_highest_remote_offset(self.key, self.highest_remote_offset);
+        if epoch == self.leader.as_ref().map(|leader| leader.epoch) {
+            return false;
+        }
+        self.leader = epoch.map(|epoch| Box::new(Leader { epoch, ..Leader::default() }));
+        self.leader.is_some()
+    }
+
+    /// On a leader: the sizes of the remote log, and what stopped its last copy.
+    pub(crate) fn status(&self) -> Option<(RemoteSizes, Option<CopyDelay>, Option<&Failure>)> {
+        self.leader.as_ref().map(|it| (it.sizes, it.delay, it.failure.as_ref()))
+    }
+
+    /// Applies retention if the task interval has passed, or if `pause` has and an input changed.
+    /// Returns whether it ran.
+    pub(crate) fn apply_retention(
+        &mut self,
+        host: &mut dyn Host,
+        (settings, pause): (&Settings, Duration),
+        index: &SegmentIndex,
+    ) -> bool {
+        let (Some(leader), Some(replica)) = (&mut self.leader, host.replica(self.key)) else {
+            return false;
+        };
+        let (now, highest) = (host.now(), self.highest_remote_offset);
+        let offsets = [Some(replica.log_start), Some(replica.replicated_log_start), highest];
+        let inputs = (offsets, index.segments().len());
+        let wait = |last| if last == inputs { settings.task_interval } else { pause };
+        if leader.surveyed.is_some_and(|(at, last)| now.mono < at + wait(last)) {
+            return false;
+        }
+        leader.surveyed = Some((now.mono, inputs));
+        leader.sizes = retention::sizes(index, &replica);
+        let local_bytes =
+            host.local_bytes_from(self.key, highest.map_or(Offset(0), |it| it.plus(1)));
+        let log_start = retention::log_start(index, &replica, (highest, local_bytes), now.wall_ms);
+        if log_start > replica.log_start {
+            let partition = index.partition();
+            tracing::info!(%partition, %log_start, "advancing the start of the remote log");
+            host.raise_log_start(self.key, log_start);
+        }
+        true
+    }
+
+    /// Returns whether there was anything to delete.
+    pub(crate) fn start_deletion(
+        &self,
+        host: &mut dyn Host,
+        settings: &Settings,
+        index: &SegmentIndex,
+        tasks: &mut Tasks,
+    ) -> bool {
+        let now = host.now();
+        let is_due = self.leader.as_ref().is_some_and(|leader| now.mono >= leader.delete_at);
+        let Some(replica) = host.replica(self.key).filter(|_| is_due) else { return false };
+        let age = settings.task_interval.saturating_mul(INTERVALS_UNTIL_ABANDONED).as_millis();
+        let abandoned_ms = now.wall_ms.saturating_sub(age.try_into().unwrap_or(i64::MAX));
+        let segments = retention::deletable(index, &replica, abandoned_ms);
+        let segments: Vec<_> = segments.take(SEGMENTS_PER_DELETION).collect();
+        if !segments.is_empty() {
+            tasks.delete(host, Origin::Retention, index, &segments);
+        }
+        !segments.is_empty()
+    }
+
+    /// After a success, the next segments follow at once.
+    pub(crate) fn on_deleted(&mut self, now: Instant, settings: &Settings, is_complete: bool) {
+        match &mut self.leader {
+            Some(leader) if is_complete => leader.surveyed = None,
+            Some(leader) => leader.delete_at = now + settings.task_interval,
+            None => {}
+        }
+    }
+
+    /// The last copy, if it was swept while it ran. Its objects may have arrived afterwards.
+    pub(crate) fn take_lost_copy(&mut self, index: &SegmentIndex) -> Option<RemoteSegment> {
+        let copy = self.leader.as_mut()?.unconfirmed.take()?;
+        index.get(copy.id).is_none_or(|it| it.state == SegmentState::DeleteStarted).then_some(copy)
+    }
+
+    pub(crate) fn wants_copy(&self, host: &dyn Host) -> bool {
+        self.leader.as_ref().is_some_and(|leader| host.now().mono >= leader.copy_at)
+            && host.replica(self.key).is_some_and(|it| !it.policy.is_copy_disabled)
+            && host.copy_lag(self.key).1 > 0
+    }
+
+    /// Returns the size of the segment if its copy has started.
+    pub(crate) fn start_copy(
+        &mut self,
+        host: &mut dyn Host,
+        index: &SegmentIndex,
+        tasks: &mut Tasks,
+        random: &mut Random,
+    ) -> Option<u32> {
+        let (leader, local_start) = (self.leader.as_mut()?, host.replica(self.key)?.local_start);
+        let from = self.highest_remote_offset.map_or(local_start, |highest| highest.plus(1));
+        let (key, policy) = (self.key, host.replica(self.key)?.policy);
+        let is_early = |host: &dyn Host, (end, timestamp_ms): (Offset, i64)| {
+            let age_ms = host.now().wall_ms.saturating_sub(timestamp_ms);
+            end >= from && !policy.is_copy_due(age_ms, host.local_bytes_from(key, end.plus(1)))
+        };
+        if leader.postponed.is_some_and(|segment| is_early(host, segment)) {
+            return None;
+        }
+        let (candidate, replica) = (host.closed_segment(self.key, from), host.replica(self.key)?);
+        leader.delay = match candidate {
+            Candidate::None if replica.has_open_transaction => Some(CopyDelay::OpenTransaction),
+            Candidate::None => Some(CopyDelay::Replication),
+            Candidate::Loading | Candidate::Ready { .. } => None,
+        };
+        let Candidate::Ready { start_offset, upload } = candidate else { return None };
+        let newest = (upload.description.end_offset, upload.description.max_timestamp_ms);
+        leader.postponed = is_early(host, newest).then_some(newest);
+        if leader.postponed.is_some() {
+            leader.delay = Some(CopyDelay::Configured);
+            return None;
+        }
+        let (id, bytes) = (Uuid::random(random), upload.log.len() as u32);
+        let has_no_aborts = upload.transaction_index.as_ref().is_none_or(|it| it.is_empty());
+        let segment = Segment::new(id, start_offset, &upload.description, bytes, has_no_aborts);
+        if start_offset > from || !replica.lineage.contains(&segment) {
+            // No reader would find the copy.
+            let message = format!("the log has no leader epoch for offset {from}");
+            leader.failure = Some(Failure::new(CopyDelay::CopyFailed, &message));
+            return None;
+        }
+        tasks.copy(host, (index, leader.epoch), segment, upload);
+        Some(bytes)
+    }
+
+    pub(crate) fn on_copied(&mut self, segment: RemoteSegment) {
+        if let Some(leader) = &mut self.leader {
+            (leader.failure, leader.backoff) = (None, Duration::ZERO);
+            leader.unconfirmed = Some(segment);
+        }
+    }
+
+    pub(crate) fn on_copy_failed(
+        &mut self,
+        now: Instant,
+        settings: &Settings,
+        failure: Failure,
+        random: &mut Random,
+    ) {
+        let Some(leader) = &mut self.leader else { return };
+        leader.backoff = (leader.backoff * 2).max(settings.backoff_min).min(settings.backoff_max);
+        let jitter = settings.backoff_jitter * (random.below(201) as f64 / 100.0 - 1.0);
+        leader.copy_at = match failure.is_permanent {
+            true => Instant::FAR_FUTURE,
+            false => now + leader.backoff.mul_f64(1.0 + jitter),
+        };
+        leader.failure = Some(failure);
+    }
+}

@@ -1,0 +1,238 @@
+//! Builds segment indexes from one partition of the metadata topic: from the local snapshot, and
+//! then from the records after it.
+//!
+//! It reads in *rounds*. A round asks for the high watermark and fetches up to it, so it sees every
+//! write that was acknowledged before it began.
+
+use base::{LeaderEpoch, Offset, SortedMap};
+use bytes::Bytes;
+use records::{Batch, BatchError, Batches};
+
+use crate::host::{Answer, Asker, Host, Query};
+use crate::index::SegmentIndex;
+use crate::record::{Change, Record};
+use crate::segment::{Key, PartitionId};
+use crate::snapshot::{Digest, Position, TRAILER_KEY, read_trailer};
+
+/// The limit on a decompressed record, and on a batch of a snapshot.
+const BYTES_MAX: usize = 16 << 20;
+/// A snapshot is rewritten after this many records, or after one for every eighth segment.
+const SNAPSHOT_RECORDS_MIN: usize = 8;
+
+#[derive(Debug)]
+pub(crate) struct Replay {
+    asker: Asker,
+    /// The sweeper keeps every partition. Otherwise, the records of absent ones are skipped.
+    indexes: SortedMap<Key, SegmentIndex>,
+    position: Position,
+    stage: Stage,
+    /// Whether a round has completed since the indexes were last empty.
+    is_loaded: bool,
+    /// The records that were read after the snapshot; `usize::MAX` if that was rejected.
+    tail_records: usize,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Snapshot { read: u64, rest: Bytes, digest: Digest },
+    FindingEnd,
+    Fetching { end: Offset },
+    FindingStart { end: Offset },
+}
+
+/// The next query, or `None` at the end of the round.
+type Next = Result<Option<Query>, String>;
+
+impl Replay {
+    pub(crate) fn new(asker: Asker, partitions: impl IntoIterator<Item = PartitionId>) -> Self {
+        let Asker { topic, partition, .. } = asker;
+        Self {
+            asker,
+            indexes: partitions.into_iter().map(|it| (it.key(), SegmentIndex::new(it))).collect(),
+            position: Position {
+                topic,
+                partition,
+                offset: Offset(0),
+                last_epoch: LeaderEpoch::NONE,
+            },
+            stage: Stage::Snapshot { read: 0, rest: Bytes::new(), digest: Digest::default() },
+            is_loaded: false,
+            tail_records: 0,
+        }
+    }
+
+    pub(crate) fn indexes(&self) -> &SortedMap<Key, SegmentIndex> {
+        &self.indexes
+    }
+
+    pub(crate) fn index(&self, key: Key) -> Option<&SegmentIndex> {
+        self.indexes.get(&key).filter(|_| self.is_loaded)
+    }
+
+    pub(crate) fn remove(&mut self, key: Key) {
+        self.indexes.remove(&key);
+    }
+
+    pub(crate) fn position(&self) -> Position {
+        self.position
+    }
+
+    pub(crate) fn needs_snapshot(&self) -> bool {
+        let segments: usize = self.indexes.values().map(|index| index.segments().len()).sum();
+        self.tail_records >= SNAPSHOT_RECORDS_MIN.max(segments / 8)
+    }
+
+    pub(crate) fn begin_round(&mut self, host: &mut dyn Host) {
+        let query = match self.stage {
+            Stage::Snapshot { read, .. } => Query::Snapshot(read),
+            _ => self.find_end(),
+        };
+        host.ask(self.asker, query);
+    }
+
+    /// Returns the result of the round if it has ended.
+    pub(crate) fn on_answer(
+        &mut self,
+        host: &mut dyn Host,
+        answer: Answer,
+    ) -> Option<Result<(), String>> {
+        match self.advance(answer) {
+            Ok(Some(query)) => {
+                host.ask(self.asker, query);
+                None
+            }
+            Ok(None) => {
+                self.is_loaded = true;
+                Some(Ok(()))
+            }
+            Err(error) => Some(Err(error)),
+        }
+    }
+
+    fn advance(&mut self, answer: Answer) -> Next {
+        let offset = self.position.offset;
+        Ok(Some(match (std::mem::replace(&mut self.stage, Stage::FindingEnd), answer) {
+            (Stage::Snapshot { read: 0, .. }, Answer::Bytes(bytes)) if bytes.is_empty() => {
+                self.find_end()
+            }
+            (Stage::Snapshot { read, rest, digest }, Answer::Bytes(bytes)) if !bytes.is_empty() => {
+                let read = read + bytes.len() as u64;
+                let next = self.load(read, [rest, bytes].concat().into(), digest);
+                next.unwrap_or_else(|| self.restart("the snapshot is damaged or obsolete"))
+            }
+            (Stage::Snapshot { .. }, _) => self.restart("the snapshot cannot be read"),
+            (_, Answer::Failed(error)) => return Err(error),
+            // Even without new records, the fetch shows whether the old ones are still there.
+            (Stage::FindingEnd, Answer::Offset(end)) => self.fetch(end),
+            (Stage::Fetching { end }, Answer::Bytes(bytes)) => return self.on_fetched(bytes, end),
+            (Stage::Fetching { end }, Answer::OutOfRange) => {
+                self.stage = Stage::FindingStart { end };
+                Query::Earliest
+            }
+            (Stage::FindingStart { end }, Answer::Offset(start)) if start >= offset => {
+                // The topic's own retention has deleted records, or the epoch before them.
+                if (start, LeaderEpoch::NONE) == (offset, self.position.last_epoch) {
+                    return Err("its first offset is out of range".to_owned());
+                }
+                (self.position.offset, self.position.last_epoch) = (start, LeaderEpoch::NONE);
+                self.fetch(end)
+            }
+            (Stage::FindingStart { .. }, Answer::Offset(_)) | (_, Answer::Diverged) => {
+                self.restart("the log was truncated")
+            }
+            other => base::unexpected(&other),
+        }))
+    }
+
+    fn find_end(&mut self) -> Query {
+        self.stage = Stage::FindingEnd;
+        Query::Latest
+    }
+
+    fn fetch(&mut self, end: Offset) -> Query {
+        self.stage = Stage::Fetching { end };
+        Query::Fetch(self.position.offset, self.position.last_epoch)
+    }
+
+    fn restart(&mut self, reason: &str) -> Query {
+        let partition = self.asker.partition;
+        tracing::warn!(%partition, reason, "reading the remote log metadata from its beginning");
+        self.indexes.values_mut().for_each(|index| index.apply(Change::Clear));
+        (self.position.offset, self.position.last_epoch) = (Offset(0), LeaderEpoch::NONE);
+        (self.is_loaded, self.tail_records) = (false, usize::MAX);
+        self.find_end()
+    }
+
+    /// Applies the complete batches of a snapshot. `None` rejects it.
+    fn load(&mut self, read: u64, bytes: Bytes, mut digest: Digest) -> Option<Query> {
+        let mut batches = Batches::new(bytes);
+        for batch in batches.by_ref() {
+            let batch = batch.ok()?;
+            let mut records = batch.check_crc().and_then(|()| batch.records(BYTES_MAX)).ok()?;
+            while let Some(record) = records.next_record().ok()? {
+                if record.key != Some(TRAILER_KEY) {
+                    self.apply(record.value?).ok()?;
+                    continue;
+                }
+                let (position, expected) = read_trailer(record.value?)?;
+                let Asker { topic, partition, .. } = self.asker;
+                if (position.topic, position.partition, expected) != (topic, partition, digest) {
+                    return None;
+                }
+                self.position = position;
+                return Some(self.find_end());
+            }
+            digest.add(batch.header().crc);
+        }
+        self.stage = Stage::Snapshot { read, rest: batches.rest().clone(), digest };
+        (batches.rest().len() <= BYTES_MAX).then_some(Query::Snapshot(read))
+    }
+
+    fn on_fetched(&mut self, bytes: Bytes, end: Offset) -> Next {
+        let before = self.position.offset;
+        for batch in Batches::new(bytes) {
+            let result = batch.and_then(|batch| self.apply_batch(&batch));
+            result.map_err(|error| format!("at offset {}: {error}", self.position.offset))?;
+        }
+        match self.position.offset {
+            offset if offset >= end => Ok(None),
+            offset if offset == before => Err("the leader returned no records".to_owned()),
+            _ => Ok(Some(self.fetch(end))),
+        }
+    }
+
+    fn apply_batch(&mut self, batch: &Batch) -> Result<(), BatchError> {
+        batch.check_crc()?;
+        let (header, mut records, mut invalid) = (batch.header(), batch.records(BYTES_MAX)?, None);
+        while !header.is_control()
+            && let Some(record) = records.next_record()?
+        {
+            if record.offset >= self.position.offset {
+                self.tail_records = self.tail_records.saturating_add(1);
+                invalid = invalid.or(self.apply(record.value.unwrap_or_default()).err());
+            }
+        }
+        if let Some(error) = invalid {
+            let (partition, offset) = (self.asker.partition, header.base_offset);
+            tracing::error!(%partition, %offset, error, "skipping invalid remote log metadata");
+        }
+        if header.next_offset() > self.position.offset {
+            self.position.offset = header.next_offset();
+            self.position.last_epoch = header.leader_epoch;
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, value: &[u8]) -> Result<(), String> {
+        let record = Record::decode(Bytes::copy_from_slice(value))?;
+        let Some(Record { partition, change }) = record else { return Ok(()) };
+        let key = partition.key();
+        if self.asker.is_sweeper {
+            self.indexes.entry(key).or_insert_with(|| SegmentIndex::new(partition));
+        }
+        if let Some(index) = self.indexes.get_mut(&key) {
+            index.apply(change);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,131 @@
+//! What a replica concludes from its remote segments: how far its log is copied, where the log
+//! starts, and which objects are no longer needed.
+//!
+//! Retention only raises the log start. Objects are deleted once the whole ISR has adopted it, so a
+//! leader that was deposed without knowing cannot delete what its successor serves.
+
+use base::{Offset, Uuid};
+use telemetry::RemoteSizes;
+
+use crate::host::Replica;
+use crate::index::SegmentIndex;
+use crate::segment::{Segment, SegmentState};
+
+/// The end of the copies that cover the local log from its start without a gap.
+pub(crate) fn highest_remote_offset(
+    index: &SegmentIndex,
+    replica: &Replica<'_>,
+    ignored: &[Uuid],
+) -> Option<Offset> {
+    let end = ends(index, replica, replica.local_start, ignored).last()?.plus(-1);
+    index.find(replica.lineage, end).map(|_| end)
+}
+
+/// The log start that the retention limits ask for. `local_bytes` is the size of the segments above
+/// `highest`.
+pub(crate) fn log_start(
+    index: &SegmentIndex,
+    replica: &Replica<'_>,
+    (highest, local_bytes): (Option<Offset>, u64),
+    now_ms: i64,
+) -> Offset {
+    // An earlier leader may have deleted segments, or a crash may have lowered the log start.
+    let first = index.segments().find(|it| it.is_finished() && it.end_offset >= replica.log_start);
+    let first = first.map_or(replica.local_start, |it| it.start_offset.min(replica.local_start));
+    let mut start = replica.log_start.max(first);
+
+    let copied_end = highest.map_or(replica.local_start, |highest| highest.plus(1));
+    let copied = || extents(index, replica).take_while(|it| it.segment.start_offset < copied_end);
+    let size = || copied().map(|it| it.bytes).sum::<u64>() + local_bytes;
+    let mut excess = replica.policy.retention_bytes.map_or(0, |max| size().saturating_sub(max));
+    for Extent { segment, end, bytes } in copied() {
+        let Segment { max_timestamp_ms, started_ms, .. } = *segment;
+        let newest_ms = if max_timestamp_ms < 0 { started_ms } else { max_timestamp_ms };
+        let age_ms = u64::try_from(now_ms.saturating_sub(newest_ms)).unwrap_or(0);
+        let is_expired = replica.policy.retention_ms.is_some_and(|max| age_ms > max);
+        if !is_expired && bytes.max(1) > excess {
+            break;
+        }
+        excess = excess.saturating_sub(bytes);
+        start = start.max(end);
+    }
+    start
+}
+
+/// The segments that a leader may delete, oldest first. A copy that began before `abandoned_ms` is
+/// no longer expected to finish.
+pub(crate) fn deletable<'a>(
+    index: &'a SegmentIndex,
+    replica: &Replica<'_>,
+    abandoned_ms: i64,
+) -> impl Iterator<Item = &'a Segment> {
+    let is_start_replicated = replica.replicated_log_start >= replica.log_start;
+    // The epochs before the first have no offset from the log start on.
+    let first =
+        replica.lineage.first().filter(|it| is_start_replicated && it.1 <= replica.log_start);
+    index.segments().filter(move |it| match it.state {
+        SegmentState::DeleteStarted => true,
+        _ if Some(it.last_epoch()) > replica.leader_epoch => false,
+        _ if it.end_offset < replica.replicated_log_start => true,
+        _ if first.is_some_and(|(epoch, _)| it.last_epoch() < epoch) => true,
+        // It could still finish and be relied on, so its records must be in other segments too.
+        SegmentState::CopyStarted if it.started_ms < abandoned_ms => {
+            let from = it.start_offset.max(replica.replicated_log_start);
+            let is_replaced = |end: Offset| end > it.end_offset;
+            replica.lineage.contains(it) && ends(index, replica, from, &[]).any(is_replaced)
+        }
+        _ => false,
+    })
+}
+
+/// The sizes of the remote log and of what awaits deletion.
+pub(crate) fn sizes(index: &SegmentIndex, replica: &Replica<'_>) -> RemoteSizes {
+    let mut sizes = RemoteSizes::default();
+    for segment in index.segments() {
+        if segment.state == SegmentState::DeleteStarted || segment.end_offset < replica.log_start {
+            sizes.delete_lag_bytes += u64::from(segment.size_bytes);
+            sizes.delete_lag_segments += 1;
+        } else if segment.is_finished() && replica.lineage.shared_end(segment).is_some() {
+            sizes.remote_bytes += u64::from(segment.size_bytes);
+            sizes.remote_segments += 1;
+        }
+    }
+    sizes
+}
+
+/// `from`, and the exclusive ends of consecutive finished segments that belong wholly to the log.
+fn ends(
+    index: &SegmentIndex,
+    replica: &Replica<'_>,
+    from: Offset,
+    ignored: &[Uuid],
+) -> impl Iterator<Item = Offset> {
+    std::iter::successors(Some(from), move |offset| {
+        let counts = |it: &&Segment| replica.lineage.contains(it) && !ignored.contains(&it.id);
+        index.covering(*offset).filter(counts).map(|it| it.end_offset.plus(1)).max()
+    })
+}
+
+/// What a segment adds to the log.
+struct Extent<'a> {
+    segment: &'a Segment,
+    /// Exclusive.
+    end: Offset,
+    /// Its size, less an estimate of the overlap, which would make retention delete too much.
+    bytes: u64,
+}
+
+fn extents<'a>(index: &'a SegmentIndex, replica: &Replica<'_>) -> impl Iterator<Item = Extent<'a>> {
+    let mut next = Offset(0);
+    index.segments().filter(|it| it.is_finished()).filter_map(move |segment| {
+        let end = replica.lineage.shared_end(segment)?.plus(1);
+        let start = next.max(segment.start_offset);
+        if end <= start.max(replica.log_start) {
+            return None;
+        }
+        next = end;
+        let offsets = segment.end_offset.0 - segment.start_offset.0 + 1;
+        let bytes = f64::from(segment.size_bytes) * ((end.0 - start.0) as f64 / offsets as f64);
+        Some(Extent { segment, end, bytes: bytes as u64 })
+    })
+}

@@ -1,0 +1,104 @@
+//! The local snapshot of one partition of the metadata topic.
+//!
+//! It is a sequence of record batches with one record for each segment, in its latest state. A
+//! last batch has the trailer. `docs/contributing/data_format.md` specifies it.
+
+use std::collections::VecDeque;
+
+use base::{LeaderEpoch, NodeId, Offset, PartitionIndex, SortedMap, TopicId, Uuid};
+use bytes::{Buf, BufMut, Bytes};
+use records::{BatchBuilder, Compression, NewRecord};
+
+use crate::index::SegmentIndex;
+use crate::record::encode_segment;
+use crate::segment::Key;
+
+/// The key of the trailer, which includes the format's version. Other records have no key.
+pub(crate) const TRAILER_KEY: &[u8] = b"snapshot-0";
+const TRAILER_BYTES: usize = 40;
+const RECORDS_PER_BATCH: usize = 256;
+
+/// How far a partition of the metadata topic has been read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Position {
+    pub(crate) topic: TopicId,
+    pub(crate) partition: PartitionIndex,
+    pub(crate) offset: Offset,
+    /// The epoch of the record before `offset`, by which the leader detects a truncation.
+    pub(crate) last_epoch: LeaderEpoch,
+}
+
+/// Combines the checksums of the batches. It detects a file that was replaced while being read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Digest(u64);
+
+impl Digest {
+    pub(crate) fn add(&mut self, crc: u32) {
+        self.0 = self.0.wrapping_mul(31).wrapping_add(crc.into());
+    }
+}
+
+pub(crate) fn read_trailer(mut value: &[u8]) -> Option<(Position, Digest)> {
+    (value.len() == TRAILER_BYTES).then(|| {
+        let position = Position {
+            topic: Uuid(value.get_u128().to_be_bytes()),
+            partition: PartitionIndex(value.get_i32()),
+            offset: Offset(value.get_i64()),
+            last_epoch: LeaderEpoch(value.get_i32()),
+        };
+        (position, Digest(value.get_u64()))
+    })
+}
+
+/// Encodes a snapshot, one batch at a time.
+#[derive(Debug)]
+pub(crate) struct SnapshotWriter {
+    position: Position,
+    keys: VecDeque<Key>,
+    /// The segments of the first key that are in `content`.
+    written: usize,
+    content: Vec<u8>,
+    digest: Digest,
+}
+
+impl SnapshotWriter {
+    pub(crate) fn new(position: Position, indexes: &SortedMap<Key, SegmentIndex>) -> Self {
+        let keys = indexes.keys().copied().collect();
+        Self { position, keys, written: 0, content: Vec::new(), digest: Digest::default() }
+    }
+
+    /// Adds a batch, and returns the file after the last. `indexes` must not change meanwhile.
+    pub(crate) fn advance(&mut self, indexes: &SortedMap<Key, SegmentIndex>) -> Option<Bytes> {
+        let mut builder = BatchBuilder::new(Offset(0), Compression::None);
+        while builder.record_count() < RECORDS_PER_BATCH
+            && let Some(index) = self.keys.front().map(|key| &indexes[key])
+        {
+            let Some(segment) = index.segments().nth(self.written) else {
+                self.keys.pop_front();
+                self.written = 0;
+                continue;
+            };
+            let value = encode_segment(index.partition(), segment, NodeId::NONE);
+            builder.append(&NewRecord { value: Some(&value), ..NewRecord::default() });
+            self.written += 1;
+        }
+        let is_last = builder.record_count() == 0;
+        if is_last {
+            let (key, value) = (Some(TRAILER_KEY), self.trailer());
+            builder.append(&NewRecord { key, value: Some(&value), ..NewRecord::default() });
+        }
+        let batch = builder.build();
+        self.digest.add(batch.header().crc);
+        self.content.extend_from_slice(batch.bytes());
+        is_last.then(|| std::mem::take(&mut self.content).into())
+    }
+
+    fn trailer(&self) -> Vec<u8> {
+        let mut value = self.position.topic.0.to_vec();
+        value.put_i32(self.position.partition.0);
+        value.put_i64(self.position.offset.0);
+        value.put_i32(self.position.last_epoch.0);
+        value.put_u64(self.digest.0);
+        value
+    }
+}

@@ -1,0 +1,359 @@
+//! Runs copies and deletions. Each records its start, works on the store, and records its end.
+//!
+//! A write that fails may still reach the log. So the start of a copy is never retried under the
+//! same id, and once its end was sent, its objects are left to the rules in `retention`.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use api::{
+    RemoteError, RemoteErrorKind, RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment,
+    SegmentUpload,
+};
+use base::{Duration, Instant, LeaderEpoch, Slab, Token};
+use telemetry::CopyDelay;
+
+use crate::host::{Host, Settings};
+use crate::index::SegmentIndex;
+use crate::record::{Change, METADATA_TOPIC, Record};
+use crate::segment::{Key, PartitionId, Segment, SegmentState};
+
+/// The segments of one deletion. Their starts are one batch, so a failure leaves no gap in a log.
+pub(crate) const SEGMENTS_PER_DELETION: usize = 64;
+const TASKS_MAX: usize = 4096;
+/// How long the end of a copy is retried before the segment is copied again.
+const RECORDING_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Why a copy failed.
+#[derive(Clone, Debug)]
+pub(crate) struct Failure {
+    pub(crate) cause: CopyDelay,
+    pub(crate) message: Arc<str>,
+    /// Another attempt would upload the segment only to fail in the same way.
+    pub(crate) is_permanent: bool,
+}
+
+impl Failure {
+    pub(crate) fn new(cause: CopyDelay, message: &str) -> Self {
+        Self { cause, message: message.into(), is_permanent: false }
+    }
+
+    fn of_store(error: &RemoteError) -> Self {
+        let cause = match error.kind {
+            RemoteErrorKind::Denied => CopyDelay::StoreDenied,
+            RemoteErrorKind::Unavailable | RemoteErrorKind::Busy => CopyDelay::StoreUnavailable,
+            RemoteErrorKind::NotFound | RemoteErrorKind::Corrupt => CopyDelay::CopyFailed,
+        };
+        Self::new(cause, &error.message)
+    }
+}
+
+/// Who asked for a deletion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Retention,
+    Sweeper,
+    FailedCopy,
+}
+
+/// How a task ended.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    Copied {
+        segment: RemoteSegment,
+        bytes: u32,
+    },
+    CopyFailed(Failure),
+    /// The leader epoch or the configuration changed during the copy.
+    CopyCancelled,
+    Deleted {
+        origin: Origin,
+        segments: usize,
+        error: Option<String>,
+    },
+}
+
+#[derive(Debug)]
+pub(crate) struct Tasks {
+    tasks: Slab<(Key, Task)>,
+    copies: usize,
+    outcomes: VecDeque<(Key, Outcome)>,
+}
+
+#[derive(Debug)]
+enum Task {
+    Copy(CopyTask),
+    Deletion(Deletion),
+}
+
+#[derive(Debug)]
+struct CopyTask {
+    leader_epoch: LeaderEpoch,
+    segment: RemoteSegment,
+    bytes: u32,
+    stage: CopyStage,
+}
+
+#[derive(Debug)]
+enum CopyStage {
+    Announcing(Box<SegmentUpload>),
+    Uploading,
+    Recording { deadline: Instant },
+    AwaitingRetry { deadline: Instant },
+}
+
+#[derive(Debug)]
+struct Deletion {
+    origin: Origin,
+    segments: Vec<RemoteSegment>,
+    /// How many of them are gone from the store.
+    removed: usize,
+    error: Option<String>,
+}
+
+impl Default for Tasks {
+    fn default() -> Self {
+        Self { tasks: Slab::new(TASKS_MAX), copies: 0, outcomes: VecDeque::new() }
+    }
+}
+
+impl Tasks {
+    pub(crate) fn may_copy(&self, settings: &Settings) -> bool {
+        !self.tasks.is_full() && self.copies < settings.copies_max
+    }
+
+    pub(crate) fn may_delete(&self, settings: &Settings) -> bool {
+        !self.tasks.is_full() && self.tasks.len() - self.copies < settings.deletions_max
+    }
+
+    pub(crate) fn next_outcome(&mut self) -> Option<(Key, Outcome)> {
+        self.outcomes.pop_front()
+    }
+
+    /// Requires [`Self::may_copy`].
+    pub(crate) fn copy(
+        &mut self,
+        host: &mut dyn Host,
+        (index, leader_epoch): (&SegmentIndex, LeaderEpoch),
+        segment: Segment,
+        upload: Box<SegmentUpload>,
+    ) {
+        let (partition, stage) = (index.partition().clone(), CopyStage::Announcing(upload));
+        let bytes = segment.size_bytes;
+        let task = CopyTask { leader_epoch, segment: index.address(&segment), bytes, stage };
+        let token = self.tasks.must_insert((partition.key(), Task::Copy(task)), "there is room");
+        self.copies += 1;
+        host.write(token, &[Record { partition, change: Change::Add(segment) }]);
+    }
+
+    /// Deletes at least one segment. Requires [`Self::may_delete`].
+    pub(crate) fn delete(
+        &mut self,
+        host: &mut dyn Host,
+        origin: Origin,
+        index: &SegmentIndex,
+        segments: &[&Segment],
+    ) {
+        // Retries during an outage of the store must not grow the metadata topic.
+        let is_announced = segments.iter().all(|it| it.state == SegmentState::DeleteStarted);
+        let segments = segments.iter().map(|it| index.address(it)).collect();
+        self.start_deletion(host, origin, segments, is_announced);
+    }
+
+    /// Deletes a copy that can never be finished. Without room, retention does that later.
+    pub(crate) fn discard(&mut self, host: &mut dyn Host, segment: RemoteSegment) {
+        if !self.tasks.is_full() {
+            self.start_deletion(host, Origin::FailedCopy, vec![segment], false);
+        }
+    }
+
+    pub(crate) fn on_written(&mut self, host: &mut dyn Host, token: Token, error: Option<&str>) {
+        let error = error.map(|error| format!("cannot write to {METADATA_TOPIC}: {error}"));
+        let outcome = match &mut self.tasks.get_mut(token).expect("a task outlives its write").1 {
+            Task::Copy(copy) => copy.on_written(host, token, error),
+            Task::Deletion(deletion) => deletion.on_written(host, token, error),
+        };
+        self.finish(host, token, outcome);
+    }
+
+    pub(crate) fn on_stored(
+        &mut self,
+        host: &mut dyn Host,
+        settings: &Settings,
+        token: Token,
+        result: RemoteResult<RemoteOutcome>,
+    ) {
+        let outcome = match &mut self.tasks.get_mut(token).expect("a task outlives its effect").1 {
+            Task::Copy(copy) => copy.on_uploaded(host, settings, token, result),
+            Task::Deletion(deletion) => deletion.on_removed(host, token, result.err()),
+        };
+        self.finish(host, token, outcome);
+    }
+
+    /// Repeats the failed writes that end copies.
+    pub(crate) fn retry(&mut self, host: &mut dyn Host) {
+        let mut ended = Vec::new();
+        for (token, (_, task)) in self.tasks.iter_mut() {
+            if let Task::Copy(copy) = task
+                && let CopyStage::AwaitingRetry { deadline } = copy.stage
+            {
+                ended.push((token, copy.record_end(host, token, deadline)));
+            }
+        }
+        ended.into_iter().for_each(|(token, outcome)| self.finish(host, token, outcome));
+    }
+
+    fn start_deletion(
+        &mut self,
+        host: &mut dyn Host,
+        origin: Origin,
+        segments: Vec<RemoteSegment>,
+        is_announced: bool,
+    ) {
+        let (first, records) =
+            (segments[0].clone(), updates(&segments, SegmentState::DeleteStarted));
+        let task = Task::Deletion(Deletion { origin, segments, removed: 0, error: None });
+        let token =
+            self.tasks.must_insert(((first.topic_id, first.partition), task), "there is room");
+        match is_announced {
+            true => host.store(token, first, RemoteOperation::Delete),
+            false => host.write(token, &records),
+        }
+    }
+
+    fn finish(&mut self, host: &mut dyn Host, token: Token, outcome: Option<Outcome>) {
+        let Some(outcome) = outcome else { return };
+        let (key, task) = self.tasks.remove(token).expect("a task finishes once");
+        self.outcomes.push_back((key, outcome));
+        if let Task::Copy(CopyTask { segment, stage, .. }) = task {
+            self.copies -= 1;
+            if matches!(stage, CopyStage::Uploading) {
+                self.discard(host, segment);
+            }
+        }
+    }
+}
+
+impl CopyTask {
+    fn on_written(
+        &mut self,
+        host: &mut dyn Host,
+        token: Token,
+        error: Option<String>,
+    ) -> Option<Outcome> {
+        match (&self.stage, error) {
+            (&CopyStage::Recording { deadline }, Some(_)) if host.now().mono < deadline => {
+                self.stage = CopyStage::AwaitingRetry { deadline };
+                None
+            }
+            (_, Some(error)) => {
+                Some(Outcome::CopyFailed(Failure::new(CopyDelay::MetadataUnavailable, &error)))
+            }
+            (CopyStage::Recording { .. }, None) => {
+                Some(Outcome::Copied { segment: self.segment.clone(), bytes: self.bytes })
+            }
+            (_, None) => match std::mem::replace(&mut self.stage, CopyStage::Uploading) {
+                CopyStage::Announcing(_) if !self.is_wanted(host) => Some(Outcome::CopyCancelled),
+                CopyStage::Announcing(upload) => {
+                    host.store(token, self.segment.clone(), RemoteOperation::Copy(upload));
+                    None
+                }
+                other => base::unexpected(&other),
+            },
+        }
+    }
+
+    fn on_uploaded(
+        &mut self,
+        host: &mut dyn Host,
+        settings: &Settings,
+        token: Token,
+        result: RemoteResult<RemoteOutcome>,
+    ) -> Option<Outcome> {
+        let custom_metadata = match result {
+            Ok(RemoteOutcome::Copied { custom_metadata }) => custom_metadata,
+            Ok(other) => base::unexpected(&other),
+            Err(_) if !self.is_wanted(host) => return Some(Outcome::CopyCancelled),
+            Err(error) => return Some(Outcome::CopyFailed(Failure::of_store(&error))),
+        };
+        if custom_metadata.as_ref().is_some_and(|it| it.len() > settings.custom_metadata_bytes_max)
+        {
+            let message =
+                "the custom metadata exceeds remote.log.metadata.custom.metadata.max.bytes";
+            let failure = Failure::new(CopyDelay::CopyFailed, message);
+            return Some(Outcome::CopyFailed(Failure { is_permanent: true, ..failure }));
+        }
+        self.segment.custom_metadata = custom_metadata;
+        let deadline = host.now().mono + RECORDING_TIMEOUT;
+        self.record_end(host, token, deadline)
+    }
+
+    fn record_end(
+        &mut self,
+        host: &mut dyn Host,
+        token: Token,
+        deadline: Instant,
+    ) -> Option<Outcome> {
+        if !self.is_wanted(host) {
+            return Some(Outcome::CopyCancelled);
+        }
+        self.stage = CopyStage::Recording { deadline };
+        host.write(
+            token,
+            &updates(std::slice::from_ref(&self.segment), SegmentState::CopyFinished),
+        );
+        None
+    }
+
+    /// In another epoch, the log may have been truncated while its files were read.
+    fn is_wanted(&self, host: &dyn Host) -> bool {
+        let replica = host.replica((self.segment.topic_id, self.segment.partition));
+        replica.is_some_and(|it| it.leader_epoch == Some(self.leader_epoch))
+    }
+}
+
+impl Deletion {
+    fn on_written(
+        &mut self,
+        host: &mut dyn Host,
+        token: Token,
+        error: Option<String>,
+    ) -> Option<Outcome> {
+        self.error = self.error.take().or(error);
+        if self.error.is_some() || self.removed > 0 {
+            return Some(self.outcome());
+        }
+        host.store(token, self.segments[0].clone(), RemoteOperation::Delete);
+        None
+    }
+
+    fn on_removed(
+        &mut self,
+        host: &mut dyn Host,
+        token: Token,
+        error: Option<RemoteError>,
+    ) -> Option<Outcome> {
+        self.removed += usize::from(error.is_none());
+        self.error = error.map(|error| error.message);
+        match self.segments.split_at(self.removed) {
+            (_, [next, ..]) if self.error.is_none() => {
+                host.store(token, next.clone(), RemoteOperation::Delete);
+            }
+            ([], _) => return Some(self.outcome()),
+            (removed, _) => host.write(token, &updates(removed, SegmentState::DeleteFinished)),
+        }
+        None
+    }
+
+    fn outcome(&mut self) -> Outcome {
+        Outcome::Deleted { origin: self.origin, segments: self.removed, error: self.error.take() }
+    }
+}
+
+fn updates(segments: &[RemoteSegment], state: SegmentState) -> Vec<Record> {
+    let update = |RemoteSegment { topic, topic_id, partition, id, custom_metadata, .. }| Record {
+        partition: PartitionId { topic, topic_id, partition },
+        change: Change::Update { id, state, custom_metadata },
+    };
+    segments.iter().cloned().map(update).collect()
+}
