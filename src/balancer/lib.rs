@@ -1,8 +1,10 @@
 //! Decides which replicas move where, for the commands and the controller.
 //!
-//! The planner is a pure function of a [`Cluster`] and [`Goals`]. Depends only on `base`.
+//! The planner is a pure function of a [`Cluster`] and [`Goals`], and [`execution`] carries out its
+//! plan. Depends only on `base`.
 //! Deliberately absent: wire types, the metadata image, and any measure of traffic or CPU load.
 
+pub mod execution;
 mod model;
 mod planner;
 

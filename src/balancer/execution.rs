@@ -1,0 +1,348 @@
+//! Carries out a plan with ordinary reassignments, for the commands and for the controller.
+//!
+//! The driver calls [`Execution::step`] with a fresh view of the cluster and performs the returned
+//! actions in order, until [`Execution::is_finished`]. A successor needs no saved state:
+//! [`Execution::recover`] finds the moves in progress by their throttles.
+
+mod running;
+mod stall;
+#[cfg(test)]
+mod tests;
+mod throttles;
+mod view;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use base::{Duration, Instant, NodeId, SortedSet, TopicPartition};
+
+use running::{Outcome, Running};
+pub use stall::{MoveFacts, STALL_TIMEOUT, Stall};
+use throttles::Throttles;
+pub use throttles::{Owner, RATE_KEYS, REPLICA_KEYS};
+pub use view::{Action, ClusterView, ConfigChange, ConfigResource, PartitionState, ReplicaLog};
+
+/// How many queued tasks a step examines.
+const CANDIDATES_PER_STEP: usize = 512;
+/// The limit on running tasks that copy nothing, such as leader changes.
+const REORDERS_MAX: usize = 100;
+/// The estimate uses the rate of this period.
+const RATE_WINDOW: Duration = Duration::from_secs(60);
+
+/// The change of one partition. With `from == to` and no directories, it only elects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Task {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The replicas that the plan assumed. The task is skipped if they have changed.
+    pub from: Vec<NodeId>,
+    /// The new replicas. The first one is elected afterwards.
+    pub to: Vec<NodeId>,
+    /// The log directories of new replicas, and of those that move within their broker.
+    pub directories: Vec<(NodeId, Arc<str>)>,
+    /// The local size of one replica.
+    pub bytes: u64,
+}
+
+impl Task {
+    /// The brokers that get a new replica.
+    pub fn added(&self) -> impl Iterator<Item = NodeId> {
+        self.to.iter().copied().filter(|it| !self.from.contains(it))
+    }
+
+    /// The brokers that write a copy.
+    fn receivers(&self) -> impl Iterator<Item = NodeId> {
+        let receives = |it: &NodeId| !self.from.contains(it) || self.directory(*it).is_some();
+        self.to.iter().copied().filter(receives)
+    }
+
+    fn copies(&self) -> bool {
+        self.receivers().next().is_some()
+    }
+
+    fn bytes_to_copy(&self) -> u64 {
+        self.bytes.saturating_mul(self.receivers().count() as u64)
+    }
+
+    fn directory(&self, broker: NodeId) -> Option<&str> {
+        self.directories.iter().find(|it| it.0 == broker).map(|it| &*it.1)
+    }
+
+    /// Whether it adds or replaces replicas of a degraded partition and removes none that is in
+    /// sync. A pause must not hold up its own cure.
+    fn repairs(&self, state: &PartitionState) -> bool {
+        let is_degraded = state.isr.len() < state.replicas.len();
+        let changes_members = self.added().next().is_some() || self.to.len() < self.from.len();
+        is_degraded && changes_members && state.isr.iter().all(|it| self.to.contains(it))
+    }
+}
+
+/// How much may move at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// The partitions that are being copied.
+    pub moves_max: usize,
+    /// Those of them that one broker receives.
+    pub moves_per_broker_max: usize,
+    /// The throttle of each broker, in each direction. A rate that an operator has set stays.
+    pub bytes_per_second: u64,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self { moves_max: 20, moves_per_broker_max: 5, bytes_per_second: 50 << 20 }
+    }
+}
+
+/// The state of an execution after its last step.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Tasks that have not begun.
+    pub queued: usize,
+    /// Tasks in progress, with the reason if they are stalled.
+    pub running: Vec<(TopicPartition, Option<Stall>)>,
+    /// Counts the tasks that have begun.
+    pub started: u64,
+    /// Counts those that have completed.
+    pub completed: u64,
+    /// Counts those that were cancelled or rejected, or whose partition someone else changed.
+    pub skipped: u64,
+    /// The bytes copied so far.
+    pub copied_bytes: u64,
+    /// The bytes that running and queued tasks have yet to copy.
+    pub remaining_bytes: u64,
+    /// The remaining time at the recent rate; none while nothing advances.
+    pub estimate: Option<Duration>,
+    /// A queued task that cannot begin, and why.
+    pub blocked: Option<(TopicPartition, Stall)>,
+}
+
+/// The queued and running tasks of one owner.
+#[derive(Debug)]
+pub struct Execution {
+    limits: Limits,
+    queue: VecDeque<Task>,
+    queued_bytes: u64,
+    running: Vec<Running>,
+    throttles: Throttles,
+    blocked: Option<(TopicPartition, Stall)>,
+    started: u64,
+    completed: u64,
+    skipped: u64,
+    completed_bytes: u64,
+    /// The copied bytes, at most once a second within [`RATE_WINDOW`].
+    samples: VecDeque<(Instant, u64)>,
+}
+
+impl Execution {
+    /// An execution without tasks.
+    pub fn new(owner: Owner, limits: Limits) -> Self {
+        Self {
+            limits,
+            queue: VecDeque::new(),
+            queued_bytes: 0,
+            running: Vec::new(),
+            throttles: Throttles::new(owner),
+            blocked: None,
+            started: 0,
+            completed: 0,
+            skipped: 0,
+            completed_bytes: 0,
+            samples: VecDeque::new(),
+        }
+    }
+
+    /// Applies from the next step on. Running moves get the new rate.
+    pub fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
+    }
+
+    /// Takes over the moves and throttles that the same kind of owner has left in `topic`.
+    pub fn recover(&mut self, now: Instant, view: &dyn ClusterView, topic: &Arc<str>) {
+        for task in self.throttles.recover(view, topic) {
+            if self.running.iter().all(|it| it.task().partition != task.partition) {
+                self.running.push(Running::new(now, task));
+            }
+        }
+    }
+
+    /// Queues tasks, at most one for each partition.
+    pub fn submit(&mut self, tasks: impl IntoIterator<Item = Task>) {
+        for task in tasks {
+            self.queued_bytes = self.queued_bytes.saturating_add(task.bytes_to_copy());
+            self.queue.push_back(task);
+        }
+    }
+
+    /// Drops the tasks that have not begun.
+    pub fn clear_queue(&mut self) {
+        (self.queue, self.queued_bytes, self.blocked) = (VecDeque::new(), 0, None);
+    }
+
+    /// Drops the queue. The next steps revert the running moves and remove the throttles.
+    pub fn cancel(&mut self) {
+        self.clear_queue();
+        self.cancel_where(|_, _| true);
+    }
+
+    /// Reverts some running moves, except while a partition needs its new replicas in the ISR.
+    pub fn cancel_where(&mut self, is_cancelled: impl Fn(&Task, Option<&Stall>) -> bool) {
+        let running = self.running.iter_mut();
+        running.filter(|it| is_cancelled(it.task(), it.stall())).for_each(Running::cancel);
+    }
+
+    /// Gives up a task whose reassignment or directory the cluster has rejected.
+    pub fn reject(&mut self, partition: &TopicPartition) {
+        let before = self.running.len();
+        self.running.retain(|it| it.task().partition != *partition);
+        self.skipped += (before - self.running.len()) as u64;
+    }
+
+    /// The topics whose partitions and configs the next step may read.
+    pub fn topics(&self) -> SortedSet<Arc<str>> {
+        let tasks = self.running().chain(self.queue.iter().take(CANDIDATES_PER_STEP));
+        tasks.map(|it| &it.partition.topic).chain(self.throttles.topics()).cloned().collect()
+    }
+
+    /// The tasks in progress.
+    pub fn running(&self) -> impl Iterator<Item = &Task> {
+        self.running.iter().map(Running::task)
+    }
+
+    /// Advances the running tasks and begins others. Config changes come first in the result. If
+    /// one fails, the rest must not be performed, because it would be unthrottled.
+    pub fn step(&mut self, now: Instant, view: &dyn ClusterView) -> Vec<Action> {
+        let mut moves = Vec::new();
+        self.running.retain_mut(|running| {
+            match running.advance(now, view, &mut moves) {
+                Outcome::Pending => return true,
+                Outcome::Skipped => self.skipped += 1,
+                Outcome::Completed => {
+                    let bytes = running.task().bytes_to_copy();
+                    self.completed += 1;
+                    self.completed_bytes = self.completed_bytes.saturating_add(bytes);
+                }
+            }
+            false
+        });
+        self.start_tasks(now, view, &mut moves);
+        self.sample(now);
+        let copying = self.running.iter().map(Running::task).filter(|it| it.copies());
+        let copying: Vec<&Task> = copying.collect();
+        let mut actions = self.throttles.reconcile(view, &copying, self.limits.bytes_per_second);
+        actions.append(&mut moves);
+        actions
+    }
+
+    /// Whether no task is left, and the last step found no throttle to remove.
+    pub fn is_finished(&self) -> bool {
+        self.queue.is_empty() && self.running.is_empty() && self.throttles.are_removed()
+    }
+
+    /// The state after the last step.
+    pub fn progress(&self) -> Progress {
+        let remaining = self.running.iter().map(Running::remaining_bytes);
+        let remaining_bytes = remaining.fold(self.queued_bytes, u64::saturating_add);
+        let describe = |it: &Running| (it.task().partition.clone(), it.stall().cloned());
+        Progress {
+            queued: self.queue.len(),
+            running: self.running.iter().map(describe).collect(),
+            started: self.started,
+            completed: self.completed,
+            skipped: self.skipped,
+            copied_bytes: self.copied_bytes(),
+            remaining_bytes,
+            estimate: self.estimate(remaining_bytes),
+            blocked: self.blocked.clone(),
+        }
+    }
+
+    /// A task that must wait goes to the back, so that it holds up no other.
+    fn start_tasks(&mut self, now: Instant, view: &dyn ClusterView, actions: &mut Vec<Action>) {
+        self.blocked = None;
+        let below_min_isr = view.below_min_isr();
+        let mut copying = self.running().filter(|it| it.copies()).count();
+        for _ in 0..self.queue.len().min(CANDIDATES_PER_STEP) {
+            let Some(task) = self.queue.pop_front() else { break };
+            let has_slot = match task.copies() {
+                true => copying < self.limits.moves_max && self.have_slots(&task),
+                false => self.running.len() - copying < REORDERS_MAX,
+            };
+            if !has_slot {
+                self.queue.push_back(task);
+                continue;
+            }
+            let state = view.partition(&task.partition);
+            let state = state.filter(|it| !it.is_reassigning() && it.replicas == task.from);
+            if let Some(state) = &state
+                && let Some(stall) = self.obstacle(view, &task, state, below_min_isr.as_ref())
+            {
+                self.blocked.get_or_insert_with(|| (task.partition.clone(), stall));
+                self.queue.push_back(task);
+                continue;
+            }
+            self.queued_bytes = self.queued_bytes.saturating_sub(task.bytes_to_copy());
+            if state.is_none() {
+                self.skipped += 1;
+                continue;
+            }
+            self.started += 1;
+            copying += usize::from(task.copies());
+            self.running.push(Running::start(now, task, actions));
+        }
+    }
+
+    fn have_slots(&self, task: &Task) -> bool {
+        task.receivers().all(|it| self.incoming(it).count() < self.limits.moves_per_broker_max)
+    }
+
+    fn incoming(&self, broker: NodeId) -> impl Iterator<Item = &Running> {
+        self.running.iter().filter(move |it| it.task().receivers().any(|to| to == broker))
+    }
+
+    /// Why a task must not begin now.
+    fn obstacle(
+        &self,
+        view: &dyn ClusterView,
+        task: &Task,
+        state: &PartitionState,
+        below_min_isr: Option<&TopicPartition>,
+    ) -> Option<Stall> {
+        if let Some(partition) = below_min_isr.filter(|_| !task.repairs(state)) {
+            return Some(Stall::BelowMinIsr(partition.clone()));
+        }
+        let lacks_space = |broker| {
+            let directory = task.directory(broker);
+            let others =
+                self.incoming(broker).filter(|it| it.task().directory(broker) == directory);
+            let needed = others.map(Running::remaining_bytes).fold(task.bytes, u64::saturating_add);
+            view.usable_bytes(broker, directory).is_some_and(|usable| usable <= needed)
+        };
+        Stall::of(&MoveFacts {
+            leader: state.leader,
+            awaited: &task.receivers().collect::<Vec<_>>(),
+            is_alive: &|broker| view.is_alive(broker),
+            lacks_space: &lacks_space,
+            without_progress: Duration::ZERO,
+        })
+    }
+
+    fn copied_bytes(&self) -> u64 {
+        let copied = |it: &Running| it.task().bytes_to_copy().saturating_sub(it.remaining_bytes());
+        self.running.iter().map(copied).fold(self.completed_bytes, u64::saturating_add)
+    }
+
+    fn sample(&mut self, now: Instant) {
+        if self.samples.back().is_none_or(|last| now.since(last.0) >= Duration::from_secs(1)) {
+            self.samples.push_back((now, self.copied_bytes()));
+        }
+        while self.samples.pop_front_if(|first| now.since(first.0) > RATE_WINDOW).is_some() {}
+    }
+
+    fn estimate(&self, remaining_bytes: u64) -> Option<Duration> {
+        let (first, last) = (self.samples.front()?, self.samples.back()?);
+        let copied = last.1.checked_sub(first.1).filter(|bytes| *bytes > 0)?;
+        let seconds = last.0.since(first.0).as_secs_f64() * remaining_bytes as f64 / copied as f64;
+        Duration::try_from_secs_f64(seconds).ok()
+    }
+}

@@ -1,0 +1,97 @@
+//! Why a move does not advance. The commands, the controller and the console share this rule.
+
+use std::fmt;
+
+use base::{Duration, NodeId, TopicPartition};
+
+/// A move is stalled if its backlog has not shrunk for this long.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Why a move does not advance, or cannot begin.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Stall {
+    /// There is no leader to copy from.
+    NoLeader,
+    /// A broker that must catch up is fenced or unregistered.
+    BrokerDown(NodeId),
+    /// A broker has no room for the rest of the copy.
+    DiskFull(NodeId),
+    /// A broker copies no faster than the partition grows.
+    NotCatchingUp(NodeId),
+    /// No move begins while this partition is below its minimum ISR.
+    BelowMinIsr(TopicPartition),
+}
+
+/// What is known about one move.
+pub struct MoveFacts<'a> {
+    /// The partition's leader, or [`NodeId::NONE`].
+    pub leader: NodeId,
+    /// The brokers that must catch up: see [`MoveFacts::awaited`].
+    pub awaited: &'a [NodeId],
+    /// Whether a broker is registered and unfenced.
+    pub is_alive: &'a dyn Fn(NodeId) -> bool,
+    /// Whether a broker is known to have no room for its copy.
+    pub lacks_space: &'a dyn Fn(NodeId) -> bool,
+    /// How long the backlog has not shrunk.
+    pub without_progress: Duration,
+}
+
+impl MoveFacts<'_> {
+    /// The replicas that must join the ISR before a reassignment completes: the new ones, and all
+    /// that remain if the replication factor decreases.
+    pub fn awaited(
+        replicas: &[NodeId],
+        adding: &[NodeId],
+        removing: &[NodeId],
+        isr: &[NodeId],
+    ) -> Vec<NodeId> {
+        let needed = if adding.len() < removing.len() { replicas } else { adding };
+        needed.iter().copied().filter(|it| !isr.contains(it) && !removing.contains(it)).collect()
+    }
+}
+
+impl fmt::Debug for MoveFacts<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("MoveFacts").field("awaited", &self.awaited).finish_non_exhaustive()
+    }
+}
+
+impl Stall {
+    /// The first reason that applies to a move.
+    pub fn of(facts: &MoveFacts<'_>) -> Option<Self> {
+        if facts.leader == NodeId::NONE {
+            return Some(Self::NoLeader);
+        }
+        let awaited = || facts.awaited.iter().copied();
+        let is_late = facts.without_progress >= STALL_TIMEOUT;
+        let down = awaited().find(|it| !(facts.is_alive)(*it)).map(Self::BrokerDown);
+        down.or_else(|| awaited().find(|it| (facts.lacks_space)(*it)).map(Self::DiskFull))
+            .or_else(|| awaited().find(|_| is_late).map(Self::NotCatchingUp))
+    }
+
+    /// Its name in metrics and JSON.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::NoLeader => "no_leader",
+            Self::BrokerDown(_) => "broker_down",
+            Self::DiskFull(_) => "disk_full",
+            Self::NotCatchingUp(_) => "not_catching_up",
+            Self::BelowMinIsr(_) => "below_min_isr",
+        }
+    }
+}
+
+impl fmt::Display for Stall {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoLeader => formatter.write_str("the partition has no leader"),
+            Self::BrokerDown(id) => write!(formatter, "broker {id} is down"),
+            Self::DiskFull(id) => write!(formatter, "broker {id} has too little disk space"),
+            Self::NotCatchingUp(id) => write!(
+                formatter,
+                "broker {id} is not catching up; the throttle may be below the write rate"
+            ),
+            Self::BelowMinIsr(name) => write!(formatter, "{name} is below its minimum ISR"),
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! What an execution reads of the cluster, and what it asks its driver to change.
+
+use std::sync::Arc;
+
+use base::{NodeId, TopicPartition};
+
+/// The cluster as the driver has last seen it. It may lag by a few seconds.
+pub trait ClusterView {
+    /// The brokers whose configs the driver can read and change.
+    fn brokers(&self) -> Vec<NodeId>;
+    /// Whether a broker is registered and unfenced.
+    fn is_alive(&self, broker: NodeId) -> bool;
+    /// A partition, unless it was deleted.
+    fn partition(&self, name: &TopicPartition) -> Option<PartitionState>;
+    /// Any partition of the cluster for which [`PartitionState::is_below_min_isr`] holds.
+    fn below_min_isr(&self) -> Option<TopicPartition>;
+    /// A replica's log, if its broker has reported it.
+    fn log(&self, name: &TopicPartition, broker: NodeId) -> Option<ReplicaLog>;
+    /// The free space of a log directory, or of the broker's emptiest one, if it is known.
+    fn usable_bytes(&self, broker: NodeId, directory: Option<&str>) -> Option<u64>;
+    /// The unparsed text of a dynamic config that is set on exactly this resource.
+    fn config(&self, resource: &ConfigResource, key: &str) -> Option<&str>;
+    /// Whether a predecessor's move between directories may still need the broker's throttle.
+    fn may_have_future_replicas(&self, _broker: NodeId) -> bool {
+        false
+    }
+}
+
+/// A partition's metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionState {
+    /// All replicas, including those being added and removed.
+    pub replicas: Vec<NodeId>,
+    /// Replicas that a reassignment adds.
+    pub adding: Vec<NodeId>,
+    /// Replicas that a reassignment removes.
+    pub removing: Vec<NodeId>,
+    /// The in-sync replicas.
+    pub isr: Vec<NodeId>,
+    /// The leader, or [`NodeId::NONE`].
+    pub leader: NodeId,
+    /// The topic's `min.insync.replicas`.
+    pub min_isr: usize,
+}
+
+impl PartitionState {
+    /// Whether a reassignment is in progress.
+    pub fn is_reassigning(&self) -> bool {
+        !self.adding.is_empty() || !self.removing.is_empty()
+    }
+
+    /// Whether it is offline or has too few in-sync replicas. The minimum is capped at the
+    /// replication factor.
+    pub fn is_below_min_isr(&self) -> bool {
+        let factor = self.replicas.len().saturating_sub(self.adding.len());
+        self.leader == NodeId::NONE || self.isr.len() < self.min_isr.min(factor)
+    }
+
+    /// The replicas once its reassignment has completed.
+    pub fn target(&self) -> Vec<NodeId> {
+        self.replicas.iter().copied().filter(|it| !self.removing.contains(it)).collect()
+    }
+
+    /// The replicas if its reassignment is cancelled.
+    pub fn origin(&self) -> Vec<NodeId> {
+        self.replicas.iter().copied().filter(|it| !self.adding.contains(it)).collect()
+    }
+}
+
+/// A replica, as in DescribeLogDirs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaLog {
+    /// The path of its log directory.
+    pub directory: Arc<str>,
+    /// Its local size.
+    pub bytes: u64,
+    /// The size of its future replica, while it moves to another directory.
+    pub future_bytes: Option<u64>,
+}
+
+/// The holder of a dynamic config.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ConfigResource {
+    /// The cluster-wide default. It is only read.
+    AllBrokers,
+    /// One broker.
+    Broker(NodeId),
+    /// One topic.
+    Topic(Arc<str>),
+}
+
+/// An operation of IncrementalAlterConfigs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConfigChange {
+    /// Sets the value.
+    Set(String),
+    /// Deletes the config.
+    Delete,
+}
+
+/// A request that the driver must make.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// IncrementalAlterConfigs. A step changes each key of a resource at most once.
+    Configure(ConfigResource, &'static str, ConfigChange),
+    /// AlterReplicaLogDirs. REPLICA_NOT_AVAILABLE is no failure: the broker remembers the path.
+    MoveToDirectory(TopicPartition, NodeId, Arc<str>),
+    /// AlterPartitionReassignments.
+    Reassign(TopicPartition, Vec<NodeId>),
+    /// AlterPartitionReassignments without replicas. It is repeated if it fails.
+    CancelReassignment(TopicPartition),
+    /// A preferred election. It is repeated for a while if it fails.
+    Elect(TopicPartition),
+}
