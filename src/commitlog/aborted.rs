@@ -31,9 +31,11 @@ const _: () =
 
 /// Why a `.txnindex` is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum BadIndex {
+pub enum BadIndex {
+    /// The file ends within an entry.
     #[error("the last entry is truncated")]
     Torn,
+    /// An entry of another version.
     #[error("unsupported version {0}")]
     Version(i16),
     /// A marker that is below the segment or out of order.
@@ -103,7 +105,8 @@ impl Aborted {
     }
 }
 
-pub(crate) fn format(entries: &[AbortedTransaction]) -> Bytes {
+/// The content of a `.txnindex`.
+pub fn format(entries: &[AbortedTransaction]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(entries.len() * ENTRY_BYTES);
     for entry in entries {
         bytes.put_i16(VERSION);
@@ -116,7 +119,10 @@ pub(crate) fn format(entries: &[AbortedTransaction]) -> Bytes {
 }
 
 /// The entries of a file of the segment that begins at `base`.
-pub(crate) fn parse(bytes: &[u8], base: Offset) -> Result<Vec<AbortedTransaction>, BadIndex> {
+///
+/// # Errors
+/// See [`BadIndex`].
+pub fn parse(bytes: &[u8], base: Offset) -> Result<Vec<AbortedTransaction>, BadIndex> {
     let (entries, rest) = bytes.as_chunks::<ENTRY_BYTES>();
     if !rest.is_empty() {
         return Err(BadIndex::Torn);

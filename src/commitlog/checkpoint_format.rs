@@ -46,7 +46,7 @@ pub fn parse_offsets(text: &str) -> Result<Vec<(TopicPartition, Offset)>, BadFil
 }
 
 /// Writes `leader-epoch-checkpoint` (`LeaderEpochCheckpointFile`).
-pub(crate) fn format_epochs(entries: &[(LeaderEpoch, Offset)]) -> String {
+pub fn format_epochs(entries: &[(LeaderEpoch, Offset)]) -> String {
     let mut text = format!("{CHECKPOINT_VERSION}\n{}\n", entries.len());
     for (epoch, offset) in entries {
         writeln!(text, "{epoch} {offset}").expect("writing to a string cannot fail");
@@ -55,7 +55,10 @@ pub(crate) fn format_epochs(entries: &[(LeaderEpoch, Offset)]) -> String {
 }
 
 /// Reads what [`format_epochs`] writes. An empty file holds no entries.
-pub(crate) fn parse_epochs(text: &str) -> Result<Vec<(LeaderEpoch, Offset)>, BadFile> {
+///
+/// # Errors
+/// The text is no such checkpoint.
+pub fn parse_epochs(text: &str) -> Result<Vec<(LeaderEpoch, Offset)>, BadFile> {
     parse_checkpoint(text, |line| {
         let [epoch, offset] = fields(line)?;
         let (epoch, offset): (i32, i64) = (number(epoch)?, number(offset)?);

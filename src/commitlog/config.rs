@@ -37,6 +37,33 @@ pub struct LogConfig {
     pub max_compaction_lag_ms: i64,
     /// `producer.id.expiration.ms`: how long the state of an idle producer is kept.
     pub producer_id_expiration_ms: i64,
+    /// `remote.storage.enable` and the configs that depend on it.
+    pub tiering: Tiering,
+}
+
+/// How a log uses remote storage (KIP-405, KIP-950).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tiering {
+    /// Every record is local.
+    Off,
+    /// Off according to metadata that may be outdated. The log keeps a start offset below its
+    /// first segment, since raising that would have the remote records deleted.
+    Unknown,
+    /// `remote.log.copy.disable`: remote records stay, and retention works as without tiering.
+    ReadOnly,
+    /// Segments are copied, and the log itself applies only the local retention.
+    Copying {
+        /// The effective `local.retention.ms`; `None` is unlimited.
+        local_retention_ms: Option<i64>,
+        /// The effective `local.retention.bytes`; `None` is unlimited.
+        local_retention_bytes: Option<u64>,
+    },
+}
+
+impl Tiering {
+    pub(crate) fn is_enabled(self) -> bool {
+        matches!(self, Self::ReadOnly | Self::Copying { .. })
+    }
 }
 
 impl Default for LogConfig {
@@ -58,6 +85,7 @@ impl Default for LogConfig {
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,
             producer_id_expiration_ms: 24 * 3600 * 1000,
+            tiering: Tiering::Off,
         }
     }
 }

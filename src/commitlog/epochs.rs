@@ -26,6 +26,16 @@ impl Epochs {
         self.entries.last().map(|(epoch, _)| *epoch)
     }
 
+    /// The first offset whose epoch is known.
+    pub(crate) fn start(&self) -> Option<Offset> {
+        self.entries.first().map(|(_, start)| *start)
+    }
+
+    /// The epochs that start below `end`.
+    pub(crate) fn below(&self, end: Offset) -> Self {
+        Self { entries: self.entries.iter().copied().filter(|(_, start)| *start < end).collect() }
+    }
+
     /// Starts `epoch` at `start`, and drops conflicting entries. Returns whether anything changed.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if let Some(&(latest, latest_start)) = self.entries.last()

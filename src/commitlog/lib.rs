@@ -29,6 +29,7 @@ mod producers;
 mod reader;
 mod recovery;
 mod recovery_case;
+mod restart;
 mod retention;
 mod scan;
 mod sealer;
@@ -40,22 +41,26 @@ mod syncer;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod upload;
 mod write_back;
 
-pub use aborted::AbortedTransaction;
+pub use aborted::{AbortedTransaction, BadIndex, format as format_aborted, parse as parse_aborted};
 pub use appender::{AppendBatch, UNWRITTEN_BYTES_MAX};
 pub use atomic_file::AtomicFile;
 pub use checkpoint_format::{
-    BadFile, MetaProperties, format_clean_shutdown, format_offsets, parse_clean_shutdown,
-    parse_offsets,
+    BadFile, MetaProperties, format_clean_shutdown, format_epochs, format_offsets,
+    parse_clean_shutdown, parse_epochs, parse_offsets,
 };
 pub use cleaner::{Cleanable, CleaningLimits};
-pub use config::{Checkpoints, LogConfig, LogParams};
+pub use config::{Checkpoints, LogConfig, LogParams, Tiering};
 pub use directory::{
     CheckpointKind, Directory, DirectoryEvent, DirectoryStep, FoundDirectory, FoundFuture, Renaming,
 };
 pub use lifecycle::LogState;
-pub use log::{AppendError, AppendInfo, CopyPosition, CopyRead, Durability, Log, OffsetOutOfRange};
+pub use log::{
+    AppendError, AppendInfo, ClosedSegment, CopyPosition, CopyRead, Durability, Log, NextSegment,
+    OffsetOutOfRange,
+};
 pub use names::{
     DirectoryName, FUTURE_MARKER, deleted_directory_name, future_directory_name,
     parse_directory_name, parse_segment_file, stray_directory_name,
@@ -65,5 +70,6 @@ pub use producers::{
 };
 pub use reader::{Read, ReadPlan, ReadRequest};
 pub use recovery_case::{Case, Cases};
+pub use restart::{BadRestartPoint, RestartPoint};
 pub use searcher::ReadError;
 pub use step::{FoundTimestamp, LogEffects, LogEvent, LogStep, Ticket};

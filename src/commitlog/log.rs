@@ -9,6 +9,7 @@ mod invariants;
 mod maintenance;
 mod operations;
 mod read;
+mod tiering;
 
 use api::{FileOutcome, IoError, IoErrorKind};
 use base::{Instant, Now, Offset, TopicId, TopicPartition};
@@ -24,18 +25,21 @@ use crate::eviction::Eviction;
 use crate::lifecycle::{Deletion, Input, Lifecycle, LogState, Operation};
 use crate::producers::Producers;
 use crate::recovery::Recovery;
+use crate::restart::RestartPoint;
 use crate::sealer::Sealer;
 use crate::searcher::Searcher;
 use crate::segments::{Segments, total_bytes};
 use crate::step::{LogEffects, LogEvent, LogStep, RETRY_BACKOFF, Step};
 use crate::syncer::Syncer;
 use crate::tail::Tail;
+use crate::upload::UploadLoader;
 use crate::write_back::WriteBack;
 
 pub use append::{AppendError, AppendInfo};
 pub use future_replica::{CopyPosition, CopyRead};
 pub use maintenance::OffsetOutOfRange;
 use maintenance::Pacing;
+pub use tiering::{ClosedSegment, NextSegment};
 
 /// A level of durability for the records below an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +74,12 @@ pub struct Log {
     deleter: SegmentDeleter,
     pacing: Pacing,
     eviction: Eviction,
+    uploads: UploadLoader,
+    highest_remote: Option<Offset>,
+    /// What the running truncation continues from.
+    restart: Option<Box<RestartPoint>>,
+    /// Whether a full disk may have left the active segment without its file.
+    was_creation_refused: bool,
     /// Whether deleted files are unlinked without waiting for `file.delete.delay.ms`.
     needs_space: bool,
     /// When the operations that failed on a full disk are retried.
@@ -84,7 +94,13 @@ impl Log {
 
     /// Like [`Log::create`], for a future replica of a log that starts at `start`.
     pub fn create_at(params: LogParams, start: Offset, out: &mut LogEffects) -> Self {
-        Self::new(params.clone(), Some(Recovery::create(params, start, out)))
+        Self::new(params.clone(), Some(Recovery::create(params, start, None, out)))
+    }
+
+    /// Like [`Log::create`], for a future replica of a log that has a [`Log::remote_origin`].
+    pub fn create_from(params: LogParams, origin: RestartPoint, out: &mut LogEffects) -> Self {
+        let (start, origin) = (origin.log_start, Some(Box::new(origin)));
+        Self::new(params.clone(), Some(Recovery::create(params, start, origin, out)))
     }
 
     /// Opens an existing log, and recovers it after a crash. [`LogEvent::Opened`] follows.
@@ -119,6 +135,10 @@ impl Log {
             deleter: SegmentDeleter::default(),
             pacing: Pacing::Off,
             eviction: Eviction::default(),
+            uploads: UploadLoader::default(),
+            highest_remote: None,
+            restart: None,
+            was_creation_refused: false,
             needs_space: false,
             retry_at: None,
         }
@@ -157,6 +177,7 @@ impl Log {
                     .on_read(&mut self.segments, read, is_deleted, out, events)
                     .map_err(Failure::Io)
             }
+            Step::Upload => self.on_upload_read(now, outcome.read(), out, events),
             Step::Clean => self.on_cleaning(now, outcome, out, events),
             Step::FirstTimestamp => self
                 .cleaner
@@ -230,6 +251,7 @@ impl Log {
         self.aborted_writer = AbortedWriter::default();
         self.tail.clear();
         self.searcher = Searcher::default();
+        self.uploads = UploadLoader::default();
         self.cleaner.abandon();
         self.deleter.abandon();
         self.retry_at = None;
@@ -271,6 +293,9 @@ impl Log {
     /// Applies new settings.
     pub fn set_config(&mut self, config: LogConfig) {
         self.config = config;
+        if self.state() == LogState::Open {
+            self.apply_tiering_config();
+        }
     }
 
     /// While the disk is full, deleted files are unlinked at once. A response that still refers to
@@ -279,7 +304,7 @@ impl Log {
         self.needs_space = needs_space;
     }
 
-    /// The first readable offset.
+    /// The first readable offset, on this disk or in remote storage.
     pub fn log_start_offset(&self) -> Offset {
         self.segments.log_start_offset()
     }
@@ -323,7 +348,7 @@ impl Log {
         }
     }
 
-    /// The size of all records, including unwritten ones.
+    /// The size of all local records, including unwritten ones.
     pub fn size_bytes(&self) -> u64 {
         total_bytes(&self.segments)
     }

@@ -22,6 +22,8 @@ use transactions::Transactions;
 pub use entry::{EarlierBatch, ProducerError, ProducerState};
 pub use snapshot::{BadSnapshot, format_snapshot, parse_snapshot};
 
+/// The largest snapshot that is loaded, in bytes: more than a million producers.
+pub(crate) const SNAPSHOT_BYTES_MAX: u32 = 64 << 20;
 /// A leader refuses the batches of further producers until some have expired.
 const PRODUCERS_MAX: usize = 400_000;
 /// Replicated and replayed batches cannot be refused, and a replica may expire producers later than

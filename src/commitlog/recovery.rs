@@ -10,6 +10,7 @@ mod gap;
 mod listing;
 mod producers;
 mod rebuild;
+mod remote;
 mod swap;
 mod walk;
 
@@ -32,12 +33,14 @@ use crate::index::SegmentIndex;
 use crate::names;
 use crate::producers::Producers;
 use crate::recovery_case::{Case, Cases};
+use crate::restart::RestartPoint;
 use crate::scan::{Invalid, Scanner};
 use crate::segment::{Segment, SegmentFiles};
 use crate::step::{LogStep, Step};
 
 use producers::{ProducersStage, Resume};
 use rebuild::Rebuild;
+use remote::RestartStage;
 use swap::{Swap, SwapProgress};
 use walk::Walk;
 
@@ -87,6 +90,8 @@ pub(crate) enum Progress {
 pub(crate) struct Recovery {
     params: LogParams,
     mode: Mode,
+    /// What a log without segments continues from.
+    restart: Option<Box<RestartPoint>>,
     found: Checkpoints,
     waits_for_space: bool,
     in_flight: usize,
@@ -106,7 +111,7 @@ pub(crate) struct Recovery {
     deleted_files: Vec<FileRef>,
     /// Files to remove before the log opens, because a new segment could reuse their names.
     leftovers: Vec<String>,
-    /// Whether removals are in progress that must be durable before the log is open.
+    /// Whether changes are in progress that must be durable before the log is open.
     must_sync_directory: bool,
     cases: Cases,
 }
@@ -139,6 +144,7 @@ enum Stage {
     ReadingMetadata,
     WritingMetadata(AtomicFile),
     Producers(ProducersStage),
+    Restarting(RestartStage),
     LoadingAborted(SegmentFiles),
     LoadingOffsets(SegmentFiles),
     LoadingTimes(SegmentFiles, Bytes),
@@ -167,22 +173,32 @@ enum Stage {
 }
 
 impl Recovery {
-    pub(crate) fn create(params: LogParams, start: Offset, out: &mut Out) -> Self {
-        Self::new(params, Mode::Create(start), out)
+    pub(crate) fn create(
+        params: LogParams,
+        start: Offset,
+        restart: Option<Box<RestartPoint>>,
+        out: &mut Out,
+    ) -> Self {
+        Self::new(params, Mode::Create(start), restart, out)
     }
 
     pub(crate) fn open(params: LogParams, found: Checkpoints, out: &mut Out) -> Self {
-        Self::new(params, Mode::Open(found), out)
+        Self::new(params, Mode::Open(found), None, out)
     }
 
-    pub(crate) fn reload(params: LogParams, found: Checkpoints, out: &mut Out) -> Self {
-        Self::new(params, Mode::Reload(found), out)
+    pub(crate) fn reload(
+        params: LogParams,
+        found: Checkpoints,
+        restart: Option<Box<RestartPoint>>,
+        out: &mut Out,
+    ) -> Self {
+        Self::new(params, Mode::Reload(found), restart, out)
     }
 
     /// Starts over if the disk was full. The log's retry timer also fires for other reasons.
     pub(crate) fn retry(&mut self, out: &mut Out) {
         if self.is_stalled() {
-            *self = Self::new(self.params.clone(), self.mode, out);
+            *self = Self::new(self.params.clone(), self.mode, self.restart.take(), out);
         }
     }
 
@@ -203,7 +219,12 @@ impl Recovery {
         self.waits_for_space
     }
 
-    fn new(params: LogParams, mode: Mode, out: &mut Out) -> Self {
+    fn new(
+        params: LogParams,
+        mode: Mode,
+        restart: Option<Box<RestartPoint>>,
+        out: &mut Out,
+    ) -> Self {
         let directory = params.directory.clone();
         let (found, stage) = match mode {
             Mode::Create(log_start_offset) => {
@@ -219,6 +240,7 @@ impl Recovery {
         Self {
             params,
             mode,
+            restart,
             found,
             waits_for_space: false,
             in_flight: 1,
@@ -324,6 +346,7 @@ impl Recovery {
             }
             Stage::CheckingGap(walk) => return self.on_time_index(now, walk, outcome.read(), out),
             Stage::Producers(stage) => return self.on_producers(now, stage, outcome, out),
+            Stage::Restarting(stage) => return self.on_restart(now, stage, outcome, out),
             stage => return self.on_end(now, stage, outcome, out),
         }
         Ok(Progress::Pending)

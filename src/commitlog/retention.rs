@@ -1,14 +1,36 @@
-//! Decides which segments breach `retention.ms` or `retention.bytes`.
+//! Decides which segments breach `retention.ms` or `retention.bytes`, or their local variants.
 
 use base::Now;
 
-use crate::config::LogConfig;
+use crate::config::{LogConfig, Tiering};
 use crate::segments::{Segments, total_bytes};
 
+/// The limits of the local segments. `None` is unlimited.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    pub(crate) ms: Option<i64>,
+    bytes: Option<u64>,
+}
+
+impl Limits {
+    /// Local retention applies even with an empty `cleanup.policy`, since it loses no record.
+    pub(crate) fn of(config: &LogConfig) -> Option<Self> {
+        match config.tiering {
+            Tiering::Copying { local_retention_ms: ms, local_retention_bytes: bytes } => {
+                Some(Self { ms, bytes })
+            }
+            _ if config.delete_by_retention => {
+                Some(Self { ms: config.retention_ms, bytes: config.retention_bytes })
+            }
+            _ => None,
+        }
+    }
+}
+
 /// How many of the oldest segments have expired. The count may include the active segment.
-pub(crate) fn expired_count(now: Now, segments: &Segments, config: &LogConfig) -> usize {
-    let by_age = config.retention_ms.map_or(0, |limit| expired_by_age(now, segments, limit));
-    by_age.max(config.retention_bytes.map_or(0, |limit| expired_by_size(segments, limit)))
+pub(crate) fn expired_count(now: Now, segments: &Segments, limits: Limits) -> usize {
+    let by_age = limits.ms.map_or(0, |limit| expired_by_age(now, segments, limit));
+    by_age.max(limits.bytes.map_or(0, |limit| expired_by_size(segments, limit)))
 }
 
 fn expired_by_age(now: Now, segments: &Segments, retention_ms: i64) -> usize {

@@ -32,10 +32,10 @@ pub enum ReadError {
     /// The log is not open.
     #[error("the log is not open")]
     NotOpen,
-    /// The log does not hold the offset (OFFSET_OUT_OF_RANGE).
+    /// The log does not hold the offset (OFFSET_OUT_OF_RANGE), unless [`crate::Log::is_remote`].
     #[error("the offset is outside {log_start_offset}..={end_offset}")]
     OutOfRange {
-        /// The log start offset.
+        /// The local log start offset.
         log_start_offset: Offset,
         /// The written end offset.
         end_offset: Offset,

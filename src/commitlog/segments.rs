@@ -30,6 +30,9 @@ pub(crate) struct Segments {
     directory: PathBuf,
     list: Vec<Segment>,
     log_start_offset: Offset,
+    /// Above the log start offset if the records in between are only in remote storage. Segments
+    /// below it wait for their deletion.
+    local_log_start_offset: Offset,
     /// Includes batches that are not written yet.
     end_offset: Offset,
     written_end: Offset,
@@ -76,7 +79,11 @@ impl Segments {
     /// The first readable offset on this disk. It equals the log start offset as long as every
     /// segment is local.
     pub(crate) fn local_log_start_offset(&self) -> Offset {
-        self.log_start_offset.max(self.list[0].base)
+        self.local_log_start_offset
+    }
+
+    pub(crate) fn has_remote_part(&self) -> bool {
+        self.log_start_offset < self.local_log_start_offset
     }
 
     pub(crate) fn end_offset(&self) -> Offset {
@@ -198,6 +205,7 @@ impl Segments {
             directory,
             list: Vec::new(),
             log_start_offset: Offset(0),
+            local_log_start_offset: Offset(0),
             end_offset: Offset(0),
             written_end: Offset(0),
             written_to: (Offset(0), 0),
@@ -224,6 +232,7 @@ impl Segments {
         }
         self.list = list;
         (self.log_start_offset, self.end_offset, self.written_end) = (start, end, end);
+        self.local_log_start_offset = start.max(self.list[0].base);
         self.written_to = (self.active().base, self.active().bytes);
         (self.active_index, self.first_timestamp) = (active_index, first_timestamp);
         self.created_ms = now.wall_ms;
@@ -300,6 +309,11 @@ impl Segments {
 
     pub(crate) fn set_log_start_offset(&mut self, offset: Offset) {
         self.log_start_offset = offset;
+        self.raise_local_log_start(offset);
+    }
+
+    pub(crate) fn raise_local_log_start(&mut self, offset: Offset) {
+        self.local_log_start_offset = self.local_log_start_offset.max(offset);
     }
 
     pub(crate) fn set_directory(&mut self, directory: PathBuf) {
@@ -313,6 +327,8 @@ impl Segments {
     /// Removes and returns all but the oldest `keep` segments, for a truncation to `offset`.
     pub(crate) fn split_off(&mut self, keep: usize, offset: Offset) -> Vec<Segment> {
         self.log_start_offset = if keep == 0 { offset } else { self.log_start_offset.min(offset) };
+        self.local_log_start_offset =
+            self.local_log_start_offset.clamp(self.log_start_offset, offset);
         self.list.split_off(keep)
     }
 

@@ -33,6 +33,8 @@ pub(crate) enum Step {
     TransactionIndex(Offset),
     Epochs,
     Search(Token),
+    /// A read for the next upload.
+    Upload,
     Clean,
     /// The cleaner's read of a segment's first timestamp.
     FirstTimestamp,
@@ -120,6 +122,8 @@ pub enum LogEvent {
         /// The first offset that can be read.
         log_start_offset: Offset,
     },
+    /// A call that returned [`crate::NextSegment::Loading`] can be repeated.
+    SegmentPrepared,
     /// A cleaning round has ended.
     Cleaned {
         /// Whether the first dirty offset has advanced, so that another round may be due.

@@ -8,6 +8,7 @@ mod legacy_messages;
 mod lifecycle;
 mod rolls;
 mod slices;
+mod tiering;
 mod truncation;
 
 use api::{FileEffect, FileSlice, IoErrorKind, Part};

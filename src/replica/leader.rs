@@ -352,6 +352,12 @@ impl Leader {
         self.isr.contains(&node) || self.pending.as_ref().is_some_and(is_proposed)
     }
 
+    /// The lowest log start offset in the maximal ISR; −1 until each member has reported one.
+    pub fn replicated_log_start(&self, leader_start: Offset) -> Offset {
+        let members = self.followers.iter().filter(|(node, _)| self.is_in_maximal_isr(**node));
+        members.map(|(_, follower)| follower.log_start).fold(leader_start, Offset::min)
+    }
+
     /// The lowest log start offset of the leader and the followers for which `is_alive` holds
     /// (`lowWatermarkIfLeader`). A follower outside the ISR counts only while it fetches, because
     /// one with a full disk is alive and does not.

@@ -1,9 +1,11 @@
 //! A topic's configuration, in the form that its partitions use.
 
-use base::{Duration, millis};
-use commitlog::LogConfig;
+use base::{Duration, TopicPartition, millis};
+use commitlog::{LogConfig, Tiering};
 use config::{BrokerConfig, TopicConfig};
 use records::{Compression, ProduceRules, TimestampType};
+
+use crate::topics::is_internal;
 
 /// Shared by the partitions of one topic.
 #[derive(Clone, Debug)]
@@ -29,10 +31,15 @@ pub struct PartitionConfig {
     pub(crate) flush_messages: i64,
     /// `flush.ms`; `None` leaves flushing to the kernel.
     pub(crate) flush_after: Option<Duration>,
+    /// `remote.log.storage.system.enable`.
+    pub(crate) has_remote_storage: bool,
+    /// `follower.fetch.last.tiered.offset.enable`.
+    pub(crate) follower_skips_copied: bool,
 }
 
 impl PartitionConfig {
     pub fn new(config: &TopicConfig, broker: &BrokerConfig) -> Self {
+        let has_remote_storage = broker.simple.remote_log_storage_system_enable;
         let log = LogConfig {
             segment_bytes: unsigned(config.segment_bytes),
             // The active segment is never compacted (`LogConfig.maxSegmentMs`).
@@ -53,6 +60,7 @@ impl PartitionConfig {
             min_compaction_lag_ms: config.min_compaction_lag_ms,
             max_compaction_lag_ms: config.max_compaction_lag_ms,
             producer_id_expiration_ms: i64::from(broker.simple.producer_id_expiration_ms),
+            tiering: if has_remote_storage { tiering_of(config) } else { Tiering::Off },
         };
         Self {
             log,
@@ -69,7 +77,21 @@ impl PartitionConfig {
             isr_min: usize::try_from(config.min_insync_replicas).unwrap_or(0),
             flush_messages: config.flush_messages,
             flush_after: (config.flush_ms != i64::MAX).then(|| millis(config.flush_ms)),
+            has_remote_storage,
+            follower_skips_copied: broker.simple.follower_fetch_last_tiered_offset_enable,
         }
+    }
+
+    /// The settings of one log. Unless this config `is_current`, the topic may have become tiered.
+    pub(super) fn for_log(&self, name: &TopicPartition, is_current: bool) -> LogConfig {
+        let tiering = match self.log.tiering {
+            _ if is_internal(&name.topic) || &*name.topic == tiering::METADATA_TOPIC => {
+                Tiering::Off
+            }
+            Tiering::Off if self.has_remote_storage && !is_current => Tiering::Unknown,
+            tiering => tiering,
+        };
+        LogConfig { tiering, ..self.log.clone() }
     }
 
     /// The validation rules for a batch that is produced at `now_ms`.
@@ -83,6 +105,22 @@ impl PartitionConfig {
             timestamp_after_max_ms: self.timestamp_after_max_ms,
             now_ms,
         }
+    }
+}
+
+fn tiering_of(config: &TopicConfig) -> Tiering {
+    if !config.remote_storage_enable || config.compact {
+        return Tiering::Off;
+    }
+    if config.remote_log_copy_disable {
+        return Tiering::ReadOnly;
+    }
+    let effective = |local: i64, total| if local == -2 { total } else { local };
+    let ms = effective(config.local_retention_ms, config.retention_ms);
+    let bytes = effective(config.local_retention_bytes, config.retention_bytes);
+    Tiering::Copying {
+        local_retention_ms: (ms >= 0).then_some(ms),
+        local_retention_bytes: u64::try_from(bytes).ok(),
     }
 }
 

@@ -9,7 +9,7 @@ use api::FileEffect;
 use base::{
     Instant, Map, Now, RecentMap, Slab, SortedMap, SortedSet, Timers, Token, TopicPartition,
 };
-use commitlog::{Log, LogEffects, LogEvent, LogParams, LogState};
+use commitlog::{Log, LogConfig, LogEffects, LogEvent, LogParams, LogState};
 use intercom::{DiskSpace, PartitionKey};
 
 use super::cache_flush::CacheFlush;
@@ -71,6 +71,8 @@ pub struct LogSet {
     loading: SortedSet<Token>,
     /// By log directory: the logs and future replicas that were opened from existing files.
     opened_existing: SortedMap<u16, usize>,
+    /// False while the topic configs may be older than the logs.
+    are_configs_current: bool,
     /// Logs to flush at the end of the turn.
     unflushed: Vec<Token>,
     write_back: WriteBack,
@@ -115,6 +117,7 @@ impl LogSet {
 
             loading: SortedSet::new(),
             opened_existing: SortedMap::new(),
+            are_configs_current: false,
             unflushed: Vec::new(),
             write_back,
             may_resume_more: false,
@@ -137,10 +140,10 @@ impl LogSet {
         let NewLog { key, name, directory, path, config, stored } = new;
         let params = LogParams {
             directory: path,
+            config: self.log_config(&config, &name),
             partition: name,
             topic_id: key.topic,
             renames_strays: true,
-            config: config.log.clone(),
         };
         let mut effects = LogEffects::new();
         let token = self.insert(cx, |_| {
@@ -160,6 +163,25 @@ impl LogSet {
         self.current.insert(key, token);
         self.set_loading(token, self[token].state() == LogState::Opening);
         token
+    }
+
+    pub(super) fn log_config(&self, config: &PartitionConfig, name: &TopicPartition) -> LogConfig {
+        config.for_log(name, self.are_configs_current)
+    }
+
+    pub(super) fn reconfigure(&mut self, token: Token, config: Arc<PartitionConfig>) {
+        let is_current = self.are_configs_current;
+        self[token].reconfigure(config, is_current);
+    }
+
+    /// Ends [`commitlog::Tiering::Unknown`].
+    pub(crate) fn on_configs_current(&mut self) {
+        if !std::mem::replace(&mut self.are_configs_current, true) {
+            for (_, log) in self.logs.iter_mut().filter(|(_, log)| log.config().has_remote_storage)
+            {
+                log.reconfigure(Arc::clone(log.config()), true);
+            }
+        }
     }
 
     /// The current log of a partition.

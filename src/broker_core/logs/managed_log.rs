@@ -110,7 +110,7 @@ impl ManagedLog {
         }
     }
 
-    pub(crate) fn key(&self) -> PartitionKey {
+    pub fn key(&self) -> PartitionKey {
         self.key
     }
 
@@ -119,12 +119,12 @@ impl ManagedLog {
         self.directory
     }
 
-    pub(crate) fn config(&self) -> &Arc<PartitionConfig> {
+    pub fn config(&self) -> &Arc<PartitionConfig> {
         &self.config
     }
 
-    pub(super) fn reconfigure(&mut self, config: Arc<PartitionConfig>) {
-        self.log.set_config(config.log.clone());
+    pub(super) fn reconfigure(&mut self, config: Arc<PartitionConfig>, is_current: bool) {
+        self.log.set_config(config.for_log(self.partition(), is_current));
         self.config = config;
         self.count_unsynced_tail();
     }
@@ -170,6 +170,8 @@ impl ManagedLog {
     /// Lowers the offsets to checkpoint for a truncation to `offset`. Returns whether the files may
     /// hold higher ones, and so must be rewritten before the log changes.
     pub(super) fn start_truncation(&mut self, offset: Offset) -> bool {
+        // Local retention must not pass the offset while the truncation waits.
+        self.set_highest_remote_offset(None);
         let recovery_point = self.recovery_point_after_truncation(offset);
         self.truncation = Some(CheckpointLimits { recovery_point, others: offset });
         let compacted_end = self.first_dirty_offset().unwrap_or_default();
@@ -198,7 +200,7 @@ impl ManagedLog {
 
     fn on_loaded(&mut self, high_watermark: Offset) {
         let (start, end) = (self.log_start_offset(), self.written_end_offset());
-        self.set_high_watermark(high_watermark.max(start).min(end));
+        self.set_high_watermark(high_watermark.max(self.local_log_start_offset()).min(end));
         self.count_unsynced_tail();
         let offsets = [start, self.last_stable_offset(), self.high_watermark, end];
         assert!(
@@ -244,7 +246,7 @@ impl ManagedLog {
         self.high_watermark
     }
 
-    pub(crate) fn last_stable_offset(&self) -> Offset {
+    pub fn last_stable_offset(&self) -> Offset {
         self.last_stable_offset.max(self.log_start_offset())
     }
 

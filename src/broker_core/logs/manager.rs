@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use api::{FileOutcome, IoError, IoErrorKind};
 use base::{Instant, LogRateLimiter, Map, Offset, Random, SortedSet, Token, Uuid};
-use commitlog::{Case, Cases, FoundTimestamp, LogEvent, LogState, Ticket};
+use commitlog::{Case, Cases, FoundTimestamp, LogEvent, LogState, RestartPoint, Ticket};
 use intercom::{DiskSpace, LogPosition, LogSize, PartitionKey};
 use protocol::ErrorCode;
 use replica::OutOfRangeAction;
@@ -19,7 +19,7 @@ use super::log_set::LogSet;
 use super::managed_log::ManagedLog;
 use super::retention::Retention;
 use super::time_slices::{SEARCHES_MAX, Slice, SliceQueue};
-use super::truncations::{Truncation, Truncations};
+use super::truncations::{Extent, Truncation, Truncations};
 use super::write_back::WriteBack;
 use crate::context::Context;
 use crate::files::ReplicaStep;
@@ -44,6 +44,8 @@ pub enum LogUpdate {
     Truncated,
     /// Retention has advanced the log start offset.
     StartMoved,
+    /// The next segment can be copied to remote storage.
+    SegmentPrepared,
     /// Requests wait while a future replica replaces the log.
     Paused,
     Resumed,
@@ -150,7 +152,7 @@ impl LogManager {
     pub(crate) fn set_config(&mut self, key: PartitionKey, config: &Arc<PartitionConfig>) {
         let Some(token) = self.logs.find(key) else { return };
         for token in [token].into_iter().chain(self.futures.future_of(token)) {
-            self.logs[token].reconfigure(Arc::clone(config));
+            self.logs.reconfigure(token, Arc::clone(config));
             // A lower `flush.messages` can make a sync due.
             self.logs.schedule_flush(token);
         }
@@ -163,17 +165,33 @@ impl LogManager {
         token: Token,
         action: OutOfRangeAction,
     ) {
-        let (offset, fully) = match action {
+        let (offset, extent) = match action {
             OutOfRangeAction::Continue => return,
-            OutOfRangeAction::Truncate(offset) => (offset, false),
-            OutOfRangeAction::ResetTo(offset) => (offset, true),
+            OutOfRangeAction::Truncate(offset) => {
+                (self.logs[token].truncation_offset(offset), Extent::Tail)
+            }
+            OutOfRangeAction::ResetTo(offset) => (offset, Extent::Full),
         };
+        let fully = matches!(extent, Extent::Full);
+        let (partition, log_end) = (self.logs[token].partition(), self.logs[token].end_offset());
+        tracing::info!(%partition, %log_end, %offset, fully, "truncating to the leader's log");
+        self.start_truncation(cx, Truncation { token, offset, extent });
+    }
+
+    /// Replaces a log's records by those in remote storage. [`LogUpdate::Truncated`] follows.
+    pub(crate) fn restart_at(&mut self, cx: &mut Context<'_>, token: Token, point: RestartPoint) {
+        let (partition, log_end) = (self.logs[token].partition(), self.logs[token].end_offset());
+        let (log_start, offset) = (point.log_start(), point.offset());
+        tracing::info!(%partition, %log_end, %log_start, %offset, "restarting after remote records");
+        let extent = Extent::Restart(Box::new(point));
+        self.start_truncation(cx, Truncation { token, offset: log_start, extent });
+    }
+
+    fn start_truncation(&mut self, cx: &mut Context<'_>, truncation: Truncation) {
+        let Truncation { token, offset, .. } = truncation;
         // A future replica would keep the truncated records.
         self.futures.restart(cx, &mut self.logs, token);
         self.logs.set_loading(token, true);
-        let (partition, log_end) = (self.logs[token].partition(), self.logs[token].end_offset());
-        tracing::info!(%partition, %log_end, %offset, fully, "truncating to the leader's log");
-        let truncation = Truncation { token, offset, fully };
         if !self.logs[token].start_truncation(offset) {
             truncation.run(cx, &mut self.logs);
         } else if self.truncations.defer(truncation) {
@@ -287,7 +305,7 @@ impl LogManager {
         all.filter_map(|token| self.logs[token].position()).collect()
     }
 
-    pub(crate) fn sizes(&self) -> Vec<LogSize> {
+    pub fn sizes(&self) -> Vec<LogSize> {
         let size = |log: &ManagedLog, offset_lag, is_future| LogSize {
             key: log.key(),
             directory: log.directory(),
@@ -486,12 +504,10 @@ impl LogManager {
             LogEvent::TimestampFound { ticket, found } => {
                 return Some(LogUpdate::Searched(ticket, Ok(found)));
             }
-            LogEvent::SearchFailed { ticket, is_corrupt: true } => {
-                return Some(LogUpdate::Searched(ticket, Err(ErrorCode::CORRUPT_MESSAGE)));
+            LogEvent::SearchFailed { ticket, is_corrupt } => {
+                return Some(LogUpdate::Searched(ticket, Err(search_error(is_corrupt))));
             }
-            LogEvent::SearchFailed { ticket, is_corrupt: false } => {
-                return Some(LogUpdate::Searched(ticket, Err(ErrorCode::LEADER_NOT_AVAILABLE)));
-            }
+            LogEvent::SegmentPrepared => return Some(LogUpdate::SegmentPrepared),
             LogEvent::Truncated { .. } if log.is_truncating() => {
                 self.logs[token].on_truncated();
                 self.logs.set_loading(token, false);
@@ -635,6 +651,10 @@ impl LogManager {
             self.events.push(ReplicaEvent::AllClosed);
         }
     }
+}
+
+fn search_error(is_corrupt: bool) -> ErrorCode {
+    if is_corrupt { ErrorCode::CORRUPT_MESSAGE } else { ErrorCode::LEADER_NOT_AVAILABLE }
 }
 
 #[cfg(test)]

@@ -232,6 +232,16 @@ pub fn config(overrides: &[(&str, &str)]) -> PartitionConfig {
     PartitionConfig::new(&broker.topic_config(&pairs.collect()).unwrap(), &broker)
 }
 
+/// The config of a tiered topic whose closed segments have one batch and expire locally at once.
+pub fn tiered_config() -> PartitionConfig {
+    let mut config = config(&[]);
+    config.has_remote_storage = true;
+    config.log.segment_bytes = 100;
+    config.log.tiering =
+        commitlog::Tiering::Copying { local_retention_ms: None, local_retention_bytes: Some(1) };
+    config
+}
+
 pub fn new_log(index: i32, config: PartitionConfig) -> NewLog {
     NewLog {
         key: key(index),

@@ -4,25 +4,36 @@
 //! the new records below the old log start offset, and trust those below the old recovery point.
 
 use base::{Offset, Token};
+use commitlog::RestartPoint;
 
 use super::log_set::LogSet;
 use crate::context::Context;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Truncation {
     pub(super) token: Token,
     pub(super) offset: Offset,
-    /// Whether the log is emptied and restarts at the offset.
-    pub(super) fully: bool,
+    pub(super) extent: Extent,
+}
+
+#[derive(Debug)]
+pub(super) enum Extent {
+    /// The records from the offset on are removed.
+    Tail,
+    /// The log is emptied and restarts at the offset.
+    Full,
+    /// The log is emptied, and has remote records from the offset on.
+    Restart(Box<RestartPoint>),
 }
 
 impl Truncation {
     /// Does nothing if the log was deleted, closed or taken offline meanwhile.
     pub(super) fn run(self, cx: &mut Context<'_>, logs: &mut LogSet) {
         if logs.get(self.token).is_some_and(|log| log.is_open()) {
-            logs.run(cx, self.token, |log, now, effects, events| match self.fully {
-                true => log.truncate_fully_and_start_at(now, self.offset, effects, events),
-                false => log.truncate_to(now, self.offset, effects, events),
+            logs.run(cx, self.token, |log, now, effects, events| match self.extent {
+                Extent::Full => log.truncate_fully_and_start_at(now, self.offset, effects, events),
+                Extent::Restart(point) => log.restart_at(now, *point, effects, events),
+                Extent::Tail => log.truncate_to(now, self.offset, effects, events),
             });
         }
     }

@@ -30,6 +30,10 @@ pub trait FollowerLogs {
         data: &LeaderData,
     ) -> Result<(), String>;
 
+    /// Has a tiered log continue after the remote records. Returns whether that is attempted.
+    /// Unless it `is_required`, it is only for an empty log that skips copied records (KIP-1023).
+    fn request_rebuild(&mut self, key: PartitionKey, is_required: bool) -> bool;
+
     /// `position` is outside the leader's log, whose start and end offsets are `range`.
     fn on_out_of_range(
         &mut self,

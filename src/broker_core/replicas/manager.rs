@@ -2,6 +2,7 @@
 
 mod following;
 mod leading;
+mod tier_logs;
 
 use std::sync::Arc;
 
@@ -34,6 +35,7 @@ use super::produce_purgatory::{PartState, ProducePurgatory};
 use super::read::Reader;
 use super::share_feed::{ShareFeed, ShareLogs};
 use super::subscriptions::{SubscriptionId, Subscriptions};
+use super::tier_feed::TierFeed;
 use super::verifier::{Verification, Verifier};
 use crate::context::Context;
 use crate::files::ReplicaStep;
@@ -41,6 +43,8 @@ use crate::logs::{LogManager, LogSet, LogUpdate, NewLog, PartitionConfig, Replic
 use crate::mail::Requester;
 use crate::setup::Setup;
 use crate::topics::OFFSETS_TOPIC;
+
+pub use tier_logs::TierLogs;
 
 /// The partitions of a shard. Every method applies the log updates that it causes before it
 /// returns.
@@ -62,6 +66,7 @@ pub struct ReplicaManager {
     followers: Followers,
     feed: CoordinatorFeed,
     share_feed: ShareFeed,
+    tier_feed: TierFeed,
     census: Census,
     /// Scratch buffers, empty between calls.
     positions: Vec<FetchPartition>,
@@ -88,6 +93,7 @@ impl ReplicaManager {
             followers: Followers::default(),
             feed: CoordinatorFeed::default(),
             share_feed: ShareFeed::default(),
+            tier_feed: TierFeed::default(),
             census: Census::default(),
             positions: Vec::new(),
             completed: Vec::new(),
@@ -431,6 +437,7 @@ impl ReplicaManager {
             return;
         }
         self.subscriptions.wake_log(&mut self.partitions, token);
+        self.tier_feed.wake(&self.storage.logs()[token]);
         if self.partitions[token].is_follower() {
             self.storage.report(ReplicaEvent::FollowerChanged(self.logs()[token].key()));
         }
@@ -474,7 +481,7 @@ impl ReplicaManager {
                 self.operations.fail_searches(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
                 self.resume(cx, token);
             }
-            LogUpdate::StartMoved => {}
+            LogUpdate::StartMoved | LogUpdate::SegmentPrepared => {}
             LogUpdate::Paused => self.appender.suspend(logs, token),
             LogUpdate::Resumed => {
                 self.feed.publish(token, PartitionEvent::Ready);
@@ -631,6 +638,7 @@ impl ReplicaManager {
         let (log, partition) = (&mut self.storage.logs_mut()[token], &mut self.partitions[token]);
         let before = (partition.leader_epoch(), log.high_watermark());
         partition.update(cx, log, state);
+        self.tier_feed.wake(log);
         if before != (partition.leader_epoch(), log.high_watermark()) {
             self.fetches.wake_log(token);
         }
@@ -661,7 +669,15 @@ impl ReplicaManager {
     }
 
     pub fn set_config(&mut self, key: PartitionKey, config: &Arc<PartitionConfig>) {
+        let Some(token) = self.logs().find(key) else { return };
+        let start = self.logs()[token].log_start_offset();
+        self.tier_feed.wake(&self.storage.logs()[token]);
         self.storage.set_config(key, config);
+        self.tier_feed.wake(&self.storage.logs()[token]);
+        if self.logs()[token].log_start_offset() != start {
+            self.notify_sessions(token, LogUpdate::StartMoved);
+            self.wake_fetches(token);
+        }
     }
 
     pub fn contains(&self, key: PartitionKey) -> bool {

@@ -27,6 +27,7 @@ mod share_feed;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
+mod tier_feed;
 mod validation;
 mod verifier;
 
@@ -34,8 +35,9 @@ pub use append_backlog::APPENDS_PER_TURN;
 pub use coordinator_feed::{CoordinatorLog, LoadRead, PartitionEvent};
 pub use follower_logs::FollowerLogs;
 pub use guards::VerificationGuard;
-pub use manager::ReplicaManager;
+pub use manager::{ReplicaManager, TierLogs};
 pub use share_feed::ShareLogs;
+pub use tier_feed::{RebuildRequest, TierReplica};
 pub use verifier::Verification;
 
 /// Requests that each purgatory holds. The home shards' memory budgets keep the number far lower.

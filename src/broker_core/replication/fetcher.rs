@@ -208,6 +208,9 @@ impl ReplicaFetcher {
             return match (result.ok().as_ref().and_then(wire::listed_offset), lookup.end) {
                 (None, _) => self.back_off(cx.now.mono, lookup.key),
                 (end, None) => self.look_up(cx, client, broker, RangeLookup { end, ..lookup }),
+                (Some(start), _)
+                    if start > lookup.position.offset
+                        && logs.request_rebuild(lookup.key, false) => {}
                 (Some(start), Some(end)) => {
                     self.delay(lookup.key, Instant::ZERO);
                     logs.on_out_of_range(cx, lookup.key, lookup.position, (start, end));
@@ -290,6 +293,7 @@ impl ReplicaFetcher {
             ErrorCode::OFFSET_OUT_OF_RANGE => {
                 self.look_up(cx, client, broker, RangeLookup { key, position, end: None });
             }
+            ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE if logs.request_rebuild(key, true) => {}
             error if wire::is_metadata_error(error) => {
                 tracing::debug!(leader = %broker, ?key, ?error, "partition fetch failed");
                 let backoff = (2 * last_backoff).max(METADATA_BACKOFF_MIN).min(self.backoff);
@@ -310,7 +314,7 @@ impl ReplicaFetcher {
     ) {
         let timestamp = match lookup.end {
             None => wire::LATEST_TIMESTAMP,
-            Some(_) => wire::EARLIEST_LOCAL_TIMESTAMP,
+            Some(_) => wire::EARLIEST_TIMESTAMP,
         };
         let partition = (cx.topic_name(lookup.key.topic).unwrap_or_default(), lookup.key.partition);
         let epoch = lookup.position.leader_epoch;
@@ -396,6 +400,7 @@ mod tests {
         is_flushing: bool,
         is_behind: bool,
         fetched: usize,
+        rebuilds: usize,
         leader_range: Option<(Offset, Offset)>,
     }
 
@@ -427,6 +432,11 @@ mod tests {
             self.is_flushing = true;
             self.fetched += 1;
             Ok(())
+        }
+
+        fn request_rebuild(&mut self, _: PartitionKey, is_required: bool) -> bool {
+            self.rebuilds += usize::from(is_required);
+            is_required
         }
 
         fn on_out_of_range(
@@ -627,7 +637,7 @@ mod tests {
     fn an_offset_out_of_range_looks_up_both_ends_of_the_leaders_log() {
         let mut harness = Harness::new(1);
         harness.serve_fetch(ErrorCode::OFFSET_OUT_OF_RANGE);
-        for (timestamp, offset) in [(-1, 90), (-4, 10)] {
+        for (timestamp, offset) in [(-1, 90), (-2, 10)] {
             let sent = harness.turn().remove(0);
             let request: ListOffsetsRequest = sent.body();
             assert_eq!(request.topics[0].partitions[0].timestamp, timestamp);
@@ -638,6 +648,17 @@ mod tests {
         }
         harness.turn();
         assert_eq!(harness.logs.leader_range, Some((Offset(10), Offset(90))));
+    }
+
+    #[test]
+    fn an_offset_in_remote_storage_asks_for_a_rebuild_after_each_backoff() {
+        let mut harness = Harness::new(1);
+        for attempt in 1..=2 {
+            harness.serve_fetch(ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
+            assert!(harness.turn().is_empty());
+            assert_eq!(harness.logs.rebuilds, attempt);
+            harness.fixture.advance(Duration::from_secs(1));
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use intercom::PartitionKey;
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{ListOffsetsRequest, ListOffsetsResponse};
 
-use super::wire::EARLIEST_LOCAL_TIMESTAMP;
+use super::wire::EARLIEST_TIMESTAMP;
 use crate::context::Context;
 use crate::inter_broker::{Channel, Completion, InterBrokerClient};
 use crate::replicas::ReplicaManager;
@@ -99,7 +99,7 @@ fn request(cx: &Context<'_>, polled: &Polled) -> ListOffsetsRequest {
         let partition = ListOffsetsPartition {
             partition_index: key.partition.0,
             current_leader_epoch: leader_epoch.0,
-            timestamp: EARLIEST_LOCAL_TIMESTAMP,
+            timestamp: EARLIEST_TIMESTAMP,
             ..ListOffsetsPartition::default()
         };
         match topics.last_mut().filter(|topic| &*topic.name == name) {

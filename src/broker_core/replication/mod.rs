@@ -13,3 +13,4 @@ pub use alter_partition::{AlterPartitionManager, IsrOutcome};
 pub use fetcher::ReplicaFetcher;
 pub use log_starts::LogStartPoller;
 pub use resignations::Resignations;
+pub use wire::{list_offsets_request, listed_offset};

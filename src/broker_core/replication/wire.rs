@@ -10,8 +10,8 @@ use crate::setup::Setup;
 
 /// The ListOffsets timestamp that gives a follower the log end offset.
 pub(super) const LATEST_TIMESTAMP: i64 = -1;
-/// The ListOffsets timestamp of the local log start offset.
-pub(super) const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
+/// The ListOffsets timestamp of the log start offset, which may be in remote storage.
+pub(super) const EARLIEST_TIMESTAMP: i64 = -2;
 
 pub(super) fn fetch_request<'a>(
     setup: &Setup,
@@ -53,7 +53,8 @@ pub(super) fn is_metadata_error(error: ErrorCode) -> bool {
     )
 }
 
-pub(super) fn list_offsets_request(
+/// Asks for one offset as a follower.
+pub fn list_offsets_request(
     replica: NodeId,
     (topic, partition): (&str, PartitionIndex),
     leader_epoch: LeaderEpoch,
@@ -70,7 +71,7 @@ pub(super) fn list_offsets_request(
 }
 
 /// The only offset of a ListOffsets response; none on any error.
-pub(super) fn listed_offset(response: &PeerResponse) -> Option<Offset> {
+pub fn listed_offset(response: &PeerResponse) -> Option<Offset> {
     let response = response.decode::<ListOffsetsRequest>().ok()?;
     let partition = response.topics.first()?.partitions.first()?;
     (!partition.error_code.is_error()).then_some(Offset(partition.offset))

@@ -123,6 +123,11 @@ impl MetadataPublisher {
         self.has_work
     }
 
+    /// Whether the replicas reflect all metadata that an earlier process can have seen.
+    pub fn has_registered(&self) -> bool {
+        self.has_registered
+    }
+
     pub fn applied_offset(&self) -> Offset {
         self.applied_offset
     }

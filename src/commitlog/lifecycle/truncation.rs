@@ -3,11 +3,15 @@
 //! Segments are deleted newest first, each durably before the next, and only then is the last
 //! remaining one truncated. A power loss therefore leaves no gap, and cannot bring old batches back
 //! after new ones.
+//!
+//! A log with remote records keeps its first segment, because nothing else records where they end.
+//! If no batch of it remains, an empty file atomically replaces it.
 
-use api::FileEffect;
+use api::{FileEffect, FileRef};
 use base::{Duration, Now, Offset};
 
 use crate::deleter::SegmentDeleter;
+use crate::names;
 use crate::searcher::Searcher;
 use crate::segment::{Segment, mark_file_deleted};
 use crate::segments::Segments;
@@ -51,6 +55,10 @@ enum Stage {
     RecreatingSegment {
         outstanding: usize,
     },
+    /// The empty file that replaces the first segment is created and synced.
+    CreatingReplacement {
+        outstanding: usize,
+    },
     TruncatingSegment,
     SyncingSegment,
 }
@@ -79,6 +87,11 @@ impl TruncationTarget {
                 Err(_) => whole(containing),
             }
         };
+        let first = segments[0].base;
+        if keep == 0 && !self.is_full && segments.log_start_offset() < first && first <= self.offset
+        {
+            return Some(TruncationPlan { offset: first, keep: 1, position: 0 });
+        }
         Some(TruncationPlan { offset, keep, position })
     }
 }
@@ -107,7 +120,9 @@ impl Truncation {
         out: &mut LogEffects,
     ) -> bool {
         match &mut self.stage {
-            Stage::RenamingFiles { outstanding } | Stage::RecreatingSegment { outstanding }
+            Stage::RenamingFiles { outstanding }
+            | Stage::RecreatingSegment { outstanding }
+            | Stage::CreatingReplacement { outstanding }
                 if *outstanding > 1 =>
             {
                 *outstanding -= 1;
@@ -132,6 +147,23 @@ impl Truncation {
                 self.stage = Stage::RecreatingSegment { outstanding };
                 segments.push(segment);
             }
+            Stage::SyncingRenames
+                if self.position == 0 && segments.last().is_some_and(|it| it.bytes > 0) =>
+            {
+                let file = replacement(segments);
+                out.push(FileEffect::Truncate { token: STEP, file: file.clone(), length: 0 });
+                out.push(FileEffect::Sync { token: STEP, file });
+                self.stage = Stage::CreatingReplacement { outstanding: 2 };
+            }
+            Stage::CreatingReplacement { .. } => {
+                let empty =
+                    Segment::empty(segments.directory(), segments.active().base, now.wall_ms);
+                let (from, to) =
+                    (replacement(segments).path().to_path_buf(), empty.log.path().to_path_buf());
+                std::mem::replace(segments.active_mut(), empty).log.revoke();
+                out.push(FileEffect::Rename { token: STEP, from, to, files: Vec::new() });
+                self.stage = Stage::RecreatingSegment { outstanding: 1 };
+            }
             Stage::SyncingRenames if !segments.is_empty() => {
                 segments.active_mut().bytes = self.position;
                 let (file, length) = (segments.active().log.clone(), u64::from(self.position));
@@ -146,4 +178,9 @@ impl Truncation {
         }
         false
     }
+}
+
+/// Recovery, also Kafka's, removes a leftover of this name.
+fn replacement(segments: &Segments) -> FileRef {
+    segments.file(segments.len() - 1, &[names::LOG, names::CLEANED].concat())
 }

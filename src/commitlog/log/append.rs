@@ -186,6 +186,7 @@ impl Log {
         out: &mut LogEffects,
     ) -> Handled {
         self.appender.on_file_created();
+        self.was_creation_refused |= result.is_err();
         // Missing index files are harmless, and a write reports a full disk by itself.
         result.or_else(|it| if it.kind == IoErrorKind::NoSpace { Ok(()) } else { Err(it) })?;
         self.seal_next(out);
@@ -433,7 +434,7 @@ impl Log {
     pub(super) fn write_epochs(&mut self, now: Now, out: &mut LogEffects) {
         if self.epochs.needs_write()
             && self.retry_at.is_none_or(|at| at <= now.mono)
-            && self.state() != LogState::Deleting
+            && !matches!(self.state(), LogState::Opening | LogState::Deleting)
             && !self.lifecycle.is_renaming()
         {
             self.epochs.write(self.segments.directory(), out);

@@ -11,6 +11,8 @@ use api::FileRef;
 use base::{Now, Offset};
 
 use super::Log;
+use crate::names;
+use crate::restart::{RestartPoint, SnapshotSource};
 use crate::searcher::ReadError;
 use crate::segments::total_bytes;
 use crate::step::LogEffects;
@@ -53,6 +55,17 @@ impl Log {
     pub fn copy_start(&self) -> (CopyPosition, Offset) {
         let segment = self.segments.first().expect("an open log has a segment").base;
         (CopyPosition { segment, position: 0 }, segment)
+    }
+
+    /// The state at the first segment, if earlier records are in remote storage.
+    pub fn remote_origin(&self) -> Option<RestartPoint> {
+        let (log_start, offset) = (self.log_start_offset(), self.copy_start().1);
+        (log_start < offset).then(|| RestartPoint {
+            log_start,
+            offset,
+            epochs: self.epochs.below(offset),
+            snapshot: SnapshotSource::File(self.segments.file(0, names::SNAPSHOT)),
+        })
     }
 
     /// The position at which a copy that ends at `offset` continues. After `None`, retry on
@@ -134,9 +147,12 @@ impl Log {
     /// # Panics
     /// If the two logs have different offsets.
     pub fn promote(&mut self, now: Now, old: &mut Log, out: &mut LogEffects) {
+        // If tiering was disabled during the renames, each log starts at its own first segment.
+        self.set_log_start(self.log_start_offset().max(old.log_start_offset()));
         let offsets = |log: &Log| (log.log_start_offset(), log.end_offset());
         assert_eq!(offsets(self), offsets(old), "{}: the copy is complete", self.partition());
         self.epochs.replace(&old.epochs);
+        self.highest_remote = old.highest_remote;
         let snapshot_end = self.producers.snapshot_end();
         self.producers = std::mem::take(&mut old.producers);
         self.producers.set_snapshot_end(snapshot_end);
@@ -164,6 +180,7 @@ impl Log {
             && self.sealer.oldest().is_none()
             && self.epochs.is_persisted()
             && self.cleaner.is_idle()
+            && self.uploads.is_idle()
             && self.deleter.is_idle()
             && !self.has_deferred_deletion()
     }

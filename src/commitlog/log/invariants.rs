@@ -7,11 +7,11 @@ impl Log {
     /// After a write, a sync, a roll, a seal, a swap or a move of the log start offset.
     pub(super) fn assert_offsets(&self) {
         let (partition, start, end) =
-            (self.partition(), self.log_start_offset(), self.end_offset());
+            (self.partition(), self.local_log_start_offset(), self.end_offset());
         let (first, active) = (self.segments[0].base, self.segments.active().base);
         let (flushed, written) = (self.flushed_end_offset(), self.written_end_offset());
         assert!(
-            [first, start, written, end].is_sorted(),
+            [first.max(self.log_start_offset()), start, written, end].is_sorted(),
             "{partition}: first segment {first}, log start {start}, written {written}, end {end}"
         );
         assert!(flushed <= written, "{partition}: synced to {flushed}, written to {written}");

@@ -6,7 +6,7 @@ use base::{Instant, Now, Offset};
 use super::{Handled, Log};
 use crate::cleaner::{Cleanable, Cleaner, CleanerContext, CleanerError, CleaningLimits};
 use crate::lifecycle::{Deletion, LogState};
-use crate::retention;
+use crate::retention::{self, Limits};
 use crate::step::{LogEffects, LogEvent, ignore_missing};
 
 /// An offset that the log does not hold (OFFSET_OUT_OF_RANGE).
@@ -122,23 +122,25 @@ impl Log {
         out: &mut LogEffects,
         events: &mut Vec<LogEvent>,
     ) {
-        if !self.lifecycle.is_idle() {
+        if !self.lifecycle.is_idle() || self.awaits_tiering_config() {
             return;
         }
         self.delete_segments_below_start(now, out);
         let (end, count) = (self.end_offset(), self.segments.len());
-        let can_roll = self.appender.is_idle() && self.segments.active().bytes > 0;
+        let can_roll = self.can_roll();
         if self.needs_space && self.log_start_offset() == end && can_roll {
             // Only a sealed segment can be deleted.
             return self.roll_empty(now, end, out);
         }
-        if !self.config.delete_by_retention
-            || (self.config.retention_ms.is_some()
-                && !self.searcher.load_timestamps(&self.segments, 0..count - 1, out))
+        let Some(limits) = Limits::of(&self.config) else { return };
+        if limits.ms.is_some() && !self.searcher.load_timestamps(&self.segments, 0..count - 1, out)
         {
             return;
         }
-        let expired = retention::expired_count(now, &self.segments, &self.config);
+        if self.copies_segments() {
+            return self.apply_local_retention(now, limits, up_to, out);
+        }
+        let expired = retention::expired_count(now, &self.segments, limits);
         if expired == count && can_roll && up_to >= end {
             self.roll_empty(now, end, out);
         }
@@ -162,14 +164,22 @@ impl Log {
         }
     }
 
-    fn raise_log_start(&mut self, now: Now, offset: Offset, out: &mut LogEffects) {
+    pub(super) fn can_roll(&self) -> bool {
+        self.appender.is_idle() && self.segments.active().bytes > 0
+    }
+
+    pub(super) fn set_log_start(&mut self, offset: Offset) {
         self.segments.set_log_start_offset(offset);
         self.epochs.truncate_from_start(offset);
+    }
+
+    fn raise_log_start(&mut self, now: Now, offset: Offset, out: &mut LogEffects) {
+        self.set_log_start(offset);
         self.delete_segments_below_start(now, out);
         self.assert_offsets();
     }
 
-    /// Deletes the oldest segment if it is sealed and below the log start offset. The end of that
+    /// Deletes the oldest segment if it is sealed and below the local log start. The end of that
     /// deletion, of a seal and of a cleaning round each call this again.
     pub(super) fn delete_segments_below_start(&mut self, now: Now, out: &mut LogEffects) {
         if self.lifecycle.is_idle()
@@ -188,7 +198,7 @@ impl Log {
     }
 
     fn is_below_start(&self, index: usize) -> bool {
-        self.segments.get(index + 1).is_some_and(|next| next.base <= self.log_start_offset())
+        self.segments.get(index + 1).is_some_and(|next| next.base <= self.local_log_start_offset())
     }
 
     pub(super) fn on_marked_deleted(
@@ -263,7 +273,8 @@ impl Log {
         up_to: Offset,
         out: &mut LogEffects,
     ) -> Option<Cleanable> {
-        if !self.config.compact || !self.lifecycle.is_idle() || self.is_cleaning() {
+        let is_compacted = self.config.compact && !self.awaits_tiering_config();
+        if !is_compacted || !self.lifecycle.is_idle() || self.is_cleaning() {
             return None;
         }
         let (cleaner, mut cx) = self.cleaner();

@@ -12,6 +12,7 @@ use crate::lifecycle::{
 use crate::names;
 use crate::recovery::{Progress, Recovered, Recovery};
 use crate::recovery_case::Case;
+use crate::restart::RestartPoint;
 use crate::searcher::Searcher;
 use crate::step::{LogEffects, LogEvent, ignore_missing};
 use crate::syncer::Syncer;
@@ -134,6 +135,8 @@ impl Log {
             self.appender.assume_preallocated();
         }
         self.cleaner.truncate_to(end_offset);
+        self.apply_tiering_config();
+        let log_start_offset = self.log_start_offset();
         match is_reload {
             true => LogEvent::Truncated { end_offset },
             false => LogEvent::Opened { log_start_offset, end_offset, cases },
@@ -149,9 +152,19 @@ impl Log {
         containing.map_or(offset, |segment| segment.base.min(offset))
     }
 
+    /// Where a truncation to `offset` ends. The producer state at a remote offset is unknown, so
+    /// the log then returns to its start, from where a follower is rebuilt.
+    pub fn truncation_offset(&self, offset: Offset) -> Offset {
+        match offset < self.local_log_start_offset() {
+            true => offset.min(self.log_start_offset()),
+            false => offset,
+        }
+    }
+
     /// Removes the records from `offset` on, and lowers the log start offset to it if necessary.
-    /// Appends are rejected until [`LogEvent::Truncated`]. Checkpoints above `offset` must be
-    /// lowered first, or a crash would apply them to the new records.
+    /// Appends are rejected until [`LogEvent::Truncated`]. Checkpoints above
+    /// [`Log::truncation_offset`] must be lowered first, or a crash would apply them to the new
+    /// records.
     ///
     /// # Panics
     /// If the log is not open, or is being truncated or renamed.
@@ -162,6 +175,7 @@ impl Log {
         out: &mut LogEffects,
         events: &mut Vec<LogEvent>,
     ) {
+        let offset = self.truncation_offset(offset);
         self.lifecycle.apply(Input::Truncate(TruncationTarget { offset, is_full: false }));
         self.advance_lifecycle(now, out, events);
     }
@@ -177,6 +191,20 @@ impl Log {
     ) {
         self.lifecycle.apply(Input::Truncate(TruncationTarget { offset, is_full: true }));
         self.advance_lifecycle(now, out, events);
+    }
+
+    /// Like [`Log::truncate_fully_and_start_at`] with the log start offset of `point`, but the log
+    /// then continues at its offset. After a crash it has all of that state or none.
+    pub fn restart_at(
+        &mut self,
+        now: Now,
+        point: RestartPoint,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        let start = point.log_start;
+        self.restart = Some(Box::new(point));
+        self.truncate_fully_and_start_at(now, start, out, events);
     }
 
     /// Starts the truncation once everything is written and sealed, and its position is known.
@@ -213,7 +241,12 @@ impl Log {
         let (offset, from) = (plan.offset, if is_full { Offset(0) } else { plan.offset });
         self.searcher = Searcher::default();
         self.tail.clear();
-        self.epochs.truncate_from_end(from);
+        self.uploads.cancel();
+        self.highest_remote = None;
+        match &self.restart {
+            Some(point) => self.epochs.replace(&point.epochs),
+            None => self.epochs.truncate_from_end(from),
+        }
         self.aborted.truncate_from_end(from);
         self.cleaner.truncate_to(offset);
         self.syncer.truncate_to(offset);
@@ -261,7 +294,8 @@ impl Log {
             renames_strays: false,
             config: self.config.clone(),
         };
-        self.lifecycle.apply(Input::Reload(Box::new(Recovery::reload(params, found, out))));
+        let recovery = Recovery::reload(params, found, self.restart.take(), out);
+        self.lifecycle.apply(Input::Reload(Box::new(recovery)));
     }
 }
 

@@ -29,7 +29,8 @@ impl Log {
         if !matches!(self.state(), LogState::Open | LogState::Closing) {
             return Err(ReadError::NotOpen);
         }
-        let (log_start_offset, end_offset) = (self.log_start_offset(), self.written_end_offset());
+        let (log_start_offset, end_offset) =
+            (self.local_log_start_offset(), self.written_end_offset());
         let request = ReadRequest { up_to: request.up_to.min(end_offset), ..request };
         let ReadRequest { offset, up_to, bytes_max, at_least_one } = request;
         if offset < log_start_offset || offset > end_offset {

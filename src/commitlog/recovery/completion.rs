@@ -42,20 +42,22 @@ impl Recovery {
                 );
                 self.note(Case::SegmentMissing, detail);
             }
-            let mut segment = Segment::empty(&self.params.directory, start, now.wall_ms);
+            let base = self.restart.as_ref().map_or(start, |point| point.offset);
+            let mut segment = Segment::empty(&self.params.directory, base, now.wall_ms);
             outstanding += segment.create_files(&self.params.directory, STEP, out);
             if let Some(parent) = self.params.directory.parent() {
                 let directory = parent.to_path_buf();
                 out.push(FileEffect::SyncDirectory { token: STEP, directory });
                 outstanding += 1;
             }
+            self.must_sync_directory |= self.restart.is_some();
             self.segments.push(segment);
-            self.last = Last { end: start, ..Last::default() };
+            self.last = Last { end: base, ..Last::default() };
         }
         outstanding += self.write_aborted(out);
         outstanding += self.remove_snapshots(out);
         outstanding += self.sync_recovered(out);
-        let log_start = start.max(self.segments[0].base);
+        let log_start = if self.may_be_tiered() { start } else { start.max(self.segments[0].base) };
         self.found.log_start_offset = log_start;
         let end = self.last.end;
         if self.epochs.truncate_from_end(end.plus(1)) {
@@ -180,7 +182,11 @@ impl Recovery {
         let Some(first) = self.segments.first().map(|first| first.base) else { return };
         let Checkpoints { clean_shutdown, recovery_point, log_start_offset, .. } = self.found;
         // Kafka checkpoints no start offset for a log from which nothing was deleted.
-        if clean_shutdown && log_start_offset.0 > 0 && first > log_start_offset {
+        if clean_shutdown
+            && log_start_offset.0 > 0
+            && first > log_start_offset
+            && !self.may_be_tiered()
+        {
             let detail = format_args!("records from {log_start_offset} up to {first} are missing");
             self.note(Case::StartMissing, detail);
         }

@@ -11,11 +11,9 @@ use base::{Now, Offset};
 use super::{Out, Progress, Recovery, STEP, Stage, found_bytes};
 use crate::atomic_file::AtomicFile;
 use crate::names;
+use crate::producers::SNAPSHOT_BYTES_MAX;
 use crate::recovery_case::Case;
 use crate::scan::Scanner;
-
-/// The largest snapshot that is loaded, in bytes: more than a million producers.
-const SNAPSHOT_BYTES_MAX: u32 = 64 << 20;
 
 #[derive(Debug)]
 pub(super) enum ProducersStage {
@@ -60,12 +58,16 @@ impl Recovery {
     /// Loads the initial state, then the segments.
     pub(super) fn begin_producers(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
         let first = self.waiting.front().map_or(Offset(0), |files| files.base);
+        if let Some(message) = self.find_remote_start(first) {
+            return Ok(Progress::Unreadable(message));
+        }
         let is_clean = self.found.clean_shutdown;
         let skips = is_clean && !self.is_reload() && self.rebuild.found.is_empty();
         if skips && !self.waiting.is_empty() {
             self.note(Case::ProducersUnknown, format_args!("no producer snapshot"));
         }
-        self.rebuild.begin(self.found.log_start_offset.max(first), skips);
+        let start = self.found.log_start_offset;
+        self.rebuild.begin(start.max(first), self.may_be_tiered() && start < first, skips);
         self.recovers_from = self.first_unflushed();
         let up_to = if is_clean { Offset(i64::MAX) } else { self.recovers_from };
         self.load_snapshot(now, up_to, Resume::Segments, out)
@@ -74,6 +76,9 @@ impl Recovery {
     /// Runs after the last segment, and replays the batches that the state still lacks.
     pub(super) fn end_producers(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
         let (start, end) = (self.found.log_start_offset, self.last.end);
+        if self.segments.is_empty() && self.restart.is_some() {
+            return Ok(self.begin_restart(out));
+        }
         if self.segments.is_empty() || end < start {
             self.rebuild.restart(start);
             return self.end(now, out);

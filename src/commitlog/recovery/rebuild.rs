@@ -34,10 +34,11 @@ pub(super) struct Rebuild {
 }
 
 impl Rebuild {
-    /// Discards the snapshots that are not above the log start offset `start`.
-    pub(super) fn begin(&mut self, start: Offset, is_skipped: bool) {
+    /// Discards the snapshots that are not above the local log start offset `start`. The one there
+    /// stays if it describes remote records.
+    pub(super) fn begin(&mut self, start: Offset, has_remote_part: bool, is_skipped: bool) {
         self.is_skipped = is_skipped;
-        let above = self.found.split_off(&start.plus(1));
+        let above = self.found.split_off(&if has_remote_part { start } else { start.plus(1) });
         self.bad.extend(std::mem::replace(&mut self.found, above));
         self.restart(start);
     }

@@ -266,11 +266,13 @@ impl FutureReplicas {
             partition: log.partition().clone(),
             topic_id: key.topic,
             renames_strays: false,
-            config: config.log.clone(),
+            config: logs.log_config(&config, log.partition()),
         };
         let manage = |log| ManagedLog::new(log, key, target, config, stored);
         let future = if let StoredLog::Existing(checkpoints, _) = stored {
             logs.insert(cx, |effects| manage(Log::open(params, checkpoints, effects)))
+        } else if let Some(origin) = log.is_open().then(|| log.remote_origin()).flatten() {
+            logs.insert(cx, |effects| manage(Log::create_from(params, origin, effects)))
         } else {
             // A log that is being truncated may have no segment. `LogPair::prepare` checks this.
             let start = if log.is_open() { log.copy_start().1 } else { log.log_start_offset() };

@@ -51,6 +51,7 @@ impl LogPair {
         let epoch_end = epoch_end.filter(|offset| offset.0 >= 0).unwrap_or(end);
         let common = end.min(epoch_end).min(source.written_end_offset());
         let is_contiguous = future.log_start_offset() <= source.log_start_offset()
+            && future.local_log_start_offset() <= source.local_log_start_offset()
             && common >= source.copy_start().1;
         Some(match is_contiguous {
             true if common == end => Reusable::All,

@@ -2,7 +2,7 @@ use base::{Offset, Token, Uuid};
 use commitlog::Durability;
 
 use crate::logs::ReplicaEvent;
-use crate::logs::testing::{TestLogs, config, key};
+use crate::logs::testing::{TestLogs, config, key, tiered_config};
 
 fn request(test: &mut TestLogs, target: u16) {
     test.manager.take_events();
@@ -36,6 +36,23 @@ fn the_future_replaces_the_log_only_after_the_assignment() {
     assert_eq!(test.manager.settled_directory(key(0)), Some(1));
     let log = &test.manager.logs()[token];
     assert_eq!((log.flushed_end_offset(), log.is_loading()), (Offset(2), false));
+}
+
+#[test]
+fn a_moved_log_keeps_its_remote_records() {
+    let mut test = TestLogs::new();
+    let token = test.open(0, tiered_config());
+    (0..4).for_each(|_| test.commit(token));
+    test.manager.logs_mut()[token].set_highest_remote_offset(Some(Offset(1)));
+    test.manager.apply_retention();
+    test.manager.on_time(&mut test.shard.cx());
+    test.settle();
+    request(&mut test, 1);
+    assign(&mut test, 1);
+    assert_eq!(test.manager.settled_directory(key(0)), Some(1));
+    let log = &test.manager.logs()[token];
+    assert_eq!((log.log_start_offset(), log.local_log_start_offset()), (Offset(0), Offset(2)));
+    assert_eq!(log.highest_remote_offset(), Some(Offset(1)));
 }
 
 #[test]

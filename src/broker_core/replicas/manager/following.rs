@@ -48,6 +48,15 @@ impl FollowerLogs for ReplicaManager {
         Ok(())
     }
 
+    fn request_rebuild(&mut self, key: PartitionKey, is_required: bool) -> bool {
+        let is_due = self.rebuild_request(key).is_some_and(|it| is_required || it.skips_copied);
+        if is_due {
+            self.tier_feed.rebuilds.push(key);
+            self.tier_feed.has_new_rebuilds = true;
+        }
+        is_due
+    }
+
     fn on_out_of_range(
         &mut self,
         cx: &mut Context<'_>,

@@ -2,6 +2,7 @@
 
 mod flushes;
 mod sessions;
+mod tier_logs;
 mod transactions;
 
 use api::IoErrorKind;

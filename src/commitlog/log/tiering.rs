@@ -1,0 +1,246 @@
+//! The local side of tiered storage (KIP-405): the segments to copy, and local retention.
+//!
+//! The records from the log start offset up to the local log start offset are only in remote
+//! storage. The log keeps their leader epochs, and the producer snapshot at its first segment.
+
+use api::{FileRef, FileSlice, IoResult, Part, SegmentDescription, SegmentUpload};
+use base::{LeaderEpoch, NodeId, Now, Offset};
+use bytes::Bytes;
+
+use super::{Handled, Log};
+use crate::config::Tiering;
+use crate::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
+use crate::retention::{self, Limits};
+use crate::segments::total_bytes;
+use crate::step::{LogEffects, LogEvent};
+use crate::{aborted, checkpoint_format, names};
+
+/// The result of [`Log::next_segment`].
+#[derive(Debug)]
+pub enum NextSegment {
+    /// No segment can be copied now.
+    None,
+    /// Ask again after [`LogEvent::SegmentPrepared`].
+    Loading,
+    /// This segment is next.
+    Ready(Box<ClosedSegment>),
+}
+
+/// A sealed segment, with everything that its copy consists of.
+#[derive(Debug)]
+pub struct ClosedSegment {
+    /// Its base offset.
+    pub base: Offset,
+    /// The size of its batches. Compaction can have left none.
+    pub bytes: u32,
+    /// The size of the later segments.
+    pub bytes_after: u64,
+    /// Its content. The paths of the indexes can be reused after a truncation.
+    pub upload: SegmentUpload,
+}
+
+/// Offsets.
+impl Log {
+    /// Whether the topic uses remote storage, even if only for reads.
+    pub fn is_tiered(&self) -> bool {
+        self.config.tiering.is_enabled()
+    }
+
+    /// Whether the topic is tiered and `remote.log.copy.disable` is off.
+    pub fn copies_segments(&self) -> bool {
+        matches!(self.config.tiering, Tiering::Copying { .. })
+    }
+
+    /// The first offset that [`Log::read`] serves.
+    pub fn local_log_start_offset(&self) -> Offset {
+        self.segments.local_log_start_offset()
+    }
+
+    /// Whether the record at `offset` has to be read from remote storage.
+    pub fn is_remote(&self, offset: Offset) -> bool {
+        self.is_tiered()
+            && (self.log_start_offset()..self.local_log_start_offset()).contains(&offset)
+    }
+
+    /// The last offset that is known to be in remote storage.
+    pub fn highest_remote_offset(&self) -> Option<Offset> {
+        self.highest_remote
+    }
+
+    /// Lets local retention delete the segments that end at or below `offset`. It must follow from
+    /// [`Log::leader_epochs`], so a truncation resets it.
+    pub fn set_highest_remote_offset(&mut self, offset: Option<Offset>) {
+        let last = self.written_end_offset().plus(-1);
+        self.highest_remote =
+            offset.map(|it| it.min(last)).filter(|it| self.is_tiered() && it.0 >= 0);
+    }
+
+    /// Each leader epoch with its start offset, in both tiers. The last may have no record.
+    pub fn leader_epochs(&self) -> &[(LeaderEpoch, Offset)] {
+        self.epochs.entries()
+    }
+
+    /// The size of the local segments that start at or above `offset`.
+    pub fn size_from(&self, offset: Offset) -> u64 {
+        total_bytes(&self.segments[self.segments.index_from(offset)..])
+    }
+
+    /// The size and number of the closed segments with records that are not in remote storage.
+    pub fn copy_lag(&self) -> (u64, usize) {
+        let first = self.segments.index_containing(self.copied_end());
+        let closed = &self.segments[first..self.segments.len().saturating_sub(1)];
+        (total_bytes(closed), closed.len())
+    }
+
+    fn copied_end(&self) -> Offset {
+        let end = self.highest_remote.map_or(Offset(0), |last| last.plus(1));
+        end.max(self.local_log_start_offset())
+    }
+
+    /// Whether retention and compaction must wait until it is known whether the topic is tiered.
+    pub(super) fn awaits_tiering_config(&self) -> bool {
+        self.config.tiering == Tiering::Unknown && self.segments.has_remote_part()
+    }
+
+    /// A log that is not tiered starts where its local segments do.
+    pub(super) fn apply_tiering_config(&mut self) {
+        if !self.is_tiered() {
+            self.highest_remote = None;
+            self.uploads.cancel();
+        }
+        if self.config.tiering == Tiering::Off && self.segments.has_remote_part() {
+            self.set_log_start(self.local_log_start_offset());
+        }
+    }
+}
+
+/// Copying.
+impl Log {
+    /// The first segment with offsets from `from` on, if it is sealed and ends at or below the last
+    /// stable offset `up_to`. `broker_id` is recorded as its origin.
+    pub fn next_segment(
+        &mut self,
+        now: Now,
+        (from, up_to): (Offset, Offset),
+        broker_id: NodeId,
+        out: &mut LogEffects,
+    ) -> NextSegment {
+        if !self.copies_segments() || !self.lifecycle.is_idle() || !self.cleaner.is_idle() {
+            return NextSegment::None;
+        }
+        let index = self.segments.index_containing(from.max(self.local_log_start_offset()));
+        let limit = up_to.min(self.sealer.sealed_end(&self.segments));
+        if self.segments.is_active(index) || self.segments.end_of(index) > limit {
+            return NextSegment::None;
+        }
+        let Some(snapshot) = self.uploads.take(&self.segments, index, out) else {
+            return NextSegment::Loading;
+        };
+        NextSegment::Ready(Box::new(ClosedSegment {
+            base: self.segments[index].base,
+            bytes: self.segments[index].bytes,
+            bytes_after: total_bytes(&self.segments[index + 1..]),
+            upload: self.upload(now, index, snapshot, broker_id),
+        }))
+    }
+
+    fn upload(&self, now: Now, index: usize, snapshot: Bytes, broker_id: NodeId) -> SegmentUpload {
+        let (segment, end) = (&self.segments[index], self.segments.end_of(index));
+        let mut epochs = self.epochs.below(end);
+        let checkpoint = checkpoint_format::format_epochs(epochs.entries());
+        epochs.truncate_from_start(segment.base);
+        let index_file = |extension, entries: u32, entry_bytes: usize| {
+            file_part(
+                self.segments.file(index, extension),
+                entries.saturating_mul(entry_bytes as u32),
+            )
+        };
+        let aborted = Some(self.aborted.between(segment.base, end)).filter(|it| !it.is_empty());
+        let largest_timestamp = segment.largest_timestamp.filter(|largest| *largest >= 0);
+        SegmentUpload {
+            description: SegmentDescription {
+                end_offset: end.plus(-1),
+                max_timestamp_ms: largest_timestamp.unwrap_or(segment.modified_ms),
+                broker_id,
+                event_timestamp_ms: now.wall_ms,
+                leader_epochs: epochs.entries().to_vec(),
+            },
+            log: file_part(segment.log.clone(), segment.bytes),
+            offset_index: index_file(names::INDEX, segment.offset_entries, OFFSET_ENTRY_BYTES),
+            time_index: index_file(names::TIME_INDEX, segment.time_entries, TIME_ENTRY_BYTES),
+            producer_snapshot: Part::Bytes(snapshot),
+            leader_epochs: Part::Bytes(checkpoint.into()),
+            transaction_index: aborted.map(|entries| Part::Bytes(aborted::format(entries))),
+        }
+    }
+
+    pub(super) fn on_upload_read(
+        &mut self,
+        now: Now,
+        result: IoResult<Bytes>,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) -> Handled {
+        if !self.lifecycle.is_idle() {
+            self.uploads.cancel();
+        }
+        let expiry = (now, self.config.producer_id_expiration_ms);
+        self.uploads.on_read(expiry, &mut self.segments, result, out)?;
+        events.extend(self.uploads.is_idle().then_some(LogEvent::SegmentPrepared));
+        Ok(())
+    }
+}
+
+/// Local retention.
+impl Log {
+    /// Deletes the expired segments that are in remote storage and below the high watermark
+    /// `up_to`. An expired active segment is rolled, unless earlier ones still wait for their copy.
+    pub(super) fn apply_local_retention(
+        &mut self,
+        now: Now,
+        limits: Limits,
+        up_to: Offset,
+        out: &mut LogEffects,
+    ) {
+        let expired = retention::expired_count(now, &self.segments, limits);
+        let (active, end) = (self.segments.active().base, self.end_offset());
+        let mut limit = self.copied_end().min(up_to).min(self.sealer.sealed_end(&self.segments));
+        if !self.ensure_active_file(out) {
+            limit = limit.min(active.plus(-1));
+        }
+        let ends = self.segments.iter().skip(1).take(expired).map(|next| next.base);
+        let reached = ends.take_while(|end| *end <= limit).last();
+        if expired == self.segments.len() && self.can_roll() && limit >= active && up_to >= end {
+            self.roll_empty(now, end, out);
+        }
+        // Without the segments, recovery could not restore an epoch that the file lacks.
+        if let Some(start) = reached.filter(|_| self.epochs.is_persisted()) {
+            self.segments.raise_local_log_start(start);
+            self.delete_segments_below_start(now, out);
+            self.assert_offsets();
+        }
+    }
+
+    /// Returns whether the active segment's file exists, and retries its creation if a full disk
+    /// has refused that. Only that file records the end of a log whose records are all remote.
+    fn ensure_active_file(&mut self, out: &mut LogEffects) -> bool {
+        let active = self.segments.len() - 1;
+        let is_settled = self.appender.is_idle();
+        if self.segments.written_bytes(active) > 0 {
+            return true;
+        }
+        if is_settled && std::mem::take(&mut self.was_creation_refused) {
+            self.appender.create_files(&mut self.segments, active, out);
+            return false;
+        }
+        is_settled
+    }
+}
+
+/// An empty index may have no file.
+fn file_part(file: FileRef, length: u32) -> Part {
+    match length {
+        0 => Part::Bytes(Bytes::new()),
+        _ => Part::File(FileSlice { file, position: 0, length }),
+    }
+}

@@ -1,0 +1,111 @@
+//! Opens a log that starts below its first segment, and installs a [`RestartPoint`].
+//!
+//! The point's epochs and snapshot are durable before its segment is created. A crash before that
+//! leaves a log without segments, which opens empty at its start offset and discards both.
+
+use api::{FileEffect, FileOutcome, IoResult};
+use base::{Now, Offset};
+use bytes::Bytes;
+
+use super::{Mode, Out, Progress, Recovery, STEP, Stage, found_bytes};
+use crate::atomic_file::AtomicFile;
+use crate::config::Tiering;
+use crate::producers::SNAPSHOT_BYTES_MAX;
+use crate::recovery_case::Case;
+use crate::restart::{RestartPoint, SnapshotSource};
+use crate::{checkpoint_format, names};
+
+#[derive(Debug)]
+pub(super) enum RestartStage {
+    WritingEpochs(AtomicFile),
+    ReadingSnapshot,
+    WritingSnapshot(AtomicFile),
+}
+
+impl Recovery {
+    /// Whether the log may start below its first segment.
+    pub(super) fn may_be_tiered(&self) -> bool {
+        self.params.config.tiering != Tiering::Off
+    }
+
+    /// Limits the range below the first segment to that of the leader epochs. Their file can be
+    /// newer than the checkpoint of the log start offset, and Kafka omits that checkpoint while a
+    /// topic is not tiered. Returns an error message if the epochs are lost: as a leader, this
+    /// replica would otherwise delete the remote records.
+    pub(super) fn find_remote_start(&mut self, first: Offset) -> Option<String> {
+        let start = self.found.log_start_offset;
+        if !self.may_be_tiered() || start >= first || !matches!(self.mode, Mode::Open(_)) {
+            return None;
+        }
+        let is_missing = !self.has_epochs && self.found.recovery_point > first;
+        if self.params.config.tiering.is_enabled()
+            && (is_missing || self.has(Case::EpochsUnreadable))
+        {
+            let path = self.params.directory.join(names::LEADER_EPOCH_CHECKPOINT);
+            return Some(format!(
+                "{} is missing or damaged, and the remote records below offset {first} depend on it",
+                path.display()
+            ));
+        }
+        self.found.log_start_offset = self.epochs.start().unwrap_or(first).clamp(start, first);
+        None
+    }
+
+    pub(super) fn begin_restart(&mut self, out: &mut Out) -> Progress {
+        self.epochs = self.restart_point().epochs.clone();
+        let path = self.params.directory.join(names::LEADER_EPOCH_CHECKPOINT);
+        let content = checkpoint_format::format_epochs(self.epochs.entries());
+        self.restart_in(RestartStage::WritingEpochs(AtomicFile::replace(path, content, STEP, out)))
+    }
+
+    pub(super) fn on_restart(
+        &mut self,
+        now: Now,
+        mut stage: RestartStage,
+        outcome: FileOutcome,
+        out: &mut Out,
+    ) -> IoResult<Progress> {
+        let (RestartStage::WritingEpochs(file) | RestartStage::WritingSnapshot(file)) = &mut stage
+        else {
+            return match found_bytes(outcome) {
+                Ok(content) => self.install_snapshot(now, content, out),
+                // That is no failure of this log's disk.
+                Err(cause) => Ok(Progress::Unreadable(cause.to_string())),
+            };
+        };
+        if !file.on_done(outcome.done(), STEP, out)? {
+            return Ok(self.restart_in(stage));
+        }
+        match (stage, self.restart_point().snapshot.clone()) {
+            (RestartStage::WritingSnapshot(_), _) => self.end(now, out),
+            (_, SnapshotSource::Content(content)) => self.install_snapshot(now, content, out),
+            (_, SnapshotSource::File(file)) => {
+                let length = SNAPSHOT_BYTES_MAX;
+                out.push(FileEffect::Read { token: STEP, file, position: 0, length });
+                Ok(self.restart_in(RestartStage::ReadingSnapshot))
+            }
+        }
+    }
+
+    fn install_snapshot(&mut self, now: Now, content: Bytes, out: &mut Out) -> IoResult<Progress> {
+        let offset = self.restart_point().offset;
+        let expiration_ms = self.params.config.producer_id_expiration_ms;
+        self.rebuild.restart(offset);
+        if self.rebuild.load(now, expiration_ms, offset, &content).is_err() {
+            return self.end(now, out);
+        }
+        self.rebuild.replaces(offset);
+        let path = names::segment_file(&self.params.directory, offset, names::SNAPSHOT);
+        let file = AtomicFile::replace(path, content, STEP, out);
+        Ok(self.restart_in(RestartStage::WritingSnapshot(file)))
+    }
+
+    fn restart_point(&self) -> &RestartPoint {
+        self.restart.as_deref().expect("the log restarts")
+    }
+
+    fn restart_in(&mut self, stage: RestartStage) -> Progress {
+        self.stage = Stage::Restarting(stage);
+        Progress::Pending
+    }
+}

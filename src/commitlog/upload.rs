@@ -1,0 +1,171 @@
+//! Loads what the upload of a sealed segment needs and memory lacks: its largest timestamp, and the
+//! producer snapshot at its end. A missing or invalid snapshot is rebuilt from the nearest earlier
+//! one and the batches after that. No file changes.
+
+use std::ops::ControlFlow;
+
+use api::{FileEffect, IoErrorKind, IoResult};
+use base::{Now, Offset};
+use bytes::Bytes;
+use records::NO_TIMESTAMP;
+
+use crate::index::{TIME_ENTRY_BYTES, TimeEntry};
+use crate::names;
+use crate::producers::{Producers, SNAPSHOT_BYTES_MAX, format_snapshot, parse_snapshot};
+use crate::scan::Scanner;
+use crate::segments::Segments;
+use crate::step::{LogEffects, LogStep, Step};
+
+/// Prepares one segment at a time, with one read in flight.
+#[derive(Debug, Default)]
+pub(crate) struct UploadLoader {
+    loading: Option<Box<Loading>>,
+    /// The snapshot that was loaded last, and its offset.
+    ready: Option<(Offset, Bytes)>,
+    /// The snapshot that was rebuilt last. The next segment's replay starts from it.
+    rebuilt: Option<(Offset, Bytes)>,
+}
+
+#[derive(Debug)]
+struct Loading {
+    /// The offset of the wanted snapshot.
+    end: Offset,
+    /// The base offset of the segment whose file is being read.
+    base: Offset,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Timestamp,
+    Snapshot,
+    Replay(Box<(Scanner, Producers)>),
+    Cancelled,
+}
+
+impl UploadLoader {
+    pub(crate) fn is_idle(&self) -> bool {
+        self.loading.is_none()
+    }
+
+    /// The snapshot at the end of the segment at `index`. Otherwise that is loaded, unless another
+    /// load has to end first.
+    pub(crate) fn take(
+        &mut self,
+        segments: &Segments,
+        index: usize,
+        out: &mut LogEffects,
+    ) -> Option<Bytes> {
+        let (segment, end) = (&segments[index], segments.end_of(index));
+        let ready = self.ready.take().filter(|(offset, _)| *offset == end);
+        if ready.is_none() && self.is_idle() {
+            match segment.largest_timestamp.is_none() && segment.time_entries > 0 {
+                true => self.read(segments, end, index, Stage::Timestamp, out),
+                false => self.read(segments, end, index + 1, Stage::Snapshot, out),
+            }
+        }
+        ready.map(|(_, snapshot)| snapshot)
+    }
+
+    /// Forgets everything, because offsets or paths are about to change.
+    pub(crate) fn cancel(&mut self) {
+        self.loading.iter_mut().for_each(|loading| loading.stage = Stage::Cancelled);
+        (self.ready, self.rebuilt) = (None, None);
+    }
+
+    pub(crate) fn on_read(
+        &mut self,
+        (now, expiration_ms): (Now, i64),
+        segments: &mut Segments,
+        result: IoResult<Bytes>,
+        out: &mut LogEffects,
+    ) -> IoResult<()> {
+        let Some(Loading { end, base, stage }) = self.loading.take().map(|it| *it) else {
+            return Ok(());
+        };
+        let Some((index, _)) = segments.index_of(base).zip(segments.index_of(end)) else {
+            return Ok(());
+        };
+        let bytes = match result {
+            Err(cause) if cause.kind == IoErrorKind::NotFound => Bytes::new(),
+            result => result?,
+        };
+        match stage {
+            Stage::Cancelled => {}
+            Stage::Timestamp => {
+                let last = bytes.first_chunk().map(|entry| TimeEntry::read(*entry).timestamp);
+                segments.at_mut(index).largest_timestamp = Some(last.unwrap_or(NO_TIMESTAMP));
+                self.read(segments, end, index + 1, Stage::Snapshot, out);
+            }
+            Stage::Snapshot => {
+                let rebuilt = self.rebuilt.clone().filter(|(offset, _)| *offset == base);
+                let bytes = rebuilt.map_or(bytes, |(_, snapshot)| snapshot);
+                match parse_snapshot(&bytes) {
+                    Ok(_) if base == end => self.ready = Some((end, bytes)),
+                    Err(_) if index > 0 => self.read(segments, end, index - 1, stage, out),
+                    states => {
+                        let states = states.unwrap_or_default();
+                        let state =
+                            Producers::from_snapshot(base, states, now.wall_ms, expiration_ms);
+                        self.replay_from(segments, end, index, state, out);
+                    }
+                }
+            }
+            Stage::Replay(mut replay) => {
+                let (scanner, producers) = &mut *replay;
+                let walked = scanner.feed(&bytes, |_, header, records| {
+                    producers.replay(header, &records);
+                    // This forgets the transactions that have ended.
+                    producers.first_unstable(end);
+                    ControlFlow::Continue(())
+                });
+                match walked.is_ok() && !bytes.is_empty() && scanner.next_read().is_some() {
+                    true => self.read(segments, end, index, Stage::Replay(replay), out),
+                    false => self.replay_from(segments, end, index + 1, replay.1, out),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn replay_from(
+        &mut self,
+        segments: &Segments,
+        end: Offset,
+        from: usize,
+        producers: Producers,
+        out: &mut LogEffects,
+    ) {
+        if let Some(index) = (from..segments.index_from(end)).find(|it| segments[*it].bytes > 0) {
+            let scanner = Scanner::headers(0, u64::from(segments[index].bytes));
+            let stage = Stage::Replay(Box::new((scanner, producers)));
+            return self.read(segments, end, index, stage, out);
+        }
+        let partition = segments.partition();
+        tracing::warn!(%partition, offset = %end, "rebuilt a missing or invalid producer snapshot");
+        self.rebuilt = Some((end, format_snapshot(producers.states().collect())));
+        self.ready.clone_from(&self.rebuilt);
+    }
+
+    fn read(
+        &mut self,
+        segments: &Segments,
+        end: Offset,
+        index: usize,
+        stage: Stage,
+        out: &mut LogEffects,
+    ) {
+        let segment = &segments[index];
+        let (file, (position, length)) = match &stage {
+            Stage::Timestamp => {
+                let position = u64::from(segment.time_entries - 1) * TIME_ENTRY_BYTES as u64;
+                (segments.file(index, names::TIME_INDEX), (position, TIME_ENTRY_BYTES as u32))
+            }
+            Stage::Snapshot => (segments.file(index, names::SNAPSHOT), (0, SNAPSHOT_BYTES_MAX)),
+            Stage::Replay(it) => (segment.log.clone(), it.0.next_read().expect("batches remain")),
+            Stage::Cancelled => unreachable!("a cancelled load reads nothing"),
+        };
+        out.push(FileEffect::Read { token: LogStep(Step::Upload), file, position, length });
+        self.loading = Some(Box::new(Loading { end, base: segment.base, stage }));
+    }
+}
