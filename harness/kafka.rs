@@ -14,6 +14,8 @@ pub use self::jars::{
     OLD_CLIENT_VERSION, VERSION, artifact, cache_dir, is_fetched, jar_dir, streams_jar,
 };
 pub use self::javac::{compile, compile_java};
+use crate::properties::Properties;
+use crate::workspace::workspace_root;
 
 /// The tool that runs a node.
 pub const SERVER: &str = "server-start";
@@ -73,6 +75,17 @@ pub fn tool(name: &str) -> Result<Command, String> {
 /// The jars cannot be fetched.
 pub fn java(options: &[&str], classes: Option<&Path>, class: &str) -> Result<Command, String> {
     java_with(options, classes.as_slice(), class)
+}
+
+/// The setting with which Kafka finds Aiven's tiered storage plugin. Its only backend is a
+/// [directory](crate::Bucket::settings), and `compression.heuristic.enabled` does not work.
+///
+/// # Errors
+/// Java or Maven is missing or fails.
+pub fn tiering_plugin() -> Result<Properties, String> {
+    let classes = compile(&workspace_root().join("harness/java"))?;
+    let path = format!("{}/*:{}/", jars::plugin_libraries()?.display(), classes.display());
+    Ok(Properties::default().with(&[("remote.log.storage.manager.class.path", path)]))
 }
 
 /// The command for a tool with exactly these JVM options. Releases other than [`VERSION`] have

@@ -10,6 +10,7 @@
     reason = "the harness starts processes, reads files and waits"
 )]
 
+mod bucket;
 mod cache;
 mod child;
 pub mod jvm;
@@ -20,9 +21,12 @@ mod ports;
 mod process;
 mod program;
 mod properties;
+mod proxy;
 mod retry;
+mod s3;
 mod workspace;
 
+pub use bucket::Bucket;
 pub use child::{Child, Output};
 pub use layout::{CLUSTER_ID, Layout, Member, Quorum, Roles};
 pub use node::Node;
@@ -30,7 +34,9 @@ pub use ports::reserve_ports;
 pub use process::{Process, own_cpu_seconds, signal};
 pub use program::{Jvm, Program};
 pub use properties::Properties;
+pub use proxy::{Link, Proxy};
 pub use retry::retry;
+pub use s3::S3Server;
 pub use workspace::{
     build_dist, cargo, corelane_binary, dist_binary, in_workspace, workspace_root,
 };

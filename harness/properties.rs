@@ -29,6 +29,11 @@ impl Properties {
         self
     }
 
+    /// The keys and values.
+    pub fn pairs(&self) -> Vec<(&str, &str)> {
+        self.0.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect()
+    }
+
     /// Each setting as `key=value`.
     pub fn assignments(&self) -> impl Iterator<Item = String> {
         self.0.iter().map(|(key, value)| format!("{key}={value}"))

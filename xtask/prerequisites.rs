@@ -87,10 +87,10 @@ pub fn require(prerequisite: Prerequisite) -> Result<(), String> {
     if found { Ok(()) } else { Err(how_to_install(prerequisite)) }
 }
 
-/// Fails with one line for each missing prerequisite.
+/// Fails with one line for each missing prerequisite. Installs the S3 server if it can.
 pub fn require_all() -> Result<(), String> {
-    let missing: Vec<String> =
-        ALL.iter().filter_map(|prerequisite| require(*prerequisite).err()).collect();
+    let missing = ALL.iter().filter_map(|prerequisite| require(*prerequisite).err());
+    let missing: Vec<String> = missing.chain(harness::S3Server::install().err()).collect();
     if missing.is_empty() { Ok(()) } else { Err(missing.join("\n")) }
 }
 

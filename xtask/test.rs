@@ -46,7 +46,7 @@ const QUICK_STEPS: &[Step] = &[
 const STEPS: &[Step] = &[
     Step {
         name: "prerequisites",
-        about: "Java 17, Maven, Python 3, kcat, OpenSSL, Valgrind, FUSE and namespaces",
+        about: "Java 17, Maven, Python 3, kcat, OpenSSL, Valgrind, rclone, FUSE and namespaces",
         run: |_| prerequisites::require_all(),
     },
     FMT,

@@ -15,6 +15,8 @@ pub const VERSION: &str = "4.4.0";
 /// The release whose Java client the tests run as an old client.
 pub const OLD_CLIENT_VERSION: &str = "3.9.1";
 
+/// The release of Aiven's tiered storage plugin.
+const PLUGIN_VERSION: &str = "1.0.0";
 const MAVEN_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 const LOG4J2_CONFIG: &str = "\
@@ -81,6 +83,17 @@ pub fn artifact(name: &str, version: &str) -> Result<PathBuf, String> {
     Ok(jar)
 }
 
+/// The directory with the jars of Aiven's plugin and its backend for a directory.
+pub(super) fn plugin_libraries() -> Result<PathBuf, String> {
+    let directory = release_directory(&format!("tiering-plugin-{PLUGIN_VERSION}"));
+    let libraries = directory.join("libs");
+    let names =
+        ["core", "storage-filesystem"].map(|it| format!("tiered-storage-for-apache-kafka-{it}"));
+    let artifacts = names.each_ref().map(|name| ("io.aiven", name.as_str(), PLUGIN_VERSION));
+    cache::build_once(&libraries, "", |partial| resolve(&directory, &artifacts, partial))?;
+    Ok(libraries)
+}
+
 /// A release's jars, followed by `extra`.
 pub(super) fn class_path(version: &str, extra: &[&Path]) -> Result<OsString, String> {
     let mut class_path = libraries(version)?.join("*").into_os_string();
@@ -113,12 +126,21 @@ fn fetch(version: &str, libraries: &Path) -> Result<(), String> {
     let directory = release_directory(version);
     eprintln!("fetching Apache Kafka {version} through Maven into {} …", directory.display());
     let (_, log_file, log_configuration) = logging(version);
-    for (file, text) in [("pom.xml", pom(version).as_str()), (log_file, log_configuration)] {
-        fs::write(directory.join(file), text)
-            .map_err(|error| format!("writing {file}: {error}"))?;
-    }
+    fs::write(directory.join(log_file), log_configuration)
+        .map_err(|error| format!("writing {log_file}: {error}"))?;
+    resolve(&directory, &artifacts(version), libraries)
+}
+
+/// Copies artifacts and their dependencies into `libraries`, with a project in `directory`.
+fn resolve(
+    directory: &Path,
+    artifacts: &[(&str, &str, &str)],
+    libraries: &Path,
+) -> Result<(), String> {
+    fs::write(directory.join("pom.xml"), pom(artifacts))
+        .map_err(|error| format!("writing pom.xml: {error}"))?;
     let output = format!("-DoutputDirectory={}", libraries.display());
-    maven(&directory, &["dependency:copy-dependencies", "-DincludeScope=runtime", &output])
+    maven(directory, &["dependency:copy-dependencies", "-DincludeScope=runtime", &output])
 }
 
 fn maven(directory: &Path, arguments: &[&str]) -> Result<(), String> {
@@ -146,14 +168,14 @@ fn artifacts(version: &str) -> Vec<(&str, &str, &str)> {
     artifacts
 }
 
-fn pom(version: &str) -> String {
+fn pom(artifacts: &[(&str, &str, &str)]) -> String {
     let dependency = |(group, artifact, version): &(&str, &str, &str)| {
         format!(
             "<dependency><groupId>{group}</groupId><artifactId>{artifact}</artifactId>\
              <version>{version}</version></dependency>\n"
         )
     };
-    let dependencies: String = artifacts(version).iter().map(dependency).collect();
+    let dependencies: String = artifacts.iter().map(dependency).collect();
     format!(
         "<project xmlns=\"http://maven.apache.org/POM/4.0.0\">\n\
          <modelVersion>4.0.0</modelVersion>\n\

@@ -1,0 +1,117 @@
+//! An S3 server on the loopback interface: `rclone serve s3`, which checks signatures.
+
+use std::fs;
+use std::net::{Ipv4Addr, TcpStream};
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use crate::bucket::{Bucket, backend_settings};
+use crate::cache;
+use crate::child::Child;
+use crate::ports::reserve_ports;
+use crate::process::Process;
+use crate::properties::Properties;
+use crate::proxy::{Link, Proxy};
+use crate::retry::retry;
+use crate::workspace::workspace_root;
+
+const RCLONE_PACKAGE: &str = "rclone=1.73.3";
+const TIMEOUT: Duration = Duration::from_secs(600);
+const CONNECT_INTERVAL: Duration = Duration::from_millis(10);
+
+const OPTIONS: &[&str] = &[
+    "--config=",
+    // Tests and Kafka change the files directly.
+    "--dir-cache-time=0s",
+    // Removing an empty directory would race with an upload into it.
+    "--no-cleanup",
+    // Otherwise each range read hashes the whole object, and reads beyond its range.
+    "--etag-hash=",
+    "--no-checksum",
+    "--buffer-size=0",
+    "--vfs-read-wait=0s",
+];
+
+/// Serves one [`Bucket`] behind a [`Proxy`]. Dropping it kills the process.
+#[derive(Debug)]
+pub struct S3Server {
+    proxy: Proxy,
+    _process: Process,
+}
+
+impl S3Server {
+    /// The only access key id that it accepts.
+    pub const ACCESS_KEY: &str = "test-access-key";
+    /// The secret of that key.
+    pub const SECRET_KEY: &str = "test-s3cret-of-the-bucket";
+
+    /// Starts it and waits until it listens.
+    ///
+    /// # Errors
+    /// rclone is missing or exits.
+    pub fn start(bucket: &Bucket) -> Result<Self, String> {
+        let (port, log) = (reserve_ports(1)?, bucket.parent().join("rclone.log"));
+        let mut command = Command::new(Self::install()?);
+        command.args(["serve", "s3"]).arg(bucket.parent()).args(OPTIONS);
+        command.arg(format!("--addr=127.0.0.1:{port}"));
+        command.arg(format!("--auth-key={},{}", Self::ACCESS_KEY, Self::SECRET_KEY));
+        let mut process = Process::spawn(command, &log, bucket.parent())?;
+        retry(TIMEOUT, CONNECT_INTERVAL, || {
+            if let Some(status) = process.exit_status() {
+                let log = fs::read_to_string(&log).unwrap_or_default();
+                return Ok(Err(format!("rclone exited ({status})\n{log}")));
+            }
+            TcpStream::connect((Ipv4Addr::LOCALHOST, port)).map(Ok).map_err(|it| it.to_string())
+        })??;
+        Ok(Self { proxy: Proxy::start(port)?, _process: process })
+    }
+
+    /// The rclone on `PATH` if it can serve S3, or else conda-forge's, which `micromamba` installs
+    /// into `target/tools` once.
+    ///
+    /// # Errors
+    /// Neither is available. The message says what to install.
+    pub fn install() -> Result<PathBuf, String> {
+        let help = Child::run(Command::new("rclone").args(["serve", "s3", "--help"]), TIMEOUT);
+        if help.is_ok_and(|help| help.stdout.contains("--auth-key")) {
+            return Ok("rclone".into());
+        }
+        let prefix = workspace_root().join("target/tools/rclone");
+        let installed = cache::build_once(&prefix, RCLONE_PACKAGE, |partial| {
+            let mut command = Command::new("micromamba");
+            command.args(["create", "--yes", "--quiet", "--override-channels"]);
+            command.args(["--channel", "conda-forge", RCLONE_PACKAGE, "--prefix"]).arg(partial);
+            Child::run(&mut command, TIMEOUT).map(drop)
+        });
+        installed.map(|()| prefix.join("bin/rclone")).map_err(|error| {
+            format!(
+                "rclone with `serve s3` is missing (that of Debian 12 is too old); put a current \
+                 release on PATH, or install `micromamba`, which then fetches it ({error})"
+            )
+        })
+    }
+
+    /// Its URL. Clients must use path-style requests.
+    pub fn endpoint(&self) -> String {
+        format!("http://127.0.0.1:{}", self.proxy.port())
+    }
+
+    /// The settings of a node that tiers to it. They name the region and the credentials, so that
+    /// the node looks for neither.
+    pub fn settings(&self) -> Properties {
+        backend_settings("s3.S3Storage").with(&[
+            ("rsm.config.storage.s3.bucket.name", Bucket::NAME),
+            ("rsm.config.storage.s3.region", "us-east-1"),
+            ("rsm.config.storage.s3.endpoint.url", &self.endpoint()),
+            ("rsm.config.storage.s3.path.style.access.enabled", "true"),
+            ("rsm.config.storage.aws.access.key.id", Self::ACCESS_KEY),
+            ("rsm.config.storage.aws.secret.access.key", Self::SECRET_KEY),
+        ])
+    }
+
+    /// Starts or ends an outage or a delay.
+    pub fn set_link(&self, link: Link) {
+        self.proxy.set_link(link);
+    }
+}
