@@ -475,7 +475,7 @@ impl Router {
             }
             Message::Reply { id, body: Reply::Fetch(body) } if DeadLetterWriter::owns(id) => {
                 self.background.wake();
-                self.dead_letters.on_fetched(id, body);
+                self.dead_letters.on_fetched(cx.now.mono, id, body);
             }
             Message::Reply { id, body } => {
                 let (handlers, node) = self.handlers();

@@ -2,7 +2,7 @@
 
 use acl::Operation::{ClusterAction, Describe};
 use acl::Resource::Topic;
-use base::{LeaderEpoch, PartitionIndex};
+use base::{LeaderEpoch, PartitionIndex, millis};
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
 use broker::handlers::fan_out::fan_out_topics;
@@ -14,6 +14,8 @@ use protocol::{DecodeError, ErrorCode, ListOffsetsRequest, ListOffsetsResponse, 
 /// `isolation_level` of a consumer that reads only committed records.
 const READ_COMMITTED: i8 = 1;
 
+/// The special timestamp that asks for the largest one (KIP-734).
+const MAX_TIMESTAMP: i64 = -3;
 /// The lowest special timestamp that each version knows, from the newest version down
 /// (KIP-734, KIP-405, KIP-1005, KIP-1023).
 const LOWEST_TIMESTAMP: [(i16, i64); 5] = [(11, -6), (9, -5), (8, -4), (7, -3), (0, -2)];
@@ -38,6 +40,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let read_committed = request.isolation_level == READ_COMMITTED;
     let is_follower = request.replica_id >= 0;
     let is_broker = is_follower && exchange.access().quiet().allows_cluster(ClusterAction);
+    set_search_timeout(exchange, &request);
     let topics = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
     fan_out_topics(
         exchange,
@@ -71,6 +74,19 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         },
     );
     Ok(())
+}
+
+/// Limits the searches by timestamp, which may have to read remote storage (KIP-1075).
+fn set_search_timeout(exchange: &mut Exchange<'_>, request: &ListOffsetsRequest) {
+    let settings = &exchange.config().simple;
+    let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+    if settings.remote_log_storage_system_enable
+        && partitions.any(|it| matches!(it.timestamp, MAX_TIMESTAMP | 0..))
+    {
+        let requested = Some(i64::from(request.timeout_ms)).filter(|ms| *ms > 0);
+        let timeout = millis(requested.unwrap_or(settings.remote_list_offsets_request_timeout_ms));
+        exchange.set_timer(exchange.cx.now.mono + timeout);
+    }
 }
 
 fn row(

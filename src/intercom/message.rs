@@ -146,6 +146,9 @@ pub enum Request {
     PartitionUpdates(Vec<PartitionUpdate>),
     /// To an owner: cancel the delayed fetch of this closed connection. A notification.
     CancelDelayedFetch(SocketId),
+    /// The sender has counted these bytes against the node's quota of remote fetches. A
+    /// notification.
+    RemoteFetched(usize),
 }
 
 /// The body of a reply.

@@ -209,6 +209,8 @@ pub struct Fetched {
     /// Whether the first batch exceeds the read's byte limit. Each owner may return one such batch,
     /// but a response may only begin with one.
     pub exceeds_limit: bool,
+    /// Whether the offset is in remote storage, so that a later read may return what this one lacks.
+    pub is_remote: bool,
     /// For `read_committed`: the producer and first offset of each aborted transaction in `parts`.
     pub aborted: Vec<(ProducerId, Offset)>,
     /// The last common epoch and its end offset, if the fetcher's log has diverged.
@@ -233,6 +235,7 @@ impl Fetched {
             bytes_available: Self::ENOUGH,
             first_batch_bytes: 0,
             exceeds_limit: false,
+            is_remote: false,
             aborted: Vec::new(),
             diverging: None,
             preferred_replica: None,

@@ -13,6 +13,7 @@ mod manager;
 mod partition;
 mod policy;
 mod queue;
+pub mod read;
 mod record;
 mod replay;
 mod retention;

@@ -2,6 +2,7 @@
 
 mod following;
 mod leading;
+mod remote_reads;
 mod tier_logs;
 
 use std::sync::Arc;
@@ -82,7 +83,7 @@ impl ReplicaManager {
             backlog: AppendBacklog::default(),
             verifier: Verifier::default(),
             appender: Appender::default(),
-            reader: Reader::default(),
+            reader: Reader::new(setup),
             operations: Operations::default(),
             produces: ProducePurgatory::default(),
             fetches: FetchPurgatory::default(),
@@ -115,6 +116,7 @@ impl ReplicaManager {
             Request::CancelDelayedFetch(connection) => self.fetches.cancel(from.shard, connection),
             Request::Expire => self.expiry.expire(cx.now.mono, from),
             Request::LogSizes => cx.reply(from, Reply::LogSizes(self.storage.sizes())),
+            Request::RemoteFetched(bytes) => self.reader.remote.count_usage(cx.now.mono, bytes),
             other => base::unexpected(&other),
         }
     }
@@ -399,6 +401,7 @@ impl ReplicaManager {
         self.deferred.expire(cx, &expired);
         self.subscriptions.expire(cx, &expired);
         if self.parked_requests() < parked {
+            self.cancel_expired_searches(cx);
             let is_waiting = |waiter| match waiter {
                 Waiter::Produce(slot) => self.produces.contains(slot),
                 Waiter::Marker(slot) => self.operations.contains(slot),
@@ -471,14 +474,12 @@ impl ReplicaManager {
                 self.retry(cx, token, |it| it == Blocker::Lookup(ticket));
                 self.retry(cx, token, |it| it == Blocker::Busy);
             }
-            LogUpdate::Searched(ticket, result) => {
-                self.operations.on_searched(cx, &logs[token], partition, (token, ticket), result);
-            }
+            LogUpdate::Searched(ticket, result) => self.on_searched(cx, (token, ticket), result),
             LogUpdate::Truncated => {
                 partition.reset_epoch_start(&logs[token]);
                 self.followers.on_truncated(cx.now, logs, partition, token);
                 // A truncation drops the log's searches.
-                self.operations.fail_searches(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                self.abandon_reads(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
                 self.resume(cx, token);
             }
             LogUpdate::StartMoved | LogUpdate::SegmentPrepared => {}
@@ -540,7 +541,7 @@ impl ReplicaManager {
         self.feed.resign(token);
         self.fail_writes(cx, token, ErrorCode::KAFKA_STORAGE_ERROR);
         self.reject_queued(cx, token);
-        self.operations.fail_searches(cx, token, search_error);
+        self.abandon_reads(cx, token, search_error);
         self.retry(cx, token, |_| true);
         self.wake_fetches(token);
         self.followers.forget(token);
@@ -697,7 +698,7 @@ impl ReplicaManager {
 
     pub fn share_logs(&mut self) -> ShareLogs<'_> {
         let (logs, feed) = (self.storage.logs_mut(), &mut self.share_feed);
-        ShareLogs { logs, partitions: &self.partitions, feed }
+        ShareLogs { logs, partitions: &self.partitions, feed, remote: &mut self.reader.remote }
     }
 
     /// Whether any partition would restart from its checkpointed high watermark.

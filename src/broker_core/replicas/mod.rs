@@ -23,6 +23,7 @@ mod partition;
 mod partitions;
 mod produce_purgatory;
 mod read;
+mod remote;
 mod share_feed;
 mod subscriptions;
 #[cfg(test)]
@@ -36,6 +37,7 @@ pub use coordinator_feed::{CoordinatorLog, LoadRead, PartitionEvent};
 pub use follower_logs::FollowerLogs;
 pub use guards::VerificationGuard;
 pub use manager::{ReplicaManager, TierLogs};
+pub use remote::{RemoteReads, error_code as remote_error_code};
 pub use share_feed::ShareLogs;
 pub use tier_feed::{RebuildRequest, TierReplica};
 pub use verifier::Verification;

@@ -229,6 +229,12 @@ impl Operations {
         self.purgatory.complete(cx, slot, result.map(OperationOutput::ListOffset));
     }
 
+    /// The timestamp that a running search looks for; `Some(None)` for the largest.
+    pub(super) fn sought(&self, search: (Token, Ticket)) -> Option<Option<i64>> {
+        let (_, query) = self.searches.get(&search)?;
+        Some((query.timestamp != MAX_TIMESTAMP).then_some(query.timestamp))
+    }
+
     pub(super) fn fail_searches(&mut self, cx: &mut Context<'_>, token: Token, error: ErrorCode) {
         for (_, (slot, _)) in self.searches.extract_if(|(log, _), _| *log == token) {
             self.purgatory.complete(cx, slot, Err(error));
@@ -246,18 +252,20 @@ impl Operations {
     ) -> Result<Option<FoundOffset>, ErrorCode> {
         partition.check_leader_epoch(query.leader_epoch)?;
         let log = &logs[token];
+        let with_epoch = |offset: Option<Offset>| {
+            let epoch = offset.and_then(|offset| log.leader_epoch_at(offset));
+            (offset.unwrap_or(Offset(-1)), epoch.unwrap_or(LeaderEpoch::NONE))
+        };
         let (offset, leader_epoch) = match query.timestamp {
             LATEST if query.is_follower => (log.written_end_offset(), partition.leader_epoch()),
             LATEST if partition.is_high_watermark_stale(log) => {
                 return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
             }
             LATEST => (log.readable_end(query.read_committed), partition.leader_epoch()),
-            EARLIEST | EARLIEST_LOCAL => {
-                let start = log.log_start_offset();
-                (start, log.leader_epoch_at(start).unwrap_or(LeaderEpoch::NONE))
-            }
-            // There is no tiered storage.
-            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(Some(FoundOffset::NONE)),
+            EARLIEST => with_epoch(Some(log.log_start_offset())),
+            EARLIEST_LOCAL => with_epoch(Some(log.local_log_start_offset())),
+            LATEST_TIERED => with_epoch(log.highest_remote_offset()),
+            EARLIEST_PENDING_UPLOAD => with_epoch(earliest_pending_upload(log)),
             MAX_TIMESTAMP | 0.. => {
                 let ticket = logs.run(cx, token, |log, _, effects, _| match query.timestamp {
                     MAX_TIMESTAMP => log.find_max_timestamp(effects),
@@ -332,6 +340,15 @@ pub(super) fn delete_records(
     logs.run(cx, token, |log, now, effects, _| log.delete_records(now, before, effects))
         .map_err(|_| ErrorCode::OFFSET_OUT_OF_RANGE)?;
     Ok(before)
+}
+
+/// The first offset that is not in remote storage. `None` for an empty or untiered log, and while a
+/// new leader does not know it.
+fn earliest_pending_upload(log: &ManagedLog) -> Option<Offset> {
+    let start = log.log_start_offset();
+    let is_all_local = log.is_tiered() && !log.is_remote(start) && start < log.written_end_offset();
+    let after_remote = log.highest_remote_offset().map(|highest| highest.plus(1).max(start));
+    after_remote.or(is_all_local.then_some(start))
 }
 
 /// An operation that reads or creates files counts as several.

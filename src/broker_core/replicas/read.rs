@@ -1,14 +1,18 @@
 //! Reads for consumers and followers (`ReplicaManager.readFromLog`).
 
+use api::Part;
 use base::{Instant, LeaderEpoch, Offset, Token};
 use commitlog::{Log, Read, ReadError, ReadPlan, ReadRequest};
 use intercom::{ClientLocation, FetchMode, FetchParams, FetchPartition, FetchSource, Fetched};
 use protocol::ErrorCode;
+use tiering::read::Read as RemoteRead;
 
 use super::deferred::Blocker;
 use super::partitions::Partitions;
+use super::remote::{RemoteReads, error_code};
 use crate::context::Context;
 use crate::logs::LogSet;
+use crate::setup::Setup;
 use crate::throttle::{Quota, Throttle};
 
 /// What the partitions of a fetch have now.
@@ -19,13 +23,18 @@ pub(super) struct FetchData {
     pub(super) bytes_available: u32,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Reader {
     /// Limits what followers outside the ISR are sent.
     throttle: Throttle,
+    pub(super) remote: Box<RemoteReads>,
 }
 
 impl Reader {
+    pub(super) fn new(setup: &Setup) -> Self {
+        Self { throttle: Throttle::default(), remote: Box::new(RemoteReads::new(setup)) }
+    }
+
     pub(super) fn set_quota(&mut self, now: Instant, quota: Quota) {
         self.throttle.set_quota(now, quota);
     }
@@ -73,13 +82,15 @@ impl Reader {
         if fetched.diverging.is_some() || fetched.preferred_replica.is_some() {
             return Ok(());
         }
-        // The first batch of a response is returned however large it is.
-        let at_least_one = budget == mode.bytes_max;
-        let (offset, bytes_max) = (part.offset, part.bytes_max.min(budget));
-        let request = |up_to| ReadRequest { offset, up_to, bytes_max, at_least_one };
+        let (offset, request) = (part.offset, |up_to| read_request(mode, part, budget, up_to));
         let Some(follower) = mode.follower else {
             let request = request(logs[token].readable_end(mode.read_committed));
-            return read_records(cx, logs, token, request, mode.read_committed, fetched);
+            return match read_records(cx, logs, token, request, mode.read_committed, fetched)? {
+                Ok(()) => Ok(()),
+                Err(error) => {
+                    self.read_remote(cx, logs, (token, error), (mode, part), budget, fetched)
+                }
+            };
         };
         let (now, replica) = (cx.now.mono, (part.key, follower.node));
         let end = logs[token].written_end_offset();
@@ -91,7 +102,9 @@ impl Reader {
             || leader.is_caught_up(now, follower.node, end);
         // An empty read still reports an offset that is out of range.
         let up_to = if is_admitted { end } else { offset };
-        read_records(cx, logs, token, request(up_to), false, fetched)?;
+        if let Err(error) = read_records(cx, logs, token, request(up_to), false, fetched)? {
+            reject_follower(&logs[token], offset, error, fetched);
+        }
         if !is_in_sync {
             self.throttle.record_read(now, replica, offset, fetched.bytes);
         }
@@ -100,6 +113,74 @@ impl Reader {
             fetched.bytes_available = Fetched::ENOUGH;
         }
         Ok(())
+    }
+
+    /// Serves a consumer for which the local log has returned `error`, if its offset is remote.
+    #[cold]
+    fn read_remote(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        (token, error): (Token, ErrorCode),
+        (mode, part): (&FetchMode, &FetchPartition),
+        budget: u32,
+        fetched: &mut Fetched,
+    ) -> Result<(), (Token, Blocker)> {
+        let (log, committed) = (&logs[token], mode.read_committed);
+        if error != ErrorCode::OFFSET_OUT_OF_RANGE || !log.is_remote(part.offset) {
+            *fetched = Fetched::rejected(error);
+            return Ok(());
+        }
+        let request = read_request(mode, part, budget, log.readable_end(committed));
+        match self.remote.read(cx, (token, log), request, committed) {
+            // They count as enough, because the cache may have no room for more.
+            RemoteRead::Records(records) => {
+                fetched.parts = records.parts.into_iter().map(Part::Bytes).collect();
+                (fetched.bytes, fetched.first_batch_bytes) = (records.bytes, records.first_bytes);
+                fetched.exceeds_limit = records.bytes > request.bytes_max;
+                fetched.aborted =
+                    records.aborted.iter().map(|it| (it.producer, it.first)).collect();
+            }
+            RemoteRead::Limited | RemoteRead::Pending | RemoteRead::Throttled => {
+                fetched.bytes_available = 0;
+            }
+            RemoteRead::Failed { kind, is_new } => {
+                // Some consumers fetch again without a pause, so only news ends their wait.
+                let bytes_available = if is_new { Fetched::ENOUGH } else { 0 };
+                *fetched = Fetched { bytes_available, ..Fetched::rejected(error_code(kind)) };
+            }
+            RemoteRead::Local => {
+                let request = ReadRequest { offset: log.local_log_start_offset(), ..request };
+                if let Err(error) = read_records(cx, logs, token, request, committed, fetched)? {
+                    *fetched = Fetched::rejected(error);
+                }
+                return Ok(());
+            }
+        }
+        fetched.is_remote = true;
+        Ok(())
+    }
+}
+
+#[inline(always)]
+fn read_request(
+    mode: &FetchMode,
+    part: &FetchPartition,
+    budget: u32,
+    up_to: Offset,
+) -> ReadRequest {
+    // The first batch of a response is returned however large it is.
+    let at_least_one = budget == mode.bytes_max;
+    ReadRequest { offset: part.offset, up_to, bytes_max: part.bytes_max.min(budget), at_least_one }
+}
+
+#[cold]
+fn reject_follower(log: &Log, offset: Offset, error: ErrorCode, fetched: &mut Fetched) {
+    if error == ErrorCode::OFFSET_OUT_OF_RANGE && log.is_remote(offset) {
+        // The offsets stay: Kafka's followers take the log start offset from this response.
+        fetched.error = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
+    } else {
+        *fetched = Fetched::rejected(error);
     }
 }
 
@@ -164,7 +245,7 @@ fn validate(
     Ok(token)
 }
 
-/// Adds the records to `fetched`.
+/// Adds the local records to `fetched`, or leaves it unchanged and returns the error code.
 #[inline(always)]
 fn read_records(
     cx: &mut Context<'_>,
@@ -173,7 +254,7 @@ fn read_records(
     request: ReadRequest,
     read_committed: bool,
     fetched: &mut Fetched,
-) -> Result<(), (Token, Blocker)> {
+) -> Result<Result<(), ErrorCode>, (Token, Blocker)> {
     let read = if read_committed { Log::read_committed } else { Log::read };
     match logs.run(cx, token, |log, _, effects, _| read(log, request, effects)) {
         Ok(Read::Plan(plan)) => {
@@ -190,14 +271,14 @@ fn read_records(
         Ok(Read::Locating(ticket)) => return Err((token, Blocker::Lookup(ticket))),
         Ok(Read::Busy) => return Err((token, Blocker::Busy)),
         Err(error) => {
-            *fetched = Fetched::rejected(match error {
+            return Ok(Err(match error {
                 ReadError::NotOpen => ErrorCode::KAFKA_STORAGE_ERROR,
                 ReadError::Corrupt => ErrorCode::CORRUPT_MESSAGE,
                 ReadError::OutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
-            })
+            }));
         }
     }
-    Ok(())
+    Ok(Ok(()))
 }
 
 /// What a read counts towards the minimum bytes of its request (`DelayedFetch`).
@@ -229,7 +310,7 @@ mod tests {
         let mut params = fetch_params(3);
         params.mode.bytes_max = 1;
         let (cx, logs) = (&mut test.shard.cx(), test.manager.logs_mut());
-        let data = Reader::default().read(cx, logs, &partitions, &params).unwrap();
+        let data = Reader::new(cx.setup).read(cx, logs, &partitions, &params).unwrap();
         let found: Vec<_> = data.partitions.iter().map(|it| (it.error, it.bytes > 0)).collect();
         let unknown = (ErrorCode::NOT_LEADER_OR_FOLLOWER, false);
         assert_eq!(found, [(ErrorCode::NONE, true), (ErrorCode::NONE, false), unknown]);

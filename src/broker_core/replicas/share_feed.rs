@@ -6,6 +6,7 @@ use intercom::PartitionKey;
 use protocol::ErrorCode;
 
 use super::partitions::Partitions;
+use super::remote::{RemoteReads, SearchResult};
 use crate::context::Context;
 use crate::logs::{LogSet, LogUpdate, ManagedLog};
 
@@ -22,7 +23,8 @@ pub(super) struct ShareFeed {
 #[derive(Debug, Default)]
 struct Followed {
     has_changed: bool,
-    searches: Vec<(Ticket, Option<Found>)>,
+    /// Each search with its result and the timestamp that it looks for.
+    searches: Vec<(Ticket, Option<Found>, i64)>,
 }
 
 impl ShareFeed {
@@ -34,13 +36,21 @@ impl ShareFeed {
         }
     }
 
-    pub(super) fn on_update(&mut self, log: Token, update: LogUpdate) {
-        if let LogUpdate::Searched(ticket, found) = update
-            && let Some(followed) = self.followed.get_mut(&log)
-            && let Some((_, result)) = followed.searches.iter_mut().find(|it| it.0 == ticket)
+    /// The timestamp that a running search looks for.
+    pub(super) fn sought(&self, (log, ticket): (Token, Ticket)) -> Option<i64> {
+        self.followed.get(&log)?.searches.iter().find(|it| it.0 == ticket).map(|it| it.2)
+    }
+
+    pub(super) fn on_searched(&mut self, (log, ticket): (Token, Ticket), found: SearchResult) {
+        if let Some(followed) = self.followed.get_mut(&log)
+            && let Some((_, result, _)) = followed.searches.iter_mut().find(|it| it.0 == ticket)
         {
             *result = Some(found.map(|found| found.map(|it| it.offset)));
+            self.wake(log);
         }
+    }
+
+    pub(super) fn on_update(&mut self, log: Token, update: LogUpdate) {
         // New records matter only once the high watermark has passed them.
         if !matches!(update, LogUpdate::Flushed | LogUpdate::AckLimitRaised) {
             self.wake(log);
@@ -57,6 +67,7 @@ pub struct ShareLogs<'a> {
     pub(super) logs: &'a mut LogSet,
     pub(super) partitions: &'a Partitions,
     pub(super) feed: &'a mut ShareFeed,
+    pub(super) remote: &'a mut RemoteReads,
 }
 
 impl ShareLogs<'_> {
@@ -87,11 +98,23 @@ impl ShareLogs<'_> {
         self.logs.run(cx, log, |log, _, effects, _| log.read(request, effects))
     }
 
+    /// Reads below the local log start offset. If nothing is ready, the log is reported as changed
+    /// later.
+    pub fn read_remote(
+        &mut self,
+        cx: &mut Context<'_>,
+        log: Token,
+        request: ReadRequest,
+        read_committed: bool,
+    ) -> tiering::read::Read {
+        self.remote.read(cx, (log, &self.logs[log]), request, read_committed)
+    }
+
     /// Starts to search a followed log. `None` if it has too many searches now.
     pub fn search(&mut self, cx: &mut Context<'_>, log: Token, ms: i64) -> Option<Ticket> {
         let ticket =
             self.logs.run(cx, log, |log, _, effects, _| log.find_timestamp(ms, effects))?;
-        self.feed.followed.get_mut(&log)?.searches.push((ticket, None));
+        self.feed.followed.get_mut(&log)?.searches.push((ticket, None, ms));
         Some(ticket)
     }
 

@@ -177,11 +177,16 @@ impl DeadLetterWriter {
     }
 
     /// A shard of this node has located the original records.
-    pub fn on_fetched(&mut self, id: Token, fetched: Vec<Fetched>) {
+    pub fn on_fetched(&mut self, now: Instant, id: Token, fetched: Vec<Fetched>) {
         let reader = self.tasks.iter_mut().find(|(it, _)| originals::read_id(*it) == id);
         let (token, task) = reader.expect("a task outlives its read");
-        task.draft.originals().on_located(fetched.into_iter().flat_map(|it| it.parts));
-        self.runnable.push_back(token);
+        match task.draft.originals().on_located(now, fetched) {
+            Some(retry_at) => {
+                task.deadline = retry_at + TIMEOUT;
+                self.retries.set(retry_at, token);
+            }
+            None => self.runnable.push_back(token),
+        }
     }
 
     /// Completes a file read of the task with this token.

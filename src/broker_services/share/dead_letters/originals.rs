@@ -1,15 +1,16 @@
-//! Reads the records that dead letters copy from the local log, a slice at a time.
+//! Reads the records that dead letters copy from the log, a slice at a time.
 //!
 //! A record that cannot be read counts as missing, and its letter has only headers.
 
 use std::collections::VecDeque;
 
 use api::{FileEffect, FileSlice, Part};
-use base::{LeaderEpoch, Offset, Token};
+use base::{Duration, Instant, LeaderEpoch, Offset, Token};
 use broker_core::context::Context;
 use broker_core::files::FileStep;
 use bytes::{Bytes, BytesMut};
-use intercom::{FetchMode, FetchParams, FetchPartition, FetchSource, Request};
+use intercom::{FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, Request};
+use protocol::ErrorCode;
 use records::{Batches, RecordReader};
 use share_state::ShareKey;
 
@@ -19,6 +20,9 @@ const CHUNK_BYTES: u32 = 128 << 10;
 const RECORD_BYTES_MAX: usize = 16 << 20;
 /// What decoding a record costs besides its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 64;
+/// How often and for how long a record in remote storage is asked for.
+const REMOTE_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const REMOTE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The token index of reads, below those of the outboxes.
 const READ_ID_INDEX: u32 = u32::MAX - 64;
 
@@ -58,6 +62,8 @@ pub(super) struct Originals {
     read_from: Option<Offset>,
     /// Whether a file read has failed. The first one is repeated.
     has_failed: bool,
+    /// Since when remote storage has returned nothing.
+    waiting_since: Option<Instant>,
 }
 
 /// The id of the mesh request by which a task locates records.
@@ -79,7 +85,7 @@ impl Originals {
         budget: &mut usize,
     ) -> Seek {
         if offset < self.position {
-            *self = Self::default();
+            *self = Self { waiting_since: self.waiting_since, ..Self::default() };
         }
         self.position = offset;
         while self.next.as_ref().is_none_or(|next| next.offset < offset) {
@@ -114,8 +120,20 @@ impl Originals {
         self.next.as_ref().filter(|next| next.offset == self.position)
     }
 
-    pub(super) fn on_located(&mut self, parts: impl Iterator<Item = Part>) {
-        self.parts.extend(parts);
+    /// Returns when to seek again, if the records have yet to arrive from remote storage.
+    pub(super) fn on_located(&mut self, now: Instant, fetched: Vec<Fetched>) -> Option<Instant> {
+        let Fetched { parts, is_remote, error, .. } = fetched.into_iter().next()?;
+        if !parts.is_empty() {
+            self.waiting_since = None;
+            self.parts.extend(parts);
+        } else if is_remote
+            && error != ErrorCode::CORRUPT_MESSAGE
+            && now < *self.waiting_since.get_or_insert(now) + REMOTE_TIMEOUT
+        {
+            self.read_from = None;
+            return Some(now + REMOTE_INTERVAL);
+        }
+        None
     }
 
     pub(super) fn on_file_read(&mut self, bytes: Option<Bytes>) {

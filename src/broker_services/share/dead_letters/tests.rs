@@ -102,7 +102,7 @@ impl Harness {
                         let first = batches.filter(|it| it.header().next_offset() > from).take(1);
                         let parts = first.map(|it| Part::Bytes(it.bytes().clone())).collect();
                         let fetched = Fetched { parts, ..Fetched::rejected(ErrorCode::NONE) };
-                        self.writer.on_fetched(id, vec![fetched]);
+                        self.writer.on_fetched(self.fixture.cx().now.mono, id, vec![fetched]);
                     }
                     other => panic!("unexpected {other:?}"),
                 }
@@ -275,4 +275,27 @@ fn a_large_source_batch_is_decoded_over_many_turns() {
     let (batches, turns) = harness.run_locally(&log);
     assert_eq!(letters(&batches), ["t 3 39 g 2 k39 131072"]);
     assert!(turns >= 20, "{turns}");
+}
+
+#[test]
+fn a_remote_original_is_awaited_until_a_deadline() {
+    let timeout = originals::REMOTE_TIMEOUT;
+    for (error, outage, expected) in [
+        (ErrorCode::NONE, timeout / 2, "t 3 0 g 2 k0 1"),
+        (ErrorCode::KAFKA_STORAGE_ERROR, timeout / 2, "t 3 0 g 2 k0 1"),
+        (ErrorCode::KAFKA_STORAGE_ERROR, timeout, "t 3 0 g 2"),
+        (ErrorCode::CORRUPT_MESSAGE, timeout / 2, "t 3 0 g 2"),
+    ] {
+        let mut harness = Harness::new("", Some(1));
+        harness.configure("g", "errors.deadletterqueue.copy.record.enable", "true");
+        harness.submit(1, 0, 0);
+        for error in [ErrorCode::NONE, error] {
+            harness.turn();
+            let (_, id, _) = harness.fixture.requests().remove(0);
+            let fetched = Fetched { is_remote: true, ..Fetched::rejected(error) };
+            harness.writer.on_fetched(harness.fixture.cx().now.mono, id, vec![fetched]);
+            harness.fixture.advance(outage);
+        }
+        assert_eq!(letters(&harness.run_locally(&[source(&[(0, 1)])]).0), [expected]);
+    }
 }

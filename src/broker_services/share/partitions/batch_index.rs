@@ -5,10 +5,12 @@
 
 use api::{FileSlice, Part};
 use base::{Offset, ProducerId, SortedMap};
+use bytes::Bytes;
 use commitlog::Log;
 use protocol::ErrorCode;
 use records::{BatchHeader, MAGIC};
 use share_partition::LogBatch;
+use tiering::read::Records;
 
 /// Batches by their last offset.
 #[derive(Debug, Default)]
@@ -23,6 +25,8 @@ struct Indexed {
     first: Offset,
     /// Set for the records of a transaction, but not for its marker.
     transaction: Option<ProducerId>,
+    /// Whether that transaction was aborted, if a remote read has told.
+    is_aborted: Option<bool>,
     part: Part,
 }
 
@@ -46,6 +50,7 @@ impl BatchIndex {
                 // A compressed message of an older format shows only its last offset.
                 first: if header.magic < MAGIC { next } else { header.base_offset },
                 transaction: is_transactional.then_some(header.producer_id),
+                is_aborted: None,
                 part: slice(part, position, size),
             };
             // Compaction may have removed batches that are still indexed.
@@ -58,6 +63,31 @@ impl BatchIndex {
         if next == from { Err(ErrorCode::CORRUPT_MESSAGE) } else { Ok(next) }
     }
 
+    /// Adds a copy of remote batches, so that an idle group pins nothing of their cache.
+    pub(super) fn add_remote(
+        &mut self,
+        from: Offset,
+        records: &Records,
+        read_committed: bool,
+    ) -> Result<(), ErrorCode> {
+        let bytes = Bytes::from(records.parts.concat());
+        let end = self.add(from, &Part::Bytes(bytes.clone()), &bytes)?;
+        let aborted: SortedMap<_, _> =
+            records.aborted.iter().map(|it| ((it.producer, it.marker), it.first)).collect();
+        let added = self.batches.range(from..end).filter(|_| read_committed);
+        for (last, id) in Vec::from_iter(added.filter_map(|it| Some((*it.0, it.1.transaction?)))) {
+            let next = aborted.range((id, last)..(id, Offset(i64::MAX))).next();
+            let batch = self.batches.get_mut(&last).expect("it was just added");
+            batch.is_aborted = Some(next.is_some_and(|(_, first)| *first <= last));
+        }
+        Ok(())
+    }
+
+    /// The size of the batches from `offset` on.
+    pub(super) fn bytes_from(&self, offset: Offset) -> usize {
+        self.batches.range(offset..).map(|(_, batch)| batch.part.len()).sum()
+    }
+
     /// The first batch that ends at or above `offset`, if it is indexed and its file is current.
     pub(super) fn find(&self, log: &Log, offset: Offset, read_committed: bool) -> Option<LogBatch> {
         let (&last, batch) = self.batches.range(offset..).next()?;
@@ -66,9 +96,14 @@ impl BatchIndex {
         {
             return None;
         }
-        let is_aborted = batch.transaction.filter(|_| read_committed).is_some_and(|producer| {
-            log.aborted_transactions(batch.first, last.plus(1)).any(|it| it.producer_id == producer)
-        });
+        let is_aborted = match batch.transaction.filter(|_| read_committed) {
+            None => false,
+            // The log has forgotten the markers of the segments that have left the disk.
+            Some(_) if log.is_remote(last) => batch.is_aborted?,
+            Some(id) => {
+                log.aborted_transactions(batch.first, last.plus(1)).any(|it| it.producer_id == id)
+            }
+        };
         let bytes = u32::try_from(batch.part.len()).expect("a segment is below 2 GB");
         Some(LogBatch { first: batch.first, last, bytes, is_aborted })
     }

@@ -356,7 +356,8 @@ impl Leader {
     fn wanted(&self) -> Option<Wanted> {
         let (window, limits) = (self.window()?, &self.settings.limits);
         let (next, new) = (window.next_available(limits)?, window.end_offset());
-        Some(Wanted { next, new, records: self.records_wanted.min(limits.record_locks) })
+        let records = self.records_wanted.min(limits.record_locks);
+        Some(Wanted { next, new, records, read_committed: self.settings.read_committed })
     }
 }
 

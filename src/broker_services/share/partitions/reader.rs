@@ -6,16 +6,19 @@ use api::{FileEffect, FileSlice, IoResult, Part};
 use base::{Offset, Token};
 use broker_core::context::Context;
 use broker_core::files::FileStep;
-use broker_core::replicas::ShareLogs;
+use broker_core::replicas::{ShareLogs, remote_error_code};
 use bytes::Bytes;
 use commitlog::{Read, ReadError, ReadRequest};
 use protocol::ErrorCode;
 use records::HEADER_BYTES;
+use tiering::read::Read as RemoteRead;
 
 use super::batch_index::BatchIndex;
 
 /// How much of a file one read covers.
 const CHUNK_BYTES: u32 = 256 << 10;
+/// How far a share partition reads ahead in remote storage, whose batches it keeps in memory.
+const REMOTE_BYTES_MAX: usize = 1 << 20;
 /// File reads in flight on a shard. They bound the memory, and the copying of one turn.
 const READS_MAX: usize = 8;
 
@@ -47,6 +50,7 @@ pub(super) struct Wanted {
     pub(super) new: Offset,
     /// How many from `new` on.
     pub(super) records: u32,
+    pub(super) read_committed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -73,9 +77,12 @@ impl Reader {
         while self.reading.is_none() && !self.is_queued && self.error.is_none() {
             let Some(current) = logs.get(log) else { return };
             let up_to = current.high_watermark();
-            let offset = if self.index.find(current, wanted.next, false).is_some() {
+            let offset = if self.index.find(current, wanted.next, wanted.read_committed).is_some() {
                 let offset = self.index.end().map_or(wanted.new, |end| end.max(wanted.new));
-                if offset.0 - wanted.new.0 >= wanted.records.into() {
+                if offset.0 - wanted.new.0 >= wanted.records.into()
+                    || (current.is_remote(offset)
+                        && self.index.bytes_from(wanted.new) >= REMOTE_BYTES_MAX)
+                {
                     return;
                 }
                 offset
@@ -86,7 +93,23 @@ impl Reader {
             if offset >= up_to {
                 return;
             }
-            let request = ReadRequest { offset, up_to, bytes_max: CHUNK_BYTES, at_least_one: true };
+            let mut request =
+                ReadRequest { offset, up_to, bytes_max: CHUNK_BYTES, at_least_one: true };
+            if current.is_remote(offset) {
+                let (committed, local) = (wanted.read_committed, current.local_log_start_offset());
+                let stable = ReadRequest { up_to: current.readable_end(committed), ..request };
+                match logs.read_remote(cx, log, stable, committed) {
+                    RemoteRead::Records(records) => {
+                        self.error = self.index.add_remote(offset, &records, committed).err();
+                        continue;
+                    }
+                    RemoteRead::Local => request.offset = local,
+                    RemoteRead::Failed { kind, is_new: true } => {
+                        return self.error = Some(remote_error_code(kind));
+                    }
+                    _ => return,
+                }
+            }
             match logs.read(cx, log, request) {
                 Ok(Read::Plan(plan)) if plan.bytes > 0 => {
                     self.take(cx, reads, id, offset, plan.parts)

@@ -1,0 +1,110 @@
+//! What reads need to know about a log's remote segments, and how they fail.
+
+use std::fmt::Display;
+use std::ops::Range;
+use std::sync::Arc;
+
+use api::{RemoteError, RemoteErrorKind, RemoteSegment};
+use base::{LeaderEpoch, Offset, Token};
+
+use crate::index::{Located, SegmentIndex};
+use crate::lineage::Lineage;
+
+/// The remote segments of a shard's logs.
+pub trait Catalog {
+    /// From the log start offset to the local log start offset.
+    fn remote_offsets(&self, log: Token) -> Range<Offset>;
+
+    /// A segment that has this replica's record at `offset`.
+    fn span(&self, log: Token, offset: Offset) -> Result<Span, Failure>;
+}
+
+/// A remote segment, as far as it belongs to one replica's history.
+#[derive(Clone, Debug)]
+pub struct Span {
+    /// Its objects.
+    pub(super) segment: Arc<RemoteSegment>,
+    /// The size of its log.
+    pub(super) size: usize,
+    /// The offset after the segment.
+    pub(super) segment_end: Offset,
+    /// The offset after the records that may be read.
+    pub(super) end: Offset,
+    /// The largest timestamp of the whole segment.
+    pub(super) max_timestamp: i64,
+    /// False if its transaction index is known to be empty.
+    pub(super) has_aborts: bool,
+    /// The segment's leader epochs with their first offsets, ascending.
+    pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
+}
+
+impl Span {
+    /// The span of a replica's record. `index` is `None` while the metadata is loading.
+    pub fn find(
+        index: Option<&SegmentIndex>,
+        lineage: Lineage<'_>,
+        offset: Offset,
+    ) -> Result<Self, Failure> {
+        let index = index.ok_or_else(|| Failure {
+            kind: FailureKind::NotReady,
+            message: "the remote log metadata is not loaded".into(),
+        })?;
+        let Located { segment, last_offset } =
+            index.find(lineage, offset).ok_or_else(|| Failure {
+                kind: FailureKind::Unavailable,
+                message: format!("no remote segment of this replica's history has offset {offset}"),
+            })?;
+        Ok(Self {
+            segment: Arc::new(index.address(segment)),
+            size: segment.size_bytes as usize,
+            segment_end: segment.end_offset.plus(1),
+            end: last_offset.plus(1),
+            max_timestamp: segment.max_timestamp_ms,
+            has_aborts: !segment.is_transaction_index_empty,
+            epochs: segment.epochs().collect(),
+        })
+    }
+
+    pub(super) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let reached = self.epochs.partition_point(|(_, start)| *start <= offset);
+        Some(self.epochs.get(reached.checked_sub(1)?)?.0)
+    }
+}
+
+/// Why remote records cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// What a client is told.
+    pub kind: FailureKind,
+    /// The cause, for the operator.
+    pub message: String,
+}
+
+/// The class of a [`Failure`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailureKind {
+    /// The partition's remote log metadata is still loading.
+    NotReady,
+    /// The store is down, refuses the request or lacks the object, or no segment is known.
+    Unavailable,
+    /// An object has the wrong content.
+    Corrupt,
+}
+
+impl Failure {
+    pub(super) fn corrupt(segment: &RemoteSegment, reason: impl Display) -> Self {
+        Self::in_segment(FailureKind::Corrupt, segment, reason)
+    }
+
+    pub(super) fn of_store(segment: &RemoteSegment, error: &RemoteError) -> Self {
+        match error.kind {
+            RemoteErrorKind::Corrupt => Self::corrupt(segment, error),
+            _ => Self::in_segment(FailureKind::Unavailable, segment, error),
+        }
+    }
+
+    fn in_segment(kind: FailureKind, segment: &RemoteSegment, reason: impl Display) -> Self {
+        let message = format!("segment {:020}-{}: {reason}", segment.start_offset.0, segment.id);
+        Self { kind, message }
+    }
+}

@@ -1,0 +1,342 @@
+//! Follows one reader through a log. Readers have no identity: a read continues the cursor that
+//! has reached its offset.
+
+use base::{Duration, Instant, Offset, Token};
+use bytes::Bytes;
+
+use super::aborts::Aborts;
+use super::catalog::{Failure, FailureKind};
+use super::indexes::Abort;
+use super::memory::{Memory, Turn};
+use super::quota::Quota;
+use super::rope::Piece;
+use super::stream::{Goal, Stream};
+
+/// What a new cursor downloads.
+const FIRST_WINDOW_BYTES: usize = 2 << 20;
+/// Two reads are verified ahead, within these limits.
+const VERIFIED_BYTES_MIN: usize = 256 << 10;
+const VERIFIED_BYTES_MAX: usize = 16 << 20;
+/// The pause after a failure.
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+/// A fetch may read a partition several times. Within this time it is counted once.
+const REREAD_DURATION: Duration = Duration::from_millis(100);
+/// How long a reader may stay in one block while others need the memory.
+const HOLD_DURATION: Duration = Duration::from_secs(1);
+/// How long a cursor without reads keeps its blocks, and its position.
+const IDLE_DURATION: Duration = Duration::from_secs(10);
+const RETENTION: Duration = Duration::from_secs(300);
+
+/// A read below the local log start offset.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadRequest {
+    /// The first offset.
+    pub offset: Offset,
+    /// The high watermark or the last stable offset.
+    pub up_to: Offset,
+    /// The local log start offset.
+    pub local_start: Offset,
+    /// The size limit.
+    pub bytes_max: u32,
+    /// Whether the first batch is returned even if it exceeds the limit (KIP-74).
+    pub at_least_one: bool,
+    /// Whether aborted transactions are listed.
+    pub read_committed: bool,
+}
+
+/// The result of a read.
+#[derive(Debug)]
+pub enum Read {
+    /// At least one batch.
+    Records(Records),
+    /// The first batch exceeds a limit of the request.
+    Limited,
+    /// Nothing is ready. [`super::ReadEvent::Changed`] follows.
+    Pending,
+    /// The fetch quota is used up. [`super::ReadEvent::Changed`] follows.
+    Throttled,
+    /// The log has a gap from the offset to the local log start offset.
+    Local,
+    /// The last attempt has failed. Later reads cause new attempts.
+    Failed {
+        /// How.
+        kind: FailureKind,
+        /// Whether no read has returned this attempt's failure yet.
+        is_new: bool,
+    },
+}
+
+/// Whole, verified batches, from the first that ends at or after the offset.
+#[derive(Debug)]
+pub struct Records {
+    /// A batch can span several parts. They pin the cache, so they are for a response only.
+    pub parts: Vec<Bytes>,
+    /// Their size.
+    pub bytes: u32,
+    /// The size of the first batch.
+    pub first_bytes: u32,
+    /// The offset after the last batch.
+    pub end: Offset,
+    /// The aborted transactions with markers below `local_from`.
+    pub aborted: Vec<Abort>,
+    /// The local log has the other markers that concern these batches.
+    pub local_from: Offset,
+    /// Whether it repeats a read that was just made.
+    pub is_reread: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Cursor {
+    pub(super) log: Token,
+    /// Whether it is in the queue of tasks to run.
+    pub(super) is_queued: bool,
+    /// The latest read.
+    request: ReadRequest,
+    /// The end of what that read has returned.
+    served: Offset,
+    stream: Stream,
+    stream_failure: Option<Setback>,
+    aborts: Aborts,
+    aborts_failure: Option<Setback>,
+    payment: Payment,
+    /// Whether the latest read has found nothing ready.
+    is_awaited: bool,
+    /// Whether it has given up its blocks, until the next read.
+    is_dormant: bool,
+    /// Whether it has returned records since it last had none.
+    has_served: bool,
+    /// How long it keeps records that were never read. It doubles whenever that was too short.
+    patience: Duration,
+    read_at: Instant,
+    /// When its first block became the first.
+    entered_at: Instant,
+}
+
+/// A failure, which reads return until an attempt succeeds.
+#[derive(Debug)]
+struct Setback {
+    kind: FailureKind,
+    /// `None` during the next attempt.
+    retry_at: Option<Instant>,
+    is_new: bool,
+}
+
+/// The state of the fetch quota for the next records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Payment {
+    Due,
+    Queued(usize),
+    Paid(usize),
+    /// It also covers rereads of these bytes.
+    Used(usize, Offset, Instant),
+}
+
+/// Reads.
+impl Cursor {
+    pub(super) fn new(now: Instant, log: Token, request: ReadRequest) -> Self {
+        Self {
+            log,
+            is_queued: false,
+            request,
+            served: request.offset,
+            stream: Stream::new(request.offset, FIRST_WINDOW_BYTES),
+            stream_failure: None,
+            aborts: Aborts::default(),
+            aborts_failure: None,
+            payment: Payment::Due,
+            is_awaited: false,
+            is_dormant: true,
+            has_served: false,
+            patience: 2 * HOLD_DURATION,
+            read_at: now,
+            entered_at: now,
+        }
+    }
+
+    /// How well it suits a read, if it can serve that. Higher is better.
+    pub(super) fn rank(&self, offset: Offset, read_committed: bool) -> Option<impl Ord + use<>> {
+        let position = self.request.offset;
+        let is_own = offset == self.served || offset == position;
+        let can_serve = (position..=self.stream.end()).contains(&offset)
+            && self.request.read_committed == read_committed;
+        can_serve.then_some((offset < self.stream.end(), is_own, offset == self.served, position))
+    }
+
+    pub(super) fn read(
+        &mut self,
+        (now, id): (Instant, Token),
+        request: ReadRequest,
+        memory: &mut Memory,
+        quota: &mut Quota,
+    ) -> Read {
+        self.seek(now, request);
+        let Some((_, first_bytes)) = self.stream.verified().first() else {
+            if self.stream.end() >= request.local_start {
+                return Read::Local;
+            }
+            self.is_awaited = true;
+            return Setback::report(&mut self.stream_failure);
+        };
+        let (verified, end) = (self.stream.verified(), self.readable_end(request.local_start));
+        if verified.prefix(end, first_bytes).is_none() {
+            self.is_awaited = true;
+            return Setback::report(&mut self.aborts_failure);
+        }
+        let bytes_min = if request.at_least_one { first_bytes } else { 0 };
+        let bytes_max = bytes_min.max(request.bytes_max as usize);
+        let up_to = end.min(request.up_to);
+        let Some((wanted, _)) = verified.prefix(up_to, bytes_max) else { return Read::Limited };
+        let (paid, is_reread) = match self.payment {
+            Payment::Used(bytes, at, until) if at == request.offset && now < until => (bytes, true),
+            Payment::Paid(bytes) => (bytes, false),
+            Payment::Queued(_) => return Read::Throttled,
+            _ if quota.try_pay(now, id, wanted) => (wanted, false),
+            _ => {
+                self.payment = Payment::Queued(wanted);
+                return Read::Throttled;
+            }
+        };
+        if !is_reread {
+            self.payment = Payment::Used(paid, request.offset, now + REREAD_DURATION);
+        }
+        let prefix = verified.prefix(up_to, paid.clamp(first_bytes, wanted));
+        let (bytes, end) = prefix.expect("the first batch fits");
+        (self.served, self.has_served) = (end, true);
+        let pieces = verified.rope().pieces(0..bytes);
+        let lend = |(block, range)| memory.lend(Piece { block: Clone::clone(block), range });
+        Read::Records(Records {
+            parts: pieces.map(lend).collect(),
+            bytes: bytes as u32,
+            first_bytes: first_bytes as u32,
+            end,
+            aborted: self.aborts.starting_below(end),
+            local_from: self.aborts.scanned(),
+            is_reread,
+        })
+    }
+
+    pub(super) fn on_paid(&mut self) {
+        if let Payment::Queued(bytes) = self.payment {
+            self.payment = Payment::Paid(bytes);
+        }
+    }
+
+    fn seek(&mut self, now: Instant, request: ReadRequest) {
+        if self.stream.consume(request.offset) {
+            self.entered_at = now;
+        }
+        (self.request, self.served, self.read_at) = (request, request.offset, now);
+        (self.is_awaited, self.is_dormant) = (false, false);
+        self.seek_aborts();
+        for setback in [&mut self.stream_failure, &mut self.aborts_failure].into_iter().flatten() {
+            setback.retry_at.take_if(|at| *at <= now);
+        }
+    }
+
+    fn seek_aborts(&mut self) {
+        if let Some((first, _)) = self.stream.verified().first() {
+            self.aborts.seek(first.base_offset.max(self.request.offset), first.last_offset());
+        }
+    }
+
+    /// The end of the verified batches whose aborted transactions are known, if they are needed.
+    fn readable_end(&self, local_start: Offset) -> Offset {
+        let first = self.stream.first_transactional().filter(|_| self.request.read_committed);
+        let known = first.map(|first| first.max(self.aborts.complete_below(local_start)));
+        known.map_or(self.stream.end(), |known| known.min(self.stream.end()))
+    }
+}
+
+/// Background work.
+impl Cursor {
+    /// Returns whether a waiting reader should read again.
+    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, failures: &mut Vec<Failure>) -> bool {
+        let (now, offsets) = (turn.now, turn.remote_offsets());
+        if self.is_dormant || self.request.offset < offsets.start {
+            return self.release();
+        }
+        let (needs_aborts, end) = (self.request.read_committed, self.stream.end());
+        if self.stream.verified().len() == 0 {
+            (self.entered_at, self.has_served) = (now, false);
+        }
+        if Setback::may_try(self.stream_failure.as_ref()) {
+            let bytes = 2 * self.request.bytes_max as usize;
+            let bytes = bytes.clamp(VERIFIED_BYTES_MIN, VERIFIED_BYTES_MAX);
+            let result =
+                self.stream.advance(turn, Goal { until: offsets.end, bytes, needs_aborts });
+            self.stream_failure.take_if(|_| self.stream.end() > end);
+            failures.extend(Setback::record(&mut self.stream_failure, now, result));
+        }
+        self.seek_aborts();
+        if !needs_aborts || self.stream.first_transactional().is_none() {
+            self.aborts.release();
+        } else if Setback::may_try(self.aborts_failure.as_ref()) {
+            let scanned = self.aborts.scanned();
+            let result = self.aborts.advance(turn, self.stream.end());
+            self.aborts_failure.take_if(|_| self.aborts.scanned() > scanned);
+            failures.extend(Setback::record(&mut self.aborts_failure, now, result));
+        }
+        let is_ready = match self.stream.verified().first() {
+            Some((first, _)) => first.last_offset() < self.readable_end(offsets.end),
+            None => self.stream.end() >= offsets.end,
+        };
+        (is_ready || !failures.is_empty()) && std::mem::take(&mut self.is_awaited)
+    }
+
+    /// Gives up its blocks if its reader is gone, or is slow while others lack memory. Returns
+    /// whether a waiting reader should read again.
+    pub(super) fn sweep(&mut self, now: Instant, is_contended: bool, share: usize) -> bool {
+        let is_wanted = is_contended || self.stream.held_bytes() > 2 * share;
+        let has_records = self.stream.verified().len() > 0;
+        let allowed = if self.has_served { HOLD_DURATION } else { self.patience };
+        let is_slow = has_records && self.entered_at + allowed <= now;
+        let is_idle = self.read_at + IDLE_DURATION.max(allowed) <= now;
+        if (is_slow && is_wanted) || (is_idle && !self.is_awaited) {
+            if has_records && !self.has_served {
+                self.patience = RETENTION.min(2 * self.patience);
+            }
+            return self.release();
+        }
+        // A reader that is still there shows itself by reading again.
+        let mut setbacks = [&self.stream_failure, &self.aborts_failure].into_iter().flatten();
+        (is_idle || setbacks.any(|it| it.retry_at.is_some_and(|at| at <= now)))
+            && std::mem::take(&mut self.is_awaited)
+    }
+
+    pub(super) fn is_awaited(&self) -> bool {
+        self.is_awaited
+    }
+
+    pub(super) fn is_dormant(&self) -> bool {
+        self.is_dormant
+    }
+
+    pub(super) fn expires_at(&self) -> Instant {
+        self.read_at + RETENTION
+    }
+
+    fn release(&mut self) -> bool {
+        if !std::mem::replace(&mut self.is_dormant, true) {
+            self.request.offset = self.served;
+            self.stream.release(self.served, FIRST_WINDOW_BYTES);
+            (self.aborts, self.stream_failure, self.aborts_failure) = Default::default();
+        }
+        std::mem::take(&mut self.is_awaited)
+    }
+}
+
+impl Setback {
+    fn may_try(slot: Option<&Self>) -> bool {
+        slot.is_none_or(|it| it.retry_at.is_none())
+    }
+
+    fn record(slot: &mut Option<Self>, now: Instant, of: Result<(), Failure>) -> Option<Failure> {
+        let retry_at = Some(now + RETRY_BACKOFF);
+        of.err().inspect(|it| *slot = Some(Self { kind: it.kind, retry_at, is_new: true }))
+    }
+
+    fn report(slot: &mut Option<Self>) -> Read {
+        let Some(Self { kind, is_new, .. }) = slot else { return Read::Pending };
+        Read::Failed { kind: *kind, is_new: std::mem::take(is_new) }
+    }
+}

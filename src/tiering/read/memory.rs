@@ -1,0 +1,161 @@
+//! Divides a shard's budget for remote reads.
+//!
+//! | Part | Use |
+//! |---|---|
+//! | 3/4 | blocks of logs: in flight, ahead of readers, in unsent responses, or unused |
+//! | 1/8 | indexes |
+//! | 1/8 | the incomplete batches of streams that wait for room |
+//!
+//! Demands for room are served in order, and each is served in the end. A stream that waits holds
+//! no block. Responses pin at most half of the blocks; further ones get copies, which the budget
+//! for requests and responses covers. Any other block is consumed or taken from its idle reader.
+
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use api::RemoteIndex;
+use base::{Instant, Offset, Token};
+use bytes::Bytes;
+
+use super::cache::{Block, Cache, Content, Priority, Task};
+use super::catalog::{Catalog, Failure, Span};
+use super::rope::{Piece, Rope};
+
+/// Any smaller budget is raised to this.
+const BUDGET_BYTES_MIN: usize = 8 << 10;
+/// What looking up a segment counts as in the work of a turn.
+const LOOKUP_COST_BYTES: usize = 2048;
+
+#[derive(Debug)]
+pub(super) struct Memory {
+    pub(super) logs: Cache,
+    pub(super) indexes: Cache,
+    loans: Vec<Weak<Loan>>,
+    remainders: Vec<Weak<Block>>,
+    remainder_bytes_max: usize,
+}
+
+/// Keeps a block alive for responses.
+#[derive(Debug)]
+struct Loan(Arc<Block>);
+
+struct Lent(Arc<Loan>, Range<usize>);
+
+impl AsRef<[u8]> for Lent {
+    fn as_ref(&self) -> &[u8] {
+        self.0.0.slice(self.1.clone())
+    }
+}
+
+impl Memory {
+    pub(super) fn new(budget_bytes: usize) -> Self {
+        let eighth = budget_bytes.max(BUDGET_BYTES_MIN) / 8;
+        let (logs, indexes) = (Cache::new(6 * eighth), Cache::new(eighth));
+        let (loans, remainders) = Default::default();
+        Self { logs, indexes, loans, remainders, remainder_bytes_max: eighth }
+    }
+
+    pub(super) fn used(&self) -> usize {
+        self.logs.used() + self.indexes.used() + self.remainder_bytes()
+    }
+
+    pub(super) fn limit(&self) -> usize {
+        self.logs.capacity() + self.indexes.capacity() + self.remainder_bytes_max
+    }
+
+    /// The bytes of a piece, for a response.
+    pub(super) fn lend(&mut self, Piece { block, range }: Piece) -> Bytes {
+        self.loans.retain(|loan| loan.strong_count() > 0);
+        let mut lent = self.logs.cost_of(block.range.len());
+        for loan in self.loans.iter().filter_map(Weak::upgrade) {
+            if Arc::ptr_eq(&loan.0, &block) {
+                return Bytes::from_owner(Lent(loan, range));
+            }
+            lent += self.logs.cost_of(loan.0.range.len());
+        }
+        if lent > self.logs.capacity() / 2 {
+            return Bytes::copy_from_slice(block.slice(range));
+        }
+        let loan = Arc::new(Loan(block));
+        self.loans.push(Arc::downgrade(&loan));
+        Bytes::from_owner(Lent(loan, range))
+    }
+
+    /// Frees the blocks of a rope within one segment by copying its bytes. Without room for them,
+    /// it empties the rope.
+    pub(super) fn detach(&mut self, rope: &mut Rope) {
+        let (Some(Piece { block, range }), len) = (rope.front(), rope.len()) else { return };
+        let is_remainder = |it: &Weak<Block>| it.as_ptr() == Arc::as_ptr(block);
+        if range.len() == len && self.remainders.iter().any(is_remainder) {
+            return;
+        }
+        self.remainders.retain(|block| block.strong_count() > 0);
+        let mut detached = Rope::default();
+        if self.remainder_bytes() + len <= self.remainder_bytes_max {
+            let block = Arc::new(Block::detached(block.segment, range.start, rope.copy(len)));
+            self.remainders.push(Arc::downgrade(&block));
+            detached.push(&block, block.range.clone());
+        }
+        *rope = detached;
+    }
+
+    fn remainder_bytes(&self) -> usize {
+        self.remainders.iter().filter_map(Weak::upgrade).map(|block| block.range.len()).sum()
+    }
+}
+
+/// What a task gets while it runs.
+pub(super) struct Turn<'a> {
+    pub(super) now: Instant,
+    pub(super) task: Task,
+    pub(super) log: Token,
+    pub(super) catalog: &'a dyn Catalog,
+    pub(super) memory: &'a mut Memory,
+    /// How far a stream may prefetch, in bytes.
+    pub(super) share: usize,
+    /// The bytes that it may still process. A task that uses them up runs again.
+    pub(super) budget: usize,
+}
+
+impl Turn<'_> {
+    pub(super) fn spend(&mut self, bytes: usize) {
+        self.budget = self.budget.saturating_sub(bytes);
+    }
+
+    pub(super) fn remote_offsets(&self) -> Range<Offset> {
+        self.catalog.remote_offsets(self.log)
+    }
+
+    pub(super) fn span(&mut self, offset: Offset) -> Result<Span, Failure> {
+        self.spend(LOOKUP_COST_BYTES);
+        self.catalog.span(self.log, offset)
+    }
+
+    /// Finds or downloads an index or a layout.
+    pub(super) fn load(&mut self, span: &Span, it: Content, by: Priority) -> Option<Arc<Block>> {
+        let (cache, caller) = (&mut self.memory.indexes, (self.now, self.task));
+        cache.find(caller, span, &it).or_else(|| cache.download(caller, span, it, by))
+    }
+
+    /// An index, once it has arrived. `slot` holds the download until then.
+    pub(super) fn index(
+        &mut self,
+        slot: &mut Option<Arc<Block>>,
+        span: &Span,
+        index: RemoteIndex,
+    ) -> Result<Option<Bytes>, Failure> {
+        let block = slot.take().filter(|block| block.segment == span.segment.id);
+        let block = block.or_else(|| self.load(span, Content::Index(index), Priority::Demand));
+        let Some(block) = block else { return Ok(None) };
+        let bytes = block.poll()?.map(|loaded| loaded.bytes.clone());
+        *slot = bytes.is_none().then_some(block);
+        Ok(bytes)
+    }
+
+    /// A failure after which the segment's cached content is not used again.
+    pub(super) fn corrupt(&mut self, span: &Span, reason: impl std::fmt::Display) -> Failure {
+        self.memory.logs.distrust(span.segment.id);
+        self.memory.indexes.distrust(span.segment.id);
+        Failure::corrupt(&span.segment, reason)
+    }
+}

@@ -1,0 +1,28 @@
+//! Reads of remote segments, for fetches and searches by timestamp.
+//!
+//! A read never waits: it returns what a *cursor* has ready at its offset. The cursor keeps a
+//! *stream* of verified batches ahead of its reader, and reports when there are more. Streams share
+//! the downloaded *blocks* of a cache. `memory.rs` explains why all of them make progress.
+
+mod aborts;
+mod cache;
+mod catalog;
+mod cursor;
+mod indexes;
+mod memory;
+mod prefetch;
+mod quota;
+mod reader;
+mod rope;
+mod search;
+mod stream;
+#[cfg(test)]
+mod tests;
+mod verified;
+mod verifier;
+
+pub use catalog::{Catalog, Failure, FailureKind, Span};
+pub use cursor::{Read, ReadRequest, Records};
+pub use indexes::Abort;
+pub use reader::{ReadEvent, RemoteReader};
+pub use search::{Found, Query};

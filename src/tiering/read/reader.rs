@@ -1,0 +1,351 @@
+//! Schedules the cursors and searches of a shard.
+
+use std::collections::VecDeque;
+
+use api::{RemoteEffect, RemoteEvent, RemoteOutcome};
+use base::{Duration, Instant, Map, Slab, Token};
+use telemetry::RemoteReads;
+
+use super::cache::{Cache, Task};
+use super::catalog::{Catalog, Failure, FailureKind};
+use super::cursor::{Cursor, Read, ReadRequest};
+use super::memory::{Memory, Turn};
+use super::quota::Quota;
+use super::search::{Found, Query, Search};
+
+/// Cursors of a shard and of a log. A read fails if none can be dropped to make room.
+const CURSORS_MAX: usize = 16_384;
+pub(super) const LOG_CURSORS_MAX: usize = 1024;
+/// Searches of a shard, and how many of them run at a time.
+pub(super) const SEARCHES_MAX: usize = 16_384;
+const RUNNING_SEARCHES_MAX: usize = 32;
+/// The bytes that one turn verifies, and what running a task counts as.
+pub(super) const TURN_BYTES: usize = 2 << 20;
+const TASK_COST_BYTES: usize = 8 << 10;
+/// How often idle readers and unused blocks are looked for.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
+/// How often room is looked for. No event reports that a response has released a block.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Set in the tokens of its effects, and of those that concern the index cache.
+const READER_BIT: u64 = 1 << 63;
+const INDEX_BIT: u64 = 1 << 62;
+
+/// What [`RemoteReader::advance`] reports.
+#[derive(Debug)]
+pub enum ReadEvent {
+    /// The waiting readers of this log should read again.
+    Changed(Token),
+    /// An attempt to read this log has failed.
+    Failed(Token, Failure),
+    /// The search with this id has ended.
+    Searched(Token, Result<Option<Found>, FailureKind>),
+}
+
+/// The remote reads of a shard. Logs are named by the tokens of its [`Catalog`].
+#[derive(Debug)]
+pub struct RemoteReader {
+    memory: Memory,
+    quota: Quota,
+    cursors: Slab<Box<Cursor>>,
+    by_log: Map<Token, Vec<Token>>,
+    /// The cursors that are not dormant. It may be too high until the next sweep.
+    active: usize,
+    searches: Slab<Search>,
+    running: Vec<Token>,
+    unstarted: VecDeque<Token>,
+    runnable: VecDeque<Task>,
+    sweep_at: Option<Instant>,
+    poll_at: Option<Instant>,
+    events: Vec<ReadEvent>,
+    counters: RemoteReads,
+}
+
+/// Requests.
+impl RemoteReader {
+    /// Only a download of over 3/8 of `budget_bytes`, or an index that is larger than estimated,
+    /// can exceed them.
+    pub fn new(budget_bytes: usize) -> Self {
+        Self {
+            memory: Memory::new(budget_bytes),
+            quota: Quota::default(),
+            cursors: Slab::new(CURSORS_MAX),
+            by_log: Map::default(),
+            active: 0,
+            searches: Slab::new(SEARCHES_MAX),
+            running: Vec::new(),
+            unstarted: VecDeque::new(),
+            runnable: VecDeque::new(),
+            sweep_at: None,
+            poll_at: None,
+            events: Vec::new(),
+            counters: RemoteReads::default(),
+        }
+    }
+
+    /// Returns what is ready, and leaves further downloads to [`Self::advance`].
+    pub fn read(&mut self, now: Instant, log: Token, request: ReadRequest) -> Read {
+        if request.offset >= request.up_to {
+            return Read::Limited;
+        }
+        let Some(id) = self.find(log, request).or_else(|| self.add(now, log, request)) else {
+            return Read::Failed { kind: FailureKind::Unavailable, is_new: false };
+        };
+        let cursor = self.cursors.get_mut(id).expect("it was just found");
+        self.active += usize::from(cursor.is_dormant());
+        let was_awaited = cursor.is_awaited();
+        let read = cursor.read((now, id), request, &mut self.memory, &mut self.quota);
+        if was_awaited && !cursor.is_awaited() {
+            // Another reader may wait at the same cursor.
+            self.events.push(ReadEvent::Changed(log));
+        }
+        match &read {
+            Read::Records(records) if !records.is_reread => self.counters.cache_hits += 1,
+            Read::Pending if !was_awaited => self.counters.cache_misses += 1,
+            Read::Throttled => self.counters.throttled += 1,
+            _ => {}
+        }
+        self.schedule(Task::Cursor(id));
+        read
+    }
+
+    /// Starts a search, and returns its id. `None` if there are too many.
+    pub fn search(&mut self, log: Token, query: Query) -> Option<Token> {
+        let id = self.searches.insert(Search::new(log, query)).ok()?;
+        self.unstarted.push_back(id);
+        self.start_searches();
+        Some(id)
+    }
+
+    /// Ends searches without a result.
+    pub fn retain_searches(&mut self, mut keep: impl FnMut(Token) -> bool) {
+        let mut retain = |id: &Token| keep(*id) || self.searches.remove(*id).is_none();
+        self.running.retain(&mut retain);
+        self.unstarted.retain(retain);
+        self.start_searches();
+    }
+
+    /// Drops the cursors of a log that is gone, or whose history has changed.
+    pub fn forget(&mut self, log: Token) {
+        self.by_log.remove(&log).into_iter().flatten().for_each(|id| self.remove(id));
+    }
+
+    /// Sets the node's fetch quota.
+    pub fn set_quota(&mut self, now: Instant, bytes_per_second: Option<u64>) {
+        self.quota.set_rate(now, bytes_per_second);
+    }
+
+    /// The bytes that the other shards have yet to [count](Self::count_usage).
+    pub fn take_usage(&mut self) -> usize {
+        self.quota.take_unreported()
+    }
+
+    /// Counts the reads of another shard against the quota.
+    pub fn count_usage(&mut self, now: Instant, bytes: usize) {
+        self.quota.count(now, bytes);
+    }
+
+    /// Its gauges and counters.
+    pub fn report(&self) -> RemoteReads {
+        let awaited = self.cursors.iter().filter(|(_, it)| it.is_awaited()).count();
+        RemoteReads {
+            waiting: (awaited + self.searches.len()) as u64,
+            downloads: (self.memory.logs.downloads() + self.memory.indexes.downloads()) as u64,
+            cache_bytes: self.memory.used() as u64,
+            cache_limit_bytes: self.memory.limit() as u64,
+            ..self.counters
+        }
+    }
+
+    fn find(&self, log: Token, request: ReadRequest) -> Option<Token> {
+        let rank = |id| self.cursors.get(id)?.rank(request.offset, request.read_committed);
+        let ranked = self.by_log.get(&log)?.iter().filter_map(|id| Some((rank(*id)?, *id)));
+        ranked.max().map(|(_, id)| id)
+    }
+
+    fn add(&mut self, now: Instant, log: Token, request: ReadRequest) -> Option<Token> {
+        if let Some(ids) = self.by_log.get(&log).filter(|ids| ids.len() >= LOG_CURSORS_MAX) {
+            let cursors = ids.iter().filter_map(|id| Some((*id, self.cursors.get(*id)?)));
+            let unawaited = cursors.filter(|(_, it)| !it.is_awaited());
+            let (oldest, _) = unawaited.min_by_key(|(_, it)| it.expires_at())?;
+            self.remove(oldest);
+        }
+        let id = self.cursors.insert(Box::new(Cursor::new(now, log, request))).ok()?;
+        self.by_log.entry(log).or_default().push(id);
+        Some(id)
+    }
+
+    fn remove(&mut self, id: Token) {
+        let log = self.cursors.remove(id).expect("the cursor exists").log;
+        if self.quota.cancel(id) {
+            self.events.push(ReadEvent::Changed(log));
+        }
+        let others = self.by_log.entry(log).or_default();
+        others.retain(|other| *other != id);
+        if others.is_empty() {
+            self.by_log.remove(&log);
+        }
+    }
+
+    fn start_searches(&mut self) {
+        while self.running.len() < RUNNING_SEARCHES_MAX
+            && let Some(id) = self.unstarted.pop_front()
+        {
+            self.running.push(id);
+            self.schedule(Task::Search(id));
+        }
+    }
+}
+
+/// The event loop.
+impl RemoteReader {
+    /// Whether the event with this token is for [`Self::on_remote`].
+    pub fn owns(token: Token) -> bool {
+        token.to_bits() & READER_BIT != 0 && token != Token::NONE
+    }
+
+    /// A download has ended.
+    pub fn on_remote(&mut self, now: Instant, RemoteEvent { token, result }: RemoteEvent) {
+        if let Ok(RemoteOutcome::Read(bytes)) = &result {
+            self.counters.downloaded_bytes += bytes.len() as u64;
+        }
+        let id = Token::from_bits(token.to_bits() & !(READER_BIT | INDEX_BIT));
+        self.cache(token.to_bits() & INDEX_BIT).on_result(now, id, result);
+    }
+
+    /// When [`Self::advance`] is due.
+    pub fn next_timer(&self, now: Instant) -> Option<Instant> {
+        Instant::earliest([
+            (!self.runnable.is_empty() || !self.events.is_empty()).then_some(now),
+            self.memory.logs.next_timer(now),
+            self.memory.indexes.next_timer(now),
+            self.quota.next_timer(),
+            self.poll_at,
+            self.sweep_at,
+        ])
+    }
+
+    /// Does the work of one turn, and passes new downloads to `submit`.
+    pub fn advance(
+        &mut self,
+        now: Instant,
+        catalog: &dyn Catalog,
+        submit: &mut dyn FnMut(RemoteEffect),
+    ) -> Vec<ReadEvent> {
+        if self.sweep_at.take_if(|at| *at <= now).is_some() {
+            self.sweep(now);
+        }
+        while let Some(id) = self.quota.next_paid(now) {
+            let cursor = self.cursors.get_mut(id).expect("a removed cursor leaves the queue");
+            cursor.on_paid();
+            self.events.push(ReadEvent::Changed(cursor.log));
+        }
+        let mut budget = TURN_BYTES / 4;
+        self.memory.indexes.check_indexes(&mut budget);
+        budget += TURN_BYTES / 4 * 3;
+        for which in [0, INDEX_BIT] {
+            while let Some(task) = self.cache(which).next_woken() {
+                self.schedule(task);
+            }
+            while budget > TURN_BYTES / 2
+                && let Some(task) = self.cache(which).admit_head()
+            {
+                self.run(now, catalog, task, &mut budget);
+                if self.cache(which).head() == Some(task) {
+                    break;
+                }
+            }
+        }
+        while let Some(task) = self.runnable.pop_front_if(|_| budget > 0) {
+            self.set_queued(task, false);
+            self.run(now, catalog, task, &mut budget);
+        }
+        for which in [INDEX_BIT, 0] {
+            while let Some(effect) = self.cache(which).next_effect(now) {
+                let token = Token::from_bits(effect.token.to_bits() | READER_BIT | which);
+                submit(RemoteEffect { token, ..effect });
+            }
+        }
+        let Memory { logs, indexes, .. } = &self.memory;
+        self.poll_at = logs.head().or(indexes.head()).map(|_| now + POLL_INTERVAL);
+        if !self.cursors.is_empty() || logs.used() + indexes.used() > 0 {
+            self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
+        }
+        std::mem::take(&mut self.events)
+    }
+
+    fn cache(&mut self, which: u64) -> &mut Cache {
+        if which == INDEX_BIT { &mut self.memory.indexes } else { &mut self.memory.logs }
+    }
+
+    /// The rest of the cache is for new readers, and for blocks that are partly consumed.
+    fn share(&self) -> usize {
+        self.memory.logs.capacity() / 4 * 3 / (self.active + self.running.len()).max(1)
+    }
+
+    fn schedule(&mut self, task: Task) {
+        if self.set_queued(task, true) == Some(false) {
+            self.runnable.push_back(task);
+        }
+    }
+
+    /// Returns the previous value, if the task still exists.
+    fn set_queued(&mut self, task: Task, is_queued: bool) -> Option<bool> {
+        let flag = match task {
+            Task::Cursor(id) => &mut self.cursors.get_mut(id)?.is_queued,
+            Task::Search(id) => &mut self.searches.get_mut(id)?.is_queued,
+        };
+        Some(std::mem::replace(flag, is_queued))
+    }
+
+    fn run(&mut self, now: Instant, catalog: &dyn Catalog, task: Task, budget: &mut usize) {
+        let (share, memory, log) = (self.share(), &mut self.memory, Token::NONE);
+        let mut turn = Turn { now, task, log, catalog, memory, share, budget: *budget };
+        let mut failures = Vec::new();
+        match task {
+            Task::Cursor(id) => {
+                let Some(cursor) = self.cursors.get_mut(id) else { return };
+                turn.log = cursor.log;
+                if cursor.advance(&mut turn, &mut failures) {
+                    self.events.push(ReadEvent::Changed(turn.log));
+                }
+            }
+            Task::Search(id) => {
+                let Some(search) = self.searches.get_mut(id) else { return };
+                turn.log = search.log;
+                if let Some(result) = search.advance(&mut turn).transpose() {
+                    let result = result.map_err(|failure| failures.push_mut(failure).kind);
+                    self.events.push(ReadEvent::Searched(id, result));
+                    self.searches.discard(id);
+                    self.running.retain(|other| *other != id);
+                }
+            }
+        }
+        let Turn { log, budget: left, .. } = turn;
+        self.events.extend(failures.into_iter().map(|failure| ReadEvent::Failed(log, failure)));
+        self.start_searches();
+        if left == 0 {
+            self.schedule(task);
+        }
+        *budget = left.saturating_sub(TASK_COST_BYTES);
+    }
+
+    fn sweep(&mut self, now: Instant) {
+        let (is_contended, share) = (self.memory.logs.lacks_room(), self.share());
+        let is_crowded = self.cursors.len() > CURSORS_MAX / 4 * 3;
+        let mut expired = Vec::new();
+        self.active = 0;
+        for (id, cursor) in self.cursors.iter_mut() {
+            if cursor.sweep(now, is_contended, share) {
+                self.events.push(ReadEvent::Changed(cursor.log));
+            }
+            if !cursor.is_dormant() {
+                self.active += 1;
+            } else if is_crowded || cursor.expires_at() <= now {
+                expired.push(id);
+            }
+        }
+        expired.into_iter().take(LOG_CURSORS_MAX).for_each(|id| self.remove(id));
+        self.memory.logs.expire(now);
+        self.memory.indexes.expire(now);
+    }
+}

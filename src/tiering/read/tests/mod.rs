@@ -1,0 +1,228 @@
+//! Tests of the remote reader as a whole.
+
+mod model;
+mod world;
+
+use std::cmp::Reverse;
+
+use api::{RemoteErrorKind, RemoteIndex};
+use base::{Duration, Offset, Random, Token};
+
+use self::model::{Log, Store};
+use self::world::World;
+use super::reader::{LOG_CURSORS_MAX, SEARCHES_MAX, TURN_BYTES};
+use super::{FailureKind, Query, Read, ReadRequest};
+
+const KIB: usize = 1 << 10;
+const MIB: usize = 1 << 20;
+
+fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+fn has_ended(world: &World) -> bool {
+    world.is_finished() || world.consumers[0].failure.is_some()
+}
+
+#[test]
+fn consumers_get_their_own_history_whatever_the_sizes_and_faults() {
+    for seed in 0..200 {
+        let random = &mut Random::new(seed);
+        let mut world = World::new(Store::random(random), (8 * KIB) << random.below(8));
+        world.fault_percent = seed % 2 * 3;
+        for _ in 0..=random.below(8) {
+            let offset = world.store.remote.start.0 + (random.below(3) * random.below(50)) as i64;
+            let consumer = world.consume(offset, 1 << random.below(15));
+            consumer.log = Token::from_bits(random.below(3));
+            consumer.request.read_committed = random.chance(70);
+            consumer.pause = Duration::from_millis(random.below(40));
+        }
+        world.run_until(World::is_finished);
+        assert_eq!(world.messages.iter().find(|it| !it.ends_with("injected")), None, "{seed}");
+    }
+}
+
+#[test]
+fn a_search_finds_the_first_match_in_the_replicas_history() {
+    for seed in 0..100 {
+        let random = &mut Random::new(seed);
+        let mut store = Store::random(random);
+        store.remote = Offset(random.below(150) as i64)..store.log.base(110);
+        let mut records = store.log.records.clone();
+        records.retain(|it| store.remote.contains(&it.0));
+        let largest = *records.iter().max_by_key(|it| (it.1, Reverse(it.0))).unwrap();
+        let first = |at| (Query::First(at), records.iter().copied().find(|it| it.1 >= at));
+        let mut cases = Vec::from_iter((0..80).step_by(7).map(first));
+        cases.extend([0, largest.1].map(|least| (Query::Largest(least), Some(largest))));
+        cases.push((Query::Largest(largest.1 + 1), None));
+        let mut world = World::new(store, (8 * KIB) << random.below(8));
+        for (query, expected) in cases {
+            let found = world.search(query).unwrap().map(|it| (it.offset, it.timestamp));
+            assert_eq!(found, expected, "{query:?} with seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn no_changed_byte_of_a_log_or_an_index_gives_wrong_records() {
+    let log = Log::uniform(12, 1);
+    for object in [None, Some(RemoteIndex::Offset), Some(RemoteIndex::Time)] {
+        let len = Store::even(&log, 6).objects[0][&object].len();
+        for (at, bits, from) in (0..len).flat_map(|at| [(at, 1, 0), (at, 2, 4), (at, 0x80, 2)]) {
+            let mut world = World::new(Store::even(&log, 6), MIB);
+            world.store.objects[0].get_mut(&object).unwrap()[at] ^= bits;
+            let found = world.search(Query::First(from)).map(|it| it.unwrap().offset.0);
+            assert!([Ok(from), Err(FailureKind::Corrupt)].contains(&found), "{object:?} {at}");
+            world.consume(from, 100);
+            world.run_until(has_ended);
+            if object.is_none() && from == 0 {
+                assert_eq!(world.consumers[0].failure, Some(FailureKind::Corrupt), "byte {at}");
+                assert_eq!(world.consumers[0].request.offset.0 as usize, at / (len / 6));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_failure_is_named_and_ends_with_its_cause() {
+    use FailureKind::{Corrupt, NotReady, Unavailable};
+    type Damage = fn(&mut Store);
+    const ABORTS: Option<RemoteIndex> = Some(RemoteIndex::Transaction);
+    const OFFSETS: Option<RemoteIndex> = Some(RemoteIndex::Offset);
+    let cases: [(Damage, FailureKind, &str); 11] = [
+        (|it| it.index = None, NotReady, "not loaded"),
+        (|it| it.log.epochs[0].0.0 = 1, Unavailable, "no remote segment"),
+        (|it| it.error = Some(RemoteErrorKind::NotFound), Unavailable, "AAAA: injected"),
+        (|it| it.error = Some(RemoteErrorKind::Denied), Unavailable, "injected"),
+        (|it| it.error = Some(RemoteErrorKind::Corrupt), Corrupt, "injected"),
+        (|it| it.objects[1].get_mut(&None).unwrap().truncate(9), Corrupt, "log is truncated"),
+        (|it| it.objects[1].get_mut(&None).unwrap()[62] ^= 1, Corrupt, "byte 0 has a wrong CRC"),
+        (|it| it.objects[0].get_mut(&OFFSETS).unwrap()[4] = 1, Corrupt, "beyond its log"),
+        (|it| it.objects[0].get_mut(&OFFSETS).unwrap()[7] += 1, Corrupt, "offset index names"),
+        (|it| it.objects[2].get_mut(&ABORTS).unwrap().push(0), Corrupt, "index is truncated"),
+        (|it| it.objects[2].get_mut(&ABORTS).unwrap().fill(0), Corrupt, "invalid transaction"),
+    ];
+    let mut log = Log::uniform(3, 1);
+    (0..6).for_each(|_| log.append(Some(1), &[0], 1));
+    log.end_transaction(1, true);
+    for (damage, kind, message) in cases {
+        let mut world = World::new(Store::even(&log, 4), MIB);
+        damage(&mut world.store);
+        world.consume(2, 100);
+        assert!(world.run_until(has_ended) < seconds(1), "{message}");
+        assert_eq!(world.consumers[0].failure, Some(kind), "{message}");
+        assert!(world.messages[0].contains(message), "{:?}", world.messages);
+        assert!(world.run_until(|it| it.messages.len() > 5) > seconds(1), "{message}");
+        world.store = Store::even(&log, 4);
+        assert!(world.run_until(World::is_finished) < seconds(1), "{message}");
+    }
+}
+
+#[test]
+fn a_long_transaction_is_found_behind_thousands_of_aborts() {
+    let mut log = Log::uniform(1, 1);
+    log.append(Some(1), &[0], 1);
+    (0..5000).for_each(|_| log.end_transaction(2, true));
+    log.end_transaction(1, true);
+    let mut world = World::new(Store::even(&log, 1500), 4 * MIB);
+    world.consume(0, 30_000);
+    assert!(world.run_until(World::is_finished) < seconds(1));
+}
+
+#[test]
+fn a_hundred_readers_take_turns_within_the_budget_and_download_little_twice() {
+    let log = Log::uniform(10_000, 430);
+    for chunk_size in [None, Some(4096)] {
+        let mut world = World::new(Store { chunk_size, ..Store::even(&log, 100) }, 256 * KIB);
+        for start in (0..10_000).step_by(100) {
+            world.consume(start, 4000).until = Offset(start + 100);
+        }
+        world.run_until(|it| it.consumers.iter().any(|it| it.request.offset >= it.until));
+        assert!(world.consumers.iter().all(|it| it.until.0 - it.request.offset.0 < 100));
+        world.run_until(World::is_finished);
+        assert!(world.peak_bytes <= 256 * KIB, "{}", world.peak_bytes);
+        let downloaded = world.reader.report().downloaded_bytes;
+        assert!(downloaded < 5_500_000, "{downloaded} with {chunk_size:?}");
+    }
+}
+
+#[test]
+fn clients_that_never_take_their_responses_stop_nobody_and_leave_nothing() {
+    let mut world = World::new(Store::even(&Log::uniform(2000, 930), 20), 128 * KIB);
+    for start in (0..1800).step_by(20) {
+        let stalled = world.consume(start, 1);
+        (stalled.until, stalled.pause) = (Offset(start + 1), seconds(100));
+    }
+    world.consume(1800, 4000);
+    assert!(world.run_until(World::is_finished) < seconds(20));
+    assert!(world.peak_bytes <= 128 * KIB, "{}", world.peak_bytes);
+    world.run_until(|it| it.reader.next_timer(it.now).is_none());
+    assert_eq!(world.reader.report().cache_bytes, 0);
+}
+
+#[test]
+fn a_reader_that_comes_rarely_and_never_waits_makes_progress() {
+    let mut world = World::new(Store::even(&Log::uniform(3, 10), 20), MIB);
+    let consumer = world.consume(0, 1);
+    (consumer.polls, consumer.pause) = (Some(seconds(25)), seconds(25));
+    assert!(world.run_until(World::is_finished) < seconds(400));
+}
+
+#[test]
+fn prefetching_hides_the_latency_across_segments_and_is_shared() {
+    let log = Log::uniform(1000, 8 * KIB);
+    for batches in [8, 300] {
+        let mut world = World::new(Store::even(&log, batches), 4 * MIB);
+        world.latency_ms = 30..31;
+        (0..2).for_each(|_| _ = world.consume(0, 1));
+        // Only the layout and the first block are waited for.
+        assert_eq!(world.run_until(World::is_finished).as_millis(), 2 * 30 + 999);
+        let size = 1000 * log.batches[0].size() as u64;
+        assert_eq!(world.reader.report().downloaded_bytes, size);
+    }
+}
+
+#[test]
+fn a_batch_beyond_the_budget_is_verified_over_several_turns() {
+    let mut world = World::new(Store::even(&Log::uniform(1, 5 * TURN_BYTES), 1), MIB);
+    let request = world.consume(0, 100).request;
+    world.run_until(|it| it.reader.report().downloaded_bytes > 5 * TURN_BYTES as u64);
+    let arrived = world.turns;
+    world.run_until(World::is_finished);
+    assert!(world.turns >= arrived + 5);
+    let limited = ReadRequest { at_least_one: false, ..request };
+    assert!(matches!(world.reader.read(world.now, Token::from_bits(0), limited), Read::Limited));
+}
+
+#[test]
+fn readers_share_the_quota_with_each_other_and_with_other_shards() {
+    let mut world = World::new(Store::even(&Log::uniform(100, 930), 20), MIB);
+    world.reader.set_quota(world.now, Some(10_000));
+    world.reader.count_usage(world.now, 60_000);
+    (1..4).for_each(|pause| world.consume(0, 2000).pause *= pause);
+    let time = world.run_until(|it| it.consumers.iter().any(|it| it.request.offset.0 >= 50));
+    assert_eq!(time.as_secs(), 19);
+    assert!(world.consumers.iter().all(|it| it.request.offset.0 >= 48));
+    assert_eq!(world.reader.take_usage(), 146_000);
+    world.reader.set_quota(world.now, None);
+    assert!(world.run_until(World::is_finished) < seconds(1));
+    assert_eq!(world.reader.take_usage(), 0);
+}
+
+#[test]
+fn cursors_and_searches_are_limited() {
+    let mut world = World::new(Store::even(&Log::uniform(2000, 1), 2000), MIB);
+    let (request, log) = (world.consume(0, 1).request, Token::from_bits(0));
+    for count in 0..=LOG_CURSORS_MAX {
+        let request = ReadRequest { offset: Offset(count as i64), ..request };
+        let read = world.reader.read(world.now, log, request);
+        assert_eq!(matches!(read, Read::Pending), count < LOG_CURSORS_MAX);
+    }
+    world.reader.forget(log);
+    let ids = Vec::from_iter(std::iter::from_fn(|| world.reader.search(log, Query::First(7))));
+    assert_eq!((ids.len(), world.reader.report().waiting), (SEARCHES_MAX, SEARCHES_MAX as u64));
+    world.reader.retain_searches(|id| id >= ids[SEARCHES_MAX - 40]);
+    world.run_until(|it| it.reader.report().waiting == 0);
+    let found = world.results.iter().map(|it| it.unwrap().unwrap().offset.0);
+    assert_eq!(Vec::from_iter(found), [7; 40]);
+}
