@@ -13,6 +13,7 @@ mod log_driver;
 mod logins;
 mod message_types;
 mod recovery;
+mod remote_objects;
 mod sample;
 mod small_files;
 mod snapshots;
@@ -47,6 +48,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "batches", run: fuzz_batch },
     Target { name: "producers", run: |random| producer_snapshot(&mutated_snapshot(random)) },
     Target { name: "files", run: fuzz_small_file },
+    Target { name: "remote-objects", run: remote_objects::fuzz_remote_object },
     Target { name: "logins", run: logins::fuzz_login },
     Target { name: "sasl-texts", run: logins::fuzz_text },
     Target { name: "logs", run: fuzz_log_recovery },

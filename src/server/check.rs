@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use base::LogLevel;
 use config::BrokerConfig;
 use node::NodePlan;
+use remote_store::{Inspection, Store};
 use rustix::io::Errno;
 use rustix::net::{self, AddressFamily, SocketType};
 
@@ -60,6 +61,7 @@ fn check(
     let is_running = storage::check(&config, &mut report);
     if let Ok(prepared) = &prepared {
         listeners(&prepared.plan, is_running, &mut report);
+        prepared.store.iter().for_each(|store| object_store(store, &mut report));
     }
     report.finish()
 }
@@ -124,6 +126,22 @@ fn kernel(config: &BrokerConfig, report: &mut Report) {
     report.ok("limits", &format!("{} open files", probe.open_files_max));
     for advice in &probe.advice {
         report.warning("kernel", advice);
+    }
+}
+
+fn object_store(store: &Store, report: &mut Report) {
+    let (subject, location) = ("tiered storage", store.location());
+    for warning in store.settings().warnings() {
+        report.warning(subject, &warning);
+    }
+    match store.inspect() {
+        Ok(Inspection::SegmentRead) => report.ok(subject, &format!("{location}: read a segment")),
+        Ok(Inspection::Listed) => report.ok(subject, &format!("{location}: no segments yet")),
+        Ok(Inspection::ListingDenied) => {
+            let text = "the credentials may not list objects, so access to them was not checked";
+            report.warning(subject, &format!("{location}: {text}"));
+        }
+        Err(error) => report.error(subject, &error.message),
     }
 }
 

@@ -57,6 +57,9 @@ pub(crate) struct DevOptions {
     /// further node takes the next two.
     #[arg(long, default_value_t = DEV_PORT, value_name = "PORT")]
     pub(crate) port: u16,
+    /// Enable tiered storage, in the directory DIR/tiered. It stays enabled for that data.
+    #[arg(long)]
+    pub(crate) tiered: bool,
     /// Set a broker config (repeatable).
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub(crate) settings: Vec<String>,

@@ -5,6 +5,7 @@ mod console;
 mod manifest;
 mod plan;
 mod supervisor;
+mod tiered;
 
 use std::path::Path;
 
@@ -51,6 +52,7 @@ fn run_single(options: &DevOptions) -> Result<(), String> {
         format_node(&config, &new_cluster_id()?)?;
     }
     let opened = directories::open(&config)?;
+    tiered::create(options)?;
     print_data(options, formatted, &opened.cluster_id);
     if let Some(url) = console {
         output::print_line(&format!("Console: {url}"));
@@ -69,7 +71,7 @@ fn run_cluster(options: &DevOptions) -> Result<(), String> {
     let mut admin_ports = AdminPorts::new(options);
     let (mut configs, mut consoles) = (Vec::new(), Vec::new());
     for member in &members {
-        let mut pairs = common_settings();
+        let mut pairs = common_settings(options);
         pairs.extend(member.settings(&members).into_iter().chain(overrides.clone()));
         admin_ports.assign(member.id - 1, &mut pairs)?;
         let text = plan::properties(&pairs);
@@ -98,6 +100,7 @@ fn run_cluster(options: &DevOptions) -> Result<(), String> {
         std::fs::write(&file, text)
             .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
     }
+    tiered::create(options)?;
     print_data(options, formatted, &manifest.cluster_id);
     supervisor::run(&members, || {
         let servers: Vec<String> = members.iter().map(|node| node.address.to_string()).collect();
@@ -136,8 +139,9 @@ fn node_count_mismatch(options: &DevOptions, found: u16) -> String {
     )
 }
 
-fn common_settings() -> Pairs {
-    SETTINGS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+fn common_settings(options: &DevOptions) -> Pairs {
+    let fixed = SETTINGS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+    fixed.chain(tiered::settings(options)).collect()
 }
 
 fn configuration(
@@ -149,7 +153,7 @@ fn configuration(
         port => port.checked_add(1).ok_or("--port: 65535 leaves no port for the controller")?,
     };
     let (port, data) = (options.port, options.data.display());
-    let mut pairs = common_settings();
+    let mut pairs = common_settings(options);
     let listeners = format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}");
     pairs.insert("listeners".to_owned(), listeners);
     pairs.insert("controller.quorum.voters".to_owned(), format!("1@127.0.0.1:{controller}"));

@@ -21,6 +21,7 @@ mod memory;
 mod output;
 mod panic;
 mod providers;
+mod remote;
 mod shell;
 mod start;
 mod systemd;

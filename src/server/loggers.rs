@@ -18,9 +18,18 @@ pub(crate) type Filter = FilterFn<Predicate>;
 pub(crate) fn filter(levels: &LogLevels) -> Filter {
     let most_verbose = levels.iter().map(|(_, level)| to_filter(level)).max();
     let levels = levels.clone();
-    let predicate: Predicate =
-        Box::new(move |event| *event.level() <= level_of(&levels, ALIASES, &name(event.target())));
+    let predicate: Predicate = Box::new(move |event| {
+        verbosity(event) <= level_of(&levels, ALIASES, &name(event.target()))
+    });
     FilterFn::new(predicate).with_max_level_hint(most_verbose.unwrap_or(LevelFilter::OFF))
+}
+
+/// `object_store` reports every retry, and the broker already logs the failures that remain.
+fn verbosity(event: &Metadata<'_>) -> tracing::Level {
+    match *event.level() {
+        tracing::Level::INFO if event.target().starts_with("object_store") => tracing::Level::DEBUG,
+        level => level,
+    }
 }
 
 /// The logger name of a module. The crates `broker_*` are parts of the logger `broker`.

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use base::{LogLevels, Uuid};
 use config::BrokerConfig;
 use node::{LogDirectorySetup, NodePlan, Role};
+use remote_store::Store;
 use runtime::{Monitor, NodeSpec, Settings, ThreadSpec, TlsWorkers};
 
 use crate::cli::StartOptions;
 use crate::directories::{self, Directories};
 use crate::layout::{Layout, layout};
 use crate::listeners::{admin_address, listeners};
-use crate::{admin_listener, configuration, io_settings, memory, output, systemd};
+use crate::{admin_listener, configuration, io_settings, memory, output, remote, systemd};
 
 /// `corelane start`.
 pub(crate) fn run(options: &StartOptions) -> Result<(), String> {
@@ -44,6 +45,7 @@ pub(crate) struct Prepared {
     pub(crate) layout: Layout,
     settings: Settings,
     pub(crate) tls: tls::Registry,
+    pub(crate) store: Option<Store>,
 }
 
 /// Runs every validation of a start that needs neither the data directories nor a socket. It
@@ -55,6 +57,7 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
     let tls = tls::Registry::load(config::tls_listeners(&config)).map_err(|it| it.to_string())?;
     let listeners = listeners(&config)?;
     admin_address(&config)?;
+    let store = remote::open(&config)?;
     let settings = Settings {
         backend: io_settings::backend(&config),
         socket_buffers: io_settings::socket_buffers(&config),
@@ -80,9 +83,9 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
         seed: seed()?,
         config: Arc::new(config),
     };
-    // This rejects an authorizer or storage that the node lacks. No machine is built yet.
+    // This rejects an authorizer that the node lacks. No machine is built yet.
     node::machines(&plan)?;
-    Ok(Prepared { plan, layout, settings, tls })
+    Ok(Prepared { plan, layout, settings, tls, store })
 }
 
 impl Prepared {
@@ -96,7 +99,7 @@ impl Prepared {
     /// Runs the node until shutdown.
     pub(crate) fn run(self, directories: Directories) -> Result<(), String> {
         self.security_warnings().into_iter().for_each(log_warning);
-        let Prepared { mut plan, layout, mut settings, tls } = self;
+        let Prepared { mut plan, layout, mut settings, tls, store } = self;
         tracing::info!(
             node = %plan.config.node_id,
             cluster = directories.cluster_id,
@@ -110,6 +113,9 @@ impl Prepared {
         plan.metadata_directory_id = directories.metadata.id;
         let tls = Arc::new(tls);
         settings.tls = Some(tls_workers(Arc::clone(&tls), &layout)?);
+        if let Some(store) = store {
+            settings.remote_storage = Some(Arc::new(remote::start(store, &plan.config)?));
+        }
         settings.monitor = monitor(&plan, tls)?;
         plan.report_interval = settings.monitor.is_some().then_some(telemetry::REPORT_INTERVAL);
         let spec = NodeSpec { threads: threads(&plan, &layout)?, settings };

@@ -148,6 +148,7 @@ mod tests {
             ("KAFKA_LOG4J_ROOT_LOGLEVEL", "warn"),
             ("KAFKA_NODE_ID", "1"),
             ("KAFKA_OPTS", "-Da=b"),
+            ("KAFKA_RSM_CONFIG_STORAGE_S3_BUCKET_NAME", "b"),
             ("KAFKA_SSL_KEYSTORE_FILENAME", "password"),
             ("KAFKA_SSL_KEY_CREDENTIALS", "password"),
         ]));
@@ -156,6 +157,7 @@ mod tests {
         let expected = pairs(&[
             ("listener.name.a_b.scram-sha-256.sasl.jaas.config", "M required;"),
             ("node.id", "1"),
+            ("rsm.config.storage.s3.bucket.name", "b"),
             ("ssl.key.password", "pa\\ss"),
             ("ssl.keystore.location", &store),
         ]);

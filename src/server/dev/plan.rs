@@ -10,7 +10,7 @@ use config::Pairs;
 /// The kernel releases the ports of a killed process a moment after it has exited.
 const BIND_TIMEOUT: Duration = Duration::from_secs(2);
 const BIND_BACKOFF: Duration = Duration::from_millis(20);
-const REPLICATION_FACTOR_MAX: usize = 3;
+pub(super) const REPLICATION_FACTOR_MAX: usize = 3;
 
 /// Settings that define the topology: one value from `--set` cannot suit all nodes.
 const RESERVED: [&str; 11] = [

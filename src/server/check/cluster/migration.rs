@@ -4,7 +4,7 @@ use base::SortedMap;
 use loadgen::{KAFKA_3_9_LEVEL, Software};
 use metadata::{METADATA_VERSION, MetadataVersion, supported_features};
 
-use super::facts::{Facts, Node, Process, QueryError, TopicConfigs};
+use super::facts::{Facts, Node, Process, QueryError};
 use super::findings::{Findings, all, counted, plural};
 use super::settings::{self, is_true};
 
@@ -165,17 +165,6 @@ fn check_topics(facts: &Facts, findings: &mut Findings) {
     let errors =
         facts.topics.iter().filter_map(|(name, it)| Some((name, it.configs.as_ref().err()?)));
     report_topic_errors(facts.hidden_topics.iter(), errors, findings);
-    let is_tiered = |it: &TopicConfigs| is_true(&it.overrides, "remote.storage.enable");
-    let tiered = facts.topics.iter().filter(|(_, it)| it.configs.as_ref().is_ok_and(is_tiered));
-    let tiered: Vec<_> = tiered.map(|(name, _)| name).collect();
-    if !tiered.is_empty() {
-        let text = format!(
-            "tiered storage holds data of {}, which Corelane cannot read. Copy what you need to \
-             untiered topics, then delete these or turn remote.storage.enable off",
-            counted(&tiered, "topic")
-        );
-        findings.blocker("topics", text);
-    }
 }
 
 fn check_partitions(facts: &Facts, findings: &mut Findings) {

@@ -5,8 +5,8 @@ use config::{BrokerConfig, Pairs};
 
 use super::facts::Configs;
 use super::findings::{Findings, all};
+use crate::remote;
 
-const TIERED_STORAGE: &str = "remote.log.storage.system.enable";
 /// The keys that select a plugin but whose type is not CLASS.
 const PLUGIN_KEYS: [&str; 8] = [
     "authorizer.class.name",
@@ -36,6 +36,9 @@ pub(super) fn check_node(id: i32, configs: &Configs, is_kraft: bool, findings: &
     if is_kraft && let Err(error) = start(rest) {
         findings.blocker(id, format!("Corelane would not start: {error}. Correct the config"));
     }
+    if is_true(&configs.visible, remote::ENABLE) {
+        check_tiering(id, &configs.visible, findings);
+    }
     let providers = configs.hidden.iter();
     let providers: Vec<_> = providers
         .filter_map(|it| it.strip_prefix("config.providers.")?.strip_suffix(".class"))
@@ -52,6 +55,17 @@ pub(super) fn check_node(id: i32, configs: &Configs, is_kraft: bool, findings: &
 
 pub(super) fn is_true(pairs: &Pairs, name: &str) -> bool {
     pairs.get(name).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+}
+
+fn check_tiering(id: i32, configs: &Pairs, findings: &mut Findings) {
+    match configs.iter().try_for_each(|(name, value)| remote_store::check_plugin(name, value)) {
+        Err(text) => findings.blocker(id, text),
+        Ok(()) => {
+            let text = "tiered storage is enabled, and the settings of its store are not \
+                disclosed. Run `corelane check FILE` on the node";
+            findings.warning(id, text.to_owned());
+        }
+    }
 }
 
 /// Returns false after a blocker.
@@ -89,10 +103,6 @@ fn check_setting(id: i32, name: &str, value: &str, findings: &mut Findings) -> b
 fn unsupported_reason(name: &str, base: &str, value: &str) -> Option<String> {
     let is_on = value.eq_ignore_ascii_case("true");
     match base {
-        TIERED_STORAGE if is_on => Some(format!(
-            "tiered storage is enabled, and Corelane has none. Turn it off for every topic, then \
-             remove {name} and restart the node"
-        )),
         "transaction.two.phase.commit.enable" if is_on => Some(format!(
             "two-phase commit is enabled, and Corelane has none. Complete the prepared \
              transactions, then remove {name}"

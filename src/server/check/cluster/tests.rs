@@ -141,8 +141,7 @@ fn health_decides_a_migration() {
         (|it| it.voters(&[1, 2], &[3]), NotYet, "1 voter (3) not caught up"),
         (|it| it.voters(&[1, 2], &[]), Yes, "warning   quorum: with 2 voters"),
         (|it| it.process(3).log_dirs.as_mut().unwrap().offline.push("/d".into()), No, ": /d."),
-        (|it| it.configs().overrides = pairs("remote.storage.enable=true"), No, "1 topic (t)"),
-        (|it| it.configs().overrides = pairs("remote.storage.enable=false"), Yes, "ok        part"),
+        (|it| it.configs().overrides = pairs("remote.storage.enable=true"), Yes, "ok        part"),
     ];
     for (change, verdict, text) in cases {
         check(None, change, *verdict, text);
@@ -193,8 +192,11 @@ fn every_plugin_is_named_in_one_run() {
 
 #[test]
 fn node_configs_are_blockers_or_warnings() {
+    let tiered = "remote.log.storage.system.enable=true\nremote.log.storage.manager.class.name";
+    let aiven = format!("{tiered}=io.aiven.kafka.tieredstorage.RemoteStorageManager");
     for (setting, verdict, text) in [
-        ("remote.log.storage.system.enable=true", No, "tiered storage is enabled"),
+        (&*aiven, Yes, "warning   node 2: tiered storage is enabled"),
+        (&format!("{tiered}=com.example.A"), No, "name=com.example.A is a Java plugin"),
         ("transaction.two.phase.commit.enable=true", No, "two-phase commit"),
         ("listener.name.a.ssl.provider=BCJSSE", No, "ssl.provider=\"BCJSSE\" is not supported"),
         ("log.segment.bytes=99", No, "would not start: invalid log.segment.bytes"),

@@ -1,0 +1,66 @@
+//! Classifies failed requests. A message has the status and the provider's error code, but neither
+//! the URL nor the body, which can repeat keys, tokens and signatures.
+
+use std::error::Error;
+
+use api::{RemoteError, RemoteErrorKind};
+use http::StatusCode;
+use object_store::RetryError;
+use object_store::client::HttpError;
+
+use crate::backend::unavailable;
+
+const CODE_LENGTH_MAX: usize = 64;
+
+pub(super) struct Failure {
+    pub(super) error: RemoteError,
+    pub(super) status: Option<StatusCode>,
+    code: String,
+}
+
+impl Failure {
+    pub(super) fn of(error: &object_store::Error) -> Self {
+        let first: &(dyn Error + 'static) = error;
+        let causes = || std::iter::successors(Some(first), |it| (*it).source());
+        let request = causes().find_map(|it| it.downcast_ref::<RetryError>());
+        let body = request.and_then(RetryError::body).unwrap_or_default();
+        // A 404 from a source of credentials has another variant.
+        let is_missing = matches!(error, object_store::Error::NotFound { .. });
+        let status = request.and_then(RetryError::status);
+        if let Some(status) = status.or(is_missing.then_some(StatusCode::NOT_FOUND)) {
+            let mut failure = Self::of_response(status, body);
+            if is_missing && !matches!(&*failure.code, "NoSuchBucket" | "ContainerNotFound") {
+                failure.error.kind = RemoteErrorKind::NotFound;
+            }
+            return failure;
+        }
+        let transport = causes().find(|it| it.is::<HttpError>()).and_then(Error::source);
+        let cause = transport.or(causes().last()).unwrap_or(first);
+        Self { error: unavailable(cause), status: None, code: String::new() }
+    }
+
+    pub(super) fn of_response(status: StatusCode, body: &str) -> Self {
+        let code = body.split_once("<Code>").map_or("", |(_, rest)| rest).chars();
+        let code: String =
+            code.take_while(char::is_ascii_alphanumeric).take(CODE_LENGTH_MAX).collect();
+        let is_denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+            || matches!(&*code, "ExpiredToken" | "InvalidToken");
+        let kind = if is_denied { RemoteErrorKind::Denied } else { RemoteErrorKind::Unavailable };
+        let message = match &*code {
+            "" => format!("HTTP {status}"),
+            code => format!("HTTP {status} ({code})"),
+        };
+        Self { error: RemoteError::new(kind, message), status: Some(status), code }
+    }
+
+    /// Whether the credentials are valid, but not for this request.
+    pub(super) fn lacks_permission(&self) -> bool {
+        matches!(&*self.code, "AccessDenied" | "AuthorizationPermissionMismatch")
+    }
+}
+
+impl From<Failure> for RemoteError {
+    fn from(failure: Failure) -> Self {
+        failure.error
+    }
+}

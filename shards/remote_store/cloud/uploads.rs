@@ -1,0 +1,81 @@
+//! Finds and aborts the multipart uploads that a killed broker left. `object_store` has no request
+//! to list them.
+
+use std::sync::Once;
+
+use api::RemoteResult;
+use http::StatusCode;
+use object_store::client::{HttpClient, HttpRequest, HttpRequestBody};
+use object_store::path::Path;
+use serde::Deserialize;
+
+use super::errors::Failure;
+use super::{Client, wait};
+use crate::backend::unavailable;
+
+/// Adds the credentials to a request.
+pub(super) type Sign = Box<dyn Fn(&mut HttpRequest) -> Result<(), Failure> + Send + Sync>;
+
+pub(super) struct UploadLister {
+    http: HttpClient,
+    bucket_url: String,
+    sign: Sign,
+    warning: Once,
+}
+
+#[derive(Deserialize)]
+struct Listing {
+    #[serde(default, rename = "Upload")]
+    uploads: Vec<Upload>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Upload {
+    key: String,
+    upload_id: String,
+}
+
+impl UploadLister {
+    pub(super) fn new(http: HttpClient, bucket_url: String, sign: Sign) -> Self {
+        Self { http, bucket_url, sign, warning: Once::new() }
+    }
+
+    /// Succeeds if the store forbids or lacks these requests, since retention must go on.
+    pub(super) fn abort_all(&self, client: &dyn Client, path: &Path) -> RemoteResult<()> {
+        let abort = |id: &String| wait(client.abort_multipart(path, id));
+        let result = self.list(path.as_ref()).and_then(|ids| ids.iter().try_for_each(abort));
+        let Err(Failure { error, status, .. }) = result else { return Ok(()) };
+        match status.map(|it| it.as_u16()) {
+            Some(404) => {}
+            Some(200 | 400 | 403 | 405 | 501) => self.warning.call_once(|| {
+                let text = "cannot abort unfinished uploads; give the bucket a lifecycle rule";
+                tracing::warn!(%error, "{text}");
+            }),
+            _ => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// One page is enough, because a key belongs to one attempt to copy.
+    fn list(&self, key: &str) -> Result<Vec<String>, Failure> {
+        let prefix: String = form_urlencoded::byte_serialize(key.as_bytes()).collect();
+        let url = format!("{}?prefix={}&uploads=", self.bucket_url, prefix.replace('+', "%20"));
+        let request = http::Request::get(url).body(HttpRequestBody::empty());
+        let mut request = request.map_err(|error| Failure::of(&generic(error)))?;
+        (self.sign)(&mut request)?;
+        let (status, body): (StatusCode, _) = wait(async {
+            let response = self.http.execute(request).await.map_err(generic)?;
+            Ok((response.status(), response.into_body().bytes().await.map_err(generic)?))
+        })?;
+        let body = String::from_utf8_lossy(&body);
+        let listing =
+            quick_xml::de::from_str::<Listing>(&body).ok().filter(|_| status.is_success());
+        let uploads = listing.ok_or_else(|| Failure::of_response(status, &body))?.uploads;
+        Ok(uploads.into_iter().filter(|it| it.key == key).map(|it| it.upload_id).collect())
+    }
+}
+
+pub(super) fn generic(cause: impl ToString) -> object_store::Error {
+    object_store::Error::Generic { store: "bucket", source: Box::new(unavailable(cause)) }
+}

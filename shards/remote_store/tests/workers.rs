@@ -1,0 +1,90 @@
+//! The limits, deadlines and order of operations, with a store that the test holds up.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+
+use api::RemoteOperation::{self, Delete, Open};
+use api::{RemoteOutcome, RemoteStorage as _};
+
+use super::*;
+use crate::workers::Perform;
+use crate::{Limits, Workers};
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// Each pool has one thread and two places in its queue.
+struct Fixture {
+    workers: Workers,
+    started: Receiver<(Uuid, Sender<()>)>,
+}
+
+impl Fixture {
+    fn new(timeout: Duration) -> Self {
+        let mut limits = Limits::from_properties(&Default::default());
+        limits.0.iter_mut().for_each(|it| (it.threads, it.queued, it.timeout) = (1, 2, timeout));
+        let (report, started) = channel();
+        let perform: Perform = Arc::new(move |segment, _, proceed| {
+            let (hold, steps) = channel();
+            let _ = report.send((segment.id, hold));
+            steps.iter().try_for_each(|()| proceed()).map(|()| RemoteOutcome::Deleted)
+        });
+        Self { workers: Workers::start_with(perform, limits).unwrap(), started }
+    }
+
+    /// Returns a function that awaits the outcome.
+    fn submit(&self, number: u8, operation: RemoteOperation) -> impl Fn() -> RemoteResult<()> {
+        let (done, outcome) = channel();
+        self.workers.submit(segment(number), operation, Box::new(move |it| drop(done.send(it))));
+        move || outcome.recv_timeout(LONG).unwrap().map(drop)
+    }
+
+    /// The next operation to start advances with each message, and ends when the sender drops.
+    #[track_caller]
+    fn starts(&self, number: u8) -> Sender<()> {
+        let (id, hold) = self.started.recv_timeout(LONG).unwrap();
+        assert_eq!(id, segment(number).id);
+        hold
+    }
+}
+
+fn copy() -> RemoteOperation {
+    RemoteOperation::Copy(Box::new(upload(&log(1))))
+}
+
+#[test]
+fn a_full_queue_of_copies_is_busy_and_delays_no_read() {
+    let fixture = Fixture::new(LONG);
+    let copies = [1, 2, 3, 4].map(|number| fixture.submit(number, copy()));
+    let first = fixture.starts(1);
+    fails(copies[3](), Busy, "remote-copy");
+    let read = fixture.submit(5, Open);
+    fixture.starts(5);
+    assert_eq!(read(), Ok(()));
+    drop(first);
+    fixture.starts(2);
+    assert_eq!([copies[0](), copies[1]()], [Ok(()), Ok(())]);
+}
+
+#[test]
+fn operations_fail_in_time_while_a_thread_is_stuck() {
+    let fixture = Fixture::new(Duration::from_millis(100));
+    let [running, queued] = [1, 2].map(|number| fixture.submit(number, Open));
+    let _stuck = fixture.starts(1);
+    fails(running(), Unavailable, "silent for 100ms");
+    fails(queued(), Busy, "remote-read");
+}
+
+#[test]
+fn a_deletion_cancels_the_copy_and_waits_for_its_thread() {
+    let fixture = Fixture::new(LONG);
+    let [running, queued] = [1, 2].map(|number| fixture.submit(number, copy()));
+    let copying = fixture.starts(1);
+    let deletions = [1, 2].map(|number| fixture.submit(number, Delete));
+    fails(running(), Unavailable, "cancelled");
+    fails(queued(), Unavailable, "cancelled");
+    fixture.starts(2);
+    copying.send(()).unwrap();
+    fixture.starts(1);
+    assert_eq!(deletions.map(|outcome| outcome()), [Ok(()), Ok(())]);
+}
