@@ -24,6 +24,15 @@ pub enum FileStep {
     ShareBatches(Token),
     /// A request's query for the disk space of the log directory with this index.
     Space(Token, u16),
+    Tiering(TieringStep),
+}
+
+/// A file effect for the remote log metadata.
+#[derive(Clone, Copy, Debug)]
+pub enum TieringStep {
+    /// Reads from the topic or a snapshot.
+    Read(Token),
+    SaveSnapshot,
 }
 
 /// A file effect of a log directory's reserve.

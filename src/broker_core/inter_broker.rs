@@ -37,10 +37,17 @@ pub enum Channel {
     Handover,
     /// ListOffsets, for followers on a full disk.
     LogStarts,
+    /// Produce requests to the remote log metadata topic.
+    RemoteMetadataWrites,
+    /// ListOffsets and Fetch on that topic.
+    RemoteMetadataReads,
+    /// Offset lookups of followers that restart from remote storage.
+    Rebuild,
 }
 
 impl Channel {
-    const ALL: [Self; 9] = [
+    /// In the order of their discriminants.
+    pub const ALL: [Self; 12] = [
         Self::Fetcher,
         Self::CatchUp,
         Self::Markers,
@@ -50,16 +57,25 @@ impl Channel {
         Self::EndOffsets,
         Self::Handover,
         Self::LogStarts,
+        Self::RemoteMetadataWrites,
+        Self::RemoteMetadataReads,
+        Self::Rebuild,
     ];
 
     /// Connections per broker. A transaction request waits for replication; with several
     /// connections, the next one need not wait for it.
     fn connections_max(self) -> u8 {
         match self {
-            Self::Fetcher | Self::CatchUp | Self::EndOffsets | Self::Handover | Self::LogStarts => {
-                1
+            Self::Fetcher
+            | Self::CatchUp
+            | Self::EndOffsets
+            | Self::Handover
+            | Self::LogStarts
+            | Self::RemoteMetadataReads
+            | Self::Rebuild => 1,
+            Self::Markers | Self::Verification | Self::DeadLetters | Self::RemoteMetadataWrites => {
+                4
             }
-            Self::Markers | Self::Verification | Self::DeadLetters => 4,
             // A request has only one group.
             Self::ShareState => 8,
         }
@@ -68,7 +84,7 @@ impl Channel {
     /// The receiver recognises cluster traffic by this id.
     fn client_id(self, node: NodeId) -> Str {
         match self {
-            Self::Fetcher | Self::CatchUp | Self::LogStarts => {
+            Self::Fetcher | Self::CatchUp | Self::LogStarts | Self::Rebuild => {
                 format!("broker-{node}-fetcher").into()
             }
             Self::Markers | Self::Verification | Self::Handover => {
@@ -76,6 +92,9 @@ impl Channel {
             }
             Self::ShareState => format!("broker-{node}-share").into(),
             Self::DeadLetters => format!("broker-{node}-dlq").into(),
+            Self::RemoteMetadataWrites | Self::RemoteMetadataReads => {
+                format!("__remote_log_metadata_client_{node}").into()
+            }
             Self::EndOffsets => format!("share-lag-{node}").into(),
         }
     }

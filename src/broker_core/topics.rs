@@ -10,6 +10,8 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTIONS_TOPIC: &str = txn::TRANSACTION_STATE_TOPIC;
 /// Share groups.
 pub const SHARE_TOPIC: &str = share_state::SHARE_STATE_TOPIC;
+/// Remote segments. As in Kafka, it does not count as internal.
+pub const REMOTE_METADATA_TOPIC: &str = tiering::METADATA_TOPIC;
 
 /// Whether a topic may have this name (`Topic.isValid`).
 pub fn is_valid_name(name: &str) -> bool {

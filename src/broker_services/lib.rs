@@ -1,5 +1,5 @@
 //! The components of a data shard besides its replicas: cluster membership, log directories,
-//! coordinators, transactions and share groups.
+//! coordinators, transactions, share groups and tiered storage.
 //!
 //! Produce and Fetch requests do not pass through them, so this crate is optimised for size.
 
@@ -14,4 +14,5 @@ pub mod coordinators;
 mod ignored_configs;
 pub mod log_dirs;
 pub mod share;
+pub mod tiering;
 pub mod transactions;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{Image, METADATA_VERSION, MetadataVersion, Resource, supported_features};
+use crate::{Image, METADATA_VERSION, MetadataVersion, ResourceType, supported_features};
 
 /// Enables tiered storage for a topic (KIP-405).
 const REMOTE_STORAGE: &str = "remote.storage.enable";
@@ -35,16 +35,20 @@ pub enum Unsupported {
     #[error("The migration from ZooKeeper is not finished. Finalize it under Kafka 3.9")]
     ZkMigration,
     /// A topic must not be served without its remote segments.
-    #[error("The topic {0} has remote.storage.enable=true, but tiered storage is not supported")]
+    #[error(
+        "The topic {0} has remote.storage.enable=true. Set remote.log.storage.system.enable=true \
+         and configure the remote storage on this broker"
+    )]
     TieredTopic(Arc<str>),
 }
 
 impl Image {
     /// Checks that this software can take part in the cluster. It visits every topic.
+    /// `allows_tiering` is false for a broker without remote storage.
     ///
     /// # Errors
     /// The first reason why it cannot.
-    pub fn check_supported(&self) -> Result<(), Unsupported> {
+    pub fn check_supported(&self, allows_tiering: bool) -> Result<(), Unsupported> {
         let supported = supported_features();
         for (name, &level) in self.features() {
             let range = supported.iter().find(|(known, _)| *known == &**name);
@@ -61,12 +65,19 @@ impl Image {
         {
             return Err(Unsupported::ZkMigration);
         }
-        let is_tiered = |name: &&Arc<str>| {
-            let value = self.config(&Resource::topic(Arc::clone(name)), REMOTE_STORAGE);
-            value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-        };
-        let tiered = self.topic_ids.keys().find(is_tiered);
+        let tiered = self.topic_ids.keys().find(|name| !allows_tiering && self.is_tiered(name));
         tiered.map_or(Ok(()), |name| Err(Unsupported::TieredTopic(Arc::clone(name))))
+    }
+
+    /// Whether a topic has `remote.storage.enable=true`.
+    pub fn is_tiered(&self, topic: &str) -> bool {
+        self.is_topic_config_true(topic, REMOTE_STORAGE)
+    }
+
+    /// Whether a topic overrides a boolean config with `true`.
+    pub fn is_topic_config_true(&self, topic: &str, key: &str) -> bool {
+        let value = self.configs_of(ResourceType::Topic, topic).and_then(|it| it.get(key));
+        value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 }
 
@@ -120,12 +131,13 @@ mod tests {
             // Kafka 3.9 writes the configs of groups to its snapshots with this type.
             (vec![tiered(0)], Ok(())),
         ] {
-            assert_eq!(image(&records).check_supported(), expected, "{records:?}");
+            assert_eq!(image(&records).check_supported(false), expected, "{records:?}");
         }
+        assert_eq!(image(&[tiered(2)]).check_supported(true), Ok(()));
         let mut unversioned = Image::default();
-        assert_eq!(unversioned.check_supported(), Ok(()));
+        assert_eq!(unversioned.check_supported(false), Ok(()));
         unversioned.replay(&RegisterBrokerRecord::default().into()).unwrap();
-        assert_eq!(unversioned.check_supported(), Err(Unsupported::NoMetadataVersion));
+        assert_eq!(unversioned.check_supported(false), Err(Unsupported::NoMetadataVersion));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use api::Machine;
 use base::{Duration, LogLevels, Random, ShardId, Uuid};
 use broker::{Setup, Shard};
 use broker_apis::APIS;
-use config::{BrokerConfig, Value};
+use config::{BrokerConfig, RemoteMetadataTopic};
 use quorum::{Quorum, QuorumParams};
 
 pub use broker::LogDirectorySetup;
@@ -146,13 +146,8 @@ fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId) -> Setup {
 /// A message that names the setting.
 pub fn check(config: &BrokerConfig) -> Result<(), String> {
     acl::Authorizer::new(config.settings().originals())?;
-    let tiered = config.settings().get("remote.log.storage.system.enable");
-    if tiered == Some(&Value::Boolean(true)) {
-        return Err(
-            "remote.log.storage.system.enable: there is no tiered storage yet, so remote segments \
-             would be unreadable. Remove the setting to start without it"
-                .to_owned(),
-        );
+    if config.simple.remote_log_storage_system_enable {
+        RemoteMetadataTopic::read(config.settings()).map_err(|error| error.to_string())?;
     }
     Ok(())
 }

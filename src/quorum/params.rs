@@ -34,6 +34,11 @@ pub struct QuorumParams {
     pub random: Random,
 }
 
+/// Whether the node can be in a cluster with tiered topics.
+pub(crate) fn allows_tiering(config: &BrokerConfig) -> bool {
+    !config.roles.broker || config.simple.remote_log_storage_system_enable
+}
+
 impl QuorumParams {
     /// The node's authorizer before it has any ACLs.
     pub(crate) fn authorizer(&self) -> acl::Authorizer {

@@ -20,7 +20,7 @@ use crate::channel::registration::ControllerRegistration;
 use crate::exit_detector::ExitDetector;
 use crate::handlers::{self, Destination, Handlers};
 use crate::listeners::Listeners;
-use crate::params::QuorumParams;
+use crate::params::{QuorumParams, allows_tiering};
 use crate::publisher::Publisher;
 use crate::raft_driver::peers::{ControllerPeers, PeerUpdate};
 use crate::raft_driver::{RaftDriver, RaftEvent};
@@ -483,7 +483,7 @@ impl Quorum {
             }
             // A new or lagging node learns only now what the cluster uses.
             if self.publisher.image().is_none()
-                && let Err(error) = image.check_supported()
+                && let Err(error) = image.check_supported(allows_tiering(&self.params.config))
             {
                 return self.driver.fail(error.to_string(), effects);
             }

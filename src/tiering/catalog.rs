@@ -80,6 +80,10 @@ impl Catalog {
         feed.current.as_ref()?.index(key).filter(|_| is_synced)
     }
 
+    pub(crate) fn topic_name(&self, key: Key) -> Option<&Arc<str>> {
+        Some(&self.feeds.get(&self.feed_of(key))?.members.get(&key)?.0.topic)
+    }
+
     /// Why the last round for the partition failed.
     pub(crate) fn error(&self, key: Key) -> Option<&Arc<str>> {
         self.feeds.get(&self.feed_of(key))?.error.as_ref()

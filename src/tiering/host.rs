@@ -1,7 +1,7 @@
 //! What the [`RemoteLogManager`](crate::RemoteLogManager) needs from the shard that runs it.
 
 use api::{RemoteOperation, RemoteSegment, SegmentUpload};
-use base::{Duration, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, Token, TopicId};
+use base::{Duration, LeaderEpoch, Now, Offset, PartitionIndex, Token, TopicId};
 use bytes::Bytes;
 
 use crate::lineage::Lineage;
@@ -19,8 +19,8 @@ pub trait Host {
     fn replica(&self, key: Key) -> Option<Replica<'_>>;
     /// The size of a replica's local segments that start at or after `offset`.
     fn local_bytes_from(&self, key: Key, offset: Offset) -> u64;
-    /// The size and the number of its closed segments above the highest remote offset.
-    fn copy_lag(&self, key: Key) -> (u64, usize);
+    /// Whether it has closed segments above the highest remote offset.
+    fn has_copy_lag(&self, key: Key) -> bool;
     /// Lets local retention delete the segments that end at or below `offset`.
     fn set_highest_remote_offset(&mut self, key: Key, offset: Option<Offset>);
     /// Moves the start of both tiers.
@@ -52,8 +52,6 @@ pub trait Host {
 /// The broker's settings, as they apply to one shard.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The broker.
-    pub node: NodeId,
     /// The index of this shard, and the number of data shards.
     pub shard: (u16, u16),
     /// The number of partitions of the metadata topic.

@@ -29,3 +29,11 @@ pub use manager::{Completion, RemoteLogManager, Status};
 pub use policy::Policy;
 pub use record::{Change, METADATA_TOPIC, Record, metadata_partition};
 pub use segment::{Key, PartitionId, Segment, SegmentState};
+
+#[cfg(test)]
+mod tests {
+    mod lifecycle;
+    mod replay;
+    mod rules;
+    mod world;
+}

@@ -49,6 +49,8 @@ pub enum Completion {
 /// What the leader knows about a partition's remote log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
+    /// The topic's name.
+    pub topic: Arc<str>,
     /// Without the copy lag, which the log knows.
     pub sizes: RemoteSizes,
     /// Why the next closed segment is not being copied.
@@ -181,7 +183,8 @@ impl RemoteLogManager {
             _ if self.quota.is_overdrawn() => (Some(CopyDelay::Quota), None),
             _ => (Some(CopyDelay::Queued), None),
         };
-        Some(Status { sizes, delay, error: error.cloned() })
+        let topic = Arc::clone(self.catalog.topic_name(key)?);
+        Some(Status { topic, sizes, delay, error: error.cloned() })
     }
 
     /// Adds the counters to a report.
@@ -318,7 +321,7 @@ impl RemoteLogManager {
 
     fn warn(&mut self, now: Instant, key: Key, action: &str, error: &str) {
         if let Some(suppressed) = self.warnings.allow(now, key.0) {
-            let topic = self.index(key).map(|index| &*index.partition().topic);
+            let topic = self.catalog.topic_name(key).map(|name| &**name);
             tracing::warn!(
                 topic, topic_id = %key.0, partition = %key.1, error, suppressed,
                 "cannot {action} remote storage"

@@ -144,7 +144,7 @@ impl Partition {
     pub(crate) fn wants_copy(&self, host: &dyn Host) -> bool {
         self.leader.as_ref().is_some_and(|leader| host.now().mono >= leader.copy_at)
             && host.replica(self.key).is_some_and(|it| !it.policy.is_copy_disabled)
-            && host.copy_lag(self.key).1 > 0
+            && host.has_copy_lag(self.key)
     }
 
     /// Returns the size of the segment if its copy has started.

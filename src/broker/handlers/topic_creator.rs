@@ -4,9 +4,9 @@
 use acl::Caller;
 use base::{Duration, Instant};
 use broker_core::context::Context;
-use broker_core::topics::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
+use broker_core::topics::{OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
 use bytes::Bytes;
-use config::BrokerConfig;
+use config::{BrokerConfig, RemoteMetadataTopic};
 use intercom::QuorumRequest;
 use network::PeerResponse;
 use protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -135,6 +135,9 @@ pub(crate) fn new_topic(config: &BrokerConfig, name: &str) -> CreatableTopic {
         OFFSETS_TOPIC => return offsets_topic(config),
         TRANSACTIONS_TOPIC => return transactions_topic(config),
         SHARE_TOPIC => return share_state_topic(config),
+        REMOTE_METADATA_TOPIC if config.simple.remote_log_storage_system_enable => {
+            return remote_metadata_topic(config);
+        }
         _ => {}
     }
     let is_set = |key: &str| config.settings().originals().contains_key(key);
@@ -143,6 +146,29 @@ pub(crate) fn new_topic(config: &BrokerConfig, name: &str) -> CreatableTopic {
         name: name.into(),
         num_partitions: if is_set("num.partitions") { config.simple.num_partitions } else { -1 },
         replication_factor: if is_set("default.replication.factor") { replicas } else { -1 },
+        ..Default::default()
+    }
+}
+
+fn remote_metadata_topic(config: &BrokerConfig) -> CreatableTopic {
+    let topic = RemoteMetadataTopic::read(config.settings()).expect("the node checked it");
+    let (min_isr, retention_ms) = (topic.min_isr.to_string(), topic.retention_ms.to_string());
+    let configs = [
+        ("cleanup.policy", "delete"),
+        ("remote.storage.enable", "false"),
+        ("min.insync.replicas", min_isr.as_str()),
+        ("retention.ms", retention_ms.as_str()),
+        // Unlike in Kafka. A lost record can be the only reference to a segment, so neither a power
+        // failure nor the broker's defaults may lose one.
+        ("flush.messages", "1"),
+        ("retention.bytes", "-1"),
+        ("unclean.leader.election.enable", "false"),
+    ];
+    CreatableTopic {
+        name: REMOTE_METADATA_TOPIC.into(),
+        num_partitions: topic.partitions,
+        replication_factor: topic.replication_factor,
+        configs: configs.map(topic_config).into(),
         ..Default::default()
     }
 }

@@ -33,6 +33,7 @@ pub struct PartitionConfig {
     pub(crate) flush_after: Option<Duration>,
     /// `remote.log.storage.system.enable`.
     pub(crate) has_remote_storage: bool,
+    pub(crate) remote: tiering::Policy,
     /// `follower.fetch.last.tiered.offset.enable`.
     pub(crate) follower_skips_copied: bool,
 }
@@ -78,6 +79,7 @@ impl PartitionConfig {
             flush_messages: config.flush_messages,
             flush_after: (config.flush_ms != i64::MAX).then(|| millis(config.flush_ms)),
             has_remote_storage,
+            remote: remote_policy(config),
             follower_skips_copied: broker.simple.follower_fetch_last_tiered_offset_enable,
         }
     }
@@ -115,13 +117,31 @@ fn tiering_of(config: &TopicConfig) -> Tiering {
     if config.remote_log_copy_disable {
         return Tiering::ReadOnly;
     }
-    let effective = |local: i64, total| if local == -2 { total } else { local };
-    let ms = effective(config.local_retention_ms, config.retention_ms);
-    let bytes = effective(config.local_retention_bytes, config.retention_bytes);
+    let (ms, bytes) = local_retention(config);
     Tiering::Copying {
         local_retention_ms: (ms >= 0).then_some(ms),
         local_retention_bytes: u64::try_from(bytes).ok(),
     }
+}
+
+fn remote_policy(config: &TopicConfig) -> tiering::Policy {
+    let (local_ms, local_bytes) = local_retention(config);
+    let lag = |lag: i64, local| u64::try_from(if lag == -1 { local } else { lag }).ok();
+    let retention = |limit: i64| u64::try_from(limit).ok().filter(|_| config.delete);
+    tiering::Policy {
+        retention_ms: retention(config.retention_ms),
+        retention_bytes: retention(config.retention_bytes),
+        copy_lag_ms: lag(config.remote_copy_lag_ms, local_ms),
+        copy_lag_bytes: lag(config.remote_copy_lag_bytes, local_bytes),
+        is_copy_disabled: config.remote_log_copy_disable,
+    }
+}
+
+/// In milliseconds and in bytes; negative for no limit.
+fn local_retention(config: &TopicConfig) -> (i64, i64) {
+    let effective = |local: i64, total| if local == -2 { total } else { local };
+    let ms = effective(config.local_retention_ms, config.retention_ms);
+    (ms, effective(config.local_retention_bytes, config.retention_bytes))
 }
 
 fn compression_of(config: &TopicConfig) -> Option<Compression> {

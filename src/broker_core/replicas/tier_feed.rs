@@ -15,6 +15,7 @@ pub struct TierReplica<'a> {
     pub leader_epoch: LeaderEpoch,
     /// On a leader, see [`replica::Leader::replicated_log_start`].
     pub replicated_log_start: Offset,
+    pub policy: tiering::Policy,
 }
 
 /// A follower that cannot fetch, because its leader has the next records only in remote storage.

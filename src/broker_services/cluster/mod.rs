@@ -7,6 +7,7 @@ mod dynamic_config;
 mod lifecycle;
 mod listeners;
 mod outbox;
+mod produce;
 mod publisher;
 
 pub use acceptor::Acceptor;
@@ -14,7 +15,8 @@ pub use assignments::DirectoryAssignments;
 pub use deletions::DeletionTracker;
 pub use dynamic_config::DynamicConfig;
 pub use lifecycle::Lifecycle;
-pub use outbox::{BATCH_ITEMS_MAX, Destination, Item, Outbox, Route};
+pub use outbox::{BATCH_ITEMS_MAX, Destination, Item, Outbox, Route, is_service_id};
 #[cfg(test)]
 pub(crate) use outbox::{LOCAL_REQUESTS_MAX, REQUEST_TIMEOUT};
+pub(crate) use produce::Append;
 pub use publisher::{AssignedReplica, MetadataPublisher, ReplicaChange, is_registered};

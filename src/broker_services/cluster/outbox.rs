@@ -18,6 +18,12 @@ pub(crate) const LOCAL_REQUESTS_MAX: usize = 256;
 /// Longer than the receiver's own deadline, so that a retry rarely overlaps the first attempt.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
 
+/// Whether a mesh request with this id is from an outbox or another service, and not for a client.
+#[inline]
+pub fn is_service_id(id: Token) -> bool {
+    (u32::MAX - 128..u32::MAX).contains(&(id.index() as u32))
+}
+
 /// Where the leader of a partition is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Destination {

@@ -8,7 +8,6 @@
 mod admission;
 mod batch;
 mod originals;
-mod produce;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -17,10 +16,11 @@ use std::collections::VecDeque;
 
 use base::{Duration, Instant, Offset, Slab, SortedMap, Timers, Token};
 use broker_core::context::Context;
-use broker_core::inter_broker::InterBrokerClient;
+use broker_core::inter_broker::{Channel, InterBrokerClient};
 use bytes::Bytes;
 use config::BrokerConfig;
-use intercom::{AppendResult, Fetched};
+use intercom::typed::TypedRequest;
+use intercom::{AppendRequest, AppendResult, FetchParams, Fetched, Reply};
 use metadata::Image;
 use protocol::ErrorCode;
 use protocol::create_topics_request::CreatableTopic;
@@ -30,9 +30,10 @@ use telemetry::DeadLetterCounts;
 
 use self::admission::Admission;
 use self::batch::{Draft, Progress, Range};
-use self::produce::Append;
 use self::target::{Target, topic_name};
 use crate::cluster::{Outbox, Route};
+
+type Append = crate::cluster::Append<{ Channel::DeadLetters as usize }>;
 
 /// The first `share.version` with dead-letter queues.
 const FIRST_SHARE_VERSION: i16 = 2;
@@ -164,20 +165,27 @@ impl DeadLetterWriter {
         self.outbox.flush(cx, client);
     }
 
-    /// Whether a mesh reply with this id is for [`Self::on_appended`] or [`Self::on_fetched`].
+    /// Whether a mesh reply with this id is for [`Self::on_reply`].
     pub fn owns(id: Token) -> bool {
         Outbox::<Append>::owns(id) || originals::is_read_id(id)
     }
 
+    pub fn on_reply(&mut self, cx: &Context<'_>, id: Token, reply: Reply) {
+        match originals::is_read_id(id) {
+            true => self.on_fetched(cx.now.mono, id, FetchParams::unpack(reply)),
+            false => self.on_appended(cx, id, AppendRequest::unpack(reply)),
+        }
+    }
+
     /// A shard of this node has appended dead letters.
-    pub fn on_appended(&mut self, cx: &Context<'_>, id: Token, result: AppendResult) {
+    fn on_appended(&mut self, cx: &Context<'_>, id: Token, result: AppendResult) {
         for (append, outcome) in self.outbox.complete_local(id).iter().zip(result.partitions) {
             self.on_produced(cx, append.task, outcome.error);
         }
     }
 
     /// A shard of this node has located the original records.
-    pub fn on_fetched(&mut self, now: Instant, id: Token, fetched: Vec<Fetched>) {
+    fn on_fetched(&mut self, now: Instant, id: Token, fetched: Vec<Fetched>) {
         let reader = self.tasks.iter_mut().find(|(it, _)| originals::read_id(*it) == id);
         let (token, task) = reader.expect("a task outlives its read");
         match task.draft.originals().on_located(now, fetched) {

@@ -21,7 +21,7 @@ use records::Batches;
 use super::replay::{self, InvalidMetadata};
 use super::snapshots::Snapshots;
 use super::store::{COMMITTED_FILE, ELECTION_FILE, Store, StoreEvent};
-use crate::params::QuorumParams;
+use crate::params::{QuorumParams, allows_tiering};
 
 /// The segment that makes a snapshot unnecessary.
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
@@ -30,6 +30,7 @@ const FIRST_SEGMENT: &str = "00000000000000000000.log";
 pub(crate) struct Loader {
     node: NodeId,
     is_controller: bool,
+    allows_tiering: bool,
     log_dir: PathBuf,
     directory_id: Uuid,
     /// Operations of steps 1 and 2 that have not completed.
@@ -45,6 +46,7 @@ impl Loader {
         Self {
             node: params.config.node_id,
             is_controller: params.config.roles.controller,
+            allows_tiering: allows_tiering(&params.config),
             log_dir: params.directory.clone(),
             directory_id: params.directory_id,
             outstanding: 1,
@@ -85,7 +87,7 @@ impl Loader {
             }
             StoreEvent::Opened => {}
             StoreEvent::Loaded(bytes) if bytes.is_empty() => {
-                let supported = timeline.applied().check_supported();
+                let supported = timeline.applied().check_supported(self.allows_tiering);
                 supported.map_err(|error| format!("{error}. Nothing was changed"))?;
                 if raft.is_voter() {
                     self.check_has_metadata(timeline, store)?;

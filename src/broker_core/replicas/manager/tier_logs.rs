@@ -32,7 +32,8 @@ impl ReplicaManager {
         let start = log.log_start_offset();
         let replicated_log_start =
             partition.followers().map_or(start, |it| it.replicated_log_start(start));
-        Some(TierReplica { log, is_leader, leader_epoch, replicated_log_start })
+        let policy = log.config().remote;
+        Some(TierReplica { log, is_leader, leader_epoch, replicated_log_start, policy })
     }
 
     /// The topic configs are now at least as recent as those of this node's previous process.

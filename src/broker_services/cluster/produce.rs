@@ -1,4 +1,4 @@
-//! How batches of dead letters become appends on this node and Produce requests to others.
+//! How the broker's own batches become appends on this node and Produce requests to others.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,24 +11,24 @@ use network::{PeerRequest, PeerResponse};
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{ErrorCode, ProduceRequest, Records};
 
-use crate::cluster::{Destination, Item};
+use super::outbox::{Destination, Item};
 
 /// A request takes no further batch beyond this size.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// `timeout_ms` of a request.
 const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 
-/// The batch of one task.
+/// The batch of one task. `CHANNEL` is the discriminant of its [`Channel`].
 #[derive(Debug)]
-pub(super) struct Append {
-    pub(super) task: Token,
-    pub(super) topic: Arc<str>,
-    pub(super) key: PartitionKey,
-    pub(super) records: Bytes,
+pub(crate) struct Append<const CHANNEL: usize> {
+    pub(crate) task: Token,
+    pub(crate) topic: Arc<str>,
+    pub(crate) key: PartitionKey,
+    pub(crate) records: Bytes,
 }
 
-impl Item for Append {
-    const CHANNEL: Channel = Channel::DeadLetters;
+impl<const CHANNEL: usize> Item for Append<CHANNEL> {
+    const CHANNEL: Channel = Channel::ALL[CHANNEL];
     /// The error code of each item.
     type Response = Vec<ErrorCode>;
 

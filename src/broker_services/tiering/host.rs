@@ -1,0 +1,146 @@
+//! The shard as the remote log manager sees it.
+
+use std::path::PathBuf;
+
+use api::{RemoteOperation, RemoteSegment};
+use base::{Now, Offset, PartitionIndex, Token, TopicId};
+use broker_core::context::Context;
+use broker_core::replicas::{TierLogs, TierReplica};
+use broker_core::topics::is_valid_name;
+use bytes::Bytes;
+use commitlog::NextSegment;
+use intercom::{LogDirectory, PartitionKey};
+use tiering::{
+    Asker, Candidate, Host, Key, Lineage, METADATA_TOPIC, PartitionId, Query, Record, Replica,
+};
+
+use super::barrier::Barrier;
+use super::metadata_topic::MetadataTopic;
+
+pub(super) struct ShardHost<'a> {
+    pub(super) cx: Context<'a>,
+    pub(super) logs: TierLogs<'a>,
+    pub(super) topic: &'a mut MetadataTopic,
+    pub(super) barrier: &'a mut Barrier,
+    pub(super) directories: &'a [LogDirectory],
+}
+
+impl Host for ShardHost<'_> {
+    fn now(&self) -> Now {
+        self.cx.now
+    }
+
+    fn replica(&self, key: Key) -> Option<Replica<'_>> {
+        let TierReplica { log, is_leader, leader_epoch, replicated_log_start, policy } =
+            self.logs.get(key_of(key))?;
+        Some(Replica {
+            policy,
+            leader_epoch: (is_leader && log.is_tiered()).then_some(leader_epoch),
+            lineage: Lineage::new(log.leader_epochs(), log.written_end_offset()),
+            log_start: log.log_start_offset(),
+            replicated_log_start,
+            local_start: log.local_log_start_offset(),
+            has_open_transaction: log.last_stable_offset() < log.high_watermark(),
+        })
+    }
+
+    fn local_bytes_from(&self, key: Key, offset: Offset) -> u64 {
+        self.logs.get(key_of(key)).map_or(0, |replica| replica.log.size_from(offset))
+    }
+
+    fn has_copy_lag(&self, key: Key) -> bool {
+        self.logs.get(key_of(key)).is_some_and(|replica| replica.log.copy_lag().1 > 0)
+    }
+
+    fn set_highest_remote_offset(&mut self, key: Key, offset: Option<Offset>) {
+        self.logs.set_highest_remote_offset(key_of(key), offset);
+    }
+
+    fn raise_log_start(&mut self, key: Key, offset: Offset) {
+        self.logs.raise_log_start(&mut self.cx, key_of(key), offset);
+    }
+
+    fn closed_segment(&mut self, key: Key, offset: Offset) -> Candidate {
+        match self.logs.next_segment(&mut self.cx, key_of(key), offset) {
+            NextSegment::None => Candidate::None,
+            NextSegment::Loading => Candidate::Loading,
+            NextSegment::Ready(segment) => {
+                Candidate::Ready { start_offset: segment.base, upload: Box::new(segment.upload) }
+            }
+        }
+    }
+
+    fn metadata_topic(&self) -> Result<TopicId, String> {
+        self.topic.id(&self.cx)
+    }
+
+    fn leads_metadata(&self, partition: PartitionIndex) -> bool {
+        let state = self.cx.topic_by_name(METADATA_TOPIC).and_then(|it| it.partition(partition));
+        state.is_some_and(|state| state.leader == self.cx.setup.node)
+    }
+
+    fn is_orphaned(&self, partition: &PartitionId) -> bool {
+        // The name comes from a record, and becomes part of the objects' names.
+        let Some(image) = self.cx.image.filter(|_| is_valid_name(&partition.topic)) else {
+            return false;
+        };
+        image.topic_name(partition.topic_id).is_none_or(|name| {
+            !image.is_tiered(name)
+                && image.is_topic_config_true(name, "remote.log.delete.on.disable")
+        })
+    }
+
+    fn leader_share(&self) -> f64 {
+        let Some(view) = self.cx.view else { return 0.0 };
+        let (mut own, mut all) = (0_u32, 0_u32);
+        for topic in view.image.topics().values().filter(|it| view.image.is_tiered(&it.name)) {
+            for partition in self.cx.led_partitions(&topic.name) {
+                let owner = view.placement.owner(key_of((topic.id, partition)));
+                own += u32::from(owner == Some(self.cx.setup.shard));
+                all += 1;
+            }
+        }
+        f64::from(own) / f64::from(all.max(1))
+    }
+
+    fn ask(&mut self, asker: Asker, query: Query) {
+        match query {
+            Query::Snapshot(position) => {
+                let path = self.snapshot_path(asker.partition).map(|(path, _)| path);
+                self.topic.read_snapshot(&mut self.cx, asker, path, position);
+            }
+            query => self.topic.read(&self.cx, asker, query),
+        }
+    }
+
+    fn write(&mut self, task: Token, records: &[Record]) {
+        self.topic.write(&self.cx, task, records);
+    }
+
+    fn store(&mut self, task: Token, segment: RemoteSegment, operation: RemoteOperation) {
+        self.cx.effects.remote(task, segment, operation);
+    }
+
+    fn refresh_image(&mut self) {
+        self.barrier.begin(&mut self.cx);
+    }
+
+    fn save_snapshot(&mut self, partition: PartitionIndex, content: Bytes) {
+        let place = self.snapshot_path(partition).filter(|(_, it)| !it.space.is_full());
+        let path = place.map(|(path, _)| path);
+        self.topic.save_snapshot(&mut self.cx, path, content);
+    }
+}
+
+impl ShardHost<'_> {
+    /// In the first online log directory. Kafka ignores files there, but not directories.
+    fn snapshot_path(&self, partition: PartitionIndex) -> Option<(PathBuf, &LogDirectory)> {
+        let mut directories = self.cx.setup.log_directories.iter().zip(self.directories);
+        let (setup, state) = directories.find(|(_, state)| state.offline.is_none())?;
+        Some((setup.path.join(format!("remote-log-metadata-{partition}.cache")), state))
+    }
+}
+
+pub(super) fn key_of((topic, partition): Key) -> PartitionKey {
+    PartitionKey { topic, partition }
+}

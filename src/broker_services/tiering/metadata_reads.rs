@@ -1,0 +1,158 @@
+//! How reads of the remote log metadata topic become requests to shards and brokers.
+
+use std::collections::VecDeque;
+
+use base::{LeaderEpoch, Offset, Set};
+use broker_core::inter_broker::Channel;
+use bytes::Bytes;
+use intercom::{FetchMode, FetchParams, FetchPartition, ListOffset, PartitionKey, Request};
+use network::{PeerRequest, PeerResponse};
+use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use protocol::{ErrorCode, FetchRequest, ListOffsetsRequest, Records, fetch_request};
+use tiering::{Answer, Asker, METADATA_TOPIC, Query};
+
+use crate::cluster::{BATCH_ITEMS_MAX, Destination, Item};
+
+/// The size of one read, whose records are applied in one turn.
+pub(super) const CHUNK_BYTES: u32 = 128 << 10;
+
+/// A query other than [`Query::Snapshot`].
+#[derive(Debug)]
+pub(super) struct Read {
+    pub(super) asker: Asker,
+    pub(super) query: Query,
+    /// Keeps a deposed leader from answering.
+    pub(super) leader_epoch: LeaderEpoch,
+}
+
+impl Read {
+    /// The offset and the last fetched epoch, if it is a fetch.
+    pub(super) fn position(&self) -> Option<(Offset, LeaderEpoch)> {
+        match self.query {
+            Query::Fetch(offset, last_epoch) => Some((offset, last_epoch)),
+            _ => None,
+        }
+    }
+
+    fn key(&self) -> PartitionKey {
+        PartitionKey { topic: self.asker.topic, partition: self.asker.partition }
+    }
+
+    fn as_lookup(&self) -> ListOffset {
+        let timestamp = if self.query == Query::Earliest { -2 } else { -1 };
+        let leader_epoch = self.leader_epoch;
+        ListOffset { leader_epoch, timestamp, read_committed: false, is_follower: false }
+    }
+
+    fn as_fetch(&self) -> Option<FetchPartition> {
+        self.position().map(|(offset, last_epoch)| FetchPartition {
+            key: self.key(),
+            offset,
+            bytes_max: CHUNK_BYTES,
+            leader_epoch: self.leader_epoch,
+            last_epoch,
+            log_start: Offset(-1),
+            high_watermark: Offset(i64::MAX),
+        })
+    }
+}
+
+/// The answer to a fetch that returned no records.
+pub(super) fn refusal(error: ErrorCode, has_diverged: bool) -> Option<Answer> {
+    match error {
+        ErrorCode::NONE => has_diverged.then_some(Answer::Diverged),
+        ErrorCode::OFFSET_OUT_OF_RANGE => Some(Answer::OutOfRange),
+        error => Some(failure(error)),
+    }
+}
+
+pub(super) fn failure(error: ErrorCode) -> Answer {
+    Answer::Failed(error.to_string())
+}
+
+impl Item for Read {
+    const CHANNEL: Channel = Channel::RemoteMetadataReads;
+    /// The answers by partition.
+    type Response = Vec<(i32, Answer)>;
+
+    /// A request is either a Fetch or a ListOffsets, and names each partition once.
+    fn take_batch(queue: &mut VecDeque<Self>, _: Destination) -> Vec<Self> {
+        let kind = |read: &Self| (read.asker.topic, read.position().is_some());
+        let (first, mut partitions) = (kind(&queue[0]), Set::default());
+        let (batch, rest): (Vec<_>, _) = queue.drain(..).partition(|read| {
+            kind(read) == first
+                && partitions.len() < BATCH_ITEMS_MAX
+                && partitions.insert(read.asker.partition)
+        });
+        queue.extend(rest);
+        batch
+    }
+
+    fn local_request(batch: &mut [Self]) -> Request {
+        let Some(partitions) = batch.iter().map(Self::as_fetch).collect() else {
+            return Request::Partitions(
+                batch.iter().map(|it| (it.key(), it.as_lookup().into())).collect(),
+            );
+        };
+        let mode = FetchMode { bytes_max: CHUNK_BYTES * batch.len() as u32, ..Default::default() };
+        Request::Fetch(FetchParams { partitions, mode, is_reread: false, delay: None })
+    }
+
+    fn remote_request(batch: &mut [Self]) -> PeerRequest {
+        if batch[0].position().is_none() {
+            let partitions = batch.iter().map(|read| ListOffsetsPartition {
+                partition_index: read.asker.partition.0,
+                current_leader_epoch: read.leader_epoch.0,
+                timestamp: read.as_lookup().timestamp,
+                ..Default::default()
+            });
+            let (name, partitions) = (METADATA_TOPIC.into(), partitions.collect());
+            let topics = vec![ListOffsetsTopic { name, partitions, ..Default::default() }];
+            return PeerRequest::new(ListOffsetsRequest {
+                replica_id: -1,
+                topics,
+                ..Default::default()
+            });
+        }
+        let partitions = batch.iter().filter_map(Self::as_fetch);
+        let partitions = partitions.map(|it| fetch_request::FetchPartition {
+            partition: it.key.partition.0,
+            current_leader_epoch: it.leader_epoch.0,
+            fetch_offset: it.offset.0,
+            last_fetched_epoch: it.last_epoch.0,
+            partition_max_bytes: it.bytes_max.cast_signed(),
+            ..Default::default()
+        });
+        let topic = fetch_request::FetchTopic {
+            topic: METADATA_TOPIC.into(),
+            topic_id: batch[0].asker.topic,
+            partitions: partitions.collect(),
+            ..Default::default()
+        };
+        let max_bytes = (CHUNK_BYTES * batch.len() as u32).cast_signed();
+        PeerRequest::new(FetchRequest { max_bytes, topics: vec![topic], ..Default::default() })
+    }
+
+    fn decode(batch: &[Self], response: &PeerResponse) -> Result<Self::Response, String> {
+        if batch[0].position().is_none() {
+            let response = response.decode::<ListOffsetsRequest>().map_err(|it| it.to_string())?;
+            let rows = response.topics.into_iter().flat_map(|topic| topic.partitions);
+            let answers = rows.map(|row| match row.error_code {
+                ErrorCode::NONE => (row.partition_index, Answer::Offset(Offset(row.offset))),
+                error => (row.partition_index, failure(error)),
+            });
+            return Ok(answers.collect());
+        }
+        let response = response.decode::<FetchRequest>().map_err(|it| it.to_string())?;
+        let rows = response.responses.into_iter().flat_map(|topic| topic.partitions);
+        let answers = rows.map(|row| {
+            let bytes = match row.records {
+                Some(Records::Bytes(bytes)) => bytes,
+                _ => Bytes::new(),
+            };
+            let refusal = refusal(row.error_code, row.diverging_epoch.end_offset >= 0);
+            (row.partition_index, refusal.unwrap_or(Answer::Bytes(bytes)))
+        });
+        Ok(answers.collect())
+    }
+}

@@ -1,0 +1,240 @@
+//! The shard's client of `__remote_log_metadata`.
+//!
+//! It reaches this node's partitions over the mesh, and the others as an ordinary client on the
+//! inter-broker listener. Each task and each asker has one request at a time, which bounds the
+//! queues.
+
+use std::path::PathBuf;
+
+use api::{FileOutcome, FileRef, FileSlice, Part};
+use base::{Duration, Instant, LeaderEpoch, Offset, PartitionIndex, Token, TopicId};
+use broker_core::context::Context;
+use broker_core::files::TieringStep;
+use broker_core::inter_broker::{Channel, InterBrokerClient};
+use bytes::Bytes;
+use config::RemoteMetadataTopic;
+use intercom::typed::TypedRequest;
+use intercom::{
+    AppendRequest, FetchParams, ListOffset, Operation, PartitionKey, PartitionOperation, Reply,
+};
+use protocol::ErrorCode;
+use records::{BatchBuilder, Compression, NewRecord};
+use tiering::{Answer, Asker, Completion, METADATA_TOPIC, Query, Record, metadata_partition};
+
+use super::metadata_files::MetadataFiles;
+use super::metadata_reads::{CHUNK_BYTES, Read, failure, refusal};
+use crate::cluster::{Destination, Outbox, Route, is_registered};
+
+type Append = crate::cluster::Append<{ Channel::RemoteMetadataWrites as usize }>;
+
+/// The time between two attempts to create the topic.
+const CREATION_BACKOFF: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct MetadataTopic {
+    config: RemoteMetadataTopic,
+    reads: Outbox<Read>,
+    writes: Outbox<Append>,
+    files: MetadataFiles,
+    completions: Vec<Completion>,
+    create_at: Instant,
+}
+
+impl MetadataTopic {
+    pub(super) fn new(config: RemoteMetadataTopic) -> Self {
+        Self {
+            config,
+            reads: Outbox::default(),
+            writes: Outbox::default(),
+            files: MetadataFiles::new(config.partitions as usize + 1),
+            completions: Vec::new(),
+            create_at: Instant::ZERO,
+        }
+    }
+
+    pub(super) fn partitions(&self) -> i32 {
+        self.config.partitions
+    }
+
+    /// The topic's id, or why it cannot be used.
+    pub(super) fn id(&self, cx: &Context<'_>) -> Result<TopicId, String> {
+        let RemoteMetadataTopic { partitions, replication_factor, .. } = self.config;
+        // An older image could name a leader that lacks what the previous process relied on.
+        if !has_current_image(cx) {
+            return Err("the broker has no current cluster metadata".to_owned());
+        }
+        match (cx.topic_by_name(METADATA_TOPIC), cx.partition_count(METADATA_TOPIC)) {
+            (Some(topic), count) if count == partitions => Ok(topic.id),
+            (Some(_), count) => Err(format!(
+                "the topic has {count} partitions, but \
+                 rlmm.config.remote.log.metadata.topic.num.partitions is {partitions}"
+            )),
+            (None, _) if self.has_enough_brokers(cx) => Err("the topic does not exist".to_owned()),
+            (None, _) => Err(format!(
+                "creating the topic needs {replication_factor} brokers \
+                 (rlmm.config.remote.log.metadata.topic.replication.factor)"
+            )),
+        }
+    }
+
+    /// Whether an attempt to create the topic is due.
+    pub(super) fn take_creation(&mut self, cx: &Context<'_>) -> bool {
+        let is_due = cx.setup.is_primary()
+            && cx.now.mono >= self.create_at
+            && cx.topic_by_name(METADATA_TOPIC).is_none()
+            && has_current_image(cx)
+            && self.has_enough_brokers(cx);
+        if is_due {
+            self.create_at = cx.now.mono + CREATION_BACKOFF;
+        }
+        is_due
+    }
+
+    pub(super) fn read(&mut self, cx: &Context<'_>, asker: Asker, query: Query) {
+        match self.route(cx, asker.partition) {
+            Ok((_, to, leader_epoch)) => self.reads.push(to, Read { asker, query, leader_epoch }),
+            Err(error) => self.answer(asker, Answer::Failed(error)),
+        }
+    }
+
+    pub(super) fn write(&mut self, cx: &Context<'_>, task: Token, records: &[Record]) {
+        let (topic, partition) = records[0].partition.key();
+        let (key, to, _) =
+            match self.route(cx, metadata_partition(topic, partition, self.partitions())) {
+                Ok(route) => route,
+                Err(error) => return self.completions.push(Completion::Written(task, Some(error))),
+            };
+        let (mut batch, timestamp) =
+            (BatchBuilder::new(Offset(0), Compression::None), cx.now.wall_ms);
+        for record in records {
+            let value = record.encode(cx.setup.node, timestamp);
+            batch.append(&NewRecord { timestamp, value: Some(&value), ..Default::default() });
+        }
+        let records = batch.build().bytes().clone();
+        self.writes.push(to, Append { task, topic: METADATA_TOPIC.into(), key, records });
+    }
+
+    pub(super) fn read_snapshot(
+        &mut self,
+        cx: &mut Context<'_>,
+        asker: Asker,
+        path: Option<PathBuf>,
+        position: u64,
+    ) {
+        let part = |path| {
+            Part::File(FileSlice { file: FileRef::new(path), position, length: CHUNK_BYTES })
+        };
+        self.completions.extend(self.files.read(cx, asker, path.into_iter().map(part).collect()));
+    }
+
+    pub(super) fn save_snapshot(
+        &mut self,
+        cx: &mut Context<'_>,
+        path: Option<PathBuf>,
+        content: Bytes,
+    ) {
+        match path {
+            Some(path) => self.files.save(cx, path, content),
+            None => self.completions.push(Completion::SnapshotSaved),
+        }
+    }
+
+    pub(super) fn on_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        step: TieringStep,
+        outcome: FileOutcome,
+    ) {
+        self.completions.extend(self.files.on_file(cx, step, outcome));
+    }
+
+    pub(super) fn on_reply(&mut self, cx: &mut Context<'_>, id: Token, reply: Reply) {
+        if Outbox::<Append>::owns(id) {
+            let codes = AppendRequest::unpack(reply).partitions.into_iter().map(|it| it.error);
+            let batch = self.writes.complete_local(id);
+            return self.on_written(&batch, codes);
+        }
+        let batch = self.reads.complete_local(id);
+        if batch[0].position().is_none() {
+            for (read, result) in batch.iter().zip(Vec::<(PartitionKey, Operation)>::unpack(reply))
+            {
+                let offset = result.map(|output| ListOffset::output(output).offset);
+                self.answer(read.asker, offset.map_or_else(failure, Answer::Offset));
+            }
+            return;
+        }
+        for (read, fetched) in batch.iter().zip(FetchParams::unpack(reply)) {
+            match refusal(fetched.error, fetched.diverging.is_some()) {
+                Some(answer) => self.answer(read.asker, answer),
+                None => self.completions.extend(self.files.read(cx, read.asker, fetched.parts)),
+            }
+        }
+    }
+
+    pub(super) fn process_responses(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+    ) {
+        self.reads.on_time(cx);
+        self.writes.on_time(cx);
+        while let Some((batch, codes)) = self.writes.poll_remote(client) {
+            self.on_written(&batch, codes.into_iter().flatten());
+        }
+        while let Some((batch, answers)) = self.reads.poll_remote(client) {
+            for Read { asker, .. } in batch {
+                let found = answers.iter().flatten().find(|it| it.0 == asker.partition.0);
+                let lost = || failure(ErrorCode::NETWORK_EXCEPTION);
+                self.answer(asker, found.map_or_else(lost, |(_, answer)| answer.clone()));
+            }
+        }
+    }
+
+    pub(super) fn take_completions(&mut self) -> impl Iterator<Item = Completion> {
+        self.completions.drain(..)
+    }
+
+    pub(super) fn flush(&mut self, cx: &mut Context<'_>, client: &mut InterBrokerClient) {
+        self.writes.flush(cx, client);
+        self.reads.flush(cx, client);
+    }
+
+    pub(super) fn next_timer(&self, now: Instant) -> Option<Instant> {
+        let completions = (!self.completions.is_empty()).then_some(now);
+        Instant::earliest([completions, self.reads.next_timer(now), self.writes.next_timer(now)])
+    }
+
+    fn route(
+        &self,
+        cx: &Context<'_>,
+        partition: PartitionIndex,
+    ) -> Result<(PartitionKey, Destination, LeaderEpoch), String> {
+        let topic = self.id(cx)?;
+        let state = cx.image.and_then(|image| image.partition(topic, partition));
+        match (Route::to(cx, METADATA_TOPIC, partition), state) {
+            (Route::Leader(key, to), Some(state)) => Ok((key, to, state.leader_epoch)),
+            _ => Err("the partition has no leader".to_owned()),
+        }
+    }
+
+    fn has_enough_brokers(&self, cx: &Context<'_>) -> bool {
+        let brokers = cx.image.map_or(0, |image| image.alive_brokers().count());
+        brokers >= usize::from(self.config.replication_factor.unsigned_abs())
+    }
+
+    fn answer(&mut self, asker: Asker, answer: Answer) {
+        self.completions.push(Completion::Answered(asker, answer));
+    }
+
+    fn on_written(&mut self, batch: &[Append], mut codes: impl Iterator<Item = ErrorCode>) {
+        for append in batch {
+            let code = codes.next().unwrap_or(ErrorCode::NETWORK_EXCEPTION);
+            let error = code.is_error().then(|| code.to_string());
+            self.completions.push(Completion::Written(append.task, error));
+        }
+    }
+}
+
+fn has_current_image(cx: &Context<'_>) -> bool {
+    cx.view.is_some_and(|view| is_registered(view, cx.setup.node) && !view.is_obsolete)
+}

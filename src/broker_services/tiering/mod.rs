@@ -1,0 +1,179 @@
+//! Runs tiered storage on a data shard. The crate `tiering` decides; this module gives it the logs,
+//! the image, the metadata topic and the object store.
+
+mod barrier;
+mod host;
+mod metadata_files;
+mod metadata_reads;
+mod metadata_topic;
+mod status;
+
+use api::{FileOutcome, RemoteEvent};
+use base::{Instant, Random, Token, millis};
+use broker_core::context::Context;
+use broker_core::files::TieringStep;
+use broker_core::inter_broker::InterBrokerClient;
+use broker_core::replicas::ReplicaManager;
+use broker_core::setup::Setup;
+use config::{RemoteMetadataTopic, SimpleSettings};
+use intercom::{LogDirectory, PartitionKey, Reply};
+use metadata::{Image, ResourceType, Topic, TopicChange};
+use telemetry::StoreHealth;
+use tiering::{Completion, PartitionId, RemoteLogManager, SegmentIndex, Settings};
+
+use self::barrier::Barrier;
+use self::host::ShardHost;
+use self::metadata_topic::MetadataTopic;
+
+/// The changed replicas that one turn looks at.
+const CHANGES_PER_TURN: usize = 512;
+
+/// Tiered storage on one data shard.
+#[derive(Debug)]
+pub struct Tiering {
+    manager: RemoteLogManager,
+    topic: MetadataTopic,
+    barrier: Barrier,
+    health: StoreHealth,
+}
+
+impl Tiering {
+    /// `None` without `remote.log.storage.system.enable`.
+    pub fn new(setup: &Setup, random: Random) -> Option<Box<Self>> {
+        let config = Some(&setup.config).filter(|it| it.simple.remote_log_storage_system_enable)?;
+        let topic = RemoteMetadataTopic::read(config.settings()).expect("the node checked it");
+        Some(Box::new(Self {
+            manager: RemoteLogManager::new(
+                settings(setup, &config.simple, topic.partitions),
+                random,
+            ),
+            topic: MetadataTopic::new(topic),
+            barrier: Barrier::default(),
+            health: StoreHealth::default(),
+        }))
+    }
+
+    /// A replica's remote segments, at most a second behind the metadata topic while that is
+    /// available. `None` until they are loaded.
+    pub fn index(&self, key: PartitionKey) -> Option<&SegmentIndex> {
+        self.manager.index((key.topic, key.partition))
+    }
+
+    pub fn reconfigure(&mut self, setup: &Setup, config: &SimpleSettings) {
+        self.manager.reconfigure(settings(setup, config, self.topic.partitions()));
+    }
+
+    /// Starts the deletion of the remote data that the new image no longer wants.
+    pub fn on_metadata(&mut self, cx: &Context<'_>, old: &Image, new: &Image) {
+        for change in new.topics_changed_since(old) {
+            let TopicChange::Removed(topic) = change else { continue };
+            self.manager.on_topic_deleted(topic.id);
+            if old.is_tiered(&topic.name) {
+                self.on_orphaned(cx, &topic);
+            }
+        }
+        for resource in new.configs_changed_since(old) {
+            if resource.resource_type == ResourceType::Topic
+                && old.is_tiered(&resource.name)
+                && !new.is_tiered(&resource.name)
+                && let Some(topic) = new.topic_by_name(&resource.name)
+            {
+                self.on_orphaned(cx, topic);
+            }
+        }
+    }
+
+    pub fn on_reply(&mut self, cx: &mut Context<'_>, id: Token, reply: Reply) {
+        match id {
+            Barrier::ID => self.barrier.on_reply(cx.now.mono, reply),
+            _ => self.topic.on_reply(cx, id, reply),
+        }
+    }
+
+    pub fn on_file(&mut self, cx: &mut Context<'_>, step: TieringStep, outcome: FileOutcome) {
+        self.topic.on_file(cx, step, outcome);
+    }
+
+    pub fn on_remote(&mut self, event: RemoteEvent) {
+        self.manager.complete(Completion::Stored(event.token, event.result));
+    }
+
+    /// Takes the responses of other brokers and the changes of replicas, also while stopping.
+    pub fn collect(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        replicas: &mut ReplicaManager,
+    ) {
+        self.topic.process_responses(cx, client);
+        let mut logs = replicas.tier_logs();
+        logs.take_rebuilds(0, |_| false);
+        for _ in 0..CHANGES_PER_TURN {
+            let Some(key) = logs.next_changed() else { break };
+            let (topic_id, partition) = (key.topic, key.partition);
+            match (cx.image.and_then(|image| image.topic_name(topic_id)), logs.get(key)) {
+                (Some(_), Some(replica)) if !replica.log.is_tiered() => {
+                    let local_start = replica.log.local_log_start_offset();
+                    self.manager.on_disabled((topic_id, partition), local_start);
+                }
+                (Some(topic), _) if logs.contains(key) => {
+                    let partition = PartitionId { topic: topic.clone(), topic_id, partition };
+                    self.manager.on_changed(cx.now.mono, partition);
+                }
+                _ => self.manager.on_removed((topic_id, partition)),
+            }
+        }
+    }
+
+    /// Does one turn's share of the work.
+    pub fn advance(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        replicas: &mut ReplicaManager,
+        directories: &[LogDirectory],
+    ) {
+        let Self { manager, topic, barrier, .. } = self;
+        let refreshed = barrier.poll(cx).map(Completion::ImageRefreshed);
+        topic.take_completions().chain(refreshed).for_each(|it| manager.complete(it));
+        let logs = replicas.tier_logs();
+        manager.advance(&mut ShardHost { cx: cx.reborrow(), logs, topic, barrier, directories });
+        topic.flush(cx, client);
+    }
+
+    /// Whether the shard should now create the metadata topic.
+    pub fn take_topic_request(&mut self, cx: &Context<'_>) -> bool {
+        self.topic.take_creation(cx)
+    }
+
+    pub fn next_timer(&self, now: Instant) -> Option<Instant> {
+        let manager = Some(self.manager.next_timer(now));
+        Instant::earliest([manager, self.topic.next_timer(now), self.barrier.next_timer()])
+    }
+
+    fn on_orphaned(&mut self, cx: &Context<'_>, topic: &Topic) {
+        for (partition, state) in topic.partitions.iter() {
+            let was_leader = state.leader == cx.setup.node;
+            self.manager.on_orphaned(cx.now.mono, (topic.id, *partition), was_leader);
+        }
+    }
+}
+
+fn settings(setup: &Setup, config: &SimpleSettings, metadata_partitions: i32) -> Settings {
+    let share = |threads: i32| (threads.max(1) as usize).div_ceil(setup.data_shards.into());
+    let rate = config.remote_copy_max_bytes_per_second;
+    Settings {
+        shard: (setup.shard.0, setup.data_shards),
+        metadata_partitions,
+        task_interval: millis(config.remote_task_interval_ms),
+        backoff_min: millis(config.remote_task_retry_backoff_ms),
+        backoff_max: millis(config.remote_task_retry_backoff_max_ms),
+        backoff_jitter: config.remote_task_retry_jitter,
+        copies_max: share(config.remote_copier_pool_size),
+        deletions_max: share(config.remote_expiration_pool_size),
+        copy_rate: (rate < i64::MAX).then_some(rate as f64),
+        copy_burst_seconds: f64::from(config.remote_copy_quota_window_num)
+            * f64::from(config.remote_copy_quota_window_seconds),
+        custom_metadata_bytes_max: config.remote_custom_metadata_max_bytes.max(0) as usize,
+    }
+}

@@ -1,0 +1,185 @@
+//! Copies, retention and sweeping, with failures and competing leaders.
+
+use api::RemoteErrorKind;
+use base::{Instant, LeaderEpoch, Offset, PartitionIndex, Random};
+use bytes::Bytes;
+use telemetry::CopyDelay;
+
+use super::world::{KEY, Node, partition, settings};
+use crate::{Host, PartitionId, SegmentState, Settings};
+
+fn delay(node: &Node) -> Option<CopyDelay> {
+    node.manager.status(KEY, true).unwrap().delay
+}
+
+#[test]
+fn only_the_leader_copies_and_a_follower_learns_how_far() {
+    let mut leader = Node::leader(35);
+    let mut follower = leader.follower();
+    follower.run(2);
+    assert_eq!((follower.objects(), follower.fake.highest), (vec![], None));
+    leader.run(1);
+    follower.run(1);
+    assert_eq!((leader.objects(), follower.fake.highest), (vec![0, 10, 20], Some(Offset(29))));
+}
+
+#[test]
+fn failed_copies_back_off_and_leave_nothing_behind() {
+    let mut node = Node::leader(10);
+    node.fake.store_error = Some(RemoteErrorKind::Denied);
+    node.run(30);
+    // At 1, 2, 4, 8, 16 and 24 seconds, with two records each.
+    assert_eq!((node.fake.uploads, node.fake.cluster.borrow().batches.len()), (6, 12));
+    assert_eq!((node.fake.highest, delay(&node)), (None, Some(CopyDelay::StoreDenied)));
+    node.fake.store_error = None;
+    node.run(3);
+    assert_eq!((node.objects(), node.segments().len(), delay(&node)), (vec![0], 1, None));
+}
+
+#[test]
+fn a_copy_whose_end_may_be_recorded_is_kept() {
+    let mut node = Node::leader(20);
+    node.fake.times_out = Some(SegmentState::CopyFinished);
+    node.run(119);
+    assert_eq!(node.objects(), [0]);
+    node.run(5);
+    assert_eq!((node.objects(), delay(&node)), (vec![0, 10], Some(CopyDelay::MetadataUnavailable)));
+}
+
+#[test]
+fn oversized_custom_metadata_stops_the_copies() {
+    let mut node = Node::leader(10);
+    node.fake.custom_metadata = Some(Bytes::from_static(b"12345"));
+    node.run(30);
+    assert_eq!((node.fake.uploads, node.objects()), (1, vec![]));
+    assert_eq!(delay(&node), Some(CopyDelay::CopyFailed));
+}
+
+#[test]
+fn copies_wait_for_the_quota_their_lag_and_a_slot() {
+    let mut node = Node::leader(100);
+    node.manager.reconfigure(Settings { copy_rate: Some(40.0), ..settings() });
+    node.run(12);
+    assert_eq!((node.fake.uploads, delay(&node)), (3, Some(CopyDelay::Quota)));
+
+    node.manager.reconfigure(settings());
+    node.fake.policy.copy_lag_bytes = Some(500);
+    node.run(2);
+    assert_eq!((node.fake.uploads, delay(&node)), (5, Some(CopyDelay::Configured)));
+
+    (node.fake.policy.copy_lag_bytes, node.fake.policy.is_copy_disabled) = (None, true);
+    node.run(2);
+    assert_eq!(node.fake.uploads, 5);
+
+    (node.fake.policy.is_copy_disabled, node.fake.held) = (false, Some(Vec::new()));
+    node.run(1);
+    let other = PartitionId { partition: PartitionIndex(1), ..partition() };
+    node.manager.on_changed(Instant::ZERO, other.clone());
+    node.run(2);
+    assert_eq!(node.fake.held.as_ref().unwrap().len(), 1);
+    assert_eq!(node.manager.status(other.key(), true).unwrap().delay, Some(CopyDelay::Queued));
+}
+
+#[test]
+fn a_deposed_leader_applies_retention_but_deletes_nothing() {
+    let mut node = Node::leader(40);
+    node.run(1);
+    (node.fake.policy.retention_bytes, node.fake.is_deposed) = (Some(150), true);
+    node.run(30);
+    assert_eq!((node.fake.log_start, node.objects().len()), (20, 4));
+    assert_eq!(node.manager.status(KEY, false).unwrap().sizes.delete_lag_segments, 2);
+    node.fake.is_deposed = false;
+    node.run(1);
+    assert_eq!(node.objects(), [20, 30]);
+}
+
+#[test]
+fn an_upload_that_ends_after_it_was_swept_is_deleted_again() {
+    for known_epoch in [Some(LeaderEpoch(0)), None] {
+        let mut old = Node::leader(10);
+        old.fake.held = Some(Vec::new());
+        old.run(1);
+        let mut new = old.follower();
+        new.fake.leader_epoch = Some(LeaderEpoch(1));
+        new.run(19);
+        assert_eq!(new.segments().len(), 2);
+        new.run(3);
+        assert_eq!(new.segments().len(), 1);
+        old.fake.leader_epoch = known_epoch;
+        old.release_uploads();
+        old.run(2);
+        assert_eq!(old.objects(), [0]);
+    }
+}
+
+#[test]
+fn orphans_are_swept_only_after_the_image_was_refreshed() {
+    for (is_deleted, has_controller, was_leader, leads_metadata, left) in [
+        (true, true, true, false, 0),
+        (true, true, false, true, 0),
+        (true, true, false, false, 70),
+        (false, true, true, true, 70),
+        (true, false, true, true, 70),
+    ] {
+        let mut leader = Node::leader(700);
+        leader.run(1);
+        leader.fake.cluster.borrow_mut().is_orphaned = is_deleted;
+        let mut node = leader.follower();
+        node.manager.on_removed(KEY);
+        node.manager.on_orphaned(Instant::ZERO, KEY, was_leader);
+        (node.fake.sees_orphan, node.fake.has_no_controller) = (true, !has_controller);
+        node.fake.leads_metadata = leads_metadata;
+        node.fake.store_error = Some(RemoteErrorKind::Unavailable);
+        node.run(3);
+        node.fake.store_error = None;
+        node.run(2);
+        assert_eq!(node.objects().len(), left);
+    }
+}
+
+#[test]
+fn copies_from_before_a_disabling_do_not_release_local_segments() {
+    let mut leader = Node::leader(20);
+    let mut follower = leader.follower();
+    for node in [&mut leader, &mut follower] {
+        node.run(1);
+        node.manager.on_disabled(KEY, Offset(0));
+        node.manager.on_changed(node.fake.now().mono, partition());
+    }
+    follower.run(5);
+    assert_eq!(follower.fake.highest, None);
+    leader.run(1);
+    follower.run(1);
+    assert_eq!((leader.fake.uploads, follower.fake.highest), (4, Some(Offset(19))));
+}
+
+#[test]
+fn two_leaders_with_faults_and_crashes_lose_nothing_and_leak_nothing() {
+    for seed in 0..20 {
+        let (mut random, leader) = (Random::new(seed), Node::leader(0));
+        let mut nodes = vec![leader.follower(), leader];
+        for step in 0..2000 {
+            let mut node = nodes.swap_remove(random.below(2) as usize);
+            node.fake.faults.get_or_insert_with(|| Random::new(random.next_u64()));
+            node.fake.cluster.borrow_mut().now_ms += 200;
+            node.fake.log_end = i64::from(step / 5);
+            match random.below(100) {
+                0 => node = Node::start(node.fake),
+                1 => node.fake.leader_epoch = None,
+                2..5 => node.fake.leader_epoch = Some(LeaderEpoch(step)),
+                _ => _ = node.step(),
+            }
+            node.fake.local_start = node.fake.highest.map_or(node.fake.local_start, |it| it.0 + 1);
+            let (objects, mut needed) = (node.objects(), (0..node.fake.local_start).step_by(10));
+            assert!(needed.all(|start| objects.contains(&start)), "seed {seed}, step {step}");
+            assert_eq!(node.fake.log_start, 0, "seed {seed}, step {step}");
+            nodes.push(node);
+        }
+        let node = &mut nodes[1];
+        assert!(node.fake.local_start > 200, "seed {seed} copied too little");
+        (node.fake.faults, node.fake.leader_epoch) = (None, Some(LeaderEpoch(9999)));
+        node.fake.policy.retention_ms = Some(1);
+        node.run(30);
+        assert_eq!((node.objects(), node.segments()), (vec![], vec![]), "seed {seed}");
+    }
+}

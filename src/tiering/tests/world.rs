@@ -1,0 +1,321 @@
+//! Managers with one fake replica each, around a shared metadata topic and store.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use api::{
+    Part, RemoteError, RemoteErrorKind, RemoteOperation, RemoteOutcome, RemoteSegment,
+    SegmentDescription, SegmentUpload,
+};
+use base::{
+    Duration, Instant, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, Random, SortedMap, Token,
+    TopicId, Uuid,
+};
+use bytes::Bytes;
+use records::{Batch, BatchBuilder, Compression, NewRecord};
+
+use crate::*;
+
+pub(super) const KEY: Key = (Uuid([7; 16]), PartitionIndex(0));
+
+pub(super) fn partition() -> PartitionId {
+    PartitionId { topic: "t".into(), topic_id: KEY.0, partition: KEY.1 }
+}
+
+pub(super) fn epochs(entries: &[(i32, i64)]) -> Vec<(LeaderEpoch, Offset)> {
+    entries.iter().map(|(epoch, offset)| (LeaderEpoch(*epoch), Offset(*offset))).collect()
+}
+
+/// Its largest timestamp is its last offset.
+pub(super) fn description(end: i64, entries: &[(i32, i64)]) -> SegmentDescription {
+    SegmentDescription {
+        end_offset: Offset(end),
+        max_timestamp_ms: end,
+        broker_id: NodeId(1),
+        event_timestamp_ms: 0,
+        leader_epochs: epochs(entries),
+    }
+}
+
+pub(super) fn settings() -> Settings {
+    Settings {
+        shard: (0, 1),
+        metadata_partitions: 1,
+        task_interval: Duration::from_secs(1),
+        backoff_min: Duration::from_secs(1),
+        backoff_max: Duration::from_secs(8),
+        backoff_jitter: 0.0,
+        copies_max: 1,
+        deletions_max: 1,
+        copy_rate: None,
+        copy_burst_seconds: 1.0,
+        custom_metadata_bytes_max: 4,
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Cluster {
+    pub(super) now_ms: i64,
+    pub(super) topic: TopicId,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) batches: Vec<Batch>,
+    /// The start offsets of the stored segments.
+    pub(super) objects: SortedMap<Uuid, i64>,
+    pub(super) is_orphaned: bool,
+    seeds: u64,
+}
+
+impl Cluster {
+    pub(super) fn append(&mut self, values: impl IntoIterator<Item = Bytes>) {
+        let mut builder = BatchBuilder::new(self.end(), Compression::None).leader_epoch(self.epoch);
+        for value in values {
+            builder.append(&NewRecord { value: Some(&value), ..NewRecord::default() });
+        }
+        self.batches.push(builder.build());
+    }
+
+    fn start(&self) -> Offset {
+        self.batches.first().map_or(Offset(0), |it| it.header().base_offset)
+    }
+
+    fn end(&self) -> Offset {
+        self.batches.last().map_or(Offset(0), |it| it.header().next_offset())
+    }
+
+    fn fetch(&self, offset: Offset, last_epoch: LeaderEpoch) -> Answer {
+        let next = self.batches.partition_point(|it| it.header().base_offset < offset);
+        if !(self.start()..=self.end()).contains(&offset) {
+            Answer::OutOfRange
+        } else if next > 0 && self.batches[next - 1].header().leader_epoch != last_epoch {
+            Answer::Diverged
+        } else {
+            Answer::Bytes(self.batches.get(next).map(|it| it.bytes().clone()).unwrap_or_default())
+        }
+    }
+}
+
+/// A replica with segments of 10 offsets and 100 bytes, all in epoch 0.
+#[derive(Default)]
+pub(super) struct Fake {
+    pub(super) cluster: Rc<RefCell<Cluster>>,
+    pub(super) policy: Policy,
+    pub(super) leader_epoch: Option<LeaderEpoch>,
+    pub(super) log_start: i64,
+    pub(super) local_start: i64,
+    pub(super) log_end: i64,
+    pub(super) highest: Option<Offset>,
+    /// Its followers no longer fetch.
+    pub(super) is_deposed: bool,
+    pub(super) leads_metadata: bool,
+    /// What its image says, until that is refreshed.
+    pub(super) sees_orphan: bool,
+    pub(super) has_no_controller: bool,
+    pub(super) store_error: Option<RemoteErrorKind>,
+    pub(super) custom_metadata: Option<Bytes>,
+    /// If set, uploads wait here.
+    pub(super) held: Option<Vec<(Token, RemoteSegment, RemoteOperation)>>,
+    /// Writes of this state reach the log, and report a timeout.
+    pub(super) times_out: Option<SegmentState>,
+    /// Fails a fifth of all writes and operations, before or after their effect.
+    pub(super) faults: Option<Random>,
+    pub(super) snapshot: Bytes,
+    pub(super) fetched_batches: usize,
+    pub(super) uploads: usize,
+    completions: Vec<Completion>,
+}
+
+pub(super) struct Node {
+    pub(super) manager: RemoteLogManager,
+    pub(super) fake: Fake,
+}
+
+impl Node {
+    /// The leader of a new cluster.
+    pub(super) fn leader(log_end: i64) -> Self {
+        Self::start(Fake { leader_epoch: Some(LeaderEpoch(0)), log_end, ..Fake::default() })
+    }
+
+    pub(super) fn follower(&self) -> Self {
+        let Fake { ref cluster, log_end, .. } = self.fake;
+        Self::start(Fake { cluster: Rc::clone(cluster), log_end, ..Fake::default() })
+    }
+
+    pub(super) fn start(mut fake: Fake) -> Self {
+        fake.cluster.borrow_mut().seeds += 1;
+        let random = Random::new(fake.cluster.borrow().seeds);
+        let mut manager = RemoteLogManager::new(settings(), random);
+        manager.on_changed(fake.now().mono, partition());
+        fake.completions.clear();
+        Self { manager, fake }
+    }
+
+    /// Returns whether it has more to do at this time.
+    pub(super) fn step(&mut self) -> bool {
+        self.manager.advance(&mut self.fake);
+        self.fake.completions.drain(..).for_each(|it| self.manager.complete(it));
+        self.manager.next_timer(self.fake.now().mono) <= self.fake.now().mono
+    }
+
+    pub(super) fn run(&mut self, seconds: usize) {
+        for _ in 0..seconds {
+            self.fake.cluster.borrow_mut().now_ms += 1000;
+            assert!((0..100_000).any(|_| !self.step()), "it never rests");
+        }
+    }
+
+    pub(super) fn release_uploads(&mut self) {
+        for (task, segment, operation) in self.fake.held.take().unwrap() {
+            self.fake.store(task, segment, operation);
+        }
+    }
+
+    pub(super) fn objects(&self) -> Vec<i64> {
+        let mut starts: Vec<i64> = self.fake.cluster.borrow().objects.values().copied().collect();
+        starts.sort_unstable();
+        starts
+    }
+
+    pub(super) fn segments(&self) -> Vec<Segment> {
+        self.manager.index(KEY).unwrap().segments().cloned().collect()
+    }
+}
+
+impl Fake {
+    /// Whether an operation has its effect, and whether it reports success.
+    fn luck(&mut self) -> (bool, bool) {
+        let draw = self.faults.as_mut().map_or(9, |random| random.below(10));
+        (draw > 0, draw > 1)
+    }
+}
+
+impl Host for Fake {
+    fn now(&self) -> Now {
+        let wall_ms = self.cluster.borrow().now_ms;
+        Now { mono: Instant::ZERO + base::millis(wall_ms), wall_ms }
+    }
+
+    fn replica(&self, _: Key) -> Option<Replica<'_>> {
+        Some(Replica {
+            policy: self.policy,
+            leader_epoch: self.leader_epoch,
+            lineage: Lineage::new(&[(LeaderEpoch(0), Offset(0))], Offset(self.log_end)),
+            log_start: Offset(self.log_start),
+            replicated_log_start: Offset(if self.is_deposed { 0 } else { self.log_start }),
+            local_start: Offset(self.local_start.max(self.log_start)),
+            has_open_transaction: false,
+        })
+    }
+
+    fn local_bytes_from(&self, _: Key, offset: Offset) -> u64 {
+        (self.log_end - offset.0.max(self.local_start)).unsigned_abs() * 10
+    }
+
+    fn has_copy_lag(&self, _: Key) -> bool {
+        let next = self.highest.map_or(self.local_start, |it| it.0 + 1).max(self.log_start);
+        next / 10 < self.log_end / 10
+    }
+
+    fn set_highest_remote_offset(&mut self, _: Key, offset: Option<Offset>) {
+        self.highest = offset;
+    }
+
+    fn raise_log_start(&mut self, _: Key, offset: Offset) {
+        self.log_start = offset.0;
+    }
+
+    fn closed_segment(&mut self, _: Key, offset: Offset) -> Candidate {
+        let (start, empty) = (offset.0 / 10 * 10, || Part::Bytes(Bytes::new()));
+        let description = description(start + 9, &[(0, start)]);
+        let upload = Box::new(SegmentUpload {
+            description: SegmentDescription {
+                event_timestamp_ms: self.now().wall_ms,
+                ..description
+            },
+            log: Part::Bytes(Bytes::from_static(&[0; 100])),
+            offset_index: empty(),
+            time_index: empty(),
+            producer_snapshot: empty(),
+            leader_epochs: empty(),
+            transaction_index: None,
+        });
+        Candidate::Ready { start_offset: Offset(start), upload }
+    }
+
+    fn metadata_topic(&self) -> Result<TopicId, String> {
+        Ok(self.cluster.borrow().topic)
+    }
+
+    fn leads_metadata(&self, _: PartitionIndex) -> bool {
+        self.leads_metadata
+    }
+
+    fn is_orphaned(&self, _: &PartitionId) -> bool {
+        self.sees_orphan
+    }
+
+    fn leader_share(&self) -> f64 {
+        0.5
+    }
+
+    fn ask(&mut self, asker: Asker, query: Query) {
+        let cluster = self.cluster.borrow();
+        let answer = match query {
+            Query::Snapshot(position) => {
+                let rest = self.snapshot.iter().skip(position as usize);
+                Answer::Bytes(rest.take(5000).copied().collect())
+            }
+            Query::Earliest => Answer::Offset(cluster.start()),
+            Query::Latest => Answer::Offset(cluster.end()),
+            Query::Fetch(offset, last_epoch) => {
+                self.fetched_batches += usize::from(offset < cluster.end());
+                cluster.fetch(offset, last_epoch)
+            }
+        };
+        self.completions.push(Completion::Answered(asker, answer));
+    }
+
+    fn write(&mut self, task: Token, records: &[Record]) {
+        let (has_effect, mut is_reported) = self.luck();
+        if has_effect {
+            self.cluster.borrow_mut().append(records.iter().map(|it| it.encode(NodeId(1), 0)));
+        }
+        if let Change::Update { state, .. } = records[0].change {
+            is_reported &= self.times_out != Some(state);
+        }
+        self.completions.push(Completion::Written(task, (!is_reported).then(|| "late".to_owned())));
+    }
+
+    fn store(&mut self, task: Token, segment: RemoteSegment, operation: RemoteOperation) {
+        let is_copy = matches!(operation, RemoteOperation::Copy(_));
+        if let Some(held) = self.held.as_mut().filter(|_| is_copy) {
+            return held.push((task, segment, operation));
+        }
+        self.uploads += usize::from(is_copy);
+        let (has_effect, is_reported) = self.luck();
+        let objects = &mut self.cluster.borrow_mut().objects;
+        if is_copy && has_effect {
+            objects.insert(segment.id, segment.start_offset.0);
+        } else if has_effect && self.store_error.is_none() {
+            objects.remove(&segment.id);
+        }
+        let custom_metadata = self.custom_metadata.clone();
+        let result = match self.store_error.or((!is_reported).then_some(RemoteErrorKind::Busy)) {
+            Some(kind) => Err(RemoteError::new(kind, "refused")),
+            None if is_copy => Ok(RemoteOutcome::Copied { custom_metadata }),
+            None => Ok(RemoteOutcome::Deleted),
+        };
+        self.completions.push(Completion::Stored(task, result));
+    }
+
+    fn refresh_image(&mut self) {
+        if !self.has_no_controller {
+            self.sees_orphan = self.cluster.borrow().is_orphaned;
+        }
+        self.completions.push(Completion::ImageRefreshed(!self.has_no_controller));
+    }
+
+    fn save_snapshot(&mut self, _: PartitionIndex, content: Bytes) {
+        self.snapshot = content;
+        self.completions.push(Completion::SnapshotSaved);
+    }
+}
