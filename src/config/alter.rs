@@ -119,6 +119,7 @@ pub fn alter_broker(
     old: &Pairs,
     changes: &[Change<'_>],
 ) -> Result<Altered, AlterError> {
+    let key_of = |name: &str| key::BROKER.get(name).or_else(|| key::CORELANE.get(name));
     for change in changes {
         let verb = match change.operation {
             Operation::Set | Operation::Delete => continue,
@@ -126,7 +127,7 @@ pub fn alter_broker(
             Operation::Subtract => "subtract",
         };
         let name = change.name;
-        let message = match key::BROKER.get(name) {
+        let message = match key_of(name) {
             None => format!("'{name}' is not a broker config"),
             Some(key) if key.kind != Type::List => {
                 format!("cannot {verb}: {name} is not a list")
@@ -135,7 +136,7 @@ pub fn alter_broker(
         };
         return Err(AlterError::InvalidConfig(message));
     }
-    let new = apply(old, changes, |name| key::BROKER.get(name))?;
+    let new = apply(old, changes, key_of)?;
     check_broker(layers, scope, &new).map_err(AlterError::invalid_request)?;
     let value_of = |change: &Change<'_>| (change.name.to_owned(), new.get(change.name).cloned());
     Ok(changes.iter().map(value_of).collect())
@@ -247,7 +248,11 @@ fn check_values(scope: Scope, new: &Pairs) -> Result<(), ConfigError> {
         layers::check_value(name, text)?;
     }
     if scope == Scope::ThisBroker {
-        return Ok(());
+        return reject_keys(
+            new,
+            layers::is_cluster_only,
+            "set these configs for the whole cluster",
+        );
     }
     reject_keys(
         new,

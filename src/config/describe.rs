@@ -2,8 +2,8 @@
 
 use base::{CompactSort, SortedSet};
 
-use crate::key::{self, Default, Key, Table, Type, Update};
-use crate::layers::Layers;
+use crate::key::{self, Default, Key, Table, Type};
+use crate::layers::{Layers, dynamic_key};
 use crate::properties::Pairs;
 use crate::settings;
 use crate::value;
@@ -242,13 +242,11 @@ fn broker_entry(
     // An unknown key could hold a secret.
     let is_sensitive = kind.is_none_or(|kind| kind == Type::Password);
     let synonyms = sources(is_sensitive);
-    let is_dynamic = key::BROKER_DYNAMIC.get(name).is_some()
-        || key::BROKER.get(name).is_some_and(|key| key.update != Update::ReadOnly);
     Entry {
         name: name.to_owned(),
         value: value.filter(|_| !is_sensitive),
         source: synonyms.first().map_or(Source::Default, |first| first.source),
-        is_read_only: !is_dynamic,
+        is_read_only: dynamic_key(name).is_none(),
         is_sensitive,
         kind,
         synonyms,

@@ -171,6 +171,8 @@ fn without_invalid(pairs: Pairs, for_one_broker: bool, ignored: &mut Vec<String>
             Some(format!("changing {name} requires a restart"))
         } else if needs_listener(&name) {
             Some(format!("{name} can be updated only for one listener"))
+        } else if for_one_broker && is_cluster_only(&name) {
+            Some(format!("{name} can be updated only for the whole cluster"))
         } else if !for_one_broker && is_per_broker(&name) {
             Some(format!("{name} can be updated only for one broker"))
         } else {
@@ -188,8 +190,19 @@ fn without_invalid(pairs: Pairs, for_one_broker: bool, ignored: &mut Vec<String>
 
 /// Whether a known key cannot be updated dynamically.
 pub(crate) fn is_static(name: &str) -> bool {
-    key::BROKER.get(name).is_some_and(|key| key.update == Update::ReadOnly)
-        || key::CORELANE.get(name).is_some()
+    let key = key::BROKER.get(name).or_else(|| key::CORELANE.get(name));
+    key.is_some_and(|key| key.update == Update::ReadOnly)
+}
+
+/// A known key that can be updated dynamically.
+pub(crate) fn dynamic_key(name: &str) -> Option<&'static key::Key> {
+    let tables = [&key::BROKER_DYNAMIC, &key::BROKER, &key::CORELANE];
+    tables.into_iter().find_map(|it| it.get(name)).filter(|key| key.update != Update::ReadOnly)
+}
+
+/// Whether a key cannot be set for one broker, because any controller may become the active one.
+pub(crate) fn is_cluster_only(name: &str) -> bool {
+    name.starts_with("corelane.balancer.")
 }
 
 /// Whether a dynamic update of the key needs a listener prefix.
@@ -213,10 +226,7 @@ pub(crate) fn is_per_broker(name: &str) -> bool {
 pub(crate) fn check_value(name: &str, text: &str) -> Result<(), ConfigError> {
     let base = settings::listener_base(name).unwrap_or(name);
     value::check_security_plugin(name, base, text)?;
-    let key = key::BROKER_DYNAMIC
-        .get(base)
-        .or_else(|| key::BROKER.get(base).filter(|key| key.update != Update::ReadOnly));
-    let Some(key) = key else { return Ok(()) };
+    let Some(key) = dynamic_key(base) else { return Ok(()) };
     // Only the properties file tolerates duplicate list entries.
     let elements = text.split(',').map(str::trim);
     if key.kind == Type::List && !are_distinct(elements) {

@@ -430,7 +430,7 @@ fn check_node(params: &Params, name: &str) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
 }
 
-fn records_of(
+pub(crate) fn records_of(
     image: &Image,
     resource: &Resource,
     altered: Altered,

@@ -134,7 +134,7 @@ fn elect_where(
     Proposal::new(records, is_full)
 }
 
-fn elect(
+pub(crate) fn elect(
     params: &Params,
     image: &Image,
     name: &str,

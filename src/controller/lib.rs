@@ -4,14 +4,15 @@
 //! metadata records, and the response to send once they commit. Only [`metadata::Image::replay`]
 //! changes the image.
 //!
-//! Depends on `base`, `acl`, `config`, `metadata`, `protocol`, `quota` and `sasl`. Replication is
-//! in `raft`, and waiting for commits in `quorum`.
+//! Depends on `base`, `acl`, `balancer`, `config`, `metadata`, `protocol`, `quota` and `sasl`.
+//! Replication is in `raft`, and waiting for commits in `quorum`.
 
 mod acls;
 mod activation;
 mod alter_partition;
 mod assignment;
 mod authorization;
+pub mod balancing;
 mod brokers;
 mod configs;
 mod controllers;

@@ -116,7 +116,7 @@ fn unknown(message: String) -> ApiError {
     ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message)
 }
 
-fn alter(
+pub(crate) fn alter(
     rules: ElectionRules,
     image: &Image,
     topic: &Topic,

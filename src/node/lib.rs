@@ -100,6 +100,7 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
         sasl: plan.sasl.clone(),
         directory: plan.metadata_directory.clone(),
         directory_id: plan.metadata_directory_id,
+        log_directories: plan.log_directories.iter().map(|it| (it.path.clone(), it.id)).collect(),
         data_shards: plan.data_shards,
         memory_bytes: controller_memory_bytes(plan),
         listeners: Arc::clone(&plan.controller_listeners),

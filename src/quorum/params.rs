@@ -20,6 +20,8 @@ pub struct QuorumParams {
     pub directory: PathBuf,
     /// The id of that directory.
     pub directory_id: Uuid,
+    /// The paths and ids of the log directories, in the order of `log.dirs`.
+    pub log_directories: Vec<(PathBuf, Uuid)>,
     /// The number of data shards. They are numbered from 0, and the quorum shard follows them.
     pub data_shards: u16,
     /// The controller listeners' part of the node's memory budget.

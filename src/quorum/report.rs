@@ -1,9 +1,10 @@
-//! The metadata log's part of the quorum shard's report.
+//! The metadata log's and the balancer's parts of the quorum shard's report.
 
 use base::{NodeId, Now, PartitionIndex};
+use controller::balancing::Balancer;
 use metadata::{Image, LeaderRecovery, Record};
 use raft::{Progress, Raft};
-use telemetry::{RaftReport, ReplicaProgress};
+use telemetry::{BalancerReport, MoveReport, RaftReport, ReplicaProgress};
 
 /// The state of this node's replica.
 pub(crate) fn raft(now: Now, node: NodeId, raft: &Raft) -> RaftReport {
@@ -42,6 +43,22 @@ pub(crate) fn raft(now: Now, node: NodeId, raft: &Raft) -> RaftReport {
         voters: raft.voters().iter().map(|voter| voter.key.id).collect(),
         progress: voters.chain(observers.into_iter().map(|it| describe(it, false))).collect(),
     }
+}
+
+/// None while the continuous mode is off.
+pub(crate) fn balancer(balancer: &Balancer) -> Option<BalancerReport> {
+    let (state, progress) = balancer.status()?;
+    let (state, reason) = state.describe();
+    let moves = progress.running.into_iter();
+    let moves = moves.map(|(name, stall)| MoveReport { name, stall: stall.map(|it| it.name()) });
+    Some(BalancerReport {
+        state,
+        reason: reason.cloned(),
+        queued_moves: progress.queued as u64,
+        moves: moves.collect(),
+        started_moves: progress.started,
+        completed_moves: progress.completed,
+    })
 }
 
 /// Whether a record that is about to be applied to `image` elects a leader that may lack records.

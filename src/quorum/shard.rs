@@ -13,6 +13,7 @@ use protocol::RequestFrame;
 use telemetry::{ControllerReport, QuorumReport, Schedule};
 
 use crate::active::ActiveController;
+use crate::channel::disk_usage::DiskUsage;
 use crate::channel::forwarding;
 use crate::channel::lifecycle::{BrokerLifecycle, LifecycleEvent};
 use crate::channel::queue::RequestQueue;
@@ -41,6 +42,7 @@ pub struct Quorum {
     exits: ExitDetector,
     queue: RequestQueue,
     broker: BrokerLifecycle,
+    disk_usage: DiskUsage,
     registration: ControllerRegistration,
     publisher: Publisher,
     tls: TlsReloader,
@@ -82,6 +84,7 @@ impl Machine for Quorum {
             return;
         }
         self.poll_exits(now, effects);
+        self.poll_disk_usage(now, effects);
         self.driver.end_of_turn(now, effects);
         self.poll_driver(now, effects);
         if self.publisher.track_election(self.driver.raft()) {
@@ -100,7 +103,8 @@ impl Machine for Quorum {
             self.reports.next_timer(now.mono),
             self.exits.next_timer(self.can_fence()),
             self.registration.next_timer(now.mono),
-            self.active.as_ref().and_then(ActiveController::next_timer),
+            self.active.as_ref().and_then(|it| it.next_timer(&self.driver)),
+            self.disk_usage.next_timer(),
             self.broker.next_timer(self.is_controller_available()),
             self.queue.end_of_turn(now.mono, self.awaits_commit()),
         ];
@@ -123,6 +127,7 @@ impl Quorum {
             exits: ExitDetector::new(&params.config),
             queue: RequestQueue::default(),
             broker: BrokerLifecycle::new(&params, Uuid::random(&mut random)),
+            disk_usage: DiskUsage::new(&params),
             registration: ControllerRegistration::new(&params.config, Uuid::random(&mut random)),
             handlers: Handlers::new(&params, random),
             publisher: Publisher::new(&params),
@@ -137,6 +142,9 @@ impl Quorum {
                 self.listeners.listen(now, effects);
                 self.driver.load(effects);
                 self.broker.start(now.mono);
+            }
+            Event::File { token, outcome } if DiskUsage::owns(token) => {
+                self.disk_usage.on_space(token, outcome);
             }
             Event::File { token, outcome } => self.driver.on_file(now, token, outcome, effects),
             Event::WakeUp => self.on_time(now, effects),
@@ -211,6 +219,8 @@ impl Quorum {
                     self.post(effects);
                 }
             }
+            Message::Reply { body: Reply::LogSizes(sizes), .. } => self.disk_usage.on_sizes(sizes),
+            Message::Reply { body: Reply::MoveReplicas(_), .. } => {}
             other => base::unexpected(&other),
         }
     }
@@ -440,7 +450,7 @@ impl Quorum {
         self.peers.on_leader_change(self.params.node, effects);
         self.active = Some(ActiveController::activate(
             now,
-            &self.params.config,
+            &self.params,
             &mut self.driver,
             self.registration.request(),
             self.broker.incarnation(),
@@ -554,6 +564,18 @@ impl Quorum {
         self.route_broker_events(now, effects);
     }
 
+    fn poll_disk_usage(&mut self, now: Now, effects: &mut Effects<Message>) {
+        if let Some(instructions) = self.broker.take_instructions()
+            && let Some(image) = self.publisher.image()
+        {
+            let published = (image, self.publisher.placement());
+            self.disk_usage.on_instructions(now.mono, &instructions, published, effects);
+        }
+        if let Some(page) = self.disk_usage.poll(now.mono) {
+            self.broker.send_page(page);
+        }
+    }
+
     fn stalls_at(&self) -> Option<Instant> {
         self.driver.stalls_at(millis(self.params.config.simple.broker_session_timeout_ms))
     }
@@ -591,7 +613,7 @@ impl Quorum {
             image: self.publisher.shared_image(),
             raft: (!self.driver.is_loading()).then(raft),
             controller: self.params.config.roles.controller.then_some(controller),
-            balancer: None,
+            balancer: self.active.as_mut().and_then(|it| report::balancer(it.balancer())),
             is_metadata_stalled: self.stalls_at().is_some_and(|at| at <= now.mono),
             server: self.listeners.report(now),
         }

@@ -72,6 +72,7 @@ pub(crate) fn params() -> QuorumParams {
         config: Arc::new(config()),
         directory: "/data".into(),
         directory_id: Uuid([7; 16]),
+        log_directories: vec![("/data".into(), Uuid([7; 16]))],
         data_shards: 1,
         memory_bytes: 32 << 20,
         log_levels: Arc::default(),

@@ -6,7 +6,7 @@ pub(crate) mod heartbeats;
 mod periodic;
 
 use base::{Instant, NodeId, Now, Offset, Uuid, millis};
-use config::BrokerConfig;
+use controller::balancing::Balancer;
 use controller::{Activation, MutationQuotas, Params, Proposal};
 use metadata::{Draft, Image, VersionedRecord};
 use protocol::{ControllerRegistrationRequest, NoOpRecord};
@@ -61,6 +61,10 @@ fn split(result: Encoded) -> (Vec<VersionedRecord>, ResponseFrame) {
     }
 }
 
+fn may_balance(driver: &RaftDriver) -> bool {
+    driver.is_leader() && !driver.is_disk_full() && !driver.is_congested()
+}
+
 /// The only writer of metadata records.
 #[derive(Debug)]
 pub(crate) struct ActiveController {
@@ -74,6 +78,7 @@ pub(crate) struct ActiveController {
     heartbeats: Heartbeats,
     schedule: Schedule,
     mutation_quotas: MutationQuotas,
+    balancer: Balancer,
 }
 
 impl ActiveController {
@@ -81,12 +86,13 @@ impl ActiveController {
     /// incarnation id of the broker in this process.
     pub(crate) fn activate(
         now: Now,
-        config: &BrokerConfig,
+        params: &Params,
         driver: &mut RaftDriver,
         registration: &ControllerRegistrationRequest,
         local_broker: Uuid,
     ) -> Self {
         assert!(driver.is_leader(), "only the quorum leader can be the active controller");
+        let config = &params.config;
         let bootstrap = driver.take_bootstrap_records();
         let image = driver.timeline().applied();
         let records = controller::activation_records(&Activation {
@@ -112,6 +118,7 @@ impl ActiveController {
             schedule: Schedule::new(now.mono, &config.simple, heartbeats.check_interval()),
             heartbeats,
             mutation_quotas: MutationQuotas::new(&config.simple),
+            balancer: Balancer::new(now.mono, params, driver.timeline().applied(), activation_end),
         }
     }
 
@@ -122,6 +129,10 @@ impl ActiveController {
 
     pub(crate) fn heartbeats(&mut self) -> &mut Heartbeats {
         &mut self.heartbeats
+    }
+
+    pub(crate) fn balancer(&mut self) -> &mut Balancer {
+        &mut self.balancer
     }
 
     pub(crate) fn mutation_quotas(&mut self) -> &mut MutationQuotas {
@@ -207,8 +218,12 @@ impl ActiveController {
         self.commit_queue.into_requests().chain(self.staged.map(|(request, ..)| request))
     }
 
-    pub(crate) fn next_timer(&self) -> Option<Instant> {
-        if self.has_staged() { Some(Instant::ZERO) } else { self.schedule.next_timer() }
+    pub(crate) fn next_timer(&self, driver: &RaftDriver) -> Option<Instant> {
+        if self.has_staged() {
+            return Some(Instant::ZERO);
+        }
+        let balancer = self.balancer.next_timer().filter(|_| may_balance(driver));
+        Instant::earliest([self.schedule.next_timer(), balancer])
     }
 
     pub(crate) fn run_periodic_tasks(
@@ -232,6 +247,12 @@ impl ActiveController {
                 has_more = proposal.response;
             }
             self.schedule.reschedule(now.mono, task, has_more);
+        }
+        if may_balance(driver) {
+            let records = self.balancer.poll(now.mono, params, driver.timeline().applied());
+            if !records.is_empty() {
+                driver.append(now, records);
+            }
         }
     }
 

@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use base::{Duration, Instant, Uuid, millis};
 use config::BrokerConfig;
+use controller::balancing::messages::{Instructions, Page};
 use intercom::{Endpoint, QuorumReply};
 use metadata::Image;
 use network::{PeerError, PeerResponse};
@@ -99,6 +100,9 @@ pub(crate) struct BrokerLifecycle {
     is_stalled: bool,
     failed_directories: Vec<Uuid>,
     cordoned_directories: Vec<Uuid>,
+    /// The part of a disk usage report for the next heartbeat.
+    page: Option<Page>,
+    instructions: Option<Instructions>,
     is_in_flight: bool,
     /// The requests that have timed out since the last response.
     timeouts: u32,
@@ -145,6 +149,8 @@ impl BrokerLifecycle {
             is_stalled: false,
             failed_directories: Vec::new(),
             cordoned_directories: Vec::new(),
+            page: None,
+            instructions: None,
             is_in_flight: false,
             timeouts: 0,
             is_idle: false,
@@ -262,6 +268,17 @@ impl BrokerLifecycle {
         self.has_unreported_change = true;
     }
 
+    /// Sends a page in an immediate heartbeat. If it is lost, the controller asks again.
+    pub(crate) fn send_page(&mut self, page: Page) {
+        (self.page, self.next_request_at) = (Some(page), Instant::ZERO);
+        self.has_unreported_change = true;
+    }
+
+    /// The controller's instructions in the last heartbeat response, once.
+    pub(crate) fn take_instructions(&mut self) -> Option<Instructions> {
+        self.instructions.take()
+    }
+
     /// A broker that cannot apply metadata asks to be fenced, because it would not learn that it
     /// was elected or deposed.
     pub(crate) fn set_stalled(&mut self, is_stalled: bool) {
@@ -338,7 +355,7 @@ impl BrokerLifecycle {
             offset >= broker_epoch && registered.is_none_or(|it| it.epoch != broker_epoch);
         self.has_unreported_change = false;
         let can_cordon = image.is_some_and(|it| it.metadata_version().has_cordoned_directories());
-        let heartbeat = BrokerHeartbeatRequest {
+        let mut heartbeat = BrokerHeartbeatRequest {
             broker_id: self.config.node_id.0,
             broker_epoch,
             current_metadata_offset: offset,
@@ -348,6 +365,9 @@ impl BrokerLifecycle {
             cordoned_log_dirs: can_cordon.then(|| self.cordoned_directories.clone()),
             ..BrokerHeartbeatRequest::default()
         };
+        if let Some(page) = self.page.take() {
+            page.write(&mut heartbeat.unknown_tags);
+        }
         Some(
             ControllerRequest::new(Purpose::Heartbeat, heartbeat)
                 .with_timeout(self.request_timeout()),
@@ -453,6 +473,7 @@ impl BrokerLifecycle {
             self.report_ready();
         }
         if !is_stopping {
+            self.instructions = Some(Instructions::read(&response.unknown_tags));
             self.is_idle = true;
             self.next_request_at = now + self.heartbeat_interval();
         } else if response.should_shut_down {

@@ -357,8 +357,12 @@ fn register_broker(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResu
 
 fn broker_heartbeat(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
     let (image, log_end) = (cx.driver.timeline().applied(), cx.driver.raft().end_offset());
-    let heartbeats = cx.active.heartbeats();
-    write(frame, |request| heartbeats.heartbeat(cx.now.mono, cx.params, image, log_end, request))
+    write(frame, |request| {
+        let heartbeats = cx.active.heartbeats();
+        let mut proposal = heartbeats.heartbeat(cx.now.mono, cx.params, image, log_end, request);
+        cx.active.balancer().on_heartbeat(request, &mut proposal.response);
+        proposal
+    })
 }
 
 fn read<R: Request>(frame: &RequestFrame, handle: impl FnOnce(&R) -> R::Response) -> ResponseFrame {

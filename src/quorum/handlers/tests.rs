@@ -9,7 +9,7 @@ use protocol::{
 
 use super::*;
 use crate::raft_driver::tests::elected;
-use crate::testing::{NOW, api, config, frame, params, pending, response_body};
+use crate::testing::{NOW, api, frame, params, pending, response_body};
 
 fn on_standby<R: Request>(request: &R) -> R::Response {
     let mut handlers = Handlers::new(&params(), Random::new(1));
@@ -84,8 +84,13 @@ fn a_standby_alters_log_levels_only_if_the_request_has_nothing_else() {
 #[test]
 fn an_invalid_envelope_gets_an_error_and_keeps_the_connection() {
     let (mut handlers, mut driver) = (Handlers::new(&params(), Random::new(1)), elected());
-    let mut active =
-        ActiveController::activate(NOW, &config(), &mut driver, &Default::default(), Uuid::ZERO);
+    let mut active = ActiveController::activate(
+        NOW,
+        &params().controller(),
+        &mut driver,
+        &Default::default(),
+        Uuid::ZERO,
+    );
     let mut code = |request: &EnvelopeRequest| {
         handlers.handle_as_active(NOW, &mut active, &mut driver, pending(api(request)));
         response_body::<EnvelopeRequest>(active.pop_committed(Offset(0)).unwrap().1).error_code

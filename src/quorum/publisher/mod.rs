@@ -47,6 +47,10 @@ impl Publisher {
         self.image.clone()
     }
 
+    pub(crate) fn placement(&self) -> &intercom::Placement {
+        self.placer.placement()
+    }
+
     pub(crate) fn authorizer(&self) -> &Authorizer {
         &self.authorizer
     }

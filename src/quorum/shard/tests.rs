@@ -80,7 +80,7 @@ fn a_large_write_is_appended_in_a_later_turn_and_before_any_other_decision() {
         assert_eq!(quorum.driver.raft().end_offset(), before);
         assert_eq!(quorum.driver.timeline().applied().quotas().len(), 0);
         assert_eq!(
-            quorum.active.as_ref().and_then(ActiveController::next_timer),
+            quorum.active.as_ref().and_then(|it| it.next_timer(&quorum.driver)),
             Some(Instant::ZERO)
         );
         quorum.step(NOW, Event::WakeUp, &mut effects);

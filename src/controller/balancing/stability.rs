@@ -1,0 +1,92 @@
+//! Decides whether the cluster has been stable for long enough to begin moves, and which brokers
+//! are gone for good. The metadata has no times, so a new controller starts both clocks again.
+
+use std::sync::Arc;
+
+use base::{Instant, NodeId, SortedMap, SortedSet};
+use metadata::{Broker, Image};
+
+use super::settings::Settings;
+use super::survey::Findings;
+use crate::placement::can_take_partitions;
+
+#[derive(Debug)]
+pub(super) struct Stability {
+    registrations: SortedMap<NodeId, Arc<Broker>>,
+    /// The brokers that are down or unregistered and have replicas, and since when.
+    down: SortedMap<NodeId, Instant>,
+    /// The brokers that have not been seen in all their ISRs since they started.
+    restarted: SortedSet<NodeId>,
+    last_change: (Instant, String),
+}
+
+impl Stability {
+    pub(super) fn new(now: Instant, image: &Image) -> Self {
+        Self {
+            registrations: image.brokers().iter().map(|(id, it)| (*id, Arc::clone(it))).collect(),
+            down: SortedMap::new(),
+            restarted: image.brokers().keys().copied().collect(),
+            last_change: (now, "the active controller has changed".to_owned()),
+        }
+    }
+
+    /// A restart between two calls shows in the broker's epoch.
+    pub(super) fn observe(&mut self, now: Instant, image: &Image) {
+        self.registrations.retain(|id, _| {
+            let is_registered = image.broker(*id).is_some();
+            if !is_registered {
+                self.last_change = (now, format!("broker {id} was unregistered"));
+            }
+            is_registered
+        });
+        for (id, new) in image.brokers().iter() {
+            let change = match self.registrations.insert(*id, Arc::clone(new)) {
+                Some(old) if old == *new => continue,
+                Some(old) if old.epoch == new.epoch && !new.is_active() => "has stopped",
+                Some(old) if old.epoch == new.epoch && old.is_active() => {
+                    "has changed its log directories"
+                }
+                _ => {
+                    self.restarted.insert(*id);
+                    self.down.remove(id);
+                    "has started"
+                }
+            };
+            self.last_change = (now, format!("broker {id} {change}"));
+        }
+    }
+
+    pub(super) fn on_survey(&mut self, now: Instant, findings: &Findings) {
+        let is_up = |id: &NodeId| self.registrations.get(id).is_some_and(|it| it.is_active());
+        let down = findings.out_of_sync.iter().filter(|id| !is_up(id));
+        self.down = down.map(|id| (*id, self.down.get(id).copied().unwrap_or(now))).collect();
+        self.restarted.retain(|id| is_up(id) && findings.catching_up.contains(id));
+        if let Some(id) = self.restarted.first() {
+            self.last_change = (now, format!("broker {id} has been catching up"));
+        } else if let Some(name) = &findings.manual_move {
+            self.last_change = (now, format!("{name} has been moving on request"));
+        }
+    }
+
+    /// Why no move may begin.
+    pub(super) fn hold(&self, now: Instant, settings: &Settings, image: &Image) -> Option<String> {
+        if !settings.is_enabled {
+            return Some("it was switched off; its last moves are finishing".to_owned());
+        }
+        let lost = self.lost(now, settings);
+        let is_cordoned = |id| image.broker(id).is_some_and(|it| !can_take_partitions(it));
+        if let Some(id) = self.down.keys().find(|id| !lost.contains(id) && !is_cordoned(**id)) {
+            return Some(format!("broker {id} is down"));
+        }
+        let (at, change) = &self.last_change;
+        (now.since(*at) <= settings.settle_time)
+            .then(|| format!("{change} within corelane.balancer.settle.ms"))
+    }
+
+    /// The brokers to replace.
+    pub(super) fn lost(&self, now: Instant, settings: &Settings) -> Vec<NodeId> {
+        let Some(delay) = settings.replace_after else { return Vec::new() };
+        let delay = delay.max(settings.settle_time);
+        self.down.iter().filter(|(_, since)| now.since(**since) >= delay).map(|it| *it.0).collect()
+    }
+}
