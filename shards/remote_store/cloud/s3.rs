@@ -41,6 +41,7 @@ pub(super) fn open(options: &Options, environment: Environment<'_>) -> Result<Bu
         .with_bucket_name(bucket)
         .with_region(&region)
         .with_client_options(client_options(&url))
+        .with_disable_bulk_delete(true)
         .with_retry(retry)
         .with_http_connector(transport.clone());
     let builder = match options.is_on("storage.aws.checksum.check.enabled")? {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE};
 use http::{Method, StatusCode, Uri};
 use http_body_util::BodyExt as _;
 use object_store::client::{
@@ -33,7 +34,7 @@ const UPLOAD_SILENCE: Duration = Duration::from_secs(30);
 const COMPLETION_SILENCE: Duration = Duration::from_secs(120);
 /// For each stage of a request, however steadily it trickles.
 const STAGE_TIMEOUT: Duration = Duration::from_secs(300);
-const IDLE_CONNECTIONS_MAX: usize = 64;
+const IDLE_CONNECTIONS_MAX: usize = 128;
 
 #[derive(Clone)]
 pub(super) struct Transport {
@@ -77,7 +78,11 @@ impl Transport {
             .https_only(!self.allows_http)
             .timeout_per_read(Some(silence))
             .timeout_global(self.attempt_timeout);
-        let (head, body) = agent.run(request.build())?.into_parts();
+        let (mut head, body) = agent.run(request.build())?.into_parts();
+        // rclone sends a range with status 200. `object_store` checks that it is the right one.
+        if head.status == StatusCode::OK && head.headers.contains_key(CONTENT_RANGE) {
+            head.status = StatusCode::PARTIAL_CONTENT;
+        }
         let bytes = match body.content_length().filter(|it| i32::try_from(*it).is_ok()) {
             Some(length) if head.status == StatusCode::PARTIAL_CONTENT => {
                 let (mut bytes, mut reader) = (vec![0; length as usize], body.into_reader());
@@ -114,7 +119,7 @@ impl HttpService for Transport {
         let result = if matches!(head.method, Method::PUT | Method::POST) {
             self.send(http::Request::from_parts(head, &body[..]), silence)
         } else {
-            head.headers.remove(http::header::CONTENT_LENGTH);
+            head.headers.remove(CONTENT_LENGTH);
             self.send(http::Request::from_parts(head, ()), silence)
         };
         result.map_err(|error| {
