@@ -14,6 +14,7 @@ mod logins;
 mod message_types;
 mod recovery;
 mod remote_objects;
+mod remote_reads;
 mod sample;
 mod small_files;
 mod snapshots;
@@ -49,6 +50,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "producers", run: |random| producer_snapshot(&mutated_snapshot(random)) },
     Target { name: "files", run: fuzz_small_file },
     Target { name: "remote-objects", run: remote_objects::fuzz_remote_object },
+    Target { name: "remote-reads", run: remote_reads::fuzz_remote_read },
     Target { name: "logins", run: logins::fuzz_login },
     Target { name: "sasl-texts", run: logins::fuzz_text },
     Target { name: "logs", run: fuzz_log_recovery },

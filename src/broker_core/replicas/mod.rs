@@ -26,6 +26,8 @@ mod read;
 mod remote;
 mod share_feed;
 mod subscriptions;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod tier_feed;

@@ -151,8 +151,10 @@ impl RemoteReads {
 
     /// The log is gone, or its epoch history may have changed.
     pub(super) fn forget(&mut self, cx: &mut Context<'_>, token: Token, topic: TopicId) {
-        self.request_visit(cx);
-        self.reader.forget(token);
+        if self.reader.has_cursors(token) {
+            self.request_visit(cx);
+            self.reader.forget(token);
+        }
         self.retain_searches(cx, |(log, _)| log != token);
         if cx.topic_name(topic).is_none()
             && let Some(counters) = self.counters.remove(&topic)

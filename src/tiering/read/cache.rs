@@ -172,9 +172,11 @@ impl Cache {
         content: Content,
         priority: Priority,
     ) -> Option<Arc<Block>> {
+        let entries = span.size / INDEX_INTERVAL_BYTES;
         let (range, size) = match &content {
             Content::Layout => (0..0, 0),
-            Content::Index(_) => (0..0, span.size / INDEX_INTERVAL_BYTES * TIME_ENTRY_BYTES),
+            Content::Index(RemoteIndex::Time) => (0..0, entries * TIME_ENTRY_BYTES),
+            Content::Index(_) => (0..0, entries * OFFSET_ENTRY_BYTES),
             Content::Log(range) => (range.clone(), range.len()),
         };
         let cost = self.cost_of(size);

@@ -124,6 +124,11 @@ impl RemoteReader {
         self.start_searches();
     }
 
+    /// Whether the log was read lately.
+    pub fn has_cursors(&self, log: Token) -> bool {
+        self.by_log.contains_key(&log)
+    }
+
     /// Drops the cursors of a log that is gone, or whose history has changed.
     pub fn forget(&mut self, log: Token) {
         self.by_log.remove(&log).into_iter().flatten().for_each(|id| self.remove(id));

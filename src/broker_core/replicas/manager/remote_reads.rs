@@ -50,9 +50,7 @@ impl ReplicaManager {
     /// Ends the searches and remote reads of a log that is truncated, deleted or offline.
     pub(super) fn abandon_reads(&mut self, cx: &mut Context<'_>, token: Token, error: ErrorCode) {
         self.operations.fail_searches(cx, token, error);
-        if cx.setup.config.simple.remote_log_storage_system_enable {
-            self.reader.remote.forget(cx, token, self.storage.logs()[token].key().topic);
-        }
+        self.reader.remote.forget(cx, token, self.storage.logs()[token].key().topic);
     }
 
     pub(super) fn cancel_expired_searches(&mut self, cx: &mut Context<'_>) {

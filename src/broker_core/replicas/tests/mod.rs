@@ -1,6 +1,7 @@
 //! Tests of the components together, through the replica manager.
 
 mod flushes;
+mod remote;
 mod sessions;
 mod tier_logs;
 mod transactions;

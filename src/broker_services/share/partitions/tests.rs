@@ -5,6 +5,7 @@ use broker_core::logs::testing::{
     TestShard, append_request, batch, config, key, new_log, requester, state,
 };
 use broker_core::replicas::ReplicaManager;
+use broker_core::replicas::testing::TieredShard;
 use intercom::Request;
 use share_state::{State, StateBatch};
 
@@ -97,5 +98,44 @@ fn a_fetch_loads_a_limited_number_of_partitions_per_visit() {
         shares.acquire(&mut shard.cx(), &mut replicas.share_logs(), &member, &demand, budget);
         shares.watch(&mut shard.cx(), requester(1), &member, &demand);
         assert_eq!((shares.entries.len(), shares.watches.len()), (loaded, watches));
+    }
+}
+
+#[test]
+fn a_group_starts_in_remote_storage_and_skips_what_either_tier_has_aborted() {
+    use config::OffsetReset::{ByDuration, Earliest};
+    for (offset_reset, read_committed, expected) in [
+        (Earliest, false, &[0, 1, 2, 4, 5, 8][..]),
+        (Earliest, true, &[0, 4, 5, 8]),
+        (ByDuration { ms: 4000 }, true, &[5, 8]),
+    ] {
+        let (mut test, mut shares) = (TieredShard::new(), SharePartitions::default());
+        let (persister, writer) = (&mut Persister::default(), &mut DeadLetterWriter::default());
+        let member = ShareMember { group: "g".into(), id: "m".into() };
+        let (cx, logs) = (&mut test.shard.cx(), &mut test.replicas.share_logs());
+        shares.handle(cx, logs, requester(1), (member.clone(), ShareAction::OpenSession));
+        let settings = &mut shares.group(cx, &member.group).settings;
+        (settings.offset_reset, settings.read_committed) = (offset_reset, read_committed);
+        let id = shares.add(cx, logs, &member.group, key(0)).unwrap();
+        let stored = State { start_offset: Offset(-1), ..State::default() };
+        shares.on_response(cx, id.to_bits(), Ok(stored));
+
+        let (demand, mut offsets) =
+            (ShareDemand { partitions: vec![key(0)], bytes_min: 1 }, vec![]);
+        let (records, bytes) = (100, 1000);
+        let budget =
+            Budget { records, bytes, batch_size: 1, is_record_limit: false, has_records: false };
+        for _ in 0..4 {
+            let (cx, logs) = (&mut test.shard.cx(), &mut test.replicas.share_logs());
+            cx.now.wall_ms = 10_000;
+            shares.end_of_turn(cx, logs, persister, writer);
+            let reply = shares.acquire(cx, logs, &member, &demand, budget);
+            let ShareReply::Acquired(results, _) = reply else { panic!("{reply:?}") };
+            let acquired = results.into_iter().flat_map(|(_, it)| it.unwrap().acquired);
+            offsets.extend(acquired.flat_map(|it| it.first.0..=it.last.0));
+            test.run();
+        }
+        offsets.retain(|offset| ![3, 6, 7].contains(offset));
+        assert_eq!(offsets, expected, "without the markers");
     }
 }
