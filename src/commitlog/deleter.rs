@@ -11,6 +11,7 @@ use api::{FileEffect, FileRef, IoErrorKind, IoResult};
 use base::{Instant, Offset, Set, TopicPartition};
 
 use crate::names::{self, DirectoryName};
+use crate::segment::mark_file_deleted;
 use crate::segments::Segments;
 use crate::step::{LogEffects, LogStep, Step, ignore_missing};
 
@@ -21,6 +22,9 @@ type Refused = Vec<(&'static str, PathBuf)>;
 pub(crate) struct SegmentDeleter {
     /// The deletion of the segment that was removed from the log last.
     current: Option<Stage>,
+    /// That segment's producer snapshot and deadline, if it follows the other files. A segment that
+    /// a power loss brings back needs it for the transactions that began in remote storage.
+    snapshot: Option<(Offset, Instant)>,
     /// Renamed files, in the order of their deadlines.
     scheduled: VecDeque<(Instant, FileRef)>,
     unlinks_in_flight: u32,
@@ -61,8 +65,26 @@ impl SegmentDeleter {
     ) {
         let segment = segments.remove_oldest();
         tracing::info!(partition = %segments.partition(), base = %segment.base, "deleting segment");
-        let step = |extension| LogStep(Step::MarkDeleted(segment.base, extension));
-        let files = segment.mark_deleted(segments.directory(), step, out);
+        self.snapshot = (segments.log_start_offset() < segment.base).then_some((segment.base, due));
+        self.mark(
+            segment.base,
+            segment.files(segments.directory(), self.snapshot.is_none()),
+            due,
+            out,
+        );
+    }
+
+    fn mark(
+        &mut self,
+        base: Offset,
+        files: Vec<(&'static str, FileRef)>,
+        due: Instant,
+        out: &mut LogEffects,
+    ) {
+        for (extension, file) in &files {
+            mark_file_deleted(file, LogStep(Step::MarkDeleted(base, extension)), out);
+        }
+        let files: Vec<FileRef> = files.into_iter().map(|(_, file)| file).collect();
         self.current = Some(Stage::Renaming { outstanding: files.len(), refused: Vec::new() });
         self.revoke_replaced_by(&files);
         self.schedule(due, files);
@@ -126,8 +148,17 @@ impl SegmentDeleter {
         self.current.take_if(|stage| matches!(stage, Stage::AwaitingSpace(..)));
     }
 
-    pub(crate) fn on_directory_synced(&mut self) {
+    /// Returns whether the deletion of the segment is complete.
+    pub(crate) fn on_directory_synced(
+        &mut self,
+        segments: &Segments,
+        out: &mut LogEffects,
+    ) -> bool {
         self.current = None;
+        let Some((base, due)) = self.snapshot.take() else { return true };
+        let file = FileRef::new(names::segment_file(segments.directory(), base, names::SNAPSHOT));
+        self.mark(base, vec![(names::SNAPSHOT, file)], due, out);
+        false
     }
 
     /// Unlinks `files` at `due`, if they have the `.deleted` suffix by then.

@@ -1,7 +1,7 @@
 //! Keeps `leader-epoch-checkpoint` in step with the leader epochs in memory.
 //!
 //! Changes that recovery would repeat or undo cause no write: a higher log start offset, and an
-//! epoch without records.
+//! epoch without records. Only a tiered log records its start offset here.
 
 use std::ops::Deref;
 use std::path::Path;
@@ -68,6 +68,11 @@ impl EpochCache {
 
     pub(crate) fn truncate_from_start(&mut self, start: Offset) {
         self.epochs.truncate_from_start(start);
+    }
+
+    /// Like [`Self::truncate_from_start`], but the file changes too.
+    pub(crate) fn record_start(&mut self, start: Offset) {
+        self.is_dirty |= self.epochs.truncate_from_start(start);
     }
 
     pub(crate) fn truncate_from_end(&mut self, end: Offset) {

@@ -684,9 +684,15 @@ impl Recovery {
 
     /// Renames a segment's files to `.deleted`. Returns the number of effects.
     fn delete_segment(&mut self, segment: &Segment, out: &mut Out) -> u32 {
-        let files = segment.mark_deleted(&self.params.directory, |_| STEP, out);
+        self.mark_deleted(segment.files(&self.params.directory, true), out)
+    }
+
+    fn mark_deleted(&mut self, files: Vec<(&str, FileRef)>, out: &mut Out) -> u32 {
         let outstanding = u32::try_from(files.len()).expect("a segment has few files");
-        self.deleted_files.extend(files);
+        for (_, file) in files {
+            crate::segment::mark_file_deleted(&file, STEP, out);
+            self.deleted_files.push(file);
+        }
         outstanding
     }
 
@@ -698,13 +704,7 @@ impl Recovery {
         let (partition, kept) = (&self.params.partition, to.display());
         tracing::warn!(%partition, %kept, "moved the segments after the gap out of the log");
         out.push(FileEffect::Rename { token: STEP, from, to: to.into(), files: Vec::new() });
-        let others = segment.files(&self.params.directory, true).split_off(1);
-        let outstanding = 1 + u32::try_from(others.len()).expect("a segment has few files");
-        for (_, file) in others {
-            crate::segment::mark_file_deleted(&file, STEP, out);
-            self.deleted_files.push(file);
-        }
-        outstanding
+        1 + self.mark_deleted(segment.files(&self.params.directory, true).split_off(1), out)
     }
 
     fn read(&self, files: &SegmentFiles, extension: &str, length: u32, out: &mut Out) {

@@ -118,22 +118,6 @@ impl Segment {
         u32::try_from(out.len() - before).expect("the effect count is small")
     }
 
-    /// Renames the files to `.deleted` and returns them. Each has one effect, whose token is made
-    /// from its extension.
-    pub(crate) fn mark_deleted<T: Copy>(
-        &self,
-        directory: &Path,
-        token: impl Fn(&'static str) -> T,
-        out: &mut Vec<FileEffect<T>>,
-    ) -> Vec<FileRef> {
-        let files = self.files(directory, true).into_iter();
-        let aside = files.map(|(extension, file)| {
-            mark_file_deleted(&file, token(extension), out);
-            file
-        });
-        aside.collect()
-    }
-
     /// The segment's files and their extensions.
     pub(crate) fn files(
         &self,

@@ -448,7 +448,10 @@ impl Log {
         out: &mut LogEffects,
     ) -> Handled {
         match self.epochs.on_done(result, out) {
-            Ok(true) => self.write_epochs(now, out),
+            Ok(true) => {
+                self.write_epochs(now, out);
+                self.delete_segments_below_start(now, out);
+            }
             Ok(false) => {}
             Err(cause) => self.retry_later(now, cause)?,
         }

@@ -174,17 +174,22 @@ impl Log {
     }
 
     fn raise_log_start(&mut self, now: Now, offset: Offset, out: &mut LogEffects) {
+        if self.is_tiered() {
+            self.epochs.record_start(offset);
+            self.write_epochs(now, out);
+        }
         self.set_log_start(offset);
         self.delete_segments_below_start(now, out);
         self.assert_offsets();
     }
 
     /// Deletes the oldest segment if it is sealed and below the local log start. The end of that
-    /// deletion, of a seal and of a cleaning round each call this again.
+    /// deletion, of a seal, of a cleaning round and of a write of the epochs each call this again.
     pub(super) fn delete_segments_below_start(&mut self, now: Now, out: &mut LogEffects) {
         if self.lifecycle.is_idle()
             && !self.deleter.is_deleting_segment()
             && !self.cleaner.is_swapping()
+            && !self.awaits_recorded_start()
             && self.is_below_start(0)
             && self.segments[0].base < self.sealer.sealed_end(&self.segments)
             && (self.is_below_start(1) || !self.defer_maintenance())
@@ -226,7 +231,9 @@ impl Log {
         out: &mut LogEffects,
     ) -> Handled {
         ignore_missing(result)?;
-        self.deleter.on_directory_synced();
+        if !self.deleter.on_directory_synced(&self.segments, out) {
+            return Ok(());
+        }
         self.on_maintained();
         self.delete_segments_below_start(now, out);
         Ok(())

@@ -102,6 +102,12 @@ impl Log {
         self.config.tiering == Tiering::Unknown && self.segments.has_remote_part()
     }
 
+    /// Whether deletions wait for the epoch file. If a crash undid a higher log start, segments that
+    /// were never copied would be a gap between the tiers. A full disk cannot wait for a write.
+    pub(super) fn awaits_recorded_start(&self) -> bool {
+        self.is_tiered() && !self.epochs.is_persisted() && !self.needs_space
+    }
+
     /// A log that is not tiered starts where its local segments do.
     pub(super) fn apply_tiering_config(&mut self) {
         if !self.is_tiered() {
@@ -205,6 +211,8 @@ impl Log {
         let expired = retention::expired_count(now, &self.segments, limits);
         let (active, end) = (self.segments.active().base, self.end_offset());
         let mut limit = self.copied_end().min(up_to).min(self.sealer.sealed_end(&self.segments));
+        // Without the segments, recovery could not restore an epoch that the file lacks.
+        limit = limit.min(self.epochs.unpersisted_from().unwrap_or(limit));
         if !self.ensure_active_file(out) {
             limit = limit.min(active.plus(-1));
         }
@@ -213,8 +221,7 @@ impl Log {
         if expired == self.segments.len() && self.can_roll() && limit >= active && up_to >= end {
             self.roll_empty(now, end, out);
         }
-        // Without the segments, recovery could not restore an epoch that the file lacks.
-        if let Some(start) = reached.filter(|_| self.epochs.is_persisted()) {
+        if let Some(start) = reached {
             self.segments.raise_local_log_start(start);
             self.delete_segments_below_start(now, out);
             self.assert_offsets();

@@ -259,6 +259,28 @@ fn delete_records_moves_through_both_tiers() {
 }
 
 #[test]
+fn a_crash_leaves_no_gap_where_uncopied_records_were_deleted() {
+    let mut bench = offloaded();
+    bench.log.delete_records(bench.now, Offset(16), &mut bench.out).expect("it is in range");
+    let mut outcomes = Vec::new();
+    bench.at_every_step(|_, disk| {
+        outcomes.push(offsets(&Bench::open(disk, config(COPYING), Checkpoints::default())));
+    });
+    outcomes.dedup();
+    assert_eq!(outcomes, [[0, 8, END], [8, 8, END], [12, 12, END], [16, 16, END]]);
+}
+
+#[test]
+fn a_half_deleted_segment_keeps_the_transactions_that_began_remotely() {
+    let mut bench = offloaded();
+    start_retention(&mut bench, Some(11), END);
+    // The renames become durable in any order.
+    bench.out.reverse();
+    assert_eq!(crash_at_every_step(&mut bench), [[0, 8, END], [0, 12, END]]);
+    assert!(!bench.disk.files.contains_key(&Bench::path("00000000000000000008.snapshot")));
+}
+
+#[test]
 fn a_truncation_keeps_the_remote_records_unless_it_cuts_into_them() {
     for (offset, expected) in [(13, [0, 8, 13]), (9, [0, 8, 9]), (8, [0, 8, 8]), (7, [0, 0, 0])] {
         let mut bench = Bench::open(offloaded().close(), config(COPYING), clean());

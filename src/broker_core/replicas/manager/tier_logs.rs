@@ -98,7 +98,7 @@ impl TierLogs<'_> {
     }
 
     /// Raises the log start offset, at most to the high watermark. Returns whether it has reached
-    /// `start`. A crash before the next checkpoint lowers it again.
+    /// `start`. It is written in the background, so a crash can lower it again.
     pub fn raise_log_start(
         &mut self,
         cx: &mut Context<'_>,
