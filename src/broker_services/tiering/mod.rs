@@ -6,6 +6,7 @@ mod host;
 mod metadata_files;
 mod metadata_reads;
 mod metadata_topic;
+mod rebuild;
 mod status;
 
 use api::{FileOutcome, RemoteEvent};
@@ -24,6 +25,7 @@ use tiering::{Completion, PartitionId, RemoteLogManager, SegmentIndex, Settings}
 use self::barrier::Barrier;
 use self::host::ShardHost;
 use self::metadata_topic::MetadataTopic;
+use self::rebuild::Rebuilder;
 
 /// The changed replicas that one turn looks at.
 const CHANGES_PER_TURN: usize = 512;
@@ -34,6 +36,7 @@ pub struct Tiering {
     manager: RemoteLogManager,
     topic: MetadataTopic,
     barrier: Barrier,
+    rebuilder: Rebuilder,
     health: StoreHealth,
 }
 
@@ -49,6 +52,7 @@ impl Tiering {
             ),
             topic: MetadataTopic::new(topic),
             barrier: Barrier::default(),
+            rebuilder: Rebuilder::default(),
             health: StoreHealth::default(),
         }))
     }
@@ -68,6 +72,7 @@ impl Tiering {
         for change in new.topics_changed_since(old) {
             let TopicChange::Removed(topic) = change else { continue };
             self.manager.on_topic_deleted(topic.id);
+            self.rebuilder.on_topic_deleted(topic.id);
             if old.is_tiered(&topic.name) {
                 self.on_orphaned(cx, &topic);
             }
@@ -95,7 +100,10 @@ impl Tiering {
     }
 
     pub fn on_remote(&mut self, event: RemoteEvent) {
-        self.manager.complete(Completion::Stored(event.token, event.result));
+        match Rebuilder::owns(event.token) {
+            true => self.rebuilder.on_remote(event.token, event.result),
+            false => self.manager.complete(Completion::Stored(event.token, event.result)),
+        }
     }
 
     /// Takes the responses of other brokers and the changes of replicas, also while stopping.
@@ -107,7 +115,8 @@ impl Tiering {
     ) {
         self.topic.process_responses(cx, client);
         let mut logs = replicas.tier_logs();
-        logs.take_rebuilds(0, |_| false);
+        let index_of = |key: PartitionKey| self.manager.index((key.topic, key.partition));
+        self.rebuilder.advance(cx, client, &mut logs, index_of);
         for _ in 0..CHANGES_PER_TURN {
             let Some(key) = logs.next_changed() else { break };
             let (topic_id, partition) = (key.topic, key.partition);

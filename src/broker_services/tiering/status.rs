@@ -38,6 +38,7 @@ impl Tiering {
             return Some(cursor + PARTITIONS_PER_SLICE);
         }
         self.manager.report(report);
+        report.topics.extend(self.rebuilder.counters());
         report.store = self.health.clone();
         None
     }
