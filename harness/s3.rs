@@ -19,11 +19,11 @@ use crate::workspace::workspace_root;
 const RCLONE_PACKAGE: &str = "rclone=1.73.3";
 const TIMEOUT: Duration = Duration::from_secs(600);
 const CONNECT_INTERVAL: Duration = Duration::from_millis(10);
+/// Short, because tests and Kafka change the files directly. With 0, rclone spins on its timers.
+const LISTING_CACHE_TIME: Duration = Duration::from_millis(100);
 
 const OPTIONS: &[&str] = &[
     "--config=",
-    // Tests and Kafka change the files directly.
-    "--dir-cache-time=0s",
     // Removing an empty directory would race with an upload into it.
     "--no-cleanup",
     // Otherwise each range read hashes the whole object, and reads beyond its range.
@@ -54,6 +54,7 @@ impl S3Server {
         let (port, log) = (reserve_ports(1)?, bucket.parent().join("rclone.log"));
         let mut command = Command::new(Self::install()?);
         command.args(["serve", "s3"]).arg(bucket.parent()).args(OPTIONS);
+        command.arg(format!("--dir-cache-time={}ms", LISTING_CACHE_TIME.as_millis()));
         command.arg(format!("--addr=127.0.0.1:{port}"));
         command.arg(format!("--auth-key={},{}", Self::ACCESS_KEY, Self::SECRET_KEY));
         let mut process = Process::spawn(command, &log, bucket.parent())?;
@@ -108,6 +109,11 @@ impl S3Server {
             ("rsm.config.storage.aws.access.key.id", Self::ACCESS_KEY),
             ("rsm.config.storage.aws.secret.access.key", Self::SECRET_KEY),
         ])
+    }
+
+    /// Waits until it serves what was changed directly in the bucket's files.
+    pub fn await_changed_files(&self) {
+        std::thread::sleep(2 * LISTING_CACHE_TIME);
     }
 
     /// Starts or ends an outage or a delay.
