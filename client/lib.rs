@@ -9,6 +9,7 @@
 //! re-authentication. Only the `await_` methods retry; see [`Error::is_retriable`].
 #![allow(clippy::disallowed_methods, reason = "a blocking client reads clocks and waits")]
 
+mod aborted;
 mod admin;
 mod cluster;
 mod command_line;
@@ -22,6 +23,7 @@ pub mod requests;
 mod tests;
 mod transport;
 
+pub use aborted::AbortFilter;
 pub use admin::Topic;
 pub use cluster::{Cluster, Layout, Partition, connect_broker};
 pub use command_line::{parse_address, stop_on_signal};

@@ -2,7 +2,7 @@
 //! a time and only their first bytes are kept.
 
 use bytes::{Buf, Bytes};
-use client::{Client, Error, ErrorKind, Result, requests, succeeded};
+use client::{AbortFilter, Client, Error, ErrorKind, Result, requests, succeeded};
 use cluster_state::{Excerpt, PartitionId, RecordPage, RecordPreview};
 use protocol::Records;
 use protocol::fetch_response::AbortedTransaction;
@@ -13,6 +13,8 @@ use crate::logs::{READ_COMMITTED, READ_UNCOMMITTED, log_offsets};
 const PAGE_RECORDS: usize = 50;
 const FETCHES_MAX: usize = 8;
 const FETCH_BYTES_MAX: i32 = 1 << 20;
+/// Remote records must be downloaded first.
+const FETCH_WAIT_MS: i32 = 500;
 /// The last version of Fetch that identifies topics by name.
 const FETCH_VERSION_MAX: i16 = 12;
 /// A larger record, after decompression, is shown as a placeholder.
@@ -35,6 +37,7 @@ pub fn browse(client: &mut Client, id: &PartitionId, offset: Option<i64>) -> Res
             break;
         }
         let mut request = requests::fetch(&id.0, id.1, page.next_offset, FETCH_BYTES_MAX);
+        (request.min_bytes, request.max_wait_ms) = (1, FETCH_WAIT_MS);
         // Only a read_committed response lists the aborted transactions.
         let is_stable = page.next_offset < page.log.last_stable;
         request.isolation_level = if is_stable { READ_COMMITTED } else { READ_UNCOMMITTED };
@@ -44,7 +47,7 @@ pub fn browse(client: &mut Client, id: &PartitionId, offset: Option<i64>) -> Res
             succeeded("Fetch", partition.error_code)?;
             let Some(Records::Bytes(batches)) = partition.records else { continue };
             let aborted = partition.aborted_transactions.unwrap_or_default();
-            append(&mut page, batches, aborted).map_err(|error| {
+            append(&mut page, batches, &aborted).map_err(|error| {
                 let message = format!("cannot decode offset {}: {error}", page.next_offset);
                 Error::new(ErrorKind::Decode, message)
             })?;
@@ -56,28 +59,24 @@ pub fn browse(client: &mut Client, id: &PartitionId, offset: Option<i64>) -> Res
 fn append(
     page: &mut RecordPage,
     mut batches: Bytes,
-    mut aborted: Vec<AbortedTransaction>,
+    aborted: &[AbortedTransaction],
 ) -> std::result::Result<(), BatchError> {
+    let mut filter = AbortFilter::new(aborted);
     while let Some(batch) = Batch::read(&batches)? {
         batches.advance(batch.size());
         batch.check_crc()?;
         let header = batch.header();
-        let covers_batch = |it: &AbortedTransaction| {
-            it.producer_id == header.producer_id.0 && it.first_offset <= header.last_offset().0
-        };
-        if header.is_control() {
-            aborted.retain(|it| !covers_batch(it));
-        } else {
-            let is_aborted = header.is_transactional() && aborted.iter().any(covers_batch);
-            if let Err(error) = append_batch(page, &batch, is_aborted) {
-                page.records.push(RecordPreview {
-                    offset: page.next_offset.max(header.base_offset.0),
-                    is_aborted,
-                    unreadable: Some((header.last_offset().0, error.to_string())),
-                    ..RecordPreview::default()
-                });
-                page.next_offset = page.next_offset.max(header.next_offset().0);
-            }
+        let is_aborted = filter.is_aborted(&batch);
+        if !header.is_control()
+            && let Err(error) = append_batch(page, &batch, is_aborted)
+        {
+            page.records.push(RecordPreview {
+                offset: page.next_offset.max(header.base_offset.0),
+                is_aborted,
+                unreadable: Some((header.last_offset().0, error.to_string())),
+                ..RecordPreview::default()
+            });
+            page.next_offset = page.next_offset.max(header.next_offset().0);
         }
         if page.records.len() == PAGE_RECORDS {
             break;
@@ -145,7 +144,7 @@ mod tests {
         };
         let batches = [batch(0, &[1, RECORD_BYTES_MAX + 1, 1]), batch(3, &[1])].concat();
         let mut page = RecordPage::default();
-        append(&mut page, batches.into(), Vec::new()).unwrap();
+        append(&mut page, batches.into(), &[]).unwrap();
         let rows = page.records.into_iter().map(|it| (it.offset, it.unreadable.map(|it| it.0)));
         assert_eq!(Vec::from_iter(rows), [(0, None), (1, Some(2)), (3, None)]);
     }

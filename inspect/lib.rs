@@ -25,6 +25,6 @@ pub use browse::browse;
 pub use collector::Collector;
 pub use configs::topic_configs;
 pub use groups::{describe_group, describe_groups, list_groups};
-pub use logs::{log_offsets, replica_sizes};
+pub use logs::{log_offsets, tiers};
 pub use round::{Endpoint, Target};
 pub use transactions::{describe_transaction, list_transactions};

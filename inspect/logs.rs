@@ -5,7 +5,8 @@ use std::sync::Arc;
 use base::{CompactSort, SortedMap, SortedSet};
 use client::requests::{EARLIEST, LATEST};
 use client::{Client, Error, ErrorKind, Result, succeeded};
-use cluster_state::{LogOffsets, OpenProducer, PartitionId};
+use cluster_state::{CopyStatus, LogOffsets, OpenProducer, PartitionId, Tiers};
+use protocol::describe_log_dirs_request::DescribableLogDirTopic;
 use protocol::describe_producers_request::TopicRequest;
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{
@@ -14,6 +15,9 @@ use protocol::{
 
 pub(crate) const READ_UNCOMMITTED: i8 = 0;
 pub(crate) const READ_COMMITTED: i8 = 1;
+/// The timestamps of ListOffsets for the local log start and the highest remote offset.
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
 /// Bounds the leader's work for one request.
 const PARTITIONS_PER_REQUEST: usize = 1_000;
 
@@ -50,19 +54,73 @@ pub fn log_offsets(
     Ok(logs)
 }
 
-/// The size in bytes of each replica on the broker. Omits offline directories and future replicas.
-pub fn replica_sizes(client: &mut Client) -> Result<SortedMap<PartitionId, u64>> {
-    let response = client.call(&DescribeLogDirsRequest { topics: None, ..Default::default() })?;
+/// The tiers of partitions that the broker leads. They have no status without Describe on the
+/// cluster.
+pub fn tiers(client: &mut Client, partitions: &[PartitionId]) -> Result<ByPartition<Tiers>> {
+    let replicas = match replicas(client, Some(partitions)) {
+        Err(error) if matches!(error.kind(), ErrorKind::Kafka(_)) => SortedMap::new(),
+        result => result?,
+    };
+    tiers_of(client, partitions, &replicas)
+}
+
+/// A replica in DescribeLogDirs.
+pub(crate) struct Replica {
+    pub(crate) size_bytes: u64,
+    /// The free space of its directory.
+    pub(crate) usable_bytes: Option<u64>,
+    status: Option<CopyStatus>,
+}
+
+/// These replicas of the broker, or all. Omits offline directories and future replicas.
+pub(crate) fn replicas(
+    client: &mut Client,
+    partitions: Option<&[PartitionId]>,
+) -> Result<SortedMap<PartitionId, Replica>> {
+    let topic =
+        |topic, partitions| DescribableLogDirTopic { topic, partitions, ..Default::default() };
+    let topics = partitions.map(|it| by_topic(&Vec::from_iter(SortedSet::from_iter(it)), topic));
+    let response = client.call(&DescribeLogDirsRequest { topics, ..Default::default() })?;
     succeeded("DescribeLogDirs", response.error_code)?;
-    let mut sizes = SortedMap::new();
-    for topic in response.results.iter().flat_map(|directory| &directory.topics) {
-        let name = Arc::<str>::from(&*topic.name);
-        for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
-            let size = it.partition_size.max(0).unsigned_abs();
-            sizes.insert((Arc::clone(&name), it.partition_index), size);
+    let mut replicas = SortedMap::new();
+    for directory in &response.results {
+        for topic in &directory.topics {
+            let name = Arc::<str>::from(&*topic.name);
+            for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
+                let status = it.unknown_tags.0.iter().find(|(tag, _)| *tag == CopyStatus::TAG);
+                let replica = Replica {
+                    size_bytes: it.partition_size.max(0).unsigned_abs(),
+                    usable_bytes: directory.usable_bytes.try_into().ok(),
+                    status: status.and_then(|(_, field)| CopyStatus::decode(field)),
+                };
+                replicas.insert((Arc::clone(&name), it.partition_index), replica);
+            }
         }
     }
-    Ok(sizes)
+    Ok(replicas)
+}
+
+pub(crate) fn tiers_of(
+    client: &mut Client,
+    partitions: &[PartitionId],
+    replicas: &SortedMap<PartitionId, Replica>,
+) -> Result<ByPartition<Tiers>> {
+    let (sorted, mut all) = (Vec::from_iter(SortedSet::from_iter(partitions)), SortedMap::new());
+    for batch in sorted.chunks(PARTITIONS_PER_REQUEST) {
+        // In this order, a copy and a deletion between the requests cannot look like a gap.
+        let starts = list_offsets(client, batch, EARLIEST_LOCAL, READ_UNCOMMITTED)?;
+        let highest = list_offsets(client, batch, LATEST_TIERED, READ_UNCOMMITTED)?;
+        for &id in batch {
+            let highest = offset_of(&highest, id).ok().filter(|offset| *offset >= 0);
+            let tiers = offset_of(&starts, id).map(|local_start| Tiers {
+                local_start,
+                remote_end: highest.map(|offset| offset.saturating_add(1)),
+                status: replicas.get(id).and_then(|it| it.status.clone()),
+            });
+            all.insert(id.clone(), tiers);
+        }
+    }
+    Ok(all)
 }
 
 /// Flattens topics with their partition indexes into a sorted list without repetitions.

@@ -15,12 +15,13 @@ use std::time::{Duration, Instant, SystemTime};
 use base::SortedMap;
 use client::{Client, ClientSettings, Error, ErrorKind, Result};
 use cluster_state::{
-    BrokerStatus, Coordinated, Group, GroupType, PartitionId, PartitionState, Snapshot, Transaction,
+    BrokerStatus, Coordinated, Group, GroupType, IncomingReplica, PartitionId, PartitionState,
+    Snapshot, Transaction,
 };
 use protocol::ErrorCode;
 
 use crate::groups::{GROUPS_PER_REQUEST, describe_groups, list_groups};
-use crate::logs::{log_offsets, replica_sizes};
+use crate::logs::{log_offsets, replicas, tiers_of};
 use crate::transactions::list_transactions;
 
 /// For all requests of one step. The client's timeout bounds only each read.
@@ -42,6 +43,10 @@ pub struct Target {
     pub endpoint: std::result::Result<Endpoint, String>,
     /// The partitions that it leads.
     pub led: Vec<PartitionId>,
+    /// Those of them that are tiered.
+    pub tiered: Vec<PartitionId>,
+    /// The partitions that are being reassigned, and of which it has an out-of-sync replica.
+    pub incoming: Vec<PartitionId>,
 }
 
 /// A listener of a broker.
@@ -75,6 +80,7 @@ struct Query {
     timed_out: bool,
     groups: Vec<Group>,
     partitions: Vec<(PartitionId, PartitionState)>,
+    incoming: Vec<((PartitionId, i32), IncomingReplica)>,
     transactions: Vec<Transaction>,
 }
 
@@ -88,6 +94,7 @@ impl Connections {
             timed_out: false,
             groups: Vec::new(),
             partitions: Vec::new(),
+            incoming: Vec::new(),
             transactions: Vec::new(),
         }));
         in_parallel(&mut queries, Query::connect);
@@ -100,6 +107,8 @@ impl Connections {
         for query in queries {
             self.0.extend(query.target.key().zip(query.finish(&mut snapshot)));
         }
+        snapshot.rank_groups();
+        snapshot.measure_backlogs();
         Round { snapshot, read_at, duration }
     }
 }
@@ -179,13 +188,22 @@ impl Query {
     fn read_partitions(&mut self) -> Result<()> {
         let Some(client) = &mut self.client else { return Ok(()) };
         let logs = log_offsets(client, &self.target.led)?;
-        let sizes = replica_sizes(client).inspect_err(|it| self.fail(it)).unwrap_or_default();
+        let replicas = replicas(client, None).inspect_err(|it| self.fail(it)).unwrap_or_default();
+        let tiers = self.client.as_mut().map(|it| tiers_of(it, &self.target.tiered, &replicas));
+        let mut tiers =
+            tiers.and_then(|it| it.inspect_err(|it| self.fail(it)).ok()).unwrap_or_default();
+        for (id, it) in self.target.incoming.iter().filter_map(|id| replicas.get_key_value(id)) {
+            let (size_bytes, usable_bytes) = (it.size_bytes, it.usable_bytes);
+            let replica = IncomingReplica { size_bytes, usable_bytes, ..Default::default() };
+            self.incoming.push(((id.clone(), self.target.id), replica));
+        }
         for (id, log) in logs {
-            let size_bytes = sizes.get(&id).copied();
+            let size_bytes = replicas.get(&id).map(|it| it.size_bytes);
+            let tiers = tiers.remove(&id).and_then(Result::ok);
             match log {
-                Ok(log) => {
-                    self.partitions.push((id, PartitionState { log, size_bytes, rate: None }))
-                }
+                Ok(log) => self
+                    .partitions
+                    .push((id, PartitionState { log, size_bytes, rate: None, tiers })),
                 // The topic was deleted, or the broker has yet to learn of it.
                 Err(it) if it.kind() == ErrorKind::Kafka(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
                 }
@@ -216,6 +234,7 @@ impl Query {
         let (was_queried, error) = (self.target.endpoint.is_ok(), self.error);
         snapshot.brokers.push(BrokerStatus { id: coordinator, was_queried, responded, error });
         snapshot.partitions.extend(self.partitions);
+        snapshot.incoming.extend(self.incoming);
         for state in self.groups {
             // Two brokers can list a group while its coordinator moves.
             if state.error.is_none() || !snapshot.groups.contains_key(&state.id) {

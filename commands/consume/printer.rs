@@ -2,11 +2,10 @@
 
 use std::io::{self, IsTerminal};
 
-use base::{CompactSort, SortedSet};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Args, ValueEnum};
-use client::Result;
-use records::{Batch, EndTransaction, Record};
+use client::{AbortFilter, Result};
+use records::{Batch, Record};
 
 use super::fetcher::{Fetched, corrupt};
 use crate::escape::{printable, printable_json};
@@ -190,22 +189,8 @@ impl<'a> Printer<'a> {
 
 /// Omits control batches, and the batches of the aborted transactions that the response lists.
 fn visible_batches(fetched: &Fetched) -> impl Iterator<Item = &Batch> {
-    let mut upcoming = Vec::from_iter(&fetched.aborted);
-    upcoming.compact_sort_by(|a, b| b.first_offset.cmp(&a.first_offset));
-    let mut aborting = SortedSet::new();
-    fetched.batches.iter().filter(move |batch| {
-        let header = batch.header();
-        while let Some(started) = upcoming.pop_if(|it| it.first_offset <= header.last_offset().0) {
-            aborting.insert(started.producer_id);
-        }
-        if !header.is_control() {
-            return !(header.is_transactional() && aborting.contains(&header.producer_id.0));
-        }
-        if EndTransaction::read(header, batch.record_bytes()).is_some_and(|it| !it.is_commit) {
-            aborting.remove(&header.producer_id.0);
-        }
-        false
-    })
+    let mut filter = AbortFilter::new(&fetched.aborted);
+    fetched.batches.iter().filter(move |it| !filter.is_aborted(it) && !it.header().is_control())
 }
 
 #[cfg(test)]

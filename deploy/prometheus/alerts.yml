@@ -22,6 +22,13 @@ groups:
             0
           )
 
+      # The records that a broker has yet to copy for a reassignment.
+      - record: corelane:move_lag
+        expr: |-
+          max by (job, topic, partition) (corelane_partition_high_watermark{job=~".*corelane.*"})
+          - on (job, topic, partition) group_right ()
+          (kafka_log_log_logendoffset and corelane_moves_incoming)
+
       - alert: CorelaneNodeDown
         expr: up{job=~".*corelane.*"} == 0
         for: 1m
@@ -173,3 +180,53 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses over 90% of its file descriptors."
+
+      - alert: CorelaneRemoteStoreFailing
+        expr: increase(corelane_remote_store_errors_total{job=~".*corelane.*", error=~"unavailable|denied"}[5m]) > 0
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "The object store fails for {{ $labels.instance }}: {{ $labels.error }}."
+
+      - alert: CorelaneRemoteSegmentUnreadable
+        expr: increase(corelane_remote_store_errors_total{job=~".*corelane.*", error=~"not_found|corrupt"}[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot read a remote segment: {{ $labels.error }}."
+
+      - alert: CorelaneRemoteCopyBlocked
+        expr: corelane_remote_copy_lag_bytes{job=~".*corelane.*", cause=~"store_.*|copy_failed|metadata_unavailable"} > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot copy segments, so its disks fill: {{ $labels.cause }}."
+
+      - alert: CorelaneRemoteCopyLag
+        expr: |-
+          corelane_remote_copy_lag_bytes{job=~".*corelane.*", cause=~"open_transaction|replication|quota|queued|copying"}
+          > 2 * 1024 ^ 3
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has over 2 GiB of segments to copy: {{ $labels.cause }}."
+
+      - alert: CorelaneMoveStalled
+        expr: corelane_moves_stalled{job=~".*corelane.*"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} reports a stalled reassignment: {{ $labels.reason }}."
+
+      - alert: CorelaneMoveNotCatchingUp
+        expr: count by (job, instance) (corelane:move_lag >= corelane:move_lag offset 5m)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A reassignment to {{ $labels.instance }} copies no faster than its partition grows."
+
+      - alert: CorelaneBalancerBlocked
+        expr: corelane_balancer_state{job=~".*corelane.*", state=~"blocked|paused"}
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The balancer is {{ $labels.state }}; the console of {{ $labels.instance }} has the reason."

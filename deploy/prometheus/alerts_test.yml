@@ -349,3 +349,124 @@ tests:
           - exp_labels: { job: corelane, instance: a, severity: warning }
             exp_annotations:
               summary: "a uses over 90% of its file descriptors."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_remote_store_errors_total{job="corelane", instance="a", error="unavailable"}'
+        values: 0+2x60
+      - series: 'corelane_remote_store_errors_total{job="corelane", instance="a", error="busy"}'
+        values: 0+2x60
+      - series: 'corelane_remote_store_errors_total{job="corelane-healthy", instance="a", error="unavailable"}'
+        values: 0x9 1x50
+    alert_rule_test:
+      - { alertname: CorelaneRemoteStoreFailing, eval_time: 9m, exp_alerts: [] }
+      - alertname: CorelaneRemoteStoreFailing
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, error: unavailable, severity: critical }
+            exp_annotations:
+              summary: "The object store fails for a: unavailable."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_remote_store_errors_total{job="corelane", instance="a", error="corrupt"}'
+        values: 0x4 1x50
+      - series: 'corelane_remote_store_errors_total{job="corelane-healthy", instance="a", error="corrupt"}'
+        values: 1x60
+    alert_rule_test:
+      - { alertname: CorelaneRemoteSegmentUnreadable, eval_time: 4m, exp_alerts: [] }
+      - alertname: CorelaneRemoteSegmentUnreadable
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, error: corrupt, severity: warning }
+            exp_annotations:
+              summary: "a cannot read a remote segment: corrupt."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_remote_copy_lag_bytes{job="corelane", instance="a", cause="store_denied"}'
+        values: 9x60
+      - series: 'corelane_remote_copy_lag_bytes{job="corelane-healthy", instance="a", cause="quota"}'
+        values: 9x60
+    alert_rule_test:
+      - { alertname: CorelaneRemoteCopyBlocked, eval_time: 4m, exp_alerts: [] }
+      - alertname: CorelaneRemoteCopyBlocked
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, cause: store_denied, severity: critical }
+            exp_annotations:
+              summary: "a cannot copy segments, so its disks fill: store_denied."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_remote_copy_lag_bytes{job="corelane", instance="a", cause="quota"}'
+        values: 3000000000x60
+      - series: 'corelane_remote_copy_lag_bytes{job="corelane-healthy", instance="a", cause="configured"}'
+        values: 3000000000x60
+      - series: 'corelane_remote_copy_lag_bytes{job="corelane-healthy", instance="a", cause="copying"}'
+        values: 1000000000x60
+    alert_rule_test:
+      - { alertname: CorelaneRemoteCopyLag, eval_time: 29m, exp_alerts: [] }
+      - alertname: CorelaneRemoteCopyLag
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, cause: quota, severity: warning }
+            exp_annotations:
+              summary: "a has over 2 GiB of segments to copy: quota."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_moves_stalled{job="corelane", instance="a", reason="broker_down"}'
+        values: 2x60
+      - series: 'corelane_moves_stalled{job="corelane", instance="a", reason="disk_full"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneMoveStalled, eval_time: 4m, exp_alerts: [] }
+      - alertname: CorelaneMoveStalled
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, reason: broker_down, severity: warning }
+            exp_annotations:
+              summary: "a reports a stalled reassignment: broker_down."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_partition_high_watermark{job="corelane", instance="b", topic="t", partition="0"}'
+        values: 9000+100x60
+      - series: 'kafka_log_log_logendoffset{job="corelane", instance="b", topic="t", partition="0"}'
+        values: 9000+100x60
+      - series: 'kafka_log_log_logendoffset{job="corelane", instance="a", topic="t", partition="0"}'
+        values: 0+90x60
+      - series: 'corelane_moves_incoming{job="corelane", instance="a", topic="t", partition="0"}'
+        values: 1x60
+      - series: 'corelane_partition_high_watermark{job="corelane-healthy", instance="b", topic="t", partition="0"}'
+        values: 9000+100x60
+      - series: 'kafka_log_log_logendoffset{job="corelane-healthy", instance="b", topic="t", partition="0"}'
+        values: 9000+100x60
+      - series: 'kafka_log_log_logendoffset{job="corelane-healthy", instance="a", topic="t", partition="0"}'
+        values: 0+110x60
+      - series: 'corelane_moves_incoming{job="corelane-healthy", instance="a", topic="t", partition="0"}'
+        values: 1x60
+    alert_rule_test:
+      - { alertname: CorelaneMoveNotCatchingUp, eval_time: 14m, exp_alerts: [] }
+      - alertname: CorelaneMoveNotCatchingUp
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, severity: warning }
+            exp_annotations:
+              summary: "A reassignment to a copies no faster than its partition grows."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_balancer_state{job="corelane", instance="a", state="blocked"}'
+        values: 1x60
+      - series: 'corelane_balancer_state{job="corelane-healthy", instance="a", state="off"}'
+        values: 1x60
+    alert_rule_test:
+      - { alertname: CorelaneBalancerBlocked, eval_time: 29m, exp_alerts: [] }
+      - alertname: CorelaneBalancerBlocked
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, state: blocked, severity: warning }
+            exp_annotations:
+              summary: "The balancer is blocked; the console of a has the reason."

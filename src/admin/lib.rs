@@ -14,6 +14,7 @@ mod api;
 mod health;
 mod history;
 mod metrics;
+mod moves;
 mod process;
 mod response;
 mod routes;

@@ -12,7 +12,7 @@ use crate::{
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The console's files: path, content type and content.
-const ASSETS: [(&str, &str, &str); 16] = [
+const ASSETS: [(&str, &str, &str); 18] = [
     ("/", "text/html; charset=utf-8", include_str!("console/index.html")),
     ("/console.css", "text/css; charset=utf-8", include_str!("console/console.css")),
     ("/icon.svg", "image/svg+xml", include_str!("console/icon.svg")),
@@ -22,11 +22,13 @@ const ASSETS: [(&str, &str, &str); 16] = [
     ("/format.js", SCRIPT, include_str!("console/format.js")),
     ("/groups.js", SCRIPT, include_str!("console/groups.js")),
     ("/main.js", SCRIPT, include_str!("console/main.js")),
+    ("/moves.js", SCRIPT, include_str!("console/moves.js")),
     ("/overview.js", SCRIPT, include_str!("console/overview.js")),
     ("/records.js", SCRIPT, include_str!("console/records.js")),
     ("/requests.js", SCRIPT, include_str!("console/requests.js")),
     ("/route.js", SCRIPT, include_str!("console/route.js")),
     ("/snapshot.js", SCRIPT, include_str!("console/snapshot.js")),
+    ("/tiers.js", SCRIPT, include_str!("console/tiers.js")),
     ("/topics.js", SCRIPT, include_str!("console/topics.js")),
     ("/transactions.js", SCRIPT, include_str!("console/transactions.js")),
 ];

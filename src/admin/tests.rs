@@ -1,4 +1,6 @@
 mod cluster_view;
+mod moves;
+mod tiering;
 
 use std::sync::Arc;
 

@@ -15,6 +15,7 @@ use broker_services::cluster::Lifecycle;
 use broker_services::coordinators::{Coordinators, GroupCursor, ShareCursor};
 use broker_services::log_dirs::{LogDirManager, LogDirs};
 use broker_services::share::{DeadLetterWriter, SharePartitions};
+use broker_services::tiering::Tiering;
 use telemetry::{DataReport, LogDirReport, Schedule};
 
 use crate::handlers::Handlers;
@@ -29,6 +30,7 @@ pub(crate) struct Sources<'a> {
     pub(crate) lifecycle: &'a Lifecycle,
     pub(crate) log_dirs: &'a LogDirs,
     pub(crate) log_dir_manager: &'a LogDirManager,
+    pub(crate) tiering: Option<&'a Tiering>,
 }
 
 #[derive(Debug)]
@@ -38,6 +40,7 @@ enum Stage {
     ShareOffsets(ShareCursor),
     LedSharePartitions(usize),
     Replicas,
+    Tiering(usize),
     Rest,
 }
 
@@ -84,9 +87,14 @@ impl Reporter {
                 let traffic = sources.handlers.topic_traffic();
                 let count = |topic, counters| traffic.add(cx.image, topic, counters);
                 let is_complete = sources.replicas.report(&mut report, count);
-                if is_complete { Stage::Rest } else { Stage::Replicas }
+                if is_complete { Stage::Tiering(0) } else { Stage::Replicas }
             }
-            Stage::Rest => {
+            Stage::Tiering(from) if let Some(tiering) = sources.tiering => {
+                let cursor =
+                    tiering.report(sources.replicas, from, report.tiering.get_or_insert_default());
+                cursor.map_or(Stage::Rest, Stage::Tiering)
+            }
+            Stage::Tiering(_) | Stage::Rest => {
                 self.listed_replicas = report.partitions.len();
                 complete(cx, sources, &mut report);
                 return cx.effects.push(Effect::Report(Arc::new(*report)));

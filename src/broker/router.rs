@@ -275,6 +275,7 @@ impl Router {
         let (shares, dead_letters) = (&self.shares, &self.dead_letters);
         let log_dir_manager = &self.log_dir_manager;
         let sources = Sources {
+            tiering: self.tiering.as_deref(),
             handlers,
             replicas,
             shares,

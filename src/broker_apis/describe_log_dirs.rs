@@ -4,6 +4,8 @@ use api::Space;
 use base::{CompactSort, PartitionIndex, ShardId, SortedMap, SortedSet};
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::{Continuation, Exchange};
+use bytes::Bytes;
+use cluster_state::CopyStatus;
 use intercom::LogSize;
 use intercom::typed::LogSizes;
 use network::descriptor;
@@ -12,7 +14,11 @@ use protocol::describe_log_dirs_response::{
 };
 use protocol::{
     DecodeError, DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode, RequestFrame, Str,
+    UnknownTags,
 };
+use telemetry::TieredPartition;
+
+const FLEXIBLE_VERSION_MIN: i16 = 2;
 
 #[derive(Debug)]
 struct DescribeLogDirs {
@@ -21,6 +27,7 @@ struct DescribeLogDirs {
     sizes: Vec<LogSize>,
     spaces: SortedMap<u16, Space>,
     outstanding: usize,
+    has_tags: bool,
 }
 
 pub(crate) const API: Api = Api {
@@ -40,8 +47,13 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let shards = exchange.cx.setup.data_shards;
     let directories = exchange.cx.setup.log_directories.len();
     let outstanding = usize::from(shards) + directories;
-    let waiting =
-        DescribeLogDirs { requested, sizes: Vec::new(), spaces: SortedMap::new(), outstanding };
+    let waiting = DescribeLogDirs {
+        requested,
+        sizes: Vec::new(),
+        spaces: SortedMap::new(),
+        outstanding,
+        has_tags: frame.version >= FLEXIBLE_VERSION_MIN,
+    };
     exchange.wait(Box::new(waiting));
     for to in (0..shards).map(ShardId) {
         exchange.send::<DescribeLogDirs>(to, LogSizes);
@@ -99,12 +111,13 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
             requested.get(&name).is_some_and(|partitions| partitions.contains(&partition_index))
         });
         if requested {
+            let status = size.tiering.as_deref().filter(|_| state.has_tags);
             topics.entry(name).or_default().push(DescribeLogDirsPartition {
                 partition_index,
                 partition_size: i64::try_from(size.size_bytes).unwrap_or(i64::MAX),
                 offset_lag: size.offset_lag,
                 is_future_key: size.is_future,
-                ..Default::default()
+                unknown_tags: UnknownTags(Vec::from_iter(status.map(copy_status))),
             });
         }
     }
@@ -124,4 +137,17 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
         is_cordoned: exchange.is_cordoned(index) && can_be_cordoned,
         ..Default::default()
     }
+}
+
+/// The tagged field from which the console and `topic describe` learn the cause of a copy lag.
+fn copy_status(partition: &TieredPartition) -> (u32, Bytes) {
+    let status = CopyStatus {
+        remote_bytes: partition.sizes.remote_bytes,
+        remote_segments: partition.sizes.remote_segments,
+        lag_bytes: partition.sizes.copy_lag_bytes,
+        lag_segments: partition.sizes.copy_lag_segments,
+        cause: partition.cause().map(str::to_owned),
+        error: partition.error.as_deref().map(str::to_owned),
+    };
+    (CopyStatus::TAG, status.encode().into())
 }

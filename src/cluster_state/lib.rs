@@ -9,6 +9,7 @@ mod model;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod tiers;
 
 pub use findings::Finding;
 pub use lag::{Cause, GroupLag, PartitionLag};
@@ -16,4 +17,5 @@ pub use model::{
     Excerpt, Group, GroupType, LogOffsets, Member, OpenProducer, PartitionId, Position, RecordPage,
     RecordPreview, TopicConfig, Transaction,
 };
-pub use snapshot::{BrokerStatus, Coordinated, PartitionState, Rate, Snapshot};
+pub use snapshot::{BrokerStatus, Coordinated, IncomingReplica, PartitionState, Rate, Snapshot};
+pub use tiers::{CopyStatus, Tiers};

@@ -122,8 +122,11 @@ fn findings_keep_both_causes_and_only_young_transactions_are_routine() {
 #[test]
 fn rates_survive_retention_and_are_unknown_after_truncation() {
     let snapshot = |start, end, size| {
-        let state =
-            PartitionState { log: log(start, end, end), size_bytes: Some(size), rate: None };
+        let state = PartitionState {
+            log: log(start, end, end),
+            size_bytes: Some(size),
+            ..Default::default()
+        };
         Snapshot { partitions: [(id(0), state)].into(), ..Snapshot::default() }
     };
     for (mut later, expected) in [
@@ -133,5 +136,39 @@ fn rates_survive_retention_and_are_unknown_after_truncation() {
     ] {
         later.measure_rates(&snapshot(0, 100, 1_000), Duration::from_secs(2));
         assert_eq!(later.partitions[&id(0)].rate.map(|it| (it.records, it.bytes)), expected);
+    }
+}
+
+#[test]
+fn the_byte_rate_of_a_tiered_log_is_estimated_from_its_local_part() {
+    let snapshot = |local_start, end, size| {
+        let tiers = Some(crate::Tiers { local_start, ..Default::default() });
+        let state =
+            PartitionState { log: log(0, end, end), size_bytes: Some(size), rate: None, tiers };
+        Snapshot { partitions: [(id(0), state)].into(), ..Snapshot::default() }
+    };
+    let mut later = snapshot(70, 120, 500);
+    later.measure_rates(&snapshot(60, 100, 400), Duration::from_secs(2));
+    assert_eq!(later.partitions[&id(0)].rate.and_then(|it| it.bytes), Some(100.0));
+}
+
+#[test]
+fn a_copy_status_survives_line_breaks_and_later_fields() {
+    use crate::CopyStatus;
+    let status = |error: &str| CopyStatus {
+        remote_bytes: 1,
+        remote_segments: 2,
+        lag_bytes: 3,
+        lag_segments: 4,
+        cause: None,
+        error: Some(error.to_owned()),
+    };
+    for (sent, received) in [("a\nb".into(), "a b".into()), ("€".repeat(200), "€".repeat(133))]
+    {
+        let field = status(&sent).encode() + "\nlater";
+        assert_eq!(CopyStatus::decode(field.as_bytes()), Some(status(&received)));
+    }
+    for field in [&b""[..], b"1\n2\n3\n4", b"1\n2\n3\n-4\n\n", b"1\n2\n3\n4\n\xff\n"] {
+        assert_eq!(CopyStatus::decode(field), None);
     }
 }

@@ -73,7 +73,16 @@ pub(super) fn cluster(sample: &Sample) -> Value {
         })
     });
     let counts = ClusterCounts::of(image);
+    let balancer = sample.node.quorum.as_ref().and_then(|it| it.balancer.as_ref()).map(|it| {
+        json!({
+            "state": it.state,
+            "reason": it.reason.as_deref(),
+            "queued_moves": it.queued_moves,
+            "completed_moves": it.completed_moves,
+        })
+    });
     json!({
+        "balancer": balancer,
         "brokers": Value::from_iter(brokers),
         "quorum": sample.node.quorum.as_ref().and_then(|it| it.raft.as_ref()).map(quorum),
         "topics": counts.topics,

@@ -57,7 +57,16 @@
  */
 
 /**
+ * @typedef {object} Balancer
+ * @property {string} state
+ * @property {string | null} reason Why it waits, or has no plan.
+ * @property {number} queued_moves
+ * @property {number} completed_moves
+ */
+
+/**
  * @typedef {object} Cluster
+ * @property {Balancer | null} balancer Null unless it is on and this is the active controller.
  * @property {Broker[]} brokers
  * @property {Quorum | null} quorum
  * @property {number} topics
@@ -187,6 +196,7 @@
  *   unstable_records: number | null,
  *   size_bytes: number | null,
  *   node_bytes_out_per_second: number | null,
+ *   tiers?: {remote_bytes: number | null, copy_lag_bytes: number | null, causes: CopyCause[]},
  * }} ClusterTopic
  */
 
@@ -196,7 +206,31 @@
  *   messages_in_per_second: number | null,
  *   open_producer_id: number | null,
  *   transaction: string | null,
+ *   tiers?: Tiers,
  * }} ClusterPartition
+ */
+
+/** @typedef {{cause: string, partitions: number, error: string | null}} CopyCause */
+
+/**
+ * @typedef {object} Tiers
+ * @property {number} local_start_offset
+ * @property {number | null} remote_end_offset The offset after the last copied one.
+ * @property {number | null} remote_bytes Like the rest, null if Kafka leads the partition.
+ * @property {number | null} remote_segments
+ * @property {number | null} copy_lag_bytes
+ * @property {string | null} cause
+ */
+
+/**
+ * `remaining_bytes` is that of the replica that is furthest behind.
+ * @typedef {Omit<Partition, "start_offset" | "high_watermark"> & {
+ *   topic: string,
+ *   adding: number[],
+ *   removing: number[],
+ *   remaining_bytes: number | null,
+ *   stall: {reason: string, message: string} | null,
+ * }} Move
  */
 
 /**
@@ -332,6 +366,7 @@
  *   "share-partitions": List<SharePartition>,
  *   transactions: List<Transaction>,
  *   "cluster/topics": ClusterList<ClusterTopic>,
+ *   "cluster/moves": ClusterList<Move>,
  *   "cluster/groups": ClusterList<ClusterGroup>,
  *   "cluster/transactions": ClusterList<ClusterTransaction>,
  *   "cluster/topic": Detail<{

@@ -4,6 +4,7 @@ import { get, StatusError } from "./api.js";
 import { badge, element, notice } from "./dom.js";
 import { roughDuration, sentence } from "./format.js";
 import { groupPage, groupsPage } from "./groups.js";
+import { movesPage } from "./moves.js";
 import { health, overview } from "./overview.js";
 import { requestsPage } from "./requests.js";
 import { currentRoute, fragment, withParams } from "./route.js";
@@ -20,6 +21,7 @@ const LISTS = new Map([
   ["topics", topicsPage],
   ["groups", groupsPage],
   ["transactions", transactionsPage],
+  ["moves", movesPage],
   ["requests", requestsPage],
 ]);
 

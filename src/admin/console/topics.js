@@ -18,6 +18,7 @@ import { groupColumns } from "./groups.js";
 import { recordsCard } from "./records.js";
 import { fragment } from "./route.js";
 import { asOf, notFound, rateWindow, warnings } from "./snapshot.js";
+import { copyFailures, remoteSize, tierCards } from "./tiers.js";
 
 /** @import { ClusterPartition, ClusterTopic, Config, List, Query, Snapshot } from "./api.js" */
 /** @import { Column } from "./dom.js" */
@@ -28,7 +29,13 @@ const TABS = { "": "Partitions", configs: "Configs", records: "Records" };
 /** @param {Query} query */
 export async function topicsPage(query) {
   const list = await get("cluster/topics", query);
-  const topics = pagedTable(list, "No topics.", topicColumns(list.snapshot));
+  const columns = topicColumns(list.snapshot);
+  if (list.items.some((it) => it.tiers)) {
+    /** @param {ClusterTopic} it */
+    const remote = (it) => remoteSize(it, sum(it, bytes, it.tiers?.remote_bytes ?? null));
+    columns.push(["Remote", remote, "number"]);
+  }
+  const topics = pagedTable(list, "No topics.", columns);
   const note = `sizes count one replica; ${asOf(list.snapshot)}`;
   return [...warnings(list.snapshot), card("Topics", note, 12, topics)];
 }
@@ -48,18 +55,21 @@ export async function topicPage(id, query) {
   }
   const { topic, partitions, groups, snapshot } = found;
   const at = `at ${clock(snapshot.time_ms)}`;
+  const size = topic.tiers ? "Local size" : "Size";
   const consumers = table(groups, "No group reads this topic.", groupColumns(groups));
   return [
     heading("topics", id, health(topic), tabs(id, "")),
     ...warnings(snapshot),
+    ...copyFailures(topic),
     tile("Partitions", count(topic.partitions), `replication factor ${topic.replication_factor}`),
     tile("Records", sum(topic, count, topic.records), `by offsets, ${at}`),
-    tile("Size", sum(topic, bytes, topic.size_bytes), `one replica, ${at}`),
+    tile(size, sum(topic, bytes, topic.size_bytes), `one replica, ${at}`),
     tile("Records in", sum(topic, rate, topic.messages_in_per_second), rateWindow(snapshot)),
     tile("Bytes in", sum(topic, byteRate, topic.bytes_in_per_second), rateWindow(snapshot)),
     tile("Held by transactions", sum(topic, count, topic.unstable_records), `records, ${at}`),
     card("Consumers", `lag in this topic, ${at}`, 12, consumers),
     card("Partitions", asOf(snapshot), 12, partitionTable(id, partitions, snapshot)),
+    ...tierCards(topic, partitions.items),
   ];
 }
 

@@ -28,11 +28,13 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, process: &Process) {
     stages(out, sample);
     quorum_lag(out, sample);
     disks(out, sample);
+    super::moves::write(out, sample);
     if !sample.node.data.is_empty() {
         partitions(out, sample);
         let omitted_shares = super::share::write(out, sample);
         super::coordinators::write(out, sample);
         super::groups::write(out, sample);
+        super::tiering::write(out, sample);
         groups(out, sample);
         transactions(out, sample);
         share_state(out, sample);

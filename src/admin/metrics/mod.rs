@@ -5,7 +5,9 @@ mod corelane;
 mod exposition;
 mod groups;
 mod kafka;
+mod moves;
 mod share;
+mod tiering;
 
 use self::exposition::Exposition;
 use crate::{History, Process, Sample};

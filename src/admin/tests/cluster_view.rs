@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use telemetry::ApiReport;
 
 use super::{api, sample, settings};
-use crate::{History, Route, TopicRates};
+use crate::{History, Route, Sample, TopicRates};
 
 fn route(lines: &str, resource: &str) -> Route {
     let request = Request::get(format!("/api/v1/cluster/{resource}"));
@@ -16,15 +16,19 @@ fn route(lines: &str, resource: &str) -> Route {
 }
 
 fn render(resource: &str, snapshot: &Snapshot) -> Value {
+    render_on(&sample(1, |_| {}), resource, snapshot)
+}
+
+pub(super) fn render_on(sample: &Sample, resource: &str, snapshot: &Snapshot) -> Value {
     let Route::Cluster(view) = route("~listener=:1", resource) else { panic!("{resource}") };
-    let response = view.render(snapshot, &sample(1, |_| {}), &TopicRates::default());
+    let response = view.render(snapshot, sample, &TopicRates::default());
     serde_json::from_slice(response.body()).unwrap()
 }
 
 /// Only partition 0 of `t` is reported. Each group has committed its index there.
 fn snapshot(groups: impl IntoIterator<Item = String>) -> Snapshot {
     let log = LogOffsets { last_stable: 1000, high_watermark: 1000, ..LogOffsets::default() };
-    let partition = PartitionState { log, size_bytes: Some(70), rate: None };
+    let partition = PartitionState { log, size_bytes: Some(70), ..Default::default() };
     let groups = groups.into_iter().zip(0..).map(|(id, offset)| {
         let offsets = [(("t".into(), 0), Position { offset, share_lag: None })].into();
         (
@@ -33,7 +37,9 @@ fn snapshot(groups: impl IntoIterator<Item = String>) -> Snapshot {
         )
     });
     let partitions = [(("t".into(), 0), partition)].into();
-    Snapshot { groups: groups.collect(), partitions, ..Snapshot::default() }
+    let mut snapshot = Snapshot { groups: groups.collect(), partitions, ..Snapshot::default() };
+    snapshot.rank_groups();
+    snapshot
 }
 
 #[test]

@@ -145,6 +145,7 @@ impl Router {
                 self.shares.handle(cx, &mut self.replicas.share_logs(), requester, *request);
             }
             Request::Expire if self.shares.expire(cx, requester) => {}
+            Request::LogSizes if self.tiering.is_some() => self.describe_logs(cx, requester),
             Request::CloseLogs => self.close_logs(cx),
             Request::MoveReplicas(moves) => self.move_replicas(cx, requester, &moves),
             request => self.replicas.handle_request(cx, requester, request),

@@ -3,9 +3,11 @@
 use api::RemoteEvent;
 use base::Instant;
 use broker_core::context::Context;
+use broker_core::mail::Requester;
 use broker_core::replicas::RemoteReads;
 use broker_core::topics::REMOTE_METADATA_TOPIC;
 use broker_services::tiering::Tiering;
+use intercom::Reply;
 
 use super::Router;
 use crate::handlers::new_topic;
@@ -43,6 +45,16 @@ impl Router {
             let (handlers, node) = self.handlers();
             handlers.create_topics(cx, node, &[topic]);
         }
+    }
+
+    /// Adds the state of tiered partitions to the sizes for DescribeLogDirs.
+    pub(super) fn describe_logs(&self, cx: &mut Context<'_>, requester: Requester) {
+        let mut sizes = self.replicas.log_manager().sizes();
+        for size in sizes.iter_mut().filter(|it| !it.is_future) {
+            let state = self.tiering.as_ref().and_then(|it| it.describe(&self.replicas, size.key));
+            size.tiering = state.map(Box::new);
+        }
+        cx.reply(requester, Reply::LogSizes(sizes));
     }
 
     pub(super) fn tiering_timer(&self, now: Instant) -> Option<Instant> {

@@ -39,6 +39,7 @@ impl Tiering {
         }
         self.manager.report(report);
         report.topics.extend(self.rebuilder.counters());
+        replicas.remote_reads().report(report);
         report.store = self.health.clone();
         None
     }

@@ -39,16 +39,28 @@ impl BrokerClient {
 
     /// Every registered broker, with the partitions that it leads.
     pub(crate) fn targets(&self) -> Vec<Target> {
-        let (image, mut led) = (self.image(), Map::<NodeId, Vec<PartitionId>>::default());
+        let image = self.image();
+        let [mut led, mut tiered, mut incoming] = <[Map<NodeId, Vec<PartitionId>>; 3]>::default();
         for topic in image.topics().values() {
+            let is_tiered = image.is_tiered(&topic.name);
             for (index, partition) in topic.partitions.iter() {
-                led.entry(partition.leader).or_default().push((Arc::clone(&topic.name), index.0));
+                let id = || (Arc::clone(&topic.name), index.0);
+                led.entry(partition.leader).or_default().push(id());
+                if is_tiered {
+                    tiered.entry(partition.leader).or_default().push(id());
+                }
+                if partition.is_reassigning() {
+                    let behind = partition.replicas.iter().filter(|it| !partition.isr.contains(it));
+                    behind.for_each(|broker| incoming.entry(*broker).or_default().push(id()));
+                }
             }
         }
         let targets = image.brokers().values().map(|broker| Target {
             id: broker.id.0,
             endpoint: self.endpoint(broker),
             led: led.remove(&broker.id).unwrap_or_default(),
+            tiered: tiered.remove(&broker.id).unwrap_or_default(),
+            incoming: incoming.remove(&broker.id).unwrap_or_default(),
         });
         targets.collect()
     }

@@ -20,11 +20,12 @@ const ASSIGNMENTS_MAX: usize = 50;
 const MESSAGE_BYTES_MAX: usize = 1_000;
 
 pub(super) fn list(context: &Context<'_>) -> Value {
-    let groups = context.snapshot.groups.values().filter(|it| context.matches(&it.state.id));
-    let lag = |group| context.snapshot.lag(group);
-    let mut groups = Vec::from_iter(groups.map(|it| (urgency(context, &lag(&it.state)), it)));
-    groups.compact_sort_by_key(|(urgency, _)| Reverse(*urgency));
-    context.page(groups, |(_, it)| summary(context, it, &lag(&it.state)))
+    let snapshot = context.snapshot;
+    let ids = Vec::from_iter(snapshot.ranked_groups.iter().filter(|id| context.matches(id)));
+    context.page(ids, |id| {
+        let group = &snapshot.groups[id];
+        summary(context, group, &snapshot.lag(&group.state))
+    })
 }
 
 pub(super) fn detail(context: &Context<'_>) -> Option<Value> {
@@ -67,13 +68,6 @@ pub(super) fn restricted(
     let mut groups = Vec::from_iter(groups);
     groups.compact_sort_by_key(|(known, _)| Reverse(*known));
     page_at(0, groups, |(_, it)| summary(context, it, &lag(&it.state)))
-}
-
-/// A blocked group comes first, because its lag can be small beside that of busy ones.
-fn urgency(context: &Context<'_>, lag: &GroupLag<'_>) -> (bool, u64) {
-    let blocks = |it: &Finding<'_>| it.cause == Cause::OpenTransaction && !it.is_routine;
-    let has_members = !lag.group.members.is_empty();
-    (has_members && context.snapshot.findings(lag).iter().any(blocks), lag.known)
 }
 
 fn summary(context: &Context<'_>, group: &Coordinated<Group>, lag: &GroupLag<'_>) -> Value {

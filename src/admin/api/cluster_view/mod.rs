@@ -1,6 +1,7 @@
 //! The resources below `cluster/` that are rendered from a snapshot of all brokers.
 
 mod groups;
+mod moves;
 mod topics;
 mod transactions;
 
@@ -21,7 +22,7 @@ const PAGE_ITEMS: usize = 100;
 /// An error is the body of a 404.
 type Render = fn(&Context<'_>) -> Result<Value, Value>;
 
-/// A request for the topics, groups or transactions of the whole cluster.
+/// A request for the topics, moves, groups or transactions of the whole cluster.
 #[derive(Debug)]
 pub struct ClusterView {
     render: Render,
@@ -43,6 +44,7 @@ impl ClusterView {
         let render: Render = match resource {
             "topics" => |context| Ok(topics::list(context)),
             "topic" => |context| topics::detail(context).ok_or_else(|| json!({})),
+            "moves" => |context| Ok(moves::list(context)),
             "groups" => |context| Ok(groups::list(context)),
             "group" => |it| groups::detail(it).ok_or_else(|| it.missing("__consumer_offsets")),
             "transactions" => |context| Ok(transactions::list(context)),

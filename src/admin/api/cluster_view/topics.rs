@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use base::{CompactSort, PartitionIndex, SortedMap};
-use cluster_state::PartitionState;
+use cluster_state::{PartitionState, Tiers};
 use metadata::{Partition, Topic};
 use serde_json::{Value, json};
 
@@ -67,6 +67,13 @@ fn summary(
     value["messages_in_per_second"] = json!(sum(|it| Some(it.rate?.records)));
     value["bytes_in_per_second"] = json!(sum(|it| it.rate?.bytes));
     value["node_bytes_out_per_second"] = json!(local.map(|it| it.bytes_out));
+    if states(context, topic).any(|it| it.tiers.is_some()) {
+        value["tiers"] = json!({
+            "remote_bytes": whole(sum(|it| Some(it.copy_status()?.remote_bytes as f64))),
+            "copy_lag_bytes": whole(sum(|it| Some(it.copy_status()?.lag_bytes as f64))),
+            "causes": copy_causes(context, topic),
+        });
+    }
     value
 }
 
@@ -87,5 +94,33 @@ fn partition(
     value["open_producer_id"] = json!(state.and_then(|it| Some(it.log.open.first()?.producer_id)));
     value["transaction"] =
         json!(context.snapshot.blocking_transaction(&id).map(|it| shown(&it.id)));
+    if let Some(it) = state.and_then(|it| it.tiers.as_ref()) {
+        value["tiers"] = tiers(it);
+    }
     value
+}
+
+fn tiers(tiers: &Tiers) -> Value {
+    let status = tiers.status.as_ref();
+    json!({
+        "local_start_offset": tiers.local_start,
+        "remote_end_offset": tiers.remote_end,
+        "remote_bytes": status.map(|it| it.remote_bytes),
+        "remote_segments": status.map(|it| it.remote_segments),
+        "copy_lag_bytes": status.map(|it| it.lag_bytes),
+        "cause": status.and_then(|it| it.cause.as_deref()),
+    })
+}
+
+/// Each cause with the error of its first partition.
+fn copy_causes(context: &Context<'_>, topic: &Topic) -> Value {
+    let mut causes = SortedMap::new();
+    for status in states(context, topic).filter_map(PartitionState::copy_status) {
+        if let Some(cause) = &status.cause {
+            causes.entry(cause).or_insert((0, &status.error)).0 += 1;
+        }
+    }
+    Value::from_iter(causes.into_iter().map(|(cause, (partitions, error))| {
+        json!({ "cause": cause, "partitions": partitions, "error": error })
+    }))
 }

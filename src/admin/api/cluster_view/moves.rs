@@ -1,0 +1,56 @@
+//! The reassignments in progress, stalled ones first.
+
+use std::sync::Arc;
+
+use balancer::execution::Stall;
+use base::{CompactSort, NodeId};
+use cluster_state::{IncomingReplica, PartitionId};
+use metadata::ids_of;
+use serde_json::{Value, json};
+
+use super::Context;
+use crate::api::topics::assignment;
+use crate::moves::Move;
+
+pub(super) fn list(context: &Context<'_>) -> Value {
+    let moves = Move::all(context.image).into_iter().filter(|it| context.matches(&it.topic.name));
+    let mut moves = Vec::from_iter(moves.map(|it| (stall(context, &it), it)));
+    moves.compact_sort_by_key(|(stall, it)| (stall.is_none(), id(it)));
+    context.page(moves, |(stall, it)| {
+        let backlogs =
+            it.awaited.iter().map(|broker| replica(context, &it, *broker)?.backlog_bytes);
+        let backlogs = backlogs.collect::<Option<Vec<u64>>>();
+        let leader = context.snapshot.partitions.get(&id(&it));
+        let mut value = assignment(it.index, it.partition);
+        value["topic"] = json!(&*it.topic.name);
+        value["adding"] = json!(ids_of(&it.partition.adding_replicas));
+        value["removing"] = json!(ids_of(&it.partition.removing_replicas));
+        value["size_bytes"] = json!(leader.and_then(|it| it.size_bytes));
+        value["remaining_bytes"] = json!(backlogs.map(|it| it.into_iter().max().unwrap_or(0)));
+        value["stall"] =
+            json!(stall.map(|it| json!({ "reason": it.name(), "message": it.to_string() })));
+        value
+    })
+}
+
+fn stall(context: &Context<'_>, moving: &Move<'_>) -> Option<Stall> {
+    let replica = |broker| replica(context, moving, broker);
+    let waits = moving.awaited.iter().filter_map(|it| Some((replica(*it)?.without_progress, *it)));
+    let (wait, slowest) = waits.max().unwrap_or((base::Duration::ZERO, NodeId::NONE));
+    match moving.stall(&|it| replica(it).is_some_and(IncomingReplica::lacks_space), wait)? {
+        Stall::NotCatchingUp(_) => Some(Stall::NotCatchingUp(slowest)),
+        other => Some(other),
+    }
+}
+
+fn replica<'a>(
+    context: &Context<'a>,
+    moving: &Move<'_>,
+    broker: NodeId,
+) -> Option<&'a IncomingReplica> {
+    context.snapshot.incoming.get(&(id(moving), broker.0))
+}
+
+fn id(moving: &Move<'_>) -> PartitionId {
+    (Arc::clone(&moving.topic.name), moving.index.0)
+}

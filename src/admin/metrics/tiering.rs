@@ -1,0 +1,99 @@
+//! Tiered storage. The sums exist on every broker, so that a first failure is an increase.
+
+use std::iter::once;
+use std::ops::AddAssign;
+
+use base::SortedMap;
+use telemetry::{RemoteCounters, RemoteReads, RemoteSizes, StoreFailure, TieringReport};
+
+use super::TOPICS_MAX;
+use super::exposition::{Definition, Exposition, Labels, labels};
+use crate::Sample;
+
+const COUNTERS: [Definition<RemoteCounters>; 10] = [
+    ("remotecopyrequests_total", "Attempts to copy a segment.", |it| it.copy_requests),
+    ("remotecopyerrors_total", "Failed copies.", |it| it.copy_errors),
+    ("remotecopybytes_total", "Bytes of copied segments.", |it| it.copy_bytes),
+    ("remotefetchrequests_total", "Remote reads.", |it| it.fetch_requests),
+    ("remotefetcherrors_total", "Failed remote reads.", |it| it.fetch_errors),
+    ("remotefetchbytes_total", "Bytes of remote reads.", |it| it.fetch_bytes),
+    ("remotedeleterequests_total", "Attempts to delete a segment.", |it| it.delete_requests),
+    ("remotedeleteerrors_total", "Failed deletions.", |it| it.delete_errors),
+    ("buildremotelogauxstaterequests_total", "Rebuilds of followers.", |it| it.rebuild_requests),
+    ("buildremotelogauxstateerrors_total", "Failed rebuilds.", |it| it.rebuild_errors),
+];
+
+const SIZES: [Definition<RemoteSizes>; 6] = [
+    ("remotelogsizebytes", "Remote bytes of led partitions.", |it| it.remote_bytes),
+    ("remotelogmetadatacount", "Remote segments of led partitions.", |it| it.remote_segments),
+    ("remotecopylagbytes", "Bytes of closed segments to copy.", |it| it.copy_lag_bytes),
+    ("remotecopylagsegments", "Closed segments to copy.", |it| it.copy_lag_segments),
+    ("remotedeletelagbytes", "Remote bytes to delete.", |it| it.delete_lag_bytes),
+    ("remotedeletelagsegments", "Remote segments to delete.", |it| it.delete_lag_segments),
+];
+
+const READS: [Definition<RemoteReads>; 7] = [
+    ("downloads", "Downloads in progress.", |it| it.downloads),
+    ("downloaded_bytes_total", "Downloaded bytes.", |it| it.downloaded_bytes),
+    ("cache_bytes", "Cached chunks and indexes.", |it| it.cache_bytes),
+    ("cache_limit_bytes", "Their limit.", |it| it.cache_limit_bytes),
+    ("cache_hits_total", "Reads that needed no download.", |it| it.cache_hits),
+    ("cache_misses_total", "Reads that waited for a download.", |it| it.cache_misses),
+    ("fetches_throttled_total", "Reads that the quota left empty.", |it| it.throttled),
+];
+
+pub(super) fn write(out: &mut Exposition, sample: &Sample) {
+    let shards = || sample.node.data.iter().filter_map(|shard| shard.tiering.as_ref());
+    let sum = |value: &dyn Fn(&TieringReport) -> u64| shards().map(value).sum::<u64>() as f64;
+    let name_of = |id| Some(&**sample.node.image()?.topic_name(id)?);
+    let counters = shards().flat_map(|it| &it.topics).map(|(id, it)| (name_of(*id), *it));
+    by_topic(out, &COUNTERS, counters);
+    let partitions = || shards().flat_map(|it| &it.partitions);
+    by_topic(out, &SIZES, partitions().map(|it| (Some(&*it.name.topic), it.sizes)));
+
+    let mut lags = SortedMap::from([("copying", 0)]);
+    for (cause, it) in partitions().filter_map(|it| Some((it.cause()?, it))) {
+        *lags.entry(cause).or_default() += it.sizes.copy_lag_bytes;
+    }
+    let lags = lags.iter().map(|(cause, bytes)| (labels([("cause", cause)]), *bytes as f64));
+    out.family("corelane_remote_copy_lag_bytes", "Bytes to copy, by the cause.", lags);
+    let failures = StoreFailure::ALL.map(|kind| {
+        (labels([("error", &kind.name())]), sum(&|it| it.store.failures[kind as usize]))
+    });
+    out.family("corelane_remote_store_errors_total", "Failed store operations.", failures);
+    let waiting = sum(&|it| it.reads.waiting);
+    let name = "kafka_log_remote_remotestoragethreadpool_remotelogreadertaskqueuesize";
+    out.single(name, "Reads that wait for a download.", waiting);
+
+    let throttled = sum(&|it| it.copy_throttled.as_millis() as u64) / 1e3;
+    let others = [
+        ("store_operations_total", "Store operations.", sum(&|it| it.store.operations)),
+        ("swept_segments_total", "Deleted orphans.", sum(&|it| it.swept_segments)),
+        ("copy_throttled_seconds_total", "Time that copies waited for the quota.", throttled),
+    ];
+    let reads = READS.map(|(name, help, value)| (name, help, sum(&|it| value(&it.reads))));
+    for (name, help, value) in others.into_iter().chain(reads) {
+        out.single(&format!("corelane_remote_{name}"), help, value);
+    }
+}
+
+/// As in Kafka, the series without a label is the sum. It includes deleted topics.
+fn by_topic<'a, T: AddAssign + Copy + Default>(
+    out: &mut Exposition,
+    definitions: &[Definition<T>],
+    parts: impl Iterator<Item = (Option<&'a str>, T)>,
+) {
+    let (mut all, mut topics) = (T::default(), SortedMap::<&str, T>::new());
+    for (topic, part) in parts {
+        all += part;
+        if let Some(topic) = topic {
+            *topics.entry(topic).or_default() += part;
+        }
+    }
+    for (name, help, value) in definitions {
+        let each = topics.iter().take(TOPICS_MAX);
+        let each = each.map(|(topic, it)| (labels([("topic", topic)]), value(it) as f64));
+        let series = once((Labels::new(), value(&all) as f64)).chain(each);
+        out.family(&format!("kafka_server_brokertopicmetrics_{name}"), help, series);
+    }
+}

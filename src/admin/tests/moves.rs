@@ -1,0 +1,73 @@
+//! Reassignments, and why they stall.
+
+use std::sync::Arc;
+
+use base::Uuid;
+use cluster_state::{IncomingReplica, PartitionState, Snapshot};
+use protocol::PartitionRecord;
+use serde_json::json;
+use telemetry::{ControllerReport, LogDirReport, QuorumReport};
+
+use super::cluster_view::render_on;
+use super::{SECOND, assert_lines, body, image, sample};
+use crate::{History, Sample};
+
+/// Partition 3 has no leader, 4 moves to an unknown broker, and 5 to this one.
+fn moving(is_active: bool, is_full: bool) -> Sample {
+    let mut image = image(false);
+    for (partition_id, leader, to) in [(3, -1, 1), (4, 2, 9), (5, 2, 1)] {
+        let record = PartitionRecord {
+            topic_id: Uuid([7; 16]),
+            partition_id,
+            leader,
+            replicas: vec![to, 2],
+            isr: vec![2],
+            adding_replicas: vec![to],
+            removing_replicas: vec![2],
+            ..Default::default()
+        };
+        image.replay(&record.into()).unwrap();
+    }
+    let directory = LogDirReport { path: "d".into(), is_online: true, is_full };
+    let mut sample = sample(1, |it| it.log_dirs = vec![directory]);
+    let controller = Some(ControllerReport { is_active, unclean_elections: 0 });
+    let quorum = QuorumReport { image: Some(Arc::new(image)), controller, ..Default::default() };
+    sample.node.quorum = Some(Arc::new(quorum));
+    sample
+}
+
+#[test]
+fn one_node_counts_each_stalled_move() {
+    for (is_active, is_full, counts) in [(true, false, [1, 1, 0]), (false, true, [0, 0, 1])] {
+        let text = body("/metrics", &moving(is_active, is_full), &History::default());
+        for (reason, count) in ["no_leader", "broker_down", "disk_full"].iter().zip(counts) {
+            assert_lines(&text, &[&format!("corelane_moves_stalled{{reason={reason:?}}} {count}")]);
+        }
+        assert_lines(&text, &["corelane_moves_incoming 2"]);
+    }
+}
+
+#[test]
+fn a_move_stalls_while_its_backlog_does_not_shrink_or_fit() {
+    let (id, mut earlier) = (|| ("t".into(), 5), Snapshot::default());
+    for (leader_bytes, size_bytes, usable, reason) in [
+        (100, 10, 500, None),
+        (130, 20, 500, None),
+        (130, 30, 500, Some("not_catching_up")),
+        (130, 50, 500, None),
+        (130, 60, 69, Some("disk_full")),
+    ] {
+        let leader = PartitionState { size_bytes: Some(leader_bytes), ..Default::default() };
+        let replica =
+            IncomingReplica { size_bytes, usable_bytes: Some(usable), ..Default::default() };
+        let (partitions, incoming) = ([(id(), leader)].into(), [((id(), 1), replica)].into());
+        let mut snapshot = Snapshot { partitions, incoming, ..Snapshot::default() };
+        snapshot.measure_backlogs();
+        snapshot.measure_rates(&earlier, SECOND * 60);
+        let items = &render_on(&moving(false, false), "moves", &snapshot)["items"];
+        let reasons = [0, 1, 2].map(|index| &items[index]["stall"]["reason"]);
+        assert_eq!(json!(reasons), json!(["no_leader", "broker_down", reason]));
+        assert_eq!(items[2]["remaining_bytes"], leader_bytes - size_bytes);
+        earlier = snapshot;
+    }
+}

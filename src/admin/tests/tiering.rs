@@ -1,0 +1,60 @@
+//! The metrics and resources of tiered storage.
+
+use base::{Offset, Uuid};
+use cluster_state::{CopyStatus, PartitionState, Snapshot, Tiers};
+use serde_json::json;
+use telemetry::{
+    CopyDelay, RemoteCounters, RemoteSizes, StoreFailure, TieredPartition, TieringReport,
+};
+
+use super::cluster_view::render_on;
+use super::{assert_lines, body, replica, sample};
+use crate::History;
+
+#[test]
+fn metrics_sum_by_topic_and_by_cause() {
+    let partition = |(index, copy_lag_bytes, delay)| TieredPartition {
+        name: replica(index).name,
+        local_start_offset: Offset(5),
+        highest_remote_offset: Offset(4),
+        sizes: RemoteSizes { copy_lag_bytes, copy_lag_segments: 1, ..Default::default() },
+        delay,
+        error: None,
+    };
+    let topic =
+        |(id, copy_bytes)| (Uuid([id; 16]), RemoteCounters { copy_bytes, ..Default::default() });
+    let denied = Some(CopyDelay::StoreDenied);
+    let mut report = TieringReport {
+        partitions: [(0, 1, None), (1, 20, denied), (2, 300, denied)].map(partition).into(),
+        topics: [(7, 1), (7, 20), (0, 300)].map(topic).into(),
+        ..Default::default()
+    };
+    [None, Some(StoreFailure::Denied)].into_iter().for_each(|it| report.store.record(it));
+    assert_lines(
+        &body("/metrics", &sample(1, |it| it.tiering = Some(report)), &History::default()),
+        &[
+            "kafka_server_brokertopicmetrics_remotecopybytes_total 321",
+            r#"kafka_server_brokertopicmetrics_remotecopybytes_total{topic="t"} 21"#,
+            r#"kafka_server_brokertopicmetrics_remotecopylagsegments{topic="t"} 3"#,
+            r#"corelane_remote_copy_lag_bytes{cause="copying"} 1"#,
+            r#"corelane_remote_copy_lag_bytes{cause="store_denied"} 320"#,
+            r#"corelane_remote_store_errors_total{error="denied"} 1"#,
+            r#"corelane_remote_store_errors_total{error="corrupt"} 0"#,
+            "corelane_remote_store_operations_total 2",
+        ],
+    );
+}
+
+#[test]
+fn a_topic_has_no_remote_size_while_kafka_leads_a_partition() {
+    let status = CopyStatus { remote_bytes: 9, cause: Some("quota".into()), ..Default::default() };
+    for (second, expected) in [(Some(status.clone()), json!([18, 2])), (None, json!([null, 1]))] {
+        let partitions = [(0, Some(status.clone())), (1, second)].map(|(index, status)| {
+            let tiers = Some(Tiers { status, ..Tiers::default() });
+            (("t".into(), index), PartitionState { tiers, ..Default::default() })
+        });
+        let snapshot = Snapshot { partitions: partitions.into(), ..Snapshot::default() };
+        let tiers = &render_on(&sample(1, |_| {}), "topic?id=t", &snapshot)["topic"]["tiers"];
+        assert_eq!(json!([tiers["remote_bytes"], tiers["causes"][0]["partitions"]]), expected);
+    }
+}
