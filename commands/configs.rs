@@ -42,6 +42,11 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
+    /// Changes that need no further confirmation.
+    pub(crate) fn confirmed(set: Vec<Pair>, delete: Vec<String>) -> Self {
+        Self { set, delete, dry_run: false, yes: true }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.set.is_empty() && self.delete.is_empty()
     }

@@ -4,7 +4,8 @@
 //! Each command has a module with its arguments. `session` routes and retries requests, `report`
 //! renders one result as tables or JSON, and `plan` confirms changes. Depends on `client` for
 //! connections, and on `inspect` and `cluster_state` for the queries and the lag rule that the
-//! console shares. It uses only the Kafka protocol, never a node's files or admin listener.
+//! console shares. It uses only the Kafka protocol, never a node's files or admin listener. Only
+//! `topic restore` also reads a properties file and uses the object store.
 #![allow(clippy::disallowed_methods, reason = "commands read clocks and files, and wait")]
 
 mod acl;
@@ -29,21 +30,26 @@ mod transactions;
 mod txn;
 mod user;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use base::SortedMap;
 use clap::{Args, Subcommand};
 use client::{ClientSettings, Result};
 
 use crate::report::{Format, Report};
 use crate::session::Session;
 
+/// Reads a `server.properties` as a node would, with its config providers. Reports warnings.
+pub type ReadProperties =
+    fn(&Path, &mut dyn FnMut(String)) -> std::result::Result<SortedMap<String, String>, String>;
+
 /// A command that connects to a cluster.
 #[derive(Debug, Subcommand)]
 #[expect(private_interfaces, reason = "callers only parse and run a command")]
 pub enum Command {
-    /// Creates, lists, describes, alters, deletes and trims topics.
+    /// Creates, lists, describes, alters, deletes, trims and restores topics.
     Topic(WithActions<topic::Action>),
     /// Writes each line of standard input to a topic.
     Produce(WithOptions<produce::Options>),
@@ -65,9 +71,9 @@ pub enum Command {
 
 impl Command {
     /// Runs the command and prints its result or error.
-    pub fn run(&self) -> ExitCode {
+    pub fn run(&self, read: ReadProperties) -> ExitCode {
         match self {
-            Self::Topic(it) => it.common.run(&|session| it.action.run(session)),
+            Self::Topic(it) => it.common.run(&|session| it.action.run(session, read)),
             Self::Produce(it) => it.common.run(&|session| it.options.run(session)),
             Self::Consume(it) => it.common.run(&|session| it.options.run(session, it.common.json)),
             Self::Group(it) => it.common.run(&|session| it.action.run(session)),

@@ -181,6 +181,12 @@ pub(crate) fn duration(ms: u64) -> String {
     humantime::format_duration(rounded).to_string().replace(' ', "")
 }
 
+/// Milliseconds since 1970 in RFC 3339, if that can express them.
+pub(crate) fn time(ms: u64) -> Option<String> {
+    let time = (ms < TIME_MS_END).then(|| UNIX_EPOCH + Duration::from_millis(ms))?;
+    Some(humantime::format_rfc3339_seconds(time).to_string())
+}
+
 fn heading(key: &str) -> String {
     key.trim_end_matches("_bytes").trim_end_matches("_ms").to_ascii_uppercase().replace('_', "-")
 }
@@ -188,9 +194,7 @@ fn heading(key: &str) -> String {
 fn cell(key: &str, value: &Value) -> String {
     let text = match (value, value.as_u64()) {
         (_, Some(bytes)) if key.ends_with("_bytes") => size(bytes),
-        (_, Some(ms @ ..TIME_MS_END)) if key.ends_with("_time_ms") => {
-            humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms)).to_string()
-        }
+        (_, Some(ms)) if key.ends_with("_time_ms") => time(ms).unwrap_or_else(|| duration(ms)),
         (_, Some(ms)) if key.ends_with("_ms") => duration(ms),
         (Value::Null, _) => String::new(),
         (Value::String(text), _) => printable(text.as_bytes()).into_owned(),

@@ -2,6 +2,7 @@
 
 mod describe;
 mod lifecycle;
+mod restore;
 mod trim;
 
 use clap::Subcommand;
@@ -24,10 +25,12 @@ pub(crate) enum Action {
     Delete(lifecycle::Delete),
     /// Deletes the oldest records of a topic.
     Trim(trim::Trim),
+    /// Rebuilds a tiered topic of another cluster from its bucket.
+    Restore(restore::Restore),
 }
 
 impl Action {
-    pub(crate) fn run(&self, session: &mut Session) -> Result<Report> {
+    pub(crate) fn run(&self, session: &mut Session, read: crate::ReadProperties) -> Result<Report> {
         match self {
             Self::Create(action) => action.run(session),
             Self::List(action) => action.run(session),
@@ -35,6 +38,7 @@ impl Action {
             Self::Alter(action) => action.run(session),
             Self::Delete(action) => action.run(session),
             Self::Trim(action) => action.run(session),
+            Self::Restore(action) => action.run(session, read),
         }
     }
 }

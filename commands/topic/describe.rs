@@ -1,12 +1,13 @@
 //! `topic list` and `topic describe`.
 
+use base::SortedSet;
 use clap::Args;
 use client::{ConfigResource, Result};
 use protocol::metadata_response::MetadataResponseTopic;
 
 use crate::report::{Report, Table, row};
-use crate::session::Session;
-use crate::{configs, log_dirs, offsets};
+use crate::session::{Partition, Session, label, partition_id};
+use crate::{configs, log_dirs, offsets, terminal};
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
@@ -89,8 +90,48 @@ impl Describe {
         report.field("partition_count", topic.partitions.len());
         report.field("replication_factor", replication_factor(topic));
         report.field("size_bytes", total_bytes);
-        Ok(report.with(configs::table(&configs, self.all)).with(table))
+        let report = report.with(configs::table(&configs, self.all)).with(table);
+        if super::restore::is_unfinished(&configs) {
+            terminal::note("Note: the topic accepts no records until `topic restore` completes.");
+        }
+        let switch = configs.get("remote.storage.enable").and_then(|it| it.value.as_deref());
+        Ok(if switch == Some("true") { report.with(tiers(session, &partitions)) } else { report })
     }
+}
+
+/// An unavailable partition has an empty row; the table of partitions reports its error.
+fn tiers(session: &mut Session, partitions: &[Partition]) -> Table {
+    let all = session.on_leaders(partitions, &|client, led| {
+        let all = inspect::tiers(client, &Vec::from_iter(led.iter().map(partition_id)))?;
+        Ok(all.into_iter().map(|((topic, index), it)| (((*topic).into(), index), it)).collect())
+    });
+    let mut table = Table::new(
+        "tiers",
+        "partition local_start_offset remote_end_offset remote_segments remote_size_bytes \
+         copy_lag_bytes cause | copy_lag_segments error",
+    );
+    let mut explained = SortedSet::new();
+    for (partition, tiers) in &all {
+        let tiers = tiers.as_ref().ok();
+        let status = tiers.and_then(|it| it.status.as_ref());
+        let cause = status.and_then(|it| it.cause.as_deref());
+        let error = status.and_then(|it| it.error.as_deref());
+        if let Some(error) = error.filter(|_| explained.insert(cause)) {
+            terminal::note(&format!("Warning: {} is not being copied: {error}", label(partition)));
+        }
+        table.push(row![
+            partition.1,
+            tiers.map(|it| it.local_start),
+            tiers.and_then(|it| it.remote_end),
+            status.map(|it| it.remote_segments),
+            status.map(|it| it.remote_bytes),
+            status.map(|it| it.lag_bytes),
+            cause,
+            status.map(|it| it.lag_segments),
+            error,
+        ]);
+    }
+    table
 }
 
 /// The fewest replicas of any partition, since a reassignment adds some temporarily.

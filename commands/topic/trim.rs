@@ -60,26 +60,7 @@ impl Trim {
         if !self.confirmation.approves(&table, &action)? {
             return Ok(plan::unapplied(table));
         }
-        let timeout_ms = session.query_timeout().as_millis() as i32 / 2;
-        let target = |partition: &Partition| DeleteRecordsPartition {
-            partition_index: partition.1,
-            offset: targets[partition],
-            ..Default::default()
-        };
-        let request = |led: &[Partition]| {
-            let (name, partitions) = (self.topic.as_str().into(), led.iter().map(target).collect());
-            let topics = vec![DeleteRecordsTopic { name, partitions, ..Default::default() }];
-            DeleteRecordsRequest { topics, timeout_ms, ..Default::default() }
-        };
-        let results = session.on_leaders(&partitions, &|client, led| {
-            let topic = single(client.call(&request(led))?.topics)?;
-            let results = topic
-                .partitions
-                .iter()
-                .map(|it| ((topic.name.clone(), it.partition_index), check(it.error_code, &None)));
-            Ok(results.collect())
-        });
-        Ok(plan::applied(table, "trimmed", &Vec::from_iter(results.into_values())))
+        Ok(plan::applied(table, "trimmed", &delete_records(session, &self.topic, &targets)))
     }
 
     fn validate(&self, session: &mut Session) -> Result<()> {
@@ -96,4 +77,33 @@ impl Trim {
             _ => Ok(()),
         }
     }
+}
+
+/// Raises the log start offsets of a loaded topic. Returns the outcomes in order.
+pub(super) fn delete_records(
+    session: &mut Session,
+    topic: &str,
+    targets: &ByPartition<i64>,
+) -> Vec<Result<()>> {
+    let partitions = Vec::from_iter(targets.keys().cloned());
+    let timeout_ms = session.query_timeout().as_millis() as i32 / 2;
+    let target = |partition: &Partition| DeleteRecordsPartition {
+        partition_index: partition.1,
+        offset: targets[partition],
+        ..Default::default()
+    };
+    let request = |led: &[Partition]| {
+        let (name, partitions) = (topic.into(), led.iter().map(target).collect());
+        let topics = vec![DeleteRecordsTopic { name, partitions, ..Default::default() }];
+        DeleteRecordsRequest { topics, timeout_ms, ..Default::default() }
+    };
+    let results = session.on_leaders(&partitions, &|client, led| {
+        let topic = single(client.call(&request(led))?.topics)?;
+        let results = topic
+            .partitions
+            .iter()
+            .map(|it| ((topic.name.clone(), it.partition_index), check(it.error_code, &None)));
+        Ok(results.collect())
+    });
+    results.into_values().collect()
 }

@@ -33,6 +33,11 @@ pub(crate) fn read(file: &Path, warn: Warn<'_>) -> Result<Pairs, String> {
     parse(file, &text_of(file)?, warn)
 }
 
+/// The same with the placeholders of config providers replaced.
+pub(crate) fn read_resolved(file: &Path, warn: Warn<'_>) -> Result<Pairs, String> {
+    resolve(&read(file, warn)?, warn)
+}
+
 #[allow(clippy::disallowed_methods, reason = "this runs before the machines start")]
 fn text_of(file: &Path) -> Result<String, String> {
     let shown = file.display();

@@ -46,7 +46,7 @@ pub fn run() -> ExitCode {
         cli::Command::Format(options) => format::run(&options),
         cli::Command::RandomUuid => format::random_uuid(),
         cli::Command::MetadataShell(options) => shell::run(&options),
-        cli::Command::Client(command) => return command.run(),
+        cli::Command::Client(command) => return command.run(configuration::read_resolved),
         cli::Command::Bench(options) => loadgen::command::run(&options),
         cli::Command::Completions { shell } => manuals::completions(shell),
         cli::Command::ManPages { directory } => manuals::man_pages(&directory),

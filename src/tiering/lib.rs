@@ -16,6 +16,7 @@ mod queue;
 pub mod read;
 mod record;
 mod replay;
+pub mod restore;
 mod retention;
 mod segment;
 mod snapshot;

@@ -13,6 +13,8 @@ pub struct Policy {
     pub copy_lag_bytes: Option<u64>,
     /// `remote.log.copy.disable`.
     pub is_copy_disabled: bool,
+    /// Whether the topic is being restored, so that its leaders neither copy nor delete.
+    pub is_restoring: bool,
 }
 
 impl Policy {

@@ -134,6 +134,7 @@ fn remote_policy(config: &TopicConfig) -> tiering::Policy {
         copy_lag_ms: lag(config.remote_copy_lag_ms, local_ms),
         copy_lag_bytes: lag(config.remote_copy_lag_bytes, local_bytes),
         is_copy_disabled: config.remote_log_copy_disable,
+        is_restoring: config.max_message_bytes == tiering::restore::MESSAGE_BYTES_MAX,
     }
 }
 

@@ -35,7 +35,8 @@ impl Host for ShardHost<'_> {
             self.logs.get(key_of(key))?;
         Some(Replica {
             policy,
-            leader_epoch: (is_leader && log.is_tiered()).then_some(leader_epoch),
+            leader_epoch: (is_leader && log.is_tiered() && !policy.is_restoring)
+                .then_some(leader_epoch),
             lineage: Lineage::new(log.leader_epochs(), log.written_end_offset()),
             log_start: log.log_start_offset(),
             replicated_log_start,

@@ -7,6 +7,7 @@ mod metadata_files;
 mod metadata_reads;
 mod metadata_topic;
 mod rebuild;
+mod restore;
 mod status;
 
 use api::{FileOutcome, RemoteEvent};
@@ -26,6 +27,7 @@ use self::barrier::Barrier;
 use self::host::ShardHost;
 use self::metadata_topic::MetadataTopic;
 use self::rebuild::Rebuilder;
+use self::restore::Restores;
 
 /// The changed replicas that one turn looks at.
 const CHANGES_PER_TURN: usize = 512;
@@ -35,6 +37,7 @@ const CHANGES_PER_TURN: usize = 512;
 pub struct Tiering {
     manager: RemoteLogManager,
     topic: MetadataTopic,
+    restores: Restores,
     barrier: Barrier,
     rebuilder: Rebuilder,
     health: StoreHealth,
@@ -51,6 +54,7 @@ impl Tiering {
                 random,
             ),
             topic: MetadataTopic::new(topic),
+            restores: Restores::default(),
             barrier: Barrier::default(),
             rebuilder: Rebuilder::default(),
             health: StoreHealth::default(),
@@ -119,6 +123,7 @@ impl Tiering {
         self.rebuilder.advance(cx, client, &mut logs, index_of);
         for _ in 0..CHANGES_PER_TURN {
             let Some(key) = logs.next_changed() else { break };
+            self.restores.on_changed(&logs, key);
             let (topic_id, partition) = (key.topic, key.partition);
             match (cx.image.and_then(|image| image.topic_name(topic_id)), logs.get(key)) {
                 (Some(_), Some(replica)) if !replica.log.is_tiered() => {
@@ -142,6 +147,7 @@ impl Tiering {
         replicas: &mut ReplicaManager,
         directories: &[LogDirectory],
     ) {
+        self.restores.advance(cx, &mut replicas.tier_logs(), &self.manager);
         let Self { manager, topic, barrier, .. } = self;
         let refreshed = barrier.poll(cx).map(Completion::ImageRefreshed);
         topic.take_completions().chain(refreshed).for_each(|it| manager.complete(it));
@@ -157,7 +163,12 @@ impl Tiering {
 
     pub fn next_timer(&self, now: Instant) -> Option<Instant> {
         let manager = Some(self.manager.next_timer(now));
-        Instant::earliest([manager, self.topic.next_timer(now), self.barrier.next_timer()])
+        Instant::earliest([
+            manager,
+            self.topic.next_timer(now),
+            self.barrier.next_timer(),
+            self.restores.next_timer(),
+        ])
     }
 
     fn on_orphaned(&mut self, cx: &Context<'_>, topic: &Topic) {
