@@ -1,8 +1,10 @@
 //! Further set-up steps and waits of [`TestClient`].
 
 use base::{Offset, ProducerEpoch, ProducerId};
-use client::{Client, ConfigResource};
-use protocol::MetadataRequest;
+use client::{Client, ConfigResource, succeeded};
+use protocol::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use protocol::{AlterPartitionReassignmentsRequest, DeleteRecordsRequest, MetadataRequest};
 use records::{Batch, BatchBuilder, Compression, NewRecord};
 
 use crate::{Broker, TestClient, await_that};
@@ -26,6 +28,42 @@ impl TestClient {
     pub fn apply_configs(&self, resource: ConfigResource<'_>, changes: &[(&str, Option<&str>)]) {
         self.alter_configs(resource, changes);
         self.await_metadata();
+    }
+
+    /// Moves the log start offset. Returns the low watermark.
+    #[track_caller]
+    pub fn delete_records(&self, topic: &str, partition_index: i32, offset: i64) -> i64 {
+        let partitions =
+            vec![DeleteRecordsPartition { partition_index, offset, ..Default::default() }];
+        let topics =
+            vec![DeleteRecordsTopic { name: topic.into(), partitions, ..Default::default() }];
+        let request = DeleteRecordsRequest { topics, timeout_ms: 30_000, ..Default::default() };
+        self.on_leader(topic, partition_index, |leader| {
+            let result = &leader.call(&request)?.topics[0].partitions[0];
+            succeeded("DeleteRecords", result.error_code).map(|()| result.low_watermark)
+        })
+    }
+
+    /// Reassigns a partition, and waits until exactly these replicas are in sync.
+    #[track_caller]
+    pub fn reassign(&self, topic: &str, partition_index: i32, replicas: &[i32]) {
+        let partitions = vec![ReassignablePartition {
+            partition_index,
+            replicas: Some(replicas.to_vec()),
+            ..Default::default()
+        }];
+        let topics =
+            vec![ReassignableTopic { name: topic.into(), partitions, ..Default::default() }];
+        let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+        self.on_any(|client| {
+            let response = client.call(&request)?;
+            succeeded("Reassignment", response.error_code)?;
+            succeeded("Reassignment", response.responses[0].partitions[0].error_code)
+        });
+        await_that(&format!("{topic}-{partition_index} is on {replicas:?}"), || {
+            let partition = &self.partitions(topic)[partition_index as usize];
+            partition.replicas == replicas && partition.isr.len() == replicas.len()
+        });
     }
 
     /// Waits until the bootstrap server has applied all metadata that is committed now.

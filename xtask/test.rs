@@ -90,18 +90,19 @@ const STEPS: &[Step] = &[
 // Cargo resolves features per selection of packages, so each profile has one selection. Another
 // would compile the shared dependencies again. Filters choose the tests.
 
-/// The optimised binary lacks it, so the budgets and black-box tests see the default build.
-const GLOMMIO: &str = "--features=corelane/glommio";
+/// The optimised binary lacks them, so the budgets and black-box tests see the default build.
+const FEATURES: &str = "--features=corelane/glommio,corelane/azure,corelane/gcs";
 /// The build that has every test.
-const DEV_BUILD: &[&str] = &["--workspace", "--bins", "--tests", GLOMMIO];
+const DEV_BUILD: &[&str] = &["--workspace", "--bins", "--tests", FEATURES];
 /// The build of the profile `sim`.
 const SIM_BUILD: &[&str] =
     &["-p", "corelane", "-p", "sim", "--features", "corelane/gssapi", "--test", "*"];
 
 const BLACKBOX_TESTS: &str = "binary_id(blackbox::cases)";
 const SIM_TESTS: &str = "(package(=sim) & kind(test))";
-/// Tests that need Java, Python, FUSE or io_uring.
-const NEEDS_MORE_THAN_RUST: &str = "package(/^(runtime|uring|crossproof|faultfs)$/)";
+/// Tests that need Java, Python, FUSE, io_uring or rclone.
+const NEEDS_MORE_THAN_RUST: &str =
+    "(package(/^(runtime|uring|crossproof|faultfs)$/) | test(/^tests::s3::/))";
 
 /// Runs the steps in order and stops at the first that fails.
 ///
@@ -151,7 +152,7 @@ fn fmt(root: &Path) -> Result<(), String> {
 }
 
 fn clippy(root: &Path) -> Result<(), String> {
-    cargo(root, &["clippy", "--workspace", "--all-targets", GLOMMIO, "--", "-D", "warnings"])
+    cargo(root, &["clippy", "--workspace", "--all-targets", FEATURES, "--", "-D", "warnings"])
 }
 
 fn shellcheck(root: &Path) -> Result<(), String> {

@@ -1,13 +1,8 @@
 //! Addresses of nodes that are unreachable, have changed, or lead to another node.
 
-use std::io::copy;
-use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::thread;
-
 use blackbox::{Broker, CLUSTER_ID, Target, TestClient, await_that, free_port, target};
 use client::requests;
+use harness::Proxy;
 
 const DIRECTORIES: [&str; 3] =
     ["Zmlyc3QtZGlyZWN0b3J5MA", "b3RoZXItZGlyZWN0b3J5MQ", "dGhpcmQtZGlyZWN0b3J5Mg"];
@@ -15,31 +10,8 @@ const OTHER_CLUSTER: &str = "b3RoZXItY2x1c3Rlci1pZA";
 const WRONG_NODE: &str = "a node keeps rejecting requests";
 
 /// A proxy that imitates a DNS name: a change of target affects only new connections.
-struct Alias {
-    port: u16,
-    target: Arc<AtomicU16>,
-}
-
-impl Alias {
-    fn of(target: u16) -> Self {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, free_port())).expect("a free port");
-        let port = listener.local_addr().expect("a bound socket").port();
-        let target = Arc::new(AtomicU16::new(target));
-        let current = Arc::clone(&target);
-        thread::spawn(move || {
-            for near in listener.incoming().flatten() {
-                let address = (Ipv4Addr::LOCALHOST, current.load(Ordering::SeqCst));
-                let Ok(far) = TcpStream::connect(address) else { continue };
-                let (near, far) = (Arc::new(near), Arc::new(far));
-                for (from, to) in [(Arc::clone(&near), Arc::clone(&far)), (far, near)] {
-                    thread::spawn(move || {
-                        (copy(&mut &*from, &mut &*to), to.shutdown(Shutdown::Both))
-                    });
-                }
-            }
-        });
-        Self { port, target }
-    }
+fn alias(target: u16) -> Proxy {
+    Proxy::start(target).expect("a free port")
 }
 
 /// Formats the voters of a dynamic quorum, which listen on `own` and advertise `advertised`.
@@ -105,7 +77,8 @@ fn a_voters_new_address_is_stored_only_if_it_leads_to_the_voter() {
     assert_eq!(stored_ports(&client), ports);
 
     restart_advertising(&mut nodes[second], ports[second]);
-    ports[first] = Alias::of(ports[first]).port;
+    let alias = alias(ports[first]);
+    ports[first] = alias.port();
     restart_advertising(&mut nodes[first], ports[first]);
     await_that("the new address is stored", || stored_ports(&client) == ports);
 }
@@ -113,7 +86,8 @@ fn a_voters_new_address_is_stored_only_if_it_leads_to_the_voter() {
 #[test]
 fn both_of_two_voters_get_their_new_addresses_stored() {
     let old = [free_port(), free_port()];
-    let new = old.map(|port| Alias::of(port).port);
+    let aliases = old.map(alias);
+    let new = aliases.each_ref().map(Proxy::port);
     let mut nodes = prepare_voters(old, old);
     for (node, port) in nodes.iter_mut().zip(new) {
         advertise(node, port);
@@ -130,15 +104,15 @@ fn a_voter_leaves_the_wrong_node_once_the_name_is_corrected() {
         return;
     }
     let ports = [free_port(), free_port(), free_port()];
-    let aliases = ports.map(Alias::of);
-    let mut nodes = prepare_voters(ports, aliases.each_ref().map(|alias| alias.port));
+    let aliases = ports.map(alias);
+    let mut nodes = prepare_voters(ports, aliases.each_ref().map(Proxy::port));
     nodes[..2].iter_mut().for_each(Broker::launch);
     let client = TestClient::of_controllers(&nodes[..2]);
     let leader = leader_index(&client);
-    aliases[leader].target.store(ports[1 - leader], Ordering::SeqCst);
+    aliases[leader].set_target(ports[1 - leader]);
     nodes[2].launch();
     nodes[2].await_log(WRONG_NODE);
-    aliases[leader].target.store(ports[leader], Ordering::SeqCst);
+    aliases[leader].set_target(ports[leader]);
     await_that("the third voter replicates", || {
         client.describe_quorum().current_voters[2].log_end_offset > 0
     });
@@ -150,9 +124,9 @@ fn a_broker_outlasts_heartbeats_that_reach_another_cluster() {
         return;
     }
     let ports = [free_port(), free_port()];
-    let alias = Alias::of(ports[0]);
-    let listener = format!("CONTROLLER://127.0.0.1:{}", alias.port);
-    let voters = format!("101@127.0.0.1:{}", alias.port);
+    let alias = alias(ports[0]);
+    let listener = format!("CONTROLLER://127.0.0.1:{}", alias.port());
+    let voters = format!("101@127.0.0.1:{}", alias.port());
     let settings = [("advertised.listeners", &*listener), ("controller.quorum.voters", &voters)];
     let [mut own, _other] =
         [(ports[0], CLUSTER_ID), (ports[1], OTHER_CLUSTER)].map(|(port, id)| {
@@ -161,14 +135,14 @@ fn a_broker_outlasts_heartbeats_that_reach_another_cluster() {
             controller.start_and_wait();
             controller
         });
-    let mut broker = Broker::prepare_broker(1, alias.port, &[]);
+    let mut broker = Broker::prepare_broker(1, alias.port(), &[]);
     broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
     broker.start_and_wait();
-    alias.target.store(ports[1], Ordering::SeqCst);
+    alias.set_target(ports[1]);
     own.kill();
     broker.await_log("STALE_BROKER_EPOCH");
     own.start_and_wait();
-    alias.target.store(ports[0], Ordering::SeqCst);
+    alias.set_target(ports[0]);
     broker.await_log("broker heartbeats are accepted again");
 }
 

@@ -98,7 +98,7 @@ fn newer_metadata_version_prevents_startup_and_changes_no_file() {
 }
 
 #[test]
-fn tiered_topic_prevents_startup_and_changes_no_file() {
+fn tiered_topic_without_a_supported_store_prevents_startup_and_changes_no_file() {
     if target() == Target::Kafka {
         return;
     }
@@ -115,7 +115,7 @@ fn tiered_topic_prevents_startup_and_changes_no_file() {
     node.broker.client().create_topic("x-tiered", 1, &[("remote.storage.enable", "true")]);
     node.broker.stop();
     node.assert_rejected("The topic x-tiered has remote.storage.enable=true");
-    Broker::fails_to_start(&node.broker, &settings).says("there is no tiered storage yet");
+    Broker::fails_to_start(&node.broker, &settings).says("NoTier");
 }
 
 /// Consumer groups that Kafka leaves in the middle of a rebalance.

@@ -65,6 +65,7 @@ mod start;
 mod streams_groups;
 mod takeover;
 mod test_client;
+mod tiered;
 mod tls;
 mod topics;
 mod transactions;

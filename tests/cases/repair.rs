@@ -5,8 +5,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use blackbox::{Broker, Running, await_that, corelane};
-use protocol::DeleteRecordsRequest;
-use protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 
 const LOG_STARTS: &str = "log-start-offset-checkpoint";
 const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
@@ -133,8 +131,5 @@ fn write_entries(checkpoint: &Path, entries: &[String]) {
 }
 
 fn delete_records(broker: &Broker, topic: &str, offset: i64) {
-    let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
-    let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions, ..Default::default() }];
-    let request = DeleteRecordsRequest { topics, timeout_ms: 30_000, ..Default::default() };
-    assert_eq!(broker.client().call(&request).topics[0].partitions[0].low_watermark, offset);
+    assert_eq!(broker.client().delete_records(topic, 0, offset), offset);
 }
