@@ -2,6 +2,7 @@
 
 mod acls;
 mod backlog;
+mod balancing;
 mod commands;
 pub mod counts;
 mod groups;

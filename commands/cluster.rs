@@ -1,10 +1,11 @@
 //! `corelane cluster`.
 
 mod config;
+mod decommission;
 mod elect;
-mod placement;
 mod quorum;
 mod reassign;
+mod rebalance;
 mod status;
 
 use clap::{Args, Subcommand};
@@ -12,6 +13,9 @@ use client::Result;
 
 use crate::report::Report;
 use crate::session::{Partition, Session};
+
+const INTERRUPTIONS: &str = "Ctrl-C reverts the running moves and removes the throttles. After any \
+    interruption, repeat the command to continue.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {
@@ -26,6 +30,12 @@ pub(crate) enum Action {
     /// Moves replicas between brokers.
     #[command(subcommand)]
     Reassign(reassign::Action),
+    /// Evens out leaders, replicas and bytes over brokers and log directories.
+    #[command(after_help = INTERRUPTIONS)]
+    Rebalance(rebalance::Rebalance),
+    /// Moves all replicas off brokers, and unregisters them.
+    #[command(after_help = INTERRUPTIONS)]
+    Decommission(decommission::Decommission),
     /// Shows the leader, voters and observers of the metadata quorum.
     Quorum,
 }
@@ -37,6 +47,8 @@ impl Action {
             Self::Config(action) => action.run(session),
             Self::Elect(action) => action.run(session),
             Self::Reassign(action) => action.run(session),
+            Self::Rebalance(action) => action.run(session),
+            Self::Decommission(action) => action.run(session),
             Self::Quorum => quorum::run(session),
         }
     }

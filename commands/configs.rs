@@ -38,7 +38,7 @@ pub(crate) struct Changes {
     pub(crate) dry_run: bool,
     /// Do not ask before a change that can lose records, such as a shorter retention.
     #[arg(short, long)]
-    yes: bool,
+    pub(crate) yes: bool,
 }
 
 impl Changes {

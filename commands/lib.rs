@@ -17,6 +17,7 @@ mod error;
 mod escape;
 mod group;
 mod log_dirs;
+mod moves;
 mod offsets;
 mod parse;
 mod plan;

@@ -14,6 +14,23 @@ pub(crate) fn pair(text: &str) -> Result<Pair, &'static str> {
     }
 }
 
+/// A positive number of bytes, with an optional decimal or binary unit.
+pub(crate) fn bytes(text: &str) -> Result<u64, &'static str> {
+    let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    let factor: u64 = match unit {
+        "" | "B" => 1,
+        "kB" | "KB" => 1_000,
+        "MB" => 1_000_000,
+        "GB" => 1_000_000_000,
+        "KiB" => 1 << 10,
+        "MiB" => 1 << 20,
+        "GiB" => 1 << 30,
+        _ => 0,
+    };
+    let bytes = digits.parse().ok().and_then(|count| factor.checked_mul(count));
+    bytes.filter(|it| *it > 0).ok_or("expected a positive number of bytes, such as 200MB or 1GiB")
+}
+
 /// A separator, in which `\t` is a tab.
 pub(crate) fn separator(text: &str) -> Result<String, &'static str> {
     if text.is_empty() { Err("must not be empty") } else { Ok(text.replace("\\t", "\t")) }
@@ -74,6 +91,14 @@ mod tests {
         assert_eq!(parse("100y"), Some(0));
         for text in ["", "-1", "1767225600", "2026-01-01T00:00:00", "01/02/2026", "2026-02-30"] {
             assert_eq!(parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn sizes_are_positive_and_have_an_unambiguous_unit() {
+        assert_eq!(["7", "2MB", "2MiB"].map(bytes), [Ok(7), Ok(2_000_000), Ok(2 << 20)]);
+        for text in ["", "0", "-1", "MB", "1.5GB", "5Mb", "5M", "99999999999999GiB"] {
+            assert!(bytes(text).is_err(), "{text}");
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod describe;
 mod lifecycle;
+mod replication;
 mod restore;
 mod trim;
 
@@ -19,7 +20,7 @@ pub(crate) enum Action {
     List(describe::List),
     /// Shows a topic's configs, and each partition's replicas, offsets and size.
     Describe(describe::Describe),
-    /// Changes a topic's configs, or adds partitions.
+    /// Changes a topic's configs or replication factor, or adds partitions.
     Alter(lifecycle::Alter),
     /// Deletes topics with all their records.
     Delete(lifecycle::Delete),

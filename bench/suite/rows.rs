@@ -7,7 +7,7 @@ use super::perf::{self, Perf};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
-use super::{acls, backlog, groups, monitoring, native, restart};
+use super::{acls, backlog, balancing, groups, monitoring, native, restart};
 use super::{security, shards, share, soak, sustained, transactions};
 use crate::cluster::Roles::{Broker, Combined};
 use crate::scenario::Bound::{self, AtLeast, AtMost};
@@ -192,6 +192,30 @@ pub(super) const ROWS: &[Row] = &[
     alone("The same: reload", TXN_IDS.column(transactions::RELOAD, "ms"), CORELANE_IDS)
         .named("txn-reload")
         .goal(AtMost(1_000.0)),
+    alone("Planning a rebalance of 200 brokers and 200,000 partitions", PLAN, CORELANE_1)
+        .goal(AtMost(1_000.0)),
+    planned("plan-slice", "The same: longest slice", balancing::SLICE, "ms").goal(AtMost(20.0)),
+    planned(
+        "plan-counts",
+        "The same: spread of leaders and replicas",
+        balancing::COUNT_SPREAD,
+        "partitions",
+    )
+    .goal(AtMost(1.0)),
+    planned("plan-bytes", "The same: bytes, furthest from the mean", balancing::BYTE_SPREAD, "%")
+        .goal(AtMost(10.0)),
+    planned(
+        "plan-copied",
+        "The same: data moved against a lower bound",
+        balancing::COPIED,
+        "times",
+    )
+    .goal(AtMost(1.2)),
+    planned("plan-again", "The same: a second plan", balancing::FURTHER_MOVES, "moves")
+        .goal(AtMost(0.0)),
+    alone("RF 3 during a rebalance: produce p99", REBALANCE, CORELANE_GROWN)
+        .against((REBALANCE.column(balancing::QUIET_P99, "ms"), CORELANE_GROWN), "before it")
+        .goal(AtMost(2.0)),
     alone("`corelane topic list` with 3,000 partitions", CLI_LIST, CORELANE_3).goal(AtMost(50.0)),
     alone("`corelane produce`, a million lines", CLI_PRODUCE, CORELANE_3)
         .against((KCAT_PRODUCE, CORELANE_3), "kcat")
@@ -235,6 +259,7 @@ const KAFKA_RETENTION: Setup =
     Setup { name: "kafka-retention", target: Target::Kafka, ..CORELANE_RETENTION };
 const CORELANE_4: Setup =
     Setup { name: "corelane-4", nodes: &[Combined, Combined, Combined, Broker], ..CORELANE_1 };
+const CORELANE_GROWN: Setup = Setup { name: "corelane-grown", ..CORELANE_4 };
 const CORELANE_PINNED: Setup = Setup { name: "corelane-pinned", pinned: true, ..CORELANE_1 };
 const KAFKA_PINNED: Setup = Setup { name: "kafka-pinned", pinned: true, ..KAFKA_1 };
 const BARE_PINNED: Setup = Setup { name: "bare-pinned", pinned: true, ..BARE };
@@ -322,6 +347,8 @@ const WIDE_PEAK: Load = load("wide-peak", "MB/s", |it| sustained::peak(it, 600))
 const WIDE_TAIL: Load = load("wide-tail", "times", |it| {
     sustained::tail(it, 600, half(it, (WIDE_PEAK, CORELANE_RETENTION))?)
 });
+const PLAN: Load = load("plan", "ms", balancing::plan);
+const REBALANCE: Load = last("rebalance", "ms", balancing::p99);
 const CLI_LIST: Load = last("cli-list", "ms", commands::list);
 const CLI_PRODUCE: Load = load("cli-produce", "ms", |it| commands::produce(it, Tool::Corelane));
 const KCAT_PRODUCE: Load = load("kcat-produce", "ms", |it| commands::produce(it, Tool::Kcat));
@@ -456,6 +483,15 @@ pub(super) fn shard_jobs() -> Vec<Job> {
 
 pub(super) const fn load(name: &'static str, unit: &'static str, run: Run) -> Load {
     Load { name, unit, order: Order::Any, run, column: None }
+}
+
+const fn planned(
+    name: &'static str,
+    title: &'static str,
+    column: &'static str,
+    unit: &'static str,
+) -> Row {
+    alone(title, PLAN.column(column, unit), CORELANE_1).named(name)
 }
 
 const fn last(name: &'static str, unit: &'static str, run: Run) -> Load {

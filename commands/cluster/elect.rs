@@ -2,14 +2,12 @@
 
 use clap::Args;
 use client::Result;
-use protocol::elect_leaders_request::TopicPartitions;
-use protocol::{ElectLeadersRequest, ErrorCode};
 
 use super::Scope;
-use crate::error::{check, fatal};
+use crate::moves;
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row};
-use crate::session::{ByPartition, Partition, Route, Session, by_topic, metadata_request};
+use crate::session::{ByPartition, Session, metadata_request};
 
 #[derive(Debug, Args)]
 pub(crate) struct Elect {
@@ -41,7 +39,8 @@ impl Elect {
             return Ok(plan::unapplied(table));
         }
         let partitions = Vec::from_iter(previous.keys().cloned());
-        let outcomes = plan::in_chunks(&partitions, &mut |chunk| self.elect(session, chunk));
+        let outcomes =
+            plan::in_chunks(&partitions, &mut |chunk| moves::elect(session, chunk, self.unclean));
         // Brokers apply elections in order, so the last one implies the others.
         if let Some((last, _)) = partitions.iter().zip(&outcomes).rfind(|it| it.1.is_ok()) {
             let request = metadata_request(Some(std::slice::from_ref(&last.0)));
@@ -51,37 +50,5 @@ impl Elect {
             });
         }
         Ok(plan::applied(table, "elected", &outcomes))
-    }
-
-    fn elect(
-        &self,
-        session: &mut Session,
-        partitions: &[Partition],
-    ) -> Result<ByPartition<Result<()>>> {
-        let topic =
-            |(topic, partitions)| TopicPartitions { topic, partitions, ..Default::default() };
-        let request = ElectLeadersRequest {
-            election_type: self.unclean.into(),
-            topic_partitions: Some(by_topic(partitions).map(topic).collect()),
-            timeout_ms: session.write_timeout_ms(),
-            ..Default::default()
-        };
-        session.write(Route::Controller, &request, &|response, _| {
-            check(response.error_code, &None)?;
-            let mut results = ByPartition::new();
-            for topic in response.replica_election_results {
-                for it in topic.partition_result {
-                    let result = match it.error_code {
-                        ErrorCode::ELECTION_NOT_NEEDED => Ok(()),
-                        ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE => Err(fatal(
-                            "its first replica is down or out of sync; see `cluster status`",
-                        )),
-                        code => check(code, &it.error_message),
-                    };
-                    results.insert((topic.topic.clone(), it.partition_id), result);
-                }
-            }
-            Ok(results)
-        })
     }
 }

@@ -1,27 +1,23 @@
 //! `cluster reassign`.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
+use balancer::Goals;
+use balancer::execution::{Limits, Task};
 use base::SortedSet;
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use client::Result;
-use protocol::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use protocol::list_partition_reassignments_response::OngoingPartitionReassignment as Ongoing;
-use protocol::{AlterPartitionReassignmentsRequest, ErrorCode, ListPartitionReassignmentsRequest};
 use serde_json::Value;
 
-use super::{Scope, placement};
-use crate::error::{check, fatal};
-use crate::log_dirs;
+use super::Scope;
+use crate::error::fatal;
+use crate::moves::{self, Mover, POLL_INTERVAL_MAX, Snapshot, Targets, ongoing, reassign};
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row, size};
-use crate::session::{ByPartition, Partition, Route, Session, by_topic, label, metadata_request};
+use crate::session::{ByPartition, Partition, Session, label};
 use crate::terminal::{self, Progress};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-type Targets = ByPartition<Vec<i32>>;
+use crate::{log_dirs, parse};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {
@@ -45,7 +41,7 @@ pub(crate) struct Start {
     /// Move all replicas off these brokers, separated by commas.
     #[arg(long, group = "target", value_name = "ID", value_delimiter = ',')]
     drain: Vec<i32>,
-    /// Even out the numbers of replicas and preferred leaders, as after adding a broker.
+    /// Even out preferred leaders, replicas and bytes, as after adding a broker.
     #[arg(long, group = "target")]
     balance: bool,
     /// Change the number of replicas.
@@ -59,6 +55,10 @@ pub(crate) struct Start {
     /// Wait until the replicas have moved. Ctrl-C ends only the waiting.
     #[arg(short, long)]
     wait: bool,
+    /// Move a few partitions at a time, at this many bytes per second and broker, such as 50MiB.
+    /// Waits, and removes the throttle. Ctrl-C cancels the moves.
+    #[arg(long, value_name = "RATE", value_parser = parse::bytes)]
+    throttle: Option<u64>,
     #[command(flatten)]
     confirmation: Confirmation,
 }
@@ -119,15 +119,23 @@ impl Start {
         if !self.confirmation.approves(&table, &action)? {
             return Ok(plan::unapplied(table));
         }
+        if let Some(rate) = self.throttle {
+            return Ok(plan::applied(
+                table,
+                "completed",
+                &move_throttled(session, &targets, rate)?,
+            ));
+        }
         let partitions = Vec::from_iter(targets.keys().cloned());
-        let outcomes = plan::in_chunks(&partitions, &mut |chunk| alter(session, chunk, &targets));
+        let outcomes =
+            plan::in_chunks(&partitions, &mut |chunk| reassign(session, chunk, &targets, true));
         if self.wait && outcomes.iter().all(Result::is_ok) {
             return Ok(plan::applied(table, "completed", &await_completion(session, &targets)?));
         }
         Ok(plan::applied(table, "started", &outcomes))
     }
 
-    fn plan(&self, session: &Session, selected: Vec<Partition>) -> Result<Targets> {
+    fn plan(&self, session: &mut Session, selected: Vec<Partition>) -> Result<Targets> {
         if !self.replicas.is_empty() {
             return Ok(selected.into_iter().map(|it| (it, self.replicas.clone())).collect());
         }
@@ -144,17 +152,54 @@ impl Start {
                 "broker {id} is not running and has none of these replicas"
             )));
         }
-        let eligible = metadata.brokers.iter().filter(|(id, _)| !self.drain.contains(id));
-        let racks = eligible.map(|(id, broker)| (*id, broker.rack.clone())).collect();
-        let widest = selected.iter().zip(&replicas).max_by_key(|it| it.1.len());
-        let topic = widest.map(|(partition, _)| partition.0.clone()).unwrap_or_default();
-        placement::place(&mut replicas, &racks, self.replication_factor.map(usize::from))
-            .map_err(|error| error.context(format!("topic {topic:?}")))?;
-        if self.balance {
-            placement::balance(&mut replicas, &racks);
+        let snapshot = Snapshot::take(session)?;
+        let mut cluster = snapshot.model(session);
+        for topic in &mut cluster.topics {
+            let name = protocol::Str::from(&*topic.name);
+            topic
+                .partitions
+                .retain(|it| selected.binary_search(&(name.clone(), it.index.0)).is_ok());
+            topic.replication_factor = self.replication_factor.map(usize::from);
         }
-        Ok(selected.into_iter().zip(replicas).collect())
+        // Unlike `rebalance` and `decommission`, this refuses only what is impossible.
+        let goals = Goals {
+            drain: moves::nodes(&self.drain),
+            balance: self.balance,
+            disk_percent_max: 100,
+            ..Goals::default()
+        };
+        let proposal = snapshot.plan(cluster.clone(), goals.clone()).or_else(|refusal| {
+            let proposal = snapshot.plan(cluster, Goals { may_merge_racks: true, ..goals });
+            proposal.inspect(|_| terminal::note(&format!("Warning: {refusal}")))
+        })?;
+        let changed =
+            proposal.tasks.iter().map(|it| (moves::key(&it.partition), moves::ids(&it.to)));
+        let mut targets = Targets::from_iter(selected.into_iter().zip(replicas));
+        targets.retain(|partition, _| snapshot.moving.contains_key(partition));
+        targets.extend(changed);
+        Ok(targets)
     }
+}
+
+/// Returns an outcome for each target.
+fn move_throttled(session: &mut Session, targets: &Targets, rate: u64) -> Result<Vec<Result<()>>> {
+    let mut tasks = Vec::new();
+    for (it, to) in targets.iter() {
+        let from = moves::nodes(&session.metadata.partition(&it.0, it.1)?.replica_nodes);
+        let (partition, to) = (moves::name(it), moves::nodes(to));
+        tasks.push(Task { partition, from, to, directories: Vec::new(), bytes: 0 });
+    }
+    let limits = Limits { bytes_per_second: rate, ..Limits::default() };
+    let (mut mover, snapshot) = Mover::recover(session, limits)?;
+    // A move would wait for such a broker without end.
+    let is_down = |id: &base::NodeId| !snapshot.metadata.brokers.contains_key(&id.0);
+    if let Some(id) = tasks.iter().flat_map(Task::added).find(is_down) {
+        return Err(fatal(format!("broker {id} is not running")));
+    }
+    tasks.iter_mut().for_each(|it| it.bytes = snapshot.size(&moves::key(&it.partition)));
+    mover.submit(tasks);
+    mover.run(session)?;
+    Ok(targets.keys().map(|it| mover.outcome(&moves::name(it))).collect())
 }
 
 impl Cancel {
@@ -167,22 +212,12 @@ impl Cancel {
         if !self.confirmation.approves(&table, &action)? {
             return Ok(plan::unapplied(table));
         }
-        let outcomes = plan::in_chunks(&partitions, &mut |it| alter(session, it, &Targets::new()));
-        Ok(plan::applied(table, "cancelled", &outcomes))
+        let outcomes =
+            plan::in_chunks(&partitions, &mut |it| reassign(session, it, &Targets::new(), true));
+        let mut report = plan::applied(table, "cancelled", &outcomes);
+        Mover::clean_up(session).unwrap_or_else(|error| report.fail(error));
+        Ok(report)
     }
-}
-
-pub(super) fn ongoing(session: &mut Session) -> Result<ByPartition<Ongoing>> {
-    session.query(Route::Controller, &ListPartitionReassignmentsRequest::default(), &|response| {
-        check(response.error_code, &response.error_message)?;
-        let mut moving = ByPartition::new();
-        for topic in response.topics {
-            for it in topic.partitions {
-                moving.insert((topic.name.clone(), it.partition_index), it);
-            }
-        }
-        Ok(moving)
-    })
 }
 
 fn table(session: &mut Session, moving: &ByPartition<Ongoing>) -> Table {
@@ -208,38 +243,6 @@ fn remaining_bytes(session: &mut Session, moving: &ByPartition<Ongoing>) -> Vec<
     remaining.collect()
 }
 
-/// Cancels the reassignment of a partition without a target.
-fn alter(
-    session: &mut Session,
-    partitions: &[Partition],
-    targets: &Targets,
-) -> Result<ByPartition<Result<()>>> {
-    let topics = by_topic(partitions).map(|(name, indexes)| {
-        let partitions = indexes.into_iter().map(|partition_index| ReassignablePartition {
-            partition_index,
-            replicas: targets.get(&(name.clone(), partition_index)).cloned(),
-            ..Default::default()
-        });
-        ReassignableTopic { partitions: partitions.collect(), name, ..Default::default() }
-    });
-    let (topics, timeout_ms) = (topics.collect(), session.write_timeout_ms());
-    let request = AlterPartitionReassignmentsRequest { topics, timeout_ms, ..Default::default() };
-    session.write(Route::Controller, &request, &|response, is_repeated| {
-        check(response.error_code, &response.error_message)?;
-        let mut results = ByPartition::new();
-        for topic in response.responses {
-            for it in topic.partitions {
-                let result = match it.error_code {
-                    ErrorCode::NO_REASSIGNMENT_IN_PROGRESS if is_repeated => Ok(()),
-                    code => check(code, &it.error_message),
-                };
-                results.insert((topic.name.clone(), it.partition_index), result);
-            }
-        }
-        Ok(results)
-    })
-}
-
 /// Has no deadline, because copying can take days.
 fn await_completion(session: &mut Session, targets: &Targets) -> Result<Vec<Result<()>>> {
     let mut progress = Progress::new(true);
@@ -252,16 +255,9 @@ fn await_completion(session: &mut Session, targets: &Targets) -> Result<Vec<Resu
         let bytes = size(remaining_bytes(session, &moving).iter().flatten().sum::<i64>() as u64);
         let (done, all) = (targets.len() - moving.len(), targets.len());
         progress.update(format_args!("Moved {done} of {all} partitions, {bytes} left to copy"));
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL_MAX);
     }
-    session.await_propagation(&metadata_request(None), &|response| {
-        response.topics.iter().all(|topic| {
-            topic.partitions.iter().all(|it| {
-                let partition = (topic.name.clone().unwrap_or_default(), it.partition_index);
-                targets.get(&partition).is_none_or(|target| *target == it.replica_nodes)
-            })
-        })
-    });
+    moves::await_replicas(session, targets);
     session.refresh(None)?;
     let outcomes = targets.iter().map(|(it, target)| {
         match session.metadata.partition(&it.0, it.1)?.replica_nodes == *target {

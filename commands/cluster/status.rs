@@ -1,16 +1,15 @@
 //! `cluster status`.
 
 use base::{CompactSort, SortedMap, SortedSet};
-use client::{Result, join_address};
+use client::Result;
 use protocol::describe_log_dirs_response::DescribeLogDirsResult;
 use protocol::metadata_response::MetadataResponsePartition;
-use protocol::{DescribeClusterRequest, Str};
 
 use super::quorum::Quorum;
-use super::reassign;
-use crate::error::{check, is_denied, is_unsupported};
+use crate::error::{is_denied, is_unsupported};
+use crate::moves::{ongoing, registered_brokers};
 use crate::report::{Report, Table, counted, row};
-use crate::session::{ByPartition, Route, Session};
+use crate::session::{ByPartition, Session};
 use crate::{configs, log_dirs};
 
 /// A voter that has not caught up for longer counts as down.
@@ -50,8 +49,7 @@ pub(super) fn run(session: &mut Session) -> Result<Report> {
     session.accept_partial_results();
     let mut problems = Problems::new();
     let controller = examine_quorum(session, &mut problems)?;
-    let moving =
-        if controller.is_some() { reassign::ongoing(session)? } else { ByPartition::new() };
+    let moving = if controller.is_some() { ongoing(session)? } else { ByPartition::new() };
     let (brokers, reachable) = examine_brokers(session, &mut problems)?;
     let topics = Vec::from_iter(session.metadata.topics.iter().filter_map(|(name, topic)| {
         let mut partitions = topic.partitions.iter();
@@ -198,19 +196,6 @@ fn examine_brokers(
         ]);
     }
     Ok((table, reachable))
-}
-
-/// Addresses and racks. Clusters before Kafka 4.0 cannot list their fenced brokers.
-fn registered_brokers(session: &mut Session) -> SortedMap<i32, (String, Option<Str>)> {
-    let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-    let all =
-        session.query(Route::Any, &request, &|it| check(it.error_code, &None).map(|()| it.brokers));
-    let all = all.iter().flatten().map(|it| (it.broker_id, &it.host, it.port, &it.rack));
-    let live =
-        session.metadata.brokers.values().map(|it| (it.node_id, &it.host, it.port, &it.rack));
-    all.chain(live)
-        .map(|(id, host, port, rack)| (id, (join_address(host, port), rack.clone())))
-        .collect()
 }
 
 /// The bytes of all replicas, and the free bytes of the fullest directory.

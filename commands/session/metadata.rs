@@ -14,7 +14,7 @@ use crate::report::counted;
 pub(crate) type Partition = (Str, i32);
 pub(crate) type ByPartition<T> = SortedMap<Partition, T>;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Metadata {
     pub(crate) cluster_id: Option<Str>,
     /// The unfenced brokers.

@@ -7,8 +7,10 @@ use protocol::create_partitions_request::CreatePartitionsTopic;
 use protocol::{CreatePartitionsRequest, DeleteTopicsRequest, ErrorCode, Str};
 
 use super::describe::replication_factor;
+use super::replication;
 use crate::configs::Changes;
 use crate::error::{check, fatal, has_code, single};
+use crate::moves::Pace;
 use crate::parse::{self, Pair};
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row};
@@ -38,16 +40,21 @@ pub(crate) struct Create {
 }
 
 #[derive(Debug, Args)]
-#[command(group = ArgGroup::new("change").args(["partitions", "set", "delete"])
-    .required(true).multiple(true))]
+#[command(group = ArgGroup::new("change")
+    .args(["partitions", "replication_factor", "set", "delete"]).required(true).multiple(true))]
 pub(crate) struct Alter {
     /// The topic.
     topic: String,
     /// Raise the number of partitions to this. Keys then map to other partitions.
     #[arg(short, long, value_name = "COUNT", value_parser = value_parser!(i32).range(1..))]
     partitions: Option<i32>,
+    /// Add or remove replicas of each partition, and wait for that. Removing asks first.
+    #[arg(short, long, value_name = "COUNT", value_parser = value_parser!(u16).range(1..))]
+    replication_factor: Option<u16>,
     #[command(flatten)]
     changes: Changes,
+    #[command(flatten, next_help_heading = "Options of --replication-factor")]
+    pace: Pace,
 }
 
 #[derive(Debug, Args)]
@@ -129,14 +136,31 @@ impl Alter {
         if let Some(count) = count {
             self.add_partitions(session, count, true).map_err(context)?;
         }
+        let confirmation = Confirmation { dry_run: self.changes.dry_run, yes: self.changes.yes };
+        let replication = self.replication_factor.map(|factor| {
+            replication::Change::plan(session, &self.topic, factor.into(), self.pace, confirmation)
+        });
+        let replication = replication.transpose().map_err(context)?;
         let resource = ConfigResource::Topic(&self.topic);
         let mut table = self.changes.apply(session, resource).map_err(context)?;
         let mut outcomes = vec![Ok(()); table.len()];
+        let factors = replication.as_ref().and_then(|it| it.previous).zip(self.replication_factor);
+        if let Some((previous, new)) = factors {
+            table.push(row!["replication_factor", previous.to_string(), new.to_string()]);
+        }
         if let Some(count) = count {
             table.push(row!["partitions", current.to_string(), count.to_string()]);
         }
         if self.changes.dry_run {
             return Ok(plan::unapplied(table));
+        }
+        // New partitions take the replication factor of the existing ones.
+        match replication.map_or(Ok(()), |it| it.apply(session)).map_err(context) {
+            Err(error) if factors.is_some() => {
+                outcomes.resize(table.len(), Err(error));
+                return Ok(plan::applied(table, "altered", &outcomes));
+            }
+            result => outcomes.extend(factors.and(Some(Ok(result?)))),
         }
         outcomes.extend(count.map(|it| self.add_partitions(session, it, false).map_err(context)));
         Ok(plan::applied(table, "altered", &outcomes))
@@ -181,7 +205,7 @@ impl Delete {
         let mut table = Table::new("topics", "topic partitions");
         for name in &names {
             let topic = session.metadata.topic(name)?;
-            if topic.is_internal && !self.internal {
+            if (topic.is_internal || &**name == tiering::METADATA_TOPIC) && !self.internal {
                 return Err(fatal(format!(
                     "topic {name:?} holds coordinator state; --internal deletes it anyway"
                 )));

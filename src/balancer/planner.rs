@@ -109,17 +109,16 @@ impl Planner {
     }
 
     fn start_round(&mut self) {
-        let layout = &self.layout;
         self.passes = vec![
             Box::<Racks>::default(),
             Box::<Counts>::default(),
-            Box::new(Exchanges::new(Measure::Bytes, self.rounds == 0, layout)),
+            Box::new(Exchanges::new(Measure::Bytes, self.rounds == 0)),
             Box::<Leaders>::default(),
-            Box::new(Exchanges::new(Measure::Leaders, false, layout)),
+            Box::new(Exchanges::new(Measure::Leaders, false)),
             Box::<Directories>::default(),
         ];
         self.passes.reverse();
-        self.changes_before_round = Some(layout.changes);
+        self.changes_before_round = Some(self.layout.changes);
         self.rounds += 1;
     }
 }

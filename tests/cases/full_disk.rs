@@ -67,7 +67,7 @@ pub(crate) fn run(seed: u64, duration: Duration, report: fn(&str)) {
     let perf = perf.finish().ok();
     let summary = perf.stdout.lines().last().unwrap_or_default();
     assert!(summary.starts_with(&format!("{perf_records} records sent")), "{perf}");
-    nodes.check_perf_records(perf_records);
+    check_perf_records(PERF_TOPIC, &nodes.leader_ports(PERF_TOPIC), perf_records);
     load.check(&nodes.leader_ports(CHECKED_TOPIC));
     for topic in TOPICS {
         for partition in 0..PARTITIONS {
@@ -80,6 +80,23 @@ pub(crate) fn run(seed: u64, duration: Duration, report: fn(&str)) {
         load.acknowledged(),
         load.longest_pause().as_millis(),
     ));
+}
+
+/// Checks the numbers of `--payload-monotonic`. `leaders` are ports, by partition.
+pub(crate) fn check_perf_records(topic: &str, leaders: &[u16], count: u64) {
+    let mut numbers = Vec::new();
+    for (partition, port) in (0..).zip(leaders) {
+        let records = NodeClient::new(*port).read_all(topic, partition);
+        let number = |value: &[u8]| str::from_utf8(value).ok()?.parse::<u64>().ok();
+        let found = records.iter().map(|record| number(&record.value).expect("a number"));
+        let found = Vec::from_iter(found);
+        assert!(found.is_sorted(), "partition {partition} is out of order");
+        numbers.extend(found);
+    }
+    numbers.sort_unstable();
+    let wrong = (0..).zip(&numbers).find(|(expected, found)| expected != *found);
+    assert_eq!(wrong, None, "a record is lost or duplicated");
+    assert_eq!(numbers.len() as u64, count);
 }
 
 /// Combined nodes, each on a disk of its own.
@@ -167,22 +184,6 @@ impl Nodes {
             self.partitions(&NODES).iter().all(|it| it.leader == it.replicas[0])
         });
         returned
-    }
-
-    fn check_perf_records(&mut self, count: u64) {
-        let mut numbers = Vec::new();
-        for (partition, port) in (0..).zip(self.leader_ports(PERF_TOPIC)) {
-            let records = NodeClient::new(port).read_all(PERF_TOPIC, partition);
-            let number = |value: &[u8]| str::from_utf8(value).ok()?.parse::<u64>().ok();
-            let found = records.iter().map(|record| number(&record.value).expect("a number"));
-            let found = Vec::from_iter(found);
-            assert!(found.is_sorted(), "partition {partition} is out of order");
-            numbers.extend(found);
-        }
-        numbers.sort_unstable();
-        let wrong = (0..).zip(&numbers).find(|(expected, found)| expected != *found);
-        assert_eq!(wrong, None, "a record is lost or duplicated");
-        assert_eq!(numbers.len() as u64, count);
     }
 
     fn await_progress(&mut self) {

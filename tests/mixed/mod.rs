@@ -106,6 +106,15 @@ impl MixedCluster {
         self.settle();
     }
 
+    /// Shuts down brokers that are already unregistered.
+    pub fn retire_brokers(&mut self, ids: &[i32]) {
+        for &id in ids {
+            self.node(id).stop();
+            self.nodes.remove_broker(id);
+        }
+        self.request("progress");
+    }
+
     /// Waits until every replica and voter has caught up, the preferred replicas lead, an admin
     /// client's changes take effect, and every client has made progress.
     pub fn settle(&mut self) {

@@ -8,6 +8,7 @@ image:
   pullSecrets: []
 
 # Every node is a broker. Its id is the index of its pod.
+# Run `corelane cluster decommission` before lowering this (docs/scaling.md).
 replicas: 3
 # How many of the nodes, counted from the first, are also controllers. Fixed after the first install.
 controllers: 3

@@ -4,7 +4,7 @@ use super::Pass;
 use super::layout::{Layout, Slot, rotated};
 use super::pairs::{Pairs, Reach};
 
-/// A move is the best of this many possible ones.
+/// A move is chosen among this many replicas, unless none of them may move.
 const SAMPLE_REPLICAS: usize = 16;
 
 #[derive(Debug, Default)]
@@ -37,15 +37,20 @@ impl Counts {
     fn level(&mut self, layout: &mut Layout, topic: Option<usize>) -> Option<()> {
         topic.inspect(|topic| layout.focus(*topic));
         let seed = layout.random.next_u64();
+        let count = |node: usize| match topic {
+            Some(_) => layout.topic_counts[node],
+            None => layout.nodes[node].held.len(),
+        };
+        // One number compares much faster than a tuple.
         let key = |node: usize| {
             let it = &layout.nodes[node];
-            (topic.map_or(it.held.len(), |_| layout.topic_counts[node]), it.held.len(), it.bytes)
+            (count(node) as u128) << 96 | (it.held.len() as u128) << 64 | it.bytes as u128
         };
         let mut pairs = self.pairs.take().unwrap_or_else(|| {
-            Pairs::new(layout.open.iter().copied().filter(|node| key(*node).0 > 1).collect())
+            Pairs::new(layout.open.iter().copied().filter(|node| count(*node) > 1).collect())
         });
         let from = pairs.subject(layout, key)?;
-        match pairs.partner(key).filter(|to| key(*to).0 + 1 < key(from).0) {
+        match pairs.partner(layout, key).filter(|to| count(*to) + 1 < count(from)) {
             None if pairs.failures() == 0 => return None,
             None => pairs.give_up(),
             Some(to) => match self.choose(layout, topic, from, to, seed) {
@@ -74,21 +79,31 @@ impl Counts {
         let wants_leader = source.leaders * target.held.len() >= target.leaders * source.held.len();
         let held = if layout.goals.balance || layout.has_shrunk { &source.held[..] } else { &[] };
         let mut reach = Reach::Nowhere;
-        let best = [&source.arrived[..], held].into_iter().find_map(|parts| {
+        let misfit =
+            |part: usize| (layout.parts[part].size - wanted_size).abs() / (wanted_size / 8 + 1);
+        for parts in [&source.arrived[..], held] {
             let parts = topic.map_or(parts, |topic| layout.of_topic(parts, topic));
-            let possible = rotated(parts, seed).filter_map(|part| {
-                let own = Reach::of(layout, part, from, to);
-                reach = reach.max(own);
-                let slot = (own == Reach::Rack).then(|| layout.landing(part, from, to))??;
-                (topic.is_some() || layout.is_spare(part, from, to)).then_some((part, slot))
-            });
-            possible.take(SAMPLE_REPLICAS).min_by_key(|&(part, _)| {
-                let misfit = (layout.parts[part].size - wanted_size).abs() / (wanted_size / 8 + 1);
-                let is_leader = layout.leader(part) == from;
-                (layout.copies(part, from, to), misfit, is_leader != wants_leader)
-            })
-        });
-        best.ok_or(reach)
+            let mut rest = rotated(parts, seed).map(|part| (misfit(part), part));
+            for _ in 0..parts.len().div_ceil(SAMPLE_REPLICAS) {
+                // Checking the rules misses the cache, so it starts with the best sizes.
+                let mut sample = Vec::from_iter(rest.by_ref().take(SAMPLE_REPLICAS));
+                sample.sort_by_key(|it| it.0);
+                layout.charge(sample.len());
+                let possible = sample.into_iter().filter_map(|(misfit, part)| {
+                    let own = Reach::of(layout, part, from, to);
+                    reach = reach.max(own);
+                    let slot = (own == Reach::Rack).then(|| layout.landing(part, from, to))??;
+                    let is_leader = layout.leader(part) == from;
+                    let cost = (layout.copies(part, from, to), misfit, is_leader != wants_leader);
+                    (topic.is_some() || layout.is_spare(part, from, to))
+                        .then_some((cost, part, slot))
+                });
+                if let Some((_, part, slot)) = possible.take(2).min_by_key(|it| it.0) {
+                    return Ok((part, slot));
+                }
+            }
+        }
+        Err(reach)
     }
 
     /// The smallest size with which both brokers' remaining moves end well within the tolerance.

@@ -23,6 +23,8 @@ pub(super) struct Exchanges {
     measure: Measure,
     is_first_round: bool,
     mean_bytes: i64,
+    /// The brokers that take part, once the pass has begun.
+    members: Option<Vec<usize>>,
     pairs: Pairs,
     /// The part of the current pair's replicas to try next, and how far the earlier parts got.
     window: usize,
@@ -50,14 +52,26 @@ struct Offer {
 }
 
 impl Exchanges {
-    pub(super) fn new(measure: Measure, is_first_round: bool, layout: &Layout) -> Self {
-        let is_wanted = match measure {
-            Measure::Bytes => layout.goals.balance_bytes,
-            Measure::Leaders => layout.goals.balance,
-        };
-        let pairs = Pairs::new(if is_wanted { layout.open.clone() } else { Vec::new() });
-        let mean_bytes = layout.mean(|it| it.bytes);
-        Self { measure, is_first_round, mean_bytes, pairs, window: 0, reach: Reach::Nowhere }
+    pub(super) fn new(measure: Measure, is_first_round: bool) -> Self {
+        let (pairs, reach) = (Pairs::default(), Reach::Nowhere);
+        Self { measure, is_first_round, mean_bytes: 0, members: None, pairs, window: 0, reach }
+    }
+
+    fn begin(&mut self, layout: &Layout) -> Option<()> {
+        let is_bytes = self.measure == Measure::Bytes;
+        (if is_bytes { layout.goals.balance_bytes } else { layout.goals.balance }).then_some(())?;
+        // A broker with one replica above the limit cannot become even, and would distort the mean.
+        let mean = layout.mean(|it| it.bytes);
+        let limit = mean + layout.tolerance(mean);
+        let mut huge = vec![0; layout.nodes.len()];
+        for (_, part) in layout.largest.iter().map(|it| it.0).filter(|it| it.0 > limit) {
+            layout.replicas(part).iter().for_each(|it| huge[it.node] += usize::from(is_bytes));
+        }
+        let members = Vec::from_iter(layout.open.iter().copied().filter(|node| huge[*node] != 1));
+        let bytes: i64 = members.iter().map(|node| layout.nodes[*node].bytes).sum();
+        self.mean_bytes = bytes.checked_div(members.len() as i64)?;
+        (self.pairs, self.members) = (Pairs::new(members.clone()), Some(members));
+        Some(())
     }
 
     fn try_pair(&mut self, layout: &mut Layout, subject: usize, partner: usize, is_heavy: bool) {
@@ -89,6 +103,9 @@ impl Exchanges {
 
 impl Pass for Exchanges {
     fn step(&mut self, layout: &mut Layout) -> Option<()> {
+        if self.members.is_none() {
+            self.begin(layout)?;
+        }
         let (measure, mean) = (self.measure, self.mean_bytes);
         let tolerance = if measure == Measure::Bytes { layout.tolerance(mean) } else { 1 };
         let excess = |node: usize| match measure {
@@ -98,7 +115,10 @@ impl Pass for Exchanges {
         let subject = self.pairs.subject(layout, |node| excess(node).abs());
         let subject = subject.filter(|node| excess(*node).abs() > tolerance)?;
         let gap = |node: usize| (excess(subject) - excess(node)) * excess(subject).signum();
-        let partner = self.pairs.partner(|node| -gap(node)).filter(|it| gap(*it) > tolerance);
+        let members = self.members.as_ref()?;
+        let gap = |node: usize| if members.binary_search(&node).is_ok() { gap(node) } else { 0 };
+        let partner =
+            self.pairs.partner(layout, |node| -gap(node)).filter(|it| gap(*it) > tolerance);
         match partner.filter(|_| self.pairs.failures() < PARTNERS_MAX) {
             Some(partner) => {
                 let is_heavy = excess(subject) > 0;
@@ -119,6 +139,7 @@ fn offers(
     windows: usize,
 ) -> (Vec<(Option<usize>, Offer)>, Reach) {
     let (mut offers, mut reach) = (Vec::new(), Reach::Nowhere);
+    let (mut topic, mut is_spare) = (None, false);
     for &part in layout.window(from, window, windows) {
         let own = Reach::of(layout, part, from, to);
         reach = reach.max(own);
@@ -127,7 +148,10 @@ fn offers(
             let is_leader = layout.leader(part) == from;
             let offer = Offer { is_leader, copies, size: it.size, part };
             offers.extend((layout.topics[it.topic].1.len() > 1).then_some((Some(it.topic), offer)));
-            offers.extend(layout.is_spare(part, from, to).then_some((None, offer)));
+            if topic.replace(it.topic) != Some(it.topic) {
+                is_spare = layout.is_spare(part, from, to);
+            }
+            offers.extend(is_spare.then_some((None, offer)));
         }
     }
     layout.charge(4 * offers.len());
@@ -138,7 +162,14 @@ impl Trade {
     /// Makes the most efficient swaps.
     fn run(mut self, layout: &mut Layout, gives: &[(Option<usize>, Offer)]) {
         self.returns.sort_unstable();
-        let rated = gives.iter().filter_map(|it| Some((self.best(layout, it.0, it.1)?.0, it)));
+        // The largest replicas shift bytes most efficiently, and those that move anyway are free.
+        let mut gives = Vec::from_iter(gives);
+        if self.measure == Measure::Bytes {
+            gives.sort_by_key(|it| -it.1.size);
+            let smaller = gives.split_off(gives.len().min(SWAPS_PER_STEP_MAX));
+            gives.extend(smaller.into_iter().filter(|it| it.1.copies < 1).take(SWAPS_PER_STEP_MAX));
+        }
+        let rated = gives.into_iter().filter_map(|it| Some((self.best(layout, it.0, it.1)?.0, it)));
         let mut rated = Vec::from_iter(rated);
         rated.sort_by(|a, b| b.0.total_cmp(&a.0).then(b.1.1.size.cmp(&a.1.1.size)));
         let floor = rated.first().map_or(0.0, |it| it.0.min(1.0) * EFFICIENCY_MIN);

@@ -1,5 +1,6 @@
 //! Loads a cluster into the layout, and frees it on the way.
 
+use std::cmp::Reverse;
 use std::vec::IntoIter;
 
 use base::{Map, NodeId, SortedMap, SortedSet};
@@ -76,6 +77,11 @@ impl Input {
         layout.topics[topic].1.end = part + 1;
         if !partition.is_pinned && (must_change || wanted != width) {
             layout.required.entry(size.max(1).ilog2() / 2).or_default().push((part, wanted));
+        }
+        if layout.largest.len() < layout.open.len() {
+            layout.largest.push(Reverse((size, part)));
+        } else if let Some(mut least) = layout.largest.peek_mut().filter(|it| it.0.0 < size) {
+            *least = Reverse((size, part));
         }
         layout.charge(3 * capacity);
     }

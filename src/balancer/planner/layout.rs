@@ -3,6 +3,8 @@
 //! Brokers, racks, disks, topics and partitions are indexes into flat tables.
 
 use std::cell::Cell;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -28,6 +30,8 @@ pub(super) struct Layout {
     pub(super) origins: Vec<Slot>,
     /// The partitions that must change, with their replication factors, by order of magnitude.
     pub(super) required: SortedMap<u32, Vec<(usize, usize)>>,
+    /// The largest partitions with their sizes, as many as there are open brokers.
+    pub(super) largest: BinaryHeap<Reverse<(i64, usize)>>,
     /// Each broker's replicas of the topic in [focus](Self::focus).
     pub(super) topic_counts: Vec<usize>,
     focused: Option<usize>,
@@ -114,6 +118,7 @@ impl Layout {
             slots: Vec::new(),
             origins: Vec::new(),
             required: SortedMap::new(),
+            largest: BinaryHeap::new(),
             topic_counts: Vec::new(),
             focused: None,
             has_shrunk: false,

@@ -1,5 +1,7 @@
 //! Walks through pairs of brokers: the most uneven one, with each partner until one helps.
 
+use base::Map;
+
 use super::layout::Layout;
 
 #[derive(Debug, Default)]
@@ -7,9 +9,9 @@ pub(super) struct Pairs {
     /// The brokers that may yet find a partner.
     pending: Vec<usize>,
     subject: Option<usize>,
-    /// The partners that the subject has not tried.
-    partners: Vec<usize>,
-    failures: usize,
+    /// For each subject that has failed, how often, and the partners that remain. A failure costs
+    /// a visit of all its replicas, so only the next round repeats it.
+    failed: Map<usize, (usize, Vec<usize>)>,
 }
 
 /// How far the subject's replicas got towards a partner. Less rules out more partners.
@@ -46,19 +48,22 @@ impl Pairs {
         layout.charge(layout.open.len() / 8);
         if self.subject.is_none() {
             self.subject = self.pending.iter().copied().max_by_key(|node| key(*node));
-            self.partners.clone_from(&layout.open);
-            self.failures = 0;
         }
         self.subject
     }
 
     /// The untried partner with the smallest key.
-    pub(super) fn partner<K: Ord>(&self, key: impl Fn(usize) -> K) -> Option<usize> {
-        self.partners.iter().copied().min_by_key(|node| key(*node))
+    pub(super) fn partner<K: Ord>(
+        &self,
+        layout: &Layout,
+        key: impl Fn(usize) -> K,
+    ) -> Option<usize> {
+        let partners = self.failed.get(&self.subject?).map_or(&layout.open, |it| &it.1);
+        partners.iter().copied().min_by_key(|node| key(*node))
     }
 
     pub(super) fn failures(&self) -> usize {
-        self.failures
+        self.subject.and_then(|it| self.failed.get(&it)).map_or(0, |it| it.0)
     }
 
     pub(super) fn succeed(&mut self) {
@@ -66,8 +71,11 @@ impl Pairs {
     }
 
     pub(super) fn fail(&mut self, layout: &Layout, partner: usize, reach: Reach) {
-        self.failures += 1;
-        self.partners.retain(|node| match reach {
+        let subject = self.subject.expect("a partner has a subject");
+        let (failures, partners) =
+            self.failed.entry(subject).or_insert_with(|| (0, layout.open.clone()));
+        *failures += 1;
+        partners.retain(|node| match reach {
             Reach::Nowhere => false,
             Reach::OtherRacks => layout.nodes[*node].rack != layout.nodes[partner].rack,
             Reach::Rack => *node != partner,

@@ -1,4 +1,4 @@
-//! Three nodes, and assertions on the commands that run against them.
+//! A cluster, and assertions on the commands that run against it.
 
 use std::process::Command;
 
@@ -42,7 +42,11 @@ pub(super) struct Fixture {
 
 impl Fixture {
     pub(super) fn plain() -> Self {
-        Self::new(Cluster::start_combined(3, SETTINGS), Certificates::generate(), "", target())
+        Self::of(Cluster::start_combined(3, SETTINGS), target())
+    }
+
+    pub(super) fn of(cluster: Cluster, program: Target) -> Self {
+        Self::new(cluster, Certificates::generate(), "", program)
     }
 
     pub(super) fn secured(program: Target) -> Self {
@@ -69,9 +73,10 @@ impl Fixture {
         let client = TestClient::new(addresses.to_vec()).with_properties(&pairs);
         let (bootstrap, config) =
             (addresses.join(","), files.write("admin.properties", properties));
+        let brokers = cluster.ids().len() - cluster.controllers().len();
         let fixture =
             Self { cluster, client, files, bootstrap, config, is_kafka: program == Target::Kafka };
-        fixture.await_rows("cluster status", "brokers", "{state}", &["up"; 3]);
+        fixture.await_rows("cluster status", "brokers", "{state}", &vec!["up"; brokers]);
         fixture
     }
 

@@ -7,6 +7,8 @@ mod fixture;
 mod groups;
 mod help;
 mod records;
+mod scaling;
+mod scaling_campaign;
 mod security;
 mod topics;
 mod transactions;
@@ -27,6 +29,11 @@ fn every_command_works_with_tls_sasl_and_acls() {
     security::permissions(&fixture);
 }
 
+#[test]
+fn a_cluster_grows_and_shrinks_despite_interruptions() {
+    scaling::grow_and_shrink(&mut scaling::start(target()));
+}
+
 mod campaign {
     use super::*;
 
@@ -36,6 +43,12 @@ mod campaign {
         let fixture = Fixture::secured(Target::Kafka);
         run_scenarios(&fixture);
         security::permissions(&fixture);
+    }
+
+    #[test]
+    #[ignore = "a campaign"]
+    fn commands_that_scale() {
+        scaling::grow_and_shrink(&mut scaling::start(Target::Kafka));
     }
 }
 

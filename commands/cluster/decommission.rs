@@ -1,0 +1,198 @@
+//! `cluster decommission`: cordons, drains, verifies and unregisters. Each stage starts from the
+//! cluster's state, so repeating the command resumes it.
+
+use balancer::Goals;
+use clap::{Args, value_parser};
+use client::{ConfigResource, Result};
+use protocol::{ErrorCode, UnregisterBrokerRequest};
+
+use super::quorum::Quorum;
+use crate::error::{check, fatal, has_code, unavailable};
+use crate::moves::{self, Exclusions, Mover, POLL_INTERVAL_MAX, Pace, Proposal, Snapshot};
+use crate::plan::{self, Confirmation};
+use crate::report::{Report, size};
+use crate::session::{Backoff, Partition, Route, Session, label, metadata_request};
+use crate::{configs, terminal};
+
+const CORDON: &str = "cordoned.log.dirs";
+
+#[derive(Debug, Args)]
+pub(crate) struct Decommission {
+    /// The brokers. Name all that will leave, so that no replica moves twice.
+    #[arg(required = true, value_name = "ID", value_delimiter = ',')]
+    #[arg(value_parser = value_parser!(i32).range(0..))]
+    brokers: Vec<i32>,
+    #[command(flatten)]
+    exclusions: Exclusions,
+    /// Keep the brokers: revert the running moves, and remove the throttles and the cordon.
+    #[arg(long, conflicts_with = "exclude")]
+    cancel: bool,
+    #[command(flatten)]
+    pace: Pace,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+impl Decommission {
+    pub(super) fn run(&self, session: &mut Session) -> Result<Report> {
+        let (mut mover, snapshot) = Mover::recover(session, self.pace.limits())?;
+        if self.cancel {
+            return self.cancel(session, mover);
+        }
+        self.exclusions.check(&snapshot)?;
+        let Proposal { tasks, brokers, copy_bytes } = self.plan(session, &snapshot, true)?;
+        if snapshot.metadata.brokers.keys().all(|id| self.brokers.contains(id)) {
+            return Err(fatal("no running broker would remain"));
+        }
+        mover.submit(tasks);
+        let ids = Vec::from_iter(self.brokers.iter().map(i32::to_string)).join(" and ");
+        let action = format!("copy {} and unregister broker {ids}", size(copy_bytes));
+        let (mut report, mut unregistered) = (Report::default(), &[][..]);
+        if self.confirmation.approves(&brokers, &action)? {
+            let result = self.execute(session, &mut mover);
+            unregistered = if result.is_ok() { &self.brokers } else { unregistered };
+            report = mover.report(result);
+        } else if mover.tasks().next().is_some() {
+            report = plan::unapplied(moves::table(mover.tasks()));
+        } else {
+            report = report.with(moves::table(mover.tasks()));
+        }
+        report.field("copy_bytes", copy_bytes);
+        report.field("unregistered", unregistered);
+        Ok(report.with(brokers))
+    }
+
+    fn plan(&self, session: &mut Session, snapshot: &Snapshot, is_first: bool) -> Result<Proposal> {
+        let goals = Goals {
+            drain: moves::nodes(&self.brokers),
+            balance_leaders: is_first || snapshot.moving.is_empty(),
+            disk_percent_max: self.pace.max_disk_percent,
+            ..Goals::default()
+        };
+        snapshot.plan(self.exclusions.model(session, snapshot), goals)
+    }
+
+    fn execute(&self, session: &mut Session, mover: &mut Mover) -> Result<()> {
+        let voters = Quorum::describe(session)?.state.current_voters;
+        self.brokers.iter().try_for_each(|id| cordon(session, *id))?;
+        self.drain(session, mover).inspect_err(|_| {
+            terminal::note("The cordon remains until the command completes or runs with --cancel.");
+        })?;
+        for &id in &self.brokers {
+            // The config would outlive the registration, and cordon the next broker with this id.
+            set_cordon(session, id, None)?;
+            unregister(session, id)?;
+        }
+        session.await_propagation(&metadata_request(Some(&[])), &|response| {
+            response.brokers.iter().all(|it| !self.brokers.contains(&it.node_id))
+        });
+        if let Some(late) = self.remaining(&Snapshot::take(session)?).first() {
+            return Err(fatal(format!(
+                "{} was just created there; repeat the command",
+                label(late)
+            )));
+        }
+        for id in &self.brokers {
+            terminal::note(&match voters.iter().any(|it| it.replica_id == *id) {
+                true => format!(
+                    "Node {id} is still a voter. Restart it with process.roles=controller, or \
+                     remove it from the quorum before you stop it."
+                ),
+                false => format!("Broker {id} can be stopped. A restart would register it again."),
+            });
+        }
+        Ok(())
+    }
+
+    /// Plans again until nothing is left, because topics and reassignments appear meanwhile.
+    fn drain(&self, session: &mut Session, mover: &mut Mover) -> Result<()> {
+        let (mut awaited, mut verification) = (None, None);
+        loop {
+            mover.run(session)?;
+            mover.check_rejections()?;
+            let snapshot = Snapshot::take(session)?;
+            let remaining = self.remaining(&snapshot);
+            if let Some(next) = remaining.iter().find(|it| !self.exclusions.contains(&it.0)) {
+                let tasks = self.plan(session, &snapshot, false)?.tasks;
+                if tasks.is_empty() && awaited.replace(next.clone()).as_ref() != Some(next) {
+                    terminal::note(&format!("Waiting for another reassignment of {}", label(next)));
+                }
+                mover.submit(tasks);
+                std::thread::sleep(POLL_INTERVAL_MAX);
+                continue;
+            } else if let Some((topic, _)) = remaining.first() {
+                return Err(fatal(format!("cannot unregister: topic {topic:?} is excluded")));
+            }
+            // The brokers' own lists include the topics that this principal may not describe.
+            let mut logs = snapshot.logs.iter();
+            let kept = logs.find(|it| it.1.iter().any(|log| self.brokers.contains(&log.0)));
+            let Some((kept, _)) = kept else { return Ok(()) };
+            let error = unavailable(format!("cannot unregister: the log {} remains", label(kept)));
+            verification.get_or_insert_with(|| Backoff::new(session.timeout)).after(error)?;
+        }
+    }
+
+    /// The partitions with a replica on one of the brokers.
+    fn remaining(&self, snapshot: &Snapshot) -> Vec<Partition> {
+        let all = snapshot.metadata.partitions();
+        let held = all.filter(|it| it.1.replica_nodes.iter().any(|id| self.brokers.contains(id)));
+        held.map(|(topic, it)| (topic.clone(), it.partition_index)).collect()
+    }
+
+    fn cancel(&self, session: &mut Session, mover: Mover) -> Result<Report> {
+        if let Some(id) = self.brokers.iter().find(|id| !session.broker_ids().contains(id)) {
+            return Err(fatal(format!("broker {id} is not running; see `rebalance --cancel`")));
+        }
+        let mut report = mover.cancel(session, self.confirmation)?;
+        let mut uncordoned = Vec::new();
+        for &id in &self.brokers {
+            if cordoned(session, id)? == "*" {
+                uncordoned.push(id);
+            }
+        }
+        if !self.confirmation.dry_run {
+            uncordoned.iter().try_for_each(|id| set_cordon(session, *id, None))?;
+        }
+        report.field("uncordoned", uncordoned);
+        report.is_json_only = false;
+        Ok(report)
+    }
+}
+
+/// Only a running broker can be cordoned.
+fn cordon(session: &mut Session, id: i32) -> Result<()> {
+    if !session.metadata.brokers.contains_key(&id) {
+        return Ok(());
+    }
+    let previous = cordoned(session, id)?;
+    if !["", "*"].contains(&&*previous) {
+        terminal::note(&format!("Warning: replacing {CORDON}={previous} of broker {id}"));
+    }
+    set_cordon(session, id, Some("*"))
+}
+
+fn cordoned(session: &mut Session, id: i32) -> Result<String> {
+    let configs = configs::describe(session, ConfigResource::Broker(id))?;
+    Ok(configs.get(CORDON).and_then(|it| it.value.as_deref()).unwrap_or_default().to_owned())
+}
+
+fn set_cordon(session: &mut Session, id: i32, value: Option<&str>) -> Result<()> {
+    match moves::alter_config(session, ConfigResource::Broker(id), &[(CORDON, value)]) {
+        // The metadata version is too old. The drain also moves the replicas that arrive meanwhile.
+        Err(error) if has_code(&error, ErrorCode::INVALID_CONFIG) => {
+            value.inspect(|_| {
+                terminal::note(&format!("Warning: broker {id} is not cordoned: {error}"))
+            });
+            Ok(())
+        }
+        result => result.map_err(|it| it.context(format!("cannot change {CORDON} of broker {id}"))),
+    }
+}
+
+fn unregister(session: &mut Session, broker_id: i32) -> Result<()> {
+    let request = UnregisterBrokerRequest { broker_id, ..Default::default() };
+    session.write(Route::Controller, &request, &|response, _| match response.error_code {
+        ErrorCode::BROKER_ID_NOT_REGISTERED => Ok(()),
+        code => check(code, &response.error_message),
+    })
+}
