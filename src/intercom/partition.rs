@@ -209,7 +209,7 @@ pub struct Fetched {
     /// Whether the first batch exceeds the read's byte limit. Each owner may return one such batch,
     /// but a response may only begin with one.
     pub exceeds_limit: bool,
-    /// Whether the offset is in remote storage, so that a later read may return what this one lacks.
+    /// Whether the offset is in remote storage, so that a later read may return more.
     pub is_remote: bool,
     /// For `read_committed`: the producer and first offset of each aborted transaction in `parts`.
     pub aborted: Vec<(ProducerId, Offset)>,

@@ -39,7 +39,7 @@ impl Aborts {
         self.scanned = self.scanned.max(offset);
     }
 
-    /// A transaction that starts below the result is listed, if it was aborted in a scanned segment.
+    /// An aborted transaction that starts below the result is listed here or in the local log.
     pub(super) fn complete_below(&self, local_start: Offset) -> Offset {
         let end = if self.scanned >= local_start { Offset(i64::MAX) } else { self.stable };
         self.limit.map_or(end, |limit| limit.min(end))

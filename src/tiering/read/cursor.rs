@@ -291,7 +291,9 @@ impl Cursor {
         let allowed = if self.has_served { HOLD_DURATION } else { self.patience };
         let is_slow = has_records && self.entered_at + allowed <= now;
         let is_idle = self.read_at + IDLE_DURATION.max(allowed) <= now;
-        if (is_slow && is_wanted) || (is_idle && !self.is_awaited) {
+        let has_left =
+            self.served >= self.request.local_start && self.read_at + REREAD_DURATION <= now;
+        if has_left || (is_slow && is_wanted) || (is_idle && !self.is_awaited) {
             if has_records && !self.has_served {
                 self.patience = RETENTION.min(2 * self.patience);
             }

@@ -54,6 +54,8 @@ pub struct RemoteReader {
     running: Vec<Token>,
     unstarted: VecDeque<Token>,
     runnable: VecDeque<Task>,
+    /// Cursors that run only in the next turn, so that they do not delay their responses.
+    served: Vec<Token>,
     sweep_at: Option<Instant>,
     poll_at: Option<Instant>,
     events: Vec<ReadEvent>,
@@ -75,6 +77,7 @@ impl RemoteReader {
             running: Vec::new(),
             unstarted: VecDeque::new(),
             runnable: VecDeque::new(),
+            served: Vec::new(),
             sweep_at: None,
             poll_at: None,
             events: Vec::new(),
@@ -104,7 +107,10 @@ impl RemoteReader {
             Read::Throttled => self.counters.throttled += 1,
             _ => {}
         }
-        self.schedule(Task::Cursor(id));
+        match read {
+            Read::Records(_) => self.served.push(id),
+            _ => self.schedule(Task::Cursor(id)),
+        }
         read
     }
 
@@ -219,8 +225,9 @@ impl RemoteReader {
 
     /// When [`Self::advance`] is due.
     pub fn next_timer(&self, now: Instant) -> Option<Instant> {
+        let is_idle = self.runnable.is_empty() && self.served.is_empty() && self.events.is_empty();
         Instant::earliest([
-            (!self.runnable.is_empty() || !self.events.is_empty()).then_some(now),
+            (!is_idle).then_some(now),
             self.memory.logs.next_timer(now),
             self.memory.indexes.next_timer(now),
             self.quota.next_timer(),
@@ -263,6 +270,9 @@ impl RemoteReader {
         while let Some(task) = self.runnable.pop_front_if(|_| budget > 0) {
             self.set_queued(task, false);
             self.run(now, catalog, task, &mut budget);
+        }
+        while let Some(id) = self.served.pop() {
+            self.schedule(Task::Cursor(id));
         }
         for which in [INDEX_BIT, 0] {
             while let Some(effect) = self.cache(which).next_effect(now) {

@@ -64,6 +64,17 @@ fn a_search_finds_the_first_match_in_the_replicas_history() {
 }
 
 #[test]
+fn a_deleted_record_does_not_have_the_largest_timestamp() {
+    let mut log = Log::uniform(1, 1);
+    [[90, 80], [70, 10], [60, 60]].iter().for_each(|times| log.append(None, times, 1));
+    let mut world = World::new(Store::even(&log, 3), MIB);
+    for (log_start, offset) in [(0, 1), (2, 2), (3, 3), (4, 5)] {
+        world.store.remote.start = Offset(log_start);
+        assert_eq!(world.search(Query::Largest(0)).unwrap().unwrap().offset, Offset(offset));
+    }
+}
+
+#[test]
 fn no_changed_byte_of_a_log_or_an_index_gives_wrong_records() {
     let log = Log::uniform(12, 1);
     for object in [None, Some(RemoteIndex::Offset), Some(RemoteIndex::Time)] {
