@@ -137,7 +137,7 @@ impl Monitored {
 }
 
 /// Returns the listener's port.
-fn add_admin_listener(node: &Broker) -> u16 {
+pub(crate) fn add_admin_listener(node: &Broker) -> u16 {
     let port = free_port();
     node.edit_properties(|file| format!("{file}corelane.admin.listener=127.0.0.1:{port}\n"));
     port
