@@ -182,7 +182,7 @@ impl LogManager {
     pub(crate) fn restart_at(&mut self, cx: &mut Context<'_>, token: Token, point: RestartPoint) {
         let (partition, log_end) = (self.logs[token].partition(), self.logs[token].end_offset());
         let (log_start, offset) = (point.log_start(), point.offset());
-        tracing::info!(%partition, %log_end, %log_start, %offset, "restarting after remote records");
+        tracing::info!(%partition, %log_end, %log_start, %offset, "skipping remote records");
         let extent = Extent::Restart(Box::new(point));
         self.start_truncation(cx, Truncation { token, offset: log_start, extent });
     }

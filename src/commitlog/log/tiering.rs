@@ -102,8 +102,8 @@ impl Log {
         self.config.tiering == Tiering::Unknown && self.segments.has_remote_part()
     }
 
-    /// Whether deletions wait for the epoch file. If a crash undid a higher log start, segments that
-    /// were never copied would be a gap between the tiers. A full disk cannot wait for a write.
+    /// Whether deletions wait for the epoch file. If a crash undid a higher log start, uncopied
+    /// segments would leave a gap between the tiers. A full disk cannot wait for a write.
     pub(super) fn awaits_recorded_start(&self) -> bool {
         self.is_tiered() && !self.epochs.is_persisted() && !self.needs_space
     }

@@ -43,7 +43,7 @@ impl Recovery {
         {
             let path = self.params.directory.join(names::LEADER_EPOCH_CHECKPOINT);
             return Some(format!(
-                "{} is missing or damaged, and the remote records below offset {first} depend on it",
+                "{} is missing or damaged; the remote records below offset {first} depend on it",
                 path.display()
             ));
         }

@@ -299,9 +299,8 @@ fn an_emptied_first_segment_is_another_file() {
     let upload = next_segment(&mut bench, 8, END).expect("it is closed").upload;
     bench.log.truncate_to(bench.now, Offset(8), &mut bench.out, &mut bench.events);
     bench.run();
-    assert!(
-        matches!(upload.log, Part::File(it) if it.file.is_revoked() && !bench.log.has_file(&it.file))
-    );
+    let Part::File(FileSlice { file, .. }) = upload.log else { panic!("it has batches") };
+    assert!(file.is_revoked() && !bench.log.has_file(&file));
 }
 
 #[test]
