@@ -9,6 +9,7 @@
 
 mod batches;
 mod flat;
+mod heartbeats;
 mod log_driver;
 mod logins;
 mod message_types;
@@ -51,6 +52,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "files", run: fuzz_small_file },
     Target { name: "remote-objects", run: remote_objects::fuzz_remote_object },
     Target { name: "remote-reads", run: remote_reads::fuzz_remote_read },
+    Target { name: "heartbeat-fields", run: heartbeats::fuzz_field },
     Target { name: "logins", run: logins::fuzz_login },
     Target { name: "sasl-texts", run: logins::fuzz_text },
     Target { name: "logs", run: fuzz_log_recovery },

@@ -68,12 +68,13 @@ impl Task {
         self.directories.iter().find(|it| it.0 == broker).map(|it| &*it.1)
     }
 
-    /// Whether it adds or replaces replicas of a degraded partition and removes none that is in
-    /// sync. A pause must not hold up its own cure.
+    /// Whether it enlarges the ISR of a degraded partition, or drops only replicas outside it. A
+    /// pause must not hold up its own cure.
     fn repairs(&self, state: &PartitionState) -> bool {
-        let is_degraded = state.isr.len() < state.replicas.len();
-        let changes_members = self.added().next().is_some() || self.to.len() < self.from.len();
-        is_degraded && changes_members && state.isr.iter().all(|it| self.to.contains(it))
+        let kept = state.isr.iter().filter(|it| self.to.contains(it)).count();
+        let enlarges = kept + self.added().count() > state.isr.len();
+        let trims = kept == state.isr.len() && self.to.len() < self.from.len();
+        state.isr.len() < state.replicas.len() && (enlarges || trims)
     }
 }
 

@@ -4,6 +4,7 @@ use blackbox::{
     Broker, CLUSTER_ID, Certificates, Cluster, Running, Target, await_that, kcat, python, run_java,
     tool_at,
 };
+use client::ConfigResource;
 
 const NODES: [i32; 3] = [1, 2, 3];
 
@@ -31,6 +32,7 @@ broker.heartbeat.interval.ms=300
 corelane.shards=2
 ";
 
+const ADMIN: &str = "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\n";
 const LOGIN: &str = "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule \
                      required username=\"node\" password=\"node-s3cret\";";
 
@@ -50,8 +52,7 @@ fn launch(node: &mut Broker, id: i32, files: &Certificates, more: &str) {
 
 /// Runs one of Kafka's tools as the super user.
 fn tool(files: &Certificates, port: u16, line: &str, input: &str) {
-    let login = format!("security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\n{LOGIN}");
-    let config = files.write("admin", &(files.properties("node1") + &login));
+    let config = files.write("admin", &(files.properties("node1") + ADMIN + LOGIN));
     let line = format!("{line} --bootstrap-server {{}} --command-config {config}");
     run_java(&tool_at(&line, port), input).ok();
 }
@@ -95,6 +96,39 @@ fn no_record_is_lost_while_certificates_rotate_and_nodes_are_killed() {
         assert!(cluster.assert_identical_replicas("app-records", partition) > 0);
     }
     assert!(NODES.iter().all(|id| !cluster.node(*id).log_text().contains("s3cret")));
+}
+
+#[test]
+fn a_dedicated_controller_fills_and_drains_brokers_in_continuous_mode() {
+    const BALANCER: &str = "corelane.balancer.interval.ms=100\ncorelane.balancer.settle.ms=0\n\
+        corelane.balancer.disk.max.percent=100\nlog.segment.delete.delay.ms=0\n\
+        broker.heartbeat.interval.ms=100\n";
+    let (files, mut cluster) = (Certificates::generate(), Cluster::prepare(1, 3, &[]));
+    for id in cluster.ids() {
+        launch(cluster.node(id), if id > 9 { 0 } else { id }, &files, BALANCER);
+    }
+    NODES.into_iter().for_each(|id| cluster.node(id).await_log("the broker is running"));
+    let login = files.properties("node1") + ADMIN + LOGIN;
+    let login: Vec<_> = login.lines().filter_map(|line| line.split_once('=')).collect();
+    let client = cluster.node(1).client().with_properties(&login);
+    client.create_assigned_topic("orders", &[&[1, 2][..]; 3], &[]);
+    (0..3).for_each(|partition| _ = client.produce("orders", partition, &["first"]));
+    let await_replicas = |expected: [usize; 3]| {
+        await_that(&format!("the brokers have {expected:?} replicas"), || {
+            let partitions = client.partitions("orders");
+            NODES.map(|id| partitions.iter().filter(|it| it.replicas.contains(&id)).count())
+                == expected
+                && partitions.iter().all(|it| it.leader == it.replicas[0])
+        });
+    };
+    client.alter_configs(
+        ConfigResource::BrokerDefaults,
+        &[("corelane.balancer.enable", Some("true"))],
+    );
+    await_replicas([2, 2, 2]);
+    client.alter_configs(ConfigResource::Broker(1), &[("cordoned.log.dirs", Some("*"))]);
+    await_replicas([0, 3, 3]);
+    (0..3).for_each(|partition| assert_eq!(client.read_values("orders", partition), ["first"]));
 }
 
 #[test]

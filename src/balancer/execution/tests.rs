@@ -198,7 +198,7 @@ fn a_successor_takes_over_only_the_moves_of_its_kind() {
 #[test]
 fn below_the_minimum_isr_only_repairs_begin() {
     let (mut cluster, mut execution) =
-        setup([task(0, &[1, 3]), task(1, &[1, 4]), task(2, &[2, 5])]);
+        setup([task(0, &[1, 3]), task(1, &[3, 4]), task(2, &[2, 5])]);
     (cluster.partitions[1].isr, cluster.partitions[2].isr) = (ids(&[1]), ids(&[1]));
     cluster.step(&mut execution);
     assert_eq!(cluster.moving(), [1]);

@@ -15,6 +15,8 @@ use crate::placement::can_take_partitions;
 
 /// A disk above the limit is relieved to this many points below it, and none is filled further.
 const HYSTERESIS_PERCENT: u8 = 5;
+/// The size of an empty log. On a disk that stays full it cannot rejoin its ISR, so it must leave.
+const EMPTY_BYTES: u64 = 1;
 
 /// For each broker, the ids of the model's directories.
 type DirectoryIds = SortedMap<NodeId, Vec<Uuid>>;
@@ -120,7 +122,7 @@ impl Planning {
     fn on_plan(&mut self, plan: Plan) -> Option<Result<Moves, Option<String>>> {
         self.obstacle = self.obstacle.take().or(plan.shortfall.map(|it| it.to_string()));
         self.attempt = match self.attempt {
-            Attempt::Counts if plan.moves.iter().any(|it| it.copied_bytes() > 0) => Attempt::Bytes,
+            Attempt::Counts if plan.moves.iter().any(copies_data) => Attempt::Bytes,
             _ if !plan.moves.is_empty() => {
                 let directories = std::mem::take(&mut self.directories);
                 return Some(Ok(Moves(plan.moves.into_iter(), directories)));
@@ -172,7 +174,8 @@ impl Planning {
     ) -> balancer::Partition {
         let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
         let mut is_moving = partition.is_reassigning() || self.running.contains(&name);
-        let (mut size_bytes, mut replicas) = (0, Vec::with_capacity(partition.replicas.len()));
+        let (mut size_bytes, mut replicas) =
+            (EMPTY_BYTES, Vec::with_capacity(partition.replicas.len()));
         for (&broker, assigned) in partition.replicas.iter().zip(&partition.directories) {
             let mut id = *assigned;
             if let Some(report) = usage.of(broker)
@@ -205,6 +208,10 @@ impl Planning {
     fn must_drain(&self, id: NodeId) -> bool {
         self.lost.contains(&id) || self.image.broker(id).is_some_and(|it| !can_take_partitions(it))
     }
+}
+
+fn copies_data(planned: &Move) -> bool {
+    planned.size_bytes > EMPTY_BYTES && planned.copied_bytes() > 0
 }
 
 fn add_partition(model: &mut balancer::Cluster, topic: &Topic, partition: balancer::Partition) {

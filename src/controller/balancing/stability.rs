@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use base::{Instant, NodeId, SortedMap, SortedSet};
-use metadata::{Broker, Image};
+use metadata::{Broker, Controller, Image, SharedMap};
 
 use super::settings::Settings;
 use super::survey::Findings;
@@ -13,6 +13,7 @@ use crate::placement::can_take_partitions;
 #[derive(Debug)]
 pub(super) struct Stability {
     registrations: SortedMap<NodeId, Arc<Broker>>,
+    controllers: SharedMap<NodeId, Arc<Controller>>,
     /// The brokers that are down or unregistered and have replicas, and since when.
     down: SortedMap<NodeId, Instant>,
     /// The brokers that have not been seen in all their ISRs since they started.
@@ -24,6 +25,7 @@ impl Stability {
     pub(super) fn new(now: Instant, image: &Image) -> Self {
         Self {
             registrations: image.brokers().iter().map(|(id, it)| (*id, Arc::clone(it))).collect(),
+            controllers: image.controllers().clone(),
             down: SortedMap::new(),
             restarted: image.brokers().keys().copied().collect(),
             last_change: (now, "the active controller has changed".to_owned()),
@@ -32,6 +34,10 @@ impl Stability {
 
     /// A restart between two calls shows in the broker's epoch.
     pub(super) fn observe(&mut self, now: Instant, image: &Image) {
+        if self.controllers != *image.controllers() {
+            self.controllers = image.controllers().clone();
+            self.last_change = (now, "a controller has started or left".to_owned());
+        }
         self.registrations.retain(|id, _| {
             let is_registered = image.broker(*id).is_some();
             if !is_registered {

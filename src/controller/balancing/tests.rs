@@ -1,7 +1,10 @@
+mod scale;
+
 use base::{PartitionIndex, SortedMap};
 use metadata::{LEADER_UNCHANGED, Partition, Record, ids_of};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
+use protocol::incremental_alter_configs_request::AlterableConfig;
 use protocol::{ConfigRecord, PartitionChangeRecord, PartitionRecord, TopicRecord, UnknownTags};
 
 use super::messages::{DirectoryUsage, Instructions, LOGS_PER_PAGE, LogUsage, Page};
@@ -160,8 +163,13 @@ impl World {
                 LogUsage { topic: TOPIC, partition: *index, is_future: false, directory: 0, bytes }
             });
         let logs: Vec<LogUsage> = logs.collect();
+        self.report(broker_id, &logs, 100 * GIB);
+    }
+
+    fn report(&mut self, broker_id: i32, logs: &[LogUsage], total_bytes: u64) {
+        let broker = self.image.broker(NodeId(broker_id)).unwrap();
         let used = logs.iter().map(|it| &it.bytes).chain(self.other_bytes.get(&broker_id)).sum();
-        let (id, total_bytes) = (directory(broker_id), 100 * GIB);
+        let id = directory(broker_id);
         let disk =
             DirectoryUsage { id, total_bytes, usable_bytes: total_bytes.saturating_sub(used) };
         let mut request =
@@ -213,6 +221,15 @@ fn a_disk_is_relieved_from_the_limit_to_below_it() {
 }
 
 #[test]
+fn empty_logs_leave_a_disk_that_stays_full() {
+    let mut world = World::new(12, 4);
+    world.sizes = (0..12).map(|index| (index, 0)).collect();
+    world.other_bytes.insert(1, 100 * GIB);
+    world.run(A_WHILE);
+    assert_eq!(world.replicas(), [0, 8, 8, 8]);
+}
+
+#[test]
 fn what_cannot_be_drained_is_explained() {
     type Change = fn(&mut World);
     let cases: [(Change, usize, &str); 5] = [
@@ -242,6 +259,8 @@ fn a_rolling_restart_moves_nothing() {
         world.change_broker(id, |it| (it.fenced, it.epoch) = (false, it.epoch + 10));
         world.run(10);
     }
+    world.replay(protocol::RegisterControllerRecord { controller_id: 9, ..Default::default() });
+    world.run(10);
     assert_eq!(world.replicas(), [8, 8, 8, 0]);
     world.run(A_WHILE);
     assert_eq!(world.replicas(), [6; 4]);
@@ -308,6 +327,22 @@ fn a_large_cluster_is_reported_in_pages_and_planned_in_slices() {
     assert!((0..5_000).all(|index| report.log(TOPIC, PartitionIndex(index)).is_some()));
     let progress = world.balancer.execution.progress();
     assert_eq!(progress.remaining_bytes, 5_000 * 1_000);
+}
+
+#[test]
+fn the_settings_are_validated_and_apply_to_the_whole_cluster() {
+    for (broker, key, value, is_valid) in [
+        ("", "enable", "true", true),
+        ("1", "enable", "true", false),
+        ("", "enable", "yes", false),
+        ("", "max.moves", "0", false),
+        ("", "disk.max.percent", "101", false),
+    ] {
+        let (name, value) = (format!("corelane.balancer.{key}").into(), Some(value.into()));
+        let configs = [AlterableConfig { name, value, ..Default::default() }];
+        let result = crate::alter_broker(None, &Image::default(), broker, &configs);
+        assert_eq!(result.is_ok(), is_valid, "{configs:?}");
+    }
 }
 
 proptest! {

@@ -172,3 +172,52 @@ impl DiskUsage {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use api::Effect;
+    use base::PartitionIndex;
+    use protocol::RegisterBrokerRecord;
+
+    use super::*;
+    use crate::testing::{at_ms, image_of, params};
+
+    #[test]
+    fn a_report_is_sorted_and_paged_and_does_not_wait_long_for_a_hung_disk() {
+        let image = image_of([RegisterBrokerRecord { broker_id: 1, ..Default::default() }.into()]);
+        let mut usage = DiskUsage::new(&params());
+        // Returns the number of disks that it measures.
+        let ask = |usage: &mut DiskUsage, round, start| {
+            let (wanted, mut effects) = (Some((round, start)), Effects::default());
+            let instructions = Instructions { wanted, moves: Vec::new() };
+            usage.on_instructions(
+                at_ms(0),
+                &instructions,
+                (&image, &Placement::new(1)),
+                &mut effects,
+            );
+            effects.drain().filter(|it| matches!(it, Effect::File(_))).count()
+        };
+        assert_eq!(ask(&mut usage, 7, 0), 1);
+        let size = |index| LogSize {
+            key: PartitionKey { topic: Uuid::ZERO, partition: PartitionIndex(index) },
+            directory: 0,
+            size_bytes: 1,
+            offset_lag: 0,
+            is_future: false,
+            tiering: Default::default(),
+        };
+        usage.on_sizes((0..3_000).rev().map(size).collect());
+        for timer in [Instant::ZERO, at_ms(10_000)] {
+            assert_eq!((usage.poll(at_ms(1)), usage.next_timer()), (None, Some(timer)));
+        }
+        for (indexes, is_last) in [(0..2_048, false), (0..2_048, false), (2_048..3_000, true)] {
+            ask(&mut usage, 7, indexes.start as u32);
+            let page = usage.poll(at_ms(10_000)).unwrap();
+            assert!(page.logs.iter().map(|it| it.partition.0).eq(indexes));
+            assert_eq!((page.is_last, page.directories[0].total_bytes), (is_last, 0));
+            assert_eq!(usage.poll(at_ms(10_000)), None);
+        }
+        assert_eq!(ask(&mut usage, 8, 0), 0);
+    }
+}
