@@ -256,6 +256,8 @@ pub struct Counts {
     pub share_archived: u64,
     /// Records of a share group that were found in its dead-letter topic.
     pub dead_letters: u64,
+    /// Reassignments by the continuous balancer.
+    pub balancing_moves: u64,
     /// Operations of the object store.
     pub store: sim_driver::StoreCounts,
     /// The storage events that met on one partition.
@@ -286,6 +288,7 @@ impl Counts {
         self.share_redelivered += other.share_redelivered;
         self.share_archived += other.share_archived;
         self.dead_letters += other.dead_letters;
+        self.balancing_moves += other.balancing_moves;
         self.store.copies += other.store.copies;
         self.store.reads += other.store.reads;
         self.store.snapshot_reads += other.store.snapshot_reads;
@@ -299,7 +302,7 @@ impl fmt::Display for Counts {
         let Self { start_advances, topics_deleted, session_fetches, .. } = self;
         let Self { generations, commits, compacted, moves, snapshots, .. } = self;
         let Self { transactions, transactions_committed, .. } = self;
-        let Self { partitions_assigned, tasks_assigned, .. } = self;
+        let Self { partitions_assigned, tasks_assigned, balancing_moves, .. } = self;
         let Self { share_acknowledged, share_redelivered, share_archived, dead_letters, .. } = self;
         write!(
             formatter,
@@ -311,6 +314,7 @@ impl fmt::Display for Counts {
              {partitions_assigned} partitions and {tasks_assigned} tasks assigned, \
              {share_acknowledged} share records acknowledged, {share_redelivered} redelivered \
              and {share_archived} archived, {dead_letters} dead letters, \
+             {balancing_moves} balancing moves, \
              {snapshots} snapshots compared, {crashes} crashes, {power_losses} power losses"
         )
     }

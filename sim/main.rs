@@ -51,12 +51,18 @@ struct Arguments {
     /// Run the storage workload with tiered topics and a faulty object store.
     #[arg(long, group = "workload")]
     tiering: bool,
+    /// Run clusters that balance themselves while brokers come and go.
+    #[arg(long, group = "workload")]
+    balance: bool,
     /// Run only the cluster seeds with this focus.
     #[arg(long, requires = "cluster", conflicts_with = "seed")]
     focus: Option<Focus>,
     /// Print one line for each failing seed and continue.
     #[arg(long, conflicts_with_all = ["boundaries", "plant"])]
     keep_going: bool,
+    /// Print what the nodes log at INFO and above.
+    #[arg(long)]
+    log: bool,
     /// How many trace lines to show for a failed run.
     #[arg(long, value_name = "LINES", default_value_t = TAIL_LINES)]
     trace: usize,
@@ -71,6 +77,8 @@ impl Arguments {
             Some(Focus::Groups)
         } else if self.storage {
             Some(Focus::Storage)
+        } else if self.balance {
+            Some(Focus::Balance)
         } else if self.tiering {
             Some(Focus::Tiering)
         } else {
@@ -89,6 +97,9 @@ fn parse_range(text: &str) -> Result<Range<u64>, String> {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if arguments.log {
+        tracing_subscriber::fmt().without_time().with_ansi(false).init();
+    }
     if arguments.boundaries {
         return run_boundaries(&arguments);
     }
@@ -220,6 +231,7 @@ fn show(seed: u64, arguments: &Arguments) {
         Some(Focus::Groups) => " --groups",
         Some(Focus::Storage) => " --storage",
         Some(Focus::Tiering) => " --tiering",
+        Some(Focus::Balance) => " --balance",
         Some(_) => " --cluster",
         None => "",
     };

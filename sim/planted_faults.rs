@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 use sim_driver::DriverBug;
 
-/// A bug in the simulated driver, or a request or response that a client falsifies.
+/// A bug in the simulated driver, or a falsified request, response or setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum PlantedFault {
     /// A sync completes without effect.
@@ -53,6 +53,10 @@ pub enum PlantedFault {
     AcknowledgementIsLost,
     /// An acquisition lock expires before its time.
     LockExpiresEarly,
+    /// The balancer does not wait for the cluster to settle.
+    BalancesDuringRestart,
+    /// The balancer exceeds its limit on moves.
+    TooManyMoves,
 }
 
 impl PlantedFault {

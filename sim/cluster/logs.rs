@@ -13,7 +13,7 @@ use quorum::{OfflineLog, SnapshotId};
 use records::Batches;
 use sim_driver::World;
 
-use crate::node::FIRST_DIRECTORY;
+use crate::node::{FIRST_DIRECTORY, SECOND_DIRECTORY};
 use crate::violation::{Violation, ensure};
 
 /// The batches of a log by offset, each with its epoch and its checksum.
@@ -126,11 +126,12 @@ pub(crate) fn partition_files(
     partition: &str,
     suffix: &str,
 ) -> Vec<(PathBuf, Bytes)> {
-    let directory = Path::new(FIRST_DIRECTORY).join(partition);
+    let directories = [FIRST_DIRECTORY, SECOND_DIRECTORY].map(|it| Path::new(it).join(partition));
     let disk = world.disk(node);
     let mut paths = disk.files();
     paths.retain(|path| {
-        path.parent() == Some(&directory) && path.extension().is_some_and(|own| own == suffix)
+        directories.iter().any(|it| path.parent() == Some(it))
+            && path.extension().is_some_and(|own| own == suffix)
     });
     paths.sort();
     let read = |path: PathBuf| {

@@ -6,6 +6,7 @@
 //! seed's [`Focus`] selects its faults and its bursts of pipelining clients.
 
 mod actors;
+mod balance;
 mod burst;
 mod checkers;
 mod expected_state;
@@ -39,6 +40,7 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
     let plan = &Plan::draw(&Random::new(options.seed), focus);
     match focus {
         Focus::Transactions => transactions::run(plan, options),
+        Focus::Balance => balance::run(options),
         Focus::Groups => groups::run(plan, options),
         Focus::Storage | Focus::Tiering => storage::run(focus, options),
         _ => ClusterRun::of(plan, options, ()).run(|run| {
@@ -54,6 +56,7 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
 pub fn describe(focus: Focus, seed: u64) -> String {
     match focus {
         Focus::Storage | Focus::Tiering => storage::describe(focus, seed),
+        Focus::Balance => balance::describe(seed),
         _ => format!("{:?}", Plan::draw(&Random::new(seed), focus)),
     }
 }

@@ -1,5 +1,6 @@
 //! Draws a cluster's nodes, topics, settings and fault rates from a seed.
 
+mod balance;
 mod groups;
 mod storage;
 
@@ -43,6 +44,9 @@ pub enum Focus {
     /// The same with tiered storage instead of compaction.
     #[value(skip)]
     Tiering,
+    /// Continuous balancing while brokers come and go, also with its own seeds.
+    #[value(skip)]
+    Balance,
 }
 
 impl Focus {

@@ -25,7 +25,7 @@ use crate::violation::{Violation, ensure};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(3);
 const FETCH_WAIT: Duration = Duration::from_millis(100);
-const TOPICS_MAX: usize = 12;
+pub(crate) const TOPICS_MAX: usize = 12;
 
 #[derive(Debug)]
 enum Task {

@@ -1,5 +1,6 @@
 //! The invariants of a cluster, one per file.
 
+pub(crate) mod balance;
 pub(crate) mod deadlines;
 pub(crate) mod offsets;
 pub(crate) mod overload;
