@@ -195,6 +195,10 @@ impl LogDirManager {
             match self.stage {
                 Stage::Listing => self.find_futures(cx, replicas),
                 Stage::FindingCopies => self.rename_strays(cx, replicas),
+                // No shard would open, and so delete, a replica that was removed meanwhile.
+                Stage::Renaming { .. } if self.is_idle() && replicas.has_strays(&self.found) => {
+                    self.rename_strays(cx, replicas);
+                }
                 Stage::Renaming { keeps_deleted } if self.is_idle() => {
                     return Some(self.finish_loading(cx, keeps_deleted));
                 }
@@ -443,7 +447,20 @@ fn with_files<R>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use broker_core::fixture::Fixture;
+    use broker_core::fixture::{Fixture, TOPIC, key, name};
+
+    #[test]
+    fn a_replica_that_is_removed_while_strays_are_renamed_is_a_stray_too() {
+        let mut fixture = Fixture::new("");
+        fixture.create_topic(&name(0).topic, TOPIC, &[1, 1]);
+        let mut manager = LogDirManager::new(&fixture.setup, Random::new(1));
+        let logs = [0, 1].map(|index| (name(index), Default::default())).into_iter().collect();
+        manager.found = vec![LogDirectory { logs, ..LogDirectory::default() }];
+        manager.stage = Stage::Renaming { keeps_deleted: false };
+        fixture.set_replicas(key(1), &[2]);
+        assert!(manager.advance_loading(&mut fixture.cx()).is_some());
+        assert!(manager.found[0].logs.keys().eq([&name(0)]));
+    }
 
     #[test]
     fn without_resignations_a_full_directory_goes_offline_only_if_kafka_would_keep_running() {

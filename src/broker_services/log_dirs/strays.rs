@@ -96,6 +96,17 @@ impl<'a> Replicas<'a> {
         partition.map(|partition| &**partition).filter(|partition| partition.has_replica(self.node))
     }
 
+    /// Whether a log or future log is not one of these replicas.
+    pub(super) fn has_strays(self, found: &[LogDirectory]) -> bool {
+        let futures = found.iter().flat_map(|it| &it.futures).map(|it| (&it.partition, &it.log));
+        let mut logs = found.iter().flat_map(|it| &it.logs).chain(futures);
+        logs.any(|(log, found)| self.is_stray(log, found))
+    }
+
+    fn is_stray(self, log: &TopicPartition, found: &FoundLog) -> bool {
+        &*log.topic != METADATA_TOPIC && self.get(log, found.topic_id).is_none()
+    }
+
     /// The indexes of the online directories that have a log of this replica.
     fn directories_with(self, found: &[LogDirectory], log: &TopicPartition) -> Vec<usize> {
         let has_log = |directory: &LogDirectory| {
@@ -130,9 +141,7 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     fn remove_strays(&mut self, index: usize, logs: &mut Map<TopicPartition, FoundLog>) {
-        let strays = logs.iter().filter(|(log, found)| {
-            &*log.topic != METADATA_TOPIC && self.replicas.get(log, found.topic_id).is_none()
-        });
+        let strays = logs.iter().filter(|(log, found)| self.replicas.is_stray(log, found));
         let strays: SortedSet<TopicPartition> = strays.map(|(log, _)| log.clone()).collect();
         for stray in &strays {
             logs.remove(stray);
