@@ -8,7 +8,7 @@ ARG BINARY=build
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --locked --profile dist --bin corelane \
+RUN cargo build --locked --profile dist --bin corelane --features azure,gcs \
     && strip --strip-debug -o /corelane target/dist/corelane \
     && rm -rf target
 

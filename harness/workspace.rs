@@ -51,8 +51,8 @@ pub fn corelane_binary() -> Result<PathBuf, String> {
 pub fn build_dist() -> Result<PathBuf, String> {
     let target = workspace_root().join("target");
     let mut build = cargo();
-    build.args(["build", "--locked", "--profile=dist", "--bin=corelane", "--target-dir"]);
-    match build.arg(&target).status() {
+    build.args(["build", "--locked", "--profile=dist", "--bin=corelane", "--features=azure,gcs"]);
+    match build.arg("--target-dir").arg(&target).status() {
         Ok(status) if status.success() => Ok(target.join("dist/corelane")),
         Ok(_) => Err("`cargo build --profile dist` failed".to_owned()),
         Err(error) => Err(format!("starting cargo: {error}")),

@@ -2,6 +2,8 @@
 //!
 //! A [`FileRef`] follows renames or is revoked, and readable bytes are never overwritten (decision
 //! 0016). So a read is right if, after it, the file is neither revoked nor shorter than the slice.
+//! Indexes are found by name, and a new segment can take the names of a deleted one. So a log that
+//! is marked as deleted fails too, although it is still readable.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
@@ -57,8 +59,9 @@ impl SliceReader<'_> {
         let end = self.slice.position + u64::from(self.slice.length);
         let wanted = buffer.len().min((end - self.position) as usize);
         let length = self.file.read_at(&mut buffer[..wanted], self.position)?;
+        let is_deleted = self.slice.file.path().extension().is_some_and(|it| it == "deleted");
         // A read that overlaps a truncation can return zeros.
-        if self.file.metadata()?.len() < end || self.slice.file.is_revoked() {
+        if self.file.metadata()?.len() < end || is_deleted || self.slice.file.is_revoked() {
             return Err(io::Error::new(ErrorKind::NotFound, "it was truncated or deleted"));
         }
         self.position += length as u64;

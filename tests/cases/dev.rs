@@ -70,6 +70,20 @@ fn a_killed_node_leaves_the_others_running_and_can_rejoin() {
 }
 
 #[test]
+fn a_tiered_cluster_stays_tiered_and_needs_no_settings() {
+    let data = TempDir::new().expect("a directory");
+    Dev::start(data.path(), "--nodes 2 --port 0 --tiered").stop("TERM").ok();
+    let dev = Dev::start(data.path(), "--nodes 2 --port 0");
+    let configs =
+        [("remote.storage.enable", "true"), ("local.retention.ms", "1"), ("retention.ms", "-1")];
+    let created = dev.client(1).create_replicated_topic(TOPIC, 1, -1, &configs);
+    assert_eq!(created, Some(ErrorCode::NONE));
+    assert_eq!(dev.produce(), 0);
+    let topics = || fs::read_dir(data.path().join("tiered")).expect("the store").count();
+    await_that("a segment is copied", || topics() == 1);
+}
+
+#[test]
 fn no_node_outlives_a_killed_parent() {
     let data = TempDir::new().expect("a directory");
     let dev = Dev::start(data.path(), "--nodes 2 --port 0");

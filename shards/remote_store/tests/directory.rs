@@ -45,7 +45,8 @@ fn the_heuristic_leaves_compressed_batches_alone() {
 #[test]
 fn damaged_objects_are_errors() {
     let root = tempdir().unwrap();
-    check_damage(&store(&root, ""), root.path());
+    write_damaged(root.path());
+    check_damaged(&store(&root, ""));
     let encrypted = encryption(root.path(), "k", 0);
     for (settings, text) in [("compression.enabled=true", "damaged"), (&encrypted, "authentic")] {
         let store = store(&root, settings);
@@ -95,13 +96,18 @@ fn a_source_that_changes_during_the_copy_gives_the_right_object_or_none() {
     fn truncate(file: &FileRef) {
         fs::File::options().write(true).open(file.path()).unwrap().set_len(9).unwrap();
     }
-    fn replace(file: &FileRef) {
-        let (old, new) = (file.path(), file.path().with_extension("deleted"));
+    fn replace(file: &FileRef, extension: &str) {
+        let (old, new) = (file.path(), file.path().with_extension(extension));
         fs::rename(&old, &new).unwrap();
         file.set_path(new);
         fs::write(old, vec![0; 3 * MIB]).unwrap();
     }
-    let changes = [(truncate as fn(&_), false), (FileRef::revoke, false), (replace, true)];
+    let changes = [
+        (truncate as fn(&_), false),
+        (FileRef::revoke, false),
+        (|it| replace(it, "deleted"), false),
+        (|it| replace(it, "moved"), true),
+    ];
     // Step 0 precedes the copy, and step 3 follows its first block.
     for ((change, succeeds), at) in changes.into_iter().flat_map(|it| [(it, 0), (it, 3)]) {
         let (root, log, step) = (tempdir().unwrap(), log(3 * MIB), Cell::new(0));
@@ -118,7 +124,7 @@ fn a_source_that_changes_during_the_copy_gives_the_right_object_or_none() {
         if succeeds {
             assert!(result.is_ok() && fs::read(object(root.path(), LOG)).unwrap() == log);
         } else {
-            fails(result, NotFound, "0.log: it was truncated or deleted");
+            fails(result, NotFound, "it was truncated or deleted");
             assert!(files(&root).is_empty());
         }
     }

@@ -2,6 +2,7 @@
 
 mod directory;
 mod http;
+mod s3;
 mod settings;
 mod workers;
 
@@ -120,14 +121,18 @@ fn check_life_cycle(store: &Store, size: usize) {
     fails(store.describe(&segment), NotFound, MANIFEST);
 }
 
-/// Damages the files of a plain segment below `root`.
-fn check_damage(store: &Store, root: &Path) {
+/// Segment 1 has half its log and no indexes, and segment 2 a broken manifest.
+fn write_damaged(root: &Path) {
+    let store = open(&format!("storage.root={}", root.display())).unwrap();
     store.upload(&segment(1), &upload(&log(1000))).unwrap();
     fs::write(object(root, LOG), log(500)).unwrap();
+    fs::remove_file(object(root, INDEXES)).unwrap();
+    fs::write(root.join(names::stem(&segment(2)) + MANIFEST), "{").unwrap();
+}
+
+fn check_damaged(store: &Store) {
     fails(store.read(&segment(1), 0, 501), Corrupt, ".log: shorter than its manifest");
     fails(store.read(&segment(1), 600, 1), Corrupt, ".log: shorter than its manifest");
-    fs::remove_file(object(root, INDEXES)).unwrap();
     fails(store.read_index(&segment(1), RemoteIndex::Time), NotFound, INDEXES);
-    fs::write(object(root, MANIFEST), "{").unwrap();
-    fails(store.read(&segment(1), 0, 1), Corrupt, "invalid JSON");
+    fails(store.read(&segment(2), 0, 1), Corrupt, "invalid JSON");
 }

@@ -38,15 +38,17 @@ fn segments_round_trip_in_one_part_or_several() {
 #[test]
 fn failures_name_their_cause() {
     let (bucket, server) = start();
+    write_damaged(&bucket.path());
+    let objects = bucket.objects("");
     let wrong = |setting| store(&server, setting).inspect();
     fails(wrong("storage.aws.secret.access.key=wrong"), Denied, "SignatureDoesNotMatch");
     fails(wrong("storage.s3.bucket.name=other"), Unavailable, "NoSuchBucket");
     let (store, log) = (store(&server, ""), log(6 * MIB));
     let short = store.upload_from(&segment(2), &upload(&log), 7 << 20, &mut &log[..]);
     fails(short, NotFound, "cannot read the source");
-    assert!(bucket.objects("").is_empty());
+    assert_eq!(bucket.objects(""), objects);
     server.set_link(Link::Down);
     fails(store.delete(&segment(2)), Unavailable, "cannot delete s3://tiered/a-topic");
     server.set_link(Link::Up);
-    check_damage(&store, &bucket.path());
+    check_damaged(&store);
 }

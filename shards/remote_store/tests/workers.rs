@@ -63,7 +63,8 @@ fn a_full_queue_of_copies_is_busy_and_delays_no_read() {
     assert_eq!(read(), Ok(()));
     drop(first);
     fixture.starts(2);
-    assert_eq!([copies[0](), copies[1]()], [Ok(()), Ok(())]);
+    fixture.starts(3);
+    assert!(copies[..3].iter().all(|outcome| outcome().is_ok()));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use blackbox::{CLUSTER_ID, Finished, Running, WAIT_TIMEOUT, corelane, free_ports};
+use harness::{Bucket, S3Server};
 use tempfile::TempDir;
 
 use super::{RUNNING, confined, start_node};
@@ -75,10 +76,12 @@ fn check_changes_nothing_before_and_after_formatting() {
 fn check_and_start_reject_the_same_configs() {
     let work_dir = WorkDir::new("");
     work_dir.format().ok();
+    let tiered = "remote.log.storage.system.enable=true";
     for (more, message) in [
         ("log.flush.interval.ms=-1", "invalid flush.ms '-1'"),
         ("authorizer.class.name=com.example.Own", "cannot load the Java class"),
-        ("remote.log.storage.system.enable=true", "no tiered storage"),
+        (tiered, "rsm.config.storage.root: must be a directory"),
+        (&format!("{tiered}\nremote.log.storage.manager.class.name=a.B"), "a.B is a Java plugin"),
         ("corelane.cores=9999", "corelane.cores=9999"),
         ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SSL", "listener C:"),
         ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SASL_PLAINTEXT", "listener C:"),
@@ -91,6 +94,23 @@ fn check_and_start_reject_the_same_configs() {
         work_dir.write(work_dir.text(more).as_bytes());
         work_dir.run("check file").fails().says(message);
         work_dir.run("start file").fails().says(message);
+    }
+}
+
+#[test]
+fn check_tries_the_object_store_and_shows_no_secret() {
+    let bucket = Bucket::create(&std::env::temp_dir()).unwrap();
+    let server = S3Server::start(&bucket).unwrap();
+    let work_dir = WorkDir::new(&server.settings().to_string());
+    work_dir.run("check file").ok().says("ok       tiered storage: s3://tiered/");
+    for (setting, message) in [
+        ("aws.secret.access.key=hunter2", "SignatureDoesNotMatch"),
+        ("s3.bucket.name=other", "NoSuchBucket"),
+    ] {
+        let check = work_dir.run(&format!("check file --override rsm.config.storage.{setting}"));
+        let output = format!("{}{}", check.stdout, check.stderr);
+        assert!(!output.contains("hunter2") && !output.contains(S3Server::SECRET_KEY));
+        check.fails().says(message);
     }
 }
 
