@@ -69,3 +69,14 @@ fn manifest(random: &mut Random) -> Manifest {
         }),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mutated_objects_are_rejected_or_round_trip() {
+        let accepted = (0..3000).filter(|seed| fuzz_remote_object(&mut Random::new(*seed))).count();
+        assert!((30..2970).contains(&accepted), "{accepted}");
+    }
+}

@@ -2,9 +2,9 @@
 
 use remote_format::{CHUNK_BYTES_MAX, CustomMetadata, names};
 
-use crate::cloud::CERTIFICATE_CHECK;
 use crate::options::Options;
 
+pub(crate) const CERTIFICATE_CHECK: &str = "storage.aws.certificate.check.enabled";
 const KEYS: &str = include_str!("keys.txt");
 const DEFAULT_PREFIX: &str = "rsm.config.";
 const DEFAULT_CHUNK_BYTES: u64 = 4 << 20;

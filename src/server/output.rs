@@ -25,7 +25,7 @@ const FORMAT_VARIABLE: &str = "CORELANE_LOG_FORMAT";
 const DEFAULT_LEVEL: LogLevel = LogLevel::Info;
 
 /// The audit log and the crates that write log lines.
-const LOGGERS: [&str; 15] = [
+const LOGGERS: [&str; 17] = [
     base::AUDIT_LOGGER,
     "broker",
     "commitlog",
@@ -37,8 +37,10 @@ const LOGGERS: [&str; 15] = [
     "network",
     "quorum",
     "raft",
+    "remote_store",
     "runtime",
     "share_state",
+    "tiering",
     "tls",
     "txn",
 ];

@@ -16,7 +16,7 @@ pub(crate) fn open(config: &BrokerConfig) -> Result<Option<Store>, String> {
 }
 
 pub(crate) fn start(store: Store, config: &BrokerConfig) -> Result<Workers, String> {
-    store.settings().warnings().into_iter().for_each(crate::start::log_warning);
+    store.settings().warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     tracing::info!(store = store.location(), "tiered storage is enabled");
     Workers::start(store, Limits::from_properties(config.settings().originals()))
         .map_err(|error| format!("cannot start the threads of tiered storage: {error}"))

@@ -29,7 +29,6 @@ use object_store::{
 use remote_format::names::MANIFEST;
 
 use self::errors::Failure;
-pub(crate) use self::s3::CERTIFICATE_CHECK;
 use self::uploads::UploadLister;
 use crate::backend::{Backend, Content, corrupt, unavailable};
 use crate::options::Options;

@@ -16,8 +16,8 @@ use super::{
     retry_config, url_name, wait,
 };
 use crate::options::Options;
+use crate::settings::CERTIFICATE_CHECK;
 
-pub(crate) const CERTIFICATE_CHECK: &str = "storage.aws.certificate.check.enabled";
 const BUCKET: &str = "storage.s3.bucket.name";
 const REGION: &str = "storage.s3.region";
 const ENDPOINT: &str = "storage.s3.endpoint.url";

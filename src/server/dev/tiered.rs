@@ -20,7 +20,6 @@ pub(super) fn settings(options: &DevOptions) -> Pairs {
         ("rlmm.config.remote.log.metadata.topic.min.isr", replicas.div_ceil(2).to_string()),
         ("remote.log.manager.task.interval.ms", "1000".to_owned()),
         ("log.retention.check.interval.ms", "1000".to_owned()),
-        ("log.initial.task.delay.ms", "1000".to_owned()),
     ];
     settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }
