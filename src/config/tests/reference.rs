@@ -32,6 +32,7 @@ const DERIVED: &[(&str, &[&str])] = &[
     ("connection_limits", &["max.connections.per.ip.overrides"]),
     ("is_cordoned", &["cordoned.log.dirs"]),
     ("selects_replicas_by_rack", &["replica.selector.class"]),
+    ("remote_log_storage_system_enable", &["remote.log.metadata.manager.impl.prefix"]),
     ("segment_bytes", &["internal.segment.bytes"]),
 ];
 
@@ -87,9 +88,7 @@ fn the_startup_warning_covers_exactly_the_keys_that_are_not_read() {
 
 #[test]
 fn the_warning_covers_exactly_the_topic_and_group_keys_that_are_not_read() {
-    let mut read = read_keys();
-    // Its only accepted value is in effect.
-    read.insert("remote.storage.enable");
+    let read = read_keys();
     let topics = TOPIC.keys().iter().map(|key| (key.name, crate::is_ignored_for_topics(key.name)));
     let groups = GROUP.keys().iter().map(|key| (key.name, crate::is_ignored_for_groups(key.name)));
     let wrong: Vec<_> = topics.chain(groups).filter(|it| it.1 == read.contains(it.0)).collect();
@@ -123,9 +122,10 @@ impl Reason {
 /// The keys whose values take effect: the honoured and the restricted ones.
 fn read_keys() -> SortedSet<&'static str> {
     let mut words = SortedSet::new();
-    collect_words(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut words);
-    collect_words(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shards/login"), &mut words);
-    collect_words(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shards/tls"), &mut words);
+    for directory in ["src", "shards/login", "shards/remote_store", "shards/tls"] {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        collect_words(&root.join(directory), &mut words);
+    }
     let mut fields: Vec<(&str, &str)> = Vec::new();
     for (source, declaration) in [
         (include_str!("../broker.rs"), r#"(?<field>\w+): \S+ =\s+"(?<key>[^"]+)","#),
@@ -165,7 +165,7 @@ fn collect_words(directory: &Path, words: &mut SortedSet<String>) {
     while let Some(path) = paths.pop() {
         let stem = path.file_stem().unwrap_or_default();
         let is_tool = stem == "dev" || path.ends_with("server/check/cluster");
-        if stem == "tests" || is_tool || path.ends_with("../config") {
+        if stem == "tests" || is_tool || path.ends_with("src/config") {
             continue;
         }
         if path.is_dir() {
