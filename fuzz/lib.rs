@@ -14,6 +14,7 @@ mod log_driver;
 mod logins;
 mod message_types;
 mod recovery;
+mod remote_metadata;
 mod remote_objects;
 mod remote_reads;
 mod sample;
@@ -50,6 +51,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "batches", run: fuzz_batch },
     Target { name: "producers", run: |random| producer_snapshot(&mutated_snapshot(random)) },
     Target { name: "files", run: fuzz_small_file },
+    Target { name: "remote-metadata", run: remote_metadata::fuzz_remote_metadata },
     Target { name: "remote-objects", run: remote_objects::fuzz_remote_object },
     Target { name: "remote-reads", run: remote_reads::fuzz_remote_read },
     Target { name: "heartbeat-fields", run: heartbeats::fuzz_field },

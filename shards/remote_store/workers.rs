@@ -60,28 +60,28 @@ impl Limits {
     /// Takes the sizes that a broker's configs set.
     pub fn from_properties(pairs: &Pairs) -> Self {
         let size = |key: &str, default: usize| {
-            let value = pairs.get(&format!("remote.log.{key}"));
+            let value = pairs.get(key);
             value.and_then(|it| it.trim().parse().ok()).filter(|it| *it > 0).unwrap_or(default)
         };
         Self([
             PoolLimits {
                 name: "remote-read",
                 niceness: 5,
-                threads: size("reader.threads", 10) * DOWNLOADS_PER_READ,
-                queued: size("reader.max.pending.tasks", 100) * DOWNLOADS_PER_READ,
+                threads: size("remote.log.reader.threads", 10) * DOWNLOADS_PER_READ,
+                queued: size("remote.log.reader.max.pending.tasks", 100) * DOWNLOADS_PER_READ,
                 timeout: Duration::from_secs(30),
             },
             PoolLimits {
                 name: "remote-copy",
                 niceness: 10,
-                threads: size("manager.copier.thread.pool.size", 10),
+                threads: size("remote.log.manager.copier.thread.pool.size", 10),
                 queued: 1024,
                 timeout: Duration::from_secs(600),
             },
             PoolLimits {
                 name: "remote-delete",
                 niceness: 10,
-                threads: size("manager.expiration.thread.pool.size", 10),
+                threads: size("remote.log.manager.expiration.thread.pool.size", 10),
                 queued: 1024,
                 timeout: Duration::from_secs(120),
             },

@@ -3,10 +3,9 @@
 use std::str::FromStr;
 
 use crate::error::ConfigError;
-use crate::settings::{Settings, default_text};
+use crate::settings::Settings;
 use crate::value::invalid;
 
-const CLASS_KEY: &str = "remote.log.metadata.manager.class.name";
 pub(crate) const PREFIX_KEY: &str = "remote.log.metadata.manager.impl.prefix";
 
 const PARTITIONS: &str = "remote.log.metadata.topic.num.partitions";
@@ -33,13 +32,8 @@ impl RemoteMetadataTopic {
     /// Reads the keys under `rlmm.config.`.
     ///
     /// # Errors
-    /// If one is invalid, or another class than Kafka's manages the metadata.
+    /// If one is invalid.
     pub fn read(settings: &Settings) -> Result<Self, ConfigError> {
-        let class = settings.text(CLASS_KEY);
-        if class != default_text(CLASS_KEY) {
-            let reason = "only Kafka's TopicBasedRemoteLogMetadataManager is supported";
-            return Err(invalid(CLASS_KEY, class.unwrap_or_default(), reason));
-        }
         Ok(Self {
             partitions: number(settings, PARTITIONS, 50, 1)?,
             replication_factor: number(settings, REPLICATION_FACTOR, 3, 1)?,
@@ -70,7 +64,6 @@ mod tests {
             (format!("rlmm.config.{PARTITIONS}=5"), Ok(5)),
             (format!("{PREFIX_KEY}=a.\na.{PARTITIONS}=7\nrlmm.config.{PARTITIONS}=5"), Ok(7)),
             (format!("rlmm.config.{MIN_ISR}=0"), Err(format!("rlmm.config.{MIN_ISR}"))),
-            (format!("{CLASS_KEY}=com.example.Manager"), Err(CLASS_KEY.to_owned())),
         ] {
             let file =
                 format!("node.id=1\nprocess.roles=broker\ncontroller.listener.names=C\n{lines}");

@@ -241,7 +241,7 @@ impl RemoteLogManager {
             self.quota.refill(now, rate * host.leader_share(), self.settings.copy_burst_seconds);
         }
         self.catalog.poll_all();
-        self.tasks.retry(host);
+        self.tasks.retry(host, &self.settings);
         self.sweeper.on_tick(host, &self.settings);
     }
 
@@ -274,17 +274,20 @@ impl RemoteLogManager {
         let topic = if self.counters.contains_key(&key.0) { key.0 } else { TopicId::ZERO };
         let counters = self.counters.entry(topic).or_default();
         let partition = self.partitions.get_mut(&key);
-        if !matches!(outcome, Outcome::Deleted { .. }) {
+        if !matches!(outcome, Outcome::Deleted { .. } | Outcome::Unconfirmed(_)) {
             counters.copy_requests += 1;
             self.copies.on_ended(key);
         }
         self.catalog.sync(key);
         match outcome {
-            Outcome::Copied { segment, bytes } => {
+            Outcome::Copied(bytes) => {
                 counters.copy_bytes += u64::from(bytes);
-                tracing::debug!(?segment, bytes, "copied a segment to remote storage");
+                tracing::debug!(topic_id = %key.0, partition = %key.1, bytes, "copied a segment");
+                partition.into_iter().for_each(Partition::on_copied);
+            }
+            Outcome::Unconfirmed(segment) => {
                 if let Some(partition) = partition {
-                    partition.on_copied(segment);
+                    partition.confirm_later(segment);
                 }
             }
             Outcome::CopyFailed(failure) => {
@@ -338,7 +341,7 @@ impl RemoteLogManager {
         if let Some(segment) = partition.take_lost_copy(index) {
             self.tasks.discard(host, segment);
         }
-        if partition.wants_copy(host) {
+        if partition.wants_copy(host, &self.settings) {
             self.copies.push(key);
         }
         if !partition.apply_retention(host, (&self.settings, pause), index) {
@@ -356,7 +359,7 @@ impl RemoteLogManager {
         let key = self.can_copy().then(|| self.copies.pop())??;
         if let Some((partition, index)) =
             refresh(&mut self.partitions, &mut self.catalog, host, key)
-            && partition.wants_copy(host)
+            && partition.wants_copy(host, &self.settings)
             && let Some(bytes) =
                 partition.start_copy(host, index, &mut self.tasks, &mut self.random)
         {

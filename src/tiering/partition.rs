@@ -12,6 +12,9 @@ use crate::tasks::{Failure, Origin, SEGMENTS_PER_DELETION, Tasks};
 
 /// The task intervals after which an unfinished copy counts as abandoned.
 const INTERVALS_UNTIL_ABANDONED: u32 = 20;
+/// With this many segments that cannot be deleted, a failed copy waits for that many more backoffs.
+const UNDELETED_SEGMENTS_MAX: u64 = 8;
+const OUTAGE_BACKOFFS: u32 = 60;
 /// How long after tiering is enabled again a deletion from before may still arrive.
 const DOOMED_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -22,6 +25,8 @@ pub(crate) struct Partition {
     /// Copies of local segments from before tiering was disabled. A sweeper may be deleting them.
     doomed: Vec<Uuid>,
     doomed_until: Instant,
+    /// The last copy, until it has been read back.
+    unconfirmed: Option<Box<RemoteSegment>>,
     leader: Option<Box<Leader>>,
 }
 
@@ -35,20 +40,38 @@ struct Leader {
     failure: Option<Failure>,
     backoff: Duration,
     copy_at: Instant,
-    /// The last copy, until it has been read back.
-    unconfirmed: Option<RemoteSegment>,
     sizes: RemoteSizes,
     /// When retention last ran, and the offsets and the number of segments that it saw.
     surveyed: Option<(Instant, SurveyInputs)>,
-    delete_at: Instant,
+    /// When to repeat a deletion, if the last one failed.
+    delete_at: Option<Instant>,
 }
 
 type SurveyInputs = ([Option<Offset>; 3], usize);
 
+impl Leader {
+    /// Each failed copy stays in the index until it is deleted. In a long outage the deletions,
+    /// whose retries add no records, therefore take over the probing of the store.
+    fn next_copy(&self, settings: &Settings) -> Instant {
+        let is_outage = self.failure.is_some()
+            && self.backoff == settings.backoff_max
+            && self.delete_at.is_some()
+            && self.sizes.delete_lag_segments >= UNDELETED_SEGMENTS_MAX;
+        self.copy_at + self.backoff.saturating_mul(if is_outage { OUTAGE_BACKOFFS } else { 0 })
+    }
+}
+
 impl Partition {
     pub(crate) fn new(key: Key, now: Instant, doomed: Vec<Uuid>) -> Self {
         let doomed_until = now + DOOMED_TIMEOUT;
-        Self { key, highest_remote_offset: None, doomed, doomed_until, leader: None }
+        Self {
+            key,
+            highest_remote_offset: None,
+            doomed,
+            doomed_until,
+            unconfirmed: None,
+            leader: None,
+        }
     }
 
     /// Follows the replica's role and the index. Returns whether a leader epoch has begun.
@@ -114,7 +137,7 @@ impl Partition {
         tasks: &mut Tasks,
     ) -> bool {
         let now = host.now();
-        let is_due = self.leader.as_ref().is_some_and(|leader| now.mono >= leader.delete_at);
+        let is_due = self.leader.as_ref().is_some_and(|leader| Some(now.mono) >= leader.delete_at);
         let Some(replica) = host.replica(self.key).filter(|_| is_due) else { return false };
         let age = settings.task_interval.saturating_mul(INTERVALS_UNTIL_ABANDONED).as_millis();
         let abandoned_ms = now.wall_ms.saturating_sub(age.try_into().unwrap_or(i64::MAX));
@@ -129,20 +152,20 @@ impl Partition {
     /// After a success, the next segments follow at once.
     pub(crate) fn on_deleted(&mut self, now: Instant, settings: &Settings, is_complete: bool) {
         match &mut self.leader {
-            Some(leader) if is_complete => leader.surveyed = None,
-            Some(leader) => leader.delete_at = now + settings.task_interval,
+            Some(leader) if is_complete => (leader.surveyed, leader.delete_at) = (None, None),
+            Some(leader) => leader.delete_at = Some(now + settings.task_interval),
             None => {}
         }
     }
 
     /// The last copy, if it was swept while it ran. Its objects may have arrived afterwards.
     pub(crate) fn take_lost_copy(&mut self, index: &SegmentIndex) -> Option<RemoteSegment> {
-        let copy = self.leader.as_mut()?.unconfirmed.take()?;
+        let copy = *self.unconfirmed.take()?;
         index.get(copy.id).is_none_or(|it| it.state == SegmentState::DeleteStarted).then_some(copy)
     }
 
-    pub(crate) fn wants_copy(&self, host: &dyn Host) -> bool {
-        self.leader.as_ref().is_some_and(|leader| host.now().mono >= leader.copy_at)
+    pub(crate) fn wants_copy(&self, host: &dyn Host, settings: &Settings) -> bool {
+        self.leader.as_ref().is_some_and(|leader| host.now().mono >= leader.next_copy(settings))
             && host.replica(self.key).is_some_and(|it| !it.policy.is_copy_disabled)
             && host.has_copy_lag(self.key)
     }
@@ -191,10 +214,13 @@ impl Partition {
         Some(bytes)
     }
 
-    pub(crate) fn on_copied(&mut self, segment: RemoteSegment) {
+    pub(crate) fn confirm_later(&mut self, segment: RemoteSegment) {
+        self.unconfirmed = Some(Box::new(segment));
+    }
+
+    pub(crate) fn on_copied(&mut self) {
         if let Some(leader) = &mut self.leader {
             (leader.failure, leader.backoff) = (None, Duration::ZERO);
-            leader.unconfirmed = Some(segment);
         }
     }
 

@@ -93,17 +93,24 @@ pub(crate) fn sizes(index: &SegmentIndex, replica: &Replica<'_>) -> RemoteSizes 
     sizes
 }
 
-/// `from`, and the exclusive ends of consecutive finished segments that belong wholly to the log.
+/// `from`, and the exclusive ends of consecutive finished segments.
+///
+/// One that an unclean election has cut only links its neighbours. This broker copies its records
+/// again, because a follower cannot restart at its end, but Kafka does not.
 fn ends(
     index: &SegmentIndex,
     replica: &Replica<'_>,
     from: Offset,
     ignored: &[Uuid],
 ) -> impl Iterator<Item = Offset> {
-    std::iter::successors(Some(from), move |offset| {
-        let counts = |it: &&Segment| replica.lineage.contains(it) && !ignored.contains(&it.id);
-        index.covering(*offset).filter(counts).map(|it| it.end_offset.plus(1)).max()
-    })
+    let steps = std::iter::successors(Some((true, from)), move |&(_, offset)| {
+        let step = |it: &Segment| {
+            let last = replica.lineage.shared_end(it).filter(|last| *last >= offset)?;
+            Some((last == it.end_offset, last.plus(1)))
+        };
+        index.covering(offset).filter(|it| !ignored.contains(&it.id)).filter_map(step).max()
+    });
+    steps.filter_map(|(is_whole, end)| is_whole.then_some(end))
 }
 
 /// What a segment adds to the log.

@@ -21,6 +21,7 @@ use crate::segment::{Key, PartitionId, Segment, SegmentState};
 /// The segments of one deletion. Their starts are one batch, so a failure leaves no gap in a log.
 pub(crate) const SEGMENTS_PER_DELETION: usize = 64;
 const TASKS_MAX: usize = 4096;
+const LEFTOVERS_MAX: usize = 256;
 /// How long the end of a copy is retried before the segment is copied again.
 const RECORDING_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -54,15 +55,17 @@ pub(crate) enum Origin {
     Retention,
     Sweeper,
     FailedCopy,
+    /// A further attempt for a failed copy, which writes no records.
+    Leftover,
 }
 
 /// How a task ended.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    Copied {
-        segment: RemoteSegment,
-        bytes: u32,
-    },
+    /// With the segment's size.
+    Copied(u32),
+    /// Follows the outcome of a copy whose end was sent. Only the index shows whether it counts.
+    Unconfirmed(RemoteSegment),
     CopyFailed(Failure),
     /// The leader epoch or the configuration changed during the copy.
     CopyCancelled,
@@ -77,6 +80,8 @@ pub(crate) enum Outcome {
 pub(crate) struct Tasks {
     tasks: Slab<(Key, Task)>,
     copies: usize,
+    /// Failed copies that could not be deleted. Retention misses one if it was swept while it ran.
+    leftovers: VecDeque<RemoteSegment>,
     outcomes: VecDeque<(Key, Outcome)>,
 }
 
@@ -113,7 +118,12 @@ struct Deletion {
 
 impl Default for Tasks {
     fn default() -> Self {
-        Self { tasks: Slab::new(TASKS_MAX), copies: 0, outcomes: VecDeque::new() }
+        Self {
+            tasks: Slab::new(TASKS_MAX),
+            copies: 0,
+            leftovers: VecDeque::new(),
+            outcomes: VecDeque::new(),
+        }
     }
 }
 
@@ -190,8 +200,13 @@ impl Tasks {
         self.finish(host, token, outcome);
     }
 
-    /// Repeats the failed writes that end copies.
-    pub(crate) fn retry(&mut self, host: &mut dyn Host) {
+    /// Repeats the failed writes that end copies, and the deletion of one leftover.
+    pub(crate) fn retry(&mut self, host: &mut dyn Host, settings: &Settings) {
+        if self.may_delete(settings)
+            && let Some(segment) = self.leftovers.pop_front()
+        {
+            self.start_deletion(host, Origin::Leftover, vec![segment], true);
+        }
         let mut ended = Vec::new();
         for (token, (_, task)) in self.tasks.iter_mut() {
             if let Task::Copy(copy) = task
@@ -225,10 +240,20 @@ impl Tasks {
         let Some(outcome) = outcome else { return };
         let (key, task) = self.tasks.remove(token).expect("a task finishes once");
         self.outcomes.push_back((key, outcome));
-        if let Task::Copy(CopyTask { segment, stage, .. }) = task {
-            self.copies -= 1;
-            if matches!(stage, CopyStage::Uploading) {
-                self.discard(host, segment);
+        match task {
+            Task::Copy(CopyTask { segment, stage, .. }) => {
+                self.copies -= 1;
+                match stage {
+                    CopyStage::Announcing(_) => {}
+                    CopyStage::Uploading => self.discard(host, segment),
+                    _ => self.outcomes.push_back((key, Outcome::Unconfirmed(segment))),
+                }
+            }
+            Task::Deletion(Deletion { origin, segments, removed, .. }) => {
+                if removed == 0 && matches!(origin, Origin::FailedCopy | Origin::Leftover) {
+                    self.leftovers.extend(segments);
+                    self.leftovers.truncate(LEFTOVERS_MAX);
+                }
             }
         }
     }
@@ -249,9 +274,7 @@ impl CopyTask {
             (_, Some(error)) => {
                 Some(Outcome::CopyFailed(Failure::new(CopyDelay::MetadataUnavailable, &error)))
             }
-            (CopyStage::Recording { .. }, None) => {
-                Some(Outcome::Copied { segment: self.segment.clone(), bytes: self.bytes })
-            }
+            (CopyStage::Recording { .. }, None) => Some(Outcome::Copied(self.bytes)),
             (_, None) => match std::mem::replace(&mut self.stage, CopyStage::Uploading) {
                 CopyStage::Announcing(_) if !self.is_wanted(host) => Some(Outcome::CopyCancelled),
                 CopyStage::Announcing(upload) => {
@@ -340,6 +363,7 @@ impl Deletion {
                 host.store(token, next.clone(), RemoteOperation::Delete);
             }
             ([], _) => return Some(self.outcome()),
+            _ if self.origin == Origin::Leftover => return Some(self.outcome()),
             (removed, _) => host.write(token, &updates(removed, SegmentState::DeleteFinished)),
         }
         None

@@ -215,3 +215,33 @@ impl Router {
         cx.reply(from, Reply::MoveReplicas(results));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use base::Random;
+    use broker_core::fixture::Fixture;
+
+    use super::*;
+    use crate::handlers::apis::ApiTable;
+
+    #[test]
+    fn a_service_rejects_a_reply_of_the_wrong_kind() {
+        static APIS: ApiTable = ApiTable { handled: &[], forward: |_, _| Ok(()) };
+        let ids = (u32::MAX - 999..u32::MAX).map(|index| Token::from_bits(u64::from(index) << 32));
+        for owns in [
+            MarkerChannel::owns,
+            VerificationChannel::owns,
+            Persister::owns,
+            DeadLetterWriter::owns,
+        ] {
+            let id = ids.clone().find(|id| owns(*id)).unwrap();
+            let outcome = std::panic::catch_unwind(|| {
+                let mut fixture = Fixture::new("");
+                let mut router = Router::new(&fixture.setup, &APIS, Random::new(0));
+                router.on_reply(&mut fixture.cx(), ShardId(0), id, Reply::LogSizes(Vec::new()));
+            });
+            let message = outcome.unwrap_err().downcast::<String>().unwrap();
+            assert!(message.contains("unexpected"), "{message}");
+        }
+    }
+}

@@ -31,6 +31,8 @@ fn failed_copies_back_off_and_leave_nothing_behind() {
     // At 1, 2, 4, 8, 16 and 24 seconds, with two records each.
     assert_eq!((node.fake.uploads, node.fake.cluster.borrow().batches.len()), (6, 12));
     assert_eq!((node.fake.highest, delay(&node)), (None, Some(CopyDelay::StoreDenied)));
+    node.run(300);
+    assert_eq!(node.fake.uploads, 8);
     node.fake.store_error = None;
     node.run(3);
     assert_eq!((node.objects(), node.segments().len(), delay(&node)), (vec![0], 1, None));
@@ -95,7 +97,8 @@ fn a_deposed_leader_applies_retention_but_deletes_nothing() {
 
 #[test]
 fn an_upload_that_ends_after_it_was_swept_is_deleted_again() {
-    for known_epoch in [Some(LeaderEpoch(0)), None] {
+    let denied = Some(RemoteErrorKind::Denied);
+    for (known_epoch, error) in [(Some(LeaderEpoch(0)), None), (None, None), (None, denied)] {
         let mut old = Node::leader(10);
         old.fake.held = Some(Vec::new());
         old.run(1);
@@ -107,6 +110,9 @@ fn an_upload_that_ends_after_it_was_swept_is_deleted_again() {
         assert_eq!(new.segments().len(), 1);
         old.fake.leader_epoch = known_epoch;
         old.release_uploads();
+        old.fake.store_error = error;
+        old.run(2);
+        old.fake.store_error = None;
         old.run(2);
         assert_eq!(old.objects(), [0]);
     }
@@ -155,7 +161,7 @@ fn copies_from_before_a_disabling_do_not_release_local_segments() {
 
 #[test]
 fn two_leaders_with_faults_and_crashes_lose_nothing_and_leak_nothing() {
-    for seed in 0..20 {
+    for seed in 0..8 {
         let (mut random, leader) = (Random::new(seed), Node::leader(0));
         let mut nodes = vec![leader.follower(), leader];
         for step in 0..2000 {

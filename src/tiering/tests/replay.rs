@@ -1,6 +1,6 @@
 //! The records of the metadata topic, and its snapshots.
 
-use base::{LeaderEpoch, NodeId, PartitionIndex, Random, Uuid};
+use base::{LeaderEpoch, NodeId, PartitionIndex, Uuid};
 use bytes::Bytes;
 
 use super::world::{Cluster, Node};
@@ -36,20 +36,6 @@ fn records_and_their_partitions_are_kafkas() {
     let topic = "Y7Fqen_URHGg2benNuVbSQ".parse().unwrap();
     for (partition, count, expected) in [(0, 5, 3), (1, 5, 1), (0, 50, 38), (1, 50, 31)] {
         assert_eq!(metadata_partition(topic, PartitionIndex(partition), count).0, expected);
-    }
-}
-
-#[test]
-fn a_mutated_record_is_rejected_or_survives_a_round_trip() {
-    let mut random = Random::new(1);
-    for original in KAFKA_RECORDS.map(unhex).iter().cycle().take(5000) {
-        let mut bytes = original.to_vec();
-        for _ in 0..2 {
-            bytes[3 + random.below(original.len() as u64 - 3) as usize] = random.next_u64() as u8;
-        }
-        if let Ok(Some(record)) = Record::decode(bytes.into()) {
-            assert_eq!(Record::decode(record.encode(NodeId(1), 0)), Ok(Some(record)));
-        }
     }
 }
 

@@ -74,11 +74,13 @@ fn lookups_return_only_the_records_of_this_log() {
     let chain = index.chain(Lineage::new(&history, Offset(60)), Offset(0));
     let chain: Vec<_> = chain.map(|it| (it.segment.id.0[0], it.last_offset.0)).collect();
     assert_eq!(chain, [(0, 9), (1, 19), (2, 24), (4, 44)]);
-    for (local_start, expected) in [(0, Some(19)), (25, Some(44)), (45, Some(44)), (50, None)] {
+    for (local_start, expected) in [(0, Some(44)), (25, Some(44)), (45, Some(44)), (50, None)] {
         let highest =
             retention::highest_remote_offset(&index, &replica(&history, 0, local_start), &[]);
         assert_eq!(highest, expected.map(Offset), "from {local_start}");
     }
+    let (replica, ignored) = (replica(&history, 0, 0), [Uuid([4; 16])]);
+    assert_eq!(retention::highest_remote_offset(&index, &replica, &ignored), Some(Offset(19)));
 }
 
 #[test]
