@@ -18,7 +18,7 @@ use crate::campaign::{log_progress, seed};
 const APPLICATION: [&str; 2] = ["app-source", "app-copy"];
 const PARTITIONS: i32 = 6;
 /// The length of a run of `kafka-producer-perf-test`.
-const PERF_SECONDS: u64 = 30;
+const PERF_SECONDS: u64 = 20;
 const NUMBERS_PER_SECOND: u64 = 2_000;
 const KILOBYTES_PER_SECOND: u64 = 2_000;
 
@@ -41,8 +41,8 @@ fn tiered_faults() {
         s3.set_link(link);
         cluster.node(victim).kill();
         assert!(!producers.iter_mut().any(Running::has_exited), "the load ended before the kill");
-        cluster.request("progress");
-        // A third of the load is written during the fault.
+        // A third of the load is written during the fault. The application's consumers may stall
+        // meanwhile, because a segment leaves the disks as soon as it is copied.
         let stored = || client.end_offsets(topic).iter().sum::<i64>() as u64;
         let total = PERF_SECONDS * (NUMBERS_PER_SECOND + KILOBYTES_PER_SECOND);
         let goal = total.min(stored() + total / 3);

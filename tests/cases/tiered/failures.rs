@@ -161,6 +161,8 @@ fn read_until_error(leader: &Broker, topic: &str) -> (i64, client::Error) {
     await_that("a fetch fails", || {
         match consumer.fetch(topic, 0, next) {
             Ok(fetched) => next = assert_consecutive(&fetched.records, next),
+            // The leader is loading the remote log metadata.
+            Err(error) if error.kind() == ErrorKind::Kafka(ErrorCode::REPLICA_NOT_AVAILABLE) => {}
             Err(error) => failure = Some(error),
         }
         assert!(next < end, "{topic} was read without an error");

@@ -1,7 +1,9 @@
 //! Replicas whose next record has left the leader's disk.
 
+use std::process::Command;
+
 use base::{ProducerEpoch, ProducerId};
-use blackbox::{NodeClient, Target, await_that, target};
+use blackbox::{NodeClient, Running, Target, await_that, corelane, target};
 use client::ConfigResource;
 
 use super::fixture::{
@@ -44,6 +46,16 @@ fn a_follower_that_was_away_skips_what_was_tiered_meanwhile() {
     tiered.cluster.node(3).start_and_wait();
     tiered.client.await_full_isrs();
     assert_eq!(tiered.local_segments(3, "t", 0), [5_000]);
+
+    // The balancer counts only the 500 records that a move would copy.
+    let mut command = Command::new(corelane());
+    command.args("cluster rebalance --dry-run --json --max-disk-percent 100".split(' '));
+    command.arg("--bootstrap-server").arg(tiered.cluster.node(1).address());
+    let plan = Running::start(&mut command).finish().ok().stdout;
+    let plan: serde_json::Value = serde_json::from_str(&plan).unwrap();
+    let bytes = plan["brokers"][0]["previous_size_bytes"].as_u64().unwrap();
+    assert!((500_000..600_000).contains(&bytes), "{plan}");
+
     tiered.client.reassign("t", 0, &[3]);
     tiered.assert_readable("t", 0, 0..5_500);
 }
