@@ -12,7 +12,7 @@ use crate::servers::{LaunchOptions, Node, Target};
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_BACKOFF: Duration = Duration::from_millis(5);
 /// A tmpfs.
-const MEMORY: &str = "/dev/shm";
+pub(crate) const MEMORY: &str = "/dev/shm";
 
 /// What a secured cluster and its clients need.
 #[derive(Clone, Debug)]

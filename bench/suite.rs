@@ -10,6 +10,7 @@ mod java;
 mod members;
 mod monitoring;
 mod native;
+mod object_store;
 mod page;
 mod perf;
 mod restart;
@@ -22,6 +23,7 @@ mod soak;
 mod store;
 mod sustained;
 mod testbed;
+mod tiered;
 mod transactions;
 
 use std::collections::BTreeSet;
@@ -49,7 +51,7 @@ const SMOKE_MEMORY_MB: u32 = 1_000;
 /// Options of `bench suite`.
 #[derive(Debug, clap::Parser)]
 pub struct Options {
-    /// Run only these rows, `backends`, `counts`, `sustained`, `shards` or `soak`.
+    /// Run only these rows, `backends`, `counts`, `sustained`, `shards`, `tiered` or `soak`.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
     /// Servers to measure. The others keep their stored results.
@@ -158,6 +160,7 @@ fn plan(options: &Options) -> Result<Vec<Job>, String> {
         ("counts", with_baselines(counts)),
         ("sustained", with_baselines(sustained)),
         ("shards", shard_jobs()),
+        ("tiered", ROWS.iter().flat_map(Row::jobs).filter(|it| it.1.tiering.is_some()).collect()),
         ("soak", vec![SOAK]),
     ];
     let mut groups: Vec<_> = rows.chain(tables).collect();

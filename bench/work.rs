@@ -30,6 +30,13 @@ pub enum FetchFrom {
     StartLooping,
     /// The log end, waiting for new records.
     End,
+    /// One place, for all connections.
+    At {
+        /// The partition's index.
+        partition: i32,
+        /// The first offset to fetch.
+        offset: i64,
+    },
 }
 
 /// The unit of a server's offsets.
@@ -127,12 +134,12 @@ impl Fetch {
         connections: usize,
     ) -> Result<Self, String> {
         let version = client.version::<FetchRequest>()?;
-        let begin = match shape.from {
-            FetchFrom::StartLooping => vec![0; topic.partitions as usize],
-            FetchFrom::End => client.end_offsets(topic)?,
+        let begin: Vec<_> = match shape.from {
+            FetchFrom::StartLooping => (0..topic.partitions).map(|it| (it, 0)).collect(),
+            FetchFrom::End => (0..).zip(client.end_offsets(topic)?).collect(),
+            FetchFrom::At { partition, offset } => vec![(partition, offset)],
         };
-        let all = (0..topic.partitions).zip(begin).cycle();
-        let positions = all.take(connections).collect();
+        let positions = begin.into_iter().cycle().take(connections).collect();
         Ok(Self { topic: topic.clone(), version, shape, positions })
     }
 }

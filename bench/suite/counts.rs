@@ -29,6 +29,7 @@ pub(super) const COUNTED: Setup = Setup {
     settings: SETTINGS,
     pinned: false,
     secure: None,
+    tiering: None,
     counted_nodes: ROLES.len(),
     is_old_release: false,
 };

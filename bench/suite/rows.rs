@@ -1,14 +1,19 @@
 //! The rows of the benchmark pages: which load runs on which setups, and the goal.
 
+use std::time::Duration;
+
+use harness::Link;
+
 use super::backlog::Reader;
 use super::commands::{self, Tool};
 use super::counts::{self, COUNTED, Request};
+use super::object_store::Backend;
 use super::perf::{self, Perf};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
 use super::{acls, backlog, balancing, groups, monitoring, native, restart};
-use super::{security, shards, share, soak, sustained, transactions};
+use super::{security, shards, share, soak, sustained, tiered, transactions};
 use crate::cluster::Roles::{Broker, Combined};
 use crate::scenario::Bound::{self, AtLeast, AtMost};
 use crate::servers::Target;
@@ -216,6 +221,19 @@ pub(super) const ROWS: &[Row] = &[
     alone("RF 3 during a rebalance: produce p99", REBALANCE, CORELANE_GROWN)
         .against((REBALANCE.column(balancing::QUIET_P99, "ms"), CORELANE_GROWN), "before it")
         .goal(AtMost(2.0)),
+    alone("Tiering to S3 at RF 3 and 25 MB/s: produce p99", TIERED_P99, S3_3)
+        .against((TIERED_P99.column(tiered::WITHOUT_UPLOADS, "ms"), S3_3), "without tiering")
+        .goal(AtMost(1.2)),
+    versus("Upload to a directory: CPU", UPLOAD, CORELANE_TIERED, KAFKA_TIERED).goal(AtMost(0.5)),
+    alone("Upload to S3: CPU", UPLOAD, S3_1).named("tiered-upload-s3"),
+    versus("Replay from a directory", REPLAY, CORELANE_TIERED, KAFKA_TIERED)
+        .named("tiered-replay")
+        .goal(AtLeast(2.0)),
+    alone("Replay from S3 that responds 30 ms late", LATE_REPLAY, S3_1)
+        .against((REPLAY, S3_1), "on time")
+        .goal(AtLeast(0.8)),
+    alone("100 remote readers, 100,000 remote segments: peak memory", TIERED_MEMORY, S3_1)
+        .goal(AtMost(512.0)),
     alone("`corelane topic list` with 3,000 partitions", CLI_LIST, CORELANE_3).goal(AtMost(50.0)),
     alone("`corelane produce`, a million lines", CLI_PRODUCE, CORELANE_3)
         .against((KCAT_PRODUCE, CORELANE_3), "kcat")
@@ -241,6 +259,7 @@ pub(super) const CORELANE_1: Setup = Setup {
     settings: &[],
     pinned: false,
     secure: None,
+    tiering: None,
     counted_nodes: 0,
     is_old_release: false,
 };
@@ -250,6 +269,16 @@ const CORELANE_3: Setup = Setup { name: "corelane-3", nodes: &[Combined; 3], ..C
 const KAFKA_3: Setup = Setup { name: "kafka-3", target: Target::Kafka, ..CORELANE_3 };
 const BARE_3: Setup = Setup { name: "bare-3", target: Target::Bare, ..CORELANE_3 };
 const OLD_3: Setup = Setup { name: "old-3", is_old_release: true, ..CORELANE_3 };
+const CORELANE_TIERED: Setup = Setup {
+    name: "corelane-tiered",
+    settings: tiered::SETTINGS,
+    tiering: Some(Backend::Directory),
+    ..CORELANE_1
+};
+const KAFKA_TIERED: Setup =
+    Setup { name: "kafka-tiered", target: Target::Kafka, ..CORELANE_TIERED };
+const S3_1: Setup = Setup { name: "corelane-s3-1", tiering: Some(Backend::S3), ..CORELANE_TIERED };
+const S3_3: Setup = Setup { name: "corelane-s3-3", nodes: CORELANE_3.nodes, ..S3_1 };
 const CORELANE_RETENTION: Setup = Setup {
     name: "corelane-retention",
     settings: &[("log.retention.check.interval.ms", "5000")],
@@ -349,6 +378,15 @@ const WIDE_TAIL: Load = load("wide-tail", "times", |it| {
 });
 const PLAN: Load = load("plan", "ms", balancing::plan);
 const REBALANCE: Load = last("rebalance", "ms", balancing::p99);
+const TIERED_P99: Load = load("tiered-p99", "ms", tiered::produce_p99);
+const UPLOAD: Load = load("tiered-upload", "s/GB", |it| tiered::upload_and_replay(it, Link::Up));
+const REPLAY: Load = UPLOAD.column(tiered::REPLAY, "MB/s");
+const LATE_REPLAY: Load = Load {
+    name: "tiered-late",
+    run: |it| tiered::upload_and_replay(it, Link::Late(Duration::from_millis(30))),
+    ..REPLAY
+};
+const TIERED_MEMORY: Load = last("tiered-memory", "MB", tiered::memory);
 const CLI_LIST: Load = last("cli-list", "ms", commands::list);
 const CLI_PRODUCE: Load = load("cli-produce", "ms", |it| commands::produce(it, Tool::Corelane));
 const KCAT_PRODUCE: Load = load("kcat-produce", "ms", |it| commands::produce(it, Tool::Kcat));

@@ -13,7 +13,7 @@ use crate::table::median;
 use crate::warmup::CpuUsage;
 
 /// The value is the median of this many final rounds.
-const MEASURED_ROUNDS: usize = 3;
+pub(super) const MEASURED_ROUNDS: usize = 3;
 /// The cost has stopped falling once it is at least this part of that of the rounds before.
 const STEADY: f64 = 0.95;
 const SMOKE_DIVISOR: u64 = 50;

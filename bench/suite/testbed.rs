@@ -16,6 +16,7 @@ use loadgen::{Partitioner, Rate, Step, Workload};
 use protocol::{FindCoordinatorRequest, Str};
 use tempfile::TempDir;
 
+use super::object_store::{Backend, ObjectStore};
 use crate::callgrind;
 use crate::cluster::{self, Roles, Secured, retry};
 use crate::servers::{LaunchOptions, Node, Target};
@@ -40,6 +41,8 @@ pub(super) struct Setup {
     /// The server runs on core 0 and the native client on core 1.
     pub(super) pinned: bool,
     pub(super) secure: Option<Secure>,
+    /// Enables tiered storage.
+    pub(super) tiering: Option<Backend>,
     /// How many of the first nodes run under Callgrind.
     pub(super) counted_nodes: usize,
     /// It runs the binary of `--baseline`.
@@ -49,6 +52,7 @@ pub(super) struct Setup {
 pub(super) struct Testbed {
     pub(super) setup: Setup,
     pub(super) nodes: Vec<Node>,
+    pub(super) object_store: Option<ObjectStore>,
     pub(super) cluster: Cluster,
     pub(super) client_properties: SortedMap<String, String>,
     /// A warm-up for all its loads ran out of time.
@@ -78,7 +82,10 @@ impl Testbed {
             pinned: setup.pinned,
             binary: binary.map(Path::to_owned),
         };
-        let settings = [&PROMPT_DELETION, setup.settings].concat();
+        let object_store = setup.tiering.map(ObjectStore::start).transpose()?;
+        let tiering = object_store.as_ref().map(|store| store.settings(setup.target));
+        let tiering = tiering.transpose()?.unwrap_or_default();
+        let settings = [&PROMPT_DELETION, setup.settings, &tiering.pairs()].concat();
         let mut nodes =
             cluster::format(setup.target, &launch, &settings, setup.nodes, secured.as_ref())?;
         nodes[..setup.counted_nodes].iter_mut().for_each(|node| callgrind::wrap(node));
@@ -89,6 +96,7 @@ impl Testbed {
         Ok(Self {
             setup,
             nodes,
+            object_store,
             cluster,
             client_properties,
             is_still_warming: false,
@@ -220,7 +228,7 @@ impl Testbed {
         })
     }
 
-    fn log_bytes(&self, topic: &str) -> u64 {
+    pub(super) fn log_bytes(&self, topic: &str) -> u64 {
         log_bytes(&self.nodes, topic)
     }
 }
