@@ -67,6 +67,9 @@ impl Trim {
         if self.before_time.is_some_and(|ms| ms > parse::now_ms()) {
             return Err(fatal("--before-time is in the future"));
         }
+        if self.topic == tiering::METADATA_TOPIC {
+            return Err(fatal(format!("cannot trim {:?}: it locates all tiered data", self.topic)));
+        }
         // DeleteRecords has no validation mode. If the configs are unreadable, the leaders decide.
         let configs =
             configs::describe(session, ConfigResource::Topic(&self.topic)).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! The segments of the new topic.
 
-use api::{Part, RemoteIndex, RemoteSegment, SegmentDescription, SegmentUpload};
+use api::{Part, RemoteErrorKind, RemoteIndex, RemoteSegment, SegmentDescription, SegmentUpload};
 use base::{NodeId, Offset, TopicId};
 use bytes::Bytes;
 use client::Result;
@@ -73,11 +73,15 @@ impl<'a> SegmentCopy<'a> {
         copies
     }
 
-    /// Returns the custom metadata.
+    /// Returns the custom metadata, which readers do not need.
     pub(super) fn run(&self, from: &Store, to: &Store) -> Result<Option<Bytes>> {
         let failed = |error| fatal(format!("cannot upload {}: {error}", label(&self.segment)));
-        // An interrupted run may have left objects or a multipart upload.
-        to.delete(&self.segment).map_err(failed)?;
+        // An earlier run may have left a whole copy, whose manifest is written last, or a part.
+        match to.describe(&self.segment) {
+            Ok(_) => return Ok(None),
+            Err(error) if error.kind == RemoteErrorKind::Unavailable => return Err(failed(error)),
+            Err(_) => to.delete(&self.segment).map_err(failed)?,
+        }
         match &self.content {
             Content::Markers(batches, aborted) => {
                 let upload = self.upload(Bytes::new(), Bytes::new(), aborted);

@@ -50,7 +50,7 @@ impl Journal {
         let pending = copies.iter().filter(|it| !finished.remove(&it.segment.id)).collect();
         match finished.is_empty() {
             true => Ok(pending),
-            false => Err(fatal("the unfinished restore has copied other segments than these")),
+            false => Err(fatal("the source or the options differ from those of the first run")),
         }
     }
 

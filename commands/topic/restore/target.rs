@@ -148,9 +148,13 @@ impl<'a> Target<'a> {
             unavailable(format!("broker {broker} has not reached offset {end}; see its log"))
         };
         let first = fetch(leader, start)?;
-        if first.error_code != ErrorCode::OFFSET_OUT_OF_RANGE {
-            check(first.error_code, &None)
-                .map_err(|it| it.context(format_args!("broker {leader} cannot read the copies")))?;
+        if first.error_code == ErrorCode::KAFKA_STORAGE_ERROR {
+            return Err(unavailable(format!(
+                "broker {leader} cannot read the copies; check its log, and that --server-config \
+                 has its store and keys"
+            )));
+        } else if first.error_code != ErrorCode::OFFSET_OUT_OF_RANGE {
+            check(first.error_code, &None)?;
         }
         for broker in replicas {
             let last = fetch(broker, end)?;

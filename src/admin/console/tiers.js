@@ -1,7 +1,7 @@
 // The local and remote parts of a tiered topic.
 
 import { badge, card, element, notice, table } from "./dom.js";
-import { bytes, count, counted } from "./format.js";
+import { bytes, count, counted, sentence } from "./format.js";
 
 /** @import { ClusterPartition, ClusterTopic, CopyCause, Tiers } from "./api.js" */
 /** @import { Tone } from "./dom.js" */
@@ -43,7 +43,7 @@ export function remoteSize({ tiers }, size) {
 export function copyFailures({ tiers }) {
   return (tiers?.causes ?? []).filter(isFailure).map(({ cause, partitions, error }) => {
     const effect = `The segments of ${counted(partitions, "partition")} stay on the disks. `;
-    return notice("bad", `Not copying: ${describe(cause)[1]}`, effect, error ?? "");
+    return notice("bad", `Not copying: ${describe(cause)[1]}`, effect, error ? sentence(error) : "");
   });
 }
 

@@ -4,10 +4,12 @@ use std::iter::once;
 use std::ops::AddAssign;
 
 use base::SortedMap;
-use telemetry::{RemoteCounters, RemoteReads, RemoteSizes, StoreFailure, TieringReport};
+use telemetry::{
+    RemoteCounters, RemoteReads, RemoteSizes, StoreFailure, TieredPartition, TieringReport,
+};
 
-use super::TOPICS_MAX;
 use super::exposition::{Definition, Exposition, Labels, labels};
+use super::{PARTITIONS_MAX, TOPICS_MAX};
 use crate::Sample;
 
 const COUNTERS: [Definition<RemoteCounters>; 10] = [
@@ -32,6 +34,15 @@ const SIZES: [Definition<RemoteSizes>; 6] = [
     ("remotedeletelagsegments", "Remote segments to delete.", |it| it.delete_lag_segments),
 ];
 
+const OFFSETS: [Definition<TieredPartition>; 2] = [
+    ("local_start_offset", "The first offset on the leader's disk.", |it| {
+        it.local_start_offset.0.unsigned_abs()
+    }),
+    ("remote_end_offset", "The offset after the last copied one.", |it| {
+        it.highest_remote_offset.plus(1).0.unsigned_abs()
+    }),
+];
+
 const READS: [Definition<RemoteReads>; 7] = [
     ("downloads", "Downloads in progress.", |it| it.downloads),
     ("downloaded_bytes_total", "Downloaded bytes.", |it| it.downloaded_bytes),
@@ -51,6 +62,13 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample) {
     let partitions = || shards().flat_map(|it| &it.partitions);
     by_topic(out, &SIZES, partitions().map(|it| (Some(&*it.name.topic), it.sizes)));
 
+    let led = SortedMap::from_iter(partitions().map(|it| (&it.name, it)));
+    for (name, help, value) in OFFSETS {
+        let each = led.iter().take(PARTITIONS_MAX).map(|(id, it)| {
+            (labels([("topic", &id.topic), ("partition", &id.partition)]), value(it) as f64)
+        });
+        out.family(&format!("corelane_partition_{name}"), help, each);
+    }
     let mut lags = SortedMap::from([("copying", 0)]);
     for (cause, it) in partitions().filter_map(|it| Some((it.cause()?, it))) {
         *lags.entry(cause).or_default() += it.sizes.copy_lag_bytes;

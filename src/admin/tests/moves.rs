@@ -6,10 +6,10 @@ use base::Uuid;
 use cluster_state::{IncomingReplica, PartitionState, Snapshot};
 use protocol::PartitionRecord;
 use serde_json::json;
-use telemetry::{ControllerReport, LogDirReport, QuorumReport};
+use telemetry::{BalancerReport, ControllerReport, LogDirReport, MoveReport, QuorumReport};
 
 use super::cluster_view::render_on;
-use super::{SECOND, assert_lines, body, image, sample};
+use super::{SECOND, api, assert_lines, body, image, replica, sample};
 use crate::{History, Sample};
 
 /// Partition 3 has no leader, 4 moves to an unknown broker, and 5 to this one.
@@ -70,4 +70,18 @@ fn a_move_stalls_while_its_backlog_does_not_shrink_or_fit() {
         assert_eq!(items[2]["remaining_bytes"], leader_bytes - size_bytes);
         earlier = snapshot;
     }
+}
+
+#[test]
+fn the_active_controller_shows_what_its_balancer_knows() {
+    let (mut sample, history) = (moving(true, false), History::default());
+    let moves = vec![MoveReport { name: replica(5).name, stall: Some("not_catching_up") }];
+    let report = BalancerReport { state: "moving", queued_moves: 4, moves, ..Default::default() };
+    Arc::make_mut(sample.node.quorum.as_mut().unwrap()).balancer = Some(report);
+    let stall = &render_on(&sample, "moves", &Snapshot::default())["items"][2]["stall"];
+    assert!(stall["message"].as_str().unwrap().starts_with("broker 1 is not catching up"));
+    assert_eq!(api("cluster", &sample, &history)["balancer"]["queued_moves"], 4);
+    let lines =
+        [r#"corelane_balancer_state{state="moving"} 1"#, "corelane_balancer_moves_running 1"];
+    assert_lines(&body("/metrics", &sample, &history), &lines);
 }

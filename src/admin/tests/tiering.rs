@@ -40,6 +40,7 @@ fn metrics_sum_by_topic_and_by_cause() {
             r#"corelane_remote_copy_lag_bytes{cause="store_denied"} 320"#,
             r#"corelane_remote_store_errors_total{error="denied"} 1"#,
             r#"corelane_remote_store_errors_total{error="corrupt"} 0"#,
+            r#"corelane_partition_remote_end_offset{topic="t",partition="1"} 5"#,
             "corelane_remote_store_operations_total 2",
         ],
     );

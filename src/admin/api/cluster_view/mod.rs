@@ -11,6 +11,7 @@ use cluster_state::Snapshot;
 use http::{Response, StatusCode};
 use metadata::Image;
 use serde_json::{Value, json};
+use telemetry::BalancerReport;
 
 use super::millis;
 use super::params::Params;
@@ -34,6 +35,8 @@ struct Context<'a> {
     snapshot: &'a Snapshot,
     image: &'a Image,
     rates: &'a TopicRates,
+    /// Set only on the active controller.
+    balancer: Option<&'a BalancerReport>,
     params: &'a Params,
     skip: usize,
 }
@@ -71,7 +74,9 @@ impl ClusterView {
         let Some(image) = sample.node.image() else {
             return response::unavailable("the metadata is not loaded yet");
         };
-        let context = Context { snapshot, image, rates, params: &self.params, skip: self.skip };
+        let balancer = sample.node.quorum.as_ref().and_then(|it| it.balancer.as_ref());
+        let context =
+            Context { snapshot, image, rates, balancer, params: &self.params, skip: self.skip };
         let (status, mut value) = match (self.render)(&context) {
             Ok(value) => (StatusCode::OK, value),
             Err(value) => (StatusCode::NOT_FOUND, value),

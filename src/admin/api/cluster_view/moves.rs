@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use balancer::execution::Stall;
+use balancer::execution::{STALL_TIMEOUT, Stall};
 use base::{CompactSort, NodeId};
 use cluster_state::{IncomingReplica, PartitionId};
 use metadata::ids_of;
@@ -35,8 +35,14 @@ pub(super) fn list(context: &Context<'_>) -> Value {
 
 fn stall(context: &Context<'_>, moving: &Move<'_>) -> Option<Stall> {
     let replica = |broker| replica(context, moving, broker);
-    let waits = moving.awaited.iter().filter_map(|it| Some((replica(*it)?.without_progress, *it)));
-    let (wait, slowest) = waits.max().unwrap_or((base::Duration::ZERO, NodeId::NONE));
+    let wait = |broker| replica(broker).map(|it| it.without_progress).unwrap_or_default();
+    let slowest = moving.awaited.iter().copied().max_by_key(|it| wait(*it)).unwrap_or(NodeId::NONE);
+    // The balancer has watched its own moves since before the console was opened.
+    let is_late = context.balancer.iter().flat_map(|it| &it.moves).any(|it| {
+        (&it.name.topic, it.name.partition) == (&moving.topic.name, moving.index)
+            && it.stall == Some(Stall::NotCatchingUp(slowest).name())
+    });
+    let wait = if is_late { STALL_TIMEOUT } else { wait(slowest) };
     match moving.stall(&|it| replica(it).is_some_and(IncomingReplica::lacks_space), wait)? {
         Stall::NotCatchingUp(_) => Some(Stall::NotCatchingUp(slowest)),
         other => Some(other),
