@@ -4,5 +4,7 @@ mod campaign;
 mod deletion;
 mod failures;
 mod fixture;
+mod monitoring;
 mod reads;
 mod replicas;
+mod restore;
