@@ -64,12 +64,13 @@ fn a_destroyed_cluster_is_restored_from_its_bucket() {
     assert!(contents(&tiered.bucket) == source, "the source objects have changed");
 }
 
-#[test]
-fn encrypted_transactions_are_restored_into_another_bucket() {
-    restore_transactions(Target::Corelane);
-}
-
 mod campaign {
+    #[test]
+    #[ignore = "a campaign"]
+    fn tiered_restore_into_another_bucket() {
+        super::restore_transactions(blackbox::Target::Corelane);
+    }
+
     #[test]
     #[ignore = "a campaign"]
     fn tiered_restore_between_kafka_clusters() {
@@ -99,6 +100,7 @@ fn interrupt(tiered: &mut Tiered, line: &str, source: &[(PathBuf, Vec<u8>)]) {
     assert_eq!(refused, Err(ErrorKind::Kafka(ErrorCode::MESSAGE_TOO_LARGE)));
 }
 
+/// Both buckets are compressed, and encrypted with different keys.
 fn restore_transactions(writer: Target) {
     let single = [
         ("rlmm.config.remote.log.metadata.topic.replication.factor", "1"),
