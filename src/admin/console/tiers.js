@@ -43,7 +43,12 @@ export function remoteSize({ tiers }, size) {
 export function copyFailures({ tiers }) {
   return (tiers?.causes ?? []).filter(isFailure).map(({ cause, partitions, error }) => {
     const effect = `The segments of ${counted(partitions, "partition")} stay on the disks. `;
-    return notice("bad", `Not copying: ${describe(cause)[1]}`, effect, error ? sentence(error) : "");
+    return notice(
+      "bad",
+      `Not copying: ${describe(cause)[1]}`,
+      effect,
+      error ? sentence(error) : "",
+    );
   });
 }
 
