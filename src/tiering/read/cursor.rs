@@ -21,6 +21,9 @@ const VERIFIED_BYTES_MAX: usize = 16 << 20;
 const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 /// A fetch may read a partition several times. Within this time it is counted once.
 const REREAD_DURATION: Duration = Duration::from_millis(100);
+/// How long a new reader may be away while others need the memory. Many never come back.
+const FIRST_PATIENCE: Duration = Duration::from_millis(40);
+const PATIENCE_GROWTH: u32 = 5;
 /// How long a reader may stay in one block while others need the memory.
 const HOLD_DURATION: Duration = Duration::from_secs(1);
 /// How long a cursor without reads keeps its blocks, and its position.
@@ -105,11 +108,25 @@ pub(super) struct Cursor {
     is_dormant: bool,
     /// Whether it has returned records since it last had none.
     has_served: bool,
-    /// How long it keeps records that were never read. It doubles whenever that was too short.
+    /// How long its reader may be away. It grows whenever records are dropped for that reason.
     patience: Duration,
     read_at: Instant,
+    /// The time between the last two reads.
+    interval: Duration,
     /// When its first block became the first.
     entered_at: Instant,
+}
+
+/// The demand for memory during a sweep.
+#[derive(Debug)]
+pub(super) struct Pressure {
+    /// Whether readers wait for memory.
+    pub(super) is_contended: bool,
+    /// The bytes that each reader may hold.
+    pub(super) share: usize,
+    /// The bytes that may still be kept beyond [`HOLD_DURATION`] although readers wait. They are
+    /// for those who come rarely and never wait, and would otherwise find nothing each time.
+    pub(super) reserve: usize,
 }
 
 /// A failure, which reads return until an attempt succeeds.
@@ -147,8 +164,9 @@ impl Cursor {
             is_awaited: false,
             is_dormant: true,
             has_served: false,
-            patience: 2 * HOLD_DURATION,
+            patience: FIRST_PATIENCE,
             read_at: now,
+            interval: Duration::ZERO,
             entered_at: now,
         }
     }
@@ -225,6 +243,7 @@ impl Cursor {
         if self.stream.consume(request.offset) {
             self.entered_at = now;
         }
+        self.interval = now.since(self.read_at);
         (self.request, self.served, self.read_at) = (request, request.offset, now);
         (self.is_awaited, self.is_dormant) = (false, false);
         self.seek_aborts();
@@ -285,18 +304,32 @@ impl Cursor {
 
     /// Gives up its blocks if its reader is gone, or is slow while others lack memory. Returns
     /// whether a waiting reader should read again.
-    pub(super) fn sweep(&mut self, now: Instant, is_contended: bool, share: usize) -> bool {
-        let is_wanted = is_contended || self.stream.held_bytes() > 2 * share;
-        let has_records = self.stream.verified().len() > 0;
-        let allowed = if self.has_served { HOLD_DURATION } else { self.patience };
-        let is_slow = has_records && self.entered_at + allowed <= now;
-        let is_idle = self.read_at + IDLE_DURATION.max(allowed) <= now;
-        let has_left =
-            self.served >= self.request.local_start && self.read_at + REREAD_DURATION <= now;
-        if has_left || (is_slow && is_wanted) || (is_idle && !self.is_awaited) {
-            if has_records && !self.has_served {
-                self.patience = RETENTION.min(2 * self.patience);
+    pub(super) fn sweep(&mut self, now: Instant, pressure: &mut Pressure) -> bool {
+        let (away, staying) = (now.since(self.read_at), now.since(self.entered_at));
+        let has_left = self.served >= self.request.local_start && away >= REREAD_DURATION;
+        let is_idle = away >= IDLE_DURATION.max(self.patience);
+        let (mut is_gone, mut is_slow) = (is_idle && !self.is_awaited, false);
+        if let Some(first) = self.stream.verified().rope().front() {
+            let held = self.stream.held_bytes().max(first.block.range.len());
+            if pressure.is_contended && !self.is_awaited {
+                is_gone |= away.min(staying) >= self.patience;
             }
+            let is_greedy = self.has_served && held > first.block.range.len() + 2 * pressure.share;
+            // Holding on is useless if the reader will not be back in time.
+            let hold = if self.interval > HOLD_DURATION { FIRST_PATIENCE } else { HOLD_DURATION };
+            if staying >= hold && (pressure.is_contended || is_greedy) {
+                is_slow = self.has_served || held > pressure.reserve;
+                pressure.reserve -= if is_slow || is_gone { 0 } else { held };
+            }
+            if is_gone {
+                let limit = if self.has_served { HOLD_DURATION } else { RETENTION };
+                let longer = PATIENCE_GROWTH * away.min(staying);
+                self.patience = self.patience.max(longer.min(limit));
+            }
+        }
+        // The download of a transaction index has its own deadline.
+        let is_scanning = self.is_awaited && self.aborts_failure.is_none();
+        if has_left || is_gone || (is_slow && !is_scanning) {
             return self.release();
         }
         // A reader that is still there shows itself by reading again.

@@ -8,7 +8,7 @@ use telemetry::RemoteReads;
 
 use super::cache::{Cache, Task};
 use super::catalog::{Catalog, Failure, FailureKind};
-use super::cursor::{Cursor, Read, ReadRequest};
+use super::cursor::{Cursor, Pressure, Read, ReadRequest};
 use super::memory::{Memory, Turn};
 use super::quota::Quota;
 use super::search::{Found, Query, Search};
@@ -22,8 +22,9 @@ const RUNNING_SEARCHES_MAX: usize = 32;
 /// The bytes that one turn verifies, and what running a task counts as.
 pub(super) const TURN_BYTES: usize = 2 << 20;
 const TASK_COST_BYTES: usize = 8 << 10;
-/// How often idle readers and unused blocks are looked for.
+/// How often idle readers and unused blocks are looked for, and how often while readers queue.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
+const URGENT_SWEEP_INTERVAL: Duration = Duration::from_millis(20);
 /// How often room is looked for. No event reports that a response has released a block.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Set in the tokens of its effects, and of those that concern the index cache.
@@ -283,7 +284,8 @@ impl RemoteReader {
         let Memory { logs, indexes, .. } = &self.memory;
         self.poll_at = logs.head().or(indexes.head()).map(|_| now + POLL_INTERVAL);
         if !self.cursors.is_empty() || logs.used() + indexes.used() > 0 {
-            self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
+            let interval = logs.head().map_or(SWEEP_INTERVAL, |_| URGENT_SWEEP_INTERVAL);
+            self.sweep_at = Instant::earliest([self.sweep_at, Some(now + interval)]);
         }
         std::mem::take(&mut self.events)
     }
@@ -346,11 +348,13 @@ impl RemoteReader {
 
     fn sweep(&mut self, now: Instant) {
         let (is_contended, share) = (self.memory.logs.lacks_room(), self.share());
+        let mut pressure =
+            Pressure { is_contended, share, reserve: self.memory.logs.capacity() / 4 };
         let is_crowded = self.cursors.len() > CURSORS_MAX / 4 * 3;
         let mut expired = Vec::new();
         self.active = 0;
         for (id, cursor) in self.cursors.iter_mut() {
-            if cursor.sweep(now, is_contended, share) {
+            if cursor.sweep(now, &mut pressure) {
                 self.events.push(ReadEvent::Changed(cursor.log));
             }
             if !cursor.is_dormant() {

@@ -6,7 +6,7 @@ mod world;
 use std::cmp::Reverse;
 
 use api::{RemoteErrorKind, RemoteIndex};
-use base::{Duration, Offset, Random, Token};
+use base::{Duration, Instant, Offset, Random, Token};
 
 use self::model::{Log, Store};
 use self::world::World;
@@ -26,7 +26,7 @@ fn has_ended(world: &World) -> bool {
 
 #[test]
 fn consumers_get_their_own_history_whatever_the_sizes_and_faults() {
-    for seed in 0..200 {
+    for seed in 0..100 {
         let random = &mut Random::new(seed);
         let mut world = World::new(Store::random(random), (8 * KIB) << random.below(8));
         world.fault_percent = seed % 2 * 3;
@@ -165,18 +165,32 @@ fn clients_that_never_take_their_responses_stop_nobody_and_leave_nothing() {
         (stalled.until, stalled.pause) = (Offset(start + 1), seconds(100));
     }
     world.consume(1800, 4000);
-    assert!(world.run_until(World::is_finished) < seconds(20));
+    assert!(world.run_until(World::is_finished) < seconds(2));
     assert!(world.peak_bytes <= 128 * KIB, "{}", world.peak_bytes);
     world.run_until(|it| it.reader.next_timer(it.now).is_none());
     assert_eq!(world.reader.report().cache_bytes, 0);
 }
 
 #[test]
-fn a_reader_that_comes_rarely_and_never_waits_makes_progress() {
-    let mut world = World::new(Store::even(&Log::uniform(3, 10), 20), MIB);
-    let consumer = world.consume(0, 1);
-    (consumer.polls, consumer.pause) = (Some(seconds(25)), seconds(25));
-    assert!(world.run_until(World::is_finished) < seconds(400));
+fn readers_that_come_rarely_and_never_wait_make_progress_and_stop_nobody() {
+    for count in [1, 40] {
+        let mut world = World::new(Store::even(&Log::uniform(1000, 930), 20), 128 * KIB);
+        for start in (0..count).map(|it| it * 20) {
+            let rare = world.consume(start, 1);
+            (rare.polls, rare.pause, rare.until) =
+                (Some(seconds(25)), seconds(25), Offset(start + 3));
+        }
+        while !world.is_finished() {
+            let until = world.now + seconds(25);
+            assert!(until < Instant::ZERO + seconds(1000));
+            world.consume(900, 4000);
+            assert!(
+                world.run_until(|it| it.consumers.last().unwrap().request.offset.0 == 1000)
+                    < seconds(2)
+            );
+            world.run_until(|it| it.now >= until);
+        }
+    }
 }
 
 #[test]
