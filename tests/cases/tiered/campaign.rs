@@ -116,7 +116,7 @@ fn exchange(format: fn(&Bucket) -> Properties) {
         // A search uses the time index of its segment.
         let records = node.client().read("t", 0);
         for wanted in records.iter().step_by(700).map(|record| record.timestamp) {
-            let first = records.iter().find(|record| record.timestamp >= wanted).unwrap();
+            let first = records.iter().find(|record| record.timestamp >= wanted).expect("itself");
             let found = list_offset(&node.client(), "t", 0, wanted);
             // It may find a transaction marker before that record.
             assert!((first.offset - 2..=first.offset).contains(&found), "{found}, {first:?}");
@@ -136,8 +136,9 @@ fn exchange(format: fn(&Bucket) -> Properties) {
     node.start_and_wait();
     extend(&node, 9_000, 11_000);
 
-    for object in bucket.objects("t-").iter().filter(|it| it.extension().unwrap() == "log") {
-        let is_legible = std::fs::read(object).unwrap().windows(7).any(|it| it == b"aborted");
+    for object in bucket.objects("t-").iter().filter(|it| it.extension() == Some("log".as_ref())) {
+        let is_legible =
+            std::fs::read(object).expect("an object").windows(7).any(|it| it == b"aborted");
         assert_eq!(is_legible, format.pairs().is_empty(), "{}", object.display());
     }
     node.client().delete_topic("t");
