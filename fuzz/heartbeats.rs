@@ -31,3 +31,15 @@ pub(crate) fn fuzz_field(random: &mut Random) -> bool {
     assert_eq!(Page::read(&tags), Some(Ok(page)));
     true
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mutated_fields_are_rejected_or_round_trip() {
+        let mut random = Random::new(1);
+        let accepted = (0..5_000).filter(|_| fuzz_field(&mut random)).count();
+        assert!((100..4_900).contains(&accepted), "{accepted}");
+    }
+}

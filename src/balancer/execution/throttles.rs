@@ -60,7 +60,7 @@ type Replica = (PartitionIndex, NodeId);
 #[derive(Debug)]
 pub(super) struct Throttles {
     owner: Owner,
-    /// The topics that may have its entries, with the partitions that it throttled in the last step.
+    /// The topics that may have its entries, with the partitions throttled in the last step.
     topics: SortedMap<Arc<str>, SortedSet<PartitionIndex>>,
     /// The rates that it has set, which a stale view may not show yet.
     rates: SortedSet<(NodeId, &'static str)>,

@@ -145,7 +145,9 @@ fn has_original_replicas(reassigning: &Partition, new: &Partition) -> bool {
 fn is_sensitive(resource_type: ResourceType, name: &str) -> bool {
     let key = match resource_type {
         ResourceType::Topic => key::TOPIC.get(name),
-        ResourceType::Broker => key::BROKER.get(name).or_else(|| key::BROKER_DYNAMIC.get(name)),
+        ResourceType::Broker => {
+            [&key::BROKER, &key::BROKER_DYNAMIC, &key::CORELANE].iter().find_map(|it| it.get(name))
+        }
         ResourceType::Group => key::GROUP.get(name),
         ResourceType::ClientMetrics => key::CLIENT_METRICS.get(name),
         ResourceType::BrokerLogger => None,
