@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use balancer::execution::{self, ClusterView, Execution, Limits, Owner, Task};
-use base::{SortedMap, SortedSet, TopicPartition};
+use base::{NodeId, SortedMap, SortedSet, TopicPartition};
 use clap::{Args, value_parser};
 use client::{Error, Result};
 
@@ -20,7 +20,7 @@ use crate::error::fatal;
 use crate::parse;
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, counted, duration, size};
-use crate::session::{Session, metadata_request};
+use crate::session::{ByPartition, Session, metadata_request};
 use crate::terminal::{self, Progress};
 
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(25);
@@ -211,6 +211,8 @@ impl Mover {
         let mut ended = Vec::from_iter(self.execution.running().cloned());
         let actions = self.execution.step(self.now(), snapshot);
         ended.retain(|task| self.execution.running().all(|it| it.partition != task.partition));
+        // A cancellation restores the replicas, but not their order.
+        let members = |replicas: &[NodeId]| SortedSet::from_iter(ids(replicas));
         for task in ended {
             let state = snapshot.partition(&task.partition).filter(|it| !it.is_reassigning());
             let is_placed = task.directories.iter().all(|(broker, path)| {
@@ -221,7 +223,7 @@ impl Mover {
                     self.completed.insert(task.partition);
                 }
                 // Whoever cancels one move does not want the next one to begin.
-                Some(now) if now == task.from => {
+                Some(now) if members(&now) == members(&task.from) => {
                     self.stop(fatal(format!("the move of {} was cancelled", task.partition)));
                 }
                 _ => {}
@@ -248,7 +250,7 @@ impl Mover {
 }
 
 /// The replicas of some partitions.
-pub(crate) type Targets = crate::session::ByPartition<Vec<i32>>;
+pub(crate) type Targets = ByPartition<Vec<i32>>;
 
 /// Waits briefly until every broker shows these replicas.
 pub(crate) fn await_replicas(session: &mut Session, targets: &Targets) {
@@ -284,7 +286,8 @@ impl Status {
         self.stalls = stalls;
         let (done, left) = (progress.completed, size(progress.remaining_bytes));
         let all = done + (progress.running.len() + progress.queued) as u64;
-        let estimate = progress.estimate.map(|it| duration(it.as_millis() as u64));
+        let estimate =
+            progress.estimate.map(|it| duration(it.as_secs().max(1).saturating_mul(1_000)));
         let estimate = estimate.map(|it| format!(", about {it}")).unwrap_or_default();
         let text = format!("Moved {done} of {all} partitions, {left} left to copy{estimate}");
         self.line.update(format_args!("{text}"));

@@ -65,6 +65,10 @@ public class MixedLoad {
                 return clients.takePauses();
             }
             case "finish" -> {
+                // The brokers that the clients started with may all have left.
+                var brokers = admin.admin.describeCluster().nodes().get().stream();
+                clients.config.put("bootstrap.servers",
+                    brokers.map(it -> it.host() + ":" + it.port()).toList());
                 return clients.finish(admin.admin);
             }
             default -> throw new IllegalArgumentException(words[0]);

@@ -6,6 +6,8 @@ use super::pairs::{Pairs, Reach};
 
 /// A move is chosen among this many replicas, unless none of them may move.
 const SAMPLE_REPLICAS: usize = 16;
+/// In each of the two racks.
+const RELAYS_MAX: usize = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Counts {
@@ -58,11 +60,37 @@ impl Counts {
                     layout.transfer(part, from, slot);
                     pairs.succeed();
                 }
-                Err(reach) => pairs.fail(layout, to, reach),
+                Err(reach) => {
+                    // A wider gap that no move closes is due to full disks or unequal racks.
+                    let is_near = count(from) == count(to) + 2;
+                    let reach_min = if topic.is_some() { Reach::Rack } else { Reach::OtherRacks };
+                    match is_near && reach >= reach_min && self.relay(layout, topic, from, to) {
+                        true => pairs.succeed(),
+                        false => pairs.fail(layout, to, reach),
+                    }
+                }
             },
         }
         self.pairs = Some(pairs);
         Some(())
+    }
+
+    /// Where racks forbid every direct move, a neighbour of either broker may be able to take one
+    /// replica and give another.
+    fn relay(&self, layout: &mut Layout, topic: Option<usize>, from: usize, to: usize) -> bool {
+        let view = &*layout;
+        let mut relays = [from, to].into_iter().flat_map(|end| {
+            let others = view.open.iter().copied().filter(|it| ![from, to].contains(it));
+            others.filter(move |it| view.nodes[*it].rack == view.nodes[end].rack).take(RELAYS_MAX)
+        });
+        let found = relays.find_map(|via| {
+            let onward = self.choose(view, topic, via, to, 0).ok()?;
+            Some([(via, onward), (from, self.choose(view, topic, from, via, 0).ok()?)])
+        });
+        for (source, (part, slot)) in found.into_iter().flatten() {
+            layout.transfer(part, source, slot);
+        }
+        found.is_some()
     }
 
     /// Prefers a replica that is moving anyway, and then one that evens out bytes and leaders.

@@ -243,8 +243,10 @@ impl Trade {
         let (far, near) = (above.max(below), above.min(below));
         // A partner that left the tolerance on the other side would need moves of its own.
         let available = if near.abs() <= tolerance { near + tolerance } else { i64::MAX };
-        let need = (far - tolerance + tolerance / 8).min(available).min((far + near) / 2);
-        (far > tolerance && far + near > tolerance).then_some(need.max(1))
+        // A margin keeps the next writes from making the broker uneven again.
+        let aim = tolerance - tolerance / 8;
+        let need = (far - aim).min(available).min((far + near) / 2);
+        (far > aim && far + near > tolerance).then_some(need.max(1))
     }
 
     /// The gain per byte that a swap adds to the plan, or `None` if it is not worthwhile.

@@ -48,7 +48,9 @@ mod campaign {
     #[test]
     #[ignore = "a campaign"]
     fn commands_that_scale() {
-        scaling::grow_and_shrink(&mut scaling::start(Target::Kafka));
+        let mut fixture = scaling::start(Target::Kafka);
+        scaling::grow_and_shrink(&mut fixture);
+        scaling::a_cancellation_from_elsewhere_stops_the_command(&fixture);
     }
 }
 

@@ -47,6 +47,14 @@ pub(super) fn grow_and_shrink(it: &mut Fixture) {
     assert!((0..4).all(|partition| it.client.read("a", partition).len() == RECORDS));
 }
 
+/// Takes the ten seconds for which a command distrusts the metadata.
+pub(super) fn a_cancellation_from_elsewhere_stops_the_command(it: &Fixture) {
+    it.ok("cluster reassign start -t a -p 0 --replicas 1,2 --wait --yes");
+    let command = start_slowly(it, "cluster reassign start -t a -p 0 --replicas 4,2 --yes");
+    it.ok("cluster rebalance --cancel --yes").says("cancelled");
+    command.finish().fails().says("the move of a-0 was cancelled");
+}
+
 fn refusals_change_nothing(it: &Fixture) {
     it.fails("cluster rebalance --max-disk-percent 100", "pass --yes to change");
     it.fails("cluster rebalance --exclude b* --yes", "matches no topic");
@@ -110,7 +118,7 @@ fn replication_factor(it: &Fixture) {
 fn directories(it: &mut Fixture) {
     let paths = ["data", "second"].map(|name| it.cluster.node(4).path(name));
     let has_logs = |path: &&PathBuf| (0..4).any(|it| path.join(format!("a-{it}")).exists());
-    let used = paths.iter().find(has_logs).unwrap();
+    let used = paths.iter().find(has_logs).expect("broker 4 has a replica");
     it.ok(&format!("cluster config --broker 4 --set cordoned.log.dirs={}", used.display()));
     it.ok(&format!("cluster rebalance --drain-cordoned {YES}")).says("completed");
     assert!(!has_logs(&used) && paths.iter().any(|it| has_logs(&it)));

@@ -80,7 +80,9 @@ fn assert_balanced(cluster: &mut MixedCluster, brokers: &[u64]) {
     cluster.note(&format!("{ids:?}: leaders {leaders:?}, replicas {replicas:?}, bytes {bytes:?}"));
     assert_eq!(ids, brokers);
     for counts in [leaders, replicas] {
-        assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1);
+        assert!(
+            counts.iter().max().expect("a broker") - counts.iter().min().expect("a broker") <= 1
+        );
     }
     let mean = bytes.iter().sum::<u64>() / ids.len() as u64;
     assert!(bytes.iter().all(|it| it.abs_diff(mean) <= mean / 10));
@@ -97,7 +99,7 @@ fn run(cluster: &mut MixedCluster, line: &str) -> Finished {
 }
 
 fn start(cluster: &mut MixedCluster, line: &str) -> Running {
-    let newest = *cluster.ids().last().unwrap();
+    let newest = *cluster.ids().last().expect("a broker");
     let (mut command, address) = (Command::new(corelane()), cluster.node(newest).address());
     Running::start(command.args(line.split(' ')).args(["--json", "-b", &address]))
 }

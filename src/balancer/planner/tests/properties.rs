@@ -83,9 +83,13 @@ fn spread(counts: impl Iterator<Item = usize> + Clone) -> usize {
     counts.clone().max().unwrap() - counts.min().unwrap()
 }
 
-fn assert_even_counts(plan: &Plan, after: &Cluster) {
+fn assert_even_totals(plan: &Plan) {
     assert!(spread(plan.loads.iter().map(|it| it.2.leaders)) <= 1, "leaders {:?}", plan.loads);
     assert!(spread(plan.loads.iter().map(|it| it.2.replicas)) <= 1, "replicas {:?}", plan.loads);
+}
+
+fn assert_even_counts(plan: &Plan, after: &Cluster) {
+    assert_even_totals(plan);
     for topic in &after.topics {
         let count = |id| topic.partitions.iter().filter(|it| ids(it).contains(id)).count();
         assert!(spread(plan.loads.iter().map(|it| count(&it.0))) <= 1, "topic {}", topic.name);
@@ -137,6 +141,15 @@ fn leaders_and_replicas_end_within_one() {
         let cluster = skewed(random, brokers, racks, [racks, 3]);
         let (plan, after) = run(&cluster, &balance()).unwrap();
         assert_even_counts(&plan, &after);
+    });
+}
+
+#[test]
+fn totals_end_within_one_with_more_racks_than_replicas() {
+    for_seeds(40, |random| {
+        let used = 4 * between(random, 1, 3);
+        let (plan, _) = run(&striped(random, used, used + 4, 4), &balance()).unwrap();
+        assert_even_totals(&plan);
     });
 }
 
