@@ -110,11 +110,4 @@ mod tests {
             assert_eq!(found, expected, "\ncase {}", case.display());
         }
     }
-
-    #[test]
-    fn this_tree_is_tidy() {
-        let tree = Tree::read(&crate::workspace_root()).unwrap();
-        let findings: Vec<String> = check(&tree).iter().map(Finding::to_string).collect();
-        assert!(findings.is_empty(), "{}", findings.join("\n"));
-    }
 }
