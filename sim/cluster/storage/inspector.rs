@@ -45,6 +45,8 @@ struct Inspection {
     id: TopicId,
     depth: Depth,
     failures: u32,
+    /// Consecutive responses without records, while a download may be running.
+    empty_fetches: u32,
     /// `None` until the first pipeline has succeeded.
     scan: Option<Scan>,
     offset: i64,
@@ -113,6 +115,7 @@ impl Inspection {
             id: cx.image.topic_id(TOPICS[topic])?,
             depth,
             failures: 0,
+            empty_fetches: 0,
             scan: None,
             offset: 0,
             is_read_committed: true,
@@ -132,7 +135,7 @@ impl Inspection {
         let (partition, model) = (cx.ledger.partition(self.topic)?, cx.ledger.model(self.topic)?);
         let is_hosted =
             cx.image.topic_id(name) == Some(self.id) && partition.replicas.contains(&node_id(node));
-        if !is_hosted || self.failures > FAILURES_MAX {
+        if !is_hosted || self.failures.max(self.empty_fetches) > FAILURES_MAX {
             return None;
         }
         self.sent_in = (model.replicas[node].rewinds, partition.partition_epoch);
@@ -217,7 +220,7 @@ impl Inspection {
             let limit =
                 if self.is_read_committed { offsets.stable } else { offsets.high_watermark };
             let is_pending = batches.is_empty() && rules.policy.was_tiered;
-            self.failures += u32::from(is_pending);
+            self.empty_fetches = if is_pending { self.empty_fetches + 1 } else { 0 };
             self.offset = if batches.is_empty() && !is_pending { limit.max(end) } else { end };
         } else {
             if self.is_in_sync(cx.ledger, model, node) {

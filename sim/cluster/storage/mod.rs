@@ -7,7 +7,7 @@
 //! | `script`, `draw` | the steps of a run, and how a seed draws them |
 //! | `run`, `progress` | execute the steps, then require that the brokers catch up |
 //! | `probes` | checks at the limits of coordinators and logs |
-//! | `tiering` | the settings and final checks of tiered storage |
+//! | `tiering`, `tiering_progress` | the settings and final checks of tiered storage |
 //! | `workload` | passes the runner's events to the clients and the ledger |
 //! | `producer`, `admin`, `inspector` | the clients |
 //! | `observer`, `ledger` | collect the brokers' appends and metadata |
@@ -27,6 +27,7 @@ mod progress;
 mod run;
 mod script;
 mod tiering;
+mod tiering_progress;
 mod view;
 mod workload;
 

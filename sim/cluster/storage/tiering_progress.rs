@@ -1,0 +1,48 @@
+//! The final checks of runs with tiered storage.
+
+use base::TopicId;
+
+use super::run::{DEADLINE, StorageRun};
+use super::script::{Admin, Step, TOPICS};
+use super::tiering::topic_settings;
+use crate::violation::{Violation, ensure};
+
+impl StorageRun {
+    /// Every replica must delete its stable records from the disk, and still return them.
+    pub(super) fn expect_tiering(&mut self, topic: usize) -> Result<(), Violation> {
+        let stable = self.stable_offset(topic);
+        if self.ledger().model(topic).is_some_and(|model| stable < model.end_offset()) {
+            return Ok(());
+        }
+        let changes = topic_settings(&[("local.retention.ms", "1")]);
+        self.execute(Step::Admin(topic, Admin::Alter(changes)), true)?;
+        self.await_replicas(topic, false, |run, _, node, _| {
+            let start = run.local_start_offset(node, topic);
+            ensure(start >= stable, || format!("tiering stalls: at {start} of {stable}"))
+        })?;
+        self.expect_convergence(topic)
+    }
+
+    /// Prepares a topic for `retention.ms=1`, which no local retention may exceed.
+    pub(super) fn reset_local_retention(&mut self, topic: usize) -> Result<(), Violation> {
+        self.execute(Step::Admin(topic, Admin::Alter(topic_settings(&[]))), true)
+    }
+
+    /// Retention has covered all records, so nothing may remain of any topic, deleted or not.
+    pub(super) fn expect_empty_store(&mut self) -> Result<(), Violation> {
+        let orphan = |run: &Self| {
+            let mut segments = run.env.world.object_store().segments();
+            let found = segments.find(|(segment, _)| !run.is_undefined(segment.topic_id));
+            found.map(|(segment, log)| (segment.clone(), log.is_some()))
+        };
+        ensure(self.run_until(DEADLINE, |run| orphan(run).is_none())?, || {
+            format!("orphaned segment: {:?}", orphan(self))
+        })
+    }
+
+    fn is_undefined(&self, id: TopicId) -> bool {
+        let ledger = self.ledger();
+        let topic = TOPICS.iter().position(|name| ledger.image.topic_id(name) == Some(id));
+        topic.and_then(|topic| ledger.model(topic)).is_some_and(|model| model.is_undefined)
+    }
+}
