@@ -206,7 +206,8 @@ impl TopicConfig {
         let policies = values.list("cleanup.policy");
         let has_policy = |name: &str| policies.iter().any(|policy| policy == name);
         TopicConfig {
-            compact: has_policy("compact"),
+            // A later default of the broker must not end tiering, which deletes the remote records.
+            compact: has_policy("compact") && !values.boolean("remote.storage.enable"),
             delete: has_policy("delete"),
             compression: compression(values),
             gzip_level: values.int("compression.gzip.level"),
@@ -297,8 +298,9 @@ pub(crate) fn check(
         }
         return check_remote(&values);
     }
-    let was_remote =
-        old.get("remote.storage.enable").is_some_and(|text| text.eq_ignore_ascii_case("true"));
+    let was_remote = old
+        .get("remote.storage.enable")
+        .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
     if was_remote && !values.boolean("remote.log.delete.on.disable") {
         return Err(
             "turning off remote.storage.enable requires remote.log.delete.on.disable=true; to \
@@ -375,4 +377,36 @@ fn check_copy_lag(
         return Err(invalid(lag, copy_lag, &reason));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pairs(text: &str) -> Pairs {
+        crate::parse_properties(text.as_bytes()).unwrap()
+    }
+
+    fn defaults(line: &str) -> TopicValues {
+        let file = format!("node.id=1\nprocess.roles=broker\ncontroller.listener.names=C\n{line}");
+        TopicValues::defaults(&Settings::read(pairs(&file)).unwrap())
+    }
+
+    #[test]
+    fn a_tiered_topic_does_not_inherit_compaction() {
+        for is_tiered in [false, true] {
+            let overrides = pairs(&format!("remote.storage.enable={is_tiered}"));
+            let (values, _) = defaults("log.cleanup.policy=compact").with_stored(&overrides);
+            assert_eq!(TopicConfig::from_values(&values).compact, !is_tiered);
+        }
+    }
+
+    #[test]
+    fn disabling_tiering_needs_consent_however_it_was_spelled() {
+        for value in ["true", "TRUE", " true "] {
+            let old = Pairs::from([("remote.storage.enable".to_owned(), value.to_owned())]);
+            let error = check(&defaults(""), &old, &Pairs::new(), true).unwrap_err();
+            assert!(error.to_string().contains("remote.log.delete.on.disable"), "{error}");
+        }
+    }
 }

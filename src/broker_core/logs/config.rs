@@ -111,7 +111,7 @@ impl PartitionConfig {
 }
 
 fn tiering_of(config: &TopicConfig) -> Tiering {
-    if !config.remote_storage_enable || config.compact {
+    if !config.remote_storage_enable {
         return Tiering::Off;
     }
     if config.remote_log_copy_disable {
