@@ -8,7 +8,8 @@ use sim::runner::Options;
 #[test]
 fn seeds_pass_and_use_the_store() {
     let mut total = Counts::default();
-    for seed in 0..20 {
+    // The last two reach leader epochs that a crash or an unused epoch has made wrong.
+    for seed in (0..20).chain([1_275, 1_395]) {
         let outcome = run_with(Focus::Tiering, Options { seed, ..Options::default() }).outcome;
         total.add(outcome.unwrap_or_else(|violation| {
             panic!("{violation}\nreplay it with: cargo xtask sim --tiering --seed {seed}")

@@ -53,6 +53,9 @@ impl EpochCache {
     }
 
     pub(crate) fn on_append(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
+        if self.epochs.drop_unused(epoch, base_offset) {
+            self.mark_dirty(base_offset);
+        }
         if epoch > self.epochs.latest().unwrap_or(LeaderEpoch::NONE) {
             self.assign(epoch, base_offset);
         }
@@ -132,5 +135,28 @@ impl Deref for EpochCache {
 
     fn deref(&self) -> &Epochs {
         &self.epochs
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_of_an_older_epoch_replaces_an_epoch_without_records() {
+        for (epoch, offset, expected) in [
+            (0, 5, &[(0, 0)][..]),
+            (1, 5, &[(0, 0), (1, 5)]),
+            (2, 5, &[(0, 0), (2, 5)]),
+            (-1, 5, &[(0, 0), (2, 5)]),
+            (1, 6, &[(0, 0), (2, 5)]),
+        ] {
+            let mut cache = EpochCache::default();
+            cache.assign(LeaderEpoch(0), Offset(0));
+            cache.assign(LeaderEpoch(2), Offset(5));
+            cache.on_append(LeaderEpoch(epoch), Offset(offset));
+            let entries: Vec<_> = cache.entries().iter().map(|it| (it.0.0, it.1.0)).collect();
+            assert_eq!(entries, expected, "epoch {epoch} at {offset}");
+        }
     }
 }

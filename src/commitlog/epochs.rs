@@ -49,6 +49,16 @@ impl Epochs {
         true
     }
 
+    /// Drops the latest epoch if it starts at a batch of an older one. A leader that appended
+    /// nothing can later copy such a batch without truncating. Returns whether anything changed.
+    #[inline]
+    pub(crate) fn drop_unused(&mut self, epoch: LeaderEpoch, base_offset: Offset) -> bool {
+        let is_unused = |&mut (latest, start): &mut (LeaderEpoch, Offset)| {
+            latest > epoch && start == base_offset && epoch != LeaderEpoch::NONE
+        };
+        self.entries.pop_if(is_unused).is_some()
+    }
+
     /// Adds the epoch of a batch that [`Self::truncate_from_start`] has dropped. The epochs can be
     /// written before the log start offset is, so a crash can bring such batches back.
     /// Without their epochs a follower could not detect that they diverge from the leader's.

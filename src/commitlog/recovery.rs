@@ -501,7 +501,9 @@ impl Recovery {
     /// point. Release 486841b could checkpoint it beyond segments that were not sealed yet, which
     /// have records but an empty `.timeindex`.
     fn first_unflushed(&self) -> Offset {
-        let above = self.waiting.partition_point(|it| it.base <= self.found.recovery_point);
+        let point = self.found.recovery_point;
+        let point = self.start_without_epoch().map_or(point, |start| start.min(point));
+        let above = self.waiting.partition_point(|it| it.base <= point);
         let holder = above.saturating_sub(1);
         let is_unsealed =
             |files: &&SegmentFiles| files.log_bytes > 0 && files.time_index_bytes == 0;

@@ -50,8 +50,12 @@ impl StorageRun {
             if self.ledger().model(topic).is_some_and(|model| !model.is_undefined) {
                 self.expect_convergence(topic)?;
                 if self.workload.setup.is_tiered {
+                    // As in Kafka, a hanging transaction stops the copies, and so the retention.
+                    if self.has_open_transaction(topic) {
+                        self.execute(Step::Admin(topic, Admin::Delete), true)?;
+                        continue;
+                    }
                     self.expect_tiering(topic)?;
-                    self.reset_local_retention(topic)?;
                 } else {
                     self.expect_compaction(topic)?;
                 }
@@ -129,7 +133,7 @@ impl StorageRun {
     /// Compaction must reach the last stable offset. Further writes roll the active segment.
     fn expect_compaction(&mut self, topic: usize) -> Result<(), Violation> {
         let end = self.stable_offset(topic);
-        if self.ledger().model(topic).is_some_and(|model| end < model.end_offset()) {
+        if self.has_open_transaction(topic) {
             return Ok(());
         }
         let changes = settings(&[
@@ -195,10 +199,16 @@ impl StorageRun {
         let replicas = ledger.partition(topic).map(|it| nodes(&it.replicas)).unwrap_or_default();
         ledger.topics[topic].scans = Default::default();
         replicas.iter().for_each(|node| ledger.inspect(*node, topic, Depth::Everything));
-        self.run_until(POLL_INTERVAL * 4, |run| {
+        // Remote readers take turns if the cache holds only a few segments.
+        let polls = if self.workload.setup.is_tiered { 20 } else { 4 };
+        self.run_until(POLL_INTERVAL * polls, |run| {
             replicas.iter().all(|node| run.ledger().topics[topic].scans[*node].is_some())
         })?;
         Ok(replicas)
+    }
+
+    fn has_open_transaction(&self, topic: usize) -> bool {
+        self.ledger().model(topic).is_some_and(|it| self.stable_offset(topic) < it.end_offset())
     }
 
     /// The lowest last stable offset that the replicas last reported.

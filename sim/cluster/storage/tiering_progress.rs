@@ -11,9 +11,6 @@ impl StorageRun {
     /// Every replica must delete its stable records from the disk, and still return them.
     pub(super) fn expect_tiering(&mut self, topic: usize) -> Result<(), Violation> {
         let stable = self.stable_offset(topic);
-        if self.ledger().model(topic).is_some_and(|model| stable < model.end_offset()) {
-            return Ok(());
-        }
         let changes = topic_settings(&[("local.retention.ms", "1")]);
         self.execute(Step::Admin(topic, Admin::Alter(changes)), true)?;
         self.await_replicas(topic, false, |run, _, node, _| {
@@ -21,11 +18,6 @@ impl StorageRun {
             ensure(start >= stable, || format!("tiering stalls: at {start} of {stable}"))
         })?;
         self.expect_convergence(topic)
-    }
-
-    /// Prepares a topic for `retention.ms=1`, which no local retention may exceed.
-    pub(super) fn reset_local_retention(&mut self, topic: usize) -> Result<(), Violation> {
-        self.execute(Step::Admin(topic, Admin::Alter(topic_settings(&[]))), true)
     }
 
     /// Retention has covered all records, so nothing may remain of any topic, deleted or not.

@@ -28,6 +28,13 @@ impl Recovery {
         self.params.config.tiering != Tiering::Off
     }
 
+    /// The local log start, if a crash has brought it back below the first leader epoch. Recovery
+    /// must then restore the epochs from there, because no segment can be copied without them.
+    pub(super) fn start_without_epoch(&self) -> Option<Offset> {
+        let start = self.found.log_start_offset.max(self.waiting.front()?.base);
+        (self.may_be_tiered() && self.epochs.start()? > start).then_some(start)
+    }
+
     /// Limits the range below the first segment to that of the leader epochs. Their file can be
     /// newer than the checkpoint of the log start offset, and Kafka omits that checkpoint while a
     /// topic is not tiered. Returns an error message if the epochs are lost: as a leader, this

@@ -73,6 +73,7 @@ impl Walk {
                 self.index.set_bytes_since_entry(size as u64);
                 self.index.raise_largest(base, header);
             }
+            new_epoch |= epochs.drop_unused(header.leader_epoch, header.base_offset);
             if header.leader_epoch > epochs.latest().unwrap_or(LeaderEpoch::NONE) {
                 new_epoch |= epochs.assign(header.leader_epoch, header.base_offset);
             } else if next > log_start {
