@@ -139,7 +139,10 @@ impl Ledger {
                 "retention.ms" => policy.retention_ms_min = lower(policy.retention_ms_min),
                 "retention.bytes" => policy.retention_bytes_min = lower(policy.retention_bytes_min),
                 tiering::ENABLE if value == "true" => policy.was_tiered = true,
-                tiering::ENABLE => policy.deletions.push((i64::MAX, Instant::FAR_FUTURE)),
+                tiering::ENABLE => {
+                    policy.was_tiering_disabled = true;
+                    policy.deletions.push((i64::MAX, Instant::FAR_FUTURE));
+                }
                 _ => {}
             }
         }

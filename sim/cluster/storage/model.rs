@@ -123,6 +123,7 @@ pub(super) struct Entry {
 pub(super) struct Policy {
     pub(super) was_compacted: bool,
     pub(super) was_tiered: bool,
+    pub(super) was_tiering_disabled: bool,
     /// Whether `delete.retention.ms` was short enough to expire within a run.
     pub(super) expires_markers: bool,
     pub(super) retention_ms_min: Option<i64>,

@@ -1,11 +1,14 @@
 //! The final checks of runs with tiered storage.
 
-use base::TopicId;
+use base::{Duration, TopicId};
 
 use super::run::{DEADLINE, StorageRun};
-use super::script::{Admin, Step, TOPICS};
+use super::script::{Admin, Step, TOPICS, nodes};
 use super::tiering::topic_settings;
 use crate::violation::{Violation, ensure};
+
+/// How long a replica distrusts the copies from before tiering was disabled.
+const REENABLING_DELAY: Duration = Duration::from_secs(300);
 
 impl StorageRun {
     /// Every replica must delete its stable records from the disk, and still return them.
@@ -13,6 +16,12 @@ impl StorageRun {
         let stable = self.stable_offset(topic);
         let changes = topic_settings(&[("local.retention.ms", "1")]);
         self.execute(Step::Admin(topic, Admin::Alter(changes)), true)?;
+        if self.ledger().topics[topic].policy.was_tiering_disabled {
+            let replicas = self.ledger().partition(topic).map(|it| nodes(&it.replicas));
+            self.run_until(REENABLING_DELAY, |run| {
+                replicas.iter().flatten().all(|node| run.local_start_offset(*node, topic) >= stable)
+            })?;
+        }
         self.await_replicas(topic, false, |run, _, node, _| {
             let start = run.local_start_offset(node, topic);
             ensure(start >= stable, || format!("tiering stalls: at {start} of {stable}"))
