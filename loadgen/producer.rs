@@ -143,11 +143,21 @@ impl Producer {
         scheduled.into_iter().rev().for_each(|time| queue.scheduled.push_front(time));
     }
 
-    /// The next time after `now` at which a record is due or a batch becomes ready.
+    /// The next time after `now` at which a batch can become ready. Records have their times from
+    /// the schedule, so one that only joins a batch needs no wakeup.
     pub(crate) fn next_wakeup(&self, now: Duration) -> Option<Duration> {
         let batches = self.queues.values().map(|queue| self.ready_at(queue));
         let retries = self.retries().map(|(_, batch)| batch.retry_at);
-        batches.chain(retries).chain(self.next_record(now)).filter(|time| *time > now).min()
+        batches.chain(retries).chain(self.new_batch_at(now)).filter(|time| *time > now).min()
+    }
+
+    /// The earliest time at which records that are not due yet can fill a batch or have lingered.
+    fn new_batch_at(&self, now: Duration) -> Option<Duration> {
+        let (schedule, next) = (self.schedule?, self.next_record(now).filter(|it| *it > now)?);
+        let queued = self.queues.values().map(|queue| queue.scheduled.len());
+        let fullest = queued.filter(|count| *count < self.batch_records).max().unwrap_or(0);
+        let filling = self.generated + (self.batch_records - fullest - 1) as u64;
+        Some(schedule.intended(filling * self.producers + self.index).min(next + self.linger))
     }
 
     /// Ends the schedule early.
@@ -230,6 +240,37 @@ mod tests {
         assert_eq!(producer.next_wakeup(20 * MS), Some(116 * MS));
         assert_eq!(producer.take(116 * MS, |partition| partition != 1), []);
         assert_eq!(producer.take(116 * MS, |_| true), [batch(1, 16..18)]);
+    }
+
+    #[test]
+    fn waking_only_on_request_sends_each_batch_as_early_as_polling() {
+        // The times at which batches leave, and the number of wakeups.
+        let run = |workload: &Workload, rate, is_polling: bool| {
+            let mut producer = Producer::new(1, workload, Rate(Some(rate)), 3);
+            producer.stop(200 * MS);
+            let (mut sent, mut wakeups, mut wakeup) = (Vec::new(), 0, Some(Duration::ZERO));
+            while let Some(now) = wakeup.filter(|now| !producer.is_done(*now)) {
+                producer.generate(now);
+                for batch in producer.take(now, |_| true) {
+                    producer.acknowledge(&batch);
+                    sent.push((now, batch));
+                }
+                wakeups += 1;
+                wakeup = if is_polling { Some(now + MS / 20) } else { producer.next_wakeup(now) };
+            }
+            (sent, wakeups)
+        };
+        for partitioner in [Partitioner::Sticky, Partitioner::RoundRobin] {
+            for (linger_ms, rate) in [(0, 2_000), (5, 1_000), (5, 20_000), (20, 4_000)] {
+                let workload =
+                    Workload { producers: 2, linger_ms, partitioner, ..Workload::default() };
+                let [woken, polled] = [false, true].map(|it| run(&workload, rate, it).0);
+                assert_eq!(woken, polled, "{partitioner:?}, {linger_ms} ms, {rate}/s");
+            }
+        }
+        let workload = Workload { producers: 2, linger_ms: 5, ..Workload::default() };
+        let (sent, wakeups) = run(&workload, 20_000, false);
+        assert_eq!((sent.len(), wakeups), (125, 126), "2,000 records");
     }
 
     #[test]

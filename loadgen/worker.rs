@@ -53,6 +53,8 @@ pub(crate) struct Worker<'a> {
     /// Consumer connections that got an error and wait for new metadata.
     paused: SortedSet<Key>,
     timers: SortedSet<(Duration, usize)>,
+    /// The latest entry of each producer in `timers`.
+    wakeups: Vec<Option<Duration>>,
     tally: Tally,
 }
 
@@ -101,6 +103,7 @@ impl<'a> Worker<'a> {
             leading_brokers: layout.leading_brokers().map(|(id, _)| id).collect(),
             pool,
             payload: Payload::new(shared.id, workload.record_size as usize, workload.codec()),
+            wakeups: vec![None; producers.len()],
             producers,
             consumers,
             paused: SortedSet::new(),
@@ -204,8 +207,15 @@ impl<'a> Worker<'a> {
         for index in 0..self.leading_brokers.len() {
             self.send_on(now, Key { client, broker: self.leading_brokers[index] })?;
         }
-        let wakeup = self.producers.get(client).and_then(|producer| producer.next_wakeup(now));
-        self.timers.extend(wakeup.map(|time| (time, client)));
+        if let Some(producer) = self.producers.get(client) {
+            let wakeup = producer.next_wakeup(now);
+            // A timer that is due stays, because it measures the client's lag.
+            if let Some(old) = mem::replace(&mut self.wakeups[client], wakeup).filter(|it| *it > now)
+            {
+                self.timers.remove(&(old, client));
+            }
+            self.timers.extend(wakeup.map(|time| (time, client)));
+        }
         Ok(())
     }
 
