@@ -46,6 +46,8 @@ impl Payload {
         if let Some(Sequence { producer: (id, epoch), base, .. }) = sequence {
             builder = builder.producer(id, epoch, base);
         }
+        let record = NewRecord { value: Some(&self.value), ..Default::default() };
+        builder.reserve(scheduled.len() * builder.record_bytes(&record));
         for time in scheduled {
             let (stamp, filler) = self.value.split_at_mut(STAMP_BYTES);
             stamp[..8].copy_from_slice(&self.step_id);

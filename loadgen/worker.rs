@@ -210,7 +210,8 @@ impl<'a> Worker<'a> {
         if let Some(producer) = self.producers.get(client) {
             let wakeup = producer.next_wakeup(now);
             // A timer that is due stays, because it measures the client's lag.
-            if let Some(old) = mem::replace(&mut self.wakeups[client], wakeup).filter(|it| *it > now)
+            if let Some(old) =
+                mem::replace(&mut self.wakeups[client], wakeup).filter(|it| *it > now)
             {
                 self.timers.remove(&(old, client));
             }

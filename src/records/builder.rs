@@ -105,6 +105,13 @@ impl BatchBuilder {
         self
     }
 
+    /// Makes room for records of this size in all, unless they are compressed.
+    pub fn reserve(&mut self, plain_bytes: usize) {
+        if let Compressor::None(output) = &mut self.compressor {
+            output.reserve(plain_bytes);
+        }
+    }
+
     /// Appends a record at the next offset.
     pub fn append(&mut self, record: &NewRecord<'_>) {
         self.append_at(self.next_offset, record);
@@ -182,8 +189,17 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: impl ExactSizeIterator<Item = RecordHeader<'a>> + Clone,
     ) {
-        self.begin_record(offset, timestamp, fields_bytes(key, value, headers.clone()));
-        let out = &mut self.record;
+        let rest = fields_bytes(key, value, headers.clone());
+        self.begin_record(offset, timestamp, rest);
+        self.plain_bytes += self.record.len() + rest;
+        // A codec takes the record in one piece. Without one, that copy is not needed.
+        let out = match &mut self.compressor {
+            Compressor::None(output) => {
+                output.extend_from_slice(&self.record);
+                output
+            }
+            _ => &mut self.record,
+        };
         write_nullable(key, out);
         write_nullable(value, out);
         write_varint(size_of_field(headers.len()), out);
@@ -191,8 +207,9 @@ impl BatchBuilder {
             write_nullable(Some(header.key), out);
             write_nullable(header.value, out);
         }
-        self.plain_bytes += out.len();
-        self.compressor.write(out);
+        if !matches!(self.compressor, Compressor::None(_)) {
+            self.compressor.write(&self.record);
+        }
     }
 
     /// Updates the header and encodes the fields before the key. `rest` more bytes will follow.
