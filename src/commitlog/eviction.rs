@@ -1,8 +1,11 @@
 //! Drops a follower's writes from the page cache, if no fetch reads its log (decision 0050).
 
+use std::ops::Range;
+
 use api::{Advice, FileEffect};
 use base::Offset;
 
+use crate::segment::Segment;
 use crate::segments::Segments;
 use crate::step::LogEffects;
 
@@ -37,10 +40,22 @@ impl Eviction {
             && start < end
             && let Some(index) = segments.index_of(segment)
         {
-            let (file, position) = (segments[index].log.clone(), u64::from(start));
-            let length = u64::from(end - start);
-            out.push(FileEffect::Advise { file, position, length, advice: Advice::DontNeed });
+            // The end of the previous segment is no longer the end of the log.
+            if let Some(previous) = index.checked_sub(1).map(|index| &segments[index])
+                && self.next.0 <= previous.base
+            {
+                evict(previous, self.next.max((previous.base, 0)).1..previous.bytes, out);
+            }
+            evict(&segments[index], start..end, out);
             self.next = (segment, end);
         }
+    }
+}
+
+fn evict(segment: &Segment, range: Range<u32>, out: &mut LogEffects) {
+    if !range.is_empty() {
+        let (position, length) = (u64::from(range.start), range.len() as u64);
+        let file = segment.log.clone();
+        out.push(FileEffect::Advise { file, position, length, advice: Advice::DontNeed });
     }
 }
