@@ -22,7 +22,7 @@ const READS_MAX: usize = 16;
 const WRITES_MAX: usize = 4096;
 /// How long a disk stays marked as slow.
 const SLOW_FOR: Duration = Duration::from_secs(1);
-/// Two long writes this close together are unlikely to have both been preempted.
+/// For this time after a long write, the following ones are checked for waits.
 const SUSPECT_FOR: Duration = Duration::from_millis(500);
 /// A longer sync marks the disk as slow even while write-backs complete.
 const BUSY_SYNC_MAX: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ struct Health {
     slow_until: Instant,
     /// When a write-back last completed, which shows that the device is working.
     written_back_at: Instant,
-    /// Another long write before this time marks the disk as slow.
+    /// A long write that waits before this time marks the disk as slow.
     suspect_until: Instant,
 }
 
@@ -114,12 +114,14 @@ impl<T> DiskQueues<T> {
         self.health[index].slow_until = now + SLOW_FOR;
     }
 
-    /// An inline write took long, but may only have been preempted. A repetition marks the disk.
+    /// An inline write took long, but may only have been preempted.
     pub(crate) fn suspect(&mut self, disk: Option<usize>, now: Instant) {
         let index = self.index_of(disk);
-        if now < std::mem::replace(&mut self.health[index].suspect_until, now + SUSPECT_FOR) {
-            self.mark_slow(disk, now);
-        }
+        self.health[index].suspect_until = now + SUSPECT_FOR;
+    }
+
+    pub(crate) fn is_suspected(&self, disk: Option<usize>, now: Instant) -> bool {
+        now < self.health[self.index_of(disk)].suspect_until
     }
 
     /// Marks each disk with a queue that has completed nothing for `limit`. Returns the longest
@@ -224,14 +226,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_repeated_suspicion_marks_a_disk() {
+    fn a_suspicion_marks_no_disk_and_ends() {
         let mut queues = DiskQueues::<()>::new(vec!["/a".into()]);
-        for (ms, disk, is_slow) in
-            [(0, Some(0), false), (500, Some(0), false), (600, None, false), (999, Some(0), true)]
+        queues.suspect(Some(0), NOW);
+        for (ms, disk, expected) in [(499, Some(0), true), (500, Some(0), false), (0, None, false)]
         {
             let now = NOW + Duration::from_millis(ms);
-            queues.suspect(disk, now);
-            assert_eq!(queues.is_slow(disk, now), is_slow, "at {ms} ms");
+            assert_eq!(queues.is_suspected(disk, now), expected, "at {ms} ms");
+            assert!(!queues.is_slow(disk, now));
         }
     }
 }

@@ -14,7 +14,8 @@ use std::sync::atomic::Ordering;
 use api::{Event, FileEffect, FileOutcome, FileRef, IoResult, Token, WeakFileRef};
 use base::{CompactSort, Duration, Instant, Map, Slab};
 use bytes::{Bytes, BytesMut};
-use uring::{Completion, DiskQueue, OpenCount, OpenFile, Operation, QueueKind, Ring, io_error};
+use uring::{Completion, DiskQueue, OpenCount, OpenFile, Operation, QueueKind, Ring};
+use uring::{io_error, voluntary_switches};
 
 use self::jobs::{Job, JobResult, Open, Opened};
 use self::order::BusyFile;
@@ -247,12 +248,14 @@ impl Files {
             let write = Box::new(move || open.write(&parts, position));
             return self.modify((owner, token), (file, disk), WRITE, write, ctx);
         }
+        let switches = self.workers.queues.is_suspected(disk, ctx.now).then(voluntary_switches);
         let started = self.clock.mono();
         let result = open.write(&parts, position);
         let ended = self.clock.mono();
         let took = ended.since(started);
         if took.as_nanos() * SLOW_WRITE_DIVISOR >= self.slow_disk.as_nanos() {
-            match self.is_contended && took < self.slow_disk {
+            let has_waited = switches.is_some_and(|before| before != voluntary_switches());
+            match self.is_contended && took < self.slow_disk && !has_waited {
                 true => self.workers.queues.suspect(disk, ended),
                 false => self.workers.queues.mark_slow(disk, ended),
             }

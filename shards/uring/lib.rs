@@ -20,6 +20,7 @@ mod probe;
 mod ring;
 mod signal;
 mod socket;
+mod thread;
 mod time;
 mod unlinked;
 
@@ -35,5 +36,6 @@ pub use probe::{BackendUnavailable, Probe, probe, raise_open_files_limit};
 pub use ring::{Backend, Ring, RingHandle, Wait};
 pub use signal::{Signals, WakeReason};
 pub use socket::{Listener, Socket, SocketBuffers};
+pub use thread::voluntary_switches;
 pub use time::{monotonic_nanos, wall_nanos};
 pub use unlinked::UnlinkedFile;
