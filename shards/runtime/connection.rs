@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::Token;
 use uring::{OperationId, Socket};
 
-use crate::sending::SendQueue;
+use crate::sending::{ColdProgress, SendQueue};
 use crate::transport::Transport;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(crate) enum SendState {
     Ready,
     /// The socket's send buffer is full. The operation polls for space.
     Blocked(OperationId),
-    /// The next slice's file is being opened, or read into the page cache.
+    /// The next slice's file is being opened, or is being or about to be read into the page cache.
     AwaitingFile,
 }
 
@@ -48,6 +48,7 @@ pub(crate) struct Connection {
     pub(crate) is_receive_scheduled: bool,
     pub(crate) paused: bool,
     pub(crate) queue: SendQueue,
+    pub(crate) cold: ColdProgress,
     pub(crate) sending: SendState,
     pub(crate) is_send_scheduled: bool,
 }
@@ -71,6 +72,7 @@ impl Connection {
             is_receive_scheduled: false,
             paused: false,
             queue: SendQueue::default(),
+            cold: ColdProgress::default(),
             sending: SendState::Ready,
             is_send_scheduled: false,
         }

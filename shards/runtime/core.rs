@@ -252,6 +252,7 @@ impl<M: Send + 'static> Core<M> {
         self.take_disk_jobs(now.mono);
         let mut ctx = Context { ring: &mut self.ring, events: &mut self.events, now: now.mono };
         self.network.poll_setup(&mut ctx);
+        self.network.pace_cold_reads(now.mono, || self.shared.file_written_bytes());
         if !self.links.is_empty() || !self.handed_over.is_empty() {
             self.take_incoming(now.mono);
         }

@@ -78,6 +78,8 @@ counters! {
     sent_file_bytes,
     /// Times that a range was not in the page cache before it was sent.
     cold_ranges,
+    /// Times that the read of such a range was postponed in favour of producers.
+    cold_reads_postponed,
     /// Bytes read from files for machines.
     file_read_bytes,
     /// Bytes written to files.

@@ -21,7 +21,7 @@ use crate::counters::Counters;
 use crate::files::Files;
 use crate::links::{HandedOver, Moved};
 use crate::resolver::{Lookup, Resolver};
-use crate::sending::{Budget, Pending, SendStatus, Source};
+use crate::sending::{Budget, ColdReadPacer, Pending, SendStatus, Source};
 use crate::settings::Settings;
 use crate::tls_offload::TlsOffload;
 use crate::tls_stream::{ReadResult, TlsBuffers};
@@ -64,6 +64,7 @@ pub(crate) struct Network {
     to_send: VecDeque<ConnectionKey>,
     /// Connections that wait for a share of a turn's budget of file bytes.
     to_send_files: VecDeque<ConnectionKey>,
+    cold_reads: ColdReadPacer,
     /// The receive buffer while all chunks are pinned. Its data is copied out.
     scratch: BytesMut,
     counters: Arc<Counters>,
@@ -92,6 +93,7 @@ impl Network {
             to_receive: VecDeque::new(),
             to_send: VecDeque::new(),
             to_send_files: VecDeque::new(),
+            cold_reads: ColdReadPacer::new(settings.cold_read_rate_min),
             scratch: BytesMut::new(),
             counters,
         }
@@ -103,10 +105,11 @@ impl Network {
         !self.to_send_files.is_empty() || !self.to_receive.is_empty()
     }
 
-    /// The earliest handshake timeout or listener retry.
+    /// The earliest handshake timeout, listener retry or timer of cold reads.
     #[inline]
     pub(crate) fn next_deadline(&self) -> Instant {
-        self.tls.next_deadline().map_or(self.accept_at, |at| at.min(self.accept_at))
+        let at = self.tls.next_deadline().map_or(self.accept_at, |at| at.min(self.accept_at));
+        self.cold_reads.next_deadline().map_or(at, |cold| cold.min(at))
     }
 
     /// Performs a socket effect, except for those that the event loop handles itself.
@@ -705,6 +708,21 @@ impl Network {
         }
     }
 
+    /// Begins each turn. `written_bytes` is the running total of the node's writes to files.
+    #[inline]
+    pub(crate) fn pace_cold_reads(&mut self, now: Instant, written_bytes: impl FnOnce() -> u64) {
+        if self.cold_reads.is_idle() {
+            return;
+        }
+        self.cold_reads.on_turn(now, written_bytes);
+        while let Some((owner, socket)) = self.cold_reads.next_resumed(now) {
+            if let Some(connection) = self.connection(owner, socket) {
+                connection.sending = SendState::Ready;
+                self.schedule_send(owner, socket);
+            }
+        }
+    }
+
     /// Resumes sending after the next slice's file was opened.
     pub(crate) fn on_file_opened<M>(
         &mut self,
@@ -765,6 +783,7 @@ impl Network {
             &mut budget,
         );
         let used = file_bytes - budget.file_bytes;
+        connection.cold.on_sent(used);
         if budget.sent_bytes > 0 {
             ctx.events.push((owner, Event::Sent { socket, bytes: budget.sent_bytes }));
         }
@@ -787,8 +806,16 @@ impl Network {
                 files.open_to_send((owner, socket), file, ctx.ring, now);
                 connection.sending = SendState::AwaitingFile;
             }
-            Ok(SendStatus::Cold { disk, read, readahead }) => {
-                let queue = DiskQueue { owner, disk, kind: QueueKind::Reads };
+            Ok(SendStatus::Cold(_))
+                if !self.cold_reads.admit(now, (owner, socket), &mut connection.cold) =>
+            {
+                counters.cold_reads_postponed.add(1);
+                connection.sending = SendState::AwaitingFile;
+            }
+            Ok(SendStatus::Cold(range)) => {
+                counters.cold_ranges.add(1);
+                let queue = DiskQueue { owner, disk: range.disk(), kind: QueueKind::Reads };
+                let (read, readahead) = connection.queue.prefetch(range);
                 ctx.ring.start_in(queue, read, UserData::Prefetched(owner, socket));
                 if let Some(readahead) = readahead {
                     ctx.ring.start_in(queue, readahead, UserData::Ignored);

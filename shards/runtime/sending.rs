@@ -1,6 +1,7 @@
 //! A connection's send queue, drained with `send`, `sendfile` or TLS.
 
 mod gather;
+mod pacing;
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,6 +11,7 @@ use api::{Advice, FileRef, Instant};
 use bytes::{Buf, Bytes, BytesMut};
 use uring::{OpenFile, Operation, Residency, Socket};
 
+pub(crate) use self::pacing::{ColdProgress, ColdReadPacer};
 use crate::counters::Counters;
 use crate::files::handle_to_send;
 use crate::tls_stream::{BATCH_BYTES, Batch, RECORD_BYTES, TlsBuffers, TlsStream};
@@ -69,12 +71,26 @@ pub(crate) enum SendStatus {
     BudgetExhausted,
     /// The next slice's file must be opened first.
     Unopened(FileRef),
-    /// `read` must complete first, but `readahead` is not awaited. Both are queued on `disk`.
-    Cold {
-        disk: Option<usize>,
-        read: Operation,
-        readahead: Option<Operation>,
-    },
+    /// The next slice must be read first: see [`SendQueue::prefetch`].
+    Cold(ColdRange),
+}
+
+/// The start of a slice that is not in the page cache.
+#[derive(Debug)]
+pub(crate) struct ColdRange {
+    file: Arc<OpenFile>,
+    position: u64,
+    length: usize,
+}
+
+impl ColdRange {
+    fn at(file: &Arc<OpenFile>, position: u64, wanted: usize) -> Self {
+        Self { file: Arc::clone(file), position, length: wanted.min(READ_BYTES_MAX) }
+    }
+
+    pub(crate) fn disk(&self) -> Option<usize> {
+        self.file.disk()
+    }
 }
 
 /// One connection's send budget and progress in a turn.
@@ -226,9 +242,8 @@ impl SendQueue {
             match resident_until(file, *position, *left, wanted as u64) {
                 Some(until) => self.resident_until = until,
                 None => {
-                    budget.counters.cold_ranges.add(1);
                     self.is_remote = file.is_remote();
-                    return Ok(Some(cold(file, *position, wanted, &mut self.readahead_until)));
+                    return Ok(Some(SendStatus::Cold(ColdRange::at(file, *position, wanted))));
                 }
             }
         }
@@ -255,6 +270,14 @@ impl SendQueue {
             return Ok(Some(SendStatus::Blocked));
         }
         Ok(None)
+    }
+
+    /// The read that [`Self::on_prefetched`] awaits, and a readahead that is not awaited.
+    pub(crate) fn prefetch(&mut self, range: ColdRange) -> (Operation, Option<Operation>) {
+        let ColdRange { file, position, length } = range;
+        let readahead = read_ahead(&file, position, &mut self.readahead_until);
+        let buffer = BytesMut::with_capacity(length);
+        (Operation::Read { file, buffer, position, length: length as u32 }, readahead)
     }
 
     /// Handles a completed read of the first slice. Fails if the file is shorter than the slice.
@@ -331,13 +354,8 @@ impl SendQueue {
                     match file.read_cached(batch.gathered(), *position, left.min(room)) {
                         Ok(0) => return Err(unexpected_eof()),
                         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                            budget.counters.cold_ranges.add(1);
-                            return Ok(Some(cold(
-                                file,
-                                *position,
-                                left,
-                                &mut self.readahead_until,
-                            )));
+                            let range = ColdRange::at(file, *position, left);
+                            return Ok(Some(SendStatus::Cold(range)));
                         }
                         length => length?,
                     }
@@ -378,26 +396,6 @@ fn resident_until(file: &OpenFile, position: u64, left: u64, wanted: u64) -> Opt
     }
     let resident = file.residency(position, wanted) == Residency::Resident;
     resident.then_some(position + wanted)
-}
-
-fn cold(
-    file: &Arc<OpenFile>,
-    position: u64,
-    wanted: usize,
-    readahead_until: &mut u64,
-) -> SendStatus {
-    let length = wanted.min(READ_BYTES_MAX);
-    let read = Operation::Read {
-        file: Arc::clone(file),
-        buffer: BytesMut::with_capacity(length),
-        position,
-        length: length as u32,
-    };
-    SendStatus::Cold {
-        disk: file.disk(),
-        read,
-        readahead: read_ahead(file, position, readahead_until),
-    }
 }
 
 /// The readahead for `position`, unless at least half of it was already requested.

@@ -30,6 +30,8 @@ pub struct Settings {
     pub receive_bytes_max: usize,
     /// A core's budget of file bytes to send per turn. A larger one saves CPU and adds latency.
     pub send_file_turn_bytes: usize,
+    /// While cold reads delay producers, each connection still gets this many bytes per second.
+    pub cold_read_rate_min: u64,
     /// Directories that may be on disks of their own. A slow one does not delay the others.
     pub disks: Vec<std::path::PathBuf>,
     /// A disk that completes nothing for this long, or holds an inline write for a fifth of it, is
@@ -63,6 +65,7 @@ impl Default for Settings {
             receive_chunk_bytes: 512 << 10,
             receive_bytes_max: 16 << 20,
             send_file_turn_bytes: 256 << 10,
+            cold_read_rate_min: 64 << 20,
             disks: Vec::new(),
             slow_disk: Duration::from_millis(100),
             spin: Spin::Adaptive,

@@ -60,6 +60,10 @@ pub struct Thread {
     pub stalls: u64,
     /// The time of those turns.
     pub stalled: Duration,
+    /// Times that records had to be read from the disk before they were sent.
+    pub cold_reads: u64,
+    /// Times that such a read was postponed in favour of producers.
+    pub cold_reads_postponed: u64,
 }
 
 impl Sample {

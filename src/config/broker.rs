@@ -131,6 +131,7 @@ simple_settings! {
     corelane_balancer_replace_after_ms: i64 = "corelane.balancer.replace.after.ms",
     corelane_balancer_settle_ms: i64 = "corelane.balancer.settle.ms",
     corelane_balancer_throttle_rate: i64 = "corelane.balancer.throttle.rate",
+    corelane_cold_read_min_rate: i64 = "corelane.cold.read.min.rate",
     corelane_cores: CountOrAuto = "corelane.cores",
     corelane_cpu_list: Option<String> = "corelane.cpu.list",
     corelane_fast_fencing_enable: bool = "corelane.fast.fencing.enable",

@@ -137,6 +137,8 @@ impl Observer {
             busy: Duration::from_nanos(thread.counters.busy_nanos),
             stalls: thread.counters.stalls,
             stalled: Duration::from_nanos(thread.counters.stall_nanos),
+            cold_reads: thread.counters.cold_ranges,
+            cold_reads_postponed: thread.counters.cold_reads_postponed,
         });
         Sample {
             identity: Arc::clone(&self.identity),

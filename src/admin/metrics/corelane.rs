@@ -62,6 +62,10 @@ fn shards(out: &mut Exposition, sample: &Sample) {
     of_threads("busy_seconds_total", "Time spent working.", |it| it.busy.as_secs_f64());
     of_threads("stalls_total", "Turns of 50 ms or more.", |it| it.stalls as f64);
     of_threads("stall_seconds_total", "Time in such turns.", |it| it.stalled.as_secs_f64());
+    of_threads("cold_reads_total", "Page cache misses of responses.", |it| it.cold_reads as f64);
+    of_threads("cold_reads_postponed_total", "Such reads that yielded to producers.", |it| {
+        it.cold_reads_postponed as f64
+    });
     let ages = sample.report_ages.iter().enumerate();
     let ages = ages.map(|(shard, age)| (labels([("shard", &shard)]), age.as_secs_f64()));
     out.family("corelane_shard_report_age_seconds", "Time since the shard's last report.", ages);
