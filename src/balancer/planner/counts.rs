@@ -14,6 +14,8 @@ pub(super) struct Counts {
     /// A topic, or one past the last for all of them.
     scope: usize,
     pairs: Option<Pairs>,
+    /// Each broker's [`key`] in this scope. Every step compares all of them.
+    keys: Vec<u128>,
     mean_replicas: i64,
     mean_bytes: i64,
 }
@@ -39,25 +41,24 @@ impl Counts {
     fn level(&mut self, layout: &mut Layout, topic: Option<usize>) -> Option<()> {
         topic.inspect(|topic| layout.focus(*topic));
         let seed = layout.random.next_u64();
-        let count = |node: usize| match topic {
-            Some(_) => layout.topic_counts[node],
-            None => layout.nodes[node].held.len(),
+        let count = |node: usize| count(layout, topic, node);
+        let mut pairs = match self.pairs.take() {
+            Some(pairs) => pairs,
+            None => {
+                let pending = layout.open.iter().copied().filter(|node| count(*node) > 1);
+                let pending = Some(Vec::from_iter(pending)).filter(|it| !it.is_empty())?;
+                self.keys = (0..layout.nodes.len()).map(|node| key(layout, topic, node)).collect();
+                Pairs::new(pending)
+            }
         };
-        // One number compares much faster than a tuple.
-        let key = |node: usize| {
-            let it = &layout.nodes[node];
-            (count(node) as u128) << 96 | (it.held.len() as u128) << 64 | it.bytes as u128
-        };
-        let mut pairs = self.pairs.take().unwrap_or_else(|| {
-            Pairs::new(layout.open.iter().copied().filter(|node| count(*node) > 1).collect())
-        });
+        let key = |node: usize| self.keys[node];
         let from = pairs.subject(layout, key)?;
         match pairs.partner(layout, key).filter(|to| count(*to) + 1 < count(from)) {
             None if pairs.failures() == 0 => return None,
             None => pairs.give_up(),
             Some(to) => match self.choose(layout, topic, from, to, seed) {
                 Ok((part, slot)) => {
-                    layout.transfer(part, from, slot);
+                    self.transfer(layout, topic, part, from, slot);
                     pairs.succeed();
                 }
                 Err(reach) => {
@@ -77,7 +78,7 @@ impl Counts {
 
     /// Where racks forbid every direct move, a neighbour of either broker may be able to take one
     /// replica and give another.
-    fn relay(&self, layout: &mut Layout, topic: Option<usize>, from: usize, to: usize) -> bool {
+    fn relay(&mut self, layout: &mut Layout, topic: Option<usize>, from: usize, to: usize) -> bool {
         let view = &*layout;
         let mut relays = [from, to].into_iter().flat_map(|end| {
             let others = view.open.iter().copied().filter(|it| ![from, to].contains(it));
@@ -88,9 +89,23 @@ impl Counts {
             Some([(via, onward), (from, self.choose(view, topic, from, via, 0).ok()?)])
         });
         for (source, (part, slot)) in found.into_iter().flatten() {
-            layout.transfer(part, source, slot);
+            self.transfer(layout, topic, part, source, slot);
         }
         found.is_some()
+    }
+
+    fn transfer(
+        &mut self,
+        layout: &mut Layout,
+        topic: Option<usize>,
+        part: usize,
+        from: usize,
+        to: Slot,
+    ) {
+        layout.transfer(part, from, to);
+        for node in [from, to.node] {
+            self.keys[node] = key(layout, topic, node);
+        }
     }
 
     /// Prefers a replica that is moving anyway, and then one that evens out bytes and leaders.
@@ -117,6 +132,7 @@ impl Counts {
                 let mut sample = Vec::from_iter(rest.by_ref().take(SAMPLE_REPLICAS));
                 sample.sort_by_key(|it| it.0);
                 layout.charge(sample.len());
+                layout.prefetch(sample.iter().take(4).map(|it| it.1));
                 let possible = sample.into_iter().filter_map(|(misfit, part)| {
                     let own = Reach::of(layout, part, from, to);
                     reach = reach.max(own);
@@ -144,4 +160,15 @@ impl Counts {
         };
         per_move(from, 1).max(per_move(to, -1)).max(0)
     }
+}
+
+/// A broker's replicas of the topic in focus, or of all topics.
+fn count(layout: &Layout, topic: Option<usize>, node: usize) -> usize {
+    topic.map_or(layout.nodes[node].held.len(), |_| layout.topic_counts[node])
+}
+
+/// Orders brokers by [`count`], replicas and bytes. One number compares much faster than a tuple.
+fn key(layout: &Layout, topic: Option<usize>, node: usize) -> u128 {
+    let it = &layout.nodes[node];
+    (count(layout, topic, node) as u128) << 96 | (it.held.len() as u128) << 64 | it.bytes as u128
 }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use super::Pass;
-use super::layout::{Layout, Slot};
+use super::layout::{Layout, Slot, indexes};
 use super::placement::best_broker;
 
 /// Moves replicas off nearly full volumes: within the broker if it can, and otherwise to another.
@@ -58,10 +58,10 @@ impl Relief {
         let node = layout.nodes.partition_point(|it| it.disks.end < disk);
         (self.source, self.next_disk) = (Slot { node, disk }, disk + 1);
         let held = &layout.nodes[node].held;
-        let movable = held.iter().filter(|part| {
-            !layout.parts[**part].is_fixed && layout.replicas(**part).contains(&self.source)
+        let movable = indexes(held).filter(|part| {
+            !layout.parts[*part].is_fixed && layout.replicas(*part).contains(&self.source)
         });
-        let sized = movable.map(|part| (layout.parts[*part].size, *part));
+        let sized = movable.map(|part| (layout.parts[part].size, part));
         self.untried = sized.filter(|it| it.0 > 0).collect();
         self.untried.sort_unstable();
         layout.charge(2 * held.len());
@@ -78,7 +78,7 @@ impl Pass for Directories {
             let parts = layout.window(node, self.window, windows);
             layout.charge(parts.len() * (2 + shares.len()));
             // Replicas that are copied anyway go first, and then large ones.
-            let mut order = Vec::from_iter(parts.iter().filter_map(|&part| {
+            let mut order = Vec::from_iter(indexes(parts).filter_map(|part| {
                 let stays = layout.origin(part, node) == layout.slot(part, node);
                 let it = &layout.parts[part];
                 (!it.is_fixed && (may_relocate || !stays)).then_some((

@@ -1,7 +1,7 @@
 //! Evens out bytes or leaders by swapping replicas between two brokers, which keeps the counts.
 
 use super::Pass;
-use super::layout::Layout;
+use super::layout::{Layout, indexes};
 use super::pairs::{Pairs, Reach};
 
 /// An uneven broker tries this many of those that differ most from it.
@@ -140,7 +140,9 @@ fn offers(
 ) -> (Vec<(Option<usize>, Offer)>, Reach) {
     let (mut offers, mut reach) = (Vec::new(), Reach::Nowhere);
     let (mut topic, mut is_spare) = (None, false);
-    for &part in layout.window(from, window, windows) {
+    let parts = indexes(layout.window(from, window, windows));
+    layout.prefetch(parts.clone());
+    for part in parts {
         let own = Reach::of(layout, part, from, to);
         reach = reach.max(own);
         if own == Reach::Rack && layout.landing(part, from, to).is_some() {

@@ -43,6 +43,7 @@ impl Input {
 
     fn add_partition(&mut self, layout: &mut Layout, partition: &Partition) {
         let (part, first_slot) = (layout.parts.len(), layout.slots.len());
+        let number = u32::try_from(part).expect("so many partitions do not fit into memory");
         let wanted = self.replication_factor.unwrap_or(partition.replicas.len()).max(1);
         let capacity = wanted.min(layout.nodes.len()).max(partition.replicas.len());
         let size_max = (CLUSTER_BYTES_MAX - self.bytes) / capacity as i64;
@@ -54,13 +55,13 @@ impl Input {
             let entry = self.nodes.entry(replica.broker);
             let index = *entry.or_insert_with(|| add_node(layout, &unregistered(), None));
             let node = &mut layout.nodes[index];
-            if node.held.last() == Some(&part) {
+            if node.held.last() == Some(&number) {
                 continue;
             }
             let offset = replica.directory.or((node.disks.len() == 1).then_some(0));
             let disk = offset.and_then(|it| node.disks.clone().nth(it.into()));
             let disk = disk.unwrap_or(node.disks.end);
-            node.held.push(part);
+            node.held.push(number);
             node.leaders += usize::from(layout.slots.len() == first_slot);
             node.bytes += size;
             layout.disks[disk].bytes += size;

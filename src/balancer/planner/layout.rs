@@ -60,10 +60,10 @@ pub(super) struct Node {
     pub(super) rack: Option<usize>,
     /// The disk at `disks.end` holds the replicas whose directory is unknown.
     pub(super) disks: Range<usize>,
-    /// Its partitions in order, and thus grouped by topic.
-    pub(super) held: Vec<usize>,
+    /// Its partitions in order, and thus grouped by topic. Every move shifts half of the list.
+    pub(super) held: Vec<u32>,
     /// Those of them that the plan adds.
-    pub(super) arrived: Vec<usize>,
+    pub(super) arrived: Vec<u32>,
     pub(super) leaders: usize,
     pub(super) bytes: i64,
     pub(super) before: Load,
@@ -173,11 +173,11 @@ impl Layout {
     }
 
     /// The partitions of a topic in a sorted list.
-    pub(super) fn of_topic<'a>(&self, parts: &'a [usize], topic: usize) -> &'a [usize] {
+    pub(super) fn of_topic<'a>(&self, parts: &'a [u32], topic: usize) -> &'a [u32] {
         let range = &self.topics[topic].1;
-        let rest = &parts[parts.partition_point(|it| *it < range.start)..];
+        let rest = &parts[parts.partition_point(|it| *it < range.start as u32)..];
         self.charge(2);
-        &rest[..rest[..range.len().min(rest.len())].partition_point(|it| *it < range.end)]
+        &rest[..rest[..range.len().min(rest.len())].partition_point(|it| *it < range.end as u32)]
     }
 
     /// Whether moving the partition leaves its topic at least as even.
@@ -218,9 +218,20 @@ impl Layout {
         self.nodes[node].held.len().div_ceil(WINDOW_REPLICAS_MAX).max(1)
     }
 
-    pub(super) fn window(&self, node: usize, index: usize, count: usize) -> &[usize] {
+    pub(super) fn window(&self, node: usize, index: usize, count: usize) -> &[u32] {
         let held = &self.nodes[node].held;
         &held[held.len() * index / count..held.len() * (index + 1) / count]
+    }
+
+    /// Loads these partitions into the cache. The misses overlap here, but not between the
+    /// branches of the rules.
+    pub(super) fn prefetch(&self, parts: impl Iterator<Item = usize>) {
+        let ends = parts.map(|part| &self.parts[part]).map(|it| {
+            let (first, last) = (it.first_slot, it.first_slot + it.original_width - 1);
+            let ends = |slots: &[Slot]| slots[first].node ^ slots[last].node;
+            ends(&self.slots) ^ ends(&self.origins) ^ it.topic ^ usize::from(it.is_fixed)
+        });
+        std::hint::black_box(ends.fold(0, |all, it| all ^ it));
     }
 
     /// Whether the goals let this replica move for the sake of evenness.
@@ -297,9 +308,9 @@ impl Layout {
         self.charge(8 + self.nodes[slot.node].held.len() / 256);
         let (origin, bytes) = (self.origin(part, slot.node), self.parts[part].size * sign as i64);
         let (node, disk) = (&mut self.nodes[slot.node], &mut self.disks[slot.disk]);
-        let toggle = |parts: &mut Vec<usize>| match parts.binary_search(&part) {
+        let toggle = |parts: &mut Vec<u32>| match parts.binary_search(&(part as u32)) {
             Ok(position) => _ = parts.remove(position),
-            Err(position) => parts.insert(position, part),
+            Err(position) => parts.insert(position, part as u32),
         };
         toggle(&mut node.held);
         if origin.is_none() {
@@ -328,7 +339,11 @@ pub(super) fn percent(bytes: i64, percent: u8) -> i64 {
 }
 
 /// All partitions from some position on, so that samples do not favour the first topics.
-pub(super) fn rotated(parts: &[usize], seed: u64) -> impl Iterator<Item = usize> {
+pub(super) fn rotated(parts: &[u32], seed: u64) -> impl Iterator<Item = usize> {
     let (head, tail) = parts.split_at(seed as usize % parts.len().max(1));
-    tail.iter().chain(head).copied()
+    indexes(tail).chain(indexes(head))
+}
+
+pub(super) fn indexes(parts: &[u32]) -> impl Iterator<Item = usize> + Clone {
+    parts.iter().map(|it| *it as usize)
 }

@@ -4,7 +4,7 @@
 //! brokers. These are the augmenting paths of a flow problem, so no order is more even.
 
 use super::Pass;
-use super::layout::{Layout, rotated};
+use super::layout::{Layout, indexes, rotated};
 
 /// A change is the best of this many possible ones.
 const SAMPLE_PARTITIONS: usize = 8;
@@ -87,13 +87,13 @@ impl Leaders {
             let skipped = match std::mem::replace(&mut last, part) > part {
                 true => {
                     rest = theirs;
-                    rest.partition_point(|it| *it < part)
+                    rest.partition_point(|it| *it < part as u32)
                 }
-                false => rest.iter().take_while(|it| **it < part).count(),
+                false => rest.iter().take_while(|it| **it < part as u32).count(),
             };
             rest = &rest[skipped..];
             layout.charge(usize::from(visited % 4 == 0));
-            let is_common = rest.first() == Some(&part);
+            let is_common = rest.first() == Some(&(part as u32));
             if is_common && layout.leader(part) == from && may_reorder(layout, part) {
                 sample.push(part);
             }
@@ -126,5 +126,5 @@ fn topic_leaders(layout: &Layout, part: usize, node: usize) -> isize {
     let parts = layout.of_topic(&layout.nodes[node].held, layout.parts[part].topic);
     let sample = &parts[..parts.len().min(SEARCH_PARTITIONS / 2)];
     layout.charge(sample.len());
-    sample.iter().filter(|it| layout.leader(**it) == node).count() as isize
+    indexes(sample).filter(|it| layout.leader(*it) == node).count() as isize
 }

@@ -1,5 +1,7 @@
 //! Walks through pairs of brokers: the most uneven one, with each partner until one helps.
 
+use std::cmp::Reverse;
+
 use base::Map;
 
 use super::layout::Layout;
@@ -47,7 +49,7 @@ impl Pairs {
     ) -> Option<usize> {
         layout.charge(layout.open.len() / 8);
         if self.subject.is_none() {
-            self.subject = self.pending.iter().copied().max_by_key(|node| key(*node));
+            self.subject = least(self.pending.iter().rev(), |node| Reverse(key(node)));
         }
         self.subject
     }
@@ -59,7 +61,7 @@ impl Pairs {
         key: impl Fn(usize) -> K,
     ) -> Option<usize> {
         let partners = self.failed.get(&self.subject?).map_or(&layout.open, |it| &it.1);
-        partners.iter().copied().min_by_key(|node| key(*node))
+        least(partners.iter(), key)
     }
 
     pub(super) fn failures(&self) -> usize {
@@ -86,4 +88,20 @@ impl Pairs {
         let subject = self.subject.take();
         self.pending.retain(|node| Some(*node) != subject);
     }
+}
+
+/// Like `min_by_key`, whose conditional moves make each comparison wait for the last.
+fn least<'a, K: Ord>(
+    mut nodes: impl Iterator<Item = &'a usize>,
+    key: impl Fn(usize) -> K,
+) -> Option<usize> {
+    let mut best = nodes.next().map(|node| (key(*node), *node))?;
+    for &node in nodes {
+        let key = key(node);
+        if key < best.0 {
+            std::hint::cold_path();
+            best = (key, node);
+        }
+    }
+    Some(best.1)
 }
