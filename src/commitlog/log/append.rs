@@ -344,6 +344,7 @@ impl Log {
     fn seal_rolled(&mut self, out: &mut LogEffects) {
         while let Some(base) = self.sealer.next()
             && self.state() != LogState::Deleting
+            && !self.lifecycle.is_renaming()
             && self.retry_at.is_none()
             && self.appender.has_finished(base)
             && !self.aborted_writer.is_in_flight()

@@ -166,10 +166,23 @@ impl Log {
 impl Log {
     /// Whether no work is in flight or pending, so that the directory can be renamed.
     pub fn is_quiescent(&self) -> bool {
-        self.has_no_background_work()
+        self.has_no_background_work() && self.has_no_io()
+    }
+
+    /// Whether the only work left is what a full disk has refused. A future replica can replace
+    /// such a log, because it writes its own indexes, snapshots and epochs.
+    pub fn is_out_of_space(&self) -> bool {
+        self.retry_at.is_some() && self.has_no_io()
+    }
+
+    /// Whether every batch is written and no effect is in flight.
+    pub(super) fn has_no_io(&self) -> bool {
+        self.lifecycle.is_idle()
             && self.appender.is_idle()
-            && !self.is_writing()
+            && !self.is_changing_files()
             && self.searcher.is_idle()
+            && self.uploads.is_idle()
+            && self.deleter.is_idle()
     }
 
     /// Whether the only work is that of requests, which ends soon after the last one. Background

@@ -44,7 +44,7 @@ impl Log {
     }
 
     /// Whether a component that changes files has an effect in flight.
-    fn is_changing_files(&self) -> bool {
+    pub(super) fn is_changing_files(&self) -> bool {
         self.is_writing()
             || self.epochs.is_in_flight()
             || !self.cleaner.is_idle()
@@ -305,11 +305,11 @@ impl Log {
     /// durable. The log then stays paused until the next rename or [`Log::resume`].
     ///
     /// # Panics
-    /// Unless [`Log::is_quiescent`].
+    /// If the log has unwritten batches or effects in flight; see [`Log::is_quiescent`].
     pub fn rename(&mut self, name: &str, out: &mut LogEffects) {
         self.resume();
         assert!(
-            self.is_quiescent(),
+            self.has_no_io(),
             "{}: a log is renamed while its files are in use",
             self.partition()
         );
@@ -427,6 +427,7 @@ impl Log {
     pub fn delete_renamed(&mut self, now: Now) {
         let due = now.mono + self.config.file_delete_delay;
         self.start_deletion(Deletion::scheduled(self.path().into(), due));
+        self.retry_at = None;
         self.searcher.clear_cache();
     }
 

@@ -700,6 +700,25 @@ fn a_moving_partition_is_readable_on_a_full_disk() {
     }
 }
 
+#[test]
+fn a_log_leaves_a_full_disk_that_refuses_its_epoch_checkpoint() {
+    for seed in 0..10 {
+        let mut world = World::with_directories(seed, 1, slow_renames(300, 1_600), &BOTH);
+        world.create_topic(TOPIC, 1);
+        append(&mut world, TOPIC, 0, &["a", "b"]);
+        let from = await_move(&mut world, TOPIC, 0);
+        world.delete_records(TOPIC, 0, 2);
+        world.set_directory_fault(&from, Some(DirectoryFault::Full));
+        // A log without records stores a new epoch at once.
+        [-1, 1].into_iter().for_each(|leader| world.set_leader(TOPIC, leader));
+        assert_eq!(alter(&mut world, TOPIC, 0, other(&from)), ErrorCode::NONE);
+        world.run_ticks(15_000, |_| {});
+        assert_eq!(await_move(&mut world, TOPIC, 0), other(&from), "seed {seed}");
+        assert_eq!(append(&mut world, TOPIC, 0, &["c"]), 2);
+        assert_eq!(fetched(&mut world, TOPIC, 0, 2), ["c"]);
+    }
+}
+
 /// Everything from `offset` on. One fetch ends with its segment, and a truncated copy has several.
 fn fetched(world: &mut World, topic: &str, partition: i32, offset: i64) -> Vec<String> {
     let mut values = Vec::new();

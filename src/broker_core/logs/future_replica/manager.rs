@@ -455,7 +455,9 @@ impl FutureReplicas {
             tracing::warn!(%partition, "logs are still busy, postponing the replica move");
             self.resume(logs, source);
             PAUSE_BACKOFF
-        } else if logs[source].has_no_background_work() && logs[future].has_no_background_work() {
+        } else if (logs[source].has_no_background_work() || logs[source].is_out_of_space())
+            && logs[future].has_no_background_work()
+        {
             logs[source].set_paused(true);
             logs.set_loading(source, true);
             self.events.push_back((source, MoveEvent::Paused));

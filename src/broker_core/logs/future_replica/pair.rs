@@ -110,7 +110,7 @@ impl LogPair {
         let (source, future) = (&logs[self.source], &logs[self.future]);
         is_synced
             && (future.log_start_offset(), future.end_offset()) == (start, end)
-            && source.is_quiescent()
+            && (source.is_quiescent() || source.is_out_of_space())
             && future.is_quiescent()
     }
 }
