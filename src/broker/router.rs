@@ -11,6 +11,8 @@ mod storage;
 mod tiering;
 mod transactions;
 
+use std::sync::Arc;
+
 use api::{Event, FileOutcome};
 use base::{Instant, Random, Token};
 use broker_core::context::Context;
@@ -29,7 +31,7 @@ use broker_services::log_dirs::{LogDirManager, LogDirs};
 use broker_services::share::{DeadLetterWriter, EndOffsets, Persister, SharePartitions};
 use broker_services::tiering::Tiering;
 use broker_services::transactions::{Handovers, MarkerChannel, VerificationChannel};
-use intercom::{Message, Request};
+use intercom::{Message, Published, Request};
 
 use crate::background::Background;
 use crate::handlers::apis::ApiTable;
@@ -64,6 +66,8 @@ pub(super) struct Router {
     lifecycle: Lifecycle,
     acceptor: Acceptor,
     publisher: MetadataPublisher,
+    /// While loading: the metadata by which the primary shard has chosen the strays.
+    first_view: Option<Arc<Published>>,
     config: DynamicConfig,
     deletions: DeletionTracker,
     assignments: DirectoryAssignments,
@@ -100,6 +104,7 @@ impl Router {
             lifecycle: Lifecycle::default(),
             acceptor: Acceptor::new(setup),
             publisher: MetadataPublisher::new(setup),
+            first_view: None,
             config: DynamicConfig::new(setup),
             deletions: DeletionTracker::default(),
             assignments: DirectoryAssignments::default(),

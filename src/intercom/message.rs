@@ -39,9 +39,9 @@ pub enum Message {
     },
     /// The newest metadata, for every data shard. It travels in the latest-wins slot.
     Published(Published),
-    /// From the primary shard: the content and state of the log directories. It travels in the
-    /// latest-wins slot.
-    Found(Arc<[LogDirectory]>),
+    /// From the primary shard: the content and state of the log directories and, until every shard
+    /// has started, the metadata by which strays were chosen. It travels in the latest-wins slot.
+    Found(Arc<[LogDirectory]>, Option<Arc<Published>>),
     /// To the quorum shard: the names of topics deleted up to this metadata offset can be reused.
     /// It travels in the latest-wins slot.
     Settled(Offset),

@@ -111,8 +111,8 @@ impl Router {
 
     fn add_replica(&mut self, cx: &mut Context<'_>, replica: AssignedReplica) {
         let AssignedReplica { key, name, state, config } = replica;
-        if cx.topic_name(key.topic).is_none() {
-            // A later image has deleted it.
+        if cx.topic_name(key.topic).is_none() && self.log_dirs.has_opened_logs() {
+            // A later image has deleted it. A log from before the start is opened to be deleted.
             return;
         }
         let assigned = state.directory_of(cx.setup.node);

@@ -2,17 +2,28 @@
 
 use base::Token;
 use broker_core::context::Context;
+use intercom::Published;
 
 use super::Router;
 
 impl Router {
+    /// The logs on disk match the primary shard's metadata, so every shard opens them by that. By
+    /// its own it could miss a log, which would then be neither deleted nor a stray.
     pub(super) fn start_when_loaded(&mut self, cx: &mut Context<'_>) {
         let Some(view) = cx.view.filter(|_| self.log_dirs.is_loaded()) else { return };
+        let offset = |view: &Published| view.image.provenance().last_offset;
+        if self.first_view.as_ref().is_some_and(|first| offset(first) > offset(view)) {
+            return;
+        }
+        let first = self.first_view.take();
+        let first = first.as_deref().unwrap_or(view);
         self.lifecycle.on_loaded(cx.setup);
         self.reload_config(cx, &view.image);
-        self.publisher.start(view);
-        self.apply_due_changes(cx, view);
+        self.publisher.start(first);
+        self.apply_due_changes(cx, first);
         self.log_dirs.on_logs_opened();
+        self.publisher.wake();
+        self.apply_due_changes(cx, view);
         self.advance_deletions(cx);
         self.scheduler.start(cx.now.mono, &cx.setup.config.simple);
         self.acceptor.listen(cx);

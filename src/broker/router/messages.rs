@@ -59,7 +59,10 @@ impl Router {
                 self.handlers.on_progress(id, &progress);
             }
             Message::Reply { id, body } => self.on_reply(cx, from, id, body),
-            Message::Found(directories) => self.on_log_dirs(cx, directories),
+            Message::Found(directories, first_view) => {
+                self.first_view = first_view.filter(|_| self.lifecycle.is_loading());
+                self.on_log_dirs(cx, directories);
+            }
             Message::Load { connections } => self.acceptor.on_load(from, connections),
             Message::Published(_) | Message::Settled(_) => base::unexpected(&message),
         }

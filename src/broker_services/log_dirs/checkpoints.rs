@@ -132,7 +132,7 @@ impl CheckpointRounds {
         logs.filter(|log| log.directory == directory).filter_map(|log| entry(kind, log)).collect()
     }
 
-    fn has_all_reports(&self) -> bool {
+    pub(super) fn has_all_reports(&self) -> bool {
         self.positions.len() == self.shards
     }
 }

@@ -13,7 +13,7 @@ use broker_core::mail::Requester;
 use broker_core::setup::Setup;
 use broker_core::topics::METADATA_TOPIC;
 use commitlog::{CheckpointKind, Directory, DirectoryEvent, DirectoryStep};
-use intercom::{CheckpointReport, DiskSpace, LogDirectory, Message, Reply};
+use intercom::{CheckpointReport, DiskSpace, LogDirectory, Message, Published, Reply};
 
 use super::checkpoints::CheckpointRounds;
 use super::inventory::inventory;
@@ -52,6 +52,8 @@ pub struct LogDirManager {
     stage: Stage,
     directories: Vec<Directory>,
     found: Vec<LogDirectory>,
+    /// The metadata that `found` matches, until every shard has opened its logs.
+    first_view: Option<Arc<Published>>,
     /// The directories whose listing or copy marks are being read.
     reading: SortedSet<u16>,
     rounds: CheckpointRounds,
@@ -78,6 +80,7 @@ impl LogDirManager {
             fencing: SortedSet::new(),
             directories: Vec::new(),
             found: Vec::new(),
+            first_view: None,
             reading: SortedSet::new(),
             rounds: CheckpointRounds::new(setup.data_shards),
             broker_epoch: -1,
@@ -186,6 +189,7 @@ impl LogDirManager {
         report: CheckpointReport,
     ) -> Option<LogDirEvent> {
         self.rounds.on_report(requester, report);
+        self.first_view.take_if(|_| self.rounds.has_all_reports());
         self.advance_checkpoints(cx)
     }
 
@@ -237,6 +241,7 @@ impl LogDirManager {
 
     fn finish_loading(&mut self, cx: &mut Context<'_>, keeps_deleted: bool) -> LogDirEvent {
         self.stage = Stage::Loaded;
+        self.first_view = cx.view.cloned().map(Arc::new);
         self.expect_recoveries(cx.setup);
         if keeps_deleted {
             tracing::info!("keeping any deleted logs because a log is missing or offline");
@@ -299,7 +304,8 @@ impl LogDirManager {
         }
         let all: Arc<[LogDirectory]> = self.found.as_slice().into();
         for to in (0..cx.setup.data_shards).map(ShardId).filter(|it| *it != Setup::PRIMARY) {
-            cx.effects.push(Effect::Post { to, message: Message::Found(Arc::clone(&all)) });
+            let message = Message::Found(Arc::clone(&all), self.first_view.clone());
+            cx.effects.push(Effect::Post { to, message });
         }
         LogDirEvent::Updated(all)
     }

@@ -324,6 +324,11 @@ impl World {
         self.start_with(|fake_quorum| fake_quorum.publish_to = shards);
     }
 
+    /// Starts the node so that only the primary shard sees the metadata before this record.
+    pub(crate) fn start_during(&mut self, record: impl Into<protocol::MetadataRecord>) {
+        self.start_with(|it| (it.publish_to, it.after_registration) = (1, Some(record.into())));
+    }
+
     /// Starts the node with a controller that delays its controlled shutdown.
     pub(crate) fn start_with_shutdown_delay(&mut self, delay: Duration) {
         self.start_with(|fake_quorum| fake_quorum.shutdown_delay = delay);

@@ -42,6 +42,8 @@ pub(crate) struct FakeQuorum {
     stopping: bool,
     /// The number of data shards that receive metadata, starting with the primary.
     pub(crate) publish_to: u16,
+    /// A record that follows the registration. From then on, every shard receives metadata.
+    pub(crate) after_registration: Option<Record>,
     /// The duration of a controlled shutdown.
     pub(crate) shutdown_delay: Duration,
     /// The delayed shutdown request.
@@ -74,6 +76,7 @@ impl FakeQuorum {
             registered,
             stopping,
             publish_to: data_shards,
+            after_registration: None,
             shutdown_delay: Duration::ZERO,
             pending_shutdown: None,
         }
@@ -236,6 +239,10 @@ impl FakeQuorum {
                     ..Default::default()
                 });
                 self.elect(|_| true);
+                if let Some(record) = self.after_registration.take() {
+                    self.replay(record);
+                    self.publish_to = self.settled.len() as u16;
+                }
                 self.publish(effects);
                 QuorumReply::BrokerReady(Ok(5))
             }

@@ -5,7 +5,7 @@ use sim_driver::{Crash, Delay, DirectoryFault, FaultPlan};
 
 use crate::client::{DIRECTORY, SECOND_DIRECTORY, THIRD_DIRECTORY, World};
 use crate::{ATTEMPTS, append, batch, client, fetched, slow};
-use protocol::ErrorCode;
+use protocol::{ErrorCode, PartitionChangeRecord, RemoveTopicRecord};
 
 #[derive(Clone, Copy, Debug)]
 enum Shutdown {
@@ -158,6 +158,33 @@ fn logs_of_a_topic_deleted_during_downtime_become_strays() {
             }
             assert_eq!(partition_dirs(&mut world, "-stray"), strays);
         }
+    }
+}
+
+#[test]
+fn a_replica_that_is_removed_before_its_shard_starts_is_deleted() {
+    for (seed, deletes_topic) in (0..5).flat_map(|seed| [(seed, false), (seed, true)]) {
+        let mut world = World::new(seed, 2, slow(seed));
+        world.create_topic("orders", 2);
+        for partition in [0, 1] {
+            append(&mut world, "orders", partition, &["a"]);
+        }
+        let topic_id = world.image().topic_id("orders").expect("was created");
+        world.stop();
+        match deletes_topic {
+            true => world.start_during(RemoveTopicRecord { topic_id, ..Default::default() }),
+            false => world.start_during(PartitionChangeRecord {
+                topic_id,
+                partition_id: 1,
+                replicas: Some(vec![2]),
+                isr: Some(vec![2]),
+                leader: 2,
+                ..Default::default()
+            }),
+        }
+        (0..10 * ATTEMPTS).for_each(|_| world.pause());
+        assert_eq!(partition_dirs(&mut world, "/orders-1"), [""; 0], "seed {seed}");
+        assert_eq!(partition_dirs(&mut world, "/orders-0").is_empty(), deletes_topic);
     }
 }
 
