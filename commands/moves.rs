@@ -47,7 +47,8 @@ impl Pace {
     pub(crate) fn limits(self) -> Limits {
         let moves_max = usize::from(self.max_moves);
         let moves_per_broker_max = moves_max.div_ceil(4);
-        Limits { moves_max, moves_per_broker_max, bytes_per_second: self.throttle }
+        let (bytes_per_second, disk_percent_max) = (self.throttle, self.max_disk_percent);
+        Limits { moves_max, moves_per_broker_max, bytes_per_second, disk_percent_max }
     }
 }
 
@@ -84,7 +85,8 @@ impl Mover {
         mover.submit(snapshot.directory_tasks().collect());
         if mover.execution.progress().queued > 0 {
             let (moves_max, moves_per_broker_max) = (usize::MAX, usize::MAX);
-            mover.execution.set_limits(Limits { moves_max, moves_per_broker_max, ..limits });
+            let unlimited = Limits { moves_max, moves_per_broker_max, ..Limits::default() };
+            mover.execution.set_limits(unlimited);
             mover.step(&snapshot);
             mover.execution.set_limits(limits);
         }

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use balancer::execution::Task;
+use balancer::execution::{ClusterView, Task};
 use balancer::{Broker, Cluster, Directory, Goals, Move, Replica, Space, Topic};
-use base::{NodeId, PartitionIndex, SortedMap};
+use base::{NodeId, PartitionIndex, SortedMap, SortedSet};
 use clap::Args;
 use client::Result;
 use protocol::Str;
 use protocol::describe_log_dirs_response::DescribeLogDirsResult;
 use protocol::metadata_response::MetadataResponsePartition;
 
-use super::snapshot::{Snapshot, registered_brokers};
+use super::snapshot::{Snapshot, registered_brokers, space};
 use crate::error::fatal;
 use crate::report::{Table, row};
 use crate::session::{Partition, Session};
@@ -101,6 +101,7 @@ impl Snapshot {
             leader.map_err(|it| it.context(format!("cannot reassign {partition}")))?;
         }
         plan.shortfall.iter().for_each(|it| terminal::note(&format!("Warning: {it}")));
+        self.warn_of_unwritable(&plan.moves);
         let columns = "broker previous_leaders leaders previous_replicas replicas \
                        previous_size_bytes size_bytes";
         let mut brokers = Table::new("brokers", columns);
@@ -120,6 +121,21 @@ impl Snapshot {
             bytes: it.size_bytes,
         });
         Ok(Proposal { tasks: tasks.collect(), brokers, copy_bytes })
+    }
+
+    /// A leader caps `min.insync.replicas` at the number of replicas, which includes new ones.
+    fn warn_of_unwritable(&self, moves: &[Move]) {
+        let topics = moves.iter().filter(|it| {
+            let is_copied = it.to.iter().any(|id| !it.from.contains(id));
+            is_copied
+                && self.partition(&it.partition).is_some_and(|now| now.min_isr > it.from.len())
+        });
+        for topic in SortedSet::from_iter(topics.map(|it| &it.partition.topic)) {
+            terminal::note(&format!(
+                "Warning: topic {topic:?} has fewer replicas than min.insync.replicas; its \
+                 partitions refuse acks=all while they move"
+            ));
+        }
     }
 
     /// The largest local log. DescribeLogDirs does not count remote segments.
@@ -147,11 +163,8 @@ impl Snapshot {
 }
 
 fn directory(it: &DescribeLogDirsResult, incoming_bytes: u64) -> Directory {
-    let sizes = u64::try_from(it.total_bytes).ok().zip(u64::try_from(it.usable_bytes).ok());
-    let space = sizes.map(|(total_bytes, usable)| Space {
-        total_bytes,
-        usable_bytes: usable.saturating_sub(incoming_bytes),
-    });
+    let space = space(it)
+        .map(|it| Space { usable_bytes: it.usable_bytes.saturating_sub(incoming_bytes), ..it });
     Directory { space, is_cordoned: it.is_cordoned }
 }
 

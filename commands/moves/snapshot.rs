@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use balancer::Space;
 use balancer::execution::{
     ClusterView, ConfigResource as Resource, Execution, Owner, PartitionState, RATE_KEYS,
     REPLICA_KEYS, ReplicaLog, Task,
@@ -215,10 +216,10 @@ impl ClusterView for Snapshot {
         self.logs.get(&key(name))?.iter().find(|it| it.0 == broker.0).map(|it| it.1.clone())
     }
 
-    fn usable_bytes(&self, broker: NodeId, directory: Option<&str>) -> Option<u64> {
-        let all = self.directories.get(&broker.0)?.iter();
+    fn spaces(&self, broker: NodeId, directory: Option<&str>) -> Vec<Space> {
+        let all = self.directories.get(&broker.0).into_iter().flatten();
         let named = all.filter(|it| directory.is_none_or(|path| path == &*it.log_dir));
-        named.filter_map(|it| it.usable_bytes.try_into().ok()).max()
+        named.filter_map(space).collect()
     }
 
     fn config(&self, resource: &Resource, key: &str) -> Option<&str> {
@@ -270,6 +271,11 @@ pub(crate) fn registered_brokers(session: &mut Session) -> SortedMap<i32, (Strin
     all.chain(live)
         .map(|(id, host, port, rack)| (id, (join_address(host, port), rack.clone())))
         .collect()
+}
+
+pub(super) fn space(directory: &DescribeLogDirsResult) -> Option<Space> {
+    let total_bytes = directory.total_bytes.try_into().ok()?;
+    Some(Space { total_bytes, usable_bytes: directory.usable_bytes.try_into().ok()? })
 }
 
 fn is_degraded(partition: &MetadataResponsePartition) -> bool {

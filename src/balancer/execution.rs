@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use base::{Duration, Instant, NodeId, SortedSet, TopicPartition};
 
+use crate::Space;
 use running::{Outcome, Running};
 pub use stall::{MoveFacts, STALL_TIMEOUT, Stall};
 use throttles::Throttles;
@@ -68,14 +69,38 @@ impl Task {
         self.directories.iter().find(|it| it.0 == broker).map(|it| &*it.1)
     }
 
-    /// Whether it enlarges the ISR of a degraded partition, or drops only replicas outside it. A
-    /// pause must not hold up its own cure.
+    /// The volume that receives a broker's copy: the planned one, or else the emptiest.
+    fn space(&self, view: &dyn ClusterView, broker: NodeId) -> Option<Space> {
+        view.spaces(broker, self.directory(broker)).into_iter().max_by_key(|it| it.usable_bytes)
+    }
+
+    /// Whether it enlarges the ISR of a degraded partition, drops only replicas outside it, or
+    /// gives one of those another disk. A pause must not hold up its own cure.
     fn repairs(&self, state: &PartitionState) -> bool {
         let kept = state.isr.iter().filter(|it| self.to.contains(it)).count();
         let enlarges = kept + self.added().count() > state.isr.len();
         let trims = kept == state.isr.len() && self.to.len() < self.from.len();
-        state.isr.len() < state.replicas.len() && (enlarges || trims)
+        let relocates = self.from == self.to && self.receivers().any(|it| !state.isr.contains(&it));
+        state.isr.len() < state.replicas.len() && (enlarges || trims || relocates)
     }
+
+    /// Whether it frees a full disk of a broker that has left the ISR of `paused`. The replicas
+    /// that take the space need not be degraded: the last one of an ISR stays in it.
+    fn makes_room(&self, view: &dyn ClusterView, paused: &TopicPartition) -> bool {
+        let leaves = |it: &&NodeId| !self.to.contains(it) || self.directory(**it).is_some();
+        self.from.iter().filter(leaves).any(|broker| {
+            let directory = view.log(&self.partition, *broker).map(|it| it.directory);
+            let is_missed =
+                |it: PartitionState| it.replicas.contains(broker) && !it.isr.contains(broker);
+            view.spaces(*broker, directory.as_deref()).iter().any(is_full)
+                && view.partition(paused).is_some_and(is_missed)
+        })
+    }
+}
+
+/// A broker uses a full directory again once twice its reserve is free, by default 2 %.
+fn is_full(space: &Space) -> bool {
+    space.usable_bytes <= space.total_bytes / 50
 }
 
 /// How much may move at once.
@@ -87,11 +112,19 @@ pub struct Limits {
     pub moves_per_broker_max: usize,
     /// The throttle of each broker, in each direction. A rate that an operator has set stays.
     pub bytes_per_second: u64,
+    /// The plan's limit. Disks keep filling, so a move waits only if it would take more than half
+    /// of the space above that.
+    pub disk_percent_max: u8,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { moves_max: 20, moves_per_broker_max: 5, bytes_per_second: 50 << 20 }
+        Self {
+            moves_max: 20,
+            moves_per_broker_max: 5,
+            bytes_per_second: 50 << 20,
+            disk_percent_max: 100,
+        }
     }
 }
 
@@ -309,7 +342,9 @@ impl Execution {
         state: &PartitionState,
         below_min_isr: Option<&TopicPartition>,
     ) -> Option<Stall> {
-        if let Some(partition) = below_min_isr.filter(|_| !task.repairs(state)) {
+        if let Some(partition) =
+            below_min_isr.filter(|it| !task.repairs(state) && !task.makes_room(view, it))
+        {
             return Some(Stall::BelowMinIsr(partition.clone()));
         }
         let lacks_space = |broker| {
@@ -317,7 +352,10 @@ impl Execution {
             let others =
                 self.incoming(broker).filter(|it| it.task().directory(broker) == directory);
             let needed = others.map(Running::remaining_bytes).fold(task.bytes, u64::saturating_add);
-            view.usable_bytes(broker, directory).is_some_and(|usable| usable <= needed)
+            let spare_percent = u64::from(100_u8.saturating_sub(self.limits.disk_percent_max));
+            task.space(view, broker).is_some_and(|it| {
+                it.usable_bytes.saturating_sub(it.total_bytes / 200 * spare_percent) <= needed
+            })
         };
         Stall::of(&MoveFacts {
             leader: state.leader,

@@ -49,7 +49,7 @@ pub enum State {
     Planning,
     /// Moves are in progress.
     Moving,
-    /// It has moves that cannot begin.
+    /// It has moves that cannot begin, or all that run are stalled.
     Paused(Arc<str>),
     /// Something must move, but no plan exists.
     Blocked(Arc<str>),
@@ -218,11 +218,12 @@ impl Balancer {
         self.nearly_full = nearly_full;
         let lost = self.stability.lost(now, &self.settings);
         self.execution.cancel_where(|task, stall| is_futile(image, &lost, task, stall));
+        let is_paused = findings.below_min_isr.is_some();
         let cluster = Cluster::new(params, image, &self.usage).paused_by(findings.below_min_isr);
         let actions = self.execution.step(now, &cluster);
         let records = self.perform(params, image, actions);
         if self.is_running() {
-            self.after_step(now, image, hold, lost);
+            self.after_step(now, image, hold, lost, is_paused);
         }
         records
     }
@@ -251,7 +252,14 @@ impl Balancer {
     }
 
     /// Publishes the state, and plans again once no move advances.
-    fn after_step(&mut self, now: Instant, image: &Image, hold: Option<String>, lost: Vec<NodeId>) {
+    fn after_step(
+        &mut self,
+        now: Instant,
+        image: &Image,
+        hold: Option<String>,
+        lost: Vec<NodeId>,
+        is_paused: bool,
+    ) {
         let progress = self.execution.progress();
         if progress.running.iter().any(|(_, stall)| stall.is_none()) {
             (self.plan_at, self.awaited_round) = (now + self.settings.pause_after_moves(), None);
@@ -265,10 +273,8 @@ impl Balancer {
         if let Some(reason) = hold {
             return self.set_state(State::Waiting(reason.into()));
         }
-        let mut state = match (progress.blocked, &self.state) {
-            (Some((name, stall)), _) => {
-                State::Paused(format!("cannot move {name}: {stall}").into())
-            }
+        let mut state = match (obstacle(&progress), &self.state) {
+            (Some(reason), _) => State::Paused(reason.into()),
             _ if !progress.running.is_empty() => State::Moving,
             (_, State::Balanced | State::Blocked(_)) => self.state.clone(),
             _ => State::Planning,
@@ -282,7 +288,8 @@ impl Balancer {
                 None => {
                     let running = self.execution.running().map(|it| it.partition.clone());
                     let is_full = !self.nearly_full.is_empty();
-                    let planning = Planning::new(image.clone(), lost, is_full, running.collect());
+                    let planning =
+                        Planning::new(image.clone(), lost, is_full, is_paused, running.collect());
                     self.stage = Stage::Planning(Box::new(planning));
                 }
                 Some(broker) if now.since(self.plan_at) >= usage::REPORT_TIMEOUT => {
@@ -316,6 +323,16 @@ impl Balancer {
         }
         self.state = new;
     }
+}
+
+/// Why a planned move cannot begin, or else why no running one advances.
+fn obstacle(progress: &Progress) -> Option<String> {
+    if let Some((name, stall)) = &progress.blocked {
+        return Some(format!("cannot move {name}: {stall}"));
+    }
+    let are_stalled = progress.running.iter().all(|(_, stall)| stall.is_some());
+    let (name, stall) = progress.running.first().filter(|_| are_stalled)?;
+    Some(format!("the move of {name} is stalled: {}", stall.as_ref()?))
 }
 
 /// Whether a move goes where it can never complete, or where it would have to leave again.

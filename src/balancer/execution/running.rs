@@ -156,8 +156,7 @@ impl Running {
             awaited: &awaited,
             is_alive: &|broker| view.is_alive(broker),
             lacks_space: &|broker| {
-                let usable = view.usable_bytes(broker, task.directory(broker));
-                usable.is_some_and(|usable| usable <= backlog(broker))
+                task.space(view, broker).is_some_and(|it| it.usable_bytes <= backlog(broker))
             },
             without_progress: now.since(self.best.1),
         });

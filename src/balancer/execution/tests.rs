@@ -5,7 +5,8 @@ use super::*;
 const LEADER_RATE: &str = RATE_KEYS[0];
 const FOLLOWER_RATE: &str = RATE_KEYS[1];
 const FOLLOWERS: &str = REPLICA_KEYS[1];
-const LIMITS: Limits = Limits { moves_max: 3, moves_per_broker_max: 2, bytes_per_second: 500 };
+const LIMITS: Limits =
+    Limits { moves_max: 3, moves_per_broker_max: 2, bytes_per_second: 500, disk_percent_max: 80 };
 
 /// Five brokers, and a topic whose eight partitions of 1,000 bytes are on brokers 1 and 2.
 #[derive(Default)]
@@ -15,6 +16,8 @@ struct Cluster {
     configs: SortedMap<(ConfigResource, String), String>,
     logs: SortedMap<(i32, i32), ReplicaLog>,
     down: Vec<NodeId>,
+    full: Vec<NodeId>,
+    /// Of each disk, which holds 10,000 bytes.
     usable_bytes: Option<u64>,
 }
 
@@ -69,8 +72,9 @@ impl ClusterView for Cluster {
         self.logs.get(&(name.partition.0, broker.0)).cloned()
     }
 
-    fn usable_bytes(&self, _: NodeId, _: Option<&str>) -> Option<u64> {
-        self.usable_bytes
+    fn spaces(&self, broker: NodeId, _: Option<&str>) -> Vec<Space> {
+        let usable = if self.full.contains(&broker) { Some(0) } else { self.usable_bytes };
+        Vec::from_iter(usable.map(|usable_bytes| Space { total_bytes: 10_000, usable_bytes }))
     }
 
     fn config(&self, resource: &ConfigResource, key: &str) -> Option<&str> {
@@ -209,9 +213,41 @@ fn below_the_minimum_isr_only_repairs_begin() {
 }
 
 #[test]
+fn a_replica_outside_the_isr_changes_its_directory_during_a_pause() {
+    let relocate = |index, broker| Task {
+        directories: vec![(NodeId(broker), "/b".into())],
+        ..task(index, &[1, 2])
+    };
+    let (mut cluster, mut execution) = setup([relocate(0, 2), relocate(1, 1), relocate(2, 2)]);
+    (cluster.partitions[0].isr, cluster.partitions[1].isr) = (ids(&[1]), ids(&[1]));
+    cluster.step(&mut execution);
+    assert!(execution.running().map(|it| &it.partition).eq([&name(0)]));
+}
+
+#[test]
+fn any_replica_may_leave_the_full_disk_that_causes_a_pause() {
+    for (full, moving) in [(2, &[1][..]), (1, &[])] {
+        let (mut cluster, mut execution) = setup([task(1, &[1, 3]), task(2, &[3, 2])]);
+        (cluster.partitions[0].isr, cluster.full) = (ids(&[1]), ids(&[full]));
+        cluster.step(&mut execution);
+        assert_eq!(cluster.moving(), moving, "broker {full}");
+    }
+}
+
+#[test]
+fn a_disk_that_has_filled_since_the_plan_receives_nothing() {
+    for (usable_bytes, moving) in [(2_001, &[0][..]), (2_000, &[])] {
+        let (mut cluster, mut execution) = setup([task(0, &[1, 3])]);
+        cluster.usable_bytes = Some(usable_bytes);
+        cluster.step(&mut execution);
+        assert_eq!(cluster.moving(), moving, "{usable_bytes}");
+    }
+}
+
+#[test]
 fn a_move_waits_for_space_that_running_moves_do_not_need() {
     let (mut cluster, mut execution) = setup([task(0, &[1, 3]), task(1, &[1, 3])]);
-    cluster.usable_bytes = Some(1_500);
+    cluster.usable_bytes = Some(2_500);
     cluster.step(&mut execution);
     assert_eq!(cluster.moving(), [0]);
     assert_eq!(execution.progress().blocked, Some((name(1), Stall::DiskFull(NodeId(3)))));

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use base::{NodeId, TopicPartition};
 
+use crate::Space;
+
 /// The cluster as the driver has last seen it. It may lag by a few seconds.
 pub trait ClusterView {
     /// The brokers whose configs the driver can read and change.
@@ -16,8 +18,8 @@ pub trait ClusterView {
     fn below_min_isr(&self) -> Option<TopicPartition>;
     /// A replica's log, if its broker has reported it.
     fn log(&self, name: &TopicPartition, broker: NodeId) -> Option<ReplicaLog>;
-    /// The free space of a log directory, or of the broker's emptiest one, if it is known.
-    fn usable_bytes(&self, broker: NodeId, directory: Option<&str>) -> Option<u64>;
+    /// The volume of one of a broker's log directories, or of each, as far as they are known.
+    fn spaces(&self, broker: NodeId, directory: Option<&str>) -> Vec<Space>;
     /// The unparsed text of a dynamic config that is set on exactly this resource.
     fn config(&self, resource: &ConfigResource, key: &str) -> Option<&str>;
     /// Whether a predecessor's move between directories may still need the broker's throttle.

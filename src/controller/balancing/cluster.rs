@@ -1,6 +1,7 @@
 //! Shows the image and the reports to the execution, and turns its actions into records. The
 //! controller knows no paths, so it names log directories by their ids.
 
+use balancer::Space;
 use balancer::execution::{
     Action, ClusterView, ConfigChange, ConfigResource, PartitionState, ReplicaLog,
 };
@@ -70,10 +71,13 @@ impl ClusterView for Cluster<'_> {
         })
     }
 
-    fn usable_bytes(&self, broker: NodeId, directory: Option<&str>) -> Option<u64> {
+    fn spaces(&self, broker: NodeId, directory: Option<&str>) -> Vec<Space> {
         let wanted = directory.and_then(|name| name.parse().ok());
-        let measured = self.usage.of(broker)?.directories.iter().filter(|it| it.total_bytes > 0);
-        measured.filter(|it| wanted.is_none_or(|id| it.id == id)).map(|it| it.usable_bytes).max()
+        let all = self.usage.of(broker).into_iter().flat_map(|it| &it.directories);
+        let measured = all.filter(|it| it.total_bytes > 0 && wanted.is_none_or(|id| it.id == id));
+        measured
+            .map(|it| Space { total_bytes: it.total_bytes, usable_bytes: it.usable_bytes })
+            .collect()
     }
 
     fn config(&self, resource: &ConfigResource, key: &str) -> Option<&str> {

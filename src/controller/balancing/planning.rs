@@ -24,7 +24,8 @@ type DirectoryIds = SortedMap<NodeId, Vec<Uuid>>;
 /// The goals of one run of the planner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Attempt {
-    /// Only replaces lost brokers and relieves disks. Such moves can begin during a pause.
+    /// Only replaces lost brokers and relieves disks. Such moves can begin during a pause. Its cure
+    /// may also be to leave a cordoned broker, so those are then drained too.
     Urgent,
     /// Drains cordoned directories and evens out counts. Sizes alone thus never cause a move.
     Counts,
@@ -45,6 +46,8 @@ pub(super) struct Planning {
     lost: Vec<NodeId>,
     /// The partitions of stalled moves.
     running: SortedSet<TopicPartition>,
+    /// Whether a partition is below its minimum ISR.
+    is_paused: bool,
     attempt: Attempt,
     stage: Stage,
     directories: DirectoryIds,
@@ -78,12 +81,13 @@ impl Planning {
         image: Image,
         lost: Vec<NodeId>,
         has_full_disk: bool,
+        is_paused: bool,
         running: SortedSet<TopicPartition>,
     ) -> Self {
         let is_urgent = has_full_disk || !lost.is_empty();
         let attempt = if is_urgent { Attempt::Urgent } else { Attempt::Counts };
-        let directories = DirectoryIds::new();
-        Self { image, lost, running, attempt, stage: Stage::Start, directories, obstacle: None }
+        let (stage, directories) = (Stage::Start, DirectoryIds::new());
+        Self { image, lost, running, is_paused, attempt, stage, directories, obstacle: None }
     }
 
     /// Does one slice. It ends with moves, or without any and perhaps with an obstacle.
@@ -137,7 +141,7 @@ impl Planning {
         let is_urgent = self.attempt == Attempt::Urgent;
         Goals {
             drain: self.lost.clone(),
-            drain_cordoned: !is_urgent,
+            drain_cordoned: !is_urgent || self.is_paused,
             balance: !is_urgent,
             balance_bytes: self.attempt == Attempt::Bytes,
             relieve_above_percent: Some(settings.disk_percent_max),

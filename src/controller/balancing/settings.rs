@@ -30,16 +30,18 @@ impl Settings {
         let (topic, _) = layers.current().stored_topic_config(&Pairs::new());
         let count = |value: i32| value.unsigned_abs() as usize;
         let replace_after_ms = Some(simple.corelane_balancer_replace_after_ms);
+        let disk_percent_max =
+            u8::try_from(simple.corelane_balancer_disk_max_percent).expect("the key's range fits");
         Self {
             is_enabled: simple.corelane_balancer_enable,
             interval: millis(simple.corelane_balancer_interval_ms),
             settle_time: millis(simple.corelane_balancer_settle_ms),
             replace_after: replace_after_ms.filter(|ms| *ms >= 0).map(millis),
-            disk_percent_max: u8::try_from(simple.corelane_balancer_disk_max_percent)
-                .expect("the key's range fits"),
+            disk_percent_max,
             limits: Limits {
                 moves_max: count(simple.corelane_balancer_max_moves),
                 bytes_per_second: simple.corelane_balancer_throttle_rate.unsigned_abs(),
+                disk_percent_max,
                 ..Limits::default()
             },
             excluded_topics: simple.corelane_balancer_excluded_topics.clone(),

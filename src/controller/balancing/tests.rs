@@ -279,6 +279,30 @@ fn a_lost_broker_is_replaced_after_the_delay_even_below_the_minimum_isr() {
 }
 
 #[test]
+fn the_relief_of_a_disk_does_not_hold_up_the_drain_that_ends_a_pause() {
+    let mut world = World::new(12, 4);
+    world.configure("min.insync.replicas", "2");
+    world.other_bytes.insert(2, 80 * GIB);
+    world.cordon(4);
+    world.change_broker(4, |it| it.fenced = true);
+    world.run(2 * A_WHILE);
+    assert_eq!(world.replicas(), [12, 0, 12, 0], "{}", world.state());
+}
+
+#[test]
+fn the_state_has_the_reason_if_every_move_is_stalled() {
+    let mut world = World::new(12, 3);
+    world.copies = false;
+    world.run(A_WHILE + 120);
+    let state = world.state();
+    assert!(state.starts_with("paused: the move of orders-"), "{state}");
+    assert!(state.contains("is stalled: broker 4 is not catching up"), "{state}");
+    world.copies = true;
+    world.run(A_WHILE);
+    assert_eq!(world.state(), "balanced");
+}
+
+#[test]
 fn a_new_controller_reverts_its_predecessors_futile_moves_but_not_a_manual_one() {
     let mut world = World::new(12, 3);
     world.copies = false;
