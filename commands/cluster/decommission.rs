@@ -3,7 +3,7 @@
 
 use balancer::Goals;
 use clap::{Args, value_parser};
-use client::{ConfigResource, Result};
+use client::{ConfigResource, Error, Result};
 use protocol::{ErrorCode, UnregisterBrokerRequest};
 
 use super::quorum::Quorum;
@@ -46,7 +46,15 @@ impl Decommission {
         }
         mover.submit(tasks);
         let ids = Vec::from_iter(self.brokers.iter().map(i32::to_string)).join(" and ");
-        let action = format!("copy {} and unregister broker {ids}", size(copy_bytes));
+        let excluded =
+            self.remaining(&snapshot).into_iter().find(|it| self.exclusions.contains(&it.0));
+        let end = if excluded.is_some() { "only cordon" } else { "unregister" };
+        let action = format!("copy {} and {end} broker {ids}", size(copy_bytes));
+        if let Some((topic, _)) = excluded.as_ref().filter(|_| !self.confirmation.dry_run) {
+            terminal::note(&format!(
+                "Warning: the excluded topic {topic:?} prevents unregistering"
+            ));
+        }
         let (mut report, mut unregistered) = (Report::default(), &[][..]);
         if self.confirmation.approves(&brokers, &action)? {
             let result = self.execute(session, &mut mover);
@@ -56,6 +64,9 @@ impl Decommission {
             report = plan::unapplied(moves::table(mover.tasks()));
         } else {
             report = report.with(moves::table(mover.tasks()));
+        }
+        if let Some((topic, _)) = excluded.filter(|_| self.confirmation.dry_run) {
+            report.fail(is_excluded(&topic));
         }
         report.field("copy_bytes", copy_bytes);
         report.field("unregistered", unregistered);
@@ -121,7 +132,7 @@ impl Decommission {
                 std::thread::sleep(POLL_INTERVAL_MAX);
                 continue;
             } else if let Some((topic, _)) = remaining.first() {
-                return Err(fatal(format!("cannot unregister: topic {topic:?} is excluded")));
+                return Err(is_excluded(topic));
             }
             // The brokers' own lists include the topics that this principal may not describe.
             let mut logs = snapshot.logs.iter();
@@ -157,6 +168,10 @@ impl Decommission {
         report.is_json_only = false;
         Ok(report)
     }
+}
+
+fn is_excluded(topic: &str) -> Error {
+    fatal(format!("cannot unregister: topic {topic:?} is excluded"))
 }
 
 /// Only a running broker can be cordoned.
