@@ -185,8 +185,11 @@ impl Candidate {
         epochs: &[u8],
         snapshot: &Bytes,
     ) -> Result<RestartPoint, String> {
+        // It has no checksum. Dropping the entries that are out of order would raise the log start.
         let epochs = parse_epochs(&String::from_utf8_lossy(epochs))
-            .map_err(|_| "invalid leader epoch checkpoint".to_owned())?;
+            .ok()
+            .filter(|it| it.is_sorted_by(|one, next| one.0 < next.0 && one.1 <= next.1))
+            .ok_or_else(|| "invalid leader epoch checkpoint".to_owned())?;
         let point =
             RestartPoint::new(start, self.offset, epochs, snapshot).map_err(|it| it.to_string())?;
         match point.last_epoch() == Some(self.epoch) {

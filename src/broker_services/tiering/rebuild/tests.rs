@@ -85,6 +85,7 @@ fn a_follower_restarts_after_a_segment_of_the_leaders_history() {
         (&[0, 30], &[(0, 29, 0, None), (0, 59, 0, EPOCH_0)], "gone"),
         (&[0, 30], &[(0, 29, 0, Some(""))], "the leader epochs are missing"),
         (&[0, 30], &[(0, 29, 0, Some("?"))], "invalid leader epoch checkpoint"),
+        (&[0, 80], &[(50, 79, 2, Some("0\n2\n7 0\n2 50\n"))], "invalid leader epoch checkpoint"),
         (&[0, 30], &[(0, 29, 0, EPOCH_1)], "contradicts the metadata"),
         // KIP-1023.
         (&[0, 30, 80], &[(0, 29, 0, EPOCH_0), (50, 79, 2, EPOCH_2)], "0..80"),
