@@ -117,7 +117,11 @@ fn tiers(session: &mut Session, partitions: &[Partition]) -> Table {
         let cause = status.and_then(|it| it.cause.as_deref());
         let error = status.and_then(|it| it.error.as_deref());
         if let Some(error) = error.filter(|_| explained.insert(cause)) {
-            terminal::note(&format!("Warning: {} is not being copied: {error}", label(partition)));
+            let effect = match cause {
+                Some("metadata_missing" | "restoring") => "has unreadable records",
+                _ => "is not being copied",
+            };
+            terminal::note(&format!("Warning: {} {effect}: {error}", label(partition)));
         }
         table.push(row![
             partition.1,

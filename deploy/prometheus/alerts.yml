@@ -194,6 +194,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot read a remote segment: {{ $labels.error }}."
 
+      - alert: CorelaneRemoteMetadataMissing
+        expr: corelane_remote_missing_offsets{job=~".*corelane.*"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} leads a partition whose remote segments are not all recorded."
+
+      - alert: CorelaneRemoteStorageOff
+        expr: corelane_remote_unserved_topics{job=~".*corelane.*"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has no tiered storage, but a topic uses it."
+
       - alert: CorelaneRemoteCopyBlocked
         expr: corelane_remote_copy_lag_bytes{job=~".*corelane.*", cause=~"store_.*|copy_failed|metadata_unavailable"} > 0
         for: 5m

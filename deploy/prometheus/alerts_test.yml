@@ -384,6 +384,30 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'corelane_remote_missing_offsets{job="corelane", instance="a"}'
+        values: 9x60
+      - series: 'corelane_remote_missing_offsets{job="corelane-healthy", instance="a"}'
+        values: 0x60
+      - series: 'corelane_remote_unserved_topics{job="corelane", instance="b"}'
+        values: 1x60
+      - series: 'corelane_remote_unserved_topics{job="corelane-healthy", instance="b"}'
+        values: 0x60
+    alert_rule_test:
+      - alertname: CorelaneRemoteMetadataMissing
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, severity: critical }
+            exp_annotations:
+              summary: "a leads a partition whose remote segments are not all recorded."
+      - alertname: CorelaneRemoteStorageOff
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: b, severity: critical }
+            exp_annotations:
+              summary: "b has no tiered storage, but a topic uses it."
+
+  - interval: 1m
+    input_series:
       - series: 'corelane_remote_copy_lag_bytes{job="corelane", instance="a", cause="store_denied"}'
         values: 9x60
       - series: 'corelane_remote_copy_lag_bytes{job="corelane-healthy", instance="a", cause="quota"}'

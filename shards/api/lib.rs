@@ -28,9 +28,9 @@ pub use file::{
 };
 pub use machine::Machine;
 pub use remote::{
-    RemoteCallback, RemoteEffect, RemoteError, RemoteErrorKind, RemoteEvent, RemoteIndex,
-    RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment, RemoteStorage, SegmentDescription,
-    SegmentUpload,
+    DOWNLOADS_PER_READ, RemoteCallback, RemoteEffect, RemoteError, RemoteErrorKind, RemoteEvent,
+    RemoteIndex, RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment, RemoteStorage,
+    SegmentDescription, SegmentUpload, UPLOAD_DURATION_MAX,
 };
 pub use socket::{CloseReason, Part, SocketEffect, SocketId};
 pub use tls::{TlsListener, TlsUpdate, TlsUpdateMode};

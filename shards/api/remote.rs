@@ -5,10 +5,16 @@
 
 use std::sync::Arc;
 
-use base::{LeaderEpoch, NodeId, Offset, PartitionIndex, Token, TopicId, Uuid};
+use base::{Duration, LeaderEpoch, NodeId, Offset, PartitionIndex, Token, TopicId, Uuid};
 use bytes::Bytes;
 
 use crate::Part;
+
+/// A copy that takes longer is cancelled. This tells when another broker's has surely ended.
+pub const UPLOAD_DURATION_MAX: Duration = Duration::from_secs(6 * 3600);
+/// The threads for downloads, for each of `remote.log.reader.threads`. Where Kafka has one read for
+/// a consumer, prefetching has several downloads.
+pub const DOWNLOADS_PER_READ: usize = 8;
 
 /// An operation on one remote segment. It has exactly one [`RemoteEvent`], within a deadline.
 /// Operations run concurrently and complete in any order.

@@ -12,8 +12,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use api::{
-    RemoteCallback, RemoteError, RemoteErrorKind, RemoteOperation, RemoteOutcome, RemoteResult,
-    RemoteSegment, RemoteStorage,
+    DOWNLOADS_PER_READ, RemoteCallback, RemoteError, RemoteErrorKind, RemoteOperation,
+    RemoteOutcome, RemoteResult, RemoteSegment, RemoteStorage, UPLOAD_DURATION_MAX,
 };
 use base::Uuid;
 use config::Pairs;
@@ -26,8 +26,6 @@ use crate::store::{Proceed, Store};
 const TICK: Duration = Duration::from_millis(250);
 /// A thread without work ends after this time, which frees its memory.
 const IDLE_TIME: Duration = Duration::from_secs(60);
-/// Where Kafka has one read for a consumer, prefetching has several downloads.
-const DOWNLOADS_PER_READ: usize = 8;
 
 type Outcome = RemoteResult<RemoteOutcome>;
 pub(crate) type Perform =
@@ -46,6 +44,8 @@ pub(crate) struct PoolLimits {
     pub(crate) queued: usize,
     /// For the wait in the queue, and then again for the operation or each step of a copy.
     pub(crate) timeout: Duration,
+    /// For all of that together.
+    pub(crate) duration_max: Duration,
 }
 
 /// The index of a pool.
@@ -70,6 +70,7 @@ impl Limits {
                 threads: size("remote.log.reader.threads", 10) * DOWNLOADS_PER_READ,
                 queued: size("remote.log.reader.max.pending.tasks", 100) * DOWNLOADS_PER_READ,
                 timeout: Duration::from_secs(30),
+                duration_max: UPLOAD_DURATION_MAX,
             },
             PoolLimits {
                 name: "remote-copy",
@@ -77,6 +78,7 @@ impl Limits {
                 threads: size("remote.log.manager.copier.thread.pool.size", 10),
                 queued: 1024,
                 timeout: Duration::from_secs(600),
+                duration_max: UPLOAD_DURATION_MAX,
             },
             PoolLimits {
                 name: "remote-delete",
@@ -84,6 +86,7 @@ impl Limits {
                 threads: size("remote.log.manager.expiration.thread.pool.size", 10),
                 queued: 1024,
                 timeout: Duration::from_secs(120),
+                duration_max: UPLOAD_DURATION_MAX,
             },
         ])
     }
@@ -169,6 +172,7 @@ struct Status {
 struct Ticket {
     segment: Uuid,
     status: Arc<Status>,
+    submitted_at: Instant,
     deadline: Instant,
     /// None once the outcome is delivered.
     done: Option<RemoteCallback>,
@@ -234,7 +238,8 @@ impl Pool {
         }
         let (segment, status) = (job.segment.id, Arc::clone(&job.status));
         let deadline = now + self.limits.timeout;
-        self.queue.push_back((Ticket { segment, status, deadline, done: Some(done) }, job));
+        let ticket = Ticket { segment, status, submitted_at: now, deadline, done: Some(done) };
+        self.queue.push_back((ticket, job));
     }
 
     /// Starts queued jobs, except those for the segments of `blockers`.
@@ -273,9 +278,11 @@ impl Pool {
         while let Some((mut ticket, _)) = self.queue.pop_front_if(|it| it.0.deadline <= now) {
             ticket.finish(Err(self.busy()));
         }
-        let timeout = self.limits.timeout;
+        let PoolLimits { timeout, duration_max, .. } = self.limits;
         for (ticket, _) in &mut self.running {
-            if ticket.status.has_advanced.swap(false, Ordering::Relaxed) {
+            if now >= ticket.submitted_at + duration_max {
+                ticket.finish(Err(unavailable(format!("it took longer than {duration_max:?}"))));
+            } else if ticket.status.has_advanced.swap(false, Ordering::Relaxed) {
                 ticket.deadline = now + timeout;
             } else if ticket.deadline <= now {
                 ticket.finish(Err(unavailable(format!("the store was silent for {timeout:?}"))));

@@ -73,6 +73,16 @@ struct Recorded {
 struct Baseline {
     uptime: Duration,
     apis: Vec<ApiReport>,
+    downloads: Option<Latency>,
+}
+
+/// The durations of the node's downloads from remote storage, if it has had any.
+pub(crate) fn download_times(sample: &Sample) -> Option<Latency> {
+    let shards = sample.node.data.iter().filter_map(|shard| shard.tiering.as_ref());
+    let mut parts = shards.filter_map(|it| it.download_times.as_deref());
+    let mut all = parts.next()?.clone();
+    parts.for_each(|part| all.merge(part));
+    Some(all)
 }
 
 impl History {
@@ -87,7 +97,8 @@ impl History {
         // The window also moves while a shard is stalled.
         if sample.uptime >= self.baselines[1].uptime + WINDOW_STEP {
             self.baselines.swap(0, 1);
-            self.baselines[1] = Baseline { uptime: sample.uptime, apis: sample.node.apis() };
+            let (apis, downloads) = (sample.node.apis(), download_times(&sample));
+            self.baselines[1] = Baseline { uptime: sample.uptime, apis, downloads };
         }
         if !self.latest.as_ref().is_none_or(is_new) {
             return;
@@ -109,6 +120,11 @@ impl History {
     /// The uptime at which [`History::recent`] starts.
     pub(crate) fn window_start(&self) -> Duration {
         self.baselines[0].uptime
+    }
+
+    /// The part of [`download_times`] that falls into the last 30 to 60 s.
+    pub(crate) fn recent_downloads(&self, all: &Latency) -> Option<Latency> {
+        self.baselines[0].downloads.as_ref().map_or_else(|| Some(all.clone()), |it| all.since(it))
     }
 
     /// The part of a cumulative report that falls into the last 30 to 60 s.

@@ -39,6 +39,8 @@ pub struct LogConfig {
     pub producer_id_expiration_ms: i64,
     /// `remote.storage.enable` and the configs that depend on it.
     pub tiering: Tiering,
+    /// Whether the broker has remote storage, so that the topic can be tiered at any time.
+    pub may_become_tiered: bool,
 }
 
 /// How a log uses remote storage (KIP-405, KIP-950).
@@ -86,6 +88,7 @@ impl Default for LogConfig {
             max_compaction_lag_ms: i64::MAX,
             producer_id_expiration_ms: 24 * 3600 * 1000,
             tiering: Tiering::Off,
+            may_become_tiered: false,
         }
     }
 }

@@ -1,12 +1,16 @@
 //! Keeps `leader-epoch-checkpoint` in step with the leader epochs in memory.
 //!
 //! Changes that recovery would repeat or undo cause no write: a higher log start offset, and an
-//! epoch without records. Only a tiered log records its start offset here.
+//! epoch without records.
+//!
+//! A tiered log takes the offsets from the file's first epoch to its first segment for remote ones.
+//! So a log that is or may become tiered records its start offset here, before it deletes a segment
+//! that has no copy.
 
 use std::ops::Deref;
 use std::path::Path;
 
-use api::IoResult;
+use api::{FileEffect, FileRef, IoErrorKind, IoResult};
 use base::{LeaderEpoch, Offset};
 
 use crate::atomic_file::AtomicFile;
@@ -27,6 +31,23 @@ pub(crate) struct EpochCache {
     in_flight: Option<AtomicFile>,
     /// The start of the first epoch that the write in flight adds.
     in_flight_from: Option<Offset>,
+    /// The segments from here on must stay until the file is up to date or empty.
+    kept_from: Option<Offset>,
+    fallback: Fallback,
+}
+
+/// A full disk cannot replace the file, but can empty it. Recovery then knows of no remote records,
+/// and restores the epochs from the batches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Fallback {
+    #[default]
+    Unneeded,
+    /// The last write has failed.
+    Available,
+    Emptying {
+        outstanding: u8,
+    },
+    Emptied,
 }
 
 impl EpochCache {
@@ -78,6 +99,28 @@ impl EpochCache {
         self.is_dirty |= self.epochs.truncate_from_start(start);
     }
 
+    /// Causes a write, until whose end [`Self::kept_from`] is at most `offset`.
+    pub(crate) fn keep_from(&mut self, offset: Offset) {
+        self.is_dirty = true;
+        self.kept_from = Some(self.kept_from.map_or(offset, |from| from.min(offset)));
+    }
+
+    pub(crate) fn kept_from(&self) -> Option<Offset> {
+        self.kept_from
+    }
+
+    /// Empties the file if it cannot be replaced. Returns whether it is empty.
+    pub(crate) fn fall_back(&mut self, directory: &Path, out: &mut LogEffects) -> bool {
+        if self.fallback == Fallback::Available {
+            let file = FileRef::new(directory.join(names::LEADER_EPOCH_CHECKPOINT));
+            let token = LogStep(Step::Epochs);
+            out.push(FileEffect::Truncate { token, file: file.clone(), length: 0 });
+            out.push(FileEffect::Sync { token, file });
+            self.fallback = Fallback::Emptying { outstanding: 2 };
+        }
+        self.fallback == Fallback::Emptied
+    }
+
     pub(crate) fn truncate_from_end(&mut self, end: Offset) {
         self.is_dirty |= self.epochs.truncate_from_end(end);
     }
@@ -93,7 +136,7 @@ impl EpochCache {
     }
 
     pub(crate) fn is_in_flight(&self) -> bool {
-        self.in_flight.is_some()
+        self.in_flight.is_some() || matches!(self.fallback, Fallback::Emptying { .. })
     }
 
     pub(crate) fn is_persisted(&self) -> bool {
@@ -109,24 +152,40 @@ impl EpochCache {
         let content = checkpoint_format::format_epochs(self.epochs.entries());
         self.in_flight = Some(AtomicFile::replace(path, content, LogStep(Step::Epochs), out));
         (self.is_dirty, self.in_flight_from) = (false, self.dirty_from.take());
+        self.fallback = Fallback::Unneeded;
     }
 
     /// Returns whether the write is complete. After an error, the cache is dirty again.
     pub(crate) fn on_done(&mut self, result: IoResult<()>, out: &mut LogEffects) -> IoResult<bool> {
+        if let Fallback::Emptying { outstanding } = self.fallback {
+            self.fallback = match outstanding {
+                1 => Fallback::Emptied,
+                _ => Fallback::Emptying { outstanding: outstanding - 1 },
+            };
+            // A file that cannot even be emptied does not exist, which has the same effect.
+            return match result.map_err(|it| (it.kind, it)) {
+                Ok(()) | Err((IoErrorKind::NoSpace | IoErrorKind::NotFound, _)) => {
+                    Ok(outstanding == 1)
+                }
+                Err((_, cause)) => Err(cause),
+            };
+        }
         let Some(file) = &mut self.in_flight else { return Ok(false) };
         let result = file.on_done(result, LogStep(Step::Epochs), out);
         if result.is_err() {
             (self.is_dirty, self.dirty_from) = (true, self.unpersisted_from());
+            self.fallback = Fallback::Available;
         }
         if !matches!(result, Ok(false)) {
             (self.in_flight, self.in_flight_from) = (None, None);
+            self.kept_from.take_if(|_| !self.is_dirty);
         }
         result
     }
 
     /// Forgets the write in flight. [`Self::unpersisted_from`] still limits the last checkpoint.
     pub(crate) fn abandon(&mut self) {
-        self.in_flight = None;
+        (self.in_flight, self.fallback) = (None, Fallback::Unneeded);
     }
 }
 

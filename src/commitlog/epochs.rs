@@ -1,6 +1,11 @@
 //! The start offset of each leader epoch of a log (`LeaderEpochFileCache`, KIP-101, KIP-279).
 
+use std::ops::Range;
+
 use base::{LeaderEpoch, Offset};
+
+/// The offsets of consecutive batches with the same epoch. Legacy batches have none.
+pub(crate) type Runs = Vec<(LeaderEpoch, Range<Offset>)>;
 
 /// Sorted by both epoch and offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,6 +81,36 @@ impl Epochs {
         true
     }
 
+    /// A copy in which `offsets` have the epochs of their batches. `None` if those contradict each
+    /// other or the epochs around them; no checksum covers the epoch of a batch.
+    pub(crate) fn repaired(&self, offsets: Range<Offset>, runs: &Runs) -> Option<Self> {
+        let Range { start, end } = offsets;
+        let runs = || runs.iter().filter(|it| it.1.end > start);
+        let is_known = |(epoch, run): &(LeaderEpoch, Range<Offset>)| {
+            [run.start.max(start), run.end.plus(-1)].map(|it| self.epoch_at(it))
+                == [Some(*epoch); 2]
+        };
+        if start >= end || (self.epoch_at(start).is_some() && runs().all(is_known)) {
+            return Some(self.clone());
+        } else if self.latest().is_some_and(|latest| runs().any(|it| it.0 > latest)) {
+            return None;
+        }
+        let mut repaired = self.below(start);
+        // Offsets before the first epoch get one that is the same on every replica.
+        let leading = repaired.entries.is_empty().then_some((LeaderEpoch(0), start));
+        let inside = runs().map(|(epoch, run)| (*epoch, run.start.max(start)));
+        let last = runs().next_back().map(|it| it.0);
+        let next = self.epoch_at(end).filter(|it| Some(*it) > last).map(|epoch| (epoch, end));
+        let later = self.entries.iter().copied().filter(|(_, at)| *at >= end);
+        for (epoch, at) in leading.into_iter().chain(inside).chain(next).chain(later) {
+            if Some(epoch) < repaired.latest() {
+                return None;
+            }
+            repaired.assign(epoch, at);
+        }
+        Some(repaired)
+    }
+
     /// Drops the epochs that start at or after `end`. Returns whether anything changed.
     pub(crate) fn truncate_from_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
@@ -141,6 +176,31 @@ mod tests {
         let changed = batches.map(|(epoch, at)| known.restore(LeaderEpoch(epoch), Offset(at)));
         assert_eq!(changed, [false, true, false, true, true, false, false]);
         assert_eq!(known, epochs(&[(1, 10), (3, 30), (4, 65), (6, 70)]));
+    }
+
+    #[test]
+    fn offsets_from_10_to_19_get_the_epochs_of_their_batches() {
+        // The epochs, each run's epoch and first offset, and the result.
+        let table: &[(Entries, Entries, Option<Entries>)] = &[
+            (&[(1, 0), (2, 12)], &[(1, 10), (2, 15)], Some(&[(1, 0), (2, 15)])),
+            (&[(1, 0), (3, 15)], &[(1, 10), (2, 15)], Some(&[(1, 0), (2, 15), (3, 20)])),
+            (&[(1, 0), (3, 25)], &[(2, 10)], Some(&[(1, 0), (2, 10), (3, 25)])),
+            (&[(2, 25)], &[(1, 5), (2, 15)], Some(&[(1, 10), (2, 15)])),
+            (&[(2, 15)], &[(2, 15)], Some(&[(0, 10), (2, 15)])),
+            (&[], &[], Some(&[(0, 10)])),
+            (&[(1, 0), (2, 12)], &[], Some(&[(1, 0), (2, 12)])),
+            (&[(1, 0), (3, 25)], &[(2, 10), (1, 15)], None),
+            (&[(2, 0)], &[(1, 10)], None),
+            (&[(1, 0)], &[(1, 10), (9, 15)], None),
+            (&[(1, 0), (2, 20), (4, 25)], &[(3, 10)], None),
+        ];
+        for (before, starts, expected) in table {
+            let ends = starts.iter().skip(1).map(|it| it.1).chain([20]);
+            let runs = starts.iter().zip(ends);
+            let runs = runs.map(|(it, end)| (LeaderEpoch(it.0), Offset(it.1)..Offset(end)));
+            let repaired = epochs(before).repaired(Offset(10)..Offset(20), &runs.collect());
+            assert_eq!(repaired, expected.map(epochs), "{before:?} {starts:?}");
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use api::{DirectoryEntry, FileEffect, FileRef};
-use base::Offset;
+use base::{LeaderEpoch, Offset};
 use bytes::Bytes;
 
 use crate::aborted::{self, AbortedTransaction};
@@ -33,6 +33,19 @@ pub(crate) struct Segment {
     pub(crate) has_aborted: bool,
     /// The entries that were appended to the `.txnindex` while the segment was active.
     pub(crate) aborted_entries: usize,
+    pub(crate) epoch_check: EpochCheck,
+}
+
+/// Whether the log's leader epochs are those of a segment's batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EpochCheck {
+    Due,
+    /// They were compared, or were assigned as the batches were appended.
+    Passed,
+    /// They cannot be repaired. The check is repeated when the log's latest epoch changes.
+    Failed {
+        latest: Option<LeaderEpoch>,
+    },
 }
 
 impl Segment {
@@ -50,6 +63,7 @@ impl Segment {
             has_files: false,
             has_aborted: false,
             aborted_entries: 0,
+            epoch_check: EpochCheck::Passed,
         }
     }
 
@@ -183,6 +197,7 @@ impl SegmentFiles {
             time_entries: entries(self.time_index_bytes, TIME_ENTRY_BYTES),
             has_files: true,
             has_aborted: self.has_aborted,
+            epoch_check: if bytes == 0 { EpochCheck::Passed } else { EpochCheck::Due },
             ..Segment::empty(directory, self.base, self.modified_ms)
         }
     }

@@ -1,20 +1,25 @@
 //! Loads what the upload of a sealed segment needs and memory lacks: its largest timestamp, and the
 //! producer snapshot at its end. A missing or invalid snapshot is rebuilt from the nearest earlier
-//! one and the batches after that. No file changes.
+//! one and the batches after that. It also reads the leader epochs of a segment's batches. No file
+//! changes.
 
 use std::ops::ControlFlow;
 
 use api::{FileEffect, IoErrorKind, IoResult};
-use base::{Now, Offset};
+use base::{LeaderEpoch, Now, Offset};
 use bytes::Bytes;
 use records::NO_TIMESTAMP;
 
+use crate::epochs::Runs;
 use crate::index::{TIME_ENTRY_BYTES, TimeEntry};
 use crate::names;
 use crate::producers::{Producers, SNAPSHOT_BYTES_MAX, format_snapshot, parse_snapshot};
 use crate::scan::Scanner;
 use crate::segments::Segments;
 use crate::step::{LogEffects, LogStep, Step};
+
+/// The index of a segment, and the epochs of its batches unless one is damaged.
+pub(crate) type Checked = (usize, Option<Runs>);
 
 /// Prepares one segment at a time, with one read in flight.
 #[derive(Debug, Default)]
@@ -40,6 +45,7 @@ enum Stage {
     Timestamp,
     Snapshot,
     Replay(Box<(Scanner, Producers)>),
+    Check(Box<(Scanner, Runs)>),
     Cancelled,
 }
 
@@ -67,6 +73,15 @@ impl UploadLoader {
         ready.map(|(_, snapshot)| snapshot)
     }
 
+    /// Reads all batches of the segment at `index`, unless another load has to end first.
+    pub(crate) fn check(&mut self, segments: &Segments, index: usize, out: &mut LogEffects) {
+        if self.is_idle() {
+            let scanner = Scanner::checking(0, u64::from(segments[index].bytes));
+            let stage = Stage::Check(Box::new((scanner, Runs::new())));
+            self.read(segments, segments.end_of(index), index, stage, out);
+        }
+    }
+
     /// Forgets everything, because offsets or paths are about to change.
     pub(crate) fn cancel(&mut self) {
         self.loading.iter_mut().for_each(|loading| loading.stage = Stage::Cancelled);
@@ -79,12 +94,12 @@ impl UploadLoader {
         segments: &mut Segments,
         result: IoResult<Bytes>,
         out: &mut LogEffects,
-    ) -> IoResult<()> {
+    ) -> IoResult<Option<Checked>> {
         let Some(Loading { end, base, stage }) = self.loading.take().map(|it| *it) else {
-            return Ok(());
+            return Ok(None);
         };
         let Some((index, _)) = segments.index_of(base).zip(segments.index_of(end)) else {
-            return Ok(());
+            return Ok(None);
         };
         let bytes = match result {
             Err(cause) if cause.kind == IoErrorKind::NotFound => Bytes::new(),
@@ -92,6 +107,15 @@ impl UploadLoader {
         };
         match stage {
             Stage::Cancelled => {}
+            Stage::Check(mut check) => {
+                let is_valid = add_runs(&mut check, &bytes, end);
+                let (scanner, _) = &*check;
+                if !is_valid || bytes.is_empty() || scanner.next_read().is_none() {
+                    let is_whole = is_valid && scanner.finish().is_ok();
+                    return Ok(Some((index, is_whole.then_some(check.1))));
+                }
+                self.read(segments, end, index, Stage::Check(check), out);
+            }
             Stage::Timestamp => {
                 let last = bytes.first_chunk().map(|entry| TimeEntry::read(*entry).timestamp);
                 segments.at_mut(index).largest_timestamp = Some(last.unwrap_or(NO_TIMESTAMP));
@@ -125,7 +149,7 @@ impl UploadLoader {
                 }
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     fn replay_from(
@@ -163,9 +187,26 @@ impl UploadLoader {
             }
             Stage::Snapshot => (segments.file(index, names::SNAPSHOT), (0, SNAPSHOT_BYTES_MAX)),
             Stage::Replay(it) => (segment.log.clone(), it.0.next_read().expect("batches remain")),
+            Stage::Check(it) => (segment.log.clone(), it.0.next_read().unwrap_or((0, 1))),
             Stage::Cancelled => unreachable!("a cancelled load reads nothing"),
         };
         out.push(FileEffect::Read { token: LogStep(Step::Upload), file, position, length });
         self.loading = Some(Box::new(Loading { end, base: segment.base, stage }));
     }
+}
+
+/// Returns whether the batches are valid and lie below `end`.
+fn add_runs((scanner, runs): &mut (Scanner, Runs), bytes: &[u8], end: Offset) -> bool {
+    let walked = scanner.feed(bytes, |_, header, _| {
+        let (epoch, offsets) = (header.leader_epoch, header.base_offset..header.next_offset());
+        match runs.last_mut() {
+            _ if offsets.end > end => return ControlFlow::Break(()),
+            Some((_, run)) if offsets.start < run.end => return ControlFlow::Break(()),
+            _ if epoch == LeaderEpoch::NONE => {}
+            Some((last, run)) if *last == epoch => run.end = offsets.end,
+            _ => runs.push((epoch, offsets)),
+        }
+        ControlFlow::Continue(())
+    });
+    walked == Ok(ControlFlow::Continue(()))
 }

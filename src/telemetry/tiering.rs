@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use base::{Duration, Offset, TopicId, TopicPartition};
 
+use crate::Latency;
 use crate::summable::summable;
 
 /// The tiered storage of a shard.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct TieringReport {
     /// The tiered partitions that it leads.
     pub partitions: Vec<TieredPartition>,
@@ -17,6 +18,14 @@ pub struct TieringReport {
     pub store: StoreHealth,
     /// Its remote reads.
     pub reads: RemoteReads,
+    /// The durations of its successful downloads.
+    pub download_times: Option<Arc<Latency>>,
+    /// Its copies in progress.
+    pub copies: u64,
+    /// The limit on the node's threads for copies.
+    pub copier_threads: u64,
+    /// The limit on the node's threads for downloads.
+    pub reader_threads: u64,
     /// The time that copies have waited for their quota.
     pub copy_throttled: Duration,
     /// Counts orphaned segments that it has deleted.
@@ -34,6 +43,10 @@ pub struct TieredPartition {
     pub highest_remote_offset: Offset,
     /// Its sizes and backlogs.
     pub sizes: RemoteSizes,
+    /// The size of both tiers, less their overlap, in percent of `retention.bytes`; 0 without it.
+    pub retention_percent: u64,
+    /// The size of the local segments, in percent of `local.retention.bytes`; 0 without it.
+    pub local_retention_percent: u64,
     /// Why the next closed segment is not being copied. A failure stays until a copy succeeds.
     pub delay: Option<CopyDelay>,
     /// The message of the failure behind `delay`. It holds no secret.
@@ -55,6 +68,10 @@ summable! {
         delete_lag_bytes,
         /// Their number.
         delete_lag_segments,
+        /// The offsets below the local segments for which no remote segment is recorded.
+        missing_offsets,
+        /// How long the last read of the metadata behind these numbers took.
+        computation_ms,
     }
 }
 
@@ -117,6 +134,8 @@ pub enum CopyDelay {
     CopyFailed,
     /// `__remote_log_metadata` is not loaded, or cannot be written.
     MetadataUnavailable,
+    /// It lacks earlier copies. This delays no copy, but hides the causes that follow.
+    MetadataMissing,
     /// The segment ends above the last stable offset, which is below the high watermark.
     OpenTransaction,
     /// The segment ends above the high watermark.
@@ -129,6 +148,8 @@ pub enum CopyDelay {
     Configured,
     /// `remote.log.copy.disable` is set.
     Disabled,
+    /// The topic is being restored.
+    Restoring,
 }
 
 impl CopyDelay {
@@ -139,12 +160,14 @@ impl CopyDelay {
             Self::StoreDenied => "store_denied",
             Self::CopyFailed => "copy_failed",
             Self::MetadataUnavailable => "metadata_unavailable",
+            Self::MetadataMissing => "metadata_missing",
             Self::OpenTransaction => "open_transaction",
             Self::Replication => "replication",
             Self::Quota => "quota",
             Self::Queued => "queued",
             Self::Configured => "configured",
             Self::Disabled => "disabled",
+            Self::Restoring => "restoring",
         }
     }
 }

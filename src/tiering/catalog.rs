@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use base::{PartitionIndex, SortedMap, SortedSet};
+use base::{Duration, Instant, PartitionIndex, SortedMap, SortedSet};
 
 use crate::host::{Answer, Asker, Host};
 use crate::index::SegmentIndex;
@@ -36,6 +36,9 @@ struct Feed {
     started: u64,
     completed: u64,
     error: Option<Arc<str>>,
+    /// When the last round began, and how long the last one that ended took.
+    started_at: Instant,
+    duration: Duration,
 }
 
 impl Catalog {
@@ -89,6 +92,11 @@ impl Catalog {
         self.feeds.get(&self.feed_of(key))?.error.as_ref()
     }
 
+    /// How long the last round for the partition took.
+    pub(crate) fn round_duration(&self, key: Key) -> Duration {
+        self.feeds.get(&self.feed_of(key)).map_or(Duration::ZERO, |feed| feed.duration)
+    }
+
     pub(crate) fn poll_all(&mut self) {
         self.feeds.retain(|_, feed| feed.is_reading || !feed.members.is_empty());
         self.due.extend(self.feeds.keys());
@@ -115,6 +123,7 @@ impl Catalog {
         let feed = self.feeds.get_mut(&asker.partition).expect("a feed outlives its round");
         let replay = feed.loading.as_mut().or(feed.current.as_mut()).expect("a round has a replay");
         let Some(result) = replay.on_answer(host, answer) else { return Vec::new() };
+        feed.duration = host.now().mono.since(feed.started_at);
         feed.end_round(asker.partition, result);
         feed.members.keys().copied().collect()
     }
@@ -131,7 +140,7 @@ impl Feed {
             Ok(topic) => topic,
             Err(error) => return self.end_round(partition, Err(error)),
         };
-        self.is_reading = true;
+        (self.is_reading, self.started_at) = (true, host.now().mono);
         let is_complete = !std::mem::take(&mut self.has_new_members);
         match self.loading.as_mut().or(self.current.as_mut()) {
             Some(it) if is_complete && it.position().topic == topic => it.begin_round(host),

@@ -28,6 +28,13 @@ pub trait Host {
     /// The closed segment that contains `offset`.
     fn closed_segment(&mut self, key: Key, offset: Offset) -> Candidate;
 
+    /// Whether the epochs of the local segment with `offset` were compared with its batches.
+    fn has_checked_epochs(&self, key: Key, offset: Offset) -> bool;
+    /// Compares them, and repairs the replica's lineage. The replica changes afterwards.
+    fn check_epochs(&mut self, key: Key, offset: Offset);
+
+    /// Whether the image has the topic.
+    fn has_topic(&self, topic: TopicId) -> bool;
     /// The id of the metadata topic, or why it cannot be used.
     fn metadata_topic(&self) -> Result<TopicId, String>;
     /// Whether this broker leads a partition of the metadata topic.
@@ -85,6 +92,8 @@ pub struct Replica<'a> {
     pub leader_epoch: Option<LeaderEpoch>,
     /// Its epochs.
     pub lineage: Lineage<'a>,
+    /// Whether no record can have an epoch below the first of them.
+    pub is_first_epoch_certain: bool,
     /// The first offset of either tier.
     pub log_start: Offset,
     /// The lowest log start in the ISR. A deposed leader has no followers to raise it.
@@ -102,6 +111,8 @@ pub enum Candidate {
     None,
     /// Its files are being prepared.
     Loading,
+    /// No reader could use a copy of the segment at this offset.
+    Damaged(Offset),
     /// It can be copied.
     Ready {
         /// Its base offset.

@@ -22,6 +22,7 @@ pub struct SegmentIndex {
     start_offsets: Map<Uuid, Offset>,
     /// No segment ends further from its start. It bounds the search for overlapping ones.
     span_max: i64,
+    deleted_end: Offset,
 }
 
 /// A finished segment with records of a replica's log.
@@ -37,7 +38,8 @@ pub struct Located<'a> {
 impl SegmentIndex {
     /// An index without segments.
     pub fn new(partition: PartitionId) -> Self {
-        Self { partition, segments: VecDeque::new(), start_offsets: Map::default(), span_max: 0 }
+        let (segments, start_offsets) = Default::default();
+        Self { partition, segments, start_offsets, span_max: 0, deleted_end: Offset(0) }
     }
 
     /// The partition.
@@ -55,6 +57,10 @@ impl SegmentIndex {
                 if !segment.state.may_become(state) {
                     return;
                 }
+                if segment.is_finished() {
+                    segment.was_finished = true;
+                    self.deleted_end = self.deleted_end.max(segment.end_offset.plus(1));
+                }
                 segment.state = state;
                 segment.set_custom_metadata(custom_metadata.as_deref());
                 if state == SegmentState::DeleteFinished {
@@ -69,6 +75,23 @@ impl SegmentIndex {
     /// All segments, in any state, by start offset.
     pub fn segments(&self) -> impl ExactSizeIterator<Item = &Segment> + DoubleEndedIterator {
         self.segments.iter()
+    }
+
+    /// The offset after the last finished segment whose deletion has begun. It tells records that
+    /// were deleted from those whose metadata is lost.
+    pub(crate) fn deleted_end(&self) -> Offset {
+        self.deleted_end
+    }
+
+    pub(crate) fn set_deleted_end(&mut self, end: Offset) {
+        self.deleted_end = end;
+    }
+
+    /// The finished segments that end at or above `offset`, in descending order.
+    pub(crate) fn reaching(&self, offset: Offset) -> impl Iterator<Item = &Segment> {
+        let earliest = offset.0.saturating_sub(self.span_max);
+        let near = self.segments.iter().rev().take_while(move |it| it.start_offset.0 >= earliest);
+        near.filter(move |it| it.is_finished() && it.end_offset >= offset)
     }
 
     /// The segment with this id, in any state.

@@ -38,6 +38,19 @@ impl<'a> Lineage<'a> {
         self.shared_end(segment) == Some(segment.end_offset)
     }
 
+    /// The first offset of this log, from `from` on, to which `segment` gives another epoch.
+    pub(crate) fn first_difference(&self, segment: &Segment, from: Offset) -> Option<Offset> {
+        let offsets = from.max(segment.start_offset)..self.log_end.min(segment.end_offset.plus(1));
+        let reached = |offset| self.epochs.partition_point(|it| it.1 <= offset);
+        let own = self.epochs[reached(offsets.start)..].iter().take_while(|it| it.1 < offsets.end);
+        let starts = segment.epochs().chain(own.copied()).map(|it| it.1.max(offsets.start));
+        let differs = |offset: &Offset| {
+            let own = self.epochs[..reached(*offset)].last().map(|it| it.0);
+            segment.epoch_at(*offset).is_some_and(|epoch| Some(epoch) != own)
+        };
+        starts.filter(|it| offsets.contains(it)).filter(differs).min()
+    }
+
     /// The oldest epoch and its first offset.
     pub(crate) fn first(&self) -> Option<(LeaderEpoch, Offset)> {
         self.epochs.first().copied()

@@ -49,11 +49,9 @@ pub enum Completion {
 /// What the leader knows about a partition's remote log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// The topic's name.
-    pub topic: Arc<str>,
     /// Without the copy lag, which the log knows.
     pub sizes: RemoteSizes,
-    /// Why the next closed segment is not being copied.
+    /// Why the next closed segment is not being copied, or that earlier copies are missing.
     pub delay: Option<CopyDelay>,
     /// The message of the failure behind `delay`.
     pub error: Option<Arc<str>>,
@@ -172,25 +170,28 @@ impl RemoteLogManager {
 
     /// The status of a partition that this shard leads. `is_behind` says whether it has a copy lag.
     pub fn status(&self, key: Key, is_behind: bool) -> Option<Status> {
-        let (sizes, delay, failure) = self.partitions.get(&key)?.status()?;
+        let partition = self.partitions.get(&key)?;
+        let (mut sizes, delay, failure) = partition.status()?;
+        sizes.computation_ms = self.catalog.round_duration(key).as_millis() as u64;
         let (delay, error) = match (self.catalog.error(key), failure) {
             (error, _) if error.is_some() || self.index(key).is_none() => {
                 (Some(CopyDelay::MetadataUnavailable), error)
             }
+            (_, Some(failure)) if is_behind => (Some(failure.cause), Some(&failure.message)),
+            _ if partition.gap().is_some() => (Some(CopyDelay::MetadataMissing), partition.gap()),
             _ if !is_behind => (None, None),
-            (_, Some(failure)) => (Some(failure.cause), Some(&failure.message)),
             _ if delay.is_some() || !self.copies.is_waiting(key) => (delay, None),
             _ if self.quota.is_overdrawn() => (Some(CopyDelay::Quota), None),
             _ => (Some(CopyDelay::Queued), None),
         };
-        let topic = Arc::clone(self.catalog.topic_name(key)?);
-        Some(Status { topic, sizes, delay, error: error.cloned() })
+        Some(Status { sizes, delay, error: error.cloned() })
     }
 
     /// Adds the counters to a report.
     pub fn report(&self, report: &mut TieringReport) {
         report.topics.extend(self.counters.iter().map(|(topic, counters)| (*topic, *counters)));
         report.copy_throttled = self.throttled;
+        report.copies = self.tasks.copies() as u64;
         report.swept_segments = self.swept_segments;
     }
 
@@ -344,7 +345,7 @@ impl RemoteLogManager {
         if partition.wants_copy(host, &self.settings) {
             self.copies.push(key);
         }
-        if !partition.apply_retention(host, (&self.settings, pause), index) {
+        if !partition.apply_retention(host, (&self.settings, pause), index, &self.tasks) {
             return Some(0);
         }
         self.deletions.push(key);

@@ -1,16 +1,20 @@
 //! The progress of one tiered replica. Everything durable is in the metadata topic.
 
+use std::sync::Arc;
+
 use api::RemoteSegment;
 use base::{Duration, Instant, LeaderEpoch, Offset, Random, Uuid};
 use telemetry::{CopyDelay, RemoteSizes};
 
-use crate::host::{Candidate, Host, Settings};
+use crate::host::{Candidate, Host, Replica, Settings};
 use crate::index::SegmentIndex;
+use crate::record::METADATA_TOPIC;
 use crate::retention;
 use crate::segment::{Key, Segment, SegmentState};
 use crate::tasks::{Failure, Origin, SEGMENTS_PER_DELETION, Tasks};
 
-/// The task intervals after which an unfinished copy counts as abandoned.
+/// The task intervals after which an unfinished copy counts as abandoned, and after which the
+/// deletion of one that lingers is repeated.
 const INTERVALS_UNTIL_ABANDONED: u32 = 20;
 /// With this many segments that cannot be deleted, a failed copy waits for that many more backoffs.
 const UNDELETED_SEGMENTS_MAX: u64 = 8;
@@ -45,11 +49,29 @@ struct Leader {
     surveyed: Option<(Instant, SurveyInputs)>,
     /// When to repeat a deletion, if the last one failed.
     delete_at: Option<Instant>,
+    /// When to repeat the deletion of the copies that linger.
+    repeat_at: Instant,
+    /// Describes the first gap in the remote log.
+    gap: Option<Arc<str>>,
 }
 
 type SurveyInputs = ([Option<Offset>; 3], usize);
 
 impl Leader {
+    fn find_gaps(&mut self, index: &SegmentIndex, replica: &Replica<'_>) {
+        let lengths = retention::gaps(index, replica).map(|it| it.end.0.abs_diff(it.start.0));
+        self.sizes.missing_offsets = lengths.sum();
+        let gap = retention::gaps(index, replica).next().map(|gap| {
+            let (first, last) = (gap.start, gap.end.plus(-1));
+            format!("{METADATA_TOPIC} has no segment for offsets {first} to {last}").into()
+        });
+        if let Some(error) = gap.as_deref().filter(|_| gap != self.gap) {
+            let partition = index.partition();
+            tracing::error!(%partition, error, "remote log metadata is missing");
+        }
+        self.gap = gap;
+    }
+
     /// Each failed copy stays in the index until it is deleted. In a long outage the deletions,
     /// whose retries add no records, therefore take over the probing of the store.
     fn next_copy(&self, settings: &Settings) -> Instant {
@@ -84,12 +106,31 @@ impl Partition {
         self.highest_remote_offset = index.zip(replica).and_then(|(index, replica)| {
             retention::highest_remote_offset(index, &replica, &self.doomed)
         });
+        if let Some(offset) = index.and_then(|index| self.first_suspect(host, index)) {
+            host.check_epochs(self.key, offset);
+            let below = Some(offset.plus(-1)).filter(|it| it.0 >= 0);
+            self.highest_remote_offset = self.highest_remote_offset.min(below);
+        }
         host.set_highest_remote_offset(self.key, self.highest_remote_offset);
         if epoch == self.leader.as_ref().map(|leader| leader.epoch) {
             return false;
         }
         self.leader = epoch.map(|epoch| Box::new(Leader { epoch, ..Leader::default() }));
         self.leader.is_some()
+    }
+
+    /// The first local offset whose epoch differs in a copy. Either that copy is from another log,
+    /// or the replica's epochs are wrong, which only its batches can show.
+    fn first_suspect(&self, host: &dyn Host, index: &SegmentIndex) -> Option<Offset> {
+        let Replica { lineage, local_start, .. } = host.replica(self.key)?;
+        let copies = index.reaching(local_start);
+        let differences = copies.filter_map(|it| lineage.first_difference(it, local_start));
+        differences.filter(|offset| !host.has_checked_epochs(self.key, *offset)).min()
+    }
+
+    /// On a leader: the first gap in the remote log.
+    pub(crate) fn gap(&self) -> Option<&Arc<str>> {
+        self.leader.as_ref()?.gap.as_ref()
     }
 
     /// On a leader: the sizes of the remote log, and what stopped its last copy.
@@ -104,6 +145,7 @@ impl Partition {
         host: &mut dyn Host,
         (settings, pause): (&Settings, Duration),
         index: &SegmentIndex,
+        tasks: &Tasks,
     ) -> bool {
         let (Some(leader), Some(replica)) = (&mut self.leader, host.replica(self.key)) else {
             return false;
@@ -116,10 +158,12 @@ impl Partition {
             return false;
         }
         leader.surveyed = Some((now.mono, inputs));
-        leader.sizes = retention::sizes(index, &replica);
+        let segments = index.segments().filter(|it| !tasks.is_lingering(it, now.wall_ms));
+        leader.sizes = retention::sizes(segments, &replica);
         let local_bytes =
             host.local_bytes_from(self.key, highest.map_or(Offset(0), |it| it.plus(1)));
         let log_start = retention::log_start(index, &replica, (highest, local_bytes), now.wall_ms);
+        leader.find_gaps(index, &Replica { log_start, ..replica });
         if log_start > replica.log_start {
             let partition = index.partition();
             tracing::info!(%partition, %log_start, "advancing the start of the remote log");
@@ -130,18 +174,25 @@ impl Partition {
 
     /// Returns whether there was anything to delete.
     pub(crate) fn start_deletion(
-        &self,
+        &mut self,
         host: &mut dyn Host,
         settings: &Settings,
         index: &SegmentIndex,
         tasks: &mut Tasks,
     ) -> bool {
         let now = host.now();
-        let is_due = self.leader.as_ref().is_some_and(|leader| Some(now.mono) >= leader.delete_at);
-        let Some(replica) = host.replica(self.key).filter(|_| is_due) else { return false };
-        let age = settings.task_interval.saturating_mul(INTERVALS_UNTIL_ABANDONED).as_millis();
-        let abandoned_ms = now.wall_ms.saturating_sub(age.try_into().unwrap_or(i64::MAX));
-        let segments = retention::deletable(index, &replica, abandoned_ms);
+        let leader = self.leader.as_mut().filter(|leader| Some(now.mono) >= leader.delete_at);
+        let Some((leader, replica)) = leader.zip(host.replica(self.key)) else { return false };
+        let age = settings.task_interval.saturating_mul(INTERVALS_UNTIL_ABANDONED);
+        let age_ms = age.as_millis().try_into().unwrap_or(i64::MAX);
+        let is_lingering = |it: &&Segment| tasks.is_lingering(it, now.wall_ms);
+        let deletable = retention::deletable(index, &replica, now.wall_ms.saturating_sub(age_ms));
+        let repeats = now.mono >= leader.repeat_at;
+        if repeats {
+            leader.repeat_at = now.mono + age;
+        }
+        let repeated = index.segments().filter(|it| repeats && is_lingering(it));
+        let segments = deletable.filter(|it| !is_lingering(it)).chain(repeated);
         let segments: Vec<_> = segments.take(SEGMENTS_PER_DELETION).collect();
         if !segments.is_empty() {
             tasks.delete(host, Origin::Retention, index, &segments);
@@ -193,6 +244,14 @@ impl Partition {
             Candidate::None if replica.has_open_transaction => Some(CopyDelay::OpenTransaction),
             Candidate::None => Some(CopyDelay::Replication),
             Candidate::Loading | Candidate::Ready { .. } => None,
+            Candidate::Damaged(base) => {
+                let message = format!(
+                    "the local segment at offset {base} has a damaged batch or contradictory \
+                     leader epochs; make another replica the leader"
+                );
+                leader.failure = Some(Failure::new(CopyDelay::CopyFailed, &message));
+                None
+            }
         };
         let Candidate::Ready { start_offset, upload } = candidate else { return None };
         let newest = (upload.description.end_offset, upload.description.max_timestamp_ms);

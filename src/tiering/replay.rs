@@ -12,7 +12,7 @@ use crate::host::{Answer, Asker, Host, Query};
 use crate::index::SegmentIndex;
 use crate::record::{Change, Record};
 use crate::segment::{Key, PartitionId};
-use crate::snapshot::{Digest, Position, TRAILER_KEY, read_trailer};
+use crate::snapshot::{DELETED_KEY, Digest, Position, TRAILER_KEY, read_deleted_end, read_trailer};
 
 /// The limit on a decompressed record, and on a batch of a snapshot.
 const BYTES_MAX: usize = 16 << 20;
@@ -170,7 +170,11 @@ impl Replay {
             let batch = batch.ok()?;
             let mut records = batch.check_crc().and_then(|()| batch.records(BYTES_MAX)).ok()?;
             while let Some(record) = records.next_record().ok()? {
-                if record.key != Some(TRAILER_KEY) {
+                if record.key == Some(DELETED_KEY) {
+                    let (partition, end) = read_deleted_end(record.value?)?;
+                    self.index_for(partition).into_iter().for_each(|it| it.set_deleted_end(end));
+                    continue;
+                } else if record.key != Some(TRAILER_KEY) {
                     self.apply(record.value?).ok()?;
                     continue;
                 }
@@ -226,13 +230,17 @@ impl Replay {
     fn apply(&mut self, value: &[u8]) -> Result<(), String> {
         let record = Record::decode(Bytes::copy_from_slice(value))?;
         let Some(Record { partition, change }) = record else { return Ok(()) };
+        if let Some(index) = self.index_for(partition) {
+            index.apply(change);
+        }
+        Ok(())
+    }
+
+    fn index_for(&mut self, partition: PartitionId) -> Option<&mut SegmentIndex> {
         let key = partition.key();
         if self.asker.is_sweeper {
             self.indexes.entry(key).or_insert_with(|| SegmentIndex::new(partition));
         }
-        if let Some(index) = self.indexes.get_mut(&key) {
-            index.apply(change);
-        }
-        Ok(())
+        self.indexes.get_mut(&key)
     }
 }

@@ -3,6 +3,11 @@
 //!
 //! Retention only raises the log start. Objects are deleted once the whole ISR has adopted it, so a
 //! leader that was deposed without knowing cannot delete what its successor serves.
+//!
+//! A segment that the index lacks may still exist, if the metadata topic has lost records. The log
+//! start passes such a *gap* only as far as segments are known to be deleted or due for deletion.
+
+use std::ops::Range;
 
 use base::{Offset, Uuid};
 use telemetry::RemoteSizes;
@@ -32,7 +37,7 @@ pub(crate) fn log_start(
     // An earlier leader may have deleted segments, or a crash may have lowered the log start.
     let first = index.segments().find(|it| it.is_finished() && it.end_offset >= replica.log_start);
     let first = first.map_or(replica.local_start, |it| it.start_offset.min(replica.local_start));
-    let mut start = replica.log_start.max(first);
+    let mut start = replica.log_start.max(first.min(index.deleted_end()));
 
     let copied_end = highest.map_or(replica.local_start, |highest| highest.plus(1));
     let copied = || extents(index, replica).take_while(|it| it.segment.start_offset < copied_end);
@@ -40,7 +45,11 @@ pub(crate) fn log_start(
     let mut excess = replica.policy.retention_bytes.map_or(0, |max| size().saturating_sub(max));
     for Extent { segment, end, bytes } in copied() {
         let Segment { max_timestamp_ms, started_ms, .. } = *segment;
-        let newest_ms = if max_timestamp_ms < 0 { started_ms } else { max_timestamp_ms };
+        // Timestamps say nothing about a gap, but its records preceded this copy.
+        let newest_ms = match max_timestamp_ms < 0 || segment.start_offset > start {
+            true => max_timestamp_ms.max(started_ms),
+            false => max_timestamp_ms,
+        };
         let age_ms = u64::try_from(now_ms.saturating_sub(newest_ms)).unwrap_or(0);
         let is_expired = replica.policy.retention_ms.is_some_and(|max| age_ms > max);
         if !is_expired && bytes.max(1) > excess {
@@ -52,6 +61,19 @@ pub(crate) fn log_start(
     start
 }
 
+/// The offsets that are in the log, but neither on the disk nor in a finished segment.
+pub(crate) fn gaps<'a>(
+    index: &'a SegmentIndex,
+    replica: &'a Replica<'_>,
+) -> impl Iterator<Item = Range<Offset>> {
+    let (mut next, local_start) = (replica.log_start, replica.local_start);
+    let remote = extents(index, replica).map(|it| (it.segment.start_offset, it.end));
+    let gaps = remote
+        .chain([(local_start, local_start)])
+        .map(move |(start, end)| std::mem::replace(&mut next, end)..start.min(local_start));
+    gaps.filter(|gap| !gap.is_empty())
+}
+
 /// The segments that a leader may delete, oldest first. A copy that began before `abandoned_ms` is
 /// no longer expected to finish.
 pub(crate) fn deletable<'a>(
@@ -60,9 +82,10 @@ pub(crate) fn deletable<'a>(
     abandoned_ms: i64,
 ) -> impl Iterator<Item = &'a Segment> {
     let is_start_replicated = replica.replicated_log_start >= replica.log_start;
-    // The epochs before the first have no offset from the log start on.
-    let first =
-        replica.lineage.first().filter(|it| is_start_replicated && it.1 <= replica.log_start);
+    // The epochs before the first have no offset from the log start on, if the lineage is right.
+    let is_trusted = replica.is_first_epoch_certain && gaps(index, replica).next().is_none();
+    let first = replica.lineage.first().filter(|it| it.1 <= replica.log_start);
+    let first = first.filter(|_| is_start_replicated && is_trusted);
     index.segments().filter(move |it| match it.state {
         SegmentState::DeleteStarted => true,
         _ if Some(it.last_epoch()) > replica.leader_epoch => false,
@@ -79,9 +102,12 @@ pub(crate) fn deletable<'a>(
 }
 
 /// The sizes of the remote log and of what awaits deletion.
-pub(crate) fn sizes(index: &SegmentIndex, replica: &Replica<'_>) -> RemoteSizes {
+pub(crate) fn sizes<'a>(
+    segments: impl Iterator<Item = &'a Segment>,
+    replica: &Replica<'_>,
+) -> RemoteSizes {
     let mut sizes = RemoteSizes::default();
-    for segment in index.segments() {
+    for segment in segments {
         if segment.state == SegmentState::DeleteStarted || segment.end_offset < replica.log_start {
             sizes.delete_lag_bytes += u64::from(segment.size_bytes);
             sizes.delete_lag_segments += 1;

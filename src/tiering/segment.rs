@@ -85,6 +85,8 @@ pub struct Segment {
     pub state: SegmentState,
     /// True only if it is known to have no abort marker.
     pub is_transaction_index_empty: bool,
+    /// Whether its deletion is known to have begun after the end of its copy.
+    pub(crate) was_finished: bool,
     last_epoch: LeaderEpoch,
     details: Option<Box<Details>>,
 }
@@ -118,6 +120,7 @@ impl Segment {
             size_bytes,
             state: SegmentState::CopyStarted,
             is_transaction_index_empty,
+            was_finished: false,
             last_epoch,
             details: (epochs != [(last_epoch, start_offset)]).then(details),
         }

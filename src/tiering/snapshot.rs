@@ -1,7 +1,8 @@
 //! The local snapshot of one partition of the metadata topic.
 //!
-//! It is a sequence of record batches with one record for each segment, in its latest state. A
-//! last batch has the trailer. `docs/contributing/data_format.md` specifies it.
+//! It is a sequence of record batches with one record for each segment, in its latest state, and
+//! one for each partition with deleted segments. A last batch has the trailer.
+//! `docs/contributing/data_format.md` specifies it.
 
 use std::collections::VecDeque;
 
@@ -11,10 +12,12 @@ use records::{BatchBuilder, Compression, NewRecord};
 
 use crate::index::SegmentIndex;
 use crate::record::encode_segment;
-use crate::segment::Key;
+use crate::segment::{Key, PartitionId};
 
-/// The key of the trailer, which includes the format's version. Other records have no key.
-pub(crate) const TRAILER_KEY: &[u8] = b"snapshot-0";
+/// The key of the trailer, which includes the format's version. Segments have no key.
+pub(crate) const TRAILER_KEY: &[u8] = b"snapshot-1";
+/// The key of a partition's [`SegmentIndex::deleted_end`].
+pub(crate) const DELETED_KEY: &[u8] = b"deleted";
 const TRAILER_BYTES: usize = 40;
 const RECORDS_PER_BATCH: usize = 256;
 
@@ -50,6 +53,22 @@ pub(crate) fn read_trailer(mut value: &[u8]) -> Option<(Position, Digest)> {
     })
 }
 
+pub(crate) fn read_deleted_end(mut value: &[u8]) -> Option<(PartitionId, Offset)> {
+    let topic_id = Uuid(value.try_get_u128().ok()?.to_be_bytes());
+    let partition = PartitionIndex(value.try_get_i32().ok()?);
+    let end = Offset(value.try_get_i64().ok()?);
+    Some((PartitionId { topic: str::from_utf8(value).ok()?.into(), topic_id, partition }, end))
+}
+
+fn write_deleted_end(index: &SegmentIndex) -> Vec<u8> {
+    let PartitionId { topic, topic_id, partition } = index.partition();
+    let mut value = topic_id.0.to_vec();
+    value.put_i32(partition.0);
+    value.put_i64(index.deleted_end().0);
+    value.put_slice(topic.as_bytes());
+    value
+}
+
 /// Encodes a snapshot, one batch at a time.
 #[derive(Debug)]
 pub(crate) struct SnapshotWriter {
@@ -62,8 +81,7 @@ pub(crate) struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    pub(crate) fn new(position: Position, indexes: &SortedMap<Key, SegmentIndex>) -> Self {
-        let keys = indexes.keys().copied().collect();
+    pub(crate) fn new(position: Position, keys: VecDeque<Key>) -> Self {
         Self { position, keys, written: 0, content: Vec::new(), digest: Digest::default() }
     }
 
@@ -74,6 +92,10 @@ impl SnapshotWriter {
             && let Some(index) = self.keys.front().map(|key| &indexes[key])
         {
             let Some(segment) = index.segments().nth(self.written) else {
+                if index.deleted_end() > Offset(0) {
+                    let (key, value) = (Some(DELETED_KEY), write_deleted_end(index));
+                    builder.append(&NewRecord { key, value: Some(&value), ..NewRecord::default() });
+                }
                 self.keys.pop_front();
                 self.written = 0;
                 continue;

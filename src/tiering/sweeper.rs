@@ -120,7 +120,10 @@ impl Sweeper {
             None => {}
             Some(Err(_)) => pass.fail(),
             Some(Ok(())) if pass.replay.needs_snapshot() => {
-                let writer = SnapshotWriter::new(pass.replay.position(), pass.replay.indexes());
+                let indexes = pass.replay.indexes().iter();
+                let kept = indexes.filter(|it| it.1.segments().len() > 0 || host.has_topic(it.0.0));
+                let keys = kept.map(|(key, _)| *key).collect();
+                let writer = SnapshotWriter::new(pass.replay.position(), keys);
                 pass.stage = Stage::Encoding(writer);
             }
             Some(Ok(())) => pass.find_orphans(host),
@@ -220,8 +223,10 @@ impl Pass {
             let segments: Vec<_> =
                 index.segments().skip(deleted).take(SEGMENTS_PER_DELETION).collect();
             if segments.is_empty() {
-                let partition = index.partition();
-                tracing::info!(%partition, segments = deleted, "deleted the remote log");
+                let (partition, now_ms) = (index.partition(), host.now().wall_ms);
+                if !index.segments().all(|it| tasks.is_lingering(it, now_ms)) {
+                    tracing::info!(%partition, segments = deleted, "deleted the remote log");
+                }
             } else if host.is_orphaned(index.partition()) {
                 self.running.insert(key, deleted + segments.len());
                 tasks.delete(host, Origin::Sweeper, index, &segments);

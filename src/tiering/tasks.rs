@@ -2,15 +2,18 @@
 //!
 //! A write that fails may still reach the log. So the start of a copy is never retried under the
 //! same id, and once its end was sent, its objects are left to the rules in `retention`.
+//!
+//! Another broker's upload can end after its deletion, and that broker can crash before it notices.
+//! Such a copy *lingers*: its deletion is repeated, and ends only when no upload can be running.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::{
     RemoteError, RemoteErrorKind, RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment,
-    SegmentUpload,
+    SegmentUpload, UPLOAD_DURATION_MAX,
 };
-use base::{Duration, Instant, LeaderEpoch, Slab, Token};
+use base::{Duration, Instant, LeaderEpoch, Slab, Token, Uuid};
 use telemetry::CopyDelay;
 
 use crate::host::{Host, Settings};
@@ -24,6 +27,9 @@ const TASKS_MAX: usize = 4096;
 const LEFTOVERS_MAX: usize = 256;
 /// How long the end of a copy is retried before the segment is copied again.
 const RECORDING_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The age at which every upload has ended, even by a clock that is hours off.
+const LINGER_MS: i64 = 2 * UPLOAD_DURATION_MAX.as_millis() as i64;
 
 /// Why a copy failed.
 #[derive(Clone, Debug)]
@@ -82,6 +88,8 @@ pub(crate) struct Tasks {
     copies: usize,
     /// Failed copies that could not be deleted. Retention misses one if it was swept while it ran.
     leftovers: VecDeque<RemoteSegment>,
+    /// This shard's last copies that have ended.
+    ended: VecDeque<Uuid>,
     outcomes: VecDeque<(Key, Outcome)>,
 }
 
@@ -113,6 +121,8 @@ struct Deletion {
     segments: Vec<RemoteSegment>,
     /// How many of them are gone from the store.
     removed: usize,
+    /// Those whose deletion does not end yet.
+    lingering: Vec<Uuid>,
     error: Option<String>,
 }
 
@@ -122,6 +132,7 @@ impl Default for Tasks {
             tasks: Slab::new(TASKS_MAX),
             copies: 0,
             leftovers: VecDeque::new(),
+            ended: VecDeque::new(),
             outcomes: VecDeque::new(),
         }
     }
@@ -134,6 +145,21 @@ impl Tasks {
 
     pub(crate) fn may_delete(&self, settings: &Settings) -> bool {
         !self.tasks.is_full() && self.tasks.len() - self.copies < settings.deletions_max
+    }
+
+    pub(crate) fn copies(&self) -> usize {
+        self.copies
+    }
+
+    /// Whether the segment's deletion has begun, and has to be repeated later.
+    pub(crate) fn is_lingering(&self, segment: &Segment, now_ms: i64) -> bool {
+        segment.state == SegmentState::DeleteStarted && self.may_be_uploading(segment, now_ms)
+    }
+
+    fn may_be_uploading(&self, segment: &Segment, now_ms: i64) -> bool {
+        !(segment.is_finished() || segment.was_finished)
+            && now_ms.saturating_sub(segment.started_ms) < LINGER_MS
+            && !self.ended.contains(&segment.id)
     }
 
     pub(crate) fn next_outcome(&mut self) -> Option<(Key, Outcome)> {
@@ -166,14 +192,17 @@ impl Tasks {
     ) {
         // Retries during an outage of the store must not grow the metadata topic.
         let is_announced = segments.iter().all(|it| it.state == SegmentState::DeleteStarted);
+        let lingering = segments.iter().filter(|it| self.may_be_uploading(it, host.now().wall_ms));
+        let lingering = lingering.map(|it| it.id).collect();
         let segments = segments.iter().map(|it| index.address(it)).collect();
-        self.start_deletion(host, origin, segments, is_announced);
+        let deletion = Deletion { lingering, ..Deletion::new(origin, segments) };
+        self.start_deletion(host, deletion, is_announced);
     }
 
     /// Deletes a copy that can never be finished. Without room, retention does that later.
     pub(crate) fn discard(&mut self, host: &mut dyn Host, segment: RemoteSegment) {
         if !self.tasks.is_full() {
-            self.start_deletion(host, Origin::FailedCopy, vec![segment], false);
+            self.start_deletion(host, Deletion::new(Origin::FailedCopy, vec![segment]), false);
         }
     }
 
@@ -205,7 +234,7 @@ impl Tasks {
         if self.may_delete(settings)
             && let Some(segment) = self.leftovers.pop_front()
         {
-            self.start_deletion(host, Origin::Leftover, vec![segment], true);
+            self.start_deletion(host, Deletion::new(Origin::Leftover, vec![segment]), true);
         }
         let mut ended = Vec::new();
         for (token, (_, task)) in self.tasks.iter_mut() {
@@ -218,16 +247,11 @@ impl Tasks {
         ended.into_iter().for_each(|(token, outcome)| self.finish(host, token, outcome));
     }
 
-    fn start_deletion(
-        &mut self,
-        host: &mut dyn Host,
-        origin: Origin,
-        segments: Vec<RemoteSegment>,
-        is_announced: bool,
-    ) {
+    fn start_deletion(&mut self, host: &mut dyn Host, deletion: Deletion, is_announced: bool) {
+        let segments = &deletion.segments;
         let (first, records) =
-            (segments[0].clone(), updates(&segments, SegmentState::DeleteStarted));
-        let task = Task::Deletion(Deletion { origin, segments, removed: 0, error: None });
+            (segments[0].clone(), updates(segments, SegmentState::DeleteStarted));
+        let task = Task::Deletion(deletion);
         let token =
             self.tasks.must_insert(((first.topic_id, first.partition), task), "there is room");
         match is_announced {
@@ -243,6 +267,8 @@ impl Tasks {
         match task {
             Task::Copy(CopyTask { segment, stage, .. }) => {
                 self.copies -= 1;
+                self.ended.push_front(segment.id);
+                self.ended.truncate(LEFTOVERS_MAX);
                 match stage {
                     CopyStage::Announcing(_) => {}
                     CopyStage::Uploading => self.discard(host, segment),
@@ -321,10 +347,7 @@ impl CopyTask {
             return Some(Outcome::CopyCancelled);
         }
         self.stage = CopyStage::Recording { deadline };
-        host.write(
-            token,
-            &updates(std::slice::from_ref(&self.segment), SegmentState::CopyFinished),
-        );
+        host.write(token, &updates([&self.segment], SegmentState::CopyFinished));
         None
     }
 
@@ -336,6 +359,10 @@ impl CopyTask {
 }
 
 impl Deletion {
+    fn new(origin: Origin, segments: Vec<RemoteSegment>) -> Self {
+        Self { origin, segments, removed: 0, lingering: Vec::new(), error: None }
+    }
+
     fn on_written(
         &mut self,
         host: &mut dyn Host,
@@ -358,26 +385,33 @@ impl Deletion {
     ) -> Option<Outcome> {
         self.removed += usize::from(error.is_none());
         self.error = error.map(|error| error.message);
-        match self.segments.split_at(self.removed) {
-            (_, [next, ..]) if self.error.is_none() => {
-                host.store(token, next.clone(), RemoteOperation::Delete);
-            }
-            ([], _) => return Some(self.outcome()),
-            _ if self.origin == Origin::Leftover => return Some(self.outcome()),
-            (removed, _) => host.write(token, &updates(removed, SegmentState::DeleteFinished)),
+        if let Some(next) = self.segments.get(self.removed).filter(|_| self.error.is_none()) {
+            host.store(token, next.clone(), RemoteOperation::Delete);
+        } else if self.origin == Origin::Leftover || self.finished().next().is_none() {
+            return Some(self.outcome());
+        } else {
+            host.write(token, &updates(self.finished(), SegmentState::DeleteFinished));
         }
         None
     }
 
+    fn finished(&self) -> impl Iterator<Item = &RemoteSegment> {
+        self.segments[..self.removed].iter().filter(|it| !self.lingering.contains(&it.id))
+    }
+
     fn outcome(&mut self) -> Outcome {
-        Outcome::Deleted { origin: self.origin, segments: self.removed, error: self.error.take() }
+        let segments = self.finished().count();
+        Outcome::Deleted { origin: self.origin, segments, error: self.error.take() }
     }
 }
 
-fn updates(segments: &[RemoteSegment], state: SegmentState) -> Vec<Record> {
+fn updates<'a>(
+    segments: impl IntoIterator<Item = &'a RemoteSegment>,
+    state: SegmentState,
+) -> Vec<Record> {
     let update = |RemoteSegment { topic, topic_id, partition, id, custom_metadata, .. }| Record {
         partition: PartitionId { topic, topic_id, partition },
         change: Change::Update { id, state, custom_metadata },
     };
-    segments.iter().cloned().map(update).collect()
+    segments.into_iter().cloned().map(update).collect()
 }

@@ -21,7 +21,12 @@ struct Fixture {
 
 impl Fixture {
     fn new(timeout: Duration) -> Self {
+        Self::with_duration_max(timeout, LONG)
+    }
+
+    fn with_duration_max(timeout: Duration, duration_max: Duration) -> Self {
         let mut limits = Limits::from_properties(&Default::default());
+        limits.0.iter_mut().for_each(|it| it.duration_max = duration_max);
         limits.0.iter_mut().for_each(|it| (it.threads, it.queued, it.timeout) = (1, 2, timeout));
         let (report, started) = channel();
         let perform: Perform = Arc::new(move |segment, _, proceed| {
@@ -88,4 +93,12 @@ fn a_deletion_cancels_the_copy_and_waits_for_its_thread() {
     copying.send(()).unwrap();
     fixture.starts(1);
     assert_eq!(deletions.map(|outcome| outcome()), [Ok(()), Ok(())]);
+}
+
+#[test]
+fn a_copy_that_takes_too_long_is_cancelled() {
+    let fixture = Fixture::with_duration_max(LONG * 2, Duration::from_millis(1));
+    let (outcome, running) = (fixture.submit(1, copy()), fixture.starts(1));
+    running.send(()).unwrap();
+    fails(outcome(), Unavailable, "longer than 1ms");
 }

@@ -12,6 +12,7 @@ const CAUSES = new Map([
   ["store_denied", ["bad", "store denies access"]],
   ["copy_failed", ["bad", "copy failed"]],
   ["metadata_unavailable", ["bad", "metadata topic unavailable"]],
+  ["metadata_missing", ["bad", "remote segments not recorded"]],
   ["open_transaction", ["warn", "open transaction"]],
   ["replication", ["warn", "not replicated yet"]],
   ["quota", ["warn", "copy quota"]],
@@ -19,6 +20,7 @@ const CAUSES = new Map([
   ["copying", ["info", "copying"]],
   ["configured", ["plain", "configured delay"]],
   ["disabled", ["plain", "copying disabled"]],
+  ["restoring", ["info", "restoring"]],
 ]);
 
 /** @param {string} cause */
@@ -42,13 +44,12 @@ export function remoteSize({ tiers }, size) {
 /** @param {ClusterTopic} topic */
 export function copyFailures({ tiers }) {
   return (tiers?.causes ?? []).filter(isFailure).map(({ cause, partitions, error }) => {
-    const effect = `The segments of ${counted(partitions, "partition")} stay on the disks. `;
-    return notice(
-      "bad",
-      `Not copying: ${describe(cause)[1]}`,
-      effect,
-      error ? sentence(error) : "",
-    );
+    const affected = counted(partitions, "partition");
+    const [title, effect] =
+      cause === "metadata_missing"
+        ? ["Unreadable records", `Consumers of ${affected} stop at them. `]
+        : ["Not copying", `The segments of ${affected} stay on the disks. `];
+    return notice("bad", `${title}: ${describe(cause)[1]}`, effect, error ? sentence(error) : "");
   });
 }
 

@@ -5,7 +5,7 @@ use telemetry::{CommittedOffset, DataReport, GroupReport, ServerReport};
 use super::exposition::{Definition, Exposition, Labels, labels, partition_labels};
 use super::{GROUPS_MAX, OFFSETS_MAX, PARTITIONS_MAX, TOPICS_MAX, retain_whole};
 use crate::sample::shown;
-use crate::{Probe, Process, Sample, Thread};
+use crate::{History, Probe, Process, Sample, Thread};
 
 const SERVER: [Definition<ServerReport>; 4] = [
     ("memory_budget_bytes", "The shard's part of the budget.", |it| it.memory.limit_bytes),
@@ -14,7 +14,7 @@ const SERVER: [Definition<ServerReport>; 4] = [
     ("requests_in_flight", "Admitted requests.", |it| it.requests_in_flight),
 ];
 
-pub(super) fn write(out: &mut Exposition, sample: &Sample, process: &Process) {
+pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History, process: &Process) {
     let identity = &sample.identity;
     let info = labels([
         ("version", &identity.version),
@@ -34,7 +34,7 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, process: &Process) {
         let omitted_shares = super::share::write(out, sample);
         super::coordinators::write(out, sample);
         super::groups::write(out, sample);
-        super::tiering::write(out, sample);
+        super::tiering::write(out, sample, history);
         groups(out, sample);
         transactions(out, sample);
         share_state(out, sample);

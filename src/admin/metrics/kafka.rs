@@ -101,7 +101,7 @@ const REQUEST_TIMES: [(&str, Stage); 5] = [
 ];
 
 /// Each with its label: the exporter turns `50thPercentile` into `0.50`.
-const QUANTILES: [(&str, f64); 6] = [
+pub(super) const QUANTILES: [(&str, f64); 6] = [
     ("0.50", 0.5),
     ("0.75", 0.75),
     ("0.95", 0.95),

@@ -40,6 +40,6 @@ fn retain_whole<T>(groups: &mut Vec<T>, limit: usize, series: impl Fn(&T) -> usi
 pub(crate) fn render(sample: &Sample, history: &History, process: &Process) -> String {
     let mut out = Exposition::default();
     kafka::write(&mut out, sample, history, process);
-    corelane::write(&mut out, sample, process);
+    corelane::write(&mut out, sample, history, process);
     out.finish()
 }

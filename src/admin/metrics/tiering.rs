@@ -3,14 +3,19 @@
 use std::iter::once;
 use std::ops::AddAssign;
 
-use base::SortedMap;
+use base::{Duration, SortedMap};
 use telemetry::{
     RemoteCounters, RemoteReads, RemoteSizes, StoreFailure, TieredPartition, TieringReport,
 };
 
 use super::exposition::{Definition, Exposition, Labels, labels};
+use super::kafka::QUANTILES;
 use super::{PARTITIONS_MAX, TOPICS_MAX};
-use crate::Sample;
+use crate::history::download_times;
+use crate::{History, Sample};
+
+const MANAGER: &str = "kafka_log_remote_remotelogmanager";
+const READERS: &str = "kafka_log_remote_remotestoragethreadpool";
 
 const COUNTERS: [Definition<RemoteCounters>; 10] = [
     ("remotecopyrequests_total", "Attempts to copy a segment.", |it| it.copy_requests),
@@ -25,13 +30,21 @@ const COUNTERS: [Definition<RemoteCounters>; 10] = [
     ("buildremotelogauxstateerrors_total", "Failed rebuilds.", |it| it.rebuild_errors),
 ];
 
-const SIZES: [Definition<RemoteSizes>; 6] = [
+const SIZES: [Definition<RemoteSizes>; 7] = [
     ("remotelogsizebytes", "Remote bytes of led partitions.", |it| it.remote_bytes),
     ("remotelogmetadatacount", "Remote segments of led partitions.", |it| it.remote_segments),
     ("remotecopylagbytes", "Bytes of closed segments to copy.", |it| it.copy_lag_bytes),
     ("remotecopylagsegments", "Closed segments to copy.", |it| it.copy_lag_segments),
     ("remotedeletelagbytes", "Remote bytes to delete.", |it| it.delete_lag_bytes),
     ("remotedeletelagsegments", "Remote segments to delete.", |it| it.delete_lag_segments),
+    ("remotelogsizecomputationtime", "Milliseconds to refresh the sizes.", |it| it.computation_ms),
+];
+
+const RETENTION: [Definition<TieredPartition>; 2] = [
+    ("retentionsizeinpercent", "Both tiers, of retention.bytes.", |it| it.retention_percent),
+    ("localretentionsizeinpercent", "The disk, of local.retention.bytes.", |it| {
+        it.local_retention_percent
+    }),
 ];
 
 const OFFSETS: [Definition<TieredPartition>; 2] = [
@@ -53,7 +66,7 @@ const READS: [Definition<RemoteReads>; 7] = [
     ("fetches_throttled_total", "Reads that the quota left empty.", |it| it.throttled),
 ];
 
-pub(super) fn write(out: &mut Exposition, sample: &Sample) {
+pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History) {
     let shards = || sample.node.data.iter().filter_map(|shard| shard.tiering.as_ref());
     let sum = |value: &dyn Fn(&TieringReport) -> u64| shards().map(value).sum::<u64>() as f64;
     let name_of = |id| Some(&**sample.node.image()?.topic_name(id)?);
@@ -63,11 +76,14 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample) {
     by_topic(out, &SIZES, partitions().map(|it| (Some(&*it.name.topic), it.sizes)));
 
     let led = SortedMap::from_iter(partitions().map(|it| (&it.name, it)));
-    for (name, help, value) in OFFSETS {
+    let offsets = OFFSETS.map(|it| ("corelane_partition", it));
+    for (prefix, (name, help, value)) in
+        offsets.into_iter().chain(RETENTION.map(|it| (MANAGER, it)))
+    {
         let each = led.iter().take(PARTITIONS_MAX).map(|(id, it)| {
             (labels([("topic", &id.topic), ("partition", &id.partition)]), value(it) as f64)
         });
-        out.family(&format!("corelane_partition_{name}"), help, each);
+        out.family(&format!("{prefix}_{name}"), help, each);
     }
     let mut lags = SortedMap::from([("copying", 0)]);
     for (cause, it) in partitions().filter_map(|it| Some((it.cause()?, it))) {
@@ -80,11 +96,16 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample) {
     });
     out.family("corelane_remote_store_errors_total", "Failed store operations.", failures);
     let waiting = sum(&|it| it.reads.waiting);
-    let name = "kafka_log_remote_remotestoragethreadpool_remotelogreadertaskqueuesize";
-    out.single(name, "Reads that wait for a download.", waiting);
+    let name = format!("{READERS}_remotelogreadertaskqueuesize");
+    out.single(&name, "Reads that wait for a download.", waiting);
+    idle_shares(out, &Vec::from_iter(shards()));
+    read_times(out, sample, history);
 
+    let missing = partitions().map(|it| it.sizes.missing_offsets).sum::<u64>() as f64;
     let throttled = sum(&|it| it.copy_throttled.as_millis() as u64) / 1e3;
     let others = [
+        ("missing_offsets", "Remote offsets without a recorded segment.", missing),
+        ("unserved_topics", "Tiered topics, if this broker has no store.", unserved(sample)),
         ("store_operations_total", "Store operations.", sum(&|it| it.store.operations)),
         ("swept_segments_total", "Deleted orphans.", sum(&|it| it.swept_segments)),
         ("copy_throttled_seconds_total", "Time that copies waited for the quota.", throttled),
@@ -93,6 +114,46 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample) {
     for (name, help, value) in others.into_iter().chain(reads) {
         out.single(&format!("corelane_remote_{name}"), help, value);
     }
+}
+
+fn idle_shares(out: &mut Exposition, shards: &[&TieringReport]) {
+    let idle = |busy: fn(&TieringReport) -> u64, threads: fn(&TieringReport) -> u64| {
+        let (busy, threads) =
+            (shards.iter().map(|it| busy(it)).sum::<u64>(), threads(shards.first()?));
+        Some(threads.saturating_sub(busy) as f64 / threads.max(1) as f64)
+    };
+    out.single(
+        &format!("{READERS}_remotelogreaderavgidlepercent"),
+        "Idle share of the threads for downloads, from 0 to 1.",
+        idle(|it| it.reads.downloads, |it| it.reader_threads),
+    );
+    out.single(
+        &format!("{MANAGER}_remotelogmanagertasksavgidlepercent"),
+        "Idle share of the threads for copies, from 0 to 1.",
+        idle(|it| it.copies, |it| it.copier_threads),
+    );
+}
+
+fn read_times(out: &mut Exposition, sample: &Sample, history: &History) {
+    if sample.node.data.iter().all(|shard| shard.tiering.is_none()) {
+        return;
+    }
+    let (name, all) =
+        (format!("{MANAGER}_remotelogreaderfetchrateandtimems"), download_times(sample));
+    let recent = all.as_ref().and_then(|all| history.recent_downloads(all));
+    let quantiles = QUANTILES.map(|(label, quantile)| {
+        let time = recent.as_ref().map_or(Duration::ZERO, |it| it.quantile(quantile));
+        (labels([("quantile", &label)]), time.as_micros() as f64 / 1e3)
+    });
+    out.family(&name, "Milliseconds of a download, over the last 30 to 60 s.", quantiles);
+    out.single(&(name + "_count"), "Downloads.", all.map_or(0, |it| it.count()) as f64);
+}
+
+fn unserved(sample: &Sample) -> f64 {
+    let has_no_store = sample.node.data.iter().any(|shard| shard.tiering.is_none());
+    let image = sample.node.image().filter(|_| has_no_store);
+    image.map_or(0, |it| it.topics().values().filter(|topic| it.is_tiered(&topic.name)).count())
+        as f64
 }
 
 /// As in Kafka, the series without a label is the sum. It includes deleted topics.

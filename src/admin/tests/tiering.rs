@@ -1,15 +1,17 @@
 //! The metrics and resources of tiered storage.
 
-use base::{Offset, Uuid};
+use base::{Duration, Offset, Uuid};
 use cluster_state::{CopyStatus, PartitionState, Snapshot, Tiers};
 use serde_json::json;
 use telemetry::{
-    CopyDelay, RemoteCounters, RemoteSizes, StoreFailure, TieredPartition, TieringReport,
+    CopyDelay, Latency, RemoteCounters, RemoteSizes, StoreFailure, TieredPartition, TieringReport,
 };
 
 use super::cluster_view::render_on;
 use super::{assert_lines, body, replica, sample};
 use crate::History;
+
+const MANAGER: &str = "kafka_log_remote_remotelogmanager";
 
 #[test]
 fn metrics_sum_by_topic_and_by_cause() {
@@ -18,6 +20,8 @@ fn metrics_sum_by_topic_and_by_cause() {
         local_start_offset: Offset(5),
         highest_remote_offset: Offset(4),
         sizes: RemoteSizes { copy_lag_bytes, copy_lag_segments: 1, ..Default::default() },
+        retention_percent: 7,
+        local_retention_percent: 150,
         delay,
         error: None,
     };
@@ -27,8 +31,16 @@ fn metrics_sum_by_topic_and_by_cause() {
     let mut report = TieringReport {
         partitions: [(0, 1, None), (1, 20, denied), (2, 300, denied)].map(partition).into(),
         topics: [(7, 1), (7, 20), (0, 300)].map(topic).into(),
+        copies: 1,
+        copier_threads: 4,
+        reader_threads: 8,
         ..Default::default()
     };
+    let mut times = Latency::default();
+    times.record(Duration::from_micros(100));
+    (report.download_times, report.reads.downloads) = (Some(times.into()), 9);
+    report.partitions[1].sizes.missing_offsets = 5;
+    report.partitions[1].sizes.computation_ms = 3;
     [None, Some(StoreFailure::Denied)].into_iter().for_each(|it| report.store.record(it));
     assert_lines(
         &body("/metrics", &sample(1, |it| it.tiering = Some(report)), &History::default()),
@@ -42,6 +54,15 @@ fn metrics_sum_by_topic_and_by_cause() {
             r#"corelane_remote_store_errors_total{error="corrupt"} 0"#,
             r#"corelane_partition_remote_end_offset{topic="t",partition="1"} 5"#,
             "corelane_remote_store_operations_total 2",
+            "corelane_remote_missing_offsets 5",
+            "corelane_remote_unserved_topics 0",
+            r#"kafka_server_brokertopicmetrics_remotelogsizecomputationtime{topic="t"} 3"#,
+            "kafka_log_remote_remotestoragethreadpool_remotelogreaderavgidlepercent 0",
+            &format!("{MANAGER}_remotelogmanagertasksavgidlepercent 0.75"),
+            &format!(r#"{MANAGER}_remotelogreaderfetchrateandtimems{{quantile="0.50"}} 0.1"#),
+            &format!("{MANAGER}_remotelogreaderfetchrateandtimems_count 1"),
+            &format!(r#"{MANAGER}_retentionsizeinpercent{{topic="t",partition="1"}} 7"#),
+            &format!(r#"{MANAGER}_localretentionsizeinpercent{{topic="t",partition="1"}} 150"#),
         ],
     );
 }

@@ -6,6 +6,7 @@ use broker_core::logs::{NewLog, StoredLog};
 use broker_core::setup::Setup;
 use broker_core::throttle::{Quota, Side};
 use broker_services::cluster::{AssignedReplica, DynamicConfig, ReplicaChange};
+use broker_services::tiering::report_unserved_topics;
 use intercom::Published;
 use metadata::Image;
 
@@ -35,8 +36,10 @@ impl Router {
         self.verifications.on_metadata(cx);
         self.persister.on_metadata(cx);
         self.dead_letters.on_metadata();
-        if let Some((tiering, old)) = self.tiering.as_mut().zip(old) {
-            tiering.on_metadata(cx, old, &view.image);
+        match (&mut self.tiering, old) {
+            (Some(tiering), Some(old)) => tiering.on_metadata(cx, old, &view.image),
+            (None, Some(old)) if cx.setup.is_primary() => report_unserved_topics(old, &view.image),
+            _ => {}
         }
         let Setup { node, shard, .. } = *cx.setup;
         let quota = |side| Quota::of(side, &view.image, &view.placement, node, shard);

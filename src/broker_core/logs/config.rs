@@ -31,8 +31,6 @@ pub struct PartitionConfig {
     pub(crate) flush_messages: i64,
     /// `flush.ms`; `None` leaves flushing to the kernel.
     pub(crate) flush_after: Option<Duration>,
-    /// `remote.log.storage.system.enable`.
-    pub(crate) has_remote_storage: bool,
     pub(crate) remote: tiering::Policy,
     /// `follower.fetch.last.tiered.offset.enable`.
     pub(crate) follower_skips_copied: bool,
@@ -62,6 +60,7 @@ impl PartitionConfig {
             max_compaction_lag_ms: config.max_compaction_lag_ms,
             producer_id_expiration_ms: i64::from(broker.simple.producer_id_expiration_ms),
             tiering: if has_remote_storage { tiering_of(config) } else { Tiering::Off },
+            may_become_tiered: has_remote_storage,
         };
         Self {
             log,
@@ -78,7 +77,6 @@ impl PartitionConfig {
             isr_min: usize::try_from(config.min_insync_replicas).unwrap_or(0),
             flush_messages: config.flush_messages,
             flush_after: (config.flush_ms != i64::MAX).then(|| millis(config.flush_ms)),
-            has_remote_storage,
             remote: remote_policy(config),
             follower_skips_copied: broker.simple.follower_fetch_last_tiered_offset_enable,
         }
@@ -86,14 +84,14 @@ impl PartitionConfig {
 
     /// The settings of one log. Unless this config `is_current`, the topic may have become tiered.
     pub(super) fn for_log(&self, name: &TopicPartition, is_current: bool) -> LogConfig {
+        let is_excluded = is_internal(&name.topic) || &*name.topic == tiering::METADATA_TOPIC;
+        let may_become_tiered = self.log.may_become_tiered && !is_excluded;
         let tiering = match self.log.tiering {
-            _ if is_internal(&name.topic) || &*name.topic == tiering::METADATA_TOPIC => {
-                Tiering::Off
-            }
-            Tiering::Off if self.has_remote_storage && !is_current => Tiering::Unknown,
+            _ if !may_become_tiered => Tiering::Off,
+            Tiering::Off if !is_current => Tiering::Unknown,
             tiering => tiering,
         };
-        LogConfig { tiering, ..self.log.clone() }
+        LogConfig { tiering, may_become_tiered, ..self.log.clone() }
     }
 
     /// The validation rules for a batch that is produced at `now_ms`.

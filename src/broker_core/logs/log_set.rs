@@ -177,7 +177,8 @@ impl LogSet {
     /// Ends [`commitlog::Tiering::Unknown`].
     pub(crate) fn on_configs_current(&mut self) {
         if !std::mem::replace(&mut self.are_configs_current, true) {
-            for (_, log) in self.logs.iter_mut().filter(|(_, log)| log.config().has_remote_storage)
+            for (_, log) in
+                self.logs.iter_mut().filter(|(_, log)| log.config().log.may_become_tiered)
             {
                 log.reconfigure(Arc::clone(log.config()), true);
             }

@@ -235,7 +235,7 @@ pub fn config(overrides: &[(&str, &str)]) -> PartitionConfig {
 /// The config of a tiered topic whose closed segments have one batch and expire locally at once.
 pub fn tiered_config() -> PartitionConfig {
     let mut config = config(&[]);
-    config.has_remote_storage = true;
+    config.log.may_become_tiered = true;
     config.log.segment_bytes = 100;
     config.log.tiering =
         commitlog::Tiering::Copying { local_retention_ms: None, local_retention_bytes: Some(1) };

@@ -78,6 +78,7 @@ impl RemoteReads {
 
     pub fn report(&self, report: &mut TieringReport) {
         report.reads = self.reader.report();
+        report.download_times = self.reader.download_times();
         report.topics.extend(self.counters.iter().map(|(topic, counters)| (*topic, *counters)));
     }
 }

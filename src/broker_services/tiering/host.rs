@@ -38,6 +38,7 @@ impl Host for ShardHost<'_> {
             leader_epoch: (is_leader && log.is_tiered() && !policy.is_restoring)
                 .then_some(leader_epoch),
             lineage: Lineage::new(log.leader_epochs(), log.written_end_offset()),
+            is_first_epoch_certain: log.is_first_epoch_certain(),
             log_start: log.log_start_offset(),
             replicated_log_start,
             local_start: log.local_log_start_offset(),
@@ -65,10 +66,23 @@ impl Host for ShardHost<'_> {
         match self.logs.next_segment(&mut self.cx, key_of(key), offset) {
             NextSegment::None => Candidate::None,
             NextSegment::Loading => Candidate::Loading,
+            NextSegment::Damaged(base) => Candidate::Damaged(base),
             NextSegment::Ready(segment) => {
                 Candidate::Ready { start_offset: segment.base, upload: Box::new(segment.upload) }
             }
         }
+    }
+
+    fn has_checked_epochs(&self, key: Key, offset: Offset) -> bool {
+        self.logs.get(key_of(key)).is_some_and(|replica| replica.log.has_checked_epochs(offset))
+    }
+
+    fn check_epochs(&mut self, key: Key, offset: Offset) {
+        self.logs.check_epochs(&mut self.cx, key_of(key), offset);
+    }
+
+    fn has_topic(&self, topic: TopicId) -> bool {
+        self.cx.topic_name(topic).is_some()
     }
 
     fn metadata_topic(&self) -> Result<TopicId, String> {

@@ -10,16 +10,16 @@ mod rebuild;
 mod restore;
 mod status;
 
-use api::{FileOutcome, RemoteEvent};
+use api::{DOWNLOADS_PER_READ, FileOutcome, RemoteEvent};
 use base::{Instant, Random, Token, millis};
 use broker_core::context::Context;
 use broker_core::files::TieringStep;
 use broker_core::inter_broker::InterBrokerClient;
 use broker_core::replicas::ReplicaManager;
 use broker_core::setup::Setup;
-use config::{RemoteMetadataTopic, SimpleSettings};
+use config::{RemoteMetadataTopic, SimpleSettings, Value};
 use intercom::{LogDirectory, PartitionKey, Reply};
-use metadata::{Image, ResourceType, Topic, TopicChange};
+use metadata::{Image, ResourceType, Topic, TopicChange, Unsupported};
 use telemetry::StoreHealth;
 use tiering::{Completion, PartitionId, RemoteLogManager, SegmentIndex, Settings};
 
@@ -32,6 +32,21 @@ use self::restore::Restores;
 /// The changed replicas that one turn looks at.
 const CHANGES_PER_TURN: usize = 512;
 
+/// Tells a broker without tiered storage of topics that have just become tiered. A controller
+/// accepts those according to its own properties.
+pub fn report_unserved_topics(old: &Image, new: &Image) {
+    for resource in new.configs_changed_since(old) {
+        let name = &resource.name;
+        if resource.resource_type == ResourceType::Topic
+            && new.is_tiered(name)
+            && !old.is_tiered(name)
+        {
+            let error = Unsupported::TieredTopic(name.clone());
+            tracing::error!(%error, "this broker cannot tier a topic, and will not start again");
+        }
+    }
+}
+
 /// Tiered storage on one data shard.
 #[derive(Debug)]
 pub struct Tiering {
@@ -41,6 +56,8 @@ pub struct Tiering {
     barrier: Barrier,
     rebuilder: Rebuilder,
     health: StoreHealth,
+    /// The limits on the store's threads for copies and for downloads, which are fixed at startup.
+    threads: (u64, u64),
 }
 
 impl Tiering {
@@ -48,6 +65,10 @@ impl Tiering {
     pub fn new(setup: &Setup, random: Random) -> Option<Box<Self>> {
         let config = Some(&setup.config).filter(|it| it.simple.remote_log_storage_system_enable)?;
         let topic = RemoteMetadataTopic::read(config.settings()).expect("the node checked it");
+        let threads = |key| match config.settings().get(key) {
+            Some(Value::Integer(count)) => count.unsigned_abs(),
+            _ => 1,
+        };
         Some(Box::new(Self {
             manager: RemoteLogManager::new(
                 settings(setup, &config.simple, topic.partitions),
@@ -58,6 +79,10 @@ impl Tiering {
             barrier: Barrier::default(),
             rebuilder: Rebuilder::default(),
             health: StoreHealth::default(),
+            threads: (
+                threads("remote.log.manager.copier.thread.pool.size"),
+                threads("remote.log.reader.threads") * DOWNLOADS_PER_READ as u64,
+            ),
         }))
     }
 
@@ -104,9 +129,13 @@ impl Tiering {
     }
 
     pub fn on_remote(&mut self, event: RemoteEvent) {
-        match Rebuilder::owns(event.token) {
-            true => self.rebuilder.on_remote(event.token, event.result),
-            false => self.manager.complete(Completion::Stored(event.token, event.result)),
+        let RemoteEvent { token, result } = event;
+        if Rebuilder::owns(token) {
+            self.rebuilder.on_remote(token, result);
+        } else if Restores::owns(token) {
+            self.restores.on_remote(token, result.err());
+        } else {
+            self.manager.complete(Completion::Stored(token, result));
         }
     }
 

@@ -1,6 +1,12 @@
 //! Continues a leader's log after the segments that `corelane topic restore` has recorded.
+//!
+//! Until then, the leader reads an index of the latest one. The command learns from the result
+//! whether its store and keys are those of the brokers, before it copies the rest.
 
-use base::{Duration, Instant, SortedSet};
+use std::sync::Arc;
+
+use api::{RemoteError, RemoteIndex, RemoteOperation};
+use base::{Duration, Instant, Offset, SortedMap, SortedSet, Token};
 use broker_core::context::Context;
 use broker_core::replicas::{TierLogs, TierReplica};
 use commitlog::RestartPoint;
@@ -10,18 +16,51 @@ use tiering::restore::{EPOCH, restored_offsets};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const RESTARTS_PER_CHECK: usize = 32;
+/// A shard's reads at a time, and the upper half of their tokens.
+const PROBES_MAX: usize = 16;
+const TOKEN_INDEX: u64 = (1 << 30) + 1;
 
 /// The led partitions of topics that are being restored.
 #[derive(Debug, Default)]
 pub(super) struct Restores {
     waiting: SortedSet<PartitionKey>,
+    progress: SortedMap<PartitionKey, Progress>,
+    /// The reads in progress, each with the number of its partition's segments.
+    probes: Vec<(Token, PartitionKey, u64)>,
+    started_probes: u32,
     check_at: Instant,
 }
 
+#[derive(Debug, Default)]
+struct Progress {
+    /// The start of the last segment whose read has begun.
+    probed: Option<Offset>,
+    /// The number of segments up to the last one whose read has ended, and how that failed.
+    result: (u64, Option<Arc<str>>),
+}
+
 impl Restores {
+    pub(super) fn owns(token: Token) -> bool {
+        token.to_bits() >> 32 == TOKEN_INDEX
+    }
+
+    pub(super) fn on_remote(&mut self, token: Token, error: Option<RemoteError>) {
+        for (_, key, segments) in self.probes.extract_if(.., |it| it.0 == token) {
+            if let Some(progress) = self.progress.get_mut(&key) {
+                progress.result = (segments, error.as_ref().map(|it| it.message.as_str().into()));
+            }
+        }
+    }
+
+    /// The number of segments up to the last one that the leader has tried to read, and the error.
+    pub(super) fn progress(&self, key: PartitionKey) -> (u64, Option<Arc<str>>) {
+        self.progress.get(&key).map(|it| it.result.clone()).unwrap_or_default()
+    }
+
     pub(super) fn on_changed(&mut self, logs: &TierLogs<'_>, key: PartitionKey) {
         if logs.get(key).is_some_and(is_restoring) {
             self.waiting.insert(key);
+            self.progress.entry(key).or_default();
         }
     }
 
@@ -35,7 +74,9 @@ impl Restores {
             return;
         }
         self.check_at = cx.now.mono + CHECK_INTERVAL;
-        self.waiting.retain(|key| logs.get(*key).is_some_and(is_restoring));
+        self.progress.retain(|key, _| logs.get(*key).is_some_and(is_restoring));
+        self.waiting.retain(|key| self.progress.contains_key(key));
+        self.start_probes(cx, manager);
         let complete = self.waiting.iter().filter_map(|key| {
             let index = manager.index((key.topic, key.partition))?;
             Some((*key, index.partition(), restored_offsets(index)?))
@@ -54,7 +95,26 @@ impl Restores {
     }
 
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        (!self.waiting.is_empty()).then_some(self.check_at)
+        (!self.progress.is_empty()).then_some(self.check_at)
+    }
+
+    fn start_probes(&mut self, cx: &mut Context<'_>, manager: &RemoteLogManager) {
+        for (key, progress) in &mut self.progress {
+            let Some(index) = manager.index((key.topic, key.partition)) else { continue };
+            let finished = || index.segments().filter(|it| it.is_finished());
+            if let Some(last) = finished().next_back()
+                && progress.probed != Some(last.start_offset)
+                && self.probes.len() < PROBES_MAX
+                && self.probes.iter().all(|it| it.1 != *key)
+            {
+                progress.probed = Some(last.start_offset);
+                self.started_probes = self.started_probes.wrapping_add(1);
+                let token = Token::from_bits((TOKEN_INDEX << 32) | u64::from(self.started_probes));
+                self.probes.push((token, *key, finished().count() as u64));
+                let read = RemoteOperation::ReadIndex(RemoteIndex::LeaderEpoch);
+                cx.effects.remote(token, index.address(last), read);
+            }
+        }
     }
 }
 

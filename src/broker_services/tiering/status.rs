@@ -1,10 +1,10 @@
 //! What tiered storage reports about itself.
 
 use api::{RemoteErrorKind, RemoteEvent};
-use base::{Offset, TopicPartition};
+use base::Offset;
 use broker_core::replicas::ReplicaManager;
 use intercom::PartitionKey;
-use telemetry::{CopyDelay, StoreFailure, TieredPartition, TieringReport};
+use telemetry::{CopyDelay, RemoteSizes, StoreFailure, TieredPartition, TieringReport};
 use tiering::Status;
 
 use super::Tiering;
@@ -40,6 +40,7 @@ impl Tiering {
         self.manager.report(report);
         report.topics.extend(self.rebuilder.counters());
         replicas.remote_reads().report(report);
+        (report.copier_threads, report.reader_threads) = self.threads;
         report.store = self.health.clone();
         None
     }
@@ -50,18 +51,33 @@ impl Tiering {
         replicas: &ReplicaManager,
         key: PartitionKey,
     ) -> Option<TieredPartition> {
-        let log = replicas.tier_replica(key).filter(|it| it.is_leader && it.log.is_tiered())?.log;
+        let replica = replicas.tier_replica(key).filter(|it| it.is_leader && it.log.is_tiered())?;
+        let log = replica.log;
         let (bytes, segments) = if log.copies_segments() { log.copy_lag() } else { (0, 0) };
-        let Status { topic, mut sizes, delay, error } =
-            self.manager.status((key.topic, key.partition), segments > 0)?;
+        let Status { mut sizes, delay, error } = if replica.policy.is_restoring {
+            let (remote_segments, error) = self.restores.progress(key);
+            let sizes = RemoteSizes { remote_segments, ..RemoteSizes::default() };
+            Status { sizes, delay: Some(CopyDelay::Restoring), error }
+        } else {
+            self.manager.status((key.topic, key.partition), segments > 0)?
+        };
         (sizes.copy_lag_bytes, sizes.copy_lag_segments) = (bytes, segments as u64);
+        let highest_remote_offset = log.highest_remote_offset().unwrap_or(Offset(-1));
+        let (total_limit, local_limit) = log.retention_bytes();
+        let total_bytes = sizes.remote_bytes + log.size_from(highest_remote_offset.plus(1));
         Some(TieredPartition {
-            name: TopicPartition { topic, partition: key.partition },
+            name: log.partition().clone(),
             local_start_offset: log.local_log_start_offset(),
-            highest_remote_offset: log.highest_remote_offset().unwrap_or(Offset(-1)),
+            highest_remote_offset,
             sizes,
+            retention_percent: percent(total_bytes, total_limit),
+            local_retention_percent: percent(log.size_from(Offset(0)), local_limit),
             delay: delay.or((!log.copies_segments()).then_some(CopyDelay::Disabled)),
             error,
         })
     }
+}
+
+fn percent(bytes: u64, limit: Option<u64>) -> u64 {
+    limit.and_then(|limit| bytes.saturating_mul(100).checked_div(limit)).unwrap_or(0)
 }

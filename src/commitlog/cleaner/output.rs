@@ -11,7 +11,7 @@ use crate::aborted::{self, AbortedTransaction};
 use crate::batch_positions::BatchPosition;
 use crate::index::{self, SegmentIndex};
 use crate::names;
-use crate::segment::Segment;
+use crate::segment::{EpochCheck, Segment};
 
 /// The files of a cleaned segment, in rename order. Most have no `.txnindex`.
 const EXTENSIONS: [&str; 4] =
@@ -41,7 +41,7 @@ impl CleanedSegment {
     pub(crate) fn new(directory: &Path, base: Offset, modified_ms: i64) -> Self {
         let mut segment = Segment::empty(directory, base, modified_ms);
         segment.log = FileRef::new(path(directory, base, names::LOG, names::CLEANED));
-        segment.has_files = true;
+        (segment.has_files, segment.epoch_check) = (true, EpochCheck::Due);
         let (index, waiting) = (SegmentIndex::default(), BytesMut::new());
         let (first_timestamp, aborted) = (None, Vec::new());
         Self { segment, index, first_timestamp, aborted, end: base, waiting, written: 0 }

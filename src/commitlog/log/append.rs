@@ -450,11 +450,14 @@ impl Log {
     ) -> Handled {
         match self.epochs.on_done(result, out) {
             Ok(true) => {
-                self.write_epochs(now, out);
                 self.delete_segments_below_start(now, out);
+                self.write_epochs(now, out);
             }
             Ok(false) => {}
-            Err(cause) => self.retry_later(now, cause)?,
+            Err(cause) => {
+                self.retry_later(now, cause)?;
+                self.delete_segments_below_start(now, out);
+            }
         }
         Ok(())
     }

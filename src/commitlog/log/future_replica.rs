@@ -14,6 +14,7 @@ use super::Log;
 use crate::names;
 use crate::restart::{RestartPoint, SnapshotSource};
 use crate::searcher::ReadError;
+use crate::segment::EpochCheck;
 use crate::segments::total_bytes;
 use crate::step::LogEffects;
 
@@ -151,6 +152,11 @@ impl Log {
         self.set_log_start(self.log_start_offset().max(old.log_start_offset()));
         let offsets = |log: &Log| (log.log_start_offset(), log.end_offset());
         assert_eq!(offsets(self), offsets(old), "{}: the copy is complete", self.partition());
+        if self.leader_epochs() != old.leader_epochs() {
+            for index in 0..self.segments.len() {
+                self.segments.at_mut(index).epoch_check = EpochCheck::Due;
+            }
+        }
         self.epochs.replace(&old.epochs);
         self.highest_remote = old.highest_remote;
         let snapshot_end = self.producers.snapshot_end();

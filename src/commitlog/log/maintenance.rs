@@ -174,10 +174,7 @@ impl Log {
     }
 
     fn raise_log_start(&mut self, now: Now, offset: Offset, out: &mut LogEffects) {
-        if self.is_tiered() {
-            self.epochs.record_start(offset);
-            self.write_epochs(now, out);
-        }
+        self.record_start(now, offset, out);
         self.set_log_start(offset);
         self.delete_segments_below_start(now, out);
         self.assert_offsets();
@@ -189,9 +186,9 @@ impl Log {
         if self.lifecycle.is_idle()
             && !self.deleter.is_deleting_segment()
             && !self.cleaner.is_swapping()
-            && !self.awaits_recorded_start()
             && self.is_below_start(0)
             && self.segments[0].base < self.sealer.sealed_end(&self.segments)
+            && !self.awaits_recorded_start(out)
             && (self.is_below_start(1) || !self.defer_maintenance())
         {
             self.stop_cleaning(out);

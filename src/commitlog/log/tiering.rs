@@ -9,8 +9,10 @@ use bytes::Bytes;
 
 use super::{Handled, Log};
 use crate::config::Tiering;
+use crate::epochs::Runs;
 use crate::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use crate::retention::{self, Limits};
+use crate::segment::EpochCheck;
 use crate::segments::total_bytes;
 use crate::step::{LogEffects, LogEvent};
 use crate::{aborted, checkpoint_format, names};
@@ -22,6 +24,8 @@ pub enum NextSegment {
     None,
     /// Ask again after [`LogEvent::SegmentPrepared`].
     Loading,
+    /// The segment at this offset is next, but no reader could use its copy.
+    Damaged(Offset),
     /// This segment is next.
     Ready(Box<ClosedSegment>),
 }
@@ -49,6 +53,15 @@ impl Log {
     /// Whether the topic is tiered and `remote.log.copy.disable` is off.
     pub fn copies_segments(&self) -> bool {
         matches!(self.config.tiering, Tiering::Copying { .. })
+    }
+
+    /// `retention.bytes`, and the limit on the local segments.
+    pub fn retention_bytes(&self) -> (Option<u64>, Option<u64>) {
+        let total = self.config.retention_bytes;
+        match self.config.tiering {
+            Tiering::Copying { local_retention_bytes, .. } => (total, local_retention_bytes),
+            _ => (total, total),
+        }
     }
 
     /// The first offset that [`Log::read`] serves.
@@ -102,9 +115,29 @@ impl Log {
         self.config.tiering == Tiering::Unknown && self.segments.has_remote_part()
     }
 
-    /// Whether deletions wait for the epoch file. If a crash undid a higher log start, uncopied
-    /// segments would leave a gap between the tiers. A full disk cannot wait for a write.
-    pub(super) fn awaits_recorded_start(&self) -> bool {
+    /// Writes a higher log start to the epoch file, if a crash must not undo it.
+    pub(super) fn record_start(&mut self, now: Now, start: Offset, out: &mut LogEffects) {
+        if !self.is_tiered() && !self.config.may_become_tiered {
+            return;
+        }
+        let uncopied = self.copied_end();
+        let end = self.segments.end_of(self.segments.index_containing(uncopied));
+        if start > uncopied && start >= end.min(self.written_end_offset()) {
+            self.epochs.keep_from(uncopied);
+        } else if !self.is_tiered() {
+            return;
+        }
+        self.epochs.record_start(start);
+        self.write_epochs(now, out);
+    }
+
+    /// Whether the deletion of the oldest segment waits for the epoch file. If a crash undid a
+    /// higher log start, an uncopied segment would leave a gap between the tiers.
+    pub(super) fn awaits_recorded_start(&mut self, out: &mut LogEffects) -> bool {
+        let is_kept = self.epochs.kept_from().is_some_and(|from| from < self.segments.end_of(0));
+        if is_kept && !self.segments.has_remote_part() {
+            return !self.epochs.fall_back(self.segments.directory(), out);
+        }
         self.is_tiered() && !self.epochs.is_persisted() && !self.needs_space
     }
 
@@ -138,6 +171,12 @@ impl Log {
         let limit = up_to.min(self.sealer.sealed_end(&self.segments));
         if self.segments.is_active(index) || self.segments.end_of(index) > limit {
             return NextSegment::None;
+        }
+        if !self.has_checked_epochs(self.segments[index].base.max(self.log_start_offset())) {
+            self.uploads.check(&self.segments, index, out);
+            return NextSegment::Loading;
+        } else if self.segments[index].epoch_check != EpochCheck::Passed {
+            return NextSegment::Damaged(self.segments[index].base);
         }
         let Some(snapshot) = self.uploads.take(&self.segments, index, out) else {
             return NextSegment::Loading;
@@ -191,9 +230,72 @@ impl Log {
             self.uploads.cancel();
         }
         let expiry = (now, self.config.producer_id_expiration_ms);
-        self.uploads.on_read(expiry, &mut self.segments, result, out)?;
+        if let Some((index, runs)) =
+            self.uploads.on_read(expiry, &mut self.segments, result, out)?
+        {
+            self.repair_epochs(now, index, runs, out);
+        }
         events.extend(self.uploads.is_idle().then_some(LogEvent::SegmentPrepared));
         Ok(())
+    }
+}
+
+/// Checking leader epochs. Readers find a copy by its epochs, and compare them with its batches.
+/// Those of a segment that an earlier process wrote can be missing or wrong.
+impl Log {
+    /// Whether the epochs of the local segment with `offset` were compared with its batches.
+    pub fn has_checked_epochs(&self, offset: Offset) -> bool {
+        match self.segments[self.segments.index_containing(offset)].epoch_check {
+            EpochCheck::Due => false,
+            EpochCheck::Passed => self.epochs.epoch_at(offset).is_some(),
+            EpochCheck::Failed { latest } => latest == self.epochs.latest(),
+        }
+    }
+
+    /// Whether no record has an epoch below the first of [`Log::leader_epochs`].
+    pub fn is_first_epoch_certain(&self) -> bool {
+        let start = self.log_start_offset();
+        let first = &self.segments[self.segments.index_containing(start)];
+        // Segments leave the disk only if their epochs were checked, or are those of their copies.
+        self.segments.has_remote_part()
+            || start >= self.end_offset()
+            || first.epoch_check == EpochCheck::Passed
+    }
+
+    /// Compares the epochs of the segment with `offset` with its batches, if it is sealed, and
+    /// repairs them. [`LogEvent::SegmentPrepared`] follows.
+    pub fn check_epochs(&mut self, offset: Offset, out: &mut LogEffects) {
+        let index = self.segments.index_containing(offset);
+        if self.is_tiered()
+            && self.lifecycle.is_idle()
+            && self.cleaner.is_idle()
+            && !self.segments.is_active(index)
+            && self.segments.end_of(index) <= self.sealer.sealed_end(&self.segments)
+        {
+            self.uploads.check(&self.segments, index, out);
+        }
+    }
+
+    /// `runs` is `None` if a batch is damaged.
+    fn repair_epochs(&mut self, now: Now, index: usize, runs: Option<Runs>, out: &mut LogEffects) {
+        let (base, end) = (self.segments[index].base, self.segments.end_of(index));
+        let offsets = base.max(self.log_start_offset())..end;
+        let Some(epochs) = runs.and_then(|runs| self.epochs.repaired(offsets, &runs)) else {
+            tracing::error!(
+                partition = %self.partition(), %base,
+                "a segment has a damaged batch or contradictory leader epochs"
+            );
+            let latest = self.epochs.latest();
+            self.segments.at_mut(index).epoch_check = EpochCheck::Failed { latest };
+            return;
+        };
+        self.segments.at_mut(index).epoch_check = EpochCheck::Passed;
+        if epochs != *self.epochs {
+            tracing::warn!(partition = %self.partition(), %base, "repaired the leader epochs");
+            self.epochs.replace(&epochs);
+            self.epochs.keep_from(base);
+            self.write_epochs(now, out);
+        }
     }
 }
 
@@ -213,6 +315,7 @@ impl Log {
         let mut limit = self.copied_end().min(up_to).min(self.sealer.sealed_end(&self.segments));
         // Without the segments, recovery could not restore an epoch that the file lacks.
         limit = limit.min(self.epochs.unpersisted_from().unwrap_or(limit));
+        limit = limit.min(self.epochs.kept_from().unwrap_or(limit));
         if !self.ensure_active_file(out) {
             limit = limit.min(active.plus(-1));
         }

@@ -28,11 +28,13 @@ impl Recovery {
         self.params.config.tiering != Tiering::Off
     }
 
-    /// The local log start, if a crash has brought it back below the first leader epoch. Recovery
-    /// must then restore the epochs from there, because no segment can be copied without them.
+    /// The local log start, if a crash has brought it back below the first leader epoch, or a full
+    /// disk has emptied their file. Recovery must then restore the epochs from there.
     pub(super) fn start_without_epoch(&self) -> Option<Offset> {
         let start = self.found.log_start_offset.max(self.waiting.front()?.base);
-        (self.may_be_tiered() && self.epochs.start()? > start).then_some(start)
+        let is_emptied = self.has_epochs && matches!(self.mode, Mode::Open(_));
+        let lacks_epoch = self.epochs.start().map_or(is_emptied, |first| first > start);
+        (self.may_be_tiered() && lacks_epoch).then_some(start)
     }
 
     /// Limits the range below the first segment to that of the leader epochs. Their file can be

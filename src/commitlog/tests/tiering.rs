@@ -107,10 +107,10 @@ fn crash_at_every_step(bench: &mut Bench) -> Vec<[i64; 3]> {
 }
 
 fn next_segment(bench: &mut Bench, from: i64, up_to: i64) -> Option<ClosedSegment> {
-    for _ in 0..2 {
+    for _ in 0..3 {
         let range = (Offset(from), Offset(up_to));
         match bench.log.next_segment(bench.now, range, NodeId(1), &mut bench.out) {
-            NextSegment::None => return None,
+            NextSegment::None | NextSegment::Damaged(_) => return None,
             NextSegment::Ready(segment) => return Some(*segment),
             NextSegment::Loading => bench.run(),
         }
@@ -268,6 +268,81 @@ fn a_crash_leaves_no_gap_where_uncopied_records_were_deleted() {
     });
     outcomes.dedup();
     assert_eq!(outcomes, [[0, 8, END], [8, 8, END], [12, 12, END], [16, 16, END]]);
+}
+
+#[test]
+fn a_crash_on_a_full_disk_leaves_no_gap_either() {
+    let mut bench = offloaded();
+    bench.log.set_needs_space(true);
+    bench.disk.failing = Some(("write", IoErrorKind::NoSpace));
+    bench.log.delete_records(bench.now, Offset(16), &mut bench.out).expect("it is in range");
+    let mut outcomes = Vec::new();
+    bench.at_every_step(|_, mut disk| {
+        disk.failing = None;
+        let found = Checkpoints { recovery_point: Offset(16), ..Checkpoints::default() };
+        let recovered = Bench::open(disk, config(COPYING), found);
+        let [start, ..] = offsets(&recovered);
+        assert_eq!(
+            recovered.log.leader_epochs()[0],
+            (LeaderEpoch(start as i32 / 5), Offset(start))
+        );
+        outcomes.push(offsets(&recovered));
+    });
+    outcomes.dedup();
+    assert_eq!(outcomes, [[0, 8, END], [8, 8, END], [12, 12, END], [16, 16, END]]);
+
+    // Nothing becomes remote while the file is empty.
+    bench.disk.failing = None;
+    fill(&mut bench, 21);
+    retain(&mut bench, Some(19), 21);
+    assert_eq!(offsets(&bench), [16, 16, 21]);
+}
+
+#[test]
+fn what_an_untiered_log_has_deleted_does_not_pass_for_remote_after_a_crash() {
+    let mut bench = Bench::create(LogConfig { may_become_tiered: true, ..config(Tiering::Off) });
+    fill(&mut bench, END);
+    bench.log.delete_records(bench.now, Offset(8), &mut bench.out).expect("it is in range");
+    bench.at_every_step(|_, disk| {
+        let [start, local_start, _] =
+            offsets(&Bench::open(disk, config(COPYING), Checkpoints::default()));
+        assert_eq!(start, local_start);
+    });
+    assert_eq!(offsets(&bench), [8, 8, END]);
+}
+
+#[test]
+fn missing_or_wrong_epochs_are_repaired_before_a_copy() {
+    let mut intact = filled(COPYING, END);
+    let mut uploads = |bench: &mut Bench, from| {
+        let [own, expected] = [bench, &mut intact].map(|bench| {
+            let upload = next_segment(bench, from, END).expect("it is closed").upload;
+            (upload.description.leader_epochs, content(bench, &upload.leader_epochs))
+        });
+        assert_eq!(own, expected);
+    };
+    for epochs in ["0\n0\n", "0\n1\n3 15\n", "0\n2\n0 0\n3 5\n", "0\n3\n1 0\n2 11\n3 15\n"] {
+        let mut disk = filled(COPYING, END).close();
+        disk.files.insert(Bench::path(EPOCHS), epochs.into());
+        let mut bench = Bench::open(disk, config(COPYING), clean());
+        assert!(!bench.log.is_first_epoch_certain());
+        [0, 4, 8, 12].into_iter().for_each(|from| uploads(&mut bench, from));
+        assert_eq!(bench.content(EPOCHS), b"0\n4\n0 0\n1 5\n2 10\n3 15\n", "{epochs:?}");
+        assert!(bench.log.is_first_epoch_certain());
+    }
+}
+
+#[test]
+fn a_segment_that_was_damaged_on_the_disk_is_not_copied() {
+    // The epoch of its second batch, and a record.
+    for position in [78 + 15, 70] {
+        let mut disk = filled(COPYING, END).close();
+        let path = Bench::path("00000000000000000000.log");
+        disk.files.get_mut(&path).expect("it exists")[position] ^= 1;
+        let mut bench = Bench::open(disk, config(COPYING), clean());
+        assert!(next_segment(&mut bench, 0, END).is_none(), "{position}");
+        assert_eq!(bench.log.leader_epochs(), filled(COPYING, END).log.leader_epochs());
+    }
 }
 
 #[test]

@@ -110,6 +110,7 @@ struct Entry {
     offsets: Range<Offset>,
     content: Content,
     cost: usize,
+    created_at: Instant,
     used_at: Instant,
     /// It has failed or is suspect, so no further task gets it.
     is_stale: bool,
@@ -192,6 +193,7 @@ impl Cache {
             offsets: span.segment.start_offset..span.segment_end,
             content,
             cost,
+            created_at: now,
             used_at: now,
             is_stale: false,
             waiters: vec![task],
@@ -297,6 +299,11 @@ impl Cache {
             },
         };
         Some(RemoteEffect { token, segment: (*entry.segment).clone(), operation })
+    }
+
+    /// How long a download has been running.
+    pub(super) fn age(&self, now: Instant, id: Token) -> Duration {
+        now.since(self.entries.get(id).expect("a download has an entry").created_at)
     }
 
     pub(super) fn on_result(

@@ -1,10 +1,11 @@
 //! Schedules the cursors and searches of a shard.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use api::{RemoteEffect, RemoteEvent, RemoteOutcome};
 use base::{Duration, Instant, Map, Slab, Token};
-use telemetry::RemoteReads;
+use telemetry::{Latency, RemoteReads};
 
 use super::cache::{Cache, Task};
 use super::catalog::{Catalog, Failure, FailureKind};
@@ -61,6 +62,7 @@ pub struct RemoteReader {
     poll_at: Option<Instant>,
     events: Vec<ReadEvent>,
     counters: RemoteReads,
+    download_times: Option<Arc<Latency>>,
 }
 
 /// Requests.
@@ -83,6 +85,7 @@ impl RemoteReader {
             poll_at: None,
             events: Vec::new(),
             counters: RemoteReads::default(),
+            download_times: None,
         }
     }
 
@@ -168,6 +171,11 @@ impl RemoteReader {
         }
     }
 
+    /// The durations of its successful downloads, once it has had one.
+    pub fn download_times(&self) -> Option<Arc<Latency>> {
+        self.download_times.clone()
+    }
+
     fn find(&self, log: Token, request: ReadRequest) -> Option<Token> {
         let rank = |id| self.cursors.get(id)?.rank(request.offset, request.read_committed);
         let ranked = self.by_log.get(&log)?.iter().filter_map(|id| Some((rank(*id)?, *id)));
@@ -217,10 +225,12 @@ impl RemoteReader {
 
     /// A download has ended.
     pub fn on_remote(&mut self, now: Instant, RemoteEvent { token, result }: RemoteEvent) {
+        let id = Token::from_bits(token.to_bits() & !(READER_BIT | INDEX_BIT));
         if let Ok(RemoteOutcome::Read(bytes)) = &result {
             self.counters.downloaded_bytes += bytes.len() as u64;
+            let duration = self.cache(token.to_bits() & INDEX_BIT).age(now, id);
+            Arc::make_mut(self.download_times.get_or_insert_default()).record(duration);
         }
-        let id = Token::from_bits(token.to_bits() & !(READER_BIT | INDEX_BIT));
         self.cache(token.to_bits() & INDEX_BIT).on_result(now, id, result);
     }
 

@@ -1,11 +1,11 @@
 //! Copies, retention and sweeping, with failures and competing leaders.
 
 use api::RemoteErrorKind;
-use base::{Instant, LeaderEpoch, Offset, PartitionIndex, Random};
+use base::{Instant, LeaderEpoch, Offset, PartitionIndex, Random, Uuid};
 use bytes::Bytes;
 use telemetry::CopyDelay;
 
-use super::world::{KEY, Node, partition, settings};
+use super::world::{KEY, Node, epochs, partition, settings};
 use crate::{Host, PartitionId, SegmentState, Settings};
 
 fn delay(node: &Node) -> Option<CopyDelay> {
@@ -105,9 +105,9 @@ fn an_upload_that_ends_after_it_was_swept_is_deleted_again() {
         let mut new = old.follower();
         new.fake.leader_epoch = Some(LeaderEpoch(1));
         new.run(19);
-        assert_eq!(new.segments().len(), 2);
+        assert_eq!(new.segments()[0].state, SegmentState::CopyStarted);
         new.run(3);
-        assert_eq!(new.segments().len(), 1);
+        assert_eq!(new.segments()[0].state, SegmentState::DeleteStarted);
         old.fake.leader_epoch = known_epoch;
         old.release_uploads();
         old.fake.store_error = error;
@@ -115,6 +115,79 @@ fn an_upload_that_ends_after_it_was_swept_is_deleted_again() {
         old.fake.store_error = None;
         old.run(2);
         assert_eq!(old.objects(), [0]);
+    }
+}
+
+#[test]
+fn a_swept_upload_leaves_nothing_even_if_its_broker_crashes() {
+    for is_topic_deleted in [false, true] {
+        let mut old = Node::leader(10);
+        old.fake.held = Some(Vec::new());
+        old.run(1);
+        let mut new = old.follower();
+        new.fake.leader_epoch = (!is_topic_deleted).then_some(LeaderEpoch(1));
+        new.fake.cluster.borrow_mut().is_orphaned = is_topic_deleted;
+        (new.fake.sees_orphan, new.fake.leads_metadata) = (is_topic_deleted, true);
+        new.run(25);
+        let expected = new.objects();
+        old.release_uploads();
+        assert_eq!(new.objects().len(), expected.len() + 1);
+        new.run(21);
+        assert_eq!(new.objects(), expected);
+        assert!(new.manager.status(KEY, false).is_none_or(|it| it.sizes.delete_lag_segments == 0));
+        new.run_next_day();
+        assert_eq!(new.segments().len(), expected.len());
+    }
+}
+
+#[test]
+fn lost_metadata_is_reported_and_leaves_the_log_start_to_retention() {
+    let mut node = Node::leader(30);
+    node.run(1);
+    node.fake.local_start = 30;
+    node.fake.cluster.borrow_mut().batches.clear();
+    node.fake.cluster.borrow_mut().topic = Uuid([1; 16]);
+    node.run(100);
+    (node.fake.log_end, node.fake.policy.retention_ms) = (40, Some(50_000));
+    node.run(49);
+    let status = node.manager.status(KEY, false).unwrap();
+    assert_eq!((node.fake.log_start, node.objects()), (0, vec![0, 10, 20, 30]));
+    assert_eq!(
+        (status.delay, status.sizes.missing_offsets),
+        (Some(CopyDelay::MetadataMissing), 30)
+    );
+    assert!(status.error.unwrap().ends_with("offsets 0 to 29"));
+    node.run(4);
+    assert_eq!((node.fake.log_start, delay(&node)), (40, None));
+}
+
+#[test]
+fn a_new_leader_learns_of_deleted_segments_from_a_snapshot() {
+    let mut old = Node::leader(40);
+    old.fake.policy.retention_bytes = Some(200);
+    old.run(10);
+    old.fake.snapshot.clear();
+    old.run(20);
+    let mut new = old.follower();
+    (new.fake.leader_epoch, new.fake.local_start) = (Some(LeaderEpoch(1)), 40);
+    new.fake.snapshot = old.fake.snapshot.clone();
+    new.run(1);
+    assert_eq!((new.fake.log_start, new.fake.fetched_batches, delay(&new)), (20, 0, None));
+}
+
+#[test]
+fn a_replica_checks_epochs_that_differ_from_a_copy_before_it_relies_on_them() {
+    for (wrong, is_leader) in [(&[(0, 5)][..], false), (&[(1, 0)], true), (&[], false)] {
+        let mut leader = Node::leader(20);
+        leader.run(1);
+        let mut node = leader.follower();
+        (node.fake.wrong_epochs, node.fake.is_disk_slow) = (Some(epochs(wrong)), true);
+        node.fake.leader_epoch = is_leader.then_some(LeaderEpoch(1));
+        node.run(3);
+        assert_eq!((node.fake.highest, node.objects()), (None, vec![0, 10]), "{wrong:?}");
+        node.fake.is_disk_slow = false;
+        node.run(2);
+        assert_eq!((node.fake.highest, node.fake.uploads), (Some(Offset(19)), 0), "{wrong:?}");
     }
 }
 
@@ -186,6 +259,8 @@ fn two_leaders_with_faults_and_crashes_lose_nothing_and_leak_nothing() {
         (node.fake.faults, node.fake.leader_epoch) = (None, Some(LeaderEpoch(9999)));
         node.fake.policy.retention_ms = Some(1);
         node.run(30);
-        assert_eq!((node.objects(), node.segments()), (vec![], vec![]), "seed {seed}");
+        assert_eq!(node.objects(), [0; 0], "seed {seed}");
+        node.run_next_day();
+        assert_eq!(node.segments(), [], "seed {seed}");
     }
 }

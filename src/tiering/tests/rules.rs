@@ -45,6 +45,7 @@ fn replica(history: &[(LeaderEpoch, Offset)], log_start: i64, local_start: i64) 
         policy: Policy::default(),
         leader_epoch: Some(LeaderEpoch(4)),
         lineage: Lineage::new(history, Offset(60)),
+        is_first_epoch_certain: true,
         log_start: Offset(log_start),
         replicated_log_start: Offset(log_start),
         local_start: Offset(local_start),
@@ -95,14 +96,46 @@ fn retention_raises_the_log_start_by_whole_segments() {
         (SEGMENTS, Some(81), None, 10),
         (SEGMENTS, Some(80), None, 20),
         (SEGMENTS, Some(81), Some(35), 25),
-        (&SEGMENTS[2..], None, None, 20),
-        (&[], None, None, 45),
+        (&SEGMENTS[2..], None, None, 0),
+        (&SEGMENTS[2..], None, Some(35), 25),
+        (&[], None, None, 0),
     ] {
         let policy = Policy { retention_ms, retention_bytes, ..Policy::default() };
         let replica = Replica { policy, ..replica(&history, 0, 45) };
         let start = retention::log_start(&index(rows), &replica, (Some(Offset(44)), 15), 100);
         assert_eq!(start.0, expected, "{policy:?}");
     }
+}
+
+#[test]
+fn the_log_start_passes_only_segments_that_are_known_to_be_deleted() {
+    let history = epochs(HISTORY);
+    let replica = replica(&history, 0, 45);
+    for (rows, deleted, start, gaps) in [
+        (SEGMENTS, &[0, 1][..], 20, &[][..]),
+        (SEGMENTS, &[1], 0, &[(10, 20)]),
+        (&SEGMENTS[..1], &[0], 10, &[(10, 45)]),
+        // A copy that failed proves nothing.
+        (&SEGMENTS[5..], &[0, 1], 0, &[(0, 45)]),
+    ] {
+        let mut index = index(rows);
+        for id in deleted.iter().map(|number| Uuid([*number; 16])) {
+            for state in [DeleteStarted, DeleteFinished] {
+                index.apply(Change::Update { id, state, custom_metadata: None });
+            }
+        }
+        let log_start = retention::log_start(&index, &replica, (None, 15), 100);
+        let replica = Replica { log_start, ..replica };
+        let found =
+            Vec::from_iter(retention::gaps(&index, &replica).map(|it| (it.start.0, it.end.0)));
+        assert_eq!((log_start.0, &found[..]), (start, gaps), "{deleted:?}");
+    }
+}
+
+#[test]
+fn a_wrong_first_epoch_deletes_no_remote_records() {
+    let (index, history) = (index(&SEGMENTS[..2]), epochs(&[(2, 0)]));
+    assert_eq!(retention::deletable(&index, &replica(&history, 0, 20), 0).count(), 0);
 }
 
 #[test]

@@ -104,6 +104,10 @@ pub(super) struct Fake {
     pub(super) local_start: i64,
     pub(super) log_end: i64,
     pub(super) highest: Option<Offset>,
+    /// Its epochs, until they are checked.
+    pub(super) wrong_epochs: Option<Vec<(LeaderEpoch, Offset)>>,
+    /// Whether a check of the epochs never ends.
+    pub(super) is_disk_slow: bool,
     /// Its followers no longer fetch.
     pub(super) is_deposed: bool,
     pub(super) leads_metadata: bool,
@@ -163,6 +167,12 @@ impl Node {
         }
     }
 
+    /// Runs past the time for which unfinished copies linger.
+    pub(super) fn run_next_day(&mut self) {
+        self.fake.cluster.borrow_mut().now_ms += 24 * 3_600_000;
+        self.run(3);
+    }
+
     pub(super) fn release_uploads(&mut self) {
         for (task, segment, operation) in self.fake.held.take().unwrap() {
             self.fake.store(task, segment, operation);
@@ -198,7 +208,11 @@ impl Host for Fake {
         Some(Replica {
             policy: self.policy,
             leader_epoch: self.leader_epoch,
-            lineage: Lineage::new(&[(LeaderEpoch(0), Offset(0))], Offset(self.log_end)),
+            lineage: Lineage::new(
+                self.wrong_epochs.as_deref().unwrap_or(&[(LeaderEpoch(0), Offset(0))]),
+                Offset(self.log_end),
+            ),
+            is_first_epoch_certain: self.wrong_epochs.is_none(),
             log_start: Offset(self.log_start),
             replicated_log_start: Offset(if self.is_deposed { 0 } else { self.log_start }),
             local_start: Offset(self.local_start.max(self.log_start)),
@@ -239,6 +253,18 @@ impl Host for Fake {
             transaction_index: None,
         });
         Candidate::Ready { start_offset: Offset(start), upload }
+    }
+
+    fn has_checked_epochs(&self, _: Key, _: Offset) -> bool {
+        self.wrong_epochs.is_none()
+    }
+
+    fn check_epochs(&mut self, _: Key, _: Offset) {
+        self.wrong_epochs.take_if(|_| !self.is_disk_slow);
+    }
+
+    fn has_topic(&self, _: TopicId) -> bool {
+        !self.sees_orphan
     }
 
     fn metadata_topic(&self) -> Result<TopicId, String> {

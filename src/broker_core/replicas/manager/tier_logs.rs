@@ -97,6 +97,14 @@ impl TierLogs<'_> {
         logs.run(cx, token, |log, now, effects, _| log.next_segment(now, range, node, effects))
     }
 
+    /// See [`commitlog::Log::check_epochs`]. A change follows.
+    pub fn check_epochs(&mut self, cx: &mut Context<'_>, key: PartitionKey, offset: Offset) {
+        if let Some(token) = self.0.serving(key) {
+            let logs = self.0.storage.logs_mut();
+            logs.run(cx, token, |log, _, effects, _| log.check_epochs(offset, effects));
+        }
+    }
+
     /// Raises the log start offset, at most to the high watermark. Returns whether it has reached
     /// `start`. It is written in the background, so a crash can lower it again.
     pub fn raise_log_start(
