@@ -23,7 +23,7 @@ use remote_store::{Store, StoreSettings};
 
 use self::copy::SegmentCopy;
 use self::journal::Journal;
-use self::source::Source;
+use self::source::{READERS, Source};
 use self::target::Target;
 pub(super) use self::target::is_unfinished;
 use crate::error::fatal;
@@ -92,7 +92,7 @@ impl Restore {
             None => plan::unapplied(table),
             Some(id) => {
                 let copies = SegmentCopy::plan(&source, name, id);
-                self.copy(session, (from, &to), &copies)
+                self.copy(session, &target, (from, &to), &copies)
                     .and_then(|()| target.open(session, id, &source))
                     .map_err(|it| {
                         it.hint("run the command again to resume, or delete the topic")
@@ -126,24 +126,40 @@ impl Restore {
         }
     }
 
-    /// Copies finish in order, so a partition's last one proves that the others are recorded.
+    /// Copies finish in order, so a partition's last one proves that the others are recorded. The
+    /// first goes alone, to see whether its leader can read it.
     fn copy(
         &self,
         session: &mut Session,
+        target: &Target<'_>,
         (from, to): (&Store, &Store),
         copies: &[SegmentCopy<'_>],
     ) -> Result<()> {
         let journal = Journal::open(session)?;
-        let pending = journal.unfinished(session, copies)?;
+        let (recorded, mut pending) = journal.split(session, copies)?;
+        let probe = pending.first().copied();
+        // An earlier run may have used another store, or other keys.
+        let lost = workers::map(&recorded, READERS, &|it| Ok((!it.exists_in(to)?).then_some(*it)))?;
+        let first = usize::from(probe.is_some());
+        pending.splice(first..first, lost.into_iter().flatten());
         let total = size(pending.iter().map(|it| it.size).sum());
         let (mut progress, mut copied) = (Progress::new(true), 0);
-        for wave in pending.chunks(self.jobs.into()) {
+        let (first, rest) = pending.split_at(first);
+        for (number, wave) in first.chunks(1).chain(rest.chunks(self.jobs.into())).enumerate() {
             progress.update(format_args!("Copied {} of {total}", size(copied)));
             wave.iter().try_for_each(|copy| journal.start(session, copy))?;
             let results = workers::map(wave, wave.len(), &|copy| Ok(copy.run(from, to)))?;
-            for (copy, custom_metadata) in wave.iter().zip(results) {
-                journal.finish(session, copy, custom_metadata?)?;
+            for (copy, result) in wave.iter().zip(results) {
+                result.and_then(|()| journal.finish(session, copy))?;
                 copied += copy.size;
+            }
+            if let Some(SegmentCopy { segment, .. }) = probe.filter(|_| number == 0) {
+                let earlier =
+                    recorded.iter().filter(|it| it.segment.partition == segment.partition);
+                // No broker would delete it from another store.
+                target
+                    .await_readable(session, segment.partition.0, earlier.count() as u64 + 1)
+                    .inspect_err(|_| drop(to.delete(segment)))?;
             }
         }
         Ok(())

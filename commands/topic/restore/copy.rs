@@ -1,9 +1,12 @@
 //! The segments of the new topic.
 
-use api::{Part, RemoteErrorKind, RemoteIndex, RemoteSegment, SegmentDescription, SegmentUpload};
+use api::{
+    Part, RemoteError, RemoteErrorKind, RemoteIndex, RemoteSegment, SegmentDescription,
+    SegmentUpload,
+};
 use base::{NodeId, Offset, TopicId};
 use bytes::Bytes;
-use client::Result;
+use client::{Error, Result};
 use commitlog::AbortedTransaction;
 use records::{BatchBuilder, Compression, ControlKey, ControlType, NO_SEQUENCE, NewRecord};
 use remote_store::Store;
@@ -73,16 +76,22 @@ impl<'a> SegmentCopy<'a> {
         copies
     }
 
-    /// Returns the custom metadata, which readers do not need.
-    pub(super) fn run(&self, from: &Store, to: &Store) -> Result<Option<Bytes>> {
-        let failed = |error| fatal(format!("cannot upload {}: {error}", label(&self.segment)));
-        // An earlier run may have left a whole copy, whose manifest is written last, or a part.
-        match to.describe(&self.segment) {
-            Ok(_) => return Ok(None),
-            Err(error) if error.kind == RemoteErrorKind::Unavailable => return Err(failed(error)),
-            Err(_) => to.delete(&self.segment).map_err(failed)?,
+    /// Whether the store has the whole copy, whose manifest is written last, and its key.
+    pub(super) fn exists_in(&self, store: &Store) -> Result<bool> {
+        match store.describe(&self.segment) {
+            Err(error) if error.kind == RemoteErrorKind::Unavailable => Err(self.failed(&error)),
+            result => Ok(result.is_ok()),
         }
-        match &self.content {
+    }
+
+    pub(super) fn run(&self, from: &Store, to: &Store) -> Result<()> {
+        let failed = |error| self.failed(&error);
+        // An earlier run may have left all or a part of it.
+        if self.exists_in(to)? {
+            return Ok(());
+        }
+        to.delete(&self.segment).map_err(failed)?;
+        let result = match &self.content {
             Content::Markers(batches, aborted) => {
                 let upload = self.upload(Bytes::new(), Bytes::new(), aborted);
                 to.upload_from(&self.segment, &upload, self.size, &mut &batches[..]).map_err(failed)
@@ -95,7 +104,12 @@ impl<'a> SegmentCopy<'a> {
                     None => result.map_err(failed),
                 }
             }
-        }
+        };
+        result.map(drop)
+    }
+
+    fn failed(&self, error: &RemoteError) -> Error {
+        fatal(format!("cannot upload {}: {error}", label(&self.segment)))
     }
 
     /// The source's indexes, up to the end of the piece. Every batch keeps its position.

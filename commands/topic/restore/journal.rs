@@ -2,7 +2,6 @@
 
 use api::RemoteSegment;
 use base::{NodeId, Offset, SortedSet};
-use bytes::Bytes;
 use client::requests::{EARLIEST, LATEST};
 use client::{Client, Result};
 use records::{BatchBuilder, Compression, NewRecord};
@@ -12,6 +11,8 @@ use super::copy::SegmentCopy;
 use crate::error::{fatal, is_denied, single, unavailable};
 use crate::parse;
 use crate::session::{Backoff, Session};
+
+type Copies<'a, 'b> = Vec<&'a SegmentCopy<'b>>;
 
 pub(super) struct Journal {
     partitions: i32,
@@ -30,12 +31,12 @@ impl Journal {
         }
     }
 
-    /// The copies that no earlier run has finished. Fails if it has finished others.
-    pub(super) fn unfinished<'a, 'b>(
+    /// The copies that an earlier run has finished, and the rest. Fails if it has finished others.
+    pub(super) fn split<'a, 'b>(
         &self,
         session: &mut Session,
         copies: &'a [SegmentCopy<'b>],
-    ) -> Result<Vec<&'a SegmentCopy<'b>>> {
+    ) -> Result<(Copies<'a, 'b>, Copies<'a, 'b>)> {
         let mut finished = SortedSet::new();
         for index in SortedSet::from_iter(copies.iter().map(|it| self.partition_of(&it.segment))) {
             replay(session, index, &mut |record| {
@@ -47,9 +48,9 @@ impl Journal {
                 }
             })?;
         }
-        let pending = copies.iter().filter(|it| !finished.remove(&it.segment.id)).collect();
+        let parts = copies.iter().partition(|it| finished.remove(&it.segment.id));
         match finished.is_empty() {
-            true => Ok(pending),
+            true => Ok(parts),
             false => Err(fatal("the source or the options differ from those of the first run")),
         }
     }
@@ -62,14 +63,10 @@ impl Journal {
         self.append(session, &copy.segment, Change::Add(added))
     }
 
-    pub(super) fn finish(
-        &self,
-        session: &mut Session,
-        copy: &SegmentCopy<'_>,
-        custom_metadata: Option<Bytes>,
-    ) -> Result<()> {
+    /// Without custom metadata: it could name a wrong prefix, and a record cannot be corrected.
+    pub(super) fn finish(&self, session: &mut Session, copy: &SegmentCopy<'_>) -> Result<()> {
         let (id, state) = (copy.segment.id, SegmentState::CopyFinished);
-        self.append(session, &copy.segment, Change::Update { id, state, custom_metadata })
+        self.append(session, &copy.segment, Change::Update { id, state, custom_metadata: None })
     }
 
     /// A retry can repeat the record, which readers ignore.

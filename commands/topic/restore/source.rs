@@ -17,7 +17,7 @@ use crate::error::fatal;
 use crate::report::{counted, time};
 use crate::terminal;
 
-const READERS: usize = 16;
+pub(super) const READERS: usize = 16;
 const NAMED_TOPICS_MAX: usize = 20;
 
 /// The restorable records of a topic.

@@ -107,6 +107,40 @@ impl<'a> Target<'a> {
         }
     }
 
+    /// Waits until the leader has read from the last of the partition's first `segments`. It
+    /// reports that only if it is a Corelane node, and only to those who may describe the cluster.
+    pub(super) fn await_readable(
+        &self,
+        session: &mut Session,
+        index: i32,
+        segments: u64,
+    ) -> Result<()> {
+        let mut backoff = Backoff::new(session.timeout);
+        loop {
+            session.refresh(Some(&[self.name.into()]))?;
+            let results = session.on_leaders(&[(self.name.into(), index)], &|client, led| {
+                let tiers = inspect::tiers(client, &[(self.name.into(), index)])?;
+                Ok(vec![(led[0].clone(), single(tiers.into_values().collect())?)])
+            });
+            let Some(status) = single(results.into_values().collect())??.status else {
+                return Ok(());
+            };
+            match status.error {
+                _ if status.remote_segments < segments => {
+                    backoff.after(unavailable("the leader has not read the first copy"))?;
+                }
+                None => return Ok(()),
+                Some(error) => {
+                    return Err(fatal(format!(
+                        "the leader of {}-{index} cannot read the first copy: {error}; check that \
+                         --server-config has its store and keys",
+                        self.name
+                    )));
+                }
+            }
+        }
+    }
+
     /// Admits producers, once no election can bring back an empty log.
     pub(super) fn open(&self, session: &mut Session, id: TopicId, source: &Source) -> Result<()> {
         if self.find_unfinished(session)?.is_none_or(|(current, _)| current != id) {

@@ -105,6 +105,30 @@ fn a_damaged_object_stops_its_reader_until_it_is_repaired() {
 }
 
 #[test]
+fn lost_metadata_is_reported_and_the_records_can_be_restored() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let mut tiered = Tiered::start(&[]);
+    tiered.create_filled("t", &[&[1, 2, 3]]);
+    let node = tiered.cluster.node(1);
+    super::restore::run(node, "topic delete __remote_log_metadata --internal --yes").ok();
+    node.await_log("__remote_log_metadata has no segment for offsets 0 to 2999");
+    super::restore::run(node, "topic describe t").ok().says("metadata_missing");
+    let (offset, error) = read_until_error(node, "t");
+    assert!(offset == 0 && error.is_retriable(), "{error} at {offset}");
+
+    tiered.append("t", 0, 3_500..4_100);
+    tiered.await_tiered("t");
+    assert_eq!(list_offset(&tiered.client, "t", 0, requests::EARLIEST), 0);
+    super::restore::restore(tiered.cluster.node(1), "t --as u").ok();
+    tiered.assert_readable("u", 0, 0..4_000);
+
+    super::restore::run(tiered.cluster.node(1), "topic trim t --before-offset 3000 --yes").ok();
+    tiered.assert_readable("t", 0, 3_000..4_100);
+}
+
+#[test]
 fn wrong_credentials_are_reported_without_the_secret_and_lose_nothing() {
     if target() == Target::Kafka {
         return;

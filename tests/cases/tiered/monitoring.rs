@@ -4,7 +4,7 @@ use blackbox::{Target, await_that, target};
 use harness::Link;
 use serde_json::{Value, json};
 
-use super::fixture::Tiered;
+use super::fixture::{TOPIC_CONFIGS, Tiered};
 use super::restore::run;
 use crate::monitoring::{self, add_admin_listener};
 
@@ -52,9 +52,34 @@ fn an_outage_and_a_stalled_move_show_their_causes() {
     for line in [
         format!("corelane_remote_copy_lag_bytes{{cause=\"store_unavailable\"}} {bytes}\n"),
         format!("_remotecopybytes_total{{topic=\"t\"}} {}\n", 3 * bytes),
+        "_remotelogreaderavgidlepercent 1\n".to_owned(),
+        "_retentionsizeinpercent{topic=\"t\",partition=\"0\"} 0\n".to_owned(),
     ] {
         await_that(&line, || {
             monitoring::get(leader, "/metrics").is_some_and(|it| it.1.contains(&line))
         });
     }
+}
+
+#[test]
+fn a_broker_without_tiered_storage_reports_a_topic_that_becomes_tiered() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let mut tiered = Tiered::start(&[]);
+    // A node that restarts is no longer the active controller, which would reject the topic.
+    let node = tiered.cluster.node(3);
+    let port = add_admin_listener(node);
+    node.stop();
+    node.edit_properties(|text| text.replace("system.enable=true", "system.enable=false"));
+    tiered.client.create_assigned_topic("plain", &[&[1, 2]], &[]);
+    tiered.cluster.node(3).launch();
+    monitoring::await_ready(port);
+
+    tiered.client.create_assigned_topic("t", &[&[1, 2, 3]], TOPIC_CONFIGS);
+    tiered.cluster.node(3).await_log("The topic t has remote.storage.enable=true");
+    await_that("the topic is counted", || {
+        let metrics = monitoring::get(port, "/metrics");
+        metrics.is_some_and(|it| it.1.contains("\ncorelane_remote_unserved_topics 1\n"))
+    });
 }

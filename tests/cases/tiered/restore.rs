@@ -42,6 +42,7 @@ fn a_destroyed_cluster_is_restored_from_its_bucket() {
     restore(node, &format!("{line} --dry-run --json")).ok().says(planned);
     restore(node, "t -p 1").fails().says("the bucket has 2 partitions");
     run(node, "topic describe t").fails().says("does not exist");
+    use_another_store(node, line);
     interrupt(&mut tiered, line, &source);
     restore(tiered.cluster.node(1), line).ok().says("restored");
     restore(tiered.cluster.node(1), line).fails().says("exists");
@@ -76,6 +77,19 @@ mod campaign {
     fn tiered_restore_between_kafka_clusters() {
         super::restore_transactions(blackbox::Target::Kafka);
     }
+}
+
+/// A restore into a store that the brokers do not use ends after one copy, and removes it.
+fn use_another_store(node: &Broker, line: &str) {
+    let other = Bucket::create(&std::env::temp_dir()).expect("a bucket");
+    let file = other.path().with_extension("properties");
+    fs::write(&file, format!("rsm.config.storage.root={}", other.path().display()))
+        .expect("a file");
+    let (file, source) = (file.display(), node.properties_file());
+    let stores = format!("--server-config {file} --source-config {}", source.display());
+    let failed = run(node, &format!("topic restore {line} {stores}")).fails();
+    failed.says("cannot read the first copy");
+    assert_eq!(other.objects(""), [""; 0].map(PathBuf::from));
 }
 
 /// Lets a restore fail at the last segment, and replaces a leader of the unfinished topic.
@@ -144,7 +158,7 @@ fn restore_transactions(writer: Target) {
     }
 }
 
-fn restore(node: &Broker, line: &str) -> Finished {
+pub(super) fn restore(node: &Broker, line: &str) -> Finished {
     run(node, &format!("topic restore {line} --server-config {}", node.properties_file().display()))
 }
 
