@@ -31,7 +31,7 @@ fn every_command_works_with_tls_sasl_and_acls() {
 
 #[test]
 fn a_cluster_grows_and_shrinks_despite_interruptions() {
-    scaling::grow_and_shrink(&mut scaling::start(target()));
+    scaling::grow_and_shrink(&mut scaling::start([target(); 4]));
 }
 
 mod campaign {
@@ -48,9 +48,18 @@ mod campaign {
     #[test]
     #[ignore = "a campaign"]
     fn commands_that_scale() {
-        let mut fixture = scaling::start(Target::Kafka);
+        let mut fixture = scaling::start([Target::Kafka; 4]);
         scaling::grow_and_shrink(&mut fixture);
         scaling::a_cancellation_from_elsewhere_stops_the_command(&fixture);
+    }
+
+    #[test]
+    #[ignore = "a campaign"]
+    fn commands_in_a_mixed_cluster() {
+        use Target::{Corelane, Kafka};
+        for programs in [[Kafka, Corelane, Kafka, Corelane], [Corelane, Kafka, Corelane, Kafka]] {
+            scaling::grow_and_shrink(&mut scaling::start(programs));
+        }
     }
 }
 

@@ -14,8 +14,8 @@ const RATE: &str = "leader.replication.throttled.rate";
 const REPLICAS: &str = "leader.replication.throttled.replicas";
 const RECORDS: usize = 6;
 
-/// Broker 4 has two log directories.
-pub(super) fn start(program: Target) -> Fixture {
+/// The programs of the four brokers. The controller runs the first. Broker 4 has two directories.
+pub(super) fn start(programs: [Target; 4]) -> Fixture {
     let settings = [
         ("auto.leader.rebalance.enable", "false"),
         ("broker.heartbeat.interval.ms", "200"),
@@ -27,9 +27,10 @@ pub(super) fn start(program: Target) -> Fixture {
     let [first, second] = ["data", "second"].map(|it| cluster.node(4).path(it));
     let directories = format!("log.dirs={},{}\n", first.display(), second.display());
     cluster.node(4).edit_properties(|it| format!("{it}{directories}"));
-    cluster.ids().into_iter().for_each(|id| cluster.node(id).set_program(program));
+    cluster.ids().into_iter().for_each(|id| cluster.node(id).set_program(programs[0]));
+    (1..).zip(programs).for_each(|(id, program)| cluster.node(id).set_program(program));
     cluster.start_all();
-    Fixture::of(cluster, program)
+    Fixture::of(cluster, programs[0])
 }
 
 pub(super) fn grow_and_shrink(it: &mut Fixture) {
@@ -127,8 +128,10 @@ fn directories(it: &mut Fixture) {
 }
 
 fn decommission(it: &mut Fixture) {
-    let partial = it.run(&format!("cluster decommission 4 --exclude a {YES}"), "");
-    partial.fails().says("cannot unregister: topic \"a\" is excluded");
+    for mode in [" --dry-run", ""] {
+        let partial = it.run(&format!("cluster decommission 4 --exclude a {YES}{mode}"), "");
+        partial.fails().says("cannot unregister: topic \"a\" is excluded");
+    }
     kill(start_slowly(it, &format!("cluster decommission 4 {YES}")));
     it.ok(&format!("cluster decommission 4 {YES}")).says("Broker 4 can be stopped");
     assert_eq!(it.rows("cluster status", "brokers", "{broker}"), ["1", "2", "3"]);
@@ -147,7 +150,7 @@ fn decommission(it: &mut Fixture) {
 
 fn moves_pause_during_an_outage(it: &mut Fixture) {
     it.client.create_assigned_topic("offline", &[&[3]], &[]);
-    it.client.create_assigned_topic("calm", &[&[1]], &[]);
+    it.client.create_assigned_topic("calm", &[&[1]], &[("min.insync.replicas", "2")]);
     it.cluster.node(3).stop();
     it.fails(&format!("cluster decommission 3 {YES}"), "cannot reassign offline-0");
     let mut shell = it.with_environment(Command::new("sh"));
@@ -156,7 +159,7 @@ fn moves_pause_during_an_outage(it: &mut Fixture) {
     command.wait_for("Further moves wait: offline-0 is below its minimum ISR");
     assert_eq!(replicas(it, "calm"), ["1"]);
     it.ok("topic delete offline --yes");
-    command.finish().ok().says("altered");
+    command.finish().ok().says("altered").says("refuse acks=all while they move");
     it.ok("topic delete calm --yes");
 }
 

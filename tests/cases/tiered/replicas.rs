@@ -76,3 +76,16 @@ fn an_empty_replica_starts_after_the_last_tiered_offset_only_if_configured() {
     assert_eq!(tiered.local_segments(3, "t", 0), [5_000]);
     tiered.assert_readable("t", 0, 0..5_500);
 }
+
+#[test]
+fn a_higher_replication_factor_copies_only_the_local_segments() {
+    let mut tiered = Tiered::start(&[]);
+    tiered.create_filled("t", &[&[1, 2]]);
+    let mut command = Command::new(corelane());
+    command.args("topic alter t --replication-factor 3 --max-disk-percent 100".split(' '));
+    command.arg("--bootstrap-server").arg(tiered.cluster.node(1).address());
+    Running::start(&mut command).finish().ok();
+    assert_eq!(tiered.local_segments(3, "t", 0), [3_000]);
+    tiered.client.reassign("t", 0, &[3]);
+    tiered.assert_readable("t", 0, 0..3_500);
+}
