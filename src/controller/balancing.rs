@@ -27,7 +27,7 @@ use protocol::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, ErrorCode};
 use crate::Params;
 use crate::placement::can_take_partitions;
 use cluster::Cluster;
-use planning::{Moves, Planning};
+use planning::{Moves, Planning, Trouble};
 use settings::Settings;
 use stability::Stability;
 use survey::{Findings, Survey};
@@ -90,6 +90,8 @@ pub struct Balancer {
     has_recovered: bool,
     /// The log directories that were above the limit at the last step.
     nearly_full: SortedSet<(NodeId, Uuid)>,
+    /// Whether a move between directories has failed to relieve one of them.
+    is_relocation_stuck: bool,
     step_at: Instant,
     plan_at: Instant,
     /// The round of reports that the next plan waits for.
@@ -109,6 +111,7 @@ impl Balancer {
             stability: Stability::new(now, image),
             has_recovered: false,
             nearly_full: SortedSet::new(),
+            is_relocation_stuck: false,
             step_at: now,
             plan_at: now,
             awaited_round: None,
@@ -216,6 +219,7 @@ impl Balancer {
             self.discard_plan();
         }
         self.nearly_full = nearly_full;
+        self.cancel_stuck_relocations();
         let lost = self.stability.lost(now, &self.settings);
         self.execution.cancel_where(|task, stall| is_futile(image, &lost, task, stall));
         let is_paused = findings.below_min_isr.is_some();
@@ -226,6 +230,20 @@ impl Balancer {
             self.after_step(now, image, hold, lost, is_paused);
         }
         records
+    }
+
+    /// A log that cannot open without space cannot change its directory, but it can be recreated
+    /// on another broker.
+    fn cancel_stuck_relocations(&mut self) {
+        let is_stuck = |task: &Task, stall: Option<&Stall>| {
+            let Some(Stall::NotCatchingUp(broker)) = stall else { return false };
+            task.from.contains(broker) && self.nearly_full.iter().any(|it| it.0 == *broker)
+        };
+        if self.execution.cancel_where(is_stuck) {
+            self.is_relocation_stuck = true;
+            self.discard_plan();
+        }
+        self.is_relocation_stuck &= !self.nearly_full.is_empty();
     }
 
     fn perform(
@@ -287,9 +305,12 @@ impl Balancer {
             match self.usage.missing(image, round) {
                 None => {
                     let running = self.execution.running().map(|it| it.partition.clone());
-                    let is_full = !self.nearly_full.is_empty();
-                    let planning =
-                        Planning::new(image.clone(), lost, is_full, is_paused, running.collect());
+                    let trouble = Trouble {
+                        has_full_disk: !self.nearly_full.is_empty(),
+                        is_paused,
+                        is_relocation_stuck: self.is_relocation_stuck,
+                    };
+                    let planning = Planning::new(image.clone(), lost, trouble, running.collect());
                     self.stage = Stage::Planning(Box::new(planning));
                 }
                 Some(broker) if now.since(self.plan_at) >= usage::REPORT_TIMEOUT => {

@@ -156,7 +156,12 @@ impl Running {
             awaited: &awaited,
             is_alive: &|broker| view.is_alive(broker),
             lacks_space: &|broker| {
-                task.space(view, broker).is_some_and(|it| it.usable_bytes <= backlog(broker))
+                // A new replica may be in another directory than planned, or the plan may be lost.
+                let log =
+                    view.log(&task.partition, broker).filter(|_| !task.from.contains(&broker));
+                let current = log.and_then(|it| view.spaces(broker, Some(&it.directory)).pop());
+                let mut spaces = current.into_iter().chain(task.space(view, broker));
+                spaces.any(|it| it.usable_bytes <= backlog(broker))
             },
             without_progress: now.since(self.best.1),
         });

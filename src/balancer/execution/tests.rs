@@ -72,8 +72,9 @@ impl ClusterView for Cluster {
         self.logs.get(&(name.partition.0, broker.0)).cloned()
     }
 
-    fn spaces(&self, broker: NodeId, _: Option<&str>) -> Vec<Space> {
-        let usable = if self.full.contains(&broker) { Some(0) } else { self.usable_bytes };
+    fn spaces(&self, broker: NodeId, directory: Option<&str>) -> Vec<Space> {
+        let is_full = self.full.contains(&broker) || directory == Some("/full");
+        let usable = if is_full { Some(0) } else { self.usable_bytes };
         Vec::from_iter(usable.map(|usable_bytes| Space { total_bytes: 10_000, usable_bytes }))
     }
 
@@ -256,11 +257,12 @@ fn a_move_waits_for_space_that_running_moves_do_not_need() {
 #[test]
 fn a_stalled_move_has_a_reason() {
     type Change = fn(&mut Cluster);
-    let cases: [(Change, _); 5] = [
+    let cases: [(Change, _); 6] = [
         (|it| it.seconds += 118, None),
         (|it| it.seconds += 119, Some(Stall::NotCatchingUp(NodeId(3)))),
         (|it| it.down = ids(&[3]), Some(Stall::BrokerDown(NodeId(3)))),
         (|it| it.usable_bytes = Some(700), Some(Stall::DiskFull(NodeId(3)))),
+        (|it| _ = it.logs.insert((0, 3), log("/full", 200)), Some(Stall::DiskFull(NodeId(3)))),
         (|it| it.partitions[0].leader = NodeId::NONE, Some(Stall::NoLeader)),
     ];
     for (change, expected) in cases {

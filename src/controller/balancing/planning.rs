@@ -33,6 +33,16 @@ enum Attempt {
     Bytes,
 }
 
+/// What shapes [`Attempt::Urgent`], besides the lost brokers.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Trouble {
+    pub(super) has_full_disk: bool,
+    /// A partition is below its minimum ISR.
+    pub(super) is_paused: bool,
+    /// A log has failed to leave a full disk for another one of its broker.
+    pub(super) is_relocation_stuck: bool,
+}
+
 #[derive(Debug)]
 enum Stage {
     Start,
@@ -46,8 +56,7 @@ pub(super) struct Planning {
     lost: Vec<NodeId>,
     /// The partitions of stalled moves.
     running: SortedSet<TopicPartition>,
-    /// Whether a partition is below its minimum ISR.
-    is_paused: bool,
+    trouble: Trouble,
     attempt: Attempt,
     stage: Stage,
     directories: DirectoryIds,
@@ -80,14 +89,13 @@ impl Planning {
     pub(super) fn new(
         image: Image,
         lost: Vec<NodeId>,
-        has_full_disk: bool,
-        is_paused: bool,
+        trouble: Trouble,
         running: SortedSet<TopicPartition>,
     ) -> Self {
-        let is_urgent = has_full_disk || !lost.is_empty();
+        let is_urgent = trouble.has_full_disk || !lost.is_empty();
         let attempt = if is_urgent { Attempt::Urgent } else { Attempt::Counts };
         let (stage, directories) = (Stage::Start, DirectoryIds::new());
-        Self { image, lost, running, is_paused, attempt, stage, directories, obstacle: None }
+        Self { image, lost, running, trouble, attempt, stage, directories, obstacle: None }
     }
 
     /// Does one slice. It ends with moves, or without any and perhaps with an obstacle.
@@ -141,12 +149,12 @@ impl Planning {
         let is_urgent = self.attempt == Attempt::Urgent;
         Goals {
             drain: self.lost.clone(),
-            drain_cordoned: !is_urgent || self.is_paused,
+            drain_cordoned: !is_urgent || self.trouble.is_paused,
             balance: !is_urgent,
             balance_bytes: self.attempt == Attempt::Bytes,
             relieve_above_percent: Some(settings.disk_percent_max),
             is_best_effort: true,
-            move_directories: true,
+            move_directories: !(is_urgent && self.trouble.is_relocation_stuck),
             disk_percent_max: settings.disk_percent_max - HYSTERESIS_PERCENT,
             ..Goals::default()
         }

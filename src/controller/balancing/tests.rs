@@ -172,6 +172,9 @@ impl World {
         let id = directory(broker_id);
         let disk =
             DirectoryUsage { id, total_bytes, usable_bytes: total_bytes.saturating_sub(used) };
+        let empty = |id: &Uuid| DirectoryUsage { id: *id, total_bytes, usable_bytes: total_bytes };
+        let directories = broker.directories.iter().skip(1).map(empty);
+        let directories = Vec::from_iter([disk].into_iter().chain(directories));
         let mut request =
             BrokerHeartbeatRequest { broker_id, broker_epoch: broker.epoch, ..Default::default() };
         loop {
@@ -186,7 +189,7 @@ impl World {
             let logs: Vec<_> = rest.iter().take(LOGS_PER_PAGE).copied().collect();
             let is_last = logs.len() == rest.len();
             request.unknown_tags.0.clear();
-            Page { round, start, is_last, directories: vec![disk], logs }
+            Page { round, start, is_last, directories: directories.clone(), logs }
                 .write(&mut request.unknown_tags);
         }
     }
@@ -227,6 +230,21 @@ fn empty_logs_leave_a_disk_that_stays_full() {
     world.other_bytes.insert(1, 100 * GIB);
     world.run(A_WHILE);
     assert_eq!(world.replicas(), [0, 8, 8, 8]);
+}
+
+#[test]
+fn a_log_that_cannot_leave_a_full_directory_leaves_its_broker() {
+    // These brokers ignore moves between directories, like one that cannot open the log.
+    let mut world = World::new(12, 4);
+    world.change_broker(1, |it| it.directories.push(directory(11)));
+    world.other_bytes.insert(1, 100 * GIB);
+    world.run(120);
+    assert_eq!((world.replicas(), world.state().as_str()), ([6; 4], "moving"));
+    let is_emptied = (0..A_WHILE).any(|_| {
+        world.run(1);
+        world.replicas()[0] == 0
+    });
+    assert!(is_emptied, "{}", world.state());
 }
 
 #[test]
