@@ -4,7 +4,7 @@ use base::{Duration, Offset, ProducerEpoch, ProducerId};
 use bytes::Bytes;
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{ErrorCode, InitProducerIdRequest, ProduceRequest, Records};
-use records::{BatchBuilder, Compression, NewRecord, RecordHeader};
+use records::{BatchBuilder, BatchHeader, Compression, NewRecord, RecordHeader};
 
 use super::Context;
 use super::ledger::{Ledger, Work};
@@ -296,10 +296,15 @@ impl Producer {
         for (at, &result) in results.iter().enumerate() {
             let later = results[at..].iter().find_map(|it| it.ok()).filter(|_| is_librdkafka);
             let queue = &mut cx.ledger.work[self.index];
-            let Work::Batch { id, .. } = queue[errors.len()] else { unreachable!("not a batch") };
+            let Work::Batch { id, batch, sequence, .. } = queue[errors.len()] else {
+                unreachable!("not a batch")
+            };
             match later.map_or(result, Ok) {
                 Ok(offset) => {
                     queue.remove(errors.len());
+                    if self.repeats_another(cx.ledger, (id, batch, sequence), offset) {
+                        continue;
+                    }
                     self.on_delivered(cx, id, offset)
                         .map_err(|violation| Violation(format!("{violation}; got {results:?}")))?;
                 }
@@ -307,6 +312,27 @@ impl Producer {
             }
         }
         Ok(self.choose_error(cx, &errors).map_or(Ok(()), Err))
+    }
+
+    /// A coordinator that has lost its state assigns an epoch again. Idempotence then takes a batch
+    /// for the retry of an earlier one with the same sequences, and acknowledges it at that offset.
+    fn repeats_another(
+        &self,
+        ledger: &Ledger,
+        (id, batch, sequence): (BatchId, Batch, Option<i32>),
+        offset: i64,
+    ) -> bool {
+        let Identity { id: producer, epoch } = self.session.identity;
+        let is_same = |header: &BatchHeader| {
+            (header.producer_id, header.producer_epoch)
+                == (ProducerId(producer), ProducerEpoch(epoch))
+                && (header.base_offset, Some(header.base_sequence)) == (Offset(offset), sequence)
+                && header.last_offset_delta + 1 == i32::from(batch.records)
+        };
+        let mut entries = ledger.topics[self.topic].models.values().flat_map(|it| &it.entries);
+        ledger.has_lost_coordinator_state
+            && self.is_transactional()
+            && entries.any(|it| it.batch.id != Some(id) && is_same(&it.batch.header))
     }
 
     fn choose_error(
