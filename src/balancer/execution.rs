@@ -220,13 +220,10 @@ impl Execution {
     }
 
     /// Reverts some running moves, except while a partition needs its new replicas in the ISR.
-    /// Returns whether any was selected.
+    /// Returns whether any was not cancelled before.
     pub fn cancel_where(&mut self, is_cancelled: impl Fn(&Task, Option<&Stall>) -> bool) -> bool {
         let selected = self.running.iter_mut().filter(|it| is_cancelled(it.task(), it.stall()));
-        let mut selected = selected.peekable();
-        let is_any = selected.peek().is_some();
-        selected.for_each(Running::cancel);
-        is_any
+        selected.fold(false, |is_any, it| it.cancel() || is_any)
     }
 
     /// Gives up a task whose reassignment or directory the cluster has rejected.

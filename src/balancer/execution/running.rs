@@ -79,8 +79,9 @@ impl Running {
         self.remaining_bytes
     }
 
-    pub(super) fn cancel(&mut self) {
-        self.is_cancelled = true;
+    /// Returns whether that is a change.
+    pub(super) fn cancel(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_cancelled, true)
     }
 
     pub(super) fn advance(
@@ -156,9 +157,9 @@ impl Running {
             awaited: &awaited,
             is_alive: &|broker| view.is_alive(broker),
             lacks_space: &|broker| {
-                // A new replica may be in another directory than planned, or the plan may be lost.
-                let log =
-                    view.log(&task.partition, broker).filter(|_| !task.from.contains(&broker));
+                // A new replica may grow in another directory than planned, if there is a plan.
+                let is_growing = lagging.contains(&broker) && !task.from.contains(&broker);
+                let log = view.log(&task.partition, broker).filter(|_| is_growing);
                 let current = log.and_then(|it| view.spaces(broker, Some(&it.directory)).pop());
                 let mut spaces = current.into_iter().chain(task.space(view, broker));
                 spaces.any(|it| it.usable_bytes <= backlog(broker))

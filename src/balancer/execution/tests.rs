@@ -278,6 +278,26 @@ fn a_stalled_move_has_a_reason() {
 }
 
 #[test]
+fn a_replica_that_has_caught_up_may_leave_a_full_directory() {
+    let directories = vec![(NodeId(3), "/b".into())];
+    let (mut cluster, mut execution) = setup([Task { directories, ..task(0, &[1, 3]) }]);
+    cluster.step(&mut execution);
+    cluster.logs.insert((0, 3), log("/full", 1_000));
+    cluster.partitions[0].isr.push(NodeId(3));
+    cluster.step(&mut execution);
+    assert_eq!(execution.progress().running, [(name(0), None)]);
+}
+
+#[test]
+fn a_cancellation_is_reported_once() {
+    let (mut cluster, mut execution) = setup([0, 1].map(|index| task(index, &[1, 3])));
+    cluster.step(&mut execution);
+    assert_eq!([(); 2].map(|()| execution.cancel_where(|_, _| true)), [true, false]);
+    cluster.step(&mut execution);
+    assert_eq!(cluster.moving(), [0_usize; 0]);
+}
+
+#[test]
 fn a_partition_that_someone_else_changed_is_left_alone() {
     let (mut cluster, mut execution) = setup([0, 1, 2, 9].map(|index| task(index, &[1, 3])));
     cluster.perform(Action::Reassign(name(0), ids(&[1, 4])));
