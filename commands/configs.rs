@@ -16,7 +16,7 @@ use crate::terminal;
 /// By `ConfigSource` id.
 const SOURCES: [&str; 9] =
     ["unknown", "topic", "broker", "cluster", "static", "default", "logger", "metrics", "group"];
-/// Broker configs that are described only while they are set.
+/// Kafka's broker configs that are described only while they are set.
 const UNLISTED: [&str; 3] = [
     "leader.replication.throttled.rate",
     "follower.replication.throttled.rate",
@@ -54,7 +54,7 @@ impl Changes {
     /// Brokers store any key, so a misspelt one would go unnoticed.
     pub(crate) fn reject_unknown_keys(&self, known: &Configs) -> Result<()> {
         let is_known = |key: &str| {
-            known.contains_key(key) || key.starts_with("listener.name.") || UNLISTED.contains(&key)
+            known.contains_key(key) || key.starts_with("listener.name.") || is_unlisted(key)
         };
         let Some((key, _)) = self.set.iter().find(|it| !is_known(&it.0)) else { return Ok(()) };
         let hint = match is_known(&format!("log.{key}")) {
@@ -113,6 +113,11 @@ impl Changes {
         }
         Ok(table)
     }
+}
+
+/// Whether brokers know this config, but describe it only while it is set.
+pub(crate) fn is_unlisted(key: &str) -> bool {
+    UNLISTED.contains(&key) || config::key::CORELANE.get(key).is_some()
 }
 
 pub(crate) fn describe(session: &mut Session, resource: ConfigResource<'_>) -> Result<Configs> {

@@ -64,7 +64,10 @@ impl Config {
             _ => (self.broker, configs::describe(session, resource)?),
         };
         if let Some(key) = self.keys.iter().find(|key| !configs.contains_key(key.as_str())) {
-            return Err(fatal(format!("config {key:?} does not exist")));
+            let is_unset = self.group.is_none() && configs::is_unlisted(key);
+            let state =
+                if is_unset { "is not set, so its default applies" } else { "does not exist" };
+            return Err(fatal(format!("config {key:?} {state}")));
         }
         configs.retain(|name, _| self.keys.is_empty() || self.keys.iter().any(|it| **name == **it));
         let mut report = Report::from(configs::table(&configs, self.all || !self.keys.is_empty()));

@@ -34,6 +34,9 @@ pub(super) fn status_and_configs(it: &Fixture) {
     it.ok("cluster config --set plugin.size=5 --force");
     it.ok("cluster config --delete plugin.size").says("altered");
     it.ok("cluster config --delete message.max.bytes --broker 2").says("Nothing to change");
+    it.fails("cluster config corelane.balancer.max.moves", "its default applies");
+    it.ok("cluster config --set corelane.balancer.max.moves=5 --dry-run");
+    it.fails("cluster config --set corelane.balancer.enabled=true", "have no config");
     it.fails("cluster config no.such.key", "does not exist");
     it.fails("cluster config --broker 9", "broker 9 does not exist");
 }
