@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
 use base::{Duration, Instant, SortedMap};
-use uring::{DiskQueue, QueueKind, SYNCS_MAX};
+use uring::{DiskQueue, QueueKind, SYNCS_MAX, voluntary_switches};
 
 use crate::context::MachineId;
 
@@ -109,19 +109,31 @@ impl<T> DiskQueues<T> {
         now < self.health[self.index_of(disk)].slow_until
     }
 
-    pub(crate) fn mark_slow(&mut self, disk: Option<usize>, now: Instant) {
+    fn mark_slow(&mut self, disk: Option<usize>, now: Instant) {
         let index = self.index_of(disk);
         self.health[index].slow_until = now + SLOW_FOR;
     }
 
-    /// An inline write took long, but may only have been preempted.
-    pub(crate) fn suspect(&mut self, disk: Option<usize>, now: Instant) {
-        let index = self.index_of(disk);
-        self.health[index].suspect_until = now + SUSPECT_FOR;
+    /// Precedes an inline write. Returns the thread's waits so far, if the disk is under suspicion.
+    #[inline]
+    pub(crate) fn watch_write(&self, disk: Option<usize>, now: Instant) -> Option<u64> {
+        (now < self.health[self.index_of(disk)].suspect_until).then(voluntary_switches)
     }
 
-    pub(crate) fn is_suspected(&self, disk: Option<usize>, now: Instant) -> bool {
-        now < self.health[self.index_of(disk)].suspect_until
+    /// Marks the disk, unless the write may only have been preempted and was not seen to wait.
+    /// `switches` is the result of [`Self::watch_write`].
+    pub(crate) fn on_long_write(
+        &mut self,
+        disk: Option<usize>,
+        now: Instant,
+        may_be_preempted: bool,
+        switches: Option<u64>,
+    ) {
+        if !may_be_preempted || switches.is_some_and(|before| before != voluntary_switches()) {
+            return self.mark_slow(disk, now);
+        }
+        let index = self.index_of(disk);
+        self.health[index].suspect_until = now + SUSPECT_FOR;
     }
 
     /// Marks each disk with a queue that has completed nothing for `limit`. Returns the longest
@@ -226,14 +238,20 @@ mod tests {
     }
 
     #[test]
-    fn a_suspicion_marks_no_disk_and_ends() {
-        let mut queues = DiskQueues::<()>::new(vec!["/a".into()]);
-        queues.suspect(Some(0), NOW);
-        for (ms, disk, expected) in [(499, Some(0), true), (500, Some(0), false), (0, None, false)]
-        {
+    fn on_a_contended_cpu_only_a_second_long_write_that_waits_marks_a_disk() {
+        // The time of the second write, whether it waits, and whether it may have been preempted.
+        let is_marked = |ms, waits: bool, may_be_preempted| {
+            let (mut queues, disk) = (DiskQueues::<()>::new(vec!["/a".into()]), Some(0));
             let now = NOW + Duration::from_millis(ms);
-            assert_eq!(queues.is_suspected(disk, now), expected, "at {ms} ms");
-            assert!(!queues.is_slow(disk, now));
-        }
+            queues.on_long_write(disk, NOW, true, queues.watch_write(disk, NOW));
+            assert!(!queues.is_slow(disk, NOW) && queues.watch_write(None, NOW).is_none());
+            let switches = queues.watch_write(disk, now).map(|it| it.wrapping_sub(waits.into()));
+            queues.on_long_write(disk, now, may_be_preempted, switches);
+            queues.is_slow(disk, now)
+        };
+        assert!(is_marked(499, true, true));
+        assert!(!is_marked(499, false, true));
+        assert!(!is_marked(500, true, true));
+        assert!(is_marked(500, false, false));
     }
 }

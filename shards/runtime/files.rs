@@ -14,8 +14,7 @@ use std::sync::atomic::Ordering;
 use api::{Event, FileEffect, FileOutcome, FileRef, IoResult, Token, WeakFileRef};
 use base::{CompactSort, Duration, Instant, Map, Slab};
 use bytes::{Bytes, BytesMut};
-use uring::{Completion, DiskQueue, OpenCount, OpenFile, Operation, QueueKind, Ring};
-use uring::{io_error, voluntary_switches};
+use uring::{Completion, DiskQueue, OpenCount, OpenFile, Operation, QueueKind, Ring, io_error};
 
 use self::jobs::{Job, JobResult, Open, Opened};
 use self::order::BusyFile;
@@ -248,17 +247,14 @@ impl Files {
             let write = Box::new(move || open.write(&parts, position));
             return self.modify((owner, token), (file, disk), WRITE, write, ctx);
         }
-        let switches = self.workers.queues.is_suspected(disk, ctx.now).then(voluntary_switches);
+        let switches = self.workers.queues.watch_write(disk, ctx.now);
         let started = self.clock.mono();
         let result = open.write(&parts, position);
         let ended = self.clock.mono();
         let took = ended.since(started);
         if took.as_nanos() * SLOW_WRITE_DIVISOR >= self.slow_disk.as_nanos() {
-            let has_waited = switches.is_some_and(|before| before != voluntary_switches());
-            match self.is_contended && took < self.slow_disk && !has_waited {
-                true => self.workers.queues.suspect(disk, ended),
-                false => self.workers.queues.mark_slow(disk, ended),
-            }
+            let may_be_preempted = self.is_contended && took < self.slow_disk;
+            self.workers.queues.on_long_write(disk, ended, may_be_preempted, switches);
         }
         let result = result.map_err(|error| io_error(WRITE, file.path().display(), &error));
         ctx.done(owner, token, result.map(|bytes| self.counters.file_written_bytes.add(bytes)));

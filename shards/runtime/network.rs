@@ -806,8 +806,9 @@ impl Network {
                 files.open_to_send((owner, socket), file, ctx.ring, now);
                 connection.sending = SendState::AwaitingFile;
             }
-            Ok(SendStatus::Cold(_))
-                if !self.cold_reads.admit(now, (owner, socket), &mut connection.cold) =>
+            Ok(SendStatus::Cold(range))
+                if range.is_known_miss()
+                    && !self.cold_reads.admit(now, (owner, socket), &mut connection.cold) =>
             {
                 counters.cold_reads_postponed.add(1);
                 connection.sending = SendState::AwaitingFile;

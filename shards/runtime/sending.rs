@@ -88,6 +88,11 @@ impl ColdRange {
         Self { file: Arc::clone(file), position, length: wanted.min(READ_BYTES_MAX) }
     }
 
+    /// On a remote file system every range counts as cold, so it may be the end of a live log.
+    pub(crate) fn is_known_miss(&self) -> bool {
+        !self.file.is_remote()
+    }
+
     pub(crate) fn disk(&self) -> Option<usize> {
         self.file.disk()
     }
