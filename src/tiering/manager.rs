@@ -131,6 +131,7 @@ impl RemoteLogManager {
         }
         self.partitions.remove(&key);
         self.catalog.remove(key);
+        self.tasks.forget_ended(key, None);
     }
 
     /// A replica was deleted, or is offline.
@@ -138,6 +139,7 @@ impl RemoteLogManager {
         self.doomed.remove(&key);
         self.partitions.remove(&key);
         self.catalog.remove(key);
+        self.tasks.forget_ended(key, None);
     }
 
     /// A tiered partition of any broker was deleted, or its tiering was disabled.
@@ -275,6 +277,9 @@ impl RemoteLogManager {
         let topic = if self.counters.contains_key(&key.0) { key.0 } else { TopicId::ZERO };
         let counters = self.counters.entry(topic).or_default();
         let partition = self.partitions.get_mut(&key);
+        if partition.is_none() {
+            self.tasks.forget_ended(key, None);
+        }
         if !matches!(outcome, Outcome::Deleted { .. } | Outcome::Unconfirmed(_)) {
             counters.copy_requests += 1;
             self.copies.on_ended(key);
@@ -315,6 +320,8 @@ impl RemoteLogManager {
                     if let Some(partition) = partition {
                         partition.on_deleted(now, &self.settings, error.is_none());
                     }
+                } else if let Some(partition) = partition.filter(|_| error.is_some()) {
+                    partition.on_discard_failed(now);
                 }
                 if let Some(error) = error {
                     self.warn(now, key, "delete a segment from", &error);
@@ -348,6 +355,7 @@ impl RemoteLogManager {
         if !partition.apply_retention(host, (&self.settings, pause), index, &self.tasks) {
             return Some(0);
         }
+        self.tasks.forget_ended(key, Some(index));
         self.deletions.push(key);
         Some(index.segments().len() / SEGMENTS_PER_COST)
     }

@@ -158,7 +158,7 @@ impl Partition {
             return false;
         }
         leader.surveyed = Some((now.mono, inputs));
-        let segments = index.segments().filter(|it| !tasks.is_lingering(it, now.wall_ms));
+        let segments = index.segments().filter(|it| !tasks.is_lingering(self.key, it, now.wall_ms));
         leader.sizes = retention::sizes(segments, &replica);
         let local_bytes =
             host.local_bytes_from(self.key, highest.map_or(Offset(0), |it| it.plus(1)));
@@ -185,7 +185,7 @@ impl Partition {
         let Some((leader, replica)) = leader.zip(host.replica(self.key)) else { return false };
         let age = settings.task_interval.saturating_mul(INTERVALS_UNTIL_ABANDONED);
         let age_ms = age.as_millis().try_into().unwrap_or(i64::MAX);
-        let is_lingering = |it: &&Segment| tasks.is_lingering(it, now.wall_ms);
+        let is_lingering = |it: &&Segment| tasks.is_lingering(self.key, it, now.wall_ms);
         let deletable = retention::deletable(index, &replica, now.wall_ms.saturating_sub(age_ms));
         let repeats = now.mono >= leader.repeat_at;
         if repeats {
@@ -206,6 +206,14 @@ impl Partition {
             Some(leader) if is_complete => (leader.surveyed, leader.delete_at) = (None, None),
             Some(leader) => leader.delete_at = Some(now + settings.task_interval),
             None => {}
+        }
+    }
+
+    /// A failed copy could not be deleted. With many partitions, such deletions can take every slot
+    /// from those of retention, which then cannot show the outage.
+    pub(crate) fn on_discard_failed(&mut self, now: Instant) {
+        if let Some(leader) = &mut self.leader {
+            leader.delete_at.get_or_insert(now);
         }
     }
 

@@ -131,6 +131,11 @@ impl Segment {
         self.state == SegmentState::CopyFinished
     }
 
+    /// Whether its copy is known to have finished, even if its deletion has begun since.
+    pub(crate) fn has_ever_finished(&self) -> bool {
+        self.is_finished() || self.was_finished
+    }
+
     /// Each epoch with its first offset in the segment, ascending.
     pub fn epochs(&self) -> impl DoubleEndedIterator<Item = (LeaderEpoch, Offset)> + '_ {
         let listed = self.details.as_ref().map_or(&[][..], |details| &details.epochs);

@@ -224,7 +224,7 @@ impl Pass {
                 index.segments().skip(deleted).take(SEGMENTS_PER_DELETION).collect();
             if segments.is_empty() {
                 let (partition, now_ms) = (index.partition(), host.now().wall_ms);
-                if !index.segments().all(|it| tasks.is_lingering(it, now_ms)) {
+                if !index.segments().all(|it| tasks.is_lingering(key, it, now_ms)) {
                     tracing::info!(%partition, segments = deleted, "deleted the remote log");
                 }
             } else if host.is_orphaned(index.partition()) {

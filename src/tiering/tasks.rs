@@ -13,7 +13,7 @@ use api::{
     RemoteError, RemoteErrorKind, RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment,
     SegmentUpload, UPLOAD_DURATION_MAX,
 };
-use base::{Duration, Instant, LeaderEpoch, Slab, Token, Uuid};
+use base::{Duration, Instant, LeaderEpoch, Map, Set, Slab, Token, Uuid};
 use telemetry::CopyDelay;
 
 use crate::host::{Host, Settings};
@@ -88,8 +88,8 @@ pub(crate) struct Tasks {
     copies: usize,
     /// Failed copies that could not be deleted. Retention misses one if it was swept while it ran.
     leftovers: VecDeque<RemoteSegment>,
-    /// This shard's last copies that have ended.
-    ended: VecDeque<Uuid>,
+    /// This shard's copies that have ended, while their replica's index has them as unfinished.
+    ended: Map<Key, Set<Uuid>>,
     outcomes: VecDeque<(Key, Outcome)>,
 }
 
@@ -132,7 +132,7 @@ impl Default for Tasks {
             tasks: Slab::new(TASKS_MAX),
             copies: 0,
             leftovers: VecDeque::new(),
-            ended: VecDeque::new(),
+            ended: Map::default(),
             outcomes: VecDeque::new(),
         }
     }
@@ -152,14 +152,26 @@ impl Tasks {
     }
 
     /// Whether the segment's deletion has begun, and has to be repeated later.
-    pub(crate) fn is_lingering(&self, segment: &Segment, now_ms: i64) -> bool {
-        segment.state == SegmentState::DeleteStarted && self.may_be_uploading(segment, now_ms)
+    pub(crate) fn is_lingering(&self, key: Key, segment: &Segment, now_ms: i64) -> bool {
+        segment.state == SegmentState::DeleteStarted && self.may_be_uploading(key, segment, now_ms)
     }
 
-    fn may_be_uploading(&self, segment: &Segment, now_ms: i64) -> bool {
-        !(segment.is_finished() || segment.was_finished)
+    fn may_be_uploading(&self, key: Key, segment: &Segment, now_ms: i64) -> bool {
+        !segment.has_ever_finished()
             && now_ms.saturating_sub(segment.started_ms) < LINGER_MS
-            && !self.ended.contains(&segment.id)
+            && !self.ended.get(&key).is_some_and(|ended| ended.contains(&segment.id))
+    }
+
+    /// Forgets the ended copies that cannot linger. `index` has the records of all ended tasks, and
+    /// is `None` if the shard no longer has the replica.
+    pub(crate) fn forget_ended(&mut self, key: Key, index: Option<&SegmentIndex>) {
+        let Some(ended) = self.ended.get_mut(&key) else { return };
+        ended.retain(|id| {
+            index.and_then(|it| it.get(*id)).is_some_and(|it| !it.has_ever_finished())
+        });
+        if ended.is_empty() {
+            self.ended.remove(&key);
+        }
     }
 
     pub(crate) fn next_outcome(&mut self) -> Option<(Key, Outcome)> {
@@ -192,7 +204,8 @@ impl Tasks {
     ) {
         // Retries during an outage of the store must not grow the metadata topic.
         let is_announced = segments.iter().all(|it| it.state == SegmentState::DeleteStarted);
-        let lingering = segments.iter().filter(|it| self.may_be_uploading(it, host.now().wall_ms));
+        let (key, now_ms) = (index.partition().key(), host.now().wall_ms);
+        let lingering = segments.iter().filter(|it| self.may_be_uploading(key, it, now_ms));
         let lingering = lingering.map(|it| it.id).collect();
         let segments = segments.iter().map(|it| index.address(it)).collect();
         let deletion = Deletion { lingering, ..Deletion::new(origin, segments) };
@@ -267,8 +280,7 @@ impl Tasks {
         match task {
             Task::Copy(CopyTask { segment, stage, .. }) => {
                 self.copies -= 1;
-                self.ended.push_front(segment.id);
-                self.ended.truncate(LEFTOVERS_MAX);
+                self.ended.entry(key).or_default().insert(segment.id);
                 match stage {
                     CopyStage::Announcing(_) => {}
                     CopyStage::Uploading => self.discard(host, segment),

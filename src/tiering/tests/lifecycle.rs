@@ -39,6 +39,27 @@ fn failed_copies_back_off_and_leave_nothing_behind() {
 }
 
 #[test]
+fn an_outage_stops_the_copies_of_any_number_of_partitions_until_it_ends() {
+    // Without a slot, retention never gets to try a deletion during the outage.
+    for deletions_max in [1, 0] {
+        let mut node = Node::leader(10);
+        let all = (0..100).map(|it| PartitionId { partition: PartitionIndex(it), ..partition() });
+        all.clone().for_each(|it| node.manager.on_changed(Instant::ZERO, it));
+        node.manager.reconfigure(Settings { deletions_max, ..settings() });
+        node.fake.store_error = Some(RemoteErrorKind::Unavailable);
+        node.run(90);
+        assert_eq!((node.fake.uploads, node.fake.cluster.borrow().batches.len()), (800, 1600));
+        node.manager.reconfigure(settings());
+        node.fake.store_error = None;
+        node.run(3);
+        assert_eq!(node.objects(), [0; 100]);
+        assert!(
+            all.into_iter().all(|it| node.manager.index(it.key()).unwrap().segments().len() == 1)
+        );
+    }
+}
+
+#[test]
 fn a_copy_whose_end_may_be_recorded_is_kept() {
     let mut node = Node::leader(20);
     node.fake.times_out = Some(SegmentState::CopyFinished);
