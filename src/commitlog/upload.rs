@@ -18,7 +18,7 @@ use crate::scan::Scanner;
 use crate::segments::Segments;
 use crate::step::{LogEffects, LogStep, Step};
 
-/// The index of a segment, and the epochs of its batches unless one is damaged.
+/// The index of a segment, and the epochs of its batches unless a header is damaged.
 pub(crate) type Checked = (usize, Option<Runs>);
 
 /// Prepares one segment at a time, with one read in flight.
@@ -73,10 +73,11 @@ impl UploadLoader {
         ready.map(|(_, snapshot)| snapshot)
     }
 
-    /// Reads all batches of the segment at `index`, unless another load has to end first.
+    /// Reads the batch headers of the segment at `index`, unless another load has to end first. A
+    /// wrong CRC must not prevent its copy, for which all later copies and retention wait.
     pub(crate) fn check(&mut self, segments: &Segments, index: usize, out: &mut LogEffects) {
         if self.is_idle() {
-            let scanner = Scanner::checking(0, u64::from(segments[index].bytes));
+            let scanner = Scanner::headers(0, u64::from(segments[index].bytes));
             let stage = Stage::Check(Box::new((scanner, Runs::new())));
             self.read(segments, segments.end_of(index), index, stage, out);
         }
@@ -195,7 +196,7 @@ impl UploadLoader {
     }
 }
 
-/// Returns whether the batches are valid and lie below `end`.
+/// Returns whether the headers are valid and the batches lie below `end`.
 fn add_runs((scanner, runs): &mut (Scanner, Runs), bytes: &[u8], end: Offset) -> bool {
     let walked = scanner.feed(bytes, |_, header, _| {
         let (epoch, offsets) = (header.leader_epoch, header.base_offset..header.next_offset());

@@ -1,5 +1,7 @@
 //! What the [`RemoteLogManager`](crate::RemoteLogManager) needs from the shard that runs it.
 
+use std::ops::Range;
+
 use api::{RemoteOperation, RemoteSegment, SegmentUpload};
 use base::{Duration, LeaderEpoch, Now, Offset, PartitionIndex, Token, TopicId};
 use bytes::Bytes;
@@ -111,8 +113,8 @@ pub enum Candidate {
     None,
     /// Its files are being prepared.
     Loading,
-    /// No reader could use a copy of the segment at this offset.
-    Damaged(Offset),
+    /// No reader could use a copy of the segment with these offsets.
+    Damaged(Range<Offset>),
     /// It can be copied.
     Ready {
         /// Its base offset.

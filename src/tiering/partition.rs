@@ -1,5 +1,6 @@
 //! The progress of one tiered replica. Everything durable is in the metadata topic.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use api::RemoteSegment;
@@ -10,7 +11,7 @@ use crate::host::{Candidate, Host, Replica, Settings};
 use crate::index::SegmentIndex;
 use crate::record::METADATA_TOPIC;
 use crate::retention;
-use crate::segment::{Key, Segment, SegmentState};
+use crate::segment::{Key, PartitionId, Segment, SegmentState};
 use crate::tasks::{Failure, Origin, SEGMENTS_PER_DELETION, Tasks};
 
 /// The task intervals after which an unfinished copy counts as abandoned, and after which the
@@ -252,12 +253,12 @@ impl Partition {
             Candidate::None if replica.has_open_transaction => Some(CopyDelay::OpenTransaction),
             Candidate::None => Some(CopyDelay::Replication),
             Candidate::Loading | Candidate::Ready { .. } => None,
-            Candidate::Damaged(base) => {
-                let message = format!(
-                    "the local segment at offset {base} has a damaged batch or contradictory \
-                     leader epochs; make another replica the leader"
+            Candidate::Damaged(Range { start, end }) => {
+                let cause = format!(
+                    "the local segment at offset {start} has a damaged batch header or \
+                     contradictory leader epochs"
                 );
-                leader.failure = Some(Failure::new(CopyDelay::CopyFailed, &message));
+                leader.failure = Some(impossible_copy(index, &cause, end));
                 None
             }
         };
@@ -273,8 +274,9 @@ impl Partition {
         let segment = Segment::new(id, start_offset, &upload.description, bytes, has_no_aborts);
         if start_offset > from || !replica.lineage.contains(&segment) {
             // No reader would find the copy.
-            let message = format!("the log has no leader epoch for offset {from}");
-            leader.failure = Some(Failure::new(CopyDelay::CopyFailed, &message));
+            let cause = format!("the log has no leader epoch for offset {from}");
+            let next = if start_offset > from { start_offset } else { segment.end_offset.plus(1) };
+            leader.failure = Some(impossible_copy(index, &cause, next));
             return None;
         }
         tasks.copy(host, (index, leader.epoch), segment, upload);
@@ -307,4 +309,14 @@ impl Partition {
         };
         leader.failure = Some(failure);
     }
+}
+
+/// Only the operator can resolve this. The copies could continue at `next`.
+fn impossible_copy(index: &SegmentIndex, cause: &str, next: Offset) -> Failure {
+    let PartitionId { topic, partition, .. } = index.partition();
+    let message = format!(
+        "{cause}; make another replica the leader, or delete all records up to there with \
+         `corelane topic trim {topic} --partition {partition} --before-offset {next}`"
+    );
+    Failure::new(CopyDelay::CopyFailed, &message)
 }

@@ -3,6 +3,8 @@
 //! The records from the log start offset up to the local log start offset are only in remote
 //! storage. The log keeps their leader epochs, and the producer snapshot at its first segment.
 
+use std::ops::Range;
+
 use api::{FileRef, FileSlice, IoResult, Part, SegmentDescription, SegmentUpload};
 use base::{LeaderEpoch, NodeId, Now, Offset};
 use bytes::Bytes;
@@ -24,8 +26,8 @@ pub enum NextSegment {
     None,
     /// Ask again after [`LogEvent::SegmentPrepared`].
     Loading,
-    /// The segment at this offset is next, but no reader could use its copy.
-    Damaged(Offset),
+    /// The segment with these offsets is next, but its leader epochs cannot be established.
+    Damaged(Range<Offset>),
     /// This segment is next.
     Ready(Box<ClosedSegment>),
 }
@@ -176,7 +178,7 @@ impl Log {
             self.uploads.check(&self.segments, index, out);
             return NextSegment::Loading;
         } else if self.segments[index].epoch_check != EpochCheck::Passed {
-            return NextSegment::Damaged(self.segments[index].base);
+            return NextSegment::Damaged(self.segments[index].base..self.segments.end_of(index));
         }
         let Some(snapshot) = self.uploads.take(&self.segments, index, out) else {
             return NextSegment::Loading;
@@ -276,14 +278,14 @@ impl Log {
         }
     }
 
-    /// `runs` is `None` if a batch is damaged.
+    /// `runs` is `None` if a batch header is damaged.
     fn repair_epochs(&mut self, now: Now, index: usize, runs: Option<Runs>, out: &mut LogEffects) {
         let (base, end) = (self.segments[index].base, self.segments.end_of(index));
         let offsets = base.max(self.log_start_offset())..end;
         let Some(epochs) = runs.and_then(|runs| self.epochs.repaired(offsets, &runs)) else {
             tracing::error!(
                 partition = %self.partition(), %base,
-                "a segment has a damaged batch or contradictory leader epochs"
+                "a segment has a damaged batch header or contradictory leader epochs"
             );
             let latest = self.epochs.latest();
             self.segments.at_mut(index).epoch_check = EpochCheck::Failed { latest };

@@ -332,16 +332,35 @@ fn missing_or_wrong_epochs_are_repaired_before_a_copy() {
     }
 }
 
+/// A reopened log with a wrong bit in its first segment.
+fn damaged_at(position: usize) -> Bench {
+    let mut disk = filled(COPYING, END).close();
+    let path = Bench::path("00000000000000000000.log");
+    disk.files.get_mut(&path).expect("it exists")[position] ^= 1;
+    Bench::open(disk, config(COPYING), clean())
+}
+
 #[test]
-fn a_segment_that_was_damaged_on_the_disk_is_not_copied() {
-    // The epoch of its second batch, and a record.
-    for position in [78 + 15, 70] {
-        let mut disk = filled(COPYING, END).close();
-        let path = Bench::path("00000000000000000000.log");
-        disk.files.get_mut(&path).expect("it exists")[position] ^= 1;
-        let mut bench = Bench::open(disk, config(COPYING), clean());
+fn a_segment_with_a_damaged_record_is_copied() {
+    let mut bench = damaged_at(70);
+    let segment = next_segment(&mut bench, 0, END).expect("its headers are intact");
+    assert_eq!(segment.upload.description.leader_epochs, [(LeaderEpoch(0), Offset(0))]);
+    assert_eq!(bench.log.leader_epochs(), filled(COPYING, END).log.leader_epochs());
+}
+
+#[test]
+fn a_segment_with_a_damaged_header_stops_the_copies_until_it_is_trimmed() {
+    // The offset, the length and the epoch of its second batch.
+    for position in [78 + 6, 78 + 9, 78 + 15] {
+        let mut bench = damaged_at(position);
         assert!(next_segment(&mut bench, 0, END).is_none(), "{position}");
         assert_eq!(bench.log.leader_epochs(), filled(COPYING, END).log.leader_epochs());
+        let range = (Offset(0), Offset(END));
+        let next = bench.log.next_segment(bench.now, range, NodeId(1), &mut bench.out);
+        assert!(matches!(next, NextSegment::Damaged(it) if it == (Offset(0)..Offset(4))));
+        bench.log.delete_records(bench.now, Offset(4), &mut bench.out).expect("it is in range");
+        bench.run();
+        assert_eq!(next_segment(&mut bench, 0, END).map(|it| it.base), Some(Offset(4)));
     }
 }
 

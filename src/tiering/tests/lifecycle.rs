@@ -79,6 +79,18 @@ fn oversized_custom_metadata_stops_the_copies() {
 }
 
 #[test]
+fn an_impossible_copy_names_the_trim_after_which_copies_continue() {
+    let mut node = Node::leader(30);
+    node.fake.damaged = Some(10);
+    node.run(3);
+    let error = node.manager.status(KEY, true).unwrap().error.unwrap();
+    assert!(error.ends_with("`corelane topic trim t --partition 0 --before-offset 20`"), "{error}");
+    node.fake.log_start = 20;
+    node.run(3);
+    assert_eq!((node.objects(), delay(&node)), (vec![20], None));
+}
+
+#[test]
 fn copies_wait_for_the_quota_their_lag_and_a_slot() {
     let mut node = Node::leader(100);
     node.manager.reconfigure(Settings { copy_rate: Some(40.0), ..settings() });

@@ -108,6 +108,8 @@ pub(super) struct Fake {
     pub(super) wrong_epochs: Option<Vec<(LeaderEpoch, Offset)>>,
     /// Whether a check of the epochs never ends.
     pub(super) is_disk_slow: bool,
+    /// The base offset of a segment that cannot be copied.
+    pub(super) damaged: Option<i64>,
     /// Its followers no longer fetch.
     pub(super) is_deposed: bool,
     pub(super) leads_metadata: bool,
@@ -239,6 +241,9 @@ impl Host for Fake {
 
     fn closed_segment(&mut self, _: Key, offset: Offset) -> Candidate {
         let (start, empty) = (offset.0 / 10 * 10, || Part::Bytes(Bytes::new()));
+        if self.damaged == Some(start) {
+            return Candidate::Damaged(Offset(start)..Offset(start + 10));
+        }
         let description = description(start + 9, &[(0, start)]);
         let upload = Box::new(SegmentUpload {
             description: SegmentDescription {
