@@ -5,7 +5,8 @@
 //!
 //! A tiered log takes the offsets from the file's first epoch to its first segment for remote ones.
 //! So a log that is or may become tiered records its start offset here, before it deletes a segment
-//! that has no copy.
+//! that has no copy. If the disk is too full for that, a tiered log empties the file. Any other log
+//! keeps the old one, because Kafka would not restore its epochs.
 
 use std::ops::Deref;
 use std::path::Path;
@@ -38,15 +39,14 @@ pub(crate) struct EpochCache {
 
 /// A full disk cannot replace the file, but can empty it. Recovery then knows of no remote records,
 /// and restores the epochs from the batches.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 enum Fallback {
     #[default]
     Unneeded,
     /// The last write has failed.
     Available,
-    Emptying {
-        outstanding: u8,
-    },
+    Truncating(FileRef),
+    Syncing,
     Emptied,
 }
 
@@ -109,16 +109,20 @@ impl EpochCache {
         self.kept_from
     }
 
+    /// Whether the last write has failed, and no other has begun.
+    pub(crate) fn has_failed(&self) -> bool {
+        !matches!(self.fallback, Fallback::Unneeded)
+    }
+
     /// Empties the file if it cannot be replaced. Returns whether it is empty.
     pub(crate) fn fall_back(&mut self, directory: &Path, out: &mut LogEffects) -> bool {
-        if self.fallback == Fallback::Available {
+        if matches!(self.fallback, Fallback::Available) {
             let file = FileRef::new(directory.join(names::LEADER_EPOCH_CHECKPOINT));
             let token = LogStep(Step::Epochs);
             out.push(FileEffect::Truncate { token, file: file.clone(), length: 0 });
-            out.push(FileEffect::Sync { token, file });
-            self.fallback = Fallback::Emptying { outstanding: 2 };
+            self.fallback = Fallback::Truncating(file);
         }
-        self.fallback == Fallback::Emptied
+        matches!(self.fallback, Fallback::Emptied)
     }
 
     pub(crate) fn truncate_from_end(&mut self, end: Offset) {
@@ -136,7 +140,11 @@ impl EpochCache {
     }
 
     pub(crate) fn is_in_flight(&self) -> bool {
-        self.in_flight.is_some() || matches!(self.fallback, Fallback::Emptying { .. })
+        self.in_flight.is_some() || self.is_emptying()
+    }
+
+    fn is_emptying(&self) -> bool {
+        matches!(self.fallback, Fallback::Truncating(_) | Fallback::Syncing)
     }
 
     pub(crate) fn is_persisted(&self) -> bool {
@@ -157,18 +165,8 @@ impl EpochCache {
 
     /// Returns whether the write is complete. After an error, the cache is dirty again.
     pub(crate) fn on_done(&mut self, result: IoResult<()>, out: &mut LogEffects) -> IoResult<bool> {
-        if let Fallback::Emptying { outstanding } = self.fallback {
-            self.fallback = match outstanding {
-                1 => Fallback::Emptied,
-                _ => Fallback::Emptying { outstanding: outstanding - 1 },
-            };
-            // A file that cannot even be emptied does not exist, which has the same effect.
-            return match result.map_err(|it| (it.kind, it)) {
-                Ok(()) | Err((IoErrorKind::NoSpace | IoErrorKind::NotFound, _)) => {
-                    Ok(outstanding == 1)
-                }
-                Err((_, cause)) => Err(cause),
-            };
+        if self.is_emptying() {
+            return self.on_emptying(result, out);
         }
         let Some(file) = &mut self.in_flight else { return Ok(false) };
         let result = file.on_done(result, LogStep(Step::Epochs), out);
@@ -181,6 +179,20 @@ impl EpochCache {
             self.kept_from.take_if(|_| !self.is_dirty);
         }
         result
+    }
+
+    /// After an error, the next attempt follows the next failed write.
+    fn on_emptying(&mut self, result: IoResult<()>, out: &mut LogEffects) -> IoResult<bool> {
+        self.fallback = match (std::mem::take(&mut self.fallback), result) {
+            (Fallback::Truncating(file), Ok(())) => {
+                out.push(FileEffect::Sync { token: LogStep(Step::Epochs), file });
+                Fallback::Syncing
+            }
+            (_, Err(cause)) if cause.kind != IoErrorKind::NotFound => return Err(cause),
+            // A missing file has the same effect as an empty one.
+            _ => Fallback::Emptied,
+        };
+        Ok(!self.is_emptying())
     }
 
     /// Forgets the write in flight. [`Self::unpersisted_from`] still limits the last checkpoint.
@@ -200,6 +212,24 @@ impl Deref for EpochCache {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_file_is_empty_only_after_its_truncation_and_sync_have_succeeded() {
+        let full = || Err(crate::tests::harness::io_error(IoErrorKind::NoSpace));
+        for (results, is_empty) in
+            [(vec![full()], false), (vec![Ok(()), full()], false), (vec![Ok(()), Ok(())], true)]
+        {
+            let mut cache = EpochCache { fallback: Fallback::Available, ..EpochCache::default() };
+            let (directory, mut out) = (Path::new("t-0"), LogEffects::new());
+            for result in results {
+                assert!(!cache.fall_back(directory, &mut out));
+                assert_eq!(out.drain(..).count(), 1);
+                assert_eq!(cache.on_done(result.clone(), &mut out).is_ok(), result.is_ok());
+            }
+            assert_eq!(cache.fall_back(directory, &mut out), is_empty);
+            assert!(out.is_empty() && !cache.is_in_flight());
+        }
+    }
 
     #[test]
     fn a_batch_of_an_older_epoch_replaces_an_epoch_without_records() {

@@ -138,7 +138,11 @@ impl Log {
     pub(super) fn awaits_recorded_start(&mut self, out: &mut LogEffects) -> bool {
         let is_kept = self.epochs.kept_from().is_some_and(|from| from < self.segments.end_of(0));
         if is_kept && !self.segments.has_remote_part() {
-            return !self.epochs.fall_back(self.segments.directory(), out);
+            return match self.is_tiered() {
+                true => !self.epochs.fall_back(self.segments.directory(), out),
+                // Its epochs matter more than a gap that appears only if it becomes tiered.
+                false => !self.epochs.has_failed(),
+            };
         }
         self.is_tiered() && !self.epochs.is_persisted() && !self.needs_space
     }

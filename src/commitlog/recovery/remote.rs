@@ -29,12 +29,14 @@ impl Recovery {
     }
 
     /// The local log start, if a crash has brought it back below the first leader epoch, or a full
-    /// disk has emptied their file. Recovery must then restore the epochs from there.
+    /// disk has emptied their file. Recovery must then restore the epochs from there. The
+    /// log may have been tiered only when the file was emptied.
     pub(super) fn start_without_epoch(&self) -> Option<Offset> {
         let start = self.found.log_start_offset.max(self.waiting.front()?.base);
         let is_emptied = self.has_epochs && matches!(self.mode, Mode::Open(_));
-        let lacks_epoch = self.epochs.start().map_or(is_emptied, |first| first > start);
-        (self.may_be_tiered() && lacks_epoch).then_some(start)
+        let lacks_epoch =
+            self.epochs.start().map_or(is_emptied, |first| first > start && self.may_be_tiered());
+        lacks_epoch.then_some(start)
     }
 
     /// Limits the range below the first segment to that of the leader epochs. Their file can be

@@ -312,6 +312,33 @@ fn what_an_untiered_log_has_deleted_does_not_pass_for_remote_after_a_crash() {
 }
 
 #[test]
+fn an_untiered_log_frees_a_full_disk_and_keeps_its_epoch_file() {
+    let mut bench = Bench::create(LogConfig { may_become_tiered: true, ..config(Tiering::Off) });
+    fill(&mut bench, END);
+    let before = bench.content(EPOCHS).to_vec();
+    bench.log.set_needs_space(true);
+    bench.disk.failing = Some(("write", IoErrorKind::NoSpace));
+    bench.log.delete_records(bench.now, Offset(8), &mut bench.out).expect("it is in range");
+    bench.at_every_step(|_, disk| assert_eq!(disk.files[&Bench::path(EPOCHS)], before));
+    assert_eq!(bench.log.segment_count(), 3);
+
+    bench.disk.failing = None;
+    // The first timer unlinks the segments, and the second repeats the write.
+    bench.run_timer();
+    bench.run_timer();
+    assert_eq!(bench.content(EPOCHS), b"0\n3\n1 8\n2 10\n3 15\n");
+}
+
+#[test]
+fn emptied_epochs_are_restored_even_if_the_log_is_no_longer_tiered() {
+    let Bench { mut disk, log, .. } = filled(COPYING, END);
+    disk.files.insert(Bench::path(EPOCHS), Vec::new());
+    let found = Checkpoints { recovery_point: Offset(16), ..Checkpoints::default() };
+    let bench = Bench::open(disk, config(Tiering::Off), found);
+    assert_eq!(bench.log.leader_epochs(), log.leader_epochs());
+}
+
+#[test]
 fn missing_or_wrong_epochs_are_repaired_before_a_copy() {
     let mut intact = filled(COPYING, END);
     let mut uploads = |bench: &mut Bench, from| {
