@@ -156,10 +156,12 @@ impl Restore {
             if let Some(SegmentCopy { segment, .. }) = probe.filter(|_| number == 0) {
                 let earlier =
                     recorded.iter().filter(|it| it.segment.partition == segment.partition);
-                // No broker would delete it from another store.
-                target
-                    .await_readable(session, segment.partition.0, earlier.count() as u64 + 1)
-                    .inspect_err(|_| drop(to.delete(segment)))?;
+                let count = earlier.count() as u64 + 1;
+                if let Some(error) = target.await_read(session, segment.partition.0, count)? {
+                    // No broker would delete it from another store.
+                    drop(to.delete(segment));
+                    return Err(error);
+                }
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! The new topic, which accepts no records until all of its replicas continue after the copies.
 
 use base::{SortedMap, TopicId};
-use client::{ConfigResource, Result, requests};
+use client::{ConfigResource, Error, Result, requests};
 use protocol::fetch_response::PartitionData;
 use protocol::{ErrorCode, Records};
 use tiering::restore::MESSAGE_BYTES_MAX;
@@ -109,12 +109,13 @@ impl<'a> Target<'a> {
 
     /// Waits until the leader has read from the last of the partition's first `segments`. It
     /// reports that only if it is a Corelane node, and only to those who may describe the cluster.
-    pub(super) fn await_readable(
+    /// Returns the error of that read. Any other failure says nothing about the copy.
+    pub(super) fn await_read(
         &self,
         session: &mut Session,
         index: i32,
         segments: u64,
-    ) -> Result<()> {
+    ) -> Result<Option<Error>> {
         let mut backoff = Backoff::new(session.timeout);
         loop {
             session.refresh(Some(&[self.name.into()]))?;
@@ -123,19 +124,19 @@ impl<'a> Target<'a> {
                 Ok(vec![(led[0].clone(), single(tiers.into_values().collect())?)])
             });
             let Some(status) = single(results.into_values().collect())??.status else {
-                return Ok(());
+                return Ok(None);
             };
             match status.error {
                 _ if status.remote_segments < segments => {
                     backoff.after(unavailable("the leader has not read the first copy"))?;
                 }
-                None => return Ok(()),
+                None => return Ok(None),
                 Some(error) => {
-                    return Err(fatal(format!(
+                    return Ok(Some(fatal(format!(
                         "the leader of {}-{index} cannot read the first copy: {error}; check that \
                          --server-config has its store and keys",
                         self.name
-                    )));
+                    ))));
                 }
             }
         }
