@@ -14,6 +14,7 @@ use super::observer::Observation;
 use super::script::{BROKERS, Batch, Settings, TOPICS, Trigger, node_id, nodes};
 use super::tiering;
 use super::view::Offsets;
+use crate::cluster::actors::STATE_TOPIC;
 use crate::coverage::Event;
 use crate::history::Counts;
 use crate::violation::{Violation, ensure};
@@ -36,6 +37,8 @@ pub(super) struct Ledger {
     pub(super) newly_acknowledged: Vec<(usize, usize)>,
     /// Whether a partition of a coordinator had an unclean election.
     pub(super) has_lost_coordinator_state: bool,
+    /// Whether one of those was a partition of `__transaction_state`.
+    pub(super) has_lost_transaction_state: bool,
     pub(super) probe_response: Option<Bytes>,
     pub(super) counts: Counts,
     leaderships: BTreeMap<(TopicId, PartitionIndex), Leadership>,
@@ -241,7 +244,11 @@ impl Ledger {
                     Some(own) => self.on_partition((own, topic.id), &old, new, is_unclean),
                     // Its records are synced, so it must survive any power loss.
                     None if *topic.name == *tiering::METADATA_TOPIC => {}
-                    None => self.has_lost_coordinator_state |= is_unclean,
+                    None => {
+                        self.has_lost_coordinator_state |= is_unclean;
+                        self.has_lost_transaction_state |=
+                            is_unclean && *topic.name == *STATE_TOPIC;
+                    }
                 }
             }
         }

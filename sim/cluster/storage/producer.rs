@@ -330,7 +330,7 @@ impl Producer {
                 && header.last_offset_delta + 1 == i32::from(batch.records)
         };
         let mut entries = ledger.topics[self.topic].models.values().flat_map(|it| &it.entries);
-        ledger.has_lost_coordinator_state
+        ledger.has_lost_transaction_state
             && self.is_transactional()
             && entries.any(|it| it.batch.id != Some(id) && is_same(&it.batch.header))
     }
