@@ -95,7 +95,9 @@ impl Restore {
                 self.copy(session, &target, (from, &to), &copies)
                     .and_then(|()| target.open(session, id, &source))
                     .map_err(|it| {
-                        it.hint("run the command again to resume, or delete the topic")
+                        it.hint(&format!(
+                            "run the command again to resume, or delete topic {name:?}"
+                        ))
                     })?;
                 plan::all_applied(table, "restored")
             }

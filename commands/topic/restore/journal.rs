@@ -4,6 +4,7 @@ use api::RemoteSegment;
 use base::{NodeId, Offset, SortedSet};
 use client::requests::{EARLIEST, LATEST};
 use client::{Client, Result};
+use protocol::ErrorCode;
 use records::{BatchBuilder, Compression, NewRecord};
 use tiering::{Change, METADATA_TOPIC, PartitionId, Record, Segment, SegmentState};
 
@@ -26,6 +27,12 @@ impl Journal {
             match session.select(Some(METADATA_TOPIC), &[]) {
                 Ok(partitions) => return Ok(Self { partitions: partitions.len() as i32 }),
                 Err(error) if is_denied(&error) => return Err(error),
+                Err(_) if is_missing(session) => backoff.after(unavailable(format!(
+                    "the brokers have not created {METADATA_TOPIC}; that needs as many as \
+                     rlmm.config.remote.log.metadata.topic.replication.factor, by default 3, and \
+                     the cluster has {}",
+                    session.broker_ids().len()
+                )))?,
                 Err(error) => backoff.after(unavailable(error.to_string()))?,
             }
         }
@@ -85,6 +92,11 @@ impl Journal {
     fn partition_of(&self, segment: &RemoteSegment) -> i32 {
         tiering::metadata_partition(segment.topic_id, segment.partition, self.partitions).0
     }
+}
+
+fn is_missing(session: &Session) -> bool {
+    let topic = session.metadata.topics.get(METADATA_TOPIC);
+    topic.is_some_and(|it| it.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
 fn replay(session: &mut Session, index: i32, apply: &mut dyn FnMut(Record)) -> Result<()> {

@@ -29,6 +29,8 @@ type Append = crate::cluster::Append<{ Channel::RemoteMetadataWrites as usize }>
 
 /// The time between two attempts to create the topic.
 const CREATION_BACKOFF: Duration = Duration::from_secs(5);
+/// How long the brokers of a new cluster may take to start before their lack is logged.
+const SHORTAGE_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct MetadataTopic {
@@ -38,6 +40,22 @@ pub(super) struct MetadataTopic {
     files: MetadataFiles,
     completions: Vec<Completion>,
     create_at: Instant,
+    shortage: Shortage,
+}
+
+/// Too few brokers are running to create the topic.
+#[derive(Debug, Default)]
+struct Shortage {
+    since: Option<Instant>,
+    is_logged: bool,
+}
+
+impl Shortage {
+    /// Returns true once, when it has lasted.
+    fn take_warning(&mut self, now: Instant) -> bool {
+        let has_lasted = now >= *self.since.get_or_insert(now) + SHORTAGE_GRACE;
+        has_lasted && !std::mem::replace(&mut self.is_logged, true)
+    }
 }
 
 impl MetadataTopic {
@@ -49,6 +67,7 @@ impl MetadataTopic {
             files: MetadataFiles::new(config.partitions as usize + 1),
             completions: Vec::new(),
             create_at: Instant::ZERO,
+            shortage: Shortage::default(),
         }
     }
 
@@ -79,13 +98,18 @@ impl MetadataTopic {
 
     /// Whether an attempt to create the topic is due.
     pub(super) fn take_creation(&mut self, cx: &Context<'_>) -> bool {
-        let is_due = cx.setup.is_primary()
+        let is_wanted = cx.setup.is_primary()
             && cx.now.mono >= self.create_at
             && cx.topic_by_name(METADATA_TOPIC).is_none()
-            && has_current_image(cx)
-            && self.has_enough_brokers(cx);
+            && has_current_image(cx);
+        let is_due = is_wanted && self.has_enough_brokers(cx);
         if is_due {
             self.create_at = cx.now.mono + CREATION_BACKOFF;
+        } else if is_wanted
+            && self.shortage.take_warning(cx.now.mono)
+            && let Err(error) = self.id(cx)
+        {
+            tracing::warn!(error, "cannot create {METADATA_TOPIC}, which tiered storage needs");
         }
         is_due
     }
@@ -237,4 +261,16 @@ impl MetadataTopic {
 
 fn has_current_image(cx: &Context<'_>) -> bool {
     cx.view.is_some_and(|view| is_registered(view, cx.setup.node) && !view.is_obsolete)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lasting_lack_of_brokers_is_logged_once() {
+        let mut shortage = Shortage::default();
+        let times = [5, 14, 15, 16, 100].map(|it| Instant::ZERO + Duration::from_secs(it));
+        assert_eq!(times.map(|now| shortage.take_warning(now)), [false, false, true, false, false]);
+    }
 }
