@@ -105,6 +105,9 @@ impl Changes {
         send(true)?;
         let risky = changes.iter().filter(|(key, new)| can_lose_records(key, previous(key), *new));
         let risky = Vec::from_iter(risky.map(|(key, _)| *key)).join(" and ");
+        if let Some(warning) = metadata_warning(resource, &risky) {
+            terminal::note(&warning);
+        }
         let confirmation =
             Confirmation { dry_run: self.dry_run, yes: self.yes || risky.is_empty() };
         if confirmation.approves(&table, &format!("risk losing records by changing {risky}"))? {
@@ -216,6 +219,18 @@ fn may_be_secret(key: &str) -> bool {
     ["password", "secret", "jaas", "key", "token"].iter().any(|word| key.contains(word))
 }
 
+/// `risky` names the changed configs that can lose records.
+fn metadata_warning(resource: ConfigResource<'_>, risky: &str) -> Option<String> {
+    let is_metadata = matches!(resource, ConfigResource::Topic(tiering::METADATA_TOPIC));
+    (is_metadata && !risky.is_empty()).then(|| {
+        format!(
+            "Warning: topic {:?} locates all tiered data. Changing {risky} can delete its records, \
+             which makes remote segments unreadable.",
+            tiering::METADATA_TOPIC
+        )
+    })
+}
+
 /// For a topic config or its broker default. `None` is an inherited value, which may be anything.
 fn can_lose_records(key: &str, previous: Option<&str>, new: Option<&str>) -> bool {
     // A negative limit is unlimited.
@@ -232,5 +247,23 @@ fn can_lose_records(key: &str, previous: Option<&str>, new: Option<&str>) -> boo
             previous != Some("true") && new.is_none_or(|it| it.trim().eq_ignore_ascii_case("true"))
         }
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_risky_change_of_the_remote_log_metadata_warns_of_tiered_data() {
+        let warning = |topic, risky| metadata_warning(ConfigResource::Topic(topic), risky);
+        for (key, old, new) in
+            [("cleanup.policy", "delete", "compact"), ("retention.ms", "-1", "9")]
+        {
+            assert!(can_lose_records(key, Some(old), Some(new)));
+            assert!(warning(tiering::METADATA_TOPIC, key).is_some_and(|it| it.contains(key)));
+            assert_eq!(warning("orders", key), None);
+        }
+        assert_eq!(warning(tiering::METADATA_TOPIC, ""), None);
     }
 }

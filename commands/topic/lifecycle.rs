@@ -65,7 +65,7 @@ pub(crate) struct Delete {
     /// Skip topics that do not exist.
     #[arg(long)]
     if_exists: bool,
-    /// Allow internal topics, which hold the state of all groups and transactions.
+    /// Allow internal topics, which hold the state of groups, transactions and tiered storage.
     #[arg(long)]
     internal: bool,
     #[command(flatten)]
@@ -205,10 +205,14 @@ impl Delete {
         let mut table = Table::new("topics", "topic partitions");
         for name in &names {
             let topic = session.metadata.topic(name)?;
-            if (topic.is_internal || &**name == tiering::METADATA_TOPIC) && !self.internal {
-                return Err(fatal(format!(
-                    "topic {name:?} holds coordinator state; --internal deletes it anyway"
-                )));
+            let role = match &**name {
+                tiering::METADATA_TOPIC => {
+                    Some("locates all tiered data, which is unreadable without it")
+                }
+                _ => topic.is_internal.then_some("holds coordinator state"),
+            };
+            if let Some(role) = role.filter(|_| !self.internal) {
+                return Err(fatal(format!("topic {name:?} {role}; --internal deletes it anyway")));
             }
             table.push(row![&**name, topic.partitions.len()]);
         }
