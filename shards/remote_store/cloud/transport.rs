@@ -110,7 +110,7 @@ impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (mut head, body) = request.into_parts();
         let body: Bytes = body.collect().await?.to_bytes();
-        let host = head.uri.host().unwrap_or_default().to_owned();
+        let server = host_and_port(&head.uri);
         let silence = match head.method {
             _ if body.is_empty() => SILENCE,
             Method::POST => COMPLETION_SILENCE,
@@ -132,7 +132,12 @@ impl HttpService for Transport {
                 Error::Io(cause) => (HttpErrorKind::Request, cause.to_string()),
                 error => (HttpErrorKind::Interrupted, error.to_string()),
             };
-            HttpError::new_boxed(kind, format!("{host}: {cause}").into())
+            // This is how `rustls` rejects an answer that is no TLS record.
+            let hint = match cause.contains("InvalidContentType") {
+                true => "; if the server has no TLS, use http:// in its URL",
+                false => "",
+            };
+            HttpError::new_boxed(kind, format!("{server}: {cause}{hint}").into())
         })
     }
 }
@@ -183,6 +188,12 @@ fn socks_proxy(options: &Options) -> Result<Option<Proxy>, String> {
 /// The address in a URL that has no host name.
 pub(super) fn address(uri: &Uri) -> Option<IpAddr> {
     uri.host()?.trim_matches(['[', ']']).parse().ok()
+}
+
+/// Unlike the URL's authority, it never includes a password.
+fn host_and_port(uri: &Uri) -> String {
+    let default = if uri.scheme_str() == Some("https") { 443 } else { 80 };
+    format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(default))
 }
 
 fn is_loopback(uri: &Uri) -> bool {

@@ -55,9 +55,24 @@ fn errors_have_a_kind_and_the_code_but_not_the_body() {
 #[test]
 fn a_silent_server_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let store = s3(&url, &format!("{KEYS} storage.s3.api.call.timeout=50"));
-    fails(store.describe(&segment(1)), Unavailable, "127.0.0.1: no answer in time");
+    let address = listener.local_addr().unwrap();
+    let store = s3(&format!("http://{address}"), &format!("{KEYS} storage.s3.api.call.timeout=50"));
+    fails(store.describe(&segment(1)), Unavailable, &format!("{address}: no answer in time"));
+}
+
+#[test]
+fn https_to_a_server_without_tls_suggests_http() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut socket in listener.incoming().take(100).map(Result::unwrap) {
+            socket.write_all(b"HTTP/1.1 400 X\r\n\r\n").unwrap();
+            drop(std::io::copy(&mut socket, &mut std::io::sink()));
+        }
+    });
+    let store = s3(&format!("https://{address}"), KEYS);
+    let message = fails(store.describe(&segment(1)), Unavailable, "use http:// in its URL");
+    assert!(message.contains(&format!("{address}: ")), "{message}");
 }
 
 #[test]
