@@ -223,7 +223,7 @@ impl Execution {
     /// Returns whether any was not cancelled before.
     pub fn cancel_where(&mut self, is_cancelled: impl Fn(&Task, Option<&Stall>) -> bool) -> bool {
         let selected = self.running.iter_mut().filter(|it| is_cancelled(it.task(), it.stall()));
-        selected.fold(false, |is_any, it| it.cancel() || is_any)
+        selected.map(|it| usize::from(it.cancel())).sum::<usize>() > 0
     }
 
     /// Gives up a task whose reassignment or directory the cluster has rejected.
