@@ -82,6 +82,8 @@ fn a_controller_diagnoses_a_group_across_corelane_and_kafka_brokers() {
     assert_eq!(json!([finding["transaction"], finding["records"]]), json!([HOSTILE, 600]));
     let records = await_view(port, "records?id=payments", Value::is_object);
     assert_eq!(records["items"][0]["value"]["text"], HOSTILE);
+    // The brokers can know a topic before this node's last report does.
+    await_view(port, "configs?id=__consumer_offsets", Value::is_object);
     for (resource, status) in [
         ("records?id=__consumer_offsets", 403),
         ("records?id=payments&partition=2", 404),
