@@ -10,7 +10,7 @@ use harness::{Bucket, Link, Properties};
 
 use super::fixture::{
     EARLIEST_LOCAL, PROMPT, TOPIC_CONFIGS, await_one_segment, interleaved, list_offset,
-    plugin_settings, served_bucket,
+    local_segments, plugin_settings, served_bucket,
 };
 use crate::campaign::{log_progress, seed};
 
@@ -56,13 +56,34 @@ fn tiered_faults() {
     }
     let [numbers, others] = [NUMBERS_PER_SECOND, KILOBYTES_PER_SECOND].map(|it| it * PERF_SECONDS);
     for (topic, _) in faults {
-        for (id, partition) in (1..=3).flat_map(|id| (0..PARTITIONS).map(move |it| (id, it))) {
-            await_one_segment(cluster.node(id), topic, partition);
+        for partition in 0..PARTITIONS {
+            await_only_uncopied_segments(&mut cluster, &client, topic, partition);
         }
         interleaved(cluster.node(1), &format!("{topic} read"))
             .prints(&format!("0..{numbers} [1] times, {others} others"));
     }
     finish(cluster, &client, &bucket);
+}
+
+/// The leader keeps only its active segment. After a fault a follower can have other segment
+/// boundaries, so its closed segment may reach into that one, and must stay.
+fn await_only_uncopied_segments(
+    cluster: &mut MixedCluster,
+    client: &TestClient,
+    topic: &str,
+    partition: i32,
+) {
+    await_that(&format!("{topic}-{partition} is tiered on all replicas"), || {
+        let leader = client.partitions(topic)[partition as usize].leader;
+        let replicas = [1, 2, 3].map(|id| (id, local_segments(cluster.node(id), topic, partition)));
+        let of_leader = replicas.iter().find(|(id, _)| *id == leader).map(|(_, bases)| &bases[..]);
+        let Some(&[uncopied]) = of_leader else { return false };
+        replicas.iter().all(|(_, bases)| match bases[..] {
+            [first] => first > 0,
+            [first, second, ..] => first > 0 && second > uncopied,
+            [] => false,
+        })
+    });
 }
 
 /// One numbers its records and commits transactions. The other fills segments with letters.

@@ -195,7 +195,7 @@ pub(super) fn assert_consecutive(records: &[Record], first: i64) -> i64 {
     first + records.len() as i64
 }
 
-fn local_segments(node: &Broker, topic: &str, partition: i32) -> Vec<i64> {
+pub(super) fn local_segments(node: &Broker, topic: &str, partition: i32) -> Vec<i64> {
     let directory = node.data().join(format!("{topic}-{partition}"));
     segments(&directory).into_iter().map(base_offset).collect()
 }
