@@ -103,7 +103,7 @@ fn run_cluster(options: &DevOptions) -> Result<(), String> {
     tiered::create(options)?;
     print_data(options, formatted, &manifest.cluster_id);
     supervisor::run(&members, || {
-        let servers: Vec<String> = members.iter().map(|node| node.address.to_string()).collect();
+        let servers: Vec<String> = members.iter().map(|node| node.address().to_string()).collect();
         let servers = servers.join(",");
         output::print_line(&format!("Bootstrap servers: {servers}"));
         if !consoles.is_empty() {

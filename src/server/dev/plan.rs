@@ -1,11 +1,12 @@
 //! The ports, directories and settings of the nodes of a local cluster.
 
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use config::Pairs;
+use httpd::Reservation;
 
 /// The kernel releases the ports of a killed process a moment after it has exited.
 const BIND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,17 +28,21 @@ const RESERVED: [&str; 11] = [
     "process.roles",
 ];
 
-/// One node, which is both broker and controller.
+/// One node, which is both broker and controller. Its ports are reserved until it is dropped.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) id: u16,
-    /// Where clients connect.
-    pub(super) address: SocketAddr,
-    controller_address: SocketAddr,
+    client_port: Reservation,
+    controller_port: Reservation,
     directory: PathBuf,
 }
 
 impl Member {
+    /// Where clients connect.
+    pub(super) fn address(&self) -> SocketAddr {
+        self.client_port.address()
+    }
+
     pub(super) fn data(&self) -> PathBuf {
         self.directory.join("data")
     }
@@ -52,11 +57,11 @@ impl Member {
 
     /// The settings that make this node one of `all`.
     pub(super) fn settings(&self, all: &[Member]) -> Pairs {
-        let Member { id, address, controller_address, .. } = self;
-        let voters = all.iter().map(|voter| format!("{}@{}", voter.id, voter.controller_address));
+        let (address, controller_address) = (self.address(), self.controller_port.address());
+        let voters = all.iter().map(|it| format!("{}@{}", it.id, it.controller_port.address()));
         let replicas = all.len().min(REPLICATION_FACTOR_MAX);
         let settings = [
-            ("node.id", id.to_string()),
+            ("node.id", self.id.to_string()),
             ("listeners", format!("PLAINTEXT://{address},CONTROLLER://{controller_address}")),
             ("controller.quorum.voters", voters.collect::<Vec<_>>().join(",")),
             ("log.dirs", self.data().display().to_string()),
@@ -81,26 +86,24 @@ pub(super) fn members(root: &Path, count: u16, first_port: u16) -> Result<Vec<Me
     if first_port.checked_add(ports - 1).is_none() {
         return Err(format!("--port {first_port} is too high: {count} nodes need {ports} ports"));
     }
-    // All stay bound until the last is chosen, so that they differ.
-    let (mut listeners, mut addresses) = (Vec::new(), Vec::new());
-    for index in 0..ports {
+    let reserve = |index: u16| {
         let port = if first_port == 0 { 0 } else { first_port + index };
-        let (address, listener) = bind(port).map_err(|error| {
+        reserve(port).map_err(|error| {
             format!(
                 "cannot listen on 127.0.0.1:{port}: {error}. {count} nodes need {ports} \
                  consecutive ports: choose the first with --port, or any with --port 0"
             )
-        })?;
-        listeners.push(listener);
-        addresses.push(address);
-    }
-    let member = |(id, &[address, controller_address]): (u16, &[SocketAddr; 2])| Member {
-        id,
-        address,
-        controller_address,
-        directory: root.join(format!("node-{id}")),
+        })
     };
-    Ok((1..).zip(addresses.as_chunks().0).map(member).collect())
+    let member = |id: u16| {
+        Ok(Member {
+            id,
+            client_port: reserve(2 * id - 2)?,
+            controller_port: reserve(2 * id - 1)?,
+            directory: root.join(format!("node-{id}")),
+        })
+    };
+    (1..=count).map(member).collect()
 }
 
 /// Rejects `--set` for the keys that define the topology.
@@ -134,15 +137,14 @@ fn escaped(text: &str, special: &[u8]) -> String {
     text.encode_utf16().map::<String, _>(escape).collect()
 }
 
-fn bind(port: u16) -> std::io::Result<(SocketAddr, TcpListener)> {
+fn reserve(port: u16) -> std::io::Result<Reservation> {
     let deadline = Instant::now() + BIND_TIMEOUT;
     loop {
-        match TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
-            Ok(listener) => return Ok((listener.local_addr()?, listener)),
+        match Reservation::new(port) {
             Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() < deadline => {
                 std::thread::sleep(BIND_BACKOFF);
             }
-            Err(error) => return Err(error),
+            result => return result,
         }
     }
 }
@@ -164,6 +166,17 @@ mod tests {
             assert_eq!(settings["share.coordinator.state.topic.min.isr"], min_isr);
             assert_eq!(settings["min.insync.replicas"], min_isr);
             assert_eq!(settings["controller.quorum.voters"].split(',').count(), all.len());
+        }
+    }
+
+    #[test]
+    fn only_a_listener_can_take_the_ports_of_a_node() {
+        use rustix::net::{self, AddressFamily, SocketType};
+        let all = members(Path::new("/data"), 2, 0).expect("free ports");
+        for address in all.iter().flat_map(|it| [it.address(), it.controller_port.address()]) {
+            let other = net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
+            assert_eq!(net::bind(&other, &address), Err(rustix::io::Errno::ADDRINUSE));
+            std::net::TcpListener::bind(address).expect("the node can listen there");
         }
     }
 

@@ -48,7 +48,7 @@ impl<'a> Supervisor<'a> {
         }
         let deadline = Instant::now() + START_TIMEOUT;
         let is_ready = |member: &Member| {
-            broker_count(member.address).is_ok_and(|count| count >= members.len())
+            broker_count(member.address()).is_ok_and(|count| count >= members.len())
         };
         while let Some(late) = members.iter().find(|member| !is_ready(member)) {
             if self.wait_for_signal() {
@@ -83,7 +83,7 @@ impl<'a> Supervisor<'a> {
     }
 
     fn spawn(&mut self, member: &'a Member) -> io::Result<()> {
-        let (Member { id, address, .. }, path) = (member, member.log_file());
+        let (id, address, path) = (member.id, member.address(), member.log_file());
         let log = fs::File::options().create(true).append(true).open(&path)?;
         let mut command = Command::new(&self.program);
         command.arg("start").arg(member.config_file());
