@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use protocol::api_versions_response::SupportedFeatureKey;
 use protocol::{
-    ApiKey, ApiVersionsRequest, ApiVersionsResponse, EncodeError, ErrorCode, Message, Request,
-    RequestHeader, SOFTWARE_NAME, Str, encode_request, static_str,
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, EncodeError, Encoded, ErrorCode, Message,
+    Request, RequestHeader, SOFTWARE_NAME, Str, encode_request, static_str,
 };
 use sasl::{ClientLogin, LoginStep};
 
@@ -128,10 +128,19 @@ impl Client {
         version: i16,
         request: &R,
     ) -> Result<(InFlight<R>, Bytes)> {
+        self.encode_parts(version, request).map(|(sent, frame)| (sent, frame.into_bytes()))
+    }
+
+    /// Like [`Self::encode`], without copying large records into the frame.
+    pub fn encode_parts<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> Result<(InFlight<R>, Encoded)> {
         let correlation_id = self.next_correlation_id();
         let frame = encode_request(correlation_id, Some(self.client_id.clone()), version, request);
         let in_flight = InFlight { correlation_id, version, request: PhantomData };
-        Ok((in_flight, frame.map_err(encode_error)?.into_bytes()))
+        Ok((in_flight, frame.map_err(encode_error)?))
     }
 
     /// Sends a body that the caller has encoded, and returns the body of the response.

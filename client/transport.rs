@@ -1,6 +1,6 @@
 //! Client properties, and the plain or encrypted streams that they describe.
 
-use std::io::{self, Read, Write};
+use std::io::{self, IoSlice, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -176,6 +176,14 @@ impl Write for Stream {
         match self {
             Self::Plain(socket) => socket.write(bytes),
             Self::Tls(stream) => stream.conn.writer().write(bytes),
+        }
+    }
+
+    fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.flush()?;
+        match self {
+            Self::Plain(socket) => socket.write_vectored(parts),
+            Self::Tls(stream) => stream.conn.writer().write_vectored(parts),
         }
     }
 

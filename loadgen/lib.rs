@@ -15,6 +15,7 @@ mod chart;
 pub mod command;
 mod consumer;
 mod idempotence;
+mod input;
 mod latency;
 mod link;
 mod payload;

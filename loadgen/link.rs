@@ -1,18 +1,21 @@
 //! A non-blocking connection with pipelined requests.
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, IoSlice, Write};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
-use client::frame::{check_correlation, response_length};
+use bytes::{Buf, Bytes};
+use client::frame::check_correlation;
 use client::{Client, Error};
-use protocol::{Encoded, Request, encode_request, static_str};
+use protocol::{Encoded, Part, Request, encode_request, static_str};
 
+use crate::input::Input;
 use crate::producer::Batch;
 
 /// The default client id of benchmarks. Its length is part of every frame's size.
 pub(crate) const CLIENT_ID: &str = "bench";
+/// The kernel's limit, `IOV_MAX`.
+const PARTS_PER_WRITE: usize = 1_024;
 
 /// Encodes a request with the benchmarks' client id, for a load that has its own sockets.
 pub fn request_frame<R: Request>(
@@ -35,7 +38,7 @@ pub(crate) struct Pending {
 
 pub(crate) struct Link {
     client: Client,
-    input: BytesMut,
+    input: Input,
     output: VecDeque<Bytes>,
     pending: VecDeque<Pending>,
 }
@@ -43,7 +46,7 @@ pub(crate) struct Link {
 impl Link {
     /// `client` must have a non-blocking socket.
     pub(crate) fn new(client: Client) -> Self {
-        Self { client, input: BytesMut::new(), output: VecDeque::new(), pending: VecDeque::new() }
+        Self { client, input: Input::default(), output: VecDeque::new(), pending: VecDeque::new() }
     }
 
     pub(crate) fn in_flight(&self) -> usize {
@@ -61,9 +64,12 @@ impl Link {
         batches: Vec<Batch>,
     ) -> Result<(), String> {
         let version = self.client.version::<R>()?;
-        let (in_flight, frame) = self.client.encode(version, request)?;
+        let (in_flight, frame) = self.client.encode_parts(version, request)?;
         let correlation_id = in_flight.correlation_id();
-        self.output.push_back(frame);
+        self.output.extend(frame.parts.into_iter().map(|part| match part {
+            Part::Bytes(bytes) => bytes,
+            Part::Gap { .. } => unreachable!("a request has no file slices"),
+        }));
         self.pending.push_back(Pending { correlation_id, sent_at: now, version, batches });
         Ok(())
     }
@@ -77,28 +83,11 @@ impl Link {
     }
 
     /// The next response, or `None` once the socket is drained.
-    pub(crate) fn receive(
-        &mut self,
-        scratch: &mut [u8],
-    ) -> Result<Option<(Pending, Bytes)>, String> {
-        loop {
-            if let Some(prefix) = self.input.first_chunk() {
-                let end = 4 + response_length(*prefix)?;
-                if self.input.len() >= end {
-                    let frame = self.input.split_to(end).freeze().slice(4..);
-                    let oldest = self.pending.front().ok_or("a response without a request")?;
-                    check_correlation(&frame, oldest.correlation_id)?;
-                    return Ok(self.pending.pop_front().map(|pending| (pending, frame)));
-                }
-                self.input.reserve(end - self.input.len());
-            }
-            match self.client.stream().read(scratch) {
-                Ok(0) => return Err(Error::from(io::Error::from(ErrorKind::UnexpectedEof)).into()),
-                Ok(length) => self.input.extend_from_slice(&scratch[..length]),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
-                Err(error) => return Err(Error::from(error).into()),
-            }
-        }
+    pub(crate) fn receive(&mut self) -> Result<Option<(Pending, Bytes)>, String> {
+        let Some(frame) = self.input.next_frame(self.client.stream())? else { return Ok(None) };
+        let oldest = self.pending.front().ok_or("a response without a request")?;
+        check_correlation(&frame, oldest.correlation_id)?;
+        Ok(self.pending.pop_front().map(|pending| (pending, frame)))
     }
 
     /// Closes the connection. Returns the unacknowledged batches, newest first.
@@ -107,12 +96,13 @@ impl Link {
     }
 
     fn write(&mut self) -> io::Result<()> {
-        while let Some(frame) = self.output.front_mut() {
-            let written = self.client.stream().write(frame)?;
-            frame.advance(written);
-            if frame.is_empty() {
-                self.output.pop_front();
+        while !self.output.is_empty() {
+            let parts = self.output.iter().take(PARTS_PER_WRITE).map(|part| IoSlice::new(part));
+            let mut written = self.client.stream().write_vectored(&Vec::from_iter(parts))?;
+            while let Some(part) = self.output.pop_front_if(|part| part.len() <= written) {
+                written -= part.len();
             }
+            self.output.iter_mut().take(1).for_each(|part| part.advance(written));
         }
         self.client.stream().flush()
     }

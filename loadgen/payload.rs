@@ -18,7 +18,7 @@ pub(crate) struct Payload {
     codec: Codec,
     pool: Vec<u8>,
     position: usize,
-    value: Vec<u8>,
+    record_size: usize,
 }
 
 impl Payload {
@@ -30,13 +30,7 @@ impl Payload {
             let text = json_lines().flat_map(String::into_bytes);
             pool.iter_mut().zip(text).for_each(|(byte, text)| *byte = text);
         }
-        Self {
-            step_id: step_id.to_be_bytes(),
-            codec,
-            pool,
-            position: 0,
-            value: vec![0; record_size],
-        }
+        Self { step_id: step_id.to_be_bytes(), codec, pool, position: 0, record_size }
     }
 
     /// A batch with one record for each scheduled time.
@@ -46,16 +40,18 @@ impl Payload {
         if let Some(Sequence { producer: (id, epoch), base, .. }) = sequence {
             builder = builder.producer(id, epoch, base);
         }
-        let record = NewRecord { value: Some(&self.value), ..Default::default() };
+        let record =
+            NewRecord { value: Some(&self.pool[..self.record_size]), ..Default::default() };
         builder.reserve(scheduled.len() * builder.record_bytes(&record));
         for time in scheduled {
-            let (stamp, filler) = self.value.split_at_mut(STAMP_BYTES);
-            stamp[..8].copy_from_slice(&self.step_id);
-            stamp[8..].copy_from_slice(&(time.as_nanos() as u64).to_be_bytes());
-            filler.copy_from_slice(&self.pool[self.position..][..filler.len()]);
-            self.position = (self.position + filler.len()) % POOL_BYTES;
-            let value = Some(&self.value[..]);
-            builder.append(&NewRecord { timestamp, value, ..Default::default() });
+            // The stamp overwrites the pool only for the append, which saves a copy of the filler.
+            let value = &mut self.pool[self.position..][..self.record_size];
+            let original: [u8; STAMP_BYTES] = *value.first_chunk().expect("room for the stamp");
+            value[..8].copy_from_slice(&self.step_id);
+            value[8..STAMP_BYTES].copy_from_slice(&(time.as_nanos() as u64).to_be_bytes());
+            builder.append(&NewRecord { timestamp, value: Some(value), ..Default::default() });
+            value[..STAMP_BYTES].copy_from_slice(&original);
+            self.position = (self.position + self.record_size - STAMP_BYTES) % POOL_BYTES;
         }
         builder.build().bytes().clone()
     }

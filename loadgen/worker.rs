@@ -24,7 +24,6 @@ use crate::workload::{Rate, Workload};
 const TICK: Duration = Duration::from_millis(10);
 /// How long outstanding records may take after an interruption.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
-const RECEIVE_BYTES: usize = 128 << 10;
 
 /// What the workers of a step share.
 pub(crate) struct Shared<'a> {
@@ -120,13 +119,12 @@ impl<'a> Worker<'a> {
     ) -> Result<(Tally, Duration), String> {
         self.started = started;
         let shared = self.shared;
-        let mut scratch = vec![0; RECEIVE_BYTES];
         let mut end = shared.workload.end();
         let mut deadline = end + shared.timeout;
         let mut next_report = shared.workload.start() + shared.interval;
         let mut is_producing = true;
         loop {
-            self.serve_until(next_report.min(started.elapsed() + TICK), &mut scratch)?;
+            self.serve_until(next_report.min(started.elapsed() + TICK))?;
             let now = started.elapsed();
             self.maintain(now)?;
             while now >= next_report {
@@ -151,11 +149,11 @@ impl<'a> Worker<'a> {
     }
 
     /// A new connection is reported as writable, which starts its client.
-    fn serve_until(&mut self, until: Duration, scratch: &mut [u8]) -> Result<(), String> {
+    fn serve_until(&mut self, until: Duration) -> Result<(), String> {
         loop {
             let wakeup = self.timers.first().map_or(until, |(time, _)| until.min(*time));
             for key in self.pool.wait(wakeup.saturating_sub(self.started.elapsed()))? {
-                self.receive(key, scratch)?;
+                self.receive(key)?;
                 self.send(key.client)?;
             }
             let now = self.started.elapsed();
@@ -251,9 +249,9 @@ impl<'a> Worker<'a> {
         Ok(())
     }
 
-    fn receive(&mut self, key: Key, scratch: &mut [u8]) -> Result<(), String> {
+    fn receive(&mut self, key: Key) -> Result<(), String> {
         while let Some(link) = self.pool.link(key) {
-            match link.flush().and_then(|()| link.receive(scratch)) {
+            match link.flush().and_then(|()| link.receive()) {
                 Ok(Some((pending, frame))) if key.client < self.producers.len() => {
                     self.on_produce_response(key, pending, frame)?;
                 }
