@@ -1,17 +1,19 @@
 //! The object store of a cluster with tiered storage.
 //!
-//! It stands in for another machine: its bucket is in memory, and its server has the lowest
-//! priority.
+//! It stands in for another machine: its bucket is in memory, and its server runs only on
+//! idle cores.
 
 use std::path::Path;
+use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
-use harness::{Bucket, Properties, S3Server, kafka};
+use harness::{Bucket, Child, Properties, S3Server, kafka};
 
 use crate::cluster::MEMORY;
 use crate::servers::Target;
 
-const LOWEST_PRIORITY: i32 = 19;
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// By default the plugin reads a whole chunk again for every fetch.
 const PLUGIN_CACHE: &[(&str, &str)] = &[
@@ -39,9 +41,10 @@ pub(super) struct ObjectStore {
 impl ObjectStore {
     pub(super) fn start(backend: Backend) -> Result<Self, String> {
         let bucket = Bucket::create(Path::new(MEMORY))?;
-        // The server and its proxy inherit the priority of this one thread.
+        // The server and its proxy inherit the scheduling policy of this one thread.
         let serve = || {
-            rustix::process::nice(LOWEST_PRIORITY).map_err(|error| format!("nice: {error}"))?;
+            let thread = rustix::thread::gettid().as_raw_nonzero().to_string();
+            Child::run(Command::new("chrt").args(["--idle", "--pid", "0", &thread]), TIMEOUT)?;
             S3Server::start(&bucket)
         };
         let serve = || thread::scope(|it| it.spawn(serve).join().expect("it does not panic"));

@@ -13,7 +13,7 @@ use crate::encryption::DataKey;
 use crate::source;
 
 /// The most that is read between two calls of a [`Gate`].
-const READ_BYTES_MAX: usize = 1 << 20;
+const READ_BYTES_MAX: usize = 256 << 10;
 const ZSTD_LEVEL: i32 = 1;
 
 /// Called with the size of each read before it. It may wait, or end the copy with an error.

@@ -1,60 +1,152 @@
-//! Spreads a node's uploads over time, so that they do not saturate its disks and network.
+//! Spreads a node's copies over time, so that their bursts do not delay its clients.
 //!
-//! The rate doubles for as long as uploads continue. An occasional segment is copied gently, and a
-//! backlog is limited only by `upload.rate.limit.bytes.per.second`.
+//! The rate covers the bytes that copies read and those that they send. It doubles while any copy
+//! runs and halves twice as fast while none does. So it follows the demand, with copies running two
+//! thirds of the time, and does not limit a backlog or a slow store.
 
+use std::io::{self, Read};
+use std::sync::{Mutex, MutexGuard};
+use std::thread;
 use std::time::{Duration, Instant};
 
-const INITIAL_BYTES_PER_SECOND: f64 = (128 << 20) as f64;
-const DOUBLING_TIME: Duration = Duration::from_secs(5);
-/// After a pause of this length, the rate is the initial one again.
-const IDLE_TIME: Duration = Duration::from_secs(1);
+const BYTES_PER_SECOND_MIN: f64 = (16 << 20) as f64;
+const DOUBLINGS_MAX: f64 = 11.0;
+const DOUBLING_TIME: Duration = Duration::from_secs(4);
+const HALVING_TIME: Duration = Duration::from_secs(2);
 
-pub(crate) struct Pacer {
-    rate_max: f64,
-    busy_since: Instant,
-    /// When the bytes reserved so far have had their time.
-    free_at: Instant,
-}
+pub(crate) struct Pacer(Mutex<Schedule>);
+
+/// Counts as a running copy until it is dropped.
+pub(crate) struct PacedCopy<'a>(&'a Pacer);
+
+/// The body of a request.
+pub(crate) struct PacedBody<'a>(&'a Pacer, &'a [u8]);
 
 impl Pacer {
-    pub(crate) fn new(now: Instant, rate_max: Option<u64>) -> Self {
-        Self { rate_max: rate_max.unwrap_or(u64::MAX) as f64, busy_since: now, free_at: now }
+    /// `read_rate_max` is `upload.rate.limit.bytes.per.second`.
+    pub(crate) fn new(read_rate_max: Option<u64>) -> Self {
+        Self(Mutex::new(Schedule::new(Instant::now(), read_rate_max)))
+    }
+
+    pub(crate) fn begin_copy(&self) -> PacedCopy<'_> {
+        self.schedule().count_copies(Instant::now(), 1);
+        PacedCopy(self)
+    }
+
+    pub(crate) fn body<'a>(&'a self, bytes: &'a [u8]) -> PacedBody<'a> {
+        PacedBody(self, bytes)
+    }
+
+    fn schedule(&self) -> MutexGuard<'_, Schedule> {
+        self.0.lock().expect("not poisoned")
+    }
+}
+
+impl PacedCopy<'_> {
+    pub(crate) fn wait_to_read(&self, bytes: usize) {
+        let delay = self.0.schedule().reserve_read(Instant::now(), bytes);
+        thread::sleep(delay);
+    }
+}
+
+impl Drop for PacedCopy<'_> {
+    fn drop(&mut self) {
+        self.0.schedule().count_copies(Instant::now(), -1);
+    }
+}
+
+impl Read for PacedBody<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.1.read(buffer)?;
+        if length > 0 {
+            let delay = self.0.schedule().reserve(Instant::now(), length);
+            thread::sleep(delay);
+        }
+        Ok(length)
+    }
+}
+
+struct Schedule {
+    copies: i32,
+    /// Of the minimum rate.
+    doublings: f64,
+    updated_at: Instant,
+    /// When the bytes reserved so far have had their time.
+    free_at: Instant,
+    /// The configured limit on reads, and the same time for that.
+    read_limit: Option<(f64, Instant)>,
+}
+
+impl Schedule {
+    fn new(now: Instant, read_rate_max: Option<u64>) -> Self {
+        let read_limit = read_rate_max.map(|rate| (rate as f64, now));
+        Self { copies: 0, doublings: 0.0, updated_at: now, free_at: now, read_limit }
+    }
+
+    fn count_copies(&mut self, now: Instant, change: i32) {
+        self.adapt(now);
+        self.copies += change;
+    }
+
+    /// How long to wait before sending `bytes`.
+    fn reserve(&mut self, now: Instant, bytes: usize) -> Duration {
+        self.adapt(now);
+        take_slot(&mut self.free_at, now, bytes, BYTES_PER_SECOND_MIN * self.doublings.exp2())
     }
 
     /// How long to wait before reading `bytes`.
-    pub(crate) fn reserve(&mut self, now: Instant, bytes: usize) -> Duration {
-        if now >= self.free_at + IDLE_TIME {
-            self.busy_since = now;
-        }
-        let start = self.free_at.max(now);
-        let doublings = (start - self.busy_since).div_duration_f64(DOUBLING_TIME);
-        let rate = (INITIAL_BYTES_PER_SECOND * doublings.exp2()).min(self.rate_max);
-        self.free_at = start + Duration::from_secs_f64(bytes as f64 / rate);
-        start - now
+    fn reserve_read(&mut self, now: Instant, bytes: usize) -> Duration {
+        let limited = self.read_limit.as_mut().map(|(rate, at)| take_slot(at, now, bytes, *rate));
+        self.reserve(now, bytes).max(limited.unwrap_or_default())
     }
+
+    fn adapt(&mut self, now: Instant) {
+        let elapsed = now - std::mem::replace(&mut self.updated_at, now);
+        let change = match self.copies {
+            0 => -elapsed.div_duration_f64(HALVING_TIME),
+            _ => elapsed.div_duration_f64(DOUBLING_TIME),
+        };
+        self.doublings = (self.doublings + change).clamp(0.0, DOUBLINGS_MAX);
+    }
+}
+
+/// Returns the time until the slot starts.
+fn take_slot(free_at: &mut Instant, now: Instant, bytes: usize, rate: f64) -> Duration {
+    let start = now.max(*free_at);
+    *free_at = start + Duration::from_secs_f64(bytes as f64 / rate);
+    start - now
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The whole seconds that each of a series of 1 GiB segments takes.
-    fn seconds(rate_max: Option<u64>, pause: Duration) -> [u64; 4] {
-        let mut now = Instant::now();
-        let mut pacer = Pacer::new(now, rate_max);
-        std::array::from_fn(|_| {
-            now += pause;
+    /// The whole seconds that each of a series of 1 GiB segments takes, if one closes per `period`.
+    fn seconds<const N: usize>(read_rate_max: Option<u64>, period: u64) -> [u64; N] {
+        let first = Instant::now();
+        let (mut now, mut schedule) = (first, Schedule::new(first, read_rate_max));
+        std::array::from_fn(|index| {
+            now = now.max(first + Duration::from_secs(index as u64 * period));
             let start = now;
-            (0..1024).for_each(|_| now += pacer.reserve(now, 1 << 20));
+            schedule.count_copies(now, 1);
+            for _ in 0..1024 {
+                now += schedule.reserve_read(now, 1 << 20);
+                now += schedule.reserve(now, 1 << 20);
+            }
+            schedule.count_copies(now, -1);
             (now - start).as_secs_f64().round() as u64
         })
     }
 
     #[test]
-    fn the_rate_grows_with_a_backlog_up_to_the_limit() {
-        assert_eq!(seconds(None, 2 * IDLE_TIME), [5; 4]);
-        assert_eq!(seconds(None, Duration::ZERO), [5, 3, 2, 2]);
-        assert_eq!(seconds(Some(16 << 20), Duration::ZERO), [64; 4]);
+    fn the_rate_follows_the_demand() {
+        assert_eq!(seconds(None, 60), [18; 4], "an occasional segment");
+        assert_eq!(seconds(None, 0), [18, 4, 2, 2], "a backlog");
+        assert_eq!(seconds::<20>(None, 9)[16..], [6; 4], "two thirds of the time");
+    }
+
+    #[test]
+    fn the_configured_limit_counts_only_reads() {
+        assert_eq!(seconds(Some(8 << 20), 0), [128; 4]);
     }
 }

@@ -4,7 +4,6 @@ use std::fmt;
 use std::io::Read;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
-use std::time::Instant;
 
 use api::{
     RemoteError, RemoteErrorKind, RemoteIndex, RemoteOperation, RemoteOutcome, RemoteResult,
@@ -43,7 +42,7 @@ pub struct Store {
     keys: KeyRing,
     cache: Mutex<OpenedCache>,
     loads: Mutex<Map<RemoteSegment, Load>>,
-    pacer: Mutex<Pacer>,
+    pacer: Arc<Pacer>,
 }
 
 /// What a manifest says about its segment.
@@ -85,9 +84,10 @@ impl Store {
     /// The message names the setting that is invalid.
     pub fn open(settings: &StoreSettings) -> Result<Self, String> {
         let options = &settings.options;
+        let pacer = Arc::new(Pacer::new(settings.upload_rate_max));
         let backend: Box<dyn Backend> = match settings.provider {
             Provider::Directory => Box::new(Directory::open(options)?),
-            provider => Box::new(cloud::open(provider, options)?),
+            provider => Box::new(cloud::open(provider, options, &pacer)?),
         };
         Ok(Self {
             settings: settings.clone(),
@@ -95,7 +95,7 @@ impl Store {
             keys: KeyRing::load(options)?,
             cache: Mutex::default(),
             loads: Mutex::default(),
-            pacer: Mutex::new(Pacer::new(Instant::now(), settings.upload_rate_max)),
+            pacer,
         })
     }
 
@@ -232,7 +232,7 @@ impl Store {
         log: &mut dyn Read,
         proceed: Proceed<'_>,
     ) -> RemoteResult<Option<Bytes>> {
-        let place = self.place(names::stem(segment));
+        let (place, paced) = (self.place(names::stem(segment)), self.pacer.begin_copy());
         let put = |suffix, content: &mut dyn Content| {
             proceed()?;
             self.with_key("write", &place, suffix, |key| self.backend.put(key, content))
@@ -248,8 +248,7 @@ impl Store {
         log.read_exact(&mut header).map_err(source::error)?;
         let compresses = header.get(CODEC_POSITION).is_some_and(|it| self.compresses(*it));
         let gate = |bytes| {
-            let delay = self.pacer.lock().expect("not poisoned").reserve(Instant::now(), bytes);
-            std::thread::sleep(delay);
+            paced.wait_to_read(bytes);
             proceed()
         };
         let reader = &mut header.as_slice().chain(log);

@@ -1,5 +1,7 @@
 //! The settings of Azure Blob Storage.
 
+use std::sync::Arc;
+
 use object_store::Attributes;
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 
@@ -9,6 +11,7 @@ use super::{
     url_name,
 };
 use crate::options::Options;
+use crate::pacer::Pacer;
 
 const CONTAINER: &str = "storage.azure.container.name";
 const CONNECTION: &str = "storage.azure.connection.string";
@@ -17,7 +20,7 @@ const KEY: &str = "storage.azure.account.key";
 const SAS: &str = "storage.azure.sas.token";
 const ENDPOINT: &str = "storage.azure.endpoint.url";
 
-pub(super) fn open(options: &Options) -> Result<Bucket, String> {
+pub(super) fn open(options: &Options, pacer: &Arc<Pacer>) -> Result<Bucket, String> {
     let container = url_name(options, CONTAINER, options.require(CONTAINER)?)?;
     [NAME, KEY, SAS, ENDPOINT].iter().try_for_each(|it| options.exclusive(&[CONNECTION, it]))?;
     options.exclusive(&[KEY, SAS])?;
@@ -56,7 +59,7 @@ pub(super) fn open(options: &Options) -> Result<Bucket, String> {
         .with_endpoint(base_url(&url))
         .with_client_options(client_options(&url))
         .with_retry(retry_config())
-        .with_http_connector(Transport::new(options, &url, true)?)
+        .with_http_connector(Transport::new(options, pacer, &url, true)?)
         .build()
         // The cause can quote the credentials.
         .map_err(|_| options.error(origin(source), "the credentials are malformed"))?;

@@ -14,6 +14,7 @@ mod unverified;
 mod uploads;
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::{RemoteErrorKind, RemoteResult};
@@ -32,6 +33,7 @@ use self::errors::Failure;
 use self::uploads::UploadLister;
 use crate::backend::{Backend, Content, corrupt, unavailable};
 use crate::options::Options;
+use crate::pacer::Pacer;
 use crate::settings::Provider;
 
 /// Each running copy holds one part in memory.
@@ -56,13 +58,17 @@ pub(crate) struct Bucket {
     uploads: Option<UploadLister>,
 }
 
-pub(crate) fn open(provider: Provider, options: &Options) -> Result<Bucket, String> {
+pub(crate) fn open(
+    provider: Provider,
+    options: &Options,
+    pacer: &Arc<Pacer>,
+) -> Result<Bucket, String> {
     match provider {
-        Provider::S3 => s3::open(options, &|name| std::env::var(name).ok()),
+        Provider::S3 => s3::open(options, pacer, &|name| std::env::var(name).ok()),
         #[cfg(feature = "gcs")]
-        Provider::Gcs => gcs::open(options),
+        Provider::Gcs => gcs::open(options, pacer),
         #[cfg(feature = "azure")]
-        Provider::Azure => azure::open(options),
+        Provider::Azure => azure::open(options, pacer),
         _ => {
             let feature = format!("{provider:?}").to_lowercase();
             let text = format!("this backend needs a build with `--features {feature}`");

@@ -1,5 +1,6 @@
 //! The settings of S3 and of compatible stores.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::Uri;
@@ -16,6 +17,7 @@ use super::{
     retry_config, url_name, wait,
 };
 use crate::options::Options;
+use crate::pacer::Pacer;
 use crate::settings::CERTIFICATE_CHECK;
 
 const BUCKET: &str = "storage.s3.bucket.name";
@@ -24,12 +26,17 @@ const ENDPOINT: &str = "storage.s3.endpoint.url";
 const STORAGE_CLASS: &str = "storage.s3.storage.class";
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 
-pub(super) fn open(options: &Options, environment: Environment<'_>) -> Result<Bucket, String> {
+pub(super) fn open(
+    options: &Options,
+    pacer: &Arc<Pacer>,
+    environment: Environment<'_>,
+) -> Result<Bucket, String> {
     let bucket = url_name(options, BUCKET, options.require(BUCKET)?)?;
     let region = url_name(options, REGION, options.require(REGION)?)?.to_owned();
     let url = bucket_url(options, environment, bucket, &region)?;
     let verifies = options.boolean(CERTIFICATE_CHECK)?.unwrap_or(true);
-    let (mut transport, mut retry) = (Transport::new(options, &url, verifies)?, retry_config());
+    let (mut transport, mut retry) =
+        (Transport::new(options, pacer, &url, verifies)?, retry_config());
     let call_timeout = timeout(options, "storage.s3.api.call.timeout")?;
     transport.attempt_timeout =
         timeout(options, "storage.s3.api.call.attempt.timeout")?.or(call_timeout);

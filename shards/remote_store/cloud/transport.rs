@@ -20,11 +20,12 @@ use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
     ConnectProxyConnector, Connector as _, SocksConnector, TcpConnector,
 };
-use ureq::{Agent, AsSendBody, Error, Proxy, ProxyProtocol};
+use ureq::{Agent, AsSendBody, Error, Proxy, ProxyProtocol, SendBody};
 
 use super::unverified;
 use crate::backend::DOCUMENT_BYTES_MAX;
 use crate::options::Options;
+use crate::pacer::Pacer;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the peer may be silent: in general, during and after an upload, and while it joins
@@ -45,11 +46,17 @@ pub(super) struct Transport {
     unverified: Option<Agent>,
     endpoint: Uri,
     allows_http: bool,
+    pacer: Arc<Pacer>,
     pub(super) attempt_timeout: Option<Duration>,
 }
 
 impl Transport {
-    pub(super) fn new(options: &Options, endpoint: &Uri, verifies: bool) -> Result<Self, String> {
+    pub(super) fn new(
+        options: &Options,
+        pacer: &Arc<Pacer>,
+        endpoint: &Uri,
+        verifies: bool,
+    ) -> Result<Self, String> {
         let tls = tls::client_config(&Default::default()).map_err(|error| error.to_string())?;
         let uses_environment = endpoint.scheme_str() == Some("https") && !is_loopback(endpoint);
         let proxy = socks_proxy(options)?.or_else(|| uses_environment.then(Proxy::try_from_env)?);
@@ -59,6 +66,7 @@ impl Transport {
             direct: agent(&tls, None),
             endpoint: endpoint.clone(),
             allows_http: true,
+            pacer: Arc::clone(pacer),
             attempt_timeout: None,
         })
     }
@@ -116,7 +124,12 @@ impl HttpService for Transport {
             Method::POST => COMPLETION_SILENCE,
             _ => UPLOAD_SILENCE,
         };
-        let result = if matches!(head.method, Method::PUT | Method::POST) {
+        // Pacing must not use up a timeout that the operator has set.
+        let result = if head.method == Method::PUT && self.attempt_timeout.is_none() {
+            head.headers.insert(CONTENT_LENGTH, body.len().into());
+            let paced = &mut self.pacer.body(&body);
+            self.send(http::Request::from_parts(head, SendBody::from_reader(paced)), silence)
+        } else if matches!(head.method, Method::PUT | Method::POST) {
             self.send(http::Request::from_parts(head, &body[..]), silence)
         } else {
             head.headers.remove(CONTENT_LENGTH);
