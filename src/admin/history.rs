@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::{Duration, SortedMap};
-use telemetry::{ApiReport, Latency, REPORT_INTERVAL, Stage, TopicCounters};
+use telemetry::{ApiReport, Latency, REPORT_INTERVAL, RemoteTimes, Stage, TopicCounters};
 
 use crate::Sample;
 
@@ -73,13 +73,22 @@ struct Recorded {
 struct Baseline {
     uptime: Duration,
     apis: Vec<ApiReport>,
-    downloads: Option<Latency>,
+    remote: Vec<RemoteTimes>,
 }
 
-/// The durations of the node's downloads from remote storage, if it has had any.
-pub(crate) fn download_times(sample: &Sample) -> Option<Latency> {
-    let shards = sample.node.data.iter().filter_map(|shard| shard.tiering.as_ref());
-    let mut parts = shards.filter_map(|it| it.download_times.as_deref());
+/// Selects one kind of duration.
+pub(crate) type RemoteTime = fn(&RemoteTimes) -> &Option<Arc<Latency>>;
+
+pub(crate) fn remote_times(sample: &Sample) -> impl Iterator<Item = &RemoteTimes> {
+    sample.node.data.iter().filter_map(|shard| Some(&shard.tiering.as_ref()?.times))
+}
+
+/// The samples of all shards, if there are any.
+pub(crate) fn merged<'a>(
+    shards: impl IntoIterator<Item = &'a RemoteTimes>,
+    kind: RemoteTime,
+) -> Option<Latency> {
+    let mut parts = shards.into_iter().filter_map(|it| kind(it).as_deref());
     let mut all = parts.next()?.clone();
     parts.for_each(|part| all.merge(part));
     Some(all)
@@ -97,8 +106,8 @@ impl History {
         // The window also moves while a shard is stalled.
         if sample.uptime >= self.baselines[1].uptime + WINDOW_STEP {
             self.baselines.swap(0, 1);
-            let (apis, downloads) = (sample.node.apis(), download_times(&sample));
-            self.baselines[1] = Baseline { uptime: sample.uptime, apis, downloads };
+            let (apis, remote) = (sample.node.apis(), remote_times(&sample).cloned().collect());
+            self.baselines[1] = Baseline { uptime: sample.uptime, apis, remote };
         }
         if !self.latest.as_ref().is_none_or(is_new) {
             return;
@@ -122,9 +131,11 @@ impl History {
         self.baselines[0].uptime
     }
 
-    /// The part of [`download_times`] that falls into the last 30 to 60 s.
-    pub(crate) fn recent_downloads(&self, all: &Latency) -> Option<Latency> {
-        self.baselines[0].downloads.as_ref().map_or_else(|| Some(all.clone()), |it| all.since(it))
+    /// The samples of the last 30 to 60 s, if there are any.
+    pub(crate) fn recent_remote(&self, sample: &Sample, kind: RemoteTime) -> Option<Latency> {
+        let all = merged(remote_times(sample), kind)?;
+        let earlier = merged(&self.baselines[0].remote, kind).unwrap_or_default();
+        all.since(&earlier).filter(|it| it.count() > 0)
     }
 
     /// The part of a cumulative report that falls into the last 30 to 60 s.

@@ -35,7 +35,7 @@ pub use requests::{
 };
 pub use schedule::Schedule;
 pub use tiering::{
-    CopyDelay, RemoteCounters, RemoteReads, RemoteSizes, StoreFailure, StoreHealth,
+    CopyDelay, RemoteCounters, RemoteReads, RemoteSizes, RemoteTimes, StoreFailure, StoreHealth,
     TieredPartition, TieringReport,
 };
 

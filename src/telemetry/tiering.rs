@@ -18,8 +18,8 @@ pub struct TieringReport {
     pub store: StoreHealth,
     /// Its remote reads.
     pub reads: RemoteReads,
-    /// The durations of its successful downloads.
-    pub download_times: Option<Arc<Latency>>,
+    /// Its measured durations.
+    pub times: RemoteTimes,
     /// Its copies in progress.
     pub copies: u64,
     /// The limit on the node's threads for copies.
@@ -30,6 +30,17 @@ pub struct TieringReport {
     pub copy_throttled: Duration,
     /// Counts orphaned segments that it has deleted.
     pub swept_segments: u64,
+}
+
+/// Each is `None` until it has a sample.
+#[derive(Clone, Debug, Default)]
+pub struct RemoteTimes {
+    /// The durations of successful downloads.
+    pub downloads: Option<Arc<Latency>>,
+    /// The time until the copy quota has room again, sampled while copies wait for it.
+    pub copy_throttle: Option<Arc<Latency>>,
+    /// The same for the fetch quota, sampled for each read that it left empty.
+    pub fetch_throttle: Option<Arc<Latency>>,
 }
 
 /// A tiered partition on its leader.

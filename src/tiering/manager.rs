@@ -9,9 +9,9 @@ use std::sync::Arc;
 use api::{RemoteOutcome, RemoteResult};
 use base::{
     Duration, Instant, LogRateLimiter, Map, Offset, Random, SortedMap, Token, TokenBucket, TopicId,
-    Uuid,
+    Uuid, millis,
 };
-use telemetry::{CopyDelay, RemoteCounters, RemoteSizes, TieringReport};
+use telemetry::{CopyDelay, Latency, RemoteCounters, RemoteSizes, TieringReport};
 
 use crate::catalog::Catalog;
 use crate::host::{Answer, Asker, Host, Settings};
@@ -75,6 +75,7 @@ pub struct RemoteLogManager {
     tick_at: Instant,
     counters: SortedMap<TopicId, RemoteCounters>,
     throttled: Duration,
+    throttle_times: Option<Arc<Latency>>,
     swept_segments: u64,
     warnings: LogRateLimiter<TopicId>,
     random: Random,
@@ -97,6 +98,7 @@ impl RemoteLogManager {
             tick_at: Instant::ZERO,
             counters: SortedMap::new(),
             throttled: Duration::ZERO,
+            throttle_times: None,
             swept_segments: 0,
             warnings: LogRateLimiter::new(10, Duration::from_secs(60)),
             settings,
@@ -193,6 +195,7 @@ impl RemoteLogManager {
     pub fn report(&self, report: &mut TieringReport) {
         report.topics.extend(self.counters.iter().map(|(topic, counters)| (*topic, *counters)));
         report.copy_throttled = self.throttled;
+        report.times.copy_throttle.clone_from(&self.throttle_times);
         report.copies = self.tasks.copies() as u64;
         report.swept_segments = self.swept_segments;
     }
@@ -237,11 +240,13 @@ impl RemoteLogManager {
     fn tick(&mut self, host: &mut dyn Host) {
         let now = host.now().mono;
         self.tick_at = now + self.tick_interval();
-        if self.quota.is_overdrawn() && !self.copies.is_empty() {
-            self.throttled += self.tick_interval();
-        }
-        if let Some(rate) = self.settings.copy_rate {
-            self.quota.refill(now, rate * host.leader_share(), self.settings.copy_burst_seconds);
+        if let Some(rate) = self.settings.copy_rate.map(|rate| rate * host.leader_share()) {
+            if self.quota.is_overdrawn() && !self.copies.is_empty() {
+                self.throttled += self.tick_interval();
+                let times = Arc::make_mut(self.throttle_times.get_or_insert_default());
+                times.record(millis(self.quota.debt_ms(rate)));
+            }
+            self.quota.refill(now, rate, self.settings.copy_burst_seconds);
         }
         self.catalog.poll_all();
         self.tasks.retry(host, &self.settings);

@@ -11,7 +11,7 @@ use telemetry::{
 use super::exposition::{Definition, Exposition, Labels, labels};
 use super::kafka::QUANTILES;
 use super::{PARTITIONS_MAX, TOPICS_MAX};
-use crate::history::download_times;
+use crate::history::{RemoteTime, merged, remote_times};
 use crate::{History, Sample};
 
 const MANAGER: &str = "kafka_log_remote_remotelogmanager";
@@ -99,7 +99,10 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History) {
     let name = format!("{READERS}_remotelogreadertaskqueuesize");
     out.single(&name, "Reads that wait for a download.", waiting);
     idle_shares(out, &Vec::from_iter(shards()));
-    read_times(out, sample, history);
+    if shards().next().is_some() {
+        read_times(out, sample, history);
+        throttle_times(out, sample, history);
+    }
 
     let missing = partitions().map(|it| it.sizes.missing_offsets).sum::<u64>() as f64;
     let throttled = sum(&|it| it.copy_throttled.as_millis() as u64) / 1e3;
@@ -135,18 +138,31 @@ fn idle_shares(out: &mut Exposition, shards: &[&TieringReport]) {
 }
 
 fn read_times(out: &mut Exposition, sample: &Sample, history: &History) {
-    if sample.node.data.iter().all(|shard| shard.tiering.is_none()) {
-        return;
-    }
-    let (name, all) =
-        (format!("{MANAGER}_remotelogreaderfetchrateandtimems"), download_times(sample));
-    let recent = all.as_ref().and_then(|all| history.recent_downloads(all));
+    let name = format!("{MANAGER}_remotelogreaderfetchrateandtimems");
+    let all = merged(remote_times(sample), |it| &it.downloads);
+    let recent = history.recent_remote(sample, |it| &it.downloads);
     let quantiles = QUANTILES.map(|(label, quantile)| {
         let time = recent.as_ref().map_or(Duration::ZERO, |it| it.quantile(quantile));
         (labels([("quantile", &label)]), time.as_micros() as f64 / 1e3)
     });
     out.family(&name, "Milliseconds of a download, over the last 30 to 60 s.", quantiles);
     out.single(&(name + "_count"), "Downloads.", all.map_or(0, |it| it.count()) as f64);
+}
+
+fn throttle_times(out: &mut Exposition, sample: &Sample, history: &History) {
+    let quotas: [(_, RemoteTime); 2] =
+        [("copy", |it| &it.copy_throttle), ("fetch", |it| &it.fetch_throttle)];
+    for (quota, kind) in quotas {
+        let recent = history.recent_remote(sample, kind);
+        let times = recent.map(|it| [it.sum().div_f64(it.count() as f64), it.quantile(1.0)]);
+        for (statistic, time) in ["avg", "max"].into_iter().zip(times.unwrap_or_default()) {
+            out.single(
+                &format!("kafka_server_remotelogmanager_remote_{quota}_throttle_time_{statistic}"),
+                "Milliseconds until the exceeded quota had room, over the last 30 to 60 s.",
+                time.as_micros() as f64 / 1e3,
+            );
+        }
+    }
 }
 
 fn unserved(sample: &Sample) -> f64 {

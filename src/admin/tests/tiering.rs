@@ -38,7 +38,9 @@ fn metrics_sum_by_topic_and_by_cause() {
     };
     let mut times = Latency::default();
     times.record(Duration::from_micros(100));
-    (report.download_times, report.reads.downloads) = (Some(times.into()), 9);
+    (report.times.downloads, report.reads.downloads) = (Some(times.clone().into()), 9);
+    times.record(Duration::from_micros(200));
+    report.times.copy_throttle = Some(times.into());
     report.partitions[1].sizes.missing_offsets = 5;
     report.partitions[1].sizes.computation_ms = 3;
     [None, Some(StoreFailure::Denied)].into_iter().for_each(|it| report.store.record(it));
@@ -53,6 +55,9 @@ fn metrics_sum_by_topic_and_by_cause() {
             r#"corelane_remote_store_errors_total{error="denied"} 1"#,
             r#"corelane_remote_store_errors_total{error="corrupt"} 0"#,
             r#"corelane_partition_remote_end_offset{topic="t",partition="1"} 5"#,
+            "kafka_server_remotelogmanager_remote_copy_throttle_time_avg 0.15",
+            "kafka_server_remotelogmanager_remote_copy_throttle_time_max 0.2",
+            "kafka_server_remotelogmanager_remote_fetch_throttle_time_max 0",
             "corelane_remote_store_operations_total 2",
             "corelane_remote_missing_offsets 5",
             "corelane_remote_unserved_topics 0",

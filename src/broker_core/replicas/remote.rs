@@ -78,7 +78,8 @@ impl RemoteReads {
 
     pub fn report(&self, report: &mut TieringReport) {
         report.reads = self.reader.report();
-        report.download_times = self.reader.download_times();
+        report.times.downloads = self.reader.download_times();
+        report.times.fetch_throttle = self.reader.throttle_times();
         report.topics.extend(self.counters.iter().map(|(topic, counters)| (*topic, *counters)));
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use base::{Instant, Token, TokenBucket, millis};
+use base::{Duration, Instant, Token, TokenBucket, millis};
 
 /// How much of an unused rate is saved.
 const BURST_SECONDS: f64 = 1.0;
@@ -58,6 +58,10 @@ impl Quota {
     pub(super) fn cancel(&mut self, cursor: Token) -> bool {
         let index = self.queue.iter().position(|(other, _)| *other == cursor);
         index.and_then(|index| self.queue.remove(index)).is_some()
+    }
+
+    pub(super) fn throttle_time(&self, now: Instant) -> Duration {
+        self.paid_at.since(now)
     }
 
     pub(super) fn next_timer(&self) -> Option<Instant> {

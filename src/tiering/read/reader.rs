@@ -63,6 +63,7 @@ pub struct RemoteReader {
     events: Vec<ReadEvent>,
     counters: RemoteReads,
     download_times: Option<Arc<Latency>>,
+    throttle_times: Option<Arc<Latency>>,
 }
 
 /// Requests.
@@ -86,6 +87,7 @@ impl RemoteReader {
             events: Vec::new(),
             counters: RemoteReads::default(),
             download_times: None,
+            throttle_times: None,
         }
     }
 
@@ -108,7 +110,11 @@ impl RemoteReader {
         match &read {
             Read::Records(records) if !records.is_reread => self.counters.cache_hits += 1,
             Read::Pending if !was_awaited => self.counters.cache_misses += 1,
-            Read::Throttled => self.counters.throttled += 1,
+            Read::Throttled => {
+                self.counters.throttled += 1;
+                let times = Arc::make_mut(self.throttle_times.get_or_insert_default());
+                times.record(self.quota.throttle_time(now));
+            }
             _ => {}
         }
         match read {
@@ -174,6 +180,11 @@ impl RemoteReader {
     /// The durations of its successful downloads, once it has had one.
     pub fn download_times(&self) -> Option<Arc<Latency>> {
         self.download_times.clone()
+    }
+
+    /// The throttle times of the reads that the quota left empty, once there was one.
+    pub fn throttle_times(&self) -> Option<Arc<Latency>> {
+        self.throttle_times.clone()
     }
 
     fn find(&self, log: Token, request: ReadRequest) -> Option<Token> {

@@ -229,6 +229,7 @@ fn readers_share_the_quota_with_each_other_and_with_other_shards() {
     assert_eq!(time.as_secs(), 19);
     assert!(world.consumers.iter().all(|it| it.request.offset.0 >= 48));
     assert_eq!(world.reader.take_usage(), 146_000);
+    assert_eq!(world.reader.throttle_times().unwrap().quantile(1.0).as_secs(), 4, "the first debt");
     world.reader.set_quota(world.now, None);
     assert!(world.run_until(World::is_finished) < seconds(1));
     assert_eq!(world.reader.take_usage(), 0);
