@@ -40,7 +40,7 @@ pub(crate) struct Segment {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EpochCheck {
     Due,
-    /// They were compared, or were assigned as the batches were appended.
+    /// They were compared, assigned as the batches were appended, or accepted for a copy.
     Passed,
     /// They cannot be repaired. The check is repeated when the log's latest epoch changes.
     Failed {

@@ -1,7 +1,5 @@
 //! What the [`RemoteLogManager`](crate::RemoteLogManager) needs from the shard that runs it.
 
-use std::ops::Range;
-
 use api::{RemoteOperation, RemoteSegment, SegmentUpload};
 use base::{Duration, LeaderEpoch, Now, Offset, PartitionIndex, Token, TopicId};
 use bytes::Bytes;
@@ -113,8 +111,6 @@ pub enum Candidate {
     None,
     /// Its files are being prepared.
     Loading,
-    /// No reader could use a copy of the segment with these offsets.
-    Damaged(Range<Offset>),
     /// It can be copied.
     Ready {
         /// Its base offset.

@@ -1,6 +1,5 @@
 //! The progress of one tiered replica. Everything durable is in the metadata topic.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use api::RemoteSegment;
@@ -253,14 +252,6 @@ impl Partition {
             Candidate::None if replica.has_open_transaction => Some(CopyDelay::OpenTransaction),
             Candidate::None => Some(CopyDelay::Replication),
             Candidate::Loading | Candidate::Ready { .. } => None,
-            Candidate::Damaged(Range { start, end }) => {
-                let cause = format!(
-                    "the local segment at offset {start} has a damaged batch header or \
-                     contradictory leader epochs"
-                );
-                leader.failure = Some(impossible_copy(index, &cause, end));
-                None
-            }
         };
         let Candidate::Ready { start_offset, upload } = candidate else { return None };
         let newest = (upload.description.end_offset, upload.description.max_timestamp_ms);
@@ -272,7 +263,8 @@ impl Partition {
         let (id, bytes) = (Uuid::random(random), upload.log.len() as u32);
         let has_no_aborts = upload.transaction_index.as_ref().is_none_or(|it| it.is_empty());
         let segment = Segment::new(id, start_offset, &upload.description, bytes, has_no_aborts);
-        if start_offset > from || !replica.lineage.contains(&segment) {
+        let lacks_epoch = segment.epoch_at(from.max(replica.log_start)).is_none();
+        if start_offset > from || lacks_epoch || !replica.lineage.contains(&segment) {
             // No reader would find the copy.
             let cause = format!("the log has no leader epoch for offset {from}");
             let next = if start_offset > from { start_offset } else { segment.end_offset.plus(1) };

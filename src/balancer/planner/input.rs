@@ -43,7 +43,7 @@ impl Input {
 
     fn add_partition(&mut self, layout: &mut Layout, partition: &Partition) {
         let (part, first_slot) = (layout.parts.len(), layout.slots.len());
-        let number = u32::try_from(part).expect("so many partitions do not fit into memory");
+        let number = u32::try_from(part).expect("the number of partitions fits in 32 bits");
         let wanted = self.replication_factor.unwrap_or(partition.replicas.len()).max(1);
         let capacity = wanted.min(layout.nodes.len()).max(partition.replicas.len());
         let size_max = (CLUSTER_BYTES_MAX - self.bytes) / capacity as i64;

@@ -66,7 +66,6 @@ impl Host for ShardHost<'_> {
         match self.logs.next_segment(&mut self.cx, key_of(key), offset) {
             NextSegment::None => Candidate::None,
             NextSegment::Loading => Candidate::Loading,
-            NextSegment::Damaged(offsets) => Candidate::Damaged(offsets),
             NextSegment::Ready(segment) => {
                 Candidate::Ready { start_offset: segment.base, upload: Box::new(segment.upload) }
             }

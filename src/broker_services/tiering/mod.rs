@@ -32,7 +32,7 @@ use self::restore::Restores;
 /// The changed replicas that one turn looks at.
 const CHANGES_PER_TURN: usize = 512;
 
-/// Tells a broker without tiered storage of topics that have just become tiered. A controller
+/// On a broker without tiered storage, logs the topics that have just become tiered. A controller
 /// accepts those according to its own properties.
 pub fn report_unserved_topics(old: &Image, new: &Image) {
     for resource in new.configs_changed_since(old) {

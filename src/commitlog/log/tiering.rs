@@ -3,8 +3,6 @@
 //! The records from the log start offset up to the local log start offset are only in remote
 //! storage. The log keeps their leader epochs, and the producer snapshot at its first segment.
 
-use std::ops::Range;
-
 use api::{FileRef, FileSlice, IoResult, Part, SegmentDescription, SegmentUpload};
 use base::{LeaderEpoch, NodeId, Now, Offset};
 use bytes::Bytes;
@@ -26,8 +24,6 @@ pub enum NextSegment {
     None,
     /// Ask again after [`LogEvent::SegmentPrepared`].
     Loading,
-    /// The segment with these offsets is next, but its leader epochs cannot be established.
-    Damaged(Range<Offset>),
     /// This segment is next.
     Ready(Box<ClosedSegment>),
 }
@@ -178,11 +174,15 @@ impl Log {
         if self.segments.is_active(index) || self.segments.end_of(index) > limit {
             return NextSegment::None;
         }
-        if !self.has_checked_epochs(self.segments[index].base.max(self.log_start_offset())) {
+        let first = self.segments[index].base.max(self.log_start_offset());
+        if !self.has_checked_epochs(first) {
             self.uploads.check(&self.segments, index, out);
             return NextSegment::Loading;
-        } else if self.segments[index].epoch_check != EpochCheck::Passed {
-            return NextSegment::Damaged(self.segments[index].base..self.segments.end_of(index));
+        }
+        // Later copies and retention wait for this one. As in Kafka, a damaged segment is copied
+        // with the epochs of the checkpoint file.
+        if self.epochs.epoch_at(first).is_some() {
+            self.segments.at_mut(index).epoch_check = EpochCheck::Passed;
         }
         let Some(snapshot) = self.uploads.take(&self.segments, index, out) else {
             return NextSegment::Loading;

@@ -110,7 +110,7 @@ fn next_segment(bench: &mut Bench, from: i64, up_to: i64) -> Option<ClosedSegmen
     for _ in 0..3 {
         let range = (Offset(from), Offset(up_to));
         match bench.log.next_segment(bench.now, range, NodeId(1), &mut bench.out) {
-            NextSegment::None | NextSegment::Damaged(_) => return None,
+            NextSegment::None => return None,
             NextSegment::Ready(segment) => return Some(*segment),
             NextSegment::Loading => bench.run(),
         }
@@ -368,26 +368,15 @@ fn damaged_at(position: usize) -> Bench {
 }
 
 #[test]
-fn a_segment_with_a_damaged_record_is_copied() {
-    let mut bench = damaged_at(70);
-    let segment = next_segment(&mut bench, 0, END).expect("its headers are intact");
-    assert_eq!(segment.upload.description.leader_epochs, [(LeaderEpoch(0), Offset(0))]);
-    assert_eq!(bench.log.leader_epochs(), filled(COPYING, END).log.leader_epochs());
-}
-
-#[test]
-fn a_segment_with_a_damaged_header_stops_the_copies_until_it_is_trimmed() {
-    // The offset, the length and the epoch of its second batch.
-    for position in [78 + 6, 78 + 9, 78 + 15] {
+fn a_damaged_segment_is_copied_with_the_recorded_epochs() {
+    // A record; then the offset, the length and the epoch of the second batch.
+    for position in [70, 78 + 6, 78 + 9, 78 + 12, 78 + 15] {
         let mut bench = damaged_at(position);
-        assert!(next_segment(&mut bench, 0, END).is_none(), "{position}");
+        let segment = next_segment(&mut bench, 0, END).expect("it is closed");
+        assert_eq!(segment.upload.description.leader_epochs, [(LeaderEpoch(0), Offset(0))]);
         assert_eq!(bench.log.leader_epochs(), filled(COPYING, END).log.leader_epochs());
-        let range = (Offset(0), Offset(END));
-        let next = bench.log.next_segment(bench.now, range, NodeId(1), &mut bench.out);
-        assert!(matches!(next, NextSegment::Damaged(it) if it == (Offset(0)..Offset(4))));
-        bench.log.delete_records(bench.now, Offset(4), &mut bench.out).expect("it is in range");
-        bench.run();
-        assert_eq!(next_segment(&mut bench, 0, END).map(|it| it.base), Some(Offset(4)));
+        assert!(bench.log.is_first_epoch_certain(), "{position}");
+        assert_eq!(next_segment(&mut bench, 4, END).map(|it| it.base), Some(Offset(4)));
     }
 }
 

@@ -81,7 +81,7 @@ fn oversized_custom_metadata_stops_the_copies() {
 #[test]
 fn an_impossible_copy_names_the_trim_after_which_copies_continue() {
     let mut node = Node::leader(30);
-    node.fake.damaged = Some(10);
+    node.fake.without_epoch = Some(10);
     node.run(3);
     let error = node.manager.status(KEY, true).unwrap().error.unwrap();
     assert!(error.ends_with("`corelane topic trim t --partition 0 --before-offset 20`"), "{error}");
@@ -96,6 +96,9 @@ fn copies_wait_for_the_quota_their_lag_and_a_slot() {
     node.manager.reconfigure(Settings { copy_rate: Some(40.0), ..settings() });
     node.run(12);
     assert_eq!((node.fake.uploads, delay(&node)), (3, Some(CopyDelay::Quota)));
+    let mut report = telemetry::TieringReport::default();
+    node.manager.report(&mut report);
+    assert_eq!(report.times.copy_throttle.unwrap().quantile(1.0).as_secs(), 2, "100 B at 40 B/s");
 
     node.manager.reconfigure(settings());
     node.fake.policy.copy_lag_bytes = Some(500);

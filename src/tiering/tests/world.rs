@@ -108,8 +108,8 @@ pub(super) struct Fake {
     pub(super) wrong_epochs: Option<Vec<(LeaderEpoch, Offset)>>,
     /// Whether a check of the epochs never ends.
     pub(super) is_disk_slow: bool,
-    /// The base offset of a segment that cannot be copied.
-    pub(super) damaged: Option<i64>,
+    /// The base offset of a segment whose first records have no leader epoch.
+    pub(super) without_epoch: Option<i64>,
     /// Its followers no longer fetch.
     pub(super) is_deposed: bool,
     pub(super) leads_metadata: bool,
@@ -241,10 +241,8 @@ impl Host for Fake {
 
     fn closed_segment(&mut self, _: Key, offset: Offset) -> Candidate {
         let (start, empty) = (offset.0 / 10 * 10, || Part::Bytes(Bytes::new()));
-        if self.damaged == Some(start) {
-            return Candidate::Damaged(Offset(start)..Offset(start + 10));
-        }
-        let description = description(start + 9, &[(0, start)]);
+        let epoch_start = if self.without_epoch == Some(start) { start + 5 } else { start };
+        let description = description(start + 9, &[(0, epoch_start)]);
         let upload = Box::new(SegmentUpload {
             description: SegmentDescription {
                 event_timestamp_ms: self.now().wall_ms,
