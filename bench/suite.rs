@@ -264,11 +264,15 @@ impl Runner<'_> {
     }
 }
 
+/// The commit of the checkout, with a suffix if the binary is that of `cargo xtask dist --pgo`.
 fn commit() -> String {
     let mut git = Command::new("git");
     git.args(["rev-parse", "--short", "HEAD"]).current_dir(workspace_root());
     let output = git.output().ok().filter(|output| output.status.success());
-    output.map_or("unknown".into(), |it| String::from_utf8_lossy(&it.stdout).trim().to_owned())
+    let commit = output.map(|it| String::from_utf8_lossy(&it.stdout).trim().to_owned());
+    let binary = env::var_os("CORELANE_BIN").and_then(|it| fs::canonicalize(it).ok());
+    let is_pgo = binary.is_some() && binary == fs::canonicalize(harness::pgo_binary()).ok();
+    commit.unwrap_or("unknown".into()) + if is_pgo { "+pgo" } else { "" }
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ pub use proxy::{Link, Proxy};
 pub use retry::retry;
 pub use s3::S3Server;
 pub use workspace::{
-    build_dist, cargo, corelane_binary, dist_binary, in_workspace, workspace_root,
+    build_dist, cargo, corelane_binary, dist_binary, in_workspace, pgo_binary, workspace_root,
 };
 
 /// Fills every cache that the test suite uses: Kafka's jars, the compiled Java programs and the

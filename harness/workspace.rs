@@ -59,6 +59,11 @@ pub fn build_dist() -> Result<PathBuf, String> {
     }
 }
 
+/// Where `cargo xtask dist --pgo` leaves its binary.
+pub fn pgo_binary() -> PathBuf {
+    workspace_root().join("target/pgo/corelane")
+}
+
 /// The binary of benchmarks and campaigns: `CORELANE_BIN`, or the result of [`build_dist`].
 ///
 /// # Errors

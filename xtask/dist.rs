@@ -1,5 +1,7 @@
 //! `cargo xtask dist`: a tarball and a Debian package for this machine's architecture.
 
+mod pgo;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -31,6 +33,9 @@ pub struct Options {
     /// Package this binary instead of building one.
     #[arg(long, value_name = "FILE")]
     pub binary: Option<PathBuf>,
+    /// Optimise with a profile of the benchmarks. Needs llvm-profdata, a JDK and Maven.
+    #[arg(long, conflicts_with = "binary")]
+    pub pgo: bool,
     /// Where to write the packages [default: target/dist].
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
@@ -63,7 +68,11 @@ pub fn build(options: &Options) -> Result<Packages, String> {
     let root = workspace_root();
     let out = options.out.clone().unwrap_or_else(|| root.join("target/dist"));
     let out = std::path::absolute(&out).map_err(path_error(&out))?;
-    let binary = options.binary.clone().map_or_else(harness::build_dist, Ok)?;
+    let binary = match &options.binary {
+        Some(binary) => binary.clone(),
+        None if options.pgo => pgo::build(&root)?,
+        None => harness::build_dist()?,
+    };
     let work = out.join(".corelane-staging");
     if work.exists() {
         fs::remove_dir_all(&work).map_err(path_error(&work))?;

@@ -66,7 +66,7 @@ fn assert_valid_unit(root: &Path) {
 fn the_packaged_node_takes_load_without_root_and_io_uring() {
     let directory = TempDir::new().unwrap();
     let root = directory.path();
-    let options = Options { binary: Some(corelane()), out: Some(root.join("dist")) };
+    let options = Options { binary: Some(corelane()), pgo: false, out: Some(root.join("dist")) };
     let packages = dist::build(&options).unwrap();
     run(Command::new("dpkg-deb").arg("--extract").arg(&packages.deb).arg(root));
     assert_complete(&packages, root);
