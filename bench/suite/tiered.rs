@@ -51,8 +51,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// that a change in the machine's speed affects both.
 pub(super) fn produce_p99(session: &mut Session<'_>) -> Result<Measurement, String> {
     let (partitions, rate, segment) =
-        if session.smoke { (1, 3_000, SEGMENT_BYTES_MIN) } else { (12, 25_000, 8 << 20) };
-    let (duration, warmup) = (session.seconds(20.0), session.seconds(1.0));
+        if session.smoke { (1, 3_000, SEGMENT_BYTES_MIN) } else { (12, 25_000, 32 << 20) };
+    // The partitions roll every 16 s. After the first roll, a round has two full cycles of uploads.
+    let (duration, warmup) = (session.seconds(32.0), session.seconds(16.0));
     let load = Workload { duration, warmup, producers: 4, linger_ms: 5, ..Workload::default() };
     let [segment, local, total] = [1, 2, 4].map(|count| (count * segment).to_string());
     let segment = ("segment.bytes", &*segment);
