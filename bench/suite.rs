@@ -15,6 +15,7 @@ mod page;
 mod perf;
 mod restart;
 mod rows;
+mod s3_sink;
 mod security;
 mod session;
 mod shards;

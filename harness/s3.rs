@@ -101,10 +101,15 @@ impl S3Server {
     /// The settings of a node that tiers to it. They name the region and the credentials, so that
     /// the node looks for neither.
     pub fn settings(&self) -> Properties {
+        Self::settings_for(&self.endpoint())
+    }
+
+    /// The same for another server on this machine.
+    pub fn settings_for(endpoint: &str) -> Properties {
         backend_settings("s3.S3Storage").with(&[
             ("rsm.config.storage.s3.bucket.name", Bucket::NAME),
             ("rsm.config.storage.s3.region", "us-east-1"),
-            ("rsm.config.storage.s3.endpoint.url", &self.endpoint()),
+            ("rsm.config.storage.s3.endpoint.url", endpoint),
             ("rsm.config.storage.s3.path.style.access.enabled", "true"),
             ("rsm.config.storage.aws.access.key.id", Self::ACCESS_KEY),
             ("rsm.config.storage.aws.secret.access.key", Self::SECRET_KEY),

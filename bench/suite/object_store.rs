@@ -1,19 +1,18 @@
 //! The object store of a cluster with tiered storage.
 //!
-//! It stands in for another machine: its bucket is in memory, and its server runs only on
-//! idle cores.
+//! It stands in for another machine: its bucket is in memory, and its server has the lowest
+//! priority.
 
 use std::path::Path;
-use std::process::Command;
 use std::thread;
-use std::time::Duration;
 
-use harness::{Bucket, Child, Properties, S3Server, kafka};
+use harness::{Bucket, Properties, S3Server, kafka};
 
+use super::s3_sink;
 use crate::cluster::MEMORY;
 use crate::servers::Target;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const LOWEST_PRIORITY: i32 = 19;
 
 /// By default the plugin reads a whole chunk again for every fetch.
 const PLUGIN_CACHE: &[(&str, &str)] = &[
@@ -31,28 +30,37 @@ pub(super) enum Backend {
     Directory,
     /// Corelane only.
     S3,
+    /// S3 that stores nothing. A real server's hashing and copying would take the nodes' CPU.
+    S3Sink,
 }
 
 pub(super) struct ObjectStore {
     pub(super) server: Option<S3Server>,
+    sink_port: Option<u16>,
     pub(super) bucket: Bucket,
 }
 
 impl ObjectStore {
     pub(super) fn start(backend: Backend) -> Result<Self, String> {
         let bucket = Bucket::create(Path::new(MEMORY))?;
-        // The server and its proxy inherit the scheduling policy of this one thread.
+        // The server and its proxy inherit the priority of this one thread.
         let serve = || {
-            let thread = rustix::thread::gettid().as_raw_nonzero().to_string();
-            Child::run(Command::new("chrt").args(["--idle", "--pid", "0", &thread]), TIMEOUT)?;
-            S3Server::start(&bucket)
+            rustix::process::nice(LOWEST_PRIORITY).map_err(|error| format!("nice: {error}"))?;
+            let server = (backend == Backend::S3).then(|| S3Server::start(&bucket)).transpose()?;
+            let sink_port = (backend == Backend::S3Sink).then(s3_sink::start).transpose();
+            sink_port.map(|port| (server, port)).map_err(|error| format!("listening: {error}"))
         };
-        let serve = || thread::scope(|it| it.spawn(serve).join().expect("it does not panic"));
-        Ok(Self { server: (backend == Backend::S3).then(serve).transpose()?, bucket })
+        let (server, sink_port) =
+            thread::scope(|it| it.spawn(serve).join().expect("it does not panic"))?;
+        Ok(Self { server, sink_port, bucket })
     }
 
     pub(super) fn settings(&self, target: Target) -> Result<Properties, String> {
-        let store = self.server.as_ref().map_or_else(|| self.bucket.settings(), S3Server::settings);
+        let store = match (&self.server, self.sink_port) {
+            (Some(server), _) => server.settings(),
+            (None, Some(port)) => S3Server::settings_for(&format!("http://127.0.0.1:{port}")),
+            (None, None) => self.bucket.settings(),
+        };
         Ok(match target {
             Target::Kafka => store.with(&kafka::tiering_plugin()?.pairs()).with(PLUGIN_CACHE),
             Target::Corelane | Target::Bare => store,

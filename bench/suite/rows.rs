@@ -278,7 +278,12 @@ const CORELANE_TIERED: Setup = Setup {
 const KAFKA_TIERED: Setup =
     Setup { name: "kafka-tiered", target: Target::Kafka, ..CORELANE_TIERED };
 const S3_1: Setup = Setup { name: "corelane-s3-1", tiering: Some(Backend::S3), ..CORELANE_TIERED };
-const S3_3: Setup = Setup { name: "corelane-s3-3", nodes: CORELANE_3.nodes, ..S3_1 };
+const S3_3: Setup = Setup {
+    name: "corelane-s3-3",
+    nodes: CORELANE_3.nodes,
+    tiering: Some(Backend::S3Sink),
+    ..S3_1
+};
 const CORELANE_RETENTION: Setup = Setup {
     name: "corelane-retention",
     settings: &[("log.retention.check.interval.ms", "5000")],

@@ -1,8 +1,8 @@
 //! Spreads a node's copies over time, so that their bursts do not delay its clients.
 //!
-//! The rate covers the bytes that copies read and those that they send. It doubles while any copy
-//! runs and halves twice as fast while none does. So it follows the demand, with copies running two
-//! thirds of the time, and does not limit a backlog or a slow store.
+//! The rate covers the bytes that copies read and those that they send. It doubles slowly while any
+//! copy runs and halves twice as fast while none does. So it follows the demand, with copies running
+//! two thirds of the time. An old segment shows a backlog, and raises the rate quickly.
 
 use std::io::{self, Read};
 use std::sync::{Mutex, MutexGuard};
@@ -11,13 +11,19 @@ use std::time::{Duration, Instant};
 
 const BYTES_PER_SECOND_MIN: f64 = (16 << 20) as f64;
 const DOUBLINGS_MAX: f64 = 11.0;
-const DOUBLING_TIME: Duration = Duration::from_secs(4);
-const HALVING_TIME: Duration = Duration::from_secs(2);
+const DOUBLING_TIME: Duration = Duration::from_secs(30);
+const BACKLOG_DOUBLING_TIME: Duration = Duration::from_secs(2);
+const HALVING_TIME: Duration = Duration::from_secs(15);
+/// A segment whose newest record is older than this belongs to a backlog.
+const BACKLOG_AGE_MS: i64 = 60_000;
 
 pub(crate) struct Pacer(Mutex<Schedule>);
 
 /// Counts as a running copy until it is dropped.
-pub(crate) struct PacedCopy<'a>(&'a Pacer);
+pub(crate) struct PacedCopy<'a> {
+    pacer: &'a Pacer,
+    is_backlog: bool,
+}
 
 /// The body of a request.
 pub(crate) struct PacedBody<'a>(&'a Pacer, &'a [u8]);
@@ -28,9 +34,11 @@ impl Pacer {
         Self(Mutex::new(Schedule::new(Instant::now(), read_rate_max)))
     }
 
-    pub(crate) fn begin_copy(&self) -> PacedCopy<'_> {
-        self.schedule().count_copies(Instant::now(), 1);
-        PacedCopy(self)
+    /// `age_ms` is that of the segment's newest record.
+    pub(crate) fn begin_copy(&self, age_ms: i64) -> PacedCopy<'_> {
+        let is_backlog = age_ms > BACKLOG_AGE_MS;
+        self.schedule().count_copies(Instant::now(), is_backlog, 1);
+        PacedCopy { pacer: self, is_backlog }
     }
 
     pub(crate) fn body<'a>(&'a self, bytes: &'a [u8]) -> PacedBody<'a> {
@@ -44,14 +52,14 @@ impl Pacer {
 
 impl PacedCopy<'_> {
     pub(crate) fn wait_to_read(&self, bytes: usize) {
-        let delay = self.0.schedule().reserve_read(Instant::now(), bytes);
+        let delay = self.pacer.schedule().reserve_read(Instant::now(), bytes);
         thread::sleep(delay);
     }
 }
 
 impl Drop for PacedCopy<'_> {
     fn drop(&mut self) {
-        self.0.schedule().count_copies(Instant::now(), -1);
+        self.pacer.schedule().count_copies(Instant::now(), self.is_backlog, -1);
     }
 }
 
@@ -68,6 +76,7 @@ impl Read for PacedBody<'_> {
 
 struct Schedule {
     copies: i32,
+    backlog_copies: i32,
     /// Of the minimum rate.
     doublings: f64,
     updated_at: Instant,
@@ -80,12 +89,20 @@ struct Schedule {
 impl Schedule {
     fn new(now: Instant, read_rate_max: Option<u64>) -> Self {
         let read_limit = read_rate_max.map(|rate| (rate as f64, now));
-        Self { copies: 0, doublings: 0.0, updated_at: now, free_at: now, read_limit }
+        Self {
+            copies: 0,
+            backlog_copies: 0,
+            doublings: 0.0,
+            updated_at: now,
+            free_at: now,
+            read_limit,
+        }
     }
 
-    fn count_copies(&mut self, now: Instant, change: i32) {
+    fn count_copies(&mut self, now: Instant, is_backlog: bool, change: i32) {
         self.adapt(now);
         self.copies += change;
+        self.backlog_copies += if is_backlog { change } else { 0 };
     }
 
     /// How long to wait before sending `bytes`.
@@ -102,9 +119,10 @@ impl Schedule {
 
     fn adapt(&mut self, now: Instant) {
         let elapsed = now - std::mem::replace(&mut self.updated_at, now);
-        let change = match self.copies {
-            0 => -elapsed.div_duration_f64(HALVING_TIME),
-            _ => elapsed.div_duration_f64(DOUBLING_TIME),
+        let change = match (self.copies, self.backlog_copies) {
+            (0, _) => -elapsed.div_duration_f64(HALVING_TIME),
+            (_, 0) => elapsed.div_duration_f64(DOUBLING_TIME),
+            _ => elapsed.div_duration_f64(BACKLOG_DOUBLING_TIME),
         };
         self.doublings = (self.doublings + change).clamp(0.0, DOUBLINGS_MAX);
     }
@@ -126,23 +144,24 @@ mod tests {
         let first = Instant::now();
         let (mut now, mut schedule) = (first, Schedule::new(first, read_rate_max));
         std::array::from_fn(|index| {
-            now = now.max(first + Duration::from_secs(index as u64 * period));
-            let start = now;
-            schedule.count_copies(now, 1);
+            let closed_at = first + Duration::from_secs(index as u64 * period);
+            now = now.max(closed_at);
+            let (start, is_backlog) = (now, (now - closed_at).as_millis() as i64 > BACKLOG_AGE_MS);
+            schedule.count_copies(now, is_backlog, 1);
             for _ in 0..1024 {
                 now += schedule.reserve_read(now, 1 << 20);
                 now += schedule.reserve(now, 1 << 20);
             }
-            schedule.count_copies(now, -1);
+            schedule.count_copies(now, is_backlog, -1);
             (now - start).as_secs_f64().round() as u64
         })
     }
 
     #[test]
     fn the_rate_follows_the_demand() {
-        assert_eq!(seconds(None, 60), [18; 4], "an occasional segment");
-        assert_eq!(seconds(None, 0), [18, 4, 2, 2], "a backlog");
-        assert_eq!(seconds::<20>(None, 9)[16..], [6; 4], "two thirds of the time");
+        assert_eq!(seconds(None, 600), [60; 4], "an occasional segment");
+        assert_eq!(seconds(None, 0), [60, 24, 5, 2, 1], "a backlog");
+        assert_eq!(seconds::<200>(None, 9)[196..], [6; 4], "two thirds of the time");
     }
 
     #[test]

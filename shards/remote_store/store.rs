@@ -232,7 +232,9 @@ impl Store {
         log: &mut dyn Read,
         proceed: Proceed<'_>,
     ) -> RemoteResult<Option<Bytes>> {
-        let (place, paced) = (self.place(names::stem(segment)), self.pacer.begin_copy());
+        let SegmentDescription { event_timestamp_ms, max_timestamp_ms, .. } = upload.description;
+        let paced = self.pacer.begin_copy(event_timestamp_ms.saturating_sub(max_timestamp_ms));
+        let place = self.place(names::stem(segment));
         let put = |suffix, content: &mut dyn Content| {
             proceed()?;
             self.with_key("write", &place, suffix, |key| self.backend.put(key, content))

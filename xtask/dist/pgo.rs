@@ -8,22 +8,11 @@ use super::{output, path_error};
 use crate::test::succeed;
 
 /// Arguments of the benchmark suite. The first run makes the request paths hot. The second visits
-/// further features, because code that never runs is optimised for size.
-const TRAINING: [&[&str]; 2] = [
-    &[
-        "--only",
-        "sustained-peak,rf3-small,heartbeats,commits",
-        "--memory",
-        "2000",
-        "--warmup-max",
-        "0",
-    ],
-    &[
-        "--smoke",
-        "--only",
-        "rf3-bulk,rf3-lz4,rf3-zstd,rf3-wide,rf3-peak,synced,acls,metrics,\
-         tls-produce,tls-fetch,share,restart,converge,txn-rf3-100,shards",
-    ],
+/// further features, whose branches in those paths would otherwise count as never taken.
+const TRAINING: [&str; 2] = [
+    "--memory 2000 --warmup-max 0 --only sustained-peak,epoll,rf3-paced,heartbeats,commits",
+    "--smoke --only rf3-bulk,rf3-lz4,rf3-zstd,rf3-wide,rf3-peak,synced,acls,metrics,\
+     tls-produce,tls-fetch,share,restart,converge,txn-rf3-100,shards",
 ];
 
 /// Builds an instrumented binary, benchmarks it, and builds again with the profile.
@@ -42,14 +31,17 @@ pub(super) fn build(root: &Path) -> Result<PathBuf, String> {
     for arguments in TRAINING {
         let mut suite = harness::cargo();
         suite.args(["run", "--release", "--package=bench", "--", "suite", "--targets=corelane"]);
-        suite.args(arguments);
+        suite.args(arguments.split(' '));
         suite.arg("--output").arg(work.join("training")).env("CORELANE_BIN", &instrumented);
         succeed(suite.env("LLVM_PROFILE_FILE", raw.join("%p%c.profraw")), "the training run")?;
     }
-    output(Command::new(profdata).args(["merge", "-o"]).arg(&profile).arg(&raw))?;
+    // Functions that did not run get no profile, and nothing is optimised for size. So they are
+    // compiled as in a plain `dist` build.
+    output(Command::new(profdata).args(["merge", "--sparse", "-o"]).arg(&profile).arg(&raw))?;
     // Hot functions become neighbours, so a request touches few pages of code.
     let layout = "-Clink-arg=-Wl,-z,keep-text-section-prefix";
-    let flags = [&format!("-Cprofile-use={}", profile.display()), layout];
+    let profile = format!("-Cprofile-use={}", profile.display());
+    let flags = [&profile, "-Cllvm-args=-pgso=false", layout];
     // The next instrumented build overwrites the compiler's output.
     let (optimised, binary) = (compile(&work, host, &flags, "fat")?, harness::pgo_binary());
     fs::copy(optimised, &binary).map_err(path_error(&binary))?;
