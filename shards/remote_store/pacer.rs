@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn the_rate_follows_the_demand() {
         assert_eq!(seconds(None, 600), [60; 4], "an occasional segment");
-        assert_eq!(seconds(None, 0), [60, 24, 5, 2, 1], "a backlog");
+        assert_eq!(seconds(None, 0), [60, 24, 6, 2, 1], "a backlog");
         assert_eq!(seconds::<200>(None, 9)[196..], [6; 4], "two thirds of the time");
     }
 

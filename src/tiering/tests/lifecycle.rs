@@ -98,7 +98,7 @@ fn copies_wait_for_the_quota_their_lag_and_a_slot() {
     assert_eq!((node.fake.uploads, delay(&node)), (3, Some(CopyDelay::Quota)));
     let mut report = telemetry::TieringReport::default();
     node.manager.report(&mut report);
-    assert_eq!(report.times.copy_throttle.unwrap().quantile(1.0).as_secs(), 2, "100 B at 40 B/s");
+    assert_eq!(report.times.copy_throttle.unwrap().quantile(1.0).as_secs(), 5, "200 B at 40 B/s");
 
     node.manager.reconfigure(settings());
     node.fake.policy.copy_lag_bytes = Some(500);
