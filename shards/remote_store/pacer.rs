@@ -9,6 +9,8 @@ use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use api::SegmentDescription;
+
 const BYTES_PER_SECOND_MIN: f64 = (16 << 20) as f64;
 const DOUBLINGS_MAX: f64 = 11.0;
 const DOUBLING_TIME: Duration = Duration::from_secs(30);
@@ -34,9 +36,16 @@ impl Pacer {
         Self(Mutex::new(Schedule::new(Instant::now(), read_rate_max)))
     }
 
-    /// `age_ms` is that of the segment's newest record.
-    pub(crate) fn begin_copy(&self, age_ms: i64) -> PacedCopy<'_> {
-        let is_backlog = age_ms > BACKLOG_AGE_MS;
+    pub(crate) fn begin_copy(&self, segment: &SegmentDescription) -> PacedCopy<'_> {
+        let age_ms = segment.event_timestamp_ms.saturating_sub(segment.max_timestamp_ms);
+        self.begin(age_ms > BACKLOG_AGE_MS)
+    }
+
+    pub(crate) fn begin_backlog(&self) -> PacedCopy<'_> {
+        self.begin(true)
+    }
+
+    fn begin(&self, is_backlog: bool) -> PacedCopy<'_> {
         self.schedule().count_copies(Instant::now(), is_backlog, 1);
         PacedCopy { pacer: self, is_backlog }
     }

@@ -19,7 +19,7 @@ use crate::directory::Directory;
 use crate::encoder::{ChunkedLog, Indexes, PlainLog};
 use crate::encryption::KeyRing;
 use crate::opened::{Download, Opened, OpenedCache};
-use crate::pacer::Pacer;
+use crate::pacer::{PacedCopy, Pacer};
 use crate::settings::{Compression, Provider, StoreSettings};
 use crate::{cloud, source};
 
@@ -172,7 +172,8 @@ impl Store {
         self.upload_from(segment, upload, upload.log.len() as u64, &mut source::open(&upload.log)?)
     }
 
-    /// [`Self::upload`] with `size` bytes of `log` in place of [`SegmentUpload::log`].
+    /// [`Self::upload`] with `size` bytes of `log` in place of [`SegmentUpload::log`]. Both are
+    /// paced as a backlog.
     pub fn upload_from(
         &self,
         segment: &RemoteSegment,
@@ -180,7 +181,7 @@ impl Store {
         size: u64,
         log: &mut dyn Read,
     ) -> RemoteResult<Option<Bytes>> {
-        self.copy(segment, upload, size, log, &|| Ok(()))
+        self.copy(segment, upload, size, log, &self.pacer.begin_backlog(), &|| Ok(()))
     }
 
     /// See [`RemoteOperation::Delete`]. Whatever the custom metadata says, it removes nothing
@@ -204,7 +205,8 @@ impl Store {
         Ok(match operation {
             RemoteOperation::Copy(upload) => {
                 let (size, log) = (upload.log.len() as u64, &mut source::open(&upload.log)?);
-                let custom_metadata = self.copy(segment, upload, size, log, proceed)?;
+                let paced = self.pacer.begin_copy(&upload.description);
+                let custom_metadata = self.copy(segment, upload, size, log, &paced, proceed)?;
                 RemoteOutcome::Copied { custom_metadata }
             }
             RemoteOperation::Open => {
@@ -230,10 +232,9 @@ impl Store {
         upload: &SegmentUpload,
         size: u64,
         log: &mut dyn Read,
+        paced: &PacedCopy<'_>,
         proceed: Proceed<'_>,
     ) -> RemoteResult<Option<Bytes>> {
-        let SegmentDescription { event_timestamp_ms, max_timestamp_ms, .. } = upload.description;
-        let paced = self.pacer.begin_copy(event_timestamp_ms.saturating_sub(max_timestamp_ms));
         let place = self.place(names::stem(segment));
         let put = |suffix, content: &mut dyn Content| {
             proceed()?;
