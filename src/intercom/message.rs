@@ -149,6 +149,8 @@ pub enum Request {
     /// The sender has counted these bytes against the node's quota of remote fetches. A
     /// notification.
     RemoteFetched(usize),
+    /// The sender owes these bytes under the node's quota of remote copies. A notification.
+    RemoteCopyDebt(u64),
 }
 
 /// The body of a reply.

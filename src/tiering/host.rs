@@ -43,6 +43,8 @@ pub trait Host {
     fn is_orphaned(&self, partition: &PartitionId) -> bool;
     /// This shard's fraction of the tiered partitions that the broker leads.
     fn leader_share(&self) -> f64;
+    /// Passes this shard's debt under the copy quota to the other shards' managers.
+    fn announce_copy_debt(&mut self, bytes: u64);
 
     /// Reads from a partition of the metadata topic, or from its snapshot.
     fn ask(&mut self, asker: Asker, query: Query);

@@ -6,6 +6,7 @@
 //! of the objects. `broker_services` connects these.
 
 mod catalog;
+mod copy_quota;
 mod host;
 mod index;
 mod lineage;

@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use api::{RemoteOutcome, RemoteResult};
 use base::{
-    Duration, Instant, LogRateLimiter, Map, Offset, Random, SortedMap, Token, TokenBucket, TopicId,
-    Uuid, millis,
+    Duration, Instant, LogRateLimiter, Map, Offset, Random, ShardId, SortedMap, Token, TopicId,
+    Uuid,
 };
 use telemetry::{CopyDelay, Latency, RemoteCounters, RemoteSizes, TieringReport};
 
 use crate::catalog::Catalog;
+use crate::copy_quota::CopyQuota;
 use crate::host::{Answer, Asker, Host, Settings};
 use crate::index::SegmentIndex;
 use crate::partition::Partition;
@@ -71,7 +72,7 @@ pub struct RemoteLogManager {
     visits: Queue,
     copies: Queue,
     deletions: Queue,
-    quota: TokenBucket,
+    quota: CopyQuota,
     tick_at: Instant,
     counters: SortedMap<TopicId, RemoteCounters>,
     throttled: Duration,
@@ -94,7 +95,7 @@ impl RemoteLogManager {
             visits: Queue::default(),
             copies: Queue::default(),
             deletions: Queue::default(),
-            quota: TokenBucket::default(),
+            quota: CopyQuota::default(),
             tick_at: Instant::ZERO,
             counters: SortedMap::new(),
             throttled: Duration::ZERO,
@@ -157,6 +158,11 @@ impl RemoteLogManager {
         }
     }
 
+    /// Another shard has called [`Host::announce_copy_debt`].
+    pub fn on_copy_debt(&mut self, now: Instant, shard: ShardId, bytes: u64) {
+        self.quota.on_announced(now, shard, bytes);
+    }
+
     /// Queues an outcome for [`Self::advance`].
     pub fn complete(&mut self, completion: Completion) {
         self.completions.push_back(completion);
@@ -185,7 +191,7 @@ impl RemoteLogManager {
             _ if partition.gap().is_some() => (Some(CopyDelay::MetadataMissing), partition.gap()),
             _ if !is_behind => (None, None),
             _ if delay.is_some() || !self.copies.is_waiting(key) => (delay, None),
-            _ if self.quota.is_overdrawn() => (Some(CopyDelay::Quota), None),
+            _ if self.quota.is_exceeded() => (Some(CopyDelay::Quota), None),
             _ => (Some(CopyDelay::Queued), None),
         };
         Some(Status { sizes, delay, error: error.cloned() })
@@ -240,13 +246,17 @@ impl RemoteLogManager {
     fn tick(&mut self, host: &mut dyn Host) {
         let now = host.now().mono;
         self.tick_at = now + self.tick_interval();
-        if let Some(rate) = self.settings.copy_rate.map(|rate| rate * host.leader_share()) {
-            if self.quota.is_overdrawn() && !self.copies.is_empty() {
-                self.throttled += self.tick_interval();
-                let times = Arc::make_mut(self.throttle_times.get_or_insert_default());
-                times.record(millis(self.quota.debt_ms(rate)));
-            }
-            self.quota.refill(now, rate, self.settings.copy_burst_seconds);
+        if self.quota.is_exceeded() && !self.copies.is_empty() {
+            self.throttled += self.tick_interval();
+            let times = Arc::make_mut(self.throttle_times.get_or_insert_default());
+            times.record(self.quota.throttle_time());
+        }
+        if let bytes @ 1.. = self.quota.debt_bytes() {
+            host.announce_copy_debt(bytes);
+        }
+        if let Some(rate) = self.settings.copy_rate {
+            let burst_bytes = rate * self.settings.copy_burst_seconds * host.leader_share();
+            self.quota.pay(now, self.tick_interval(), rate, burst_bytes);
         }
         self.catalog.poll_all();
         self.tasks.retry(host, &self.settings);
@@ -366,7 +376,7 @@ impl RemoteLogManager {
     }
 
     fn can_copy(&self) -> bool {
-        !self.copies.is_empty() && self.tasks.may_copy(&self.settings) && !self.quota.is_overdrawn()
+        !self.copies.is_empty() && self.tasks.may_copy(&self.settings) && !self.quota.is_exceeded()
     }
 
     fn start_copy(&mut self, host: &mut dyn Host) -> Option<usize> {
@@ -378,7 +388,7 @@ impl RemoteLogManager {
                 partition.start_copy(host, index, &mut self.tasks, &mut self.random)
         {
             self.copies.on_started(key);
-            self.quota.take(self.settings.copy_rate.map_or(0, |_| bytes as usize));
+            self.quota.charge(self.settings.copy_rate.map_or(0, |_| bytes));
         }
         Some(0)
     }

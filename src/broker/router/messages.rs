@@ -105,6 +105,9 @@ impl Router {
             Request::TakeSession { id, epoch } => {
                 self.handlers.hand_over_session(cx, requester, id, epoch);
             }
+            Request::RemoteCopyDebt(bytes) => {
+                self.tiering().on_copy_debt(cx.now.mono, requester.shard, bytes);
+            }
             Request::EndSession(id) => self.handlers.end_session(cx, id),
             Request::Transaction(parts) => {
                 self.coordinators.handle_transactions(cx, &mut self.replicas, requester, parts);

@@ -117,6 +117,12 @@ impl Host for ShardHost<'_> {
         f64::from(own) / f64::from(all.max(1))
     }
 
+    fn announce_copy_debt(&mut self, bytes: u64) {
+        for shard in self.cx.setup.other_data_shards() {
+            self.cx.request(shard, Token::NONE, intercom::Request::RemoteCopyDebt(bytes));
+        }
+    }
+
     fn ask(&mut self, asker: Asker, query: Query) {
         match query {
             Query::Snapshot(position) => {

@@ -11,7 +11,7 @@ mod restore;
 mod status;
 
 use api::{DOWNLOADS_PER_READ, FileOutcome, RemoteEvent};
-use base::{Instant, Random, Token, millis};
+use base::{Instant, Random, ShardId, Token, millis};
 use broker_core::context::Context;
 use broker_core::files::TieringStep;
 use broker_core::inter_broker::InterBrokerClient;
@@ -126,6 +126,10 @@ impl Tiering {
 
     pub fn on_file(&mut self, cx: &mut Context<'_>, step: TieringStep, outcome: FileOutcome) {
         self.topic.on_file(cx, step, outcome);
+    }
+
+    pub fn on_copy_debt(&mut self, now: Instant, shard: ShardId, bytes: u64) {
+        self.manager.on_copy_debt(now, shard, bytes);
     }
 
     pub fn on_remote(&mut self, event: RemoteEvent) {

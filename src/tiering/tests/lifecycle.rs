@@ -93,12 +93,13 @@ fn an_impossible_copy_names_the_trim_after_which_copies_continue() {
 #[test]
 fn copies_wait_for_the_quota_their_lag_and_a_slot() {
     let mut node = Node::leader(100);
-    node.manager.reconfigure(Settings { copy_rate: Some(40.0), ..settings() });
+    node.manager.reconfigure(Settings { copy_rate: Some(20.0), ..settings() });
     node.run(12);
     assert_eq!((node.fake.uploads, delay(&node)), (3, Some(CopyDelay::Quota)));
     let mut report = telemetry::TieringReport::default();
     node.manager.report(&mut report);
-    assert_eq!(report.times.copy_throttle.unwrap().quantile(1.0).as_secs(), 5, "200 B at 40 B/s");
+    assert_eq!(report.times.copy_throttle.unwrap().quantile(1.0).as_secs(), 5, "100 B at 20 B/s");
+    assert!(node.fake.announced_debt > 0);
 
     node.manager.reconfigure(settings());
     node.fake.policy.copy_lag_bytes = Some(500);

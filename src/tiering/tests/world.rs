@@ -110,6 +110,7 @@ pub(super) struct Fake {
     pub(super) is_disk_slow: bool,
     /// The base offset of a segment whose first records have no leader epoch.
     pub(super) without_epoch: Option<i64>,
+    pub(super) announced_debt: u64,
     /// Its followers no longer fetch.
     pub(super) is_deposed: bool,
     pub(super) leads_metadata: bool,
@@ -284,6 +285,10 @@ impl Host for Fake {
 
     fn leader_share(&self) -> f64 {
         0.5
+    }
+
+    fn announce_copy_debt(&mut self, bytes: u64) {
+        self.announced_debt = bytes;
     }
 
     fn ask(&mut self, asker: Asker, query: Query) {
