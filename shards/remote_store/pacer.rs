@@ -1,8 +1,8 @@
 //! Spreads a node's copies over time, so that their bursts do not delay its clients.
 //!
 //! The rate covers the bytes that copies read and those that they send. It doubles slowly while any
-//! copy runs and halves twice as fast while none does. So it follows the demand, with copies running
-//! two thirds of the time. An old segment shows a backlog, and raises the rate quickly.
+//! copy runs and halves twice as fast while none does. So it follows the demand, with copies
+//! running two thirds of the time. An old segment shows a backlog, and raises the rate quickly.
 
 use std::io::{self, Read};
 use std::sync::{Mutex, MutexGuard};
