@@ -492,9 +492,16 @@ impl ReplicaManager {
                 self.feed.resign(token);
                 self.reject_queued(cx, token);
             }
-            LogUpdate::Closed => self.fail_writes(cx, token, ErrorCode::KAFKA_STORAGE_ERROR),
-            LogUpdate::Deleted => self.stop(cx, token, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-            LogUpdate::Offline => self.stop(cx, token, ErrorCode::KAFKA_STORAGE_ERROR),
+            LogUpdate::Closed => self.fail_writes(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            LogUpdate::Deleted => self.stop(
+                cx,
+                token,
+                ErrorCode::NOT_LEADER_OR_FOLLOWER,
+                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            ),
+            LogUpdate::Offline => {
+                self.stop(cx, token, ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::KAFKA_STORAGE_ERROR)
+            }
         }
     }
 
@@ -537,9 +544,15 @@ impl ReplicaManager {
     }
 
     /// Fails everything that waits for a deleted or offline log.
-    fn stop(&mut self, cx: &mut Context<'_>, token: Token, search_error: ErrorCode) {
+    fn stop(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        write_error: ErrorCode,
+        search_error: ErrorCode,
+    ) {
         self.feed.resign(token);
-        self.fail_writes(cx, token, ErrorCode::KAFKA_STORAGE_ERROR);
+        self.fail_writes(cx, token, write_error);
         self.reject_queued(cx, token);
         self.abandon_reads(cx, token, search_error);
         self.retry(cx, token, |_| true);

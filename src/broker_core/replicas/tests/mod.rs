@@ -247,6 +247,29 @@ fn appends_to_an_opening_log_wait_without_pinning_receive_buffers() {
 }
 
 #[test]
+fn a_produce_that_awaits_followers_gets_a_storage_error_only_if_the_disk_fails() {
+    type End = fn(&mut ReplicaManager, &mut Context<'_>);
+    let cases: [(End, ErrorCode); 3] = [
+        (
+            |it, cx| it.delete_partition(cx, key(0), Offset(1), Uuid([2; 16])),
+            ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        ),
+        (|it, cx| it.close_all(cx), ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        (|it, cx| it.fail_directory(cx, 0), ErrorCode::KAFKA_STORAGE_ERROR),
+    ];
+    for (case, (end, error)) in cases.into_iter().enumerate() {
+        let mut test = Fixture::new(1);
+        test.set_leader(&[1, 2], 1, 1);
+        test.produce(0, 7, batch(b"value"));
+        test.run();
+        assert_eq!(test.results(), (vec![], 1));
+        end(&mut test.replicas, &mut test.shard.cx());
+        test.run();
+        assert_eq!(test.results(), (vec![(7, error, -1)], 0), "case {case}");
+    }
+}
+
+#[test]
 fn a_burst_beyond_what_a_log_buffers_is_stored_in_order() {
     const BYTES: usize = 1_000_000;
     let batches = (commitlog::UNWRITTEN_BYTES_MAX / BYTES + 5) as u64;
