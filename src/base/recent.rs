@@ -6,6 +6,9 @@ use std::ops::Index;
 
 use crate::map::Map;
 
+/// Comparing this many keys costs less than hashing one.
+const SCANNED_MAX: usize = 6;
+
 /// Finds the key of the previous lookup without hashing, in a fifth of the instructions.
 #[derive(Debug)]
 pub struct RecentMap<K, V> {
@@ -130,7 +133,11 @@ impl<K: Copy + Eq + Hash, V> RecentMap<K, V> {
 
     #[inline(never)]
     fn look_up(&self, key: K) -> usize {
-        let found = self.indexes.get(&key).copied();
+        let found = if self.len() <= SCANNED_MAX {
+            self.entries.iter().position(|(other, _)| *other == key)
+        } else {
+            self.indexes.get(&key).copied()
+        };
         found.inspect(|index| self.recent.set(*index)).unwrap_or(usize::MAX)
     }
 
@@ -160,7 +167,7 @@ mod tests {
         let (mut map, mut model, mut random) =
             (RecentMap::default(), Map::default(), Random::new(1));
         for value in 0..5000 {
-            let key = random.below(8);
+            let key = random.below(2 * SCANNED_MAX as u64);
             match random.below(4) {
                 0 => assert_eq!(map.insert(key, value), model.insert(key, value)),
                 1 => assert_eq!(map.remove(&key), model.remove(&key)),
