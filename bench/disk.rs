@@ -64,6 +64,9 @@ pub struct Options {
     /// Bytes to write over all replicas [default: 1.25 times the machine's memory].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub bytes: Option<u64>,
+    /// Write as much again beforehand, so that retention is active throughout the measurement.
+    #[arg(long, conflicts_with = "rate")]
+    pub prefill: bool,
 }
 
 /// Writes the files, and deletes them afterwards. A batch is complete once all replicas have it.
@@ -83,7 +86,7 @@ pub fn run(options: &Options) -> Result<Figures, String> {
         directory: directory.path(),
         retention: Retention::of_fill(bytes, options.partitions),
         schedule: options.rate.map(|rate| Schedule::new(rate as f64 / options.batch_bytes as f64)),
-        batches: batches_per_log * options.partitions,
+        batches: batches_per_log * options.partitions * (1 + u64::from(options.prefill)),
         payload: aligned_payload(options.batch_bytes * BATCHES_MAX + 2 * BLOCK_BYTES),
         started: Instant::now(),
     };
@@ -209,8 +212,12 @@ impl Writer<'_> {
     }
 
     fn figures(&self, completed: &[Duration], cpu_seconds: f64) -> Figures {
-        let bytes = (self.batches * self.options.batch_bytes) as f64;
-        let elapsed = completed.iter().max().copied().unwrap_or_default().as_secs_f64();
+        let end = |times: &[Duration]| times.iter().max().map_or(0.0, Duration::as_secs_f64);
+        let (fill, measured) =
+            completed.split_at(if self.options.prefill { completed.len() / 2 } else { 0 });
+        let bytes = (measured.len() as u64 * self.options.batch_bytes) as f64;
+        let elapsed = end(measured) - end(fill);
+        let cpu_seconds = cpu_seconds * measured.len() as f64 / completed.len() as f64;
         let mut figures = Figures::of_load(bytes, elapsed, cpu_seconds);
         let Some(schedule) = self.schedule else { return figures };
         let (mut all, mut seconds) = (Latencies::default(), Vec::new());
@@ -238,6 +245,22 @@ fn aligned_payload(length: u64) -> Bytes {
 mod tests {
     use super::*;
     use clap::Parser;
+
+    #[test]
+    fn the_prefill_is_not_measured() {
+        let options = Options::parse_from(["disk", "--prefill", "--batch-bytes", "1000000"]);
+        let writer = Writer {
+            options: &options,
+            directory: &options.directory,
+            retention: Retention { segment_bytes: 1, bytes: 1 },
+            schedule: None,
+            batches: 4,
+            payload: Bytes::new(),
+            started: Instant::now(),
+        };
+        let figures = writer.figures(&[2, 1, 6, 3].map(Duration::from_secs), 0.008);
+        assert_eq!(Vec::from_iter(figures.cells()), [("MB/s", 0.5), ("CPU, s/GB", 2.0)]);
+    }
 
     #[test]
     fn a_log_rolls_and_retains_like_a_partition() {

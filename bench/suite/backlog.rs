@@ -59,7 +59,7 @@ pub(super) fn p99_beside(
         let measured = measure_beside(session, rate, (&directory, bytes), pass)?;
         return fs::remove_dir_all(&directory).map(|()| measured).map_err(failed);
     }
-    sustained::prepare(session, 12, Some(rate))?;
+    sustained::prepare(session, 12)?;
     let mut client = Client::connect(leader)?;
     client.create_topic_on(id, TOPIC, 1)?;
     let backlog = Backlog { leader, topic: client.await_leaders(TOPIC, 1)?, bytes };

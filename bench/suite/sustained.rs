@@ -48,6 +48,7 @@ pub(super) fn synced(session: &mut Session<'_>, perf: Perf) -> Result<Measuremen
         batch_bytes,
         rate: Some(batch_bytes * perf.throughput as u64),
         bytes: Some(batch_bytes * session.count(perf.records) * REPLICAS),
+        prefill: false,
         ..minimal(session, perf.partitions, None)
     })?;
     (session.print)(&format!("    {figures}"));
@@ -68,7 +69,7 @@ pub(super) fn run(
     let figures = match session.testbed.setup.target {
         Target::Bare => disk::run(&minimal(session, partitions, rate))?,
         Target::Corelane | Target::Kafka => {
-            let topic = prepare(session, partitions, rate)?;
+            let topic = prepare(session, partitions)?;
             load(session, &topic, rate)?
         }
     };
@@ -85,15 +86,12 @@ fn minimal(session: &Session<'_>, partitions: i32, rate: Option<f64>) -> disk::O
         batch_bytes: 16_000,
         rate: rate.map(|megabytes| (megabytes * 1e6).ceil() as u64),
         bytes: Some(Retention::fill_bytes(session.memory_bytes)),
+        prefill: rate.is_none(),
     }
 }
 
-/// The topic of the previous run if it fits, or else a new one. A paced run gets a full one.
-pub(super) fn prepare(
-    session: &mut Session<'_>,
-    partitions: i32,
-    rate: Option<f64>,
-) -> Result<String, String> {
+/// The topic of the previous run if it fits, or else a new one that is filled to its retention limit.
+pub(super) fn prepare(session: &mut Session<'_>, partitions: i32) -> Result<String, String> {
     let name = format!("sustained{partitions}");
     if session.testbed.loaded_topic() == Some(&name) {
         return Ok(name);
@@ -106,9 +104,8 @@ pub(super) fn prepare(
     let [segment, retained] = [retention.segment_bytes, retention.bytes].map(|it| it.to_string());
     let configs = [("segment.bytes", &*segment), ("retention.bytes", &*retained)];
     session.testbed.replace_loaded_topic(&name, partitions, &configs)?;
-    if rate.is_some() {
-        load(session, &name, None)?;
-    }
+    let fill = load(session, &name, None)?;
+    (session.print)(&format!("    filling the topic: {fill}"));
     Ok(name)
 }
 
