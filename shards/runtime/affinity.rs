@@ -1,4 +1,4 @@
-//! Pins a thread to its CPU, unless other processes compete for that CPU.
+//! Measures how much other threads compete for a thread's CPU, and pins it unless they do.
 //!
 //! A pinned thread waits for its CPU even while another one is idle, and every request that
 //! crosses its shard waits with it.
@@ -12,6 +12,11 @@ use rustix::thread::{CpuSet, Pid, sched_setaffinity};
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// A CPU is contended if the thread waits for it for this fraction of the time.
 const CONTENDED_DIVISOR: u32 = 10;
+/// The CPUs are saturated if it waits for this fraction.
+const SATURATED_DIVISOR: u32 = 3;
+/// A thread that yields waits longer, which alone could keep it above that fraction. So a sample
+/// without yields follows this many saturated ones.
+const SATURATED_SAMPLES_MAX: u32 = 15;
 /// A thread is pinned again after this time without contention.
 const REPIN_AFTER: Duration = Duration::from_secs(60);
 
@@ -27,6 +32,14 @@ pub fn confine(cpus: &[usize]) -> std::io::Result<()> {
         let _ = sched_setaffinity(Some(thread), &cpu_set(cpus));
     }
     Ok(())
+}
+
+/// The result of a sample.
+pub(crate) struct CpuPressure {
+    /// Other threads have kept this one waiting for a CPU.
+    pub(crate) is_contended: bool,
+    /// They do so much of the time, so it should yield before it sleeps.
+    pub(crate) is_saturated: bool,
 }
 
 /// The affinity of the current thread.
@@ -53,13 +66,12 @@ impl Affinity {
         Self { own: None, node: Vec::new(), statistics, contention: Contention::default() }
     }
 
-    /// Called in every turn. After a sample, returns whether other threads have kept this one
-    /// waiting for a CPU.
+    /// Called in every turn. Returns a result if a sample was due.
     #[inline]
-    pub(crate) fn adjust(&mut self, now: Instant) -> Option<bool> {
+    pub(crate) fn adjust(&mut self, now: Instant) -> Option<CpuPressure> {
         (now >= self.contention.sampled_at + SAMPLE_INTERVAL).then(|| {
             self.sample(now);
-            self.contention.is_contended
+            self.contention.pressure()
         })
     }
 
@@ -101,6 +113,7 @@ struct Contention {
     sampled_at: Instant,
     waited: Duration,
     is_contended: bool,
+    saturated_samples: u32,
     unpinned_until: Option<Instant>,
 }
 
@@ -110,17 +123,39 @@ impl Contention {
         let elapsed = now.since(std::mem::replace(&mut self.sampled_at, now));
         let waited = waited.saturating_sub(std::mem::replace(&mut self.waited, waited));
         self.is_contended = waited >= elapsed / CONTENDED_DIVISOR;
+        let is_saturated =
+            waited >= elapsed / SATURATED_DIVISOR && self.saturated_samples < SATURATED_SAMPLES_MAX;
+        self.saturated_samples = if is_saturated { self.saturated_samples + 1 } else { 0 };
         if self.is_contended {
             self.unpinned_until.replace(now + REPIN_AFTER).is_none().then_some(false)
         } else {
             self.unpinned_until.take_if(|until| *until <= now).map(|_| true)
         }
     }
+
+    fn pressure(&self) -> CpuPressure {
+        CpuPressure { is_contended: self.is_contended, is_saturated: self.saturated_samples > 0 }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn saturation_needs_a_third_of_the_time_and_is_confirmed_without_yields() {
+        let (mut contention, mut now, mut waited) =
+            (Contention::default(), Instant::ZERO, Duration::ZERO);
+        let mut is_saturated = |waited_ms| {
+            now = now + Duration::from_millis(300);
+            waited += Duration::from_millis(waited_ms);
+            contention.sample(now, waited);
+            contention.pressure().is_saturated
+        };
+        assert_eq!([99, 100, 99].map(&mut is_saturated), [false, true, false]);
+        let breaks = (1..=40).filter(|_| !is_saturated(290));
+        assert_eq!(Vec::from_iter(breaks), [16, 32]);
+    }
 
     #[test]
     fn a_thread_is_unpinned_until_its_cpu_has_been_free_for_a_minute() {

@@ -7,7 +7,7 @@ use api::{Effect, Effects, Event, Instant, Lane, Machine, Now, ShardId, SocketEf
 use base::{Duration, LogLevels};
 use uring::{Completion, Operation, Ring, Wait};
 
-use crate::affinity::Affinity;
+use crate::affinity::{Affinity, CpuPressure};
 use crate::clock::Clock;
 use crate::context::{Context, Events, MachineId, UserData};
 use crate::counters::Counters;
@@ -73,7 +73,7 @@ pub(crate) struct Core<M> {
     handed_over: Vec<Transfer>,
     clock: Clock,
     spinner: Spinner,
-    /// Set if sleeping is costly and the CPU is contended: input often arrives during a yield.
+    /// Input often arrives during a yield, which saves a sleep and a wakeup.
     yields_before_sleep: bool,
     asleep_since: Option<Instant>,
     shared: Arc<Shared>,
@@ -170,7 +170,7 @@ impl<M: Send + 'static> Core<M> {
         self.start_turn(now);
         self.receive(now);
         let started = std::mem::replace(&mut now, self.clock.now()).mono;
-        self.finish_turn(started, now);
+        self.finish_turn(started, now, true);
         for _ in 0..FOLLOW_UP_TURNS_MAX {
             if !self.may_follow_up(now.mono) {
                 break;
@@ -178,14 +178,14 @@ impl<M: Send + 'static> Core<M> {
             self.ring.submit()?;
             now = self.clock.now();
             self.start_turn(now);
-            self.finish_turn(now.mono, now);
+            self.finish_turn(now.mono, now, false);
         }
         self.network.reclaim_chunks();
         self.evict_files_on_shortage();
-        if let Some(is_contended) = affinity.adjust(now.mono) {
+        if let Some(CpuPressure { is_contended, is_saturated }) = affinity.adjust(now.mono) {
             self.spinner.set_contended(is_contended);
             self.files.set_contended(is_contended);
-            self.yields_before_sleep = is_contended && !self.ring.polls_cheaply();
+            self.yields_before_sleep = is_saturated || is_contended && !self.ring.polls_cheaply();
         }
         Ok(())
     }
@@ -213,7 +213,8 @@ impl<M: Send + 'static> Core<M> {
         }
     }
 
-    fn finish_turn(&mut self, started: Instant, now: Now) {
+    /// A turn that has not polled leaves nothing to flush but its effects.
+    fn finish_turn(&mut self, started: Instant, now: Now, has_polled: bool) {
         let (mut has_effects, mut is_timed) = (false, false);
         for hosted in &mut self.machines {
             if std::mem::take(&mut hosted.stepped) {
@@ -234,7 +235,9 @@ impl<M: Send + 'static> Core<M> {
             self.dispatch_effects(now.mono);
             self.perform_deferred(now.mono);
         }
-        self.flush(now.mono);
+        if has_effects || has_polled {
+            self.flush(now.mono);
+        }
         if is_timed {
             for hosted in self.machines.iter_mut().filter(|hosted| hosted.is_timed) {
                 hosted.machine.turn_took(self.clock.mono().since(started));
@@ -468,17 +471,23 @@ impl<M: Send + 'static> Core<M> {
         if self.is_busy() {
             return Ok(Wait::No);
         }
-        let idle_since = self.clock.mono();
+        let mut idle_since = self.clock.mono();
         if idle_since >= self.release_at {
             self.release_at = idle_since + RELEASE_INTERVAL;
             // Submit first, so that the turn's operations do not wait for the release.
             self.ring.submit()?;
+            self.network.free_spare_chunks();
             (self.release_memory)();
             return Ok(Wait::No);
         }
         self.load.end_turn(idle_since, &self.counters);
         if self.yields_before_sleep {
+            self.ring.submit()?;
+            if self.ring.has_completions() || !self.links.is_empty() {
+                return Ok(Wait::No);
+            }
             std::thread::yield_now();
+            idle_since = self.clock.mono();
         }
         let deadline = self.deadline();
         let spin = self.spinner.time();

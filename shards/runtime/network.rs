@@ -65,7 +65,7 @@ pub(crate) struct Network {
     /// Connections that wait for a share of a turn's budget of file bytes.
     to_send_files: VecDeque<ConnectionKey>,
     cold_reads: ColdReadPacer,
-    /// The receive buffer while all chunks are pinned. Its data is copied out.
+    /// Gathers small file slices for a send, and receives while all chunks are pinned.
     scratch: BytesMut,
     counters: Arc<Counters>,
 }
@@ -774,8 +774,8 @@ impl Network {
         if connection.sending != SendState::Ready {
             return 0;
         }
-        let (counters, now) = (&*self.counters, ctx.now);
-        let mut budget = Budget { file_bytes, sent_bytes: 0, counters, now };
+        let (scratch, counters, now) = (&mut self.scratch, &*self.counters, ctx.now);
+        let mut budget = Budget { file_bytes, sent_bytes: 0, scratch, counters, now };
         let result = connection.queue.send(
             &connection.socket,
             &mut connection.transport,
@@ -831,6 +831,10 @@ impl Network {
     #[inline]
     pub(crate) fn reclaim_chunks(&mut self) {
         self.chunks.end_of_turn();
+    }
+
+    pub(crate) fn free_spare_chunks(&mut self) {
+        self.chunks.free_spares();
     }
 
     /// Closes the sockets of a machine that has stopped.

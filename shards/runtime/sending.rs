@@ -104,6 +104,8 @@ pub(crate) struct Budget<'a> {
     pub(crate) file_bytes: usize,
     /// The plaintext bytes that the kernel has accepted.
     pub(crate) sent_bytes: u64,
+    /// The core's buffer for copies that do not outlast a call.
+    pub(crate) scratch: &'a mut BytesMut,
     pub(crate) counters: &'a Counters,
     pub(crate) now: Instant,
 }

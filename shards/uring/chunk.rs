@@ -75,6 +75,11 @@ impl ChunkPool {
         }
     }
 
+    /// Frees the chunks that past bursts have left.
+    pub fn free_spares(&mut self) {
+        self.spare.clear();
+    }
+
     #[cfg(test)]
     fn pinned_bytes(&self) -> usize {
         self.pinned.len() * self.chunk_bytes
@@ -151,5 +156,7 @@ mod tests {
             pool.end_of_turn();
         }
         assert_eq!((pool.pinned.len(), pool.spare.len()), (0, SPARES_MAX));
+        pool.free_spares();
+        assert!(pool.spare.is_empty());
     }
 }

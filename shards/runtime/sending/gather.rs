@@ -5,7 +5,6 @@
 
 use std::io;
 
-use bytes::BytesMut;
 use uring::Socket;
 
 use super::{Budget, Pending, SendQueue};
@@ -29,21 +28,25 @@ impl SendQueue {
         socket: &Socket,
         budget: &mut Budget<'_>,
     ) -> io::Result<Option<bool>> {
-        let Some(gathered) = self.gather(budget) else { return Ok(None) };
-        let taken = match socket.send_one(&gathered) {
+        let gathered = self.gather(budget);
+        if gathered == 0 {
+            return Ok(None);
+        }
+        let taken = match socket.send_one(budget.scratch) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
             result => result?,
         };
         budget.sent_bytes += taken as u64;
         budget.counters.sent_bytes.add(taken as u64);
         self.consume(taken, budget);
-        Ok(Some(taken == gathered.len()))
+        Ok(Some(taken == gathered))
     }
 
-    /// Stops at a slice that is cold or unreadable, which the `sendfile` path then handles.
-    fn gather(&self, budget: &Budget<'_>) -> Option<BytesMut> {
+    /// Copies into the scratch buffer, and returns the length. Stops at a slice that is cold or
+    /// unreadable, which the `sendfile` path then handles.
+    fn gather(&self, budget: &mut Budget<'_>) -> usize {
         if budget.file_bytes == 0 {
-            return None;
+            return 0;
         }
         let (mut count, mut total, mut file_bytes) = (0, 0, 0);
         for part in self.parts.iter().take(PARTS_MAX) {
@@ -57,22 +60,24 @@ impl SendQueue {
             (count, total, file_bytes) = (count + 1, total + length, file_bytes + from_file);
         }
         if file_bytes == 0 {
-            return None;
+            return 0;
         }
-        let mut gathered = BytesMut::with_capacity(total);
+        let gathered = &mut *budget.scratch;
+        gathered.clear();
+        gathered.reserve(GATHERED_BYTES_MAX);
         for part in self.parts.iter().take(count) {
             match part {
                 Pending::Bytes(bytes) => gathered.extend_from_slice(bytes),
                 Pending::File { file, position, .. } => {
                     let Ok(Ok(file)) = file.handle(budget.now) else { break };
-                    let read = file.read_cached(&mut gathered, *position, length_of(part));
+                    let read = file.read_cached(gathered, *position, length_of(part));
                     if read.ok() != Some(length_of(part)) {
                         break;
                     }
                 }
             }
         }
-        (!gathered.is_empty()).then_some(gathered)
+        gathered.len()
     }
 
     fn consume(&mut self, mut bytes: usize, budget: &mut Budget<'_>) {
