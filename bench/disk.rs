@@ -80,29 +80,22 @@ pub fn run(options: &Options) -> Result<Figures, String> {
     let batches_per_log = bytes.div_ceil(options.batch_bytes * REPLICAS * options.partitions);
     let waits = matches!(options.mode, Mode::Synced | Mode::Direct);
     let threads = if waits { options.partitions.min(THREADS_MAX) } else { 1 };
-    let cpu_before = own_cpu_seconds()?;
-    let writer = &Writer {
+    let mut writer = Writer {
         options,
         directory: directory.path(),
         retention: Retention::of_fill(bytes, options.partitions),
         schedule: options.rate.map(|rate| Schedule::new(rate as f64 / options.batch_bytes as f64)),
-        batches: batches_per_log * options.partitions * (1 + u64::from(options.prefill)),
+        batches: batches_per_log * options.partitions,
         payload: aligned_payload(options.batch_bytes * BATCHES_MAX + 2 * BLOCK_BYTES),
         started: Instant::now(),
     };
-    let mut completed = vec![Duration::ZERO; writer.batches as usize];
-    thread::scope(|scope| {
-        let shares = (0..REPLICAS).flat_map(|replica| (0..threads).map(move |it| (replica, it)));
-        let spawn = |(replica, first)| scope.spawn(move || writer.run(replica, first, threads));
-        Vec::from_iter(shares.map(spawn)).into_iter().try_for_each(|thread| {
-            let times = thread.join().expect("a writer does not panic");
-            for (batch, time) in times.map_err(|error| format!("writing: {error}"))? {
-                completed[batch as usize] = completed[batch as usize].max(time);
-            }
-            Ok::<(), String>(())
-        })
-    })?;
-    Ok(writer.figures(&completed, own_cpu_seconds()? - cpu_before))
+    let shares = (0..REPLICAS).flat_map(|replica| (0..threads).map(move |it| (replica, it)));
+    let mut shares = Vec::from_iter(shares.map(|(replica, it)| writer.logs(replica, it, threads)));
+    if options.prefill {
+        writer.measure(&mut shares)?;
+        writer.started = Instant::now();
+    }
+    writer.measure(&mut shares)
 }
 
 struct Writer<'a> {
@@ -118,6 +111,8 @@ struct Writer<'a> {
 #[derive(Default)]
 struct Log {
     name: String,
+    partition: u64,
+    rolls: u64,
     next_batch: u64,
     active: Option<Arc<OpenFile>>,
     length: u64,
@@ -127,11 +122,33 @@ struct Log {
 }
 
 impl Writer<'_> {
-    /// Writes every `step`th partition of a replica. Returns when each batch was complete.
-    fn run(&self, replica: u64, first: u64, step: u64) -> io::Result<Vec<(u64, Duration)>> {
+    /// Every `step`th partition of a replica.
+    fn logs(&self, replica: u64, first: u64, step: u64) -> Vec<Log> {
+        let log = |it| Log { name: format!("{replica}-{it}"), partition: it, ..Log::default() };
+        (first..self.options.partitions).step_by(step as usize).map(log).collect()
+    }
+
+    /// Appends all batches, with a thread for each share of the logs.
+    fn measure(&self, shares: &mut [Vec<Log>]) -> Result<Figures, String> {
+        let cpu_before = own_cpu_seconds()?;
+        let mut completed = vec![Duration::ZERO; self.batches as usize];
+        thread::scope(|scope| {
+            let threads = shares.iter_mut().map(|logs| scope.spawn(move || self.run(logs)));
+            Vec::from_iter(threads).into_iter().try_for_each(|thread| {
+                let times = thread.join().expect("a writer does not panic");
+                for (batch, time) in times.map_err(|error| format!("writing: {error}"))? {
+                    completed[batch as usize] = completed[batch as usize].max(time);
+                }
+                Ok::<(), String>(())
+            })
+        })?;
+        Ok(self.figures(&completed, own_cpu_seconds()? - cpu_before))
+    }
+
+    /// Returns when each batch of these logs was complete.
+    fn run(&self, logs: &mut [Log]) -> io::Result<Vec<(u64, Duration)>> {
         let partitions = self.options.partitions;
-        let log = |it| Log { name: format!("{replica}-{it}"), next_batch: it, ..Log::default() };
-        let mut logs = Vec::from_iter((first..partitions).step_by(step as usize).map(log));
+        logs.iter_mut().for_each(|log| log.next_batch = log.partition);
         let (mut ring, mut completions, mut times) = (Ring::new()?, Vec::new(), Vec::new());
         while let Some(log) = logs.iter_mut().min_by_key(|log| log.next_batch)
             && log.next_batch < self.batches
@@ -201,7 +218,8 @@ impl Writer<'_> {
         {
             thread::Builder::new().spawn(move || fs::remove_file(expired))?;
         }
-        let path = self.directory.join(format!("{}-{}", log.name, log.next_batch));
+        log.rolls += 1;
+        let path = self.directory.join(format!("{}-{}", log.name, log.rolls));
         let file = Arc::new(OpenFile::open(&path, true, &OpenCount::default())?);
         if self.options.mode == Mode::Direct {
             fcntl_setfl(&*file, OFlags::DIRECT)?;
@@ -212,12 +230,8 @@ impl Writer<'_> {
     }
 
     fn figures(&self, completed: &[Duration], cpu_seconds: f64) -> Figures {
-        let end = |times: &[Duration]| times.iter().max().map_or(0.0, Duration::as_secs_f64);
-        let (fill, measured) =
-            completed.split_at(if self.options.prefill { completed.len() / 2 } else { 0 });
-        let bytes = (measured.len() as u64 * self.options.batch_bytes) as f64;
-        let elapsed = end(measured) - end(fill);
-        let cpu_seconds = cpu_seconds * measured.len() as f64 / completed.len() as f64;
+        let bytes = (self.batches * self.options.batch_bytes) as f64;
+        let elapsed = completed.iter().max().copied().unwrap_or_default().as_secs_f64();
         let mut figures = Figures::of_load(bytes, elapsed, cpu_seconds);
         let Some(schedule) = self.schedule else { return figures };
         let (mut all, mut seconds) = (Latencies::default(), Vec::new());
@@ -247,22 +261,6 @@ mod tests {
     use clap::Parser;
 
     #[test]
-    fn the_prefill_is_not_measured() {
-        let options = Options::parse_from(["disk", "--prefill", "--batch-bytes", "1000000"]);
-        let writer = Writer {
-            options: &options,
-            directory: &options.directory,
-            retention: Retention { segment_bytes: 1, bytes: 1 },
-            schedule: None,
-            batches: 4,
-            payload: Bytes::new(),
-            started: Instant::now(),
-        };
-        let figures = writer.figures(&[2, 1, 6, 3].map(Duration::from_secs), 0.008);
-        assert_eq!(Vec::from_iter(figures.cells()), [("MB/s", 0.5), ("CPU, s/GB", 2.0)]);
-    }
-
-    #[test]
     fn a_log_rolls_and_retains_like_a_partition() {
         let directory = TempDir::new().unwrap();
         let writer = Writer {
@@ -274,11 +272,15 @@ mod tests {
             payload: aligned_payload(2_000),
             started: Instant::now(),
         };
-        let times = writer.run(0, 1, 2).unwrap();
-        assert!(times.iter().map(|(batch, _)| *batch).eq((1..200).step_by(2)));
+        let mut logs = writer.logs(0, 1, 2);
+        // The second pass continues the first one's log, as after a prefill.
+        for rolls in [6, 12] {
+            let times = writer.run(&mut logs).unwrap();
+            assert!(times.iter().map(|(batch, _)| *batch).eq((1..200).step_by(2)));
+            assert_eq!(logs[0].rolls, rolls);
+        }
         let (mut log, ring) = (Log::default(), &mut Ring::new().unwrap());
-        for batch in 0..9 {
-            log.next_batch = batch;
+        for _ in 0..9 {
             writer.append(&mut log, 1_000, ring).unwrap();
         }
         let lengths = log.segments.iter().map(|(path, _)| fs::metadata(path).unwrap().len());

@@ -90,7 +90,7 @@ fn minimal(session: &Session<'_>, partitions: i32, rate: Option<f64>) -> disk::O
     }
 }
 
-/// The topic of the previous run if it fits, or else a new one that is filled to its retention limit.
+/// The topic of the previous run if it fits, or else a new one that is filled first.
 pub(super) fn prepare(session: &mut Session<'_>, partitions: i32) -> Result<String, String> {
     let name = format!("sustained{partitions}");
     if session.testbed.loaded_topic() == Some(&name) {
