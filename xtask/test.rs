@@ -163,7 +163,8 @@ impl EarlyBuild {
 impl Drop for EarlyBuild {
     fn drop(&mut self) {
         if let Some(child) = &mut self.0 {
-            // It has usually exited.
+            // It has usually exited. Otherwise its compilers must not outlive its lock.
+            let _ = Command::new("pkill").args(["-P", &child.id().to_string()]).status();
             let _ = child.kill().and_then(|()| child.wait());
         }
     }
