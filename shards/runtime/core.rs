@@ -28,7 +28,8 @@ const TURN_COMPLETIONS_MAX: usize = 4096;
 const FOLLOW_UP_TURNS_MAX: usize = 2;
 /// How often the backlog of a full lane is retried.
 const BACKLOG_RETRY: Duration = Duration::from_micros(200);
-
+/// A yield can last for another thread's time slice, so an earlier timer prevents it.
+const YIELD_DURATION_MAX: Duration = Duration::from_millis(5);
 /// The least time between two calls of [`Settings::release_memory`].
 const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -481,7 +482,8 @@ impl<M: Send + 'static> Core<M> {
             return Ok(Wait::No);
         }
         self.load.end_turn(idle_since, &self.counters);
-        if self.yields_before_sleep {
+        let deadline = self.deadline();
+        if self.yields_before_sleep && deadline > idle_since + YIELD_DURATION_MAX {
             self.ring.submit()?;
             if self.ring.has_completions() || !self.links.is_empty() {
                 return Ok(Wait::No);
@@ -489,7 +491,6 @@ impl<M: Send + 'static> Core<M> {
             std::thread::yield_now();
             idle_since = self.clock.mono();
         }
-        let deadline = self.deadline();
         let spin = self.spinner.time();
         if !spin.is_zero() {
             self.ring.submit()?;
