@@ -4,7 +4,7 @@ mod cargo_tools;
 
 use std::fs;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use self::cargo_tools::{DENY, NEXTEST};
@@ -124,7 +124,6 @@ pub fn run(options: &Options) -> Result<(), String> {
     }
     let root = workspace_root();
     let started = Instant::now();
-    let _early_build = (options.only.is_empty() && !options.quick).then(EarlyBuild::start);
     for step in steps {
         if !options.only.is_empty() && !options.only.iter().any(|name| name == step.name) {
             continue;
@@ -146,28 +145,6 @@ pub fn run(options: &Options) -> Result<(), String> {
     }
     println!("== all steps passed in {:.1} s", started.elapsed().as_secs_f64());
     Ok(())
-}
-
-/// The step `build` at the lowest priority, on the CPU time that earlier steps leave idle. That
-/// step waits for it and reports any errors.
-struct EarlyBuild(Option<Child>);
-
-impl EarlyBuild {
-    fn start() -> Self {
-        let mut command = harness::in_workspace(Command::new("nice"));
-        command.args(["-n", "19"]).arg(crate::cargo().get_program()).args(build_arguments());
-        Self(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok())
-    }
-}
-
-impl Drop for EarlyBuild {
-    fn drop(&mut self) {
-        if let Some(child) = &mut self.0 {
-            // It has usually exited. Otherwise its compilers must not outlive its lock.
-            let _ = Command::new("pkill").args(["-P", &child.id().to_string()]).status();
-            let _ = child.kill().and_then(|()| child.wait());
-        }
-    }
 }
 
 fn fmt(root: &Path) -> Result<(), String> {
@@ -262,11 +239,7 @@ fn python(root: &Path) -> Result<(), String> {
 }
 
 fn build(root: &Path) -> Result<(), String> {
-    cargo(root, &build_arguments())
-}
-
-fn build_arguments() -> Vec<&'static str> {
-    [&["build", "--profile", "sim", "--bins"], SIM_BUILD].concat()
+    cargo(root, &[&["build", "--profile", "sim", "--bins"], SIM_BUILD].concat())
 }
 
 fn budgets(root: &Path) -> Result<(), String> {
