@@ -14,9 +14,6 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 const CONTENDED_DIVISOR: u32 = 10;
 /// The CPUs are saturated if it waits for this fraction.
 const SATURATED_DIVISOR: u32 = 3;
-/// A thread that yields waits longer, which alone could keep it above that fraction. So a sample
-/// without yields follows this many saturated ones.
-const SATURATED_SAMPLES_MAX: u32 = 15;
 /// A thread is pinned again after this time without contention.
 const REPIN_AFTER: Duration = Duration::from_secs(60);
 
@@ -35,10 +32,11 @@ pub fn confine(cpus: &[usize]) -> std::io::Result<()> {
 }
 
 /// The result of a sample.
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CpuPressure {
     /// Other threads have kept this one waiting for a CPU.
     pub(crate) is_contended: bool,
-    /// They do so much of the time, so it should yield before it sleeps.
+    /// They do so much of the time.
     pub(crate) is_saturated: bool,
 }
 
@@ -71,7 +69,7 @@ impl Affinity {
     pub(crate) fn adjust(&mut self, now: Instant) -> Option<CpuPressure> {
         (now >= self.contention.sampled_at + SAMPLE_INTERVAL).then(|| {
             self.sample(now);
-            self.contention.pressure()
+            self.contention.pressure
         })
     }
 
@@ -112,8 +110,7 @@ fn run_queue_time(statistics: &OwnedFd) -> Option<Duration> {
 struct Contention {
     sampled_at: Instant,
     waited: Duration,
-    is_contended: bool,
-    saturated_samples: u32,
+    pressure: CpuPressure,
     unpinned_until: Option<Instant>,
 }
 
@@ -122,19 +119,15 @@ impl Contention {
     fn sample(&mut self, now: Instant, waited: Duration) -> Option<bool> {
         let elapsed = now.since(std::mem::replace(&mut self.sampled_at, now));
         let waited = waited.saturating_sub(std::mem::replace(&mut self.waited, waited));
-        self.is_contended = waited >= elapsed / CONTENDED_DIVISOR;
-        let is_saturated =
-            waited >= elapsed / SATURATED_DIVISOR && self.saturated_samples < SATURATED_SAMPLES_MAX;
-        self.saturated_samples = if is_saturated { self.saturated_samples + 1 } else { 0 };
-        if self.is_contended {
+        self.pressure = CpuPressure {
+            is_contended: waited >= elapsed / CONTENDED_DIVISOR,
+            is_saturated: waited >= elapsed / SATURATED_DIVISOR,
+        };
+        if self.pressure.is_contended {
             self.unpinned_until.replace(now + REPIN_AFTER).is_none().then_some(false)
         } else {
             self.unpinned_until.take_if(|until| *until <= now).map(|_| true)
         }
-    }
-
-    fn pressure(&self) -> CpuPressure {
-        CpuPressure { is_contended: self.is_contended, is_saturated: self.saturated_samples > 0 }
     }
 }
 
@@ -143,18 +136,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn saturation_needs_a_third_of_the_time_and_is_confirmed_without_yields() {
+    fn saturation_needs_a_third_of_the_time() {
         let (mut contention, mut now, mut waited) =
             (Contention::default(), Instant::ZERO, Duration::ZERO);
-        let mut is_saturated = |waited_ms| {
+        let is_saturated = |waited_ms| {
             now = now + Duration::from_millis(300);
             waited += Duration::from_millis(waited_ms);
             contention.sample(now, waited);
-            contention.pressure().is_saturated
+            contention.pressure.is_saturated
         };
-        assert_eq!([99, 100, 99].map(&mut is_saturated), [false, true, false]);
-        let breaks = (1..=40).filter(|_| !is_saturated(290));
-        assert_eq!(Vec::from_iter(breaks), [16, 32]);
+        assert_eq!([99, 100, 99].map(is_saturated), [false, true, false]);
     }
 
     #[test]

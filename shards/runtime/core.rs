@@ -7,7 +7,7 @@ use api::{Effect, Effects, Event, Instant, Lane, Machine, Now, ShardId, SocketEf
 use base::{Duration, LogLevels};
 use uring::{Completion, Operation, Ring, Wait};
 
-use crate::affinity::{Affinity, CpuPressure};
+use crate::affinity::Affinity;
 use crate::clock::Clock;
 use crate::context::{Context, Events, MachineId, UserData};
 use crate::counters::Counters;
@@ -20,7 +20,7 @@ use crate::network::Network;
 use crate::remote::Remote;
 use crate::settings::Settings;
 use crate::shared::{RunError, Shared};
-use crate::spin::{Spin, Spinner};
+use crate::spin::Spinner;
 
 /// Completions beyond this limit wait for the next turn.
 const TURN_COMPLETIONS_MAX: usize = 4096;
@@ -28,8 +28,6 @@ const TURN_COMPLETIONS_MAX: usize = 4096;
 const FOLLOW_UP_TURNS_MAX: usize = 2;
 /// How often the backlog of a full lane is retried.
 const BACKLOG_RETRY: Duration = Duration::from_micros(200);
-/// A yield can last for another thread's time slice, so an earlier timer prevents it.
-const YIELD_DURATION_MAX: Duration = Duration::from_millis(5);
 /// The least time between two calls of [`Settings::release_memory`].
 const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -74,8 +72,6 @@ pub(crate) struct Core<M> {
     handed_over: Vec<Transfer>,
     clock: Clock,
     spinner: Spinner,
-    /// Input often arrives during a yield, which saves a sleep and a wakeup.
-    yields_before_sleep: bool,
     asleep_since: Option<Instant>,
     shared: Arc<Shared>,
     counters: Arc<Counters>,
@@ -114,10 +110,7 @@ impl<M: Send + 'static> Core<M> {
             })
             .collect();
         let events = (0..machines.len()).map(|id| (id as MachineId, Event::Started)).collect();
-        let spinner = Spinner::new(match settings.spin {
-            Spin::Adaptive if !ring.polls_cheaply() => Spin::Never,
-            spin => spin,
-        });
+        let spinner = Spinner::new(settings.spin, ring.polls_cheaply());
         let files = Files::new(settings, Arc::clone(&shared), links.thread());
         Self {
             remote: Remote::new(settings.remote_storage.clone(), Arc::clone(&eventfd)),
@@ -132,7 +125,6 @@ impl<M: Send + 'static> Core<M> {
             handed_over: Vec::new(),
             clock: shared.clock(),
             spinner,
-            yields_before_sleep: false,
             asleep_since: None,
             shared,
             counters,
@@ -183,10 +175,9 @@ impl<M: Send + 'static> Core<M> {
         }
         self.network.reclaim_chunks();
         self.evict_files_on_shortage();
-        if let Some(CpuPressure { is_contended, is_saturated }) = affinity.adjust(now.mono) {
-            self.spinner.set_contended(is_contended);
-            self.files.set_contended(is_contended);
-            self.yields_before_sleep = is_saturated || is_contended && !self.ring.polls_cheaply();
+        if let Some(pressure) = affinity.adjust(now.mono) {
+            self.spinner.record_pressure(pressure);
+            self.files.set_contended(pressure.is_contended);
         }
         Ok(())
     }
@@ -483,9 +474,9 @@ impl<M: Send + 'static> Core<M> {
         }
         self.load.end_turn(idle_since, &self.counters);
         let deadline = self.deadline();
-        if self.yields_before_sleep && deadline > idle_since + YIELD_DURATION_MAX {
+        if self.spinner.yields(idle_since, deadline) {
             self.ring.submit()?;
-            if self.ring.has_completions() || !self.links.is_empty() {
+            if self.has_input() {
                 return Ok(Wait::No);
             }
             std::thread::yield_now();
@@ -499,7 +490,7 @@ impl<M: Send + 'static> Core<M> {
                 if !self.ring.polls_cheaply() {
                     self.ring.wait(Wait::No).await?;
                 }
-                if self.ring.has_completions() || !self.links.is_empty() {
+                if self.has_input() {
                     self.spinner.record_hit();
                     self.counters.spins_won.add(1);
                     return Ok(Wait::No);
@@ -516,6 +507,10 @@ impl<M: Send + 'static> Core<M> {
             }
         }
         Ok(self.prepare_sleep(idle_since, deadline))
+    }
+
+    fn has_input(&mut self) -> bool {
+        self.ring.has_completions() || !self.links.is_empty()
     }
 
     fn is_busy(&self) -> bool {

@@ -7,7 +7,8 @@ use bytes::{Bytes, BytesMut};
 use tls::Context;
 use uring::Socket;
 
-use crate::tls_stream::{RECORD_BYTES, TlsBuffers, TlsStream, tls_error};
+use crate::scratch::Scratch;
+use crate::tls_stream::{RECORD_BYTES, TlsStream, tls_error};
 
 #[derive(Debug)]
 pub(crate) struct Handshake {
@@ -43,13 +44,13 @@ impl Handshake {
         mut self: Box<Self>,
         socket: &Socket,
         context: Option<&Context>,
-        buffers: &mut TlsBuffers,
+        scratch: &mut Scratch,
     ) -> io::Result<Step> {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
             None => self.start(context)?,
         };
-        let has_more = match stream.receive(socket, RECORD_BYTES, None, buffers) {
+        let has_more = match stream.receive(socket, RECORD_BYTES, None, scratch) {
             Ok(read) if !stream.session().is_handshaking() => {
                 let principal = stream.session().principal().map_err(tls_error)?;
                 return Ok(Step::Done { stream, principal, early: read.bytes });

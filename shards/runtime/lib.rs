@@ -24,6 +24,7 @@ mod network;
 mod node;
 mod remote;
 mod resolver;
+mod scratch;
 mod sending;
 mod settings;
 mod shared;

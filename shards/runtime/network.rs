@@ -21,10 +21,11 @@ use crate::counters::Counters;
 use crate::files::Files;
 use crate::links::{HandedOver, Moved};
 use crate::resolver::{Lookup, Resolver};
+use crate::scratch::Scratch;
 use crate::sending::{Budget, ColdReadPacer, Pending, SendStatus, Source};
 use crate::settings::Settings;
 use crate::tls_offload::TlsOffload;
-use crate::tls_stream::{ReadResult, TlsBuffers};
+use crate::tls_stream::ReadResult;
 use crate::transport::Transport;
 
 /// How long a listener pauses after `accept` fails, for example with `EMFILE`.
@@ -58,15 +59,13 @@ pub(crate) struct Network {
     /// Serves `Resolve` effects.
     resolver: Resolver,
     tls: TlsOffload,
-    tls_buffers: TlsBuffers,
     chunks: ChunkPool,
     to_receive: VecDeque<ConnectionKey>,
     to_send: VecDeque<ConnectionKey>,
     /// Connections that wait for a share of a turn's budget of file bytes.
     to_send_files: VecDeque<ConnectionKey>,
     cold_reads: ColdReadPacer,
-    /// Gathers small file slices for a send, and receives while all chunks are pinned.
-    scratch: BytesMut,
+    scratch: Scratch,
     counters: Arc<Counters>,
 }
 
@@ -86,7 +85,6 @@ impl Network {
             next_listener_number: 0,
             accept_at: Instant::FAR_FUTURE,
             tls: TlsOffload::new(settings, Arc::clone(&eventfd)),
-            tls_buffers: TlsBuffers::default(),
             resolver: Resolver::new(Arc::clone(&eventfd)),
             connect_resolver: Resolver::new(eventfd),
             chunks: ChunkPool::new(settings.receive_chunk_bytes, settings.receive_bytes_max),
@@ -94,7 +92,7 @@ impl Network {
             to_send: VecDeque::new(),
             to_send_files: VecDeque::new(),
             cold_reads: ColdReadPacer::new(settings.cold_read_rate_min),
-            scratch: BytesMut::new(),
+            scratch: Scratch::default(),
             counters,
         }
     }
@@ -603,10 +601,10 @@ impl Network {
         let read = match &mut connection.transport {
             Transport::Plain => {
                 let window = window.min(self.settings.receive_chunk_bytes);
-                receive_plain(&connection.socket, window, chunk, &mut self.scratch)
+                receive_plain(&connection.socket, window, chunk, &mut self.scratch.received)
             }
             Transport::Tls(_, stream) => {
-                stream.receive(&connection.socket, window, chunk, &mut self.tls_buffers)
+                stream.receive(&connection.socket, window, chunk, &mut self.scratch)
             }
             Transport::Handshaking(..) => {
                 self.continue_handshake(owner, socket);
@@ -774,12 +772,12 @@ impl Network {
         if connection.sending != SendState::Ready {
             return 0;
         }
-        let (scratch, counters, now) = (&mut self.scratch, &*self.counters, ctx.now);
-        let mut budget = Budget { file_bytes, sent_bytes: 0, scratch, counters, now };
+        let (counters, now) = (&*self.counters, ctx.now);
+        let mut budget = Budget { file_bytes, sent_bytes: 0, counters, now };
         let result = connection.queue.send(
             &connection.socket,
             &mut connection.transport,
-            &mut self.tls_buffers,
+            &mut self.scratch,
             &mut budget,
         );
         let used = file_bytes - budget.file_bytes;
@@ -816,10 +814,11 @@ impl Network {
             Ok(SendStatus::Cold(range)) => {
                 counters.cold_ranges.add(1);
                 let queue = DiskQueue { owner, disk: range.disk(), kind: QueueKind::Reads };
-                let (read, readahead) = connection.queue.prefetch(range);
+                let drops_behind = range.is_known_miss() && self.cold_reads.is_limiting();
+                let (read, advice) = connection.queue.prefetch(range, drops_behind);
                 ctx.ring.start_in(queue, read, UserData::Prefetched(owner, socket));
-                if let Some(readahead) = readahead {
-                    ctx.ring.start_in(queue, readahead, UserData::Ignored);
+                for operation in advice {
+                    ctx.ring.start_in(queue, operation, UserData::Ignored);
                 }
                 connection.sending = SendState::AwaitingFile;
             }

@@ -14,7 +14,8 @@ use uring::{OpenFile, Operation, Residency, Socket};
 pub(crate) use self::pacing::{ColdProgress, ColdReadPacer};
 use crate::counters::Counters;
 use crate::files::handle_to_send;
-use crate::tls_stream::{BATCH_BYTES, Batch, RECORD_BYTES, TlsBuffers, TlsStream};
+use crate::scratch::Scratch;
+use crate::tls_stream::{BATCH_BYTES, Batch, RECORD_BYTES, TlsStream};
 use crate::transport::Transport;
 
 /// The range that one page cache residency check covers.
@@ -23,6 +24,8 @@ const RESIDENT_WINDOW_BYTES: u64 = 1 << 20;
 const READ_BYTES_MAX: usize = 128 << 10;
 /// The readahead after a cache miss. It keeps the disk busy; more would delay other requests.
 const READAHEAD_BYTES: u64 = 2 << 20;
+/// A limited reader leaves this much behind it in the page cache, for others that follow it closely.
+const KEPT_BEHIND_BYTES: u64 = 32 << 20;
 /// The bytes that a TLS connection may encrypt at once. The rest needs the turn's file budget.
 const IMMEDIATE_TLS_BYTES: usize = 2 * RECORD_BYTES;
 
@@ -104,8 +107,6 @@ pub(crate) struct Budget<'a> {
     pub(crate) file_bytes: usize,
     /// The plaintext bytes that the kernel has accepted.
     pub(crate) sent_bytes: u64,
-    /// The core's buffer for copies that do not outlast a call.
-    pub(crate) scratch: &'a mut BytesMut,
     pub(crate) counters: &'a Counters,
     pub(crate) now: Instant,
 }
@@ -132,14 +133,14 @@ impl SendQueue {
         &mut self,
         socket: &Socket,
         transport: &mut Transport,
-        buffers: &mut TlsBuffers,
+        scratch: &mut Scratch,
         budget: &mut Budget<'_>,
     ) -> io::Result<SendStatus> {
         match transport {
-            Transport::Plain => self.send_plain(socket, budget),
+            Transport::Plain => self.send_plain(socket, scratch, budget),
             Transport::Handshaking(..) => Ok(SendStatus::Empty),
             Transport::Tls(_, stream) => {
-                let status = self.send_tls(socket, stream, buffers, budget);
+                let status = self.send_tls(socket, stream, scratch, budget);
                 let sent = stream.take_sent_bytes() as u64;
                 budget.sent_bytes += sent;
                 budget.counters.sent_bytes.add(sent);
@@ -149,7 +150,12 @@ impl SendQueue {
     }
 
     #[inline]
-    fn send_plain(&mut self, socket: &Socket, budget: &mut Budget<'_>) -> io::Result<SendStatus> {
+    fn send_plain(
+        &mut self,
+        socket: &Socket,
+        scratch: &mut Scratch,
+        budget: &mut Budget<'_>,
+    ) -> io::Result<SendStatus> {
         // Most sends are one small response.
         if self.parts.len() == 1
             && let Some(Pending::Bytes(bytes)) = self.parts.front()
@@ -157,13 +163,18 @@ impl SendQueue {
             let result = socket.send_one(bytes);
             return Ok(self.on_sent(result, budget)?.unwrap_or(SendStatus::Empty));
         }
-        self.send_mixed(socket, budget)
+        self.send_mixed(socket, scratch, budget)
     }
 
     #[inline(never)]
-    fn send_mixed(&mut self, socket: &Socket, budget: &mut Budget<'_>) -> io::Result<SendStatus> {
+    fn send_mixed(
+        &mut self,
+        socket: &Socket,
+        scratch: &mut Scratch,
+        budget: &mut Budget<'_>,
+    ) -> io::Result<SendStatus> {
         loop {
-            match self.send_gathered(socket, budget)? {
+            match self.send_gathered(socket, &mut scratch.gathered, budget)? {
                 Some(true) => continue,
                 Some(false) => return Ok(SendStatus::Blocked),
                 None => {}
@@ -279,12 +290,19 @@ impl SendQueue {
         Ok(None)
     }
 
-    /// The read that [`Self::on_prefetched`] awaits, and a readahead that is not awaited.
-    pub(crate) fn prefetch(&mut self, range: ColdRange) -> (Operation, Option<Operation>) {
+    /// The read that [`Self::on_prefetched`] awaits, and advice that is not awaited. With
+    /// `drops_behind`, that also frees the pages that a sequential reader has passed.
+    pub(crate) fn prefetch(
+        &mut self,
+        range: ColdRange,
+        drops_behind: bool,
+    ) -> (Operation, impl Iterator<Item = Operation> + use<>) {
         let ColdRange { file, position, length } = range;
-        let readahead = read_ahead(&file, position, &mut self.readahead_until);
+        let ahead = read_ahead(&file, position, &mut self.readahead_until);
+        let behind = (drops_behind && ahead.is_some()).then(|| drop_behind(&file, position));
         let buffer = BytesMut::with_capacity(length);
-        (Operation::Read { file, buffer, position, length: length as u32 }, readahead)
+        let read = Operation::Read { file, buffer, position, length: length as u32 };
+        (read, ahead.into_iter().chain(behind.flatten()))
     }
 
     /// Handles a completed read of the first slice. Fails if the file is shorter than the slice.
@@ -316,14 +334,14 @@ impl SendQueue {
         &mut self,
         socket: &Socket,
         stream: &mut TlsStream,
-        buffers: &mut TlsBuffers,
+        scratch: &mut Scratch,
         budget: &mut Budget<'_>,
     ) -> io::Result<SendStatus> {
         if !stream.flush(socket)? {
             return Ok(SendStatus::Blocked);
         }
         while !self.parts.is_empty() {
-            let mut batch = stream.batch(buffers);
+            let mut batch = stream.batch(scratch);
             let status = self.fill(&mut batch, budget)?;
             if !batch.send(socket)? {
                 return Ok(SendStatus::Blocked);
@@ -417,6 +435,13 @@ fn read_ahead(file: &Arc<OpenFile>, position: u64, readahead_until: &mut u64) ->
     Some(Operation::Advise { file, position, length, advice: Advice::WillNeed })
 }
 
+/// Consecutive readaheads are at most twice their length apart, so these ranges leave no gap.
+fn drop_behind(file: &Arc<OpenFile>, position: u64) -> Option<Operation> {
+    let end = position.checked_sub(KEPT_BEHIND_BYTES).filter(|end| *end > 0)?;
+    let (file, length) = (Arc::clone(file), end.min(2 * READAHEAD_BYTES));
+    Some(Operation::Advise { file, position: end - length, length, advice: Advice::DontNeed })
+}
+
 fn unexpected_eof() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "unexpected end of file")
 }
@@ -449,5 +474,28 @@ mod tests {
         let half = READAHEAD_BYTES / 2;
         let again = half + step;
         assert_eq!(requested_at, [0, again, 2 * again, 3 * again, 1 << 30, 0]);
+    }
+
+    #[test]
+    fn a_limited_reader_drops_all_that_is_far_behind_it() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = OpenFile::open(&dir.path().join("f"), true, &OpenCount::default());
+        let file = Arc::new(file.expect("opens"));
+        for (drops_behind, expected) in [(false, 0), (true, 8 * READAHEAD_BYTES)] {
+            let (mut queue, mut dropped_to) = (SendQueue::default(), 0);
+            for miss in (0..=KEPT_BEHIND_BYTES / READAHEAD_BYTES + 8).map(|n| n * READAHEAD_BYTES) {
+                for operation in queue.prefetch(ColdRange::at(&file, miss, 1), drops_behind).1 {
+                    if let Operation::Advise {
+                        position, length, advice: Advice::DontNeed, ..
+                    } = operation
+                    {
+                        // A length of 0 would mean the whole file.
+                        assert!(position <= dropped_to && length > 0);
+                        dropped_to = position + length;
+                    }
+                }
+            }
+            assert_eq!(dropped_to, expected);
+        }
     }
 }

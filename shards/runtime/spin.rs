@@ -1,8 +1,10 @@
-//! Adaptive busy-polling before a core sleeps.
+//! What an idle core does before it sleeps: it spins, or yields its CPU (decision 0060).
 
 use std::time::Duration;
 
 use base::Instant;
+
+use crate::affinity::CpuPressure;
 
 /// The length of an adaptive spin, which is about the cost of waking a sleeping core.
 const SPIN: Duration = Duration::from_micros(30);
@@ -12,6 +14,11 @@ const MISSES_MAX: u32 = 4;
 const SHORT_SLEEP: Duration = Duration::from_micros(40);
 /// The cap on the backoff in `Spinner::short_sleeps_required`.
 const SHORT_SLEEPS_MAX: u32 = 64;
+/// A yield can last for another thread's time slice, so an earlier timer prevents it.
+const YIELD_DURATION_MAX: Duration = Duration::from_millis(5);
+/// A thread that yields waits longer for its CPU, which alone could look like saturation. So a
+/// sample without yields follows this many saturated ones.
+const SATURATED_SAMPLES_MAX: u32 = 15;
 
 /// Whether an idle core busy-polls before it sleeps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,7 +32,7 @@ pub enum Spin {
     Always(Duration),
 }
 
-/// Tracks whether spins find work.
+/// Tracks whether spins find work, and whether other threads need the CPU.
 #[derive(Debug)]
 pub(crate) struct Spinner {
     spin: Spin,
@@ -34,16 +41,36 @@ pub(crate) struct Spinner {
     /// The consecutive short sleeps that enable spinning again. Doubles each time it is disabled.
     short_sleeps_required: u32,
     is_contended: bool,
+    saturated_samples: u32,
+    /// False for a backend on which checking for input and sleeping cost more.
+    polls_cheaply: bool,
 }
 
 impl Spinner {
-    pub(crate) fn new(spin: Spin) -> Self {
-        Self { spin, misses: 0, short_sleeps: 0, short_sleeps_required: 1, is_contended: false }
+    pub(crate) fn new(spin: Spin, polls_cheaply: bool) -> Self {
+        Self {
+            spin: if spin == Spin::Adaptive && !polls_cheaply { Spin::Never } else { spin },
+            misses: 0,
+            short_sleeps: 0,
+            short_sleeps_required: 1,
+            is_contended: false,
+            saturated_samples: 0,
+            polls_cheaply,
+        }
     }
 
     /// On a contended CPU, a spin delays the process whose request it waits for.
-    pub(crate) fn set_contended(&mut self, is_contended: bool) {
-        self.is_contended = is_contended;
+    pub(crate) fn record_pressure(&mut self, pressure: CpuPressure) {
+        self.is_contended = pressure.is_contended;
+        let yields = pressure.is_saturated && self.saturated_samples < SATURATED_SAMPLES_MAX;
+        self.saturated_samples = if yields { self.saturated_samples + 1 } else { 0 };
+    }
+
+    /// Whether to yield first. Input often arrives meanwhile, which saves a sleep and a wakeup.
+    #[inline]
+    pub(crate) fn yields(&self, now: Instant, deadline: Instant) -> bool {
+        (self.saturated_samples > 0 || self.is_contended && !self.polls_cheaply)
+            && deadline > now + YIELD_DURATION_MAX
     }
 
     /// How long to spin now.
@@ -91,7 +118,7 @@ mod tests {
 
     #[test]
     fn spinning_stops_after_misses_and_resumes_after_short_sleeps() {
-        let mut spinner = Spinner::new(Spin::Adaptive);
+        let mut spinner = Spinner::new(Spin::Adaptive, true);
         let mut required = 1;
         for _ in 0..10 {
             for _ in 0..MISSES_MAX {
@@ -111,16 +138,42 @@ mod tests {
 
     #[test]
     fn a_contended_core_does_not_spin() {
-        let mut spinner = Spinner::new(Spin::Adaptive);
+        let mut spinner = Spinner::new(Spin::Adaptive, true);
         for (is_contended, time) in [(true, Duration::ZERO), (false, SPIN)] {
-            spinner.set_contended(is_contended);
+            spinner.record_pressure(CpuPressure { is_contended, is_saturated: false });
             assert_eq!(spinner.time(), time);
         }
     }
 
     #[test]
+    fn a_core_yields_under_pressure_unless_a_timer_is_near() {
+        for (polls_cheaply, is_contended, is_saturated, deadline_ms, expected) in [
+            (true, true, false, 6, false),
+            (true, true, true, 6, true),
+            (true, true, true, 5, false),
+            (false, false, false, 6, false),
+            (false, true, false, 6, true),
+        ] {
+            let mut spinner = Spinner::new(Spin::Adaptive, polls_cheaply);
+            spinner.record_pressure(CpuPressure { is_contended, is_saturated });
+            let deadline = Instant::ZERO + Duration::from_millis(deadline_ms);
+            assert_eq!(spinner.yields(Instant::ZERO, deadline), expected, "{spinner:?}");
+        }
+    }
+
+    #[test]
+    fn saturation_is_confirmed_by_a_sample_without_yields() {
+        let mut spinner = Spinner::new(Spin::Adaptive, true);
+        let breaks = (1..=40).filter(|_| {
+            spinner.record_pressure(CpuPressure { is_contended: true, is_saturated: true });
+            !spinner.yields(Instant::ZERO, Instant::FAR_FUTURE)
+        });
+        assert_eq!(Vec::from_iter(breaks), [16, 32]);
+    }
+
+    #[test]
     fn equal_hits_and_misses_keep_spinning_enabled() {
-        let mut spinner = Spinner::new(Spin::Adaptive);
+        let mut spinner = Spinner::new(Spin::Adaptive, true);
         for _ in 0..100 {
             spinner.record_miss();
             spinner.record_hit();

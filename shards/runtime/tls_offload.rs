@@ -13,8 +13,9 @@ use uring::{EventFd, Socket};
 
 use crate::context::{ConnectionKey, MachineId};
 use crate::handshake::{Handshake, Step};
+use crate::scratch::Scratch;
 use crate::settings::Settings;
-use crate::tls_stream::{TlsBuffers, tls_error};
+use crate::tls_stream::tls_error;
 use crate::tls_workers::{Job, StepClass, TlsWorkers};
 
 /// Failures that a core logs per listener in one [`LOG_INTERVAL`].
@@ -69,7 +70,7 @@ impl TlsOffload {
                 (_, None) => Ok(Step::Abandoned),
                 (Some(registry), Some(socket)) => {
                     let context = registry.get(&listener);
-                    handshake.step(&socket, context.as_deref(), &mut TlsBuffers::default())
+                    handshake.step(&socket, context.as_deref(), &mut Scratch::default())
                 }
             };
             Outcome::Step(id, step)

@@ -6,6 +6,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use tls::Session;
 use uring::Socket;
 
+use crate::scratch::Scratch;
+
 /// Plaintext that is encrypted for one system call. It is also the most ciphertext that a blocked
 /// connection holds.
 pub(crate) const BATCH_BYTES: usize = 128 << 10;
@@ -15,15 +17,6 @@ pub(crate) const RECORD_BYTES: usize = 16 << 10;
 const BATCH_OVERHEAD_BYTES: usize = 4 << 10;
 /// Ciphertext that one connection decrypts in one turn.
 const RECEIVE_BYTES_MAX: usize = 256 << 10;
-
-/// Working memory that the TLS connections of a core share. It is allocated on first use.
-#[derive(Default)]
-pub(crate) struct TlsBuffers {
-    received: BytesMut,
-    /// Small parts and file contents that are encrypted together.
-    gathered: BytesMut,
-    encrypted: Vec<u8>,
-}
 
 /// A TLS session and the ciphertext that the kernel has not taken yet.
 #[derive(Debug)]
@@ -65,9 +58,9 @@ impl TlsStream {
         socket: &Socket,
         window: usize,
         chunk: Option<&mut BytesMut>,
-        buffers: &mut TlsBuffers,
+        scratch: &mut Scratch,
     ) -> io::Result<ReadResult> {
-        let wire = &mut buffers.received;
+        let wire = &mut scratch.received;
         wire.clear();
         wire.extend_from_slice(self.session.incomplete());
         let chunk = chunk.filter(|chunk| chunk.capacity() > wire.len());
@@ -107,12 +100,12 @@ impl TlsStream {
     }
 
     /// Starts a batch. The stream must be drained.
-    pub(crate) fn batch<'a>(&'a mut self, buffers: &'a mut TlsBuffers) -> Batch<'a> {
+    pub(crate) fn batch<'a>(&'a mut self, scratch: &'a mut Scratch) -> Batch<'a> {
         assert!(self.is_drained(), "TLS records must be sent in order");
-        buffers.gathered.clear();
-        buffers.gathered.reserve(BATCH_BYTES);
-        buffers.encrypted.resize(BATCH_BYTES + BATCH_OVERHEAD_BYTES, 0);
-        Batch { stream: self, buffers, encrypted_bytes: 0 }
+        scratch.gathered.clear();
+        scratch.gathered.reserve(BATCH_BYTES);
+        scratch.encrypted.resize(BATCH_BYTES + BATCH_OVERHEAD_BYTES, 0);
+        Batch { stream: self, scratch, encrypted_bytes: 0 }
     }
 
     /// The plaintext bytes sent since the last call. The count is exact once the stream is drained.
@@ -136,7 +129,7 @@ impl TlsStream {
 /// Up to [`BATCH_BYTES`] of plaintext on their way into one system call.
 pub(crate) struct Batch<'a> {
     stream: &'a mut TlsStream,
-    buffers: &'a mut TlsBuffers,
+    scratch: &'a mut Scratch,
     encrypted_bytes: usize,
 }
 
@@ -144,7 +137,7 @@ impl Batch<'_> {
     /// Small parts share a record. Large ones are encrypted without a copy.
     pub(crate) fn push(&mut self, plain: &[u8]) -> io::Result<()> {
         if plain.len() < RECORD_BYTES / 2 {
-            self.buffers.gathered.extend_from_slice(plain);
+            self.scratch.gathered.extend_from_slice(plain);
             return Ok(());
         }
         self.encrypt(plain)
@@ -152,13 +145,13 @@ impl Batch<'_> {
 
     /// The buffer to which file contents are appended.
     pub(crate) fn gathered(&mut self) -> &mut BytesMut {
-        &mut self.buffers.gathered
+        &mut self.scratch.gathered
     }
 
     /// Returns whether the kernel took all of it. The stream keeps the rest.
     pub(crate) fn send(mut self, socket: &Socket) -> io::Result<bool> {
         self.encrypt(&[])?;
-        let wire = &self.buffers.encrypted[..self.encrypted_bytes];
+        let wire = &self.scratch.encrypted[..self.encrypted_bytes];
         if !wire.is_empty() {
             self.stream.unsent = Bytes::copy_from_slice(&wire[send(socket, wire)?..]);
         }
@@ -167,7 +160,7 @@ impl Batch<'_> {
 
     /// Encrypts the gathered parts, then `last`.
     fn encrypt(&mut self, last: &[u8]) -> io::Result<()> {
-        let TlsBuffers { gathered, encrypted, .. } = self.buffers;
+        let Scratch { gathered, encrypted, .. } = self.scratch;
         for plain in [&gathered[..], last].into_iter().filter(|plain| !plain.is_empty()) {
             let wire = &mut encrypted[self.encrypted_bytes..];
             self.encrypted_bytes += self.stream.session.encrypt(plain, wire).map_err(tls_error)?;

@@ -5,6 +5,7 @@
 
 use std::io;
 
+use bytes::BytesMut;
 use uring::Socket;
 
 use super::{Budget, Pending, SendQueue};
@@ -26,13 +27,14 @@ impl SendQueue {
     pub(super) fn send_gathered(
         &mut self,
         socket: &Socket,
+        buffer: &mut BytesMut,
         budget: &mut Budget<'_>,
     ) -> io::Result<Option<bool>> {
-        let gathered = self.gather(budget);
+        let gathered = self.gather(buffer, budget);
         if gathered == 0 {
             return Ok(None);
         }
-        let taken = match socket.send_one(budget.scratch) {
+        let taken = match socket.send_one(buffer) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
             result => result?,
         };
@@ -42,9 +44,9 @@ impl SendQueue {
         Ok(Some(taken == gathered))
     }
 
-    /// Copies into the scratch buffer, and returns the length. Stops at a slice that is cold or
+    /// Copies into `gathered`, and returns the length. Stops at a slice that is cold or
     /// unreadable, which the `sendfile` path then handles.
-    fn gather(&self, budget: &mut Budget<'_>) -> usize {
+    fn gather(&self, gathered: &mut BytesMut, budget: &Budget<'_>) -> usize {
         if budget.file_bytes == 0 {
             return 0;
         }
@@ -62,7 +64,6 @@ impl SendQueue {
         if file_bytes == 0 {
             return 0;
         }
-        let gathered = &mut *budget.scratch;
         gathered.clear();
         gathered.reserve(GATHERED_BYTES_MAX);
         for part in self.parts.iter().take(count) {

@@ -79,6 +79,11 @@ impl ColdReadPacer {
         self.reading.is_none()
     }
 
+    /// Whether cold reads have delayed producers.
+    pub(crate) fn is_limiting(&self) -> bool {
+        self.reading.as_ref().is_some_and(|reading| reading.limit.is_some())
+    }
+
     /// Returns whether a connection may read from the disk now. Otherwise [`Self::next_resumed`]
     /// returns it later.
     pub(crate) fn admit(
@@ -227,8 +232,11 @@ mod tests {
 
     #[test]
     fn there_is_no_limit_without_delays_or_without_producers() {
-        assert_eq!(Core::new(1).settled(10 * MB, u64::MAX).0, 2_000);
-        assert_eq!(Core::new(1).settled(10_000, 0).0, 1_800);
+        for (write_rate, capacity, rate) in [(10 * MB, u64::MAX, 2_000), (10_000, 0, 1_800)] {
+            let mut core = Core::new(1);
+            assert_eq!(core.settled(write_rate, capacity).0, rate);
+            assert!(!core.pacer.is_limiting());
+        }
     }
 
     #[test]
@@ -244,6 +252,7 @@ mod tests {
     fn a_single_miss_does_not_wait_and_the_timers_end_with_the_reads() {
         let mut core = Core::new(1);
         core.settled(MB, 0);
+        assert!(core.pacer.is_limiting());
         let mut cached = ColdProgress::default();
         cached.on_sent(usize::MAX / 2);
         assert!(core.pacer.admit(core.now, key(1), &mut cached));
