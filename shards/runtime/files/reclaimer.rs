@@ -15,10 +15,13 @@ use api::Space;
 use base::{Duration, Instant};
 use uring::{JobQueue, UnlinkedFile};
 
+use crate::counters::Counters;
 use crate::shared::Shared;
 
 /// The queued files are freed evenly until this long after the last one was added.
 const WINDOW: Duration = Duration::from_secs(30);
+/// They are also freed at least as fast as the shard writes, and by this fraction faster.
+const SURPLUS_DIVISOR: u64 = 4;
 /// How often a pause checks whether it must end.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A smaller file is removed at once, and so is any file beyond the limit of the queue.
@@ -37,13 +40,18 @@ pub(super) struct Reclaimer {
     deadline_nanos: AtomicU64,
     /// The bytes that the node had written at the start of the last pause.
     written_bytes: AtomicU64,
+    /// The shard's counters.
+    counters: Arc<Counters>,
+    /// How much of the shard's written bytes has been matched by freed ones.
+    matched_bytes: AtomicU64,
 }
 
 impl Reclaimer {
     /// `jobs` runs one job at a time.
-    pub(super) fn new(jobs: JobQueue) -> Self {
-        let [bytes, deadline_nanos, written_bytes] = Default::default();
-        Self { jobs, files: AtomicUsize::new(0), bytes, deadline_nanos, written_bytes }
+    pub(super) fn new(jobs: JobQueue, counters: Arc<Counters>) -> Self {
+        let [bytes, deadline_nanos, written_bytes, matched_bytes] = Default::default();
+        let files = AtomicUsize::new(0);
+        Self { jobs, files, bytes, deadline_nanos, written_bytes, counters, matched_bytes }
     }
 
     /// Queues a file or directory, or returns false if the caller must remove it. It may wait for
@@ -57,7 +65,9 @@ impl Reclaimer {
         if files.is_empty() || self.files.load(Relaxed) >= FILES_MAX || !has_free_space(path) {
             return false;
         }
-        self.files.fetch_add(files.len(), Relaxed);
+        if self.files.fetch_add(files.len(), Relaxed) == 0 {
+            self.matched_bytes.store(self.counters.file_written_bytes.read(), Relaxed);
+        }
         self.bytes.fetch_add(files.iter().map(|(_, metadata)| metadata.len()).sum(), Relaxed);
         self.deadline_nanos.store((shared.clock().mono() + WINDOW).as_nanos(), Relaxed);
         let (this, path, shared) = (Arc::clone(self), path.to_owned(), Arc::clone(shared));
@@ -98,15 +108,20 @@ impl Reclaimer {
                 break;
             }
             let time_left = Instant::from_nanos(self.deadline_nanos.load(Relaxed)).since(started);
-            self.pause(started + share(time_left, freed, queued), path, shared);
+            self.pause(started + share(time_left, freed, queued), freed, path, shared);
         }
         Ok(())
     }
 
-    fn pause(&self, until: Instant, path: &Path, shared: &Shared) {
+    /// Waits until `until`, or until the shard has written nearly as much as was `freed`.
+    fn pause(&self, until: Instant, freed: u64, path: &Path, shared: &Shared) {
         let directory = path.parent().unwrap_or(path);
+        let own_bytes = &self.counters.file_written_bytes;
+        let needed = freed * SURPLUS_DIVISOR / (SURPLUS_DIVISOR + 1);
+        let matched = self.matched_bytes.load(Relaxed) + needed;
         while let left = until.since(shared.clock().mono())
             && !left.is_zero()
+            && own_bytes.read() < matched
             && shared.file_written_bytes() - self.written_bytes.load(Relaxed) >= ACTIVITY_BYTES_MIN
             && !is_shutting_down(shared)
             && has_free_space(directory)
@@ -114,6 +129,7 @@ impl Reclaimer {
             self.written_bytes.store(shared.file_written_bytes(), Relaxed);
             std::thread::sleep(left.min(CHECK_INTERVAL));
         }
+        self.matched_bytes.store(matched.min(own_bytes.read()), Relaxed);
     }
 }
 

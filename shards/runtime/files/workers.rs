@@ -12,6 +12,7 @@ use uring::{DiskPool, DiskQueue, EventFd, JobQueue, Operation, QueueKind, Ring};
 use super::jobs::{Job, JobResult};
 use super::reclaimer::Reclaimer;
 use crate::context::{MachineId, UserData};
+use crate::counters::Counters;
 use crate::disk_queues::DiskQueues;
 use crate::shared::Shared;
 
@@ -36,6 +37,7 @@ pub(super) struct Workers {
     eventfd: Arc<EventFd>,
     /// Whether a job has notified the eventfd since the core last checked for results.
     is_notified: Arc<AtomicBool>,
+    counters: Arc<Counters>,
     shared: Arc<Shared>,
 }
 
@@ -52,6 +54,7 @@ impl Workers {
             path_jobs: Vec::new(),
             eventfd,
             is_notified: Arc::default(),
+            counters: shared.counters(thread),
             shared,
         }
     }
@@ -110,7 +113,7 @@ impl Workers {
         path: &Path,
     ) -> impl Fn(&Path) -> bool + use<> {
         let queue = self.queues.queue_of(owner, path, QueueKind::Reclaims);
-        let new = || Arc::new(Reclaimer::new(self.pool.queue(queue)));
+        let new = || Arc::new(Reclaimer::new(self.pool.queue(queue), Arc::clone(&self.counters)));
         let reclaimer = Arc::clone(self.reclaimers.entry(queue).or_insert_with(new));
         let shared = Arc::clone(&self.shared);
         move |path| reclaimer.accept(path, &shared)

@@ -254,6 +254,23 @@ fn discarded_files_of_any_size_disappear_and_a_reader_keeps_its_data() {
     assert_eq!(readers[0].metadata().expect("is open").len(), 40 << 20);
 }
 
+#[test]
+fn discarded_files_are_freed_as_fast_as_the_shard_writes() {
+    let (disk, dir) = (Disk::start(), disk_dir());
+    let (path, active) = (dir.path().join("log"), FileRef::new(dir.path().join("active")));
+    fs::create_dir(&path).expect("makes");
+    fs::File::create(path.join("segment")).and_then(|it| it.set_len(40 << 20)).expect("grows");
+    let discard = FileEffect::Discard { token: TOKEN, path: path.clone(), files: Vec::new() };
+    disk.perform(discard).done().expect("discards");
+    // Its 30 s have not passed by then, and the writes never pause.
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
+    while path.exists() {
+        disk.write(&active, 0, &[7; 256 << 10]).expect("writes");
+        assert!(std::time::Instant::now() < deadline, "the directory stays");
+    }
+    stop(disk.node);
+}
+
 /// Runs an ignored test in a process of an unprivileged user, since root bypasses permissions.
 fn run_unprivileged(name: &str, dir: &Path) {
     let status = Command::new("setpriv")
