@@ -56,6 +56,13 @@ impl WriteBack {
         self.requested_to = end;
     }
 
+    /// Requests the write-back of the rest of a rolled segment, unless that was deleted.
+    pub(crate) fn request_rolled(&mut self, segments: &Segments, base: Offset) {
+        if let Some(index) = segments.index_of(base) {
+            self.request((base, segments[index].bytes));
+        }
+    }
+
     /// Writes back a rolled and fully written segment, unless its sync `is_urgent`. Returns
     /// whether it can be sealed now.
     pub(crate) fn prepare_seal(

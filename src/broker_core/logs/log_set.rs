@@ -55,8 +55,8 @@ enum Timer {
     Log(Token),
     /// `flush.ms` has passed.
     Flush(Token),
-    /// An [`ElectionPause`] ends. The turn's flush resumes write-back.
-    ResumeWriteBack,
+    /// An [`ElectionPause`] ends, or spaced maintenance is due. The turn's flush resumes the work.
+    Resume,
 }
 
 /// All logs of a shard. A partition's token stays the same when its log moves.
@@ -403,7 +403,12 @@ impl LogSet {
         loop {
             let is_running = |it| self.logs.get(it).is_some_and(|log| log.is_maintaining());
             self.maintenance.retain_running(is_running);
-            let Some((token, ())) = self.maintenance.pop() else { break };
+            let (now, timers) = (cx.now.mono, &mut self.timers);
+            let is_busy = |directory| self.write_back.is_busy(directory, now);
+            let wake_at = |at| _ = timers.set(at, Timer::Resume);
+            let Some((token, ())) = self.maintenance.pop_spaced(now, is_busy, wake_at) else {
+                break;
+            };
             if self.get(token).is_some() {
                 self.run(cx, token, |log, now, effects, _| log.maintain(now, effects));
             }
@@ -423,7 +428,7 @@ impl LogSet {
     /// See [`ElectionPause`].
     pub(crate) fn set_electing(&mut self, now: Instant, is_electing: bool) {
         if let Some(until) = self.election_pause.set_electing(now, is_electing) {
-            self.timers.set(until, Timer::ResumeWriteBack);
+            self.timers.set(until, Timer::Resume);
         }
     }
 
@@ -463,7 +468,7 @@ impl LogSet {
                 Timer::Flush(token) if self.get(token).is_some() => {
                     self.run(cx, token, |log, _, effects, _| log.on_flush_timer(effects));
                 }
-                Timer::Flush(_) | Timer::ResumeWriteBack => {}
+                Timer::Flush(_) | Timer::Resume => {}
             }
         }
     }

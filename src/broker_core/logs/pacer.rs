@@ -3,7 +3,12 @@
 
 use std::collections::VecDeque;
 
-use base::{SortedMap, Token};
+use base::{Duration, Instant, SortedMap, Token};
+
+/// The longest delay before the first spaced work of a directory, and between two starts.
+const SPACING_MAX: Duration = Duration::from_millis(200);
+/// Spaced work is spread over at most this time after the last addition.
+const SPREAD: Duration = Duration::from_secs(3);
 
 /// Holds what each log's work starts with. The number of logs bounds it.
 #[derive(Debug)]
@@ -16,6 +21,28 @@ pub(super) struct Pacer<T> {
 struct Queue<T> {
     running: Vec<Token>,
     waiting: VecDeque<(Token, T)>,
+    /// When the next spaced work may start.
+    start_at: Option<Instant>,
+    /// When all of it should have started. An addition resets this.
+    end_at: Option<Instant>,
+}
+
+impl<T> Queue<T> {
+    fn start(&mut self) -> Option<(Token, T)> {
+        self.start_at = None;
+        self.waiting.pop_front().inspect(|(log, _)| self.running.push(*log))
+    }
+
+    /// Whether the next work has waited for its share of the time that is left.
+    fn is_due(&mut self, now: Instant, wake_at: &mut impl FnMut(Instant)) -> bool {
+        let left = self.end_at.get_or_insert(now + SPREAD).since(now);
+        let start_at = *self.start_at.get_or_insert_with(|| {
+            let at = now + SPACING_MAX.min(left / self.waiting.len() as u32);
+            wake_at(at);
+            at
+        });
+        start_at <= now
+    }
 }
 
 impl<T: Default> Pacer<T> {
@@ -24,7 +51,9 @@ impl<T: Default> Pacer<T> {
     }
 
     pub(super) fn push(&mut self, directory: u16, log: Token, work: T) {
-        self.by_directory.entry(directory).or_default().waiting.push_back((log, work));
+        let queue = self.by_directory.entry(directory).or_default();
+        queue.waiting.push_back((log, work));
+        queue.end_at = None;
     }
 
     /// Cancels the waiting work. Returns the running logs and the cancelled ones.
@@ -47,10 +76,28 @@ impl<T: Default> Pacer<T> {
 
     /// The work that may start now, oldest first. It then counts as running.
     pub(super) fn pop(&mut self) -> Option<(Token, T)> {
-        let queues = self.by_directory.values_mut();
-        queues.filter(|it| it.running.len() < self.running_max).find_map(|queue| {
-            queue.waiting.pop_front().inspect(|(log, _)| queue.running.push(*log))
+        self.ready().find_map(|(_, queue)| queue.start())
+    }
+
+    /// Like [`Self::pop`], but spaces out the work of a directory that `is_busy`, so that appends
+    /// find its queue short. It must be called again at each time that it passes to `wake_at`.
+    pub(super) fn pop_spaced(
+        &mut self,
+        now: Instant,
+        is_busy: impl Fn(u16) -> bool,
+        mut wake_at: impl FnMut(Instant),
+    ) -> Option<(Token, T)> {
+        self.ready().find_map(|(directory, queue)| {
+            let may_start = !is_busy(directory) || queue.is_due(now, &mut wake_at);
+            may_start.then(|| queue.start())?
         })
+    }
+
+    /// The directories that have waiting work and room for it.
+    fn ready(&mut self) -> impl Iterator<Item = (u16, &mut Queue<T>)> {
+        let running_max = self.running_max;
+        let queues = self.by_directory.iter_mut().map(|(directory, queue)| (*directory, queue));
+        queues.filter(move |(_, it)| it.running.len() < running_max && !it.waiting.is_empty())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -73,5 +120,25 @@ mod tests {
         assert_eq!([0, 0, 2, 8].map(&mut start), [&[0, 1, 2, 7][..], &[], &[3, 4], &[5, 6]]);
         pacer.retain_running(|_| false);
         assert!(pacer.is_empty());
+    }
+
+    /// The milliseconds at which logs start, if they are queued together and each takes no time.
+    fn spaced_starts(logs: u64, is_busy: bool) -> Vec<u128> {
+        let (mut pacer, mut starts, mut timer) = (Pacer::new(2), Vec::new(), Some(Instant::ZERO));
+        (0..logs).for_each(|id| pacer.push(0, Token::from_bits(id), ()));
+        while let Some(now) = timer.take() {
+            while pacer.pop_spaced(now, |_| is_busy, |at| timer = Some(at)).is_some() {
+                starts.push(now.since(Instant::ZERO).as_millis());
+                pacer.retain_running(|_| false);
+            }
+        }
+        starts
+    }
+
+    #[test]
+    fn the_work_of_a_busy_directory_is_spread_over_at_most_three_seconds() {
+        assert_eq!(spaced_starts(3, false), [0, 0, 0]);
+        assert_eq!(spaced_starts(3, true), [200, 400, 600]);
+        assert_eq!(spaced_starts(300, true), Vec::from_iter((1..=300).map(|it| it * 10)));
     }
 }

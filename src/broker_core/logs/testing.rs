@@ -176,9 +176,20 @@ impl TestLogs {
 
     /// Writes one record and moves the high watermark past it.
     pub(crate) fn commit(&mut self, token: Token) {
+        self.commit_value(token, b"value");
+    }
+
+    /// A log that has just rolled, in a directory that is being written back.
+    pub(crate) fn open_busy(&mut self) -> Token {
+        let token = self.open(0, config(&[("segment.bytes", "1048576")]));
+        (0..2).for_each(|_| self.commit_value(token, &vec![0; 600_000]));
+        token
+    }
+
+    fn commit_value(&mut self, token: Token, value: &[u8]) {
         let logs = self.manager.logs_mut();
         let end = logs[token].end_offset();
-        let parsed = Batches::parse(&stamped(&batch(b"value"), end.0, 0), end).unwrap();
+        let parsed = Batches::parse(&stamped(&batch(value), end.0, 0), end).unwrap();
         logs[token].append(self.shard.now, &parsed.batches).unwrap();
         logs[token].set_high_watermark(end.plus(1));
         logs.schedule_flush(token);

@@ -23,6 +23,16 @@ const RUN_BYTES_MIN: u64 = 32 << 10;
 /// A follower that catches up waits at this many dirty bytes, long before producers would.
 const CATCH_UP_BYTES_MAX: u64 = 4 << 20;
 const RUNS_PER_CAP_MIN: u64 = 1024;
+/// How long a directory counts as busy after a write-back has started.
+const BUSY_FOR: Duration = Duration::from_secs(1);
+/// Due logs wait while write-back is this far ahead of the directory's appends. Logs with similar
+/// traffic would otherwise become due together, again and again.
+const AHEAD_BYTES_MAX: u64 = 256 << 10;
+/// Write-back may exceed the rate of appends by this fraction.
+const SURPLUS_DIVISOR: u64 = 8;
+/// A log with this many dirty bytes suspends that wait, because it may be blocking the appends.
+const OVERDUE_BYTES: u64 = 3 * RUN_BYTES;
+const _: () = assert!(OVERDUE_BYTES <= CATCH_UP_BYTES_MAX);
 
 /// The dirty-byte accounting of one shard.
 #[derive(Debug)]
@@ -43,6 +53,12 @@ struct Disk {
     dirty_bytes: u64,
     /// The running total of bytes that became dirty or clean.
     traffic_bytes: u64,
+    /// The bytes of started write-backs that later appends have not yet matched.
+    ahead_bytes: u64,
+    /// See [`WriteBack::is_busy`].
+    busy_until: Instant,
+    /// The number of logs with [`OVERDUE_BYTES`].
+    overdue: u32,
     /// Dirty logs, oldest first.
     dirty: VecDeque<Token>,
     /// Logs whose write-back is due, oldest first.
@@ -50,6 +66,28 @@ struct Disk {
     in_flight: SortedSet<Token>,
     /// Logs whose queued appends wait for this disk, in arrival order.
     blocked: VecDeque<Token>,
+}
+
+impl Disk {
+    /// Records a change in the dirty bytes of one log.
+    fn count(&mut self, before: u64, after: u64) {
+        self.dirty_bytes = self.dirty_bytes + after - before;
+        self.traffic_bytes += after.abs_diff(before);
+        let appended = after.saturating_sub(before);
+        self.ahead_bytes = self.ahead_bytes.saturating_sub(appended + appended / SURPLUS_DIVISOR);
+        self.overdue += u32::from(after >= OVERDUE_BYTES);
+        self.overdue -= u32::from(before >= OVERDUE_BYTES);
+    }
+
+    fn next_to_start(&mut self, is_urgent: bool) -> Option<Token> {
+        if self.in_flight.len() >= WRITE_BACKS_MAX {
+            None
+        } else if is_urgent {
+            self.dirty.pop_front()
+        } else {
+            self.due.pop_front_if(|_| self.ahead_bytes < AHEAD_BYTES_MAX || self.overdue > 0)
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -82,6 +120,11 @@ impl WriteBack {
 
     pub(super) fn traffic_bytes(&self, directory: u16) -> u64 {
         self.disks.get(usize::from(directory)).map_or(0, |disk| disk.traffic_bytes)
+    }
+
+    /// Whether the directory takes enough appends to be written back continuously.
+    pub(super) fn is_busy(&self, directory: u16, now: Instant) -> bool {
+        self.disks.get(usize::from(directory)).is_some_and(|disk| now < disk.busy_until)
     }
 
     /// Whether the directory has reached its cap.
@@ -145,9 +188,7 @@ impl WriteBack {
     pub(super) fn update(&mut self, directory: u16, log: Token, bytes: u64, is_in_flight: bool) {
         let account = self.accounts.get_or_default(log);
         let disk = disk_mut(&mut self.disks, directory);
-        disk.dirty_bytes = disk.dirty_bytes + bytes - account.dirty_bytes;
-        disk.traffic_bytes += bytes.abs_diff(account.dirty_bytes);
-        account.dirty_bytes = bytes;
+        disk.count(std::mem::replace(&mut account.dirty_bytes, bytes), bytes);
         if bytes == 0 || !is_in_flight {
             disk.in_flight.remove(&log);
         }
@@ -187,15 +228,14 @@ impl WriteBack {
                 continue;
             }
             let is_urgent = disk.dirty_bytes >= self.dirty_bytes_max / 2;
-            let queue = if is_urgent { &mut disk.dirty } else { &mut disk.due };
-            while disk.in_flight.len() < WRITE_BACKS_MAX
-                && let Some(log) = queue.pop_front()
-            {
+            while let Some(log) = disk.next_to_start(is_urgent) {
                 let Some(account) = self.accounts.get_mut(log) else { continue };
                 *(if is_urgent { &mut account.is_listed } else { &mut account.is_due }) = false;
                 if start(log) {
                     account.next_at = now + INTERVAL;
                     disk.in_flight.insert(log);
+                    disk.busy_until = now + BUSY_FOR;
+                    disk.ahead_bytes = disk.ahead_bytes.min(AHEAD_BYTES_MAX) + account.dirty_bytes;
                 }
             }
         }
@@ -262,6 +302,40 @@ mod tests {
         assert_eq!(started(&mut disks, Instant::ZERO), [0, 1, 2, 3]);
         disks.update(0, log(2), 0, false);
         assert_eq!(started(&mut disks, Instant::ZERO), [4]);
+    }
+
+    #[test]
+    fn logs_with_equal_traffic_are_not_written_back_together() {
+        const BATCH: u64 = 16 << 10;
+        let (mut disks, mut dirty) = (WriteBack::new(1, 2 << 30), [0; 12]);
+        let mut starts = Vec::new();
+        // Each round appends a batch to every log. Only their size makes them due.
+        for round in 0..1000 {
+            for index in 0..dirty.len() {
+                dirty[index] += BATCH;
+                disks.update(0, log(index as u64), dirty[index], false);
+            }
+            for index in started(&mut disks, Instant::ZERO) {
+                // The first ones wait for their turns. After that, the logs are out of step.
+                let max = if round < 700 { OVERDUE_BYTES } else { RUN_BYTES + AHEAD_BYTES_MAX };
+                assert!(dirty[index] < max, "round {round}: {}", dirty[index]);
+                starts.extend((dirty[index] >= RUN_BYTES).then_some(round));
+                dirty[index] = 0;
+                disks.update(0, log(index as u64), 0, false);
+            }
+        }
+        assert!(starts.len() > 150 && starts.windows(2).all(|it| it[1] - it[0] >= 3), "{starts:?}");
+    }
+
+    #[test]
+    fn an_overdue_log_does_not_wait_for_further_appends() {
+        let mut disks = WriteBack::new(1, MAX);
+        (0..3).for_each(|index| disks.update(0, log(index), OVERDUE_BYTES - 1, false));
+        assert!(!disks.is_busy(0, Instant::ZERO));
+        assert_eq!(started(&mut disks, Instant::ZERO), [0]);
+        disks.update(0, log(2), OVERDUE_BYTES, false);
+        assert_eq!(started(&mut disks, Instant::ZERO), [1, 2]);
+        assert_eq!([0, 1].map(|it| disks.is_busy(0, Instant::ZERO + BUSY_FOR * it)), [true, false]);
     }
 
     #[test]

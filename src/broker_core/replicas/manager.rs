@@ -493,15 +493,8 @@ impl ReplicaManager {
                 self.reject_queued(cx, token);
             }
             LogUpdate::Closed => self.fail_writes(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER),
-            LogUpdate::Deleted => self.stop(
-                cx,
-                token,
-                ErrorCode::NOT_LEADER_OR_FOLLOWER,
-                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            ),
-            LogUpdate::Offline => {
-                self.stop(cx, token, ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::KAFKA_STORAGE_ERROR)
-            }
+            LogUpdate::Deleted => self.stop(cx, token, false),
+            LogUpdate::Offline => self.stop(cx, token, true),
         }
     }
 
@@ -544,13 +537,11 @@ impl ReplicaManager {
     }
 
     /// Fails everything that waits for a deleted or offline log.
-    fn stop(
-        &mut self,
-        cx: &mut Context<'_>,
-        token: Token,
-        write_error: ErrorCode,
-        search_error: ErrorCode,
-    ) {
+    fn stop(&mut self, cx: &mut Context<'_>, token: Token, is_offline: bool) {
+        let (write_error, search_error) = match is_offline {
+            true => (ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::KAFKA_STORAGE_ERROR),
+            false => (ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        };
         self.feed.resign(token);
         self.fail_writes(cx, token, write_error);
         self.reject_queued(cx, token);

@@ -306,6 +306,8 @@ impl Log {
         // A rolled segment precedes the active one.
         if self.sealer.oldest().is_none() || self.write_back.has_reached_active() {
             self.write_back.request(self.segments.written_to());
+        } else if let Some(base) = self.sealer.oldest().filter(|_| self.sealer.is_unstarted()) {
+            self.write_back.request_rolled(&self.segments, base);
         }
         self.continue_write_back(out);
     }
@@ -350,8 +352,8 @@ impl Log {
             && !self.aborted_writer.is_in_flight()
         {
             let is_urgent = self.state() != LogState::Open || self.syncer.is_requested_beyond(base);
-            if !self.write_back.prepare_seal(&self.segments, base, is_urgent, out)
-                || (!is_urgent && self.sealer.is_unstarted() && self.defer_maintenance())
+            if (!is_urgent && self.sealer.is_unstarted() && self.defer_maintenance())
+                || !self.write_back.prepare_seal(&self.segments, base, is_urgent, out)
                 || self.sealer.advance(&mut self.segments, &self.aborted, out)
             {
                 return;

@@ -51,6 +51,11 @@ impl Log {
         is_due
     }
 
+    /// Whether a seal or a deletion is deferred.
+    pub fn awaits_maintenance(&self) -> bool {
+        matches!(self.pacing, Pacing::Due | Pacing::Requested)
+    }
+
     /// Starts at most one seal and one segment deletion.
     pub fn maintain(&mut self, now: Now, out: &mut LogEffects) {
         self.pacing = Pacing::Off;
@@ -76,7 +81,7 @@ impl Log {
     }
 
     pub(super) fn has_deferred_deletion(&self) -> bool {
-        matches!(self.pacing, Pacing::Due | Pacing::Requested) && self.is_below_start(0)
+        self.awaits_maintenance() && self.is_below_start(0)
     }
 
     /// Returns whether the work has to wait for [`Log::maintain`].

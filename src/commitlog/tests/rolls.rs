@@ -43,8 +43,11 @@ fn pacing_defers_one_seal_unless_something_waits_for_it() {
         [0, 2].into_iter().for_each(|offset| append_at(&mut bench, offset, 1_000));
         bench.run();
         assert_eq!([(); 2].map(|()| bench.log.take_maintenance_request()), [true, false]);
-        bench.log.write_back(&mut bench.out);
-        bench.run();
+        assert_eq!(bench.disk.count("write back"), 0, "the owner paces that too");
+        for _segment in 0..2 {
+            bench.log.write_back(&mut bench.out);
+            bench.run();
+        }
         assert_eq!(bench.log.dirty_bytes(), 0, "write-back does not wait for the seal");
         act(&mut bench);
         bench.run();

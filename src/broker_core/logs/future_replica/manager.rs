@@ -402,6 +402,7 @@ impl FutureReplicas {
             }
             Stage::Marking(Mark::RetryAt(at)) if at <= cx.now.mono => Some(mark(cx, logs, pair)),
             Stage::Quiescing => {
+                pair.finish_maintenance(cx, logs);
                 let is_idle = self.keep_paused(cx.now.mono, logs, pair)
                     && self.copier.is_done(logs, source)
                     && pair.converge(cx, logs)

@@ -90,6 +90,16 @@ impl LogPair {
         }
     }
 
+    /// Starts deferred seals and deletions. On a busy disk, the next could otherwise always be due
+    /// before the previous one has had its turn.
+    pub(super) fn finish_maintenance(self, cx: &mut Context<'_>, logs: &mut LogSet) {
+        for token in [self.source, self.future] {
+            if logs[token].awaits_maintenance() {
+                logs.run(cx, token, |log, now, effects, _| log.maintain(now, effects));
+            }
+        }
+    }
+
     /// Gives a fully copied future the start and end offsets of its source. Returns whether the
     /// logs are identical, synced and idle.
     pub(super) fn converge(self, cx: &mut Context<'_>, logs: &mut LogSet) -> bool {

@@ -39,6 +39,27 @@ fn the_future_replaces_the_log_only_after_the_assignment() {
 }
 
 #[test]
+fn a_seal_on_a_busy_disk_waits_for_its_timer_unless_the_log_moves() {
+    for is_moved in [false, true] {
+        let mut test = TestLogs::new();
+        let token = test.open_busy();
+        assert_eq!(test.manager.logs()[token].recovery_point(), Offset(0));
+        if is_moved {
+            request(&mut test, 1);
+            assign(&mut test, 1);
+            assert_eq!(test.manager.settled_directory(key(0)), Some(1));
+        } else {
+            let due = test.manager.logs().next_timer().unwrap();
+            assert_eq!(due.since(test.shard.now.mono).as_millis(), 200);
+            test.shard.now.mono = due;
+            test.manager.on_time(&mut test.shard.cx());
+            test.settle();
+        }
+        assert!(test.manager.logs()[token].recovery_point() >= Offset(1), "moved: {is_moved}");
+    }
+}
+
+#[test]
 fn a_moved_log_keeps_its_remote_records() {
     let mut test = TestLogs::new();
     let token = test.open(0, tiered_config());
