@@ -231,6 +231,10 @@ impl LogManager {
                 self.closing.insert(token);
                 continue;
             }
+            let log = &self.logs[token];
+            if log.is_truncating() && log.state() == LogState::Opening && !log.waits_for_space() {
+                self.closing.insert(token);
+            }
             let future = self.futures.future_of(token);
             open.extend([token].into_iter().chain(future).filter(|it| self.logs[*it].is_open()));
         }
@@ -246,7 +250,7 @@ impl LogManager {
         open.into_iter().for_each(|token| self.close(cx, token));
     }
 
-    /// Closes a log that has just opened, if the shutdown has waited for its creation.
+    /// Closes a log that has just been created or truncated, if the shutdown has waited for that.
     pub(crate) fn close_if_awaited(&mut self, cx: &mut Context<'_>, token: Token) {
         if self.closing.contains(&token) {
             self.close(cx, token);

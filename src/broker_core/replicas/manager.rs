@@ -481,6 +481,7 @@ impl ReplicaManager {
                 // A truncation drops the log's searches.
                 self.abandon_reads(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
                 self.resume(cx, token);
+                self.storage.close_if_awaited(cx, token);
             }
             LogUpdate::StartMoved | LogUpdate::SegmentPrepared => {}
             LogUpdate::Paused => self.appender.suspend(logs, token),

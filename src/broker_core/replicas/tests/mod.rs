@@ -9,6 +9,7 @@ mod transactions;
 use api::IoErrorKind;
 use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Random, Uuid};
 use bytes::Bytes;
+use commitlog::LogState;
 use flatwire::LeaderData;
 use intercom::{ListOffset, PartitionOperation, Reply, Request};
 use protocol::ErrorCode;
@@ -18,7 +19,7 @@ use super::operations::OPERATIONS_PER_SLICE;
 use super::{APPENDS_PER_TURN, PartitionEvent, ReplicaManager};
 use crate::context::Context;
 use crate::logs::testing::*;
-use crate::logs::{BYTES_PER_TURN, VALIDATIONS_MAX};
+use crate::logs::{BYTES_PER_TURN, ReplicaEvent, VALIDATIONS_MAX};
 use crate::replicas::FollowerLogs;
 
 const BOMB_BYTES: usize = 4 * BYTES_PER_TURN;
@@ -485,6 +486,32 @@ fn a_log_that_fails_during_a_truncation_defers_no_request() {
     test.replicas.fail_directory(&mut test.shard.cx(), 0);
     let Some((1, Reply::Fetch(fetched))) = test.shard.reply() else { panic!("no reply") };
     assert_eq!(fetched[0].error, ErrorCode::KAFKA_STORAGE_ERROR);
+}
+
+#[test]
+fn a_shutdown_at_any_step_of_a_truncation_closes_the_log() {
+    let mut states = Vec::new();
+    for steps in 0..20 {
+        let mut test = Fixture::new(1);
+        test.set_leader(&[1, 2], 1, 1);
+        test.produce(0, 0, batch(b"diverged"));
+        test.run();
+        test.set_leader(&[1, 2], 2, 2);
+        let position = test.replicas.position(key(0)).unwrap();
+        let cx = &mut test.shard.cx();
+        test.replicas.on_out_of_range(cx, key(0), position, (Offset(0), Offset(0)));
+        for _ in 0..steps {
+            let completions = test.shard.perform_io();
+            test.complete(completions);
+        }
+        let state = |test: &Fixture| test.replicas.logs().iter().next().unwrap().1.state();
+        states.push(state(&test));
+        test.replicas.close_all(&mut test.shard.cx());
+        test.run();
+        assert_eq!(state(&test), LogState::Closed, "after {steps} steps");
+        assert!(test.replicas.take_events().contains(&ReplicaEvent::AllClosed));
+    }
+    assert!(states.contains(&LogState::Opening) && states.last() == Some(&LogState::Open));
 }
 
 #[test]
