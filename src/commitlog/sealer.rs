@@ -32,6 +32,8 @@ struct Unsealed {
 #[derive(Debug)]
 enum Stage {
     Waiting,
+    /// It has had its turn, and waits for its write-back.
+    WritingBack,
     /// With `is_refused`, the disk was full and the segment returns to `Waiting`.
     Syncing {
         outstanding: u32,
@@ -70,6 +72,17 @@ impl Sealer {
         self.queue.len() == 1 && matches!(self.queue[0].stage, Stage::Waiting)
     }
 
+    /// The seal of the oldest segment is no longer deferred.
+    pub(crate) fn start(&mut self) {
+        if let Some(Unsealed { stage: stage @ Stage::Waiting, .. }) = self.queue.front_mut() {
+            *stage = Stage::WritingBack;
+        }
+    }
+
+    pub(crate) fn awaits_write_back(&self) -> bool {
+        self.queue.front().is_some_and(|oldest| matches!(oldest.stage, Stage::WritingBack))
+    }
+
     /// [`Self::oldest`], unless its files are being synced.
     pub(crate) fn next(&self) -> Option<Offset> {
         let oldest = self.queue.front().filter(|it| !matches!(it.stage, Stage::Syncing { .. }));
@@ -93,7 +106,7 @@ impl Sealer {
         let aborted = aborted.between(base, segments.end_of(index));
         let (segment, directory) = segments.edit(index);
         match (&*stage, snapshot) {
-            (Stage::Waiting, _) => {
+            (Stage::Waiting | Stage::WritingBack, _) => {
                 let token = LogStep(Step::Seal(base));
                 let outstanding = segment.write_aborted(directory, aborted, token, out)
                     + segment.seal(directory, &rolled.index, token, out);

@@ -55,7 +55,7 @@ enum Timer {
     Log(Token),
     /// `flush.ms` has passed.
     Flush(Token),
-    /// An [`ElectionPause`] ends, or spaced maintenance is due. The turn's flush resumes the work.
+    /// An [`ElectionPause`] ends, or paced work is due. The turn's flush resumes the work.
     Resume,
 }
 
@@ -364,7 +364,8 @@ impl LogSet {
         self.unflushed.clear();
         let is_paused = self.election_pause.is_active(cx.now.mono);
         let paused = self.cache_flush.as_ref().filter(|_| is_paused).map(CacheFlush::directory);
-        self.write_back.start_due(cx.now.mono, paused, |token| {
+        let wake_at = |at| _ = self.timers.set(at, Timer::Resume);
+        self.write_back.start_due(cx.now.mono, paused, wake_at, |token| {
             let Some(log) = self.logs.get_mut(token) else { return false };
             log.write_back(&mut self.new_effects);
             submit(cx, token, &mut self.new_effects);
@@ -404,7 +405,8 @@ impl LogSet {
             let is_running = |it| self.logs.get(it).is_some_and(|log| log.is_maintaining());
             self.maintenance.retain_running(is_running);
             let (now, timers) = (cx.now.mono, &mut self.timers);
-            let is_busy = |directory| self.write_back.is_busy(directory, now);
+            // A directory that is short of space must not wait for its deletions.
+            let is_busy = |it| self.write_back.is_busy(it, now) && !self.short.contains_key(&it);
             let wake_at = |at| _ = timers.set(at, Timer::Resume);
             let Some((token, ())) = self.maintenance.pop_spaced(now, is_busy, wake_at) else {
                 break;

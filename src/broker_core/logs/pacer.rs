@@ -10,7 +10,7 @@ const SPACING_MAX: Duration = Duration::from_millis(200);
 /// Spaced work is spread over at most this time after the last addition.
 const SPREAD: Duration = Duration::from_secs(3);
 
-/// Holds what each log's work starts with. The number of logs bounds it.
+/// Holds what each log's work starts with. A log adds its next work only once the last has begun.
 #[derive(Debug)]
 pub(super) struct Pacer<T> {
     running_max: usize,

@@ -30,7 +30,9 @@ const BUSY_FOR: Duration = Duration::from_secs(1);
 const AHEAD_BYTES_MAX: u64 = 256 << 10;
 /// Write-back may exceed the rate of appends by this fraction.
 const SURPLUS_DIVISOR: u64 = 8;
-/// A log with this many dirty bytes suspends that wait, because it may be blocking the appends.
+/// The longest such wait, in case the appends slow down.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+/// A log with this many dirty bytes suspends the wait, because it may be blocking the appends.
 const OVERDUE_BYTES: u64 = 3 * RUN_BYTES;
 const _: () = assert!(OVERDUE_BYTES <= CATCH_UP_BYTES_MAX);
 
@@ -61,8 +63,10 @@ struct Disk {
     overdue: u32,
     /// Dirty logs, oldest first.
     dirty: VecDeque<Token>,
-    /// Logs whose write-back is due, oldest first.
-    due: VecDeque<Token>,
+    /// Logs whose write-back is due, oldest first, and when each stops waiting for its turn.
+    due: VecDeque<(Token, Instant)>,
+    /// The latest time that was passed to the `wake_at` of [`WriteBack::start_due`].
+    wake_at: Instant,
     in_flight: SortedSet<Token>,
     /// Logs whose queued appends wait for this disk, in arrival order.
     blocked: VecDeque<Token>,
@@ -79,13 +83,14 @@ impl Disk {
         self.overdue -= u32::from(before >= OVERDUE_BYTES);
     }
 
-    fn next_to_start(&mut self, is_urgent: bool) -> Option<Token> {
+    fn next_to_start(&mut self, now: Instant, is_urgent: bool) -> Option<Token> {
         if self.in_flight.len() >= WRITE_BACKS_MAX {
             None
         } else if is_urgent {
             self.dirty.pop_front()
         } else {
-            self.due.pop_front_if(|_| self.ahead_bytes < AHEAD_BYTES_MAX || self.overdue > 0)
+            let is_next = self.ahead_bytes < AHEAD_BYTES_MAX || self.overdue > 0;
+            self.due.pop_front_if(|(_, until)| is_next || *until <= now).map(|(log, _)| log)
         }
     }
 }
@@ -200,7 +205,7 @@ impl WriteBack {
             && !is_in_flight
             && !std::mem::replace(&mut account.is_due, true)
         {
-            disk.due.push_back(log);
+            disk.due.push_back((log, self.now + WAIT_MAX));
         }
         self.has_backlog |= disk.dirty_bytes >= self.dirty_bytes_max;
     }
@@ -211,15 +216,16 @@ impl WriteBack {
         self.accounts.remove(log);
         let disk = disk_mut(&mut self.disks, directory);
         disk.dirty.retain(|other| *other != log);
-        disk.due.retain(|other| *other != log);
+        disk.due.retain(|(other, _)| *other != log);
     }
 
     /// Calls `start` for each log that is due, except in the `paused` directory. It returns whether
-    /// a write-back is in flight.
+    /// a write-back is in flight. A further call must follow at each time passed to `wake_at`.
     pub(super) fn start_due(
         &mut self,
         now: Instant,
         paused: Option<u16>,
+        mut wake_at: impl FnMut(Instant),
         mut start: impl FnMut(Token) -> bool,
     ) {
         self.now = now;
@@ -228,7 +234,7 @@ impl WriteBack {
                 continue;
             }
             let is_urgent = disk.dirty_bytes >= self.dirty_bytes_max / 2;
-            while let Some(log) = disk.next_to_start(is_urgent) {
+            while let Some(log) = disk.next_to_start(now, is_urgent) {
                 let Some(account) = self.accounts.get_mut(log) else { continue };
                 *(if is_urgent { &mut account.is_listed } else { &mut account.is_due }) = false;
                 if start(log) {
@@ -237,6 +243,12 @@ impl WriteBack {
                     disk.busy_until = now + BUSY_FOR;
                     disk.ahead_bytes = disk.ahead_bytes.min(AHEAD_BYTES_MAX) + account.dirty_bytes;
                 }
+            }
+            if let Some(&(_, until)) = disk.due.front()
+                && (disk.wake_at..until).contains(&now)
+            {
+                disk.wake_at = until;
+                wake_at(until);
             }
         }
     }
@@ -286,7 +298,7 @@ mod tests {
 
     fn started(disks: &mut WriteBack, now: Instant) -> Vec<usize> {
         let mut started = Vec::new();
-        disks.start_due(now, None, |log| {
+        disks.start_due(now, None, drop, |log| {
             started.push(log.index());
             true
         });
@@ -325,6 +337,15 @@ mod tests {
             }
         }
         assert!(starts.len() > 150 && starts.windows(2).all(|it| it[1] - it[0] >= 3), "{starts:?}");
+    }
+
+    #[test]
+    fn a_due_log_waits_at_most_half_a_second_for_further_appends() {
+        let (mut disks, mut timers) = (WriteBack::new(1, MAX), Vec::new());
+        (0..3).for_each(|index| disks.update(0, log(index), RUN_BYTES, false));
+        (0..2).for_each(|_| disks.start_due(Instant::ZERO, None, |at| timers.push(at), |_| true));
+        assert_eq!(timers, [Instant::ZERO + Duration::from_millis(500)]);
+        assert_eq!(started(&mut disks, timers[0]), [1, 2]);
     }
 
     #[test]

@@ -352,8 +352,11 @@ impl Log {
             && !self.aborted_writer.is_in_flight()
         {
             let is_urgent = self.state() != LogState::Open || self.syncer.is_requested_beyond(base);
-            if (!is_urgent && self.sealer.is_unstarted() && self.defer_maintenance())
-                || !self.write_back.prepare_seal(&self.segments, base, is_urgent, out)
+            if !is_urgent && self.sealer.is_unstarted() && self.defer_maintenance() {
+                return;
+            }
+            self.sealer.start();
+            if !self.write_back.prepare_seal(&self.segments, base, is_urgent, out)
                 || self.sealer.advance(&mut self.segments, &self.aborted, out)
             {
                 return;

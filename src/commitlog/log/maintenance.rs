@@ -70,7 +70,9 @@ impl Log {
     pub fn is_maintaining(&self) -> bool {
         self.pacing == Pacing::Running
             && self.retry_at.is_none()
-            && (self.sealer.is_in_flight() || self.deleter.is_deleting_segment())
+            && (self.sealer.is_in_flight()
+                || (self.sealer.awaits_write_back() && self.write_back.is_in_flight())
+                || self.deleter.is_deleting_segment())
     }
 
     /// A seal or a deletion has ended. Urgent work that follows must not keep other logs waiting.

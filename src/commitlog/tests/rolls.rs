@@ -56,6 +56,21 @@ fn pacing_defers_one_seal_unless_something_waits_for_it() {
 }
 
 #[test]
+fn one_turn_covers_the_write_back_and_the_seal() {
+    let mut bench = Bench::create(config());
+    bench.log.pace_maintenance();
+    [0, 2].into_iter().for_each(|offset| append_at(&mut bench, offset, 1_000));
+    bench.run();
+    assert!(bench.log.take_maintenance_request());
+    bench.log.maintain(bench.now, &mut bench.out);
+    while bench.log.recovery_point() < Offset(2) {
+        assert!(bench.log.is_maintaining() && !bench.log.take_maintenance_request());
+        bench.run_some(1);
+    }
+    assert_eq!((bench.disk.count("write back"), bench.log.is_maintaining()), (1, false));
+}
+
+#[test]
 fn pacing_defers_one_segment_deletion() {
     let mut bench = Bench::create(config());
     [0, 2, 4, 6].into_iter().for_each(|offset| append_at(&mut bench, offset, 1_000));
