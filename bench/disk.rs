@@ -80,20 +80,18 @@ pub fn run(options: &Options) -> Result<Figures, String> {
     let batches_per_log = bytes.div_ceil(options.batch_bytes * REPLICAS * options.partitions);
     let waits = matches!(options.mode, Mode::Synced | Mode::Direct);
     let threads = if waits { options.partitions.min(THREADS_MAX) } else { 1 };
-    let mut writer = Writer {
+    let writer = Writer {
         options,
         directory: directory.path(),
         retention: Retention::of_fill(bytes, options.partitions),
         schedule: options.rate.map(|rate| Schedule::new(rate as f64 / options.batch_bytes as f64)),
         batches: batches_per_log * options.partitions,
         payload: aligned_payload(options.batch_bytes * BATCHES_MAX + 2 * BLOCK_BYTES),
-        started: Instant::now(),
     };
     let shares = (0..REPLICAS).flat_map(|replica| (0..threads).map(move |it| (replica, it)));
     let mut shares = Vec::from_iter(shares.map(|(replica, it)| writer.logs(replica, it, threads)));
     if options.prefill {
         writer.measure(&mut shares)?;
-        writer.started = Instant::now();
     }
     writer.measure(&mut shares)
 }
@@ -105,7 +103,6 @@ struct Writer<'a> {
     schedule: Option<Schedule>,
     batches: u64,
     payload: Bytes,
-    started: Instant,
 }
 
 #[derive(Default)]
@@ -130,10 +127,11 @@ impl Writer<'_> {
 
     /// Appends all batches, with a thread for each share of the logs.
     fn measure(&self, shares: &mut [Vec<Log>]) -> Result<Figures, String> {
-        let cpu_before = own_cpu_seconds()?;
+        let (cpu_before, started) = (own_cpu_seconds()?, Instant::now());
         let mut completed = vec![Duration::ZERO; self.batches as usize];
         thread::scope(|scope| {
-            let threads = shares.iter_mut().map(|logs| scope.spawn(move || self.run(logs)));
+            let threads =
+                shares.iter_mut().map(|logs| scope.spawn(move || self.run(logs, started)));
             Vec::from_iter(threads).into_iter().try_for_each(|thread| {
                 let times = thread.join().expect("a writer does not panic");
                 for (batch, time) in times.map_err(|error| format!("writing: {error}"))? {
@@ -146,7 +144,7 @@ impl Writer<'_> {
     }
 
     /// Returns when each batch of these logs was complete.
-    fn run(&self, logs: &mut [Log]) -> io::Result<Vec<(u64, Duration)>> {
+    fn run(&self, logs: &mut [Log], started: Instant) -> io::Result<Vec<(u64, Duration)>> {
         let partitions = self.options.partitions;
         logs.iter_mut().for_each(|log| log.next_batch = log.partition);
         let (mut ring, mut completions, mut times) = (Ring::new()?, Vec::new(), Vec::new());
@@ -155,12 +153,12 @@ impl Writer<'_> {
         {
             let due = self.schedule.map_or(self.batches, |schedule| {
                 let time = schedule.intended(log.next_batch);
-                thread::sleep(time.saturating_sub(self.started.elapsed()));
-                schedule.due(self.started.elapsed()).min(self.batches)
+                thread::sleep(time.saturating_sub(started.elapsed()));
+                schedule.due(started.elapsed()).min(self.batches)
             });
             let count = (due - log.next_batch).div_ceil(partitions).min(BATCHES_MAX);
             self.append(log, count * self.options.batch_bytes, &mut ring)?;
-            let now = self.started.elapsed();
+            let now = started.elapsed();
             times.extend((0..count).map(|index| (log.next_batch + index * partitions, now)));
             log.next_batch += count * partitions;
             while ring.in_flight() > 0 {
@@ -168,7 +166,7 @@ impl Writer<'_> {
                 ring.enter(if is_behind { Wait::AtMost(DISK_TIMEOUT) } else { Wait::No })?;
                 ring.take_completions(&mut completions, usize::MAX);
                 completions.drain(..).try_for_each(|done| done.result.map(drop))?;
-                if self.started.elapsed() > now + DISK_TIMEOUT {
+                if started.elapsed() > now + DISK_TIMEOUT {
                     return Err(io::ErrorKind::TimedOut.into());
                 } else if !is_behind {
                     break;
@@ -270,12 +268,11 @@ mod tests {
             schedule: None,
             batches: 200,
             payload: aligned_payload(2_000),
-            started: Instant::now(),
         };
         let mut logs = writer.logs(0, 1, 2);
         // The second pass continues the first one's log, as after a prefill.
         for rolls in [6, 12] {
-            let times = writer.run(&mut logs).unwrap();
+            let times = writer.run(&mut logs, Instant::now()).unwrap();
             assert!(times.iter().map(|(batch, _)| *batch).eq((1..200).step_by(2)));
             assert_eq!(logs[0].rolls, rolls);
         }

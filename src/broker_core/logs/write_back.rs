@@ -323,9 +323,9 @@ mod tests {
         let mut starts = Vec::new();
         // Each round appends a batch to every log. Only their size makes them due.
         for round in 0..1000 {
-            for index in 0..dirty.len() {
-                dirty[index] += BATCH;
-                disks.update(0, log(index as u64), dirty[index], false);
+            for (index, bytes) in (0..).zip(&mut dirty) {
+                *bytes += BATCH;
+                disks.update(0, log(index), *bytes, false);
             }
             for index in started(&mut disks, Instant::ZERO) {
                 // The first ones wait for their turns. After that, the logs are out of step.
