@@ -242,7 +242,10 @@ impl Model {
                 old_path[kept..].iter().any(|old| self.entries[*old].batch.end() == offset)
                     && self.is_deletable(parent, offset - 1, rules)
             });
-        let skipped = kept..path.len() - usize::from(!is_emptied);
+        // A power loss may have taken the end of the old path, which is then skipped too.
+        let is_held = |it: &usize| *it != index && self.replicas[node].copied.contains(it);
+        let held = path[..kept].iter().rposition(is_held).map_or(0, |last| last + 1);
+        let skipped = held..path.len() - usize::from(!is_emptied);
         let misses_marker = rules.policy.was_compacted
             && rules.policy.expires_markers
             && skipped.into_iter().any(|position| self.ends_held_batch(node, position));
