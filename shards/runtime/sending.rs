@@ -24,7 +24,7 @@ const RESIDENT_WINDOW_BYTES: u64 = 1 << 20;
 const READ_BYTES_MAX: usize = 128 << 10;
 /// The readahead after a cache miss. It keeps the disk busy; more would delay other requests.
 const READAHEAD_BYTES: u64 = 2 << 20;
-/// A limited reader leaves this much behind it in the page cache, for others that follow it closely.
+/// A limited reader leaves this much behind it in the page cache, for others that follow it.
 const KEPT_BEHIND_BYTES: u64 = 32 << 20;
 /// The bytes that a TLS connection may encrypt at once. The rest needs the turn's file budget.
 const IMMEDIATE_TLS_BYTES: usize = 2 * RECORD_BYTES;
