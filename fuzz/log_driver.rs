@@ -83,7 +83,7 @@ impl LogDriver {
         if let Some(batch) = self.run.batches.pop_front() {
             let mut header = *batch.bytes().first_chunk::<HEADER_BYTES>().expect("a header");
             header[..8].copy_from_slice(&log.end_offset().0.to_be_bytes());
-            let appended = AppendBatch { header, records: batch.record_bytes() };
+            let appended = AppendBatch::stamped(header, &batch);
             log.append(now, &[appended]).expect("no other append is pending");
         } else if self.run.clean_close {
             log.close(now, out, events);

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use api::FileEffect;
 use base::{Duration, Now, Offset};
 use bytes::Bytes;
-use records::{BatchHeader, HEADER_BYTES};
+use records::{Batch, BatchHeader, HEADER_BYTES};
 
 use crate::segments::{Savepoint, Segments};
 use crate::step::{LogEffects, LogStep, Step};
@@ -28,10 +28,33 @@ const WRITE_PARTS_MAX: usize = 1024;
 /// A batch in its stored form.
 #[derive(Clone, Debug)]
 pub struct AppendBatch {
-    /// The header, with its final offset, epoch, timestamps and CRC ([`records::Batch::stamp`]).
-    pub header: [u8; HEADER_BYTES],
+    pub(crate) header: [u8; HEADER_BYTES],
     /// The bytes after the header.
-    pub records: Bytes,
+    pub(crate) records: Bytes,
+    /// Both in one buffer, if the batch is stored as it was received.
+    unchanged: Option<Bytes>,
+}
+
+impl AppendBatch {
+    /// The records of `batch` under a header with the final offset, epoch, timestamps and CRC
+    /// ([`Batch::stamp`]).
+    #[inline]
+    pub fn stamped(header: [u8; HEADER_BYTES], batch: &Batch) -> Self {
+        Self { header, records: batch.record_bytes(), unchanged: None }
+    }
+
+    /// A batch of another replica, which is stored as it is.
+    #[inline]
+    pub fn copied(batch: &Batch) -> Self {
+        let header = *batch.bytes().first_chunk().expect("a batch has a header");
+        Self { header, records: batch.record_bytes(), unchanged: Some(batch.bytes().clone()) }
+    }
+
+    /// The header as it is stored.
+    #[inline]
+    pub fn header(&self) -> BatchHeader {
+        BatchHeader::read(&self.header)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -122,10 +145,15 @@ impl Appender {
             self.queued.push_back(Write { start, first_offset, next_offset, bytes: 0, parts });
         }
         let write = self.queued.back_mut().expect("a write is queued");
-        if bytes as usize <= TAIL_BATCH_BYTES_MAX {
+        if bytes as usize <= TAIL_BATCH_BYTES_MAX
+            && (batch.unchanged.is_none() || tail.has_reader())
+        {
             let whole = tail.join(&batch.header, &batch.records);
             tail.push(first_offset, next_offset, whole.clone());
             write.parts.push(whole);
+        } else if let Some(whole) = &batch.unchanged {
+            tail.clear();
+            write.parts.push(whole.clone());
         } else {
             tail.clear();
             write.parts.push(Bytes::copy_from_slice(&batch.header));

@@ -1,4 +1,6 @@
 //! Caches the newest small batches of a log, for readers at its end.
+//!
+//! A follower caches nothing unless it is read, which spares it a copy of each batch.
 
 use std::collections::VecDeque;
 
@@ -30,9 +32,22 @@ pub(crate) struct Tail {
     /// The unused rest of the allocation of the newest batches.
     block: BytesMut,
     bytes: usize,
+    /// [`TAIL_BYTES_MAX`] less what was added since the last read.
+    reader_bytes: usize,
 }
 
 impl Tail {
+    /// The log is being read, from this cache or not.
+    #[inline]
+    pub(crate) fn on_read(&mut self) {
+        self.reader_bytes = TAIL_BYTES_MAX;
+    }
+
+    /// Whether the log was read within the last [`TAIL_BYTES_MAX`] of cached batches.
+    pub(crate) fn has_reader(&self) -> bool {
+        self.reader_bytes > 0
+    }
+
     /// Joins a batch's header and records for [`Self::push`].
     pub(crate) fn join(&mut self, header: &[u8], records: &[u8]) -> Bytes {
         let size = header.len() + records.len();
@@ -55,6 +70,7 @@ impl Tail {
             self.clear();
         }
         self.bytes += bytes.len();
+        self.reader_bytes = self.reader_bytes.saturating_sub(bytes.len());
         self.entries.push_back(Entry { base, next, bytes });
         while self.bytes > TAIL_BYTES_MAX
             && let Some(oldest) = self.entries.pop_front()

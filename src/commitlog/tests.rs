@@ -2,6 +2,7 @@
 //! (`testdata/kafka`: a cleanly closed topic with `segment.index.bytes=64`,
 //! `index.interval.bytes=2048` and 60 records in each codec).
 
+mod copies;
 mod eviction;
 pub(crate) mod harness;
 mod legacy_messages;
@@ -1021,8 +1022,8 @@ fn epochs_are_kept_in_their_file_and_found_by_recovery() {
             leader_epoch: LeaderEpoch(epoch),
             max_timestamp: records::MaxTimestamp::Keep,
         };
-        let (header, records) = (stamped.stamp(&stamp), stamped.record_bytes());
-        bench.log.append(bench.now, &[crate::AppendBatch { header, records }]).expect("room");
+        let batches = [crate::AppendBatch::stamped(stamped.stamp(&stamp), &stamped)];
+        bench.log.append(bench.now, &batches).expect("room");
         stamped = batch(Offset(0), 4, 10, 0);
     }
     assert!(!bench.log.has_no_background_work(), "its epochs are not written yet");

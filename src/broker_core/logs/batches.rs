@@ -3,7 +3,7 @@
 use base::Offset;
 use bytes::Bytes;
 use commitlog::AppendBatch;
-use records::{BatchError, HEADER_BYTES, StoredBatch};
+use records::{BatchError, StoredBatch};
 
 /// Why bytes cannot be appended.
 #[derive(Debug, thiserror::Error)]
@@ -59,8 +59,7 @@ impl Batches {
                 });
             }
             next = batch.header().next_offset();
-            let header = *batch.bytes().first_chunk::<HEADER_BYTES>().expect("it was parsed");
-            parsed.batches.push(AppendBatch { header, records: batch.record_bytes() });
+            parsed.batches.push(AppendBatch::copied(&batch));
             parsed.bytes += u32::try_from(stored.bytes.len()).expect("a segment is below 2 GB");
         }
     }

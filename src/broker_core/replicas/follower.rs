@@ -6,7 +6,7 @@ use bytes::Bytes;
 use commitlog::{AppendBatch, LogState};
 use flatwire::{FollowerPosition, LeaderData};
 use intercom::DiskSpace;
-use records::{BatchHeader, StoredBatch};
+use records::StoredBatch;
 use replica::{EpochEnd, OutOfRangeAction};
 
 use super::partition::Partition;
@@ -207,7 +207,7 @@ fn append(
     let log = &mut logs[token];
     let end = log.end_offset();
     let batches = Batches::parse_into(spares.take(), records, end)?.batches;
-    let epochs = batches.iter().map(|batch| BatchHeader::read(&batch.header).leader_epoch);
+    let epochs = batches.iter().map(|batch| batch.header().leader_epoch);
     let Some(epoch) = epochs.max() else { return Ok(()) };
     if epoch > fetch_epoch {
         // The leader was deposed and its log changed while it sent the response (KAFKA-18723).

@@ -324,7 +324,7 @@ impl Partition {
     ) -> Result<(), ErrorCode> {
         let base_offset = log.end_offset();
         let stamp = Stamp { base_offset, leader_epoch: self.leader_epoch, max_timestamp };
-        let batches = [AppendBatch { header: batch.stamp(&stamp), records: batch.record_bytes() }];
+        let batches = [AppendBatch::stamped(batch.stamp(&stamp), batch)];
         log.append(now, &batches).map_err(|error| match error {
             AppendError::TooLarge { .. } => ErrorCode::RECORD_LIST_TOO_LARGE,
             AppendError::Busy => ErrorCode::NOT_LEADER_OR_FOLLOWER,

@@ -303,6 +303,10 @@ mod tests {
         let (mut test, mut partitions) = (TestLogs::new(), Partitions::default());
         for index in 0..2 {
             let token = test.open(index, config(&[]));
+            // A log that is read caches the batch, whose size would otherwise need a lookup.
+            let (offset, up_to) = (Offset(0), Offset(0));
+            let request = ReadRequest { offset, up_to, bytes_max: 0, at_least_one: false };
+            test.manager.logs_mut()[token].read(request, &mut Vec::new()).unwrap();
             test.commit(token);
             let log = &mut test.manager.logs_mut()[token];
             partitions.add(token).update(&test.shard.cx(), log, &state(&[1], 1, 0));

@@ -2,7 +2,7 @@
 
 use api::{IoErrorKind, IoResult};
 use base::{Duration, LeaderEpoch, Now, Offset};
-use records::{BatchHeader, HEADER_BYTES};
+use records::HEADER_BYTES;
 
 use super::{Handled, Log};
 use crate::aborted_writer::AbortedProgress;
@@ -82,13 +82,13 @@ impl Log {
         }
         for batch in batches {
             let bytes = HEADER_BYTES + batch.records.len();
-            let claimed = BatchHeader::read(&batch.header).batch_bytes();
+            let claimed = batch.header().batch_bytes();
             assert_eq!(claimed, Some(bytes), "the header has the length of its batch");
             if bytes > segment_bytes as usize {
                 return Err(AppendError::TooLarge { bytes, segment_bytes });
             }
         }
-        let first = batches.first().map(|batch| BatchHeader::read(&batch.header).base_offset);
+        let first = batches.first().map(|batch| batch.header().base_offset);
         let base_offset = first.unwrap_or(self.end_offset());
         for batch in batches {
             self.append_one(now, batch);
@@ -97,7 +97,7 @@ impl Log {
     }
 
     fn append_one(&mut self, now: Now, batch: &AppendBatch) {
-        let (header, end) = (BatchHeader::read(&batch.header), self.end_offset());
+        let (header, end) = (batch.header(), self.end_offset());
         assert!(
             header.base_offset >= end && header.last_offset() >= header.base_offset,
             "{} appends {} to {} at log end {end}",

@@ -37,6 +37,7 @@ impl Log {
             return Err(ReadError::OutOfRange { log_start_offset, end_offset });
         }
         self.eviction.keep_cached(&self.segments);
+        self.tail.on_read();
         if offset >= up_to || (bytes_max == 0 && !at_least_one) {
             return Ok(Read::Plan(ReadPlan::default()));
         }

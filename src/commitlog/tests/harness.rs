@@ -370,7 +370,7 @@ pub(crate) fn batch(base: Offset, records: usize, value_bytes: usize, timestamp:
 
 pub(crate) fn appended(batch: &Batch) -> AppendBatch {
     let header = *batch.bytes().first_chunk::<HEADER_BYTES>().expect("a batch has a header");
-    AppendBatch { header, records: batch.record_bytes() }
+    AppendBatch::stamped(header, batch)
 }
 
 pub(crate) fn io_error(kind: IoErrorKind) -> IoError {

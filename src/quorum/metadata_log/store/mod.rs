@@ -465,7 +465,7 @@ impl Store {
 
     fn append_to_log(&mut self, now: Now, batch: &Batch) {
         let log = self.log.as_mut().expect("the log is open");
-        let append = AppendBatch { header: batch.header().write(), records: batch.record_bytes() };
+        let append = AppendBatch::stamped(batch.header().write(), batch);
         match log.append(now, &[append]) {
             Ok(info) => assert_eq!(info.base_offset, batch.header().base_offset),
             // The log is still rolling back a write that did not fit.
