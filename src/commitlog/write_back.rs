@@ -72,17 +72,17 @@ impl WriteBack {
         is_urgent: bool,
         out: &mut LogEffects,
     ) -> bool {
-        let Some(index) = segments.index_of(base).filter(|_| !is_urgent) else {
+        if is_urgent || segments.index_of(base).is_none() {
             self.requested_to = 0;
             return true;
-        };
+        }
         if self.has_reached_active() {
             return true;
         }
         if self.is_in_flight() {
             return false;
         }
-        self.request((base, segments[index].bytes));
+        self.request_rolled(segments, base);
         let is_done = self.started_to >= self.requested_to;
         self.write_next_chunk(segments, out);
         is_done

@@ -242,7 +242,8 @@ impl Model {
                 old_path[kept..].iter().any(|old| self.entries[*old].batch.end() == offset)
                     && self.is_deletable(parent, offset - 1, rules)
             });
-        // A power loss may have taken the end of the old path, which is then skipped too.
+        // A power loss may have taken the end of the old path. The model does not know whether it
+        // has, so all that was written before one counts as skipped.
         let is_held = |it: &usize| *it != index && self.replicas[node].copied.contains(it);
         let held = path[..kept].iter().rposition(is_held).map_or(0, |last| last + 1);
         let skipped = held..path.len() - usize::from(!is_emptied);

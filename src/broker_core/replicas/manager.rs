@@ -494,8 +494,14 @@ impl ReplicaManager {
                 self.reject_queued(cx, token);
             }
             LogUpdate::Closed => self.fail_writes(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER),
-            LogUpdate::Deleted => self.stop(cx, token, false),
-            LogUpdate::Offline => self.stop(cx, token, true),
+            LogUpdate::Deleted => {
+                let search_error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+                self.stop(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER, search_error);
+            }
+            LogUpdate::Offline => {
+                let error = ErrorCode::KAFKA_STORAGE_ERROR;
+                self.stop(cx, token, error, error);
+            }
         }
     }
 
@@ -538,11 +544,13 @@ impl ReplicaManager {
     }
 
     /// Fails everything that waits for a deleted or offline log.
-    fn stop(&mut self, cx: &mut Context<'_>, token: Token, is_offline: bool) {
-        let (write_error, search_error) = match is_offline {
-            true => (ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::KAFKA_STORAGE_ERROR),
-            false => (ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-        };
+    fn stop(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        write_error: ErrorCode,
+        search_error: ErrorCode,
+    ) {
         self.feed.resign(token);
         self.fail_writes(cx, token, write_error);
         self.reject_queued(cx, token);
