@@ -3,6 +3,7 @@
 //! The load comes from Kafka's Java client, so that its retry backoff is part of the result.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -47,6 +48,9 @@ pub(super) fn commits(session: &mut Session<'_>, producers: u64) -> Result<Measu
     let classes = kafka::compile_java(&source)?;
     let mut command = kafka::java(&["-Xmx1G"], Some(&classes), "TransactionLoad")?;
     command.args([address.to_string(), name, producers.to_string(), seconds.to_string()]);
+    // The client warns of each retry, thousands of times a minute.
+    let log = session.java_log.with_file_name("transactions.log");
+    command.stderr(File::create(&log).map_err(|error| format!("{}: {error}", log.display()))?);
     let mut load = Child::spawn_interactive(&mut command)?;
     let timeout = Duration::from_secs(seconds) + ROUND_GRACE;
     let (mut cpu_samples, mut latencies) = (Vec::new(), Latencies::default());
@@ -68,7 +72,10 @@ pub(super) fn commits(session: &mut Session<'_>, producers: u64) -> Result<Measu
     let status = load.finish(timeout)?.status;
     let cpu_seconds = match cpu_samples[..] {
         [.., start, stop] if status.success() && latencies.count() > 0 => stop.total - start.total,
-        _ => return Err(format!("the Java load failed or committed nothing ({status})")),
+        _ => {
+            let log = log.display();
+            return Err(format!("the Java load failed or committed nothing ({status})\nsee {log}"));
+        }
     };
     let commits = latencies.count() as f64;
     Ok(Measurement {
