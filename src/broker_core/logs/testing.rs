@@ -118,6 +118,12 @@ impl TestShard {
         })
     }
 
+    /// What was written to the files whose path ends with `suffix`. Renames are ignored.
+    pub(crate) fn written_to(&self, suffix: &str) -> Vec<&[u8]> {
+        let files = self.disk.iter().filter(|(path, _)| path.to_string_lossy().ends_with(suffix));
+        files.map(|(_, content)| &content[..]).collect()
+    }
+
     /// The requester, error and base offset of each reply to an append.
     pub(crate) fn appended(&mut self) -> Vec<(u64, ErrorCode, i64)> {
         let replies = std::iter::from_fn(|| self.reply()).map(|(id, reply)| match reply {

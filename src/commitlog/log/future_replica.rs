@@ -8,9 +8,10 @@ use std::ffi::OsStr;
 use std::path::Path;
 
 use api::FileRef;
-use base::{Now, Offset};
+use base::{LeaderEpoch, Now, Offset};
 
 use super::Log;
+use crate::epochs::Epochs;
 use crate::names;
 use crate::restart::{RestartPoint, SnapshotSource};
 use crate::searcher::ReadError;
@@ -143,6 +144,24 @@ impl Log {
         }
     }
 
+    /// Stores the leader epochs of its fully copied source, if compaction has removed the first
+    /// batches of one. It would start too late, and followers would keep divergent records.
+    pub fn adopt_epochs(
+        &mut self,
+        now: Now,
+        epochs: Vec<(LeaderEpoch, Offset)>,
+        out: &mut LogEffects,
+    ) {
+        let is_missing = |&(epoch, start): &(LeaderEpoch, Offset)| {
+            start < self.end_offset()
+                && self.leader_epoch_at(start).unwrap_or(LeaderEpoch::NONE) != epoch
+        };
+        if epochs.iter().any(is_missing) {
+            self.replace_epochs(&Epochs::from_entries(epochs));
+            self.write_epochs(now, out);
+        }
+    }
+
     /// Replaces the source `old`, and takes over the state that the batches do not carry.
     ///
     /// # Panics
@@ -152,12 +171,7 @@ impl Log {
         self.set_log_start(self.log_start_offset().max(old.log_start_offset()));
         let offsets = |log: &Log| (log.log_start_offset(), log.end_offset());
         assert_eq!(offsets(self), offsets(old), "{}: the copy is complete", self.partition());
-        if self.leader_epochs() != old.leader_epochs() {
-            for index in 0..self.segments.len() {
-                self.segments.at_mut(index).epoch_check = EpochCheck::Due;
-            }
-        }
-        self.epochs.replace(&old.epochs);
+        self.replace_epochs(&old.epochs);
         self.highest_remote = old.highest_remote;
         let snapshot_end = self.producers.snapshot_end();
         self.producers = std::mem::take(&mut old.producers);
@@ -165,6 +179,15 @@ impl Log {
         self.cleaner.set_first_dirty(old.first_dirty_offset());
         self.resume();
         self.write_epochs(now, out);
+    }
+
+    fn replace_epochs(&mut self, epochs: &Epochs) {
+        if *self.epochs != *epochs {
+            for index in 0..self.segments.len() {
+                self.segments.at_mut(index).epoch_check = EpochCheck::Due;
+            }
+            self.epochs.replace(epochs);
+        }
     }
 }
 

@@ -100,8 +100,8 @@ impl LogPair {
         }
     }
 
-    /// Gives a fully copied future the start and end offsets of its source. Returns whether the
-    /// logs are identical, synced and idle.
+    /// Gives a fully copied future the offsets and leader epochs of its source. Returns whether
+    /// the logs are identical, synced and idle.
     pub(super) fn converge(self, cx: &mut Context<'_>, logs: &mut LogSet) -> bool {
         let (source, future) = (&logs[self.source], &logs[self.future]);
         let (start, end) = (source.log_start_offset(), source.end_offset());
@@ -110,11 +110,13 @@ impl LogPair {
         {
             return false;
         }
+        let epochs = source.leader_epochs().to_vec();
         logs.run(cx, self.future, |log, now, effects, _| {
             log.skip_to(now, end, effects);
             if log.log_start_offset() < start {
                 log.delete_records(now, start, effects).expect("the offset is within the log");
             }
+            log.adopt_epochs(now, epochs, effects);
         });
         let is_synced = self.sync_to(logs, end);
         let (source, future) = (&logs[self.source], &logs[self.future]);

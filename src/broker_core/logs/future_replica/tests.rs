@@ -1,8 +1,8 @@
-use base::{Offset, Token, Uuid};
+use base::{LeaderEpoch, Offset, Token, Uuid};
 use commitlog::Durability;
 
-use crate::logs::ReplicaEvent;
-use crate::logs::testing::{TestLogs, config, key, tiered_config};
+use crate::logs::testing::{TestLogs, batch, config, key, stamped, tiered_config};
+use crate::logs::{Batches, ReplicaEvent};
 
 fn request(test: &mut TestLogs, target: u16) {
     test.manager.take_events();
@@ -36,6 +36,26 @@ fn the_future_replaces_the_log_only_after_the_assignment() {
     assert_eq!(test.manager.settled_directory(key(0)), Some(1));
     let log = &test.manager.logs()[token];
     assert_eq!((log.flushed_end_offset(), log.is_loading()), (Offset(2), false));
+}
+
+#[test]
+fn the_future_stores_the_epochs_of_the_log_before_it_replaces_it() {
+    let mut test = TestLogs::new();
+    let token = test.open(0, config(&[]));
+    test.commit(token);
+    // Epoch 2 starts at offset 1, whose batch is missing as if it were compacted.
+    let batches = Batches::parse(&stamped(&batch(b"value"), 2, 2), Offset(1)).unwrap().batches;
+    test.manager.logs_mut().run(&mut test.shard.cx(), token, |log, now, effects, _| {
+        log.assign_leader_epoch(now, LeaderEpoch(2), effects);
+        log.append_copied(now, &batches).unwrap();
+    });
+    test.manager.logs_mut().schedule_flush(token);
+    test.settle();
+    request(&mut test, 1);
+    assign(&mut test, 1);
+    assert_eq!(test.manager.settled_directory(key(0)), Some(1));
+    let stored = test.shard.written_to("-future/leader-epoch-checkpoint.tmp");
+    assert_eq!(stored, [b"0\n2\n0 0\n2 1\n"]);
 }
 
 #[test]
