@@ -43,7 +43,7 @@ impl Tail {
         self.reader_bytes = TAIL_BYTES_MAX;
     }
 
-    /// Whether the log was read within the last [`TAIL_BYTES_MAX`] of cached batches.
+    /// Whether the log was read within the last [`TAIL_BYTES_MAX`], and since [`Self::clear`].
     pub(crate) fn has_reader(&self) -> bool {
         self.reader_bytes > 0
     }

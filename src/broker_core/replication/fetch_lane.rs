@@ -65,6 +65,10 @@ impl FetchLane {
         self.is_overlapping
     }
 
+    pub(super) fn is_flushing(&self) -> bool {
+        !self.flushing.is_empty()
+    }
+
     /// Adds a partition, and ends the lane's backoff.
     pub(super) fn add(&mut self, key: PartitionKey) {
         self.set(key, Some(Instant::ZERO));

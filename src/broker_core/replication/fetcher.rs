@@ -263,6 +263,8 @@ impl ReplicaFetcher {
         &mut ReplicaPartition { key, error, ref mut data }: &mut ReplicaPartition,
     ) {
         let leader = self.leaders.get_mut(&broker).expect("its fetch has just completed");
+        // A partition that falls behind awaits its flush in the other lane.
+        let is_other_flushing = channel == Channel::Fetcher && leader.catch_up.is_flushing();
         let lane = leader.lane(channel);
         // An error from the previous leader must not delay fetches from the new one.
         let Some(position) = lane.requested_position(key) else { return };
@@ -275,7 +277,7 @@ impl ReplicaFetcher {
         }
         match error {
             ErrorCode::NONE => {
-                if lane.is_overlapping() {
+                if lane.is_overlapping() || is_other_flushing {
                     // Otherwise each partition of a stalled disk could pin a whole response.
                     data.records = Bytes::copy_from_slice(&data.records);
                 }
@@ -400,6 +402,8 @@ mod tests {
         is_flushing: bool,
         is_behind: bool,
         fetched: usize,
+        /// Whether the last records had a buffer of their own.
+        were_copied: bool,
         rebuilds: usize,
         leader_range: Option<(Offset, Offset)>,
     }
@@ -427,8 +431,9 @@ mod tests {
             _: &mut Context<'_>,
             _: PartitionKey,
             _: FollowerPosition,
-            _: &LeaderData,
+            data: &LeaderData,
         ) -> Result<(), String> {
+            self.were_copied = data.records.is_unique();
             self.is_flushing = true;
             self.fetched += 1;
             Ok(())
@@ -580,6 +585,23 @@ mod tests {
         assert!(respond(&mut harness, &catch_up[0], false).0.is_empty());
         assert_eq!(harness.logs.fetched, 2, "only its current lane appends to a partition");
         assert_eq!(harness.fetcher.next_timer(), None);
+    }
+
+    #[test]
+    fn records_do_not_pin_their_response_while_a_lagging_partition_awaits_the_disk() {
+        let mut harness = Harness::new(2);
+        harness.logs.is_behind = true;
+        for (partition_index, is_copied) in [(0, false), (1, true)] {
+            let data = |partition_index| {
+                let records = Some(protocol::Records::Bytes(Bytes::from_static(b"records")));
+                PartitionData { partition_index, records, ..Default::default() }
+            };
+            // The records of an unknown partition share the response's buffer.
+            harness.serve(vec![data(partition_index), data(9)]);
+            let (cx, client) = (&mut harness.fixture.cx(), &mut harness.network.client);
+            harness.fetcher.process_responses(cx, client, &mut harness.logs);
+            assert_eq!(harness.logs.were_copied, is_copied, "partition {partition_index}");
+        }
     }
 
     #[test]
