@@ -1,4 +1,4 @@
-# Build from the repository's root: docker build -f deploy/Dockerfile -t corelane:0.2.0 .
+# Build from the repository's root: docker build -f deploy/Dockerfile -t corelane:0.3.0-dev .
 # To package an existing binary, add --build-arg BINARY=prebuilt, and give a directory that holds
 # only the file `corelane` as the context.
 ARG BUILD_IMAGE=rust:1.95.0-bookworm
@@ -8,7 +8,9 @@ ARG BINARY=build
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --locked --profile dist --bin corelane --features azure,gcs \
+# The binary links the base image's OpenSSL and zstd, so a rebuild gets their security updates.
+RUN cargo build --locked --profile=dist --package=corelane --bin=corelane \
+        --no-default-features --features=azure,gcs,system-zstd \
     && strip --strip-debug -o /corelane target/dist/corelane \
     && rm -rf target
 

@@ -3,7 +3,7 @@
 name: corelane
 
 x-node: &node
-  image: corelane:0.2.0
+  image: corelane:0.3.0-dev
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 2m

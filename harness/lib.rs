@@ -24,6 +24,7 @@ mod properties;
 mod proxy;
 mod retry;
 mod s3;
+mod tools;
 mod workspace;
 
 pub use bucket::Bucket;
@@ -37,8 +38,10 @@ pub use properties::Properties;
 pub use proxy::{Link, Proxy};
 pub use retry::retry;
 pub use s3::S3Server;
+pub use tools::Tool;
 pub use workspace::{
-    build_dist, cargo, corelane_binary, dist_binary, in_workspace, pgo_binary, workspace_root,
+    DIST_BUILD, build_dist, cargo, corelane_binary, dist_binary, in_workspace, pgo_binary,
+    workspace_root,
 };
 
 /// Fills every cache that the test suite uses: Kafka's jars, the compiled Java programs and the

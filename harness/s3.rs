@@ -2,21 +2,17 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpStream};
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
 use crate::bucket::{Bucket, backend_settings};
-use crate::cache;
-use crate::child::Child;
 use crate::ports::reserve_ports;
 use crate::process::Process;
 use crate::properties::Properties;
 use crate::proxy::{Link, Proxy};
 use crate::retry::retry;
-use crate::workspace::workspace_root;
+use crate::tools::Tool;
 
-const RCLONE_PACKAGE: &str = "rclone=1.73.3";
 const TIMEOUT: Duration = Duration::from_secs(600);
 const CONNECT_INTERVAL: Duration = Duration::from_millis(10);
 /// Short, because tests and Kafka change the files directly. With 0, rclone spins on its timers.
@@ -52,7 +48,7 @@ impl S3Server {
     /// rclone is missing or exits.
     pub fn start(bucket: &Bucket) -> Result<Self, String> {
         let (port, log) = (reserve_ports(1)?, bucket.parent().join("rclone.log"));
-        let mut command = Command::new(Self::install()?);
+        let mut command = Command::new(Tool::RCLONE.path()?);
         command.args(["serve", "s3"]).arg(bucket.parent()).args(OPTIONS);
         command.arg(format!("--dir-cache-time={}ms", LISTING_CACHE_TIME.as_millis()));
         command.arg(format!("--addr=127.0.0.1:{port}"));
@@ -66,31 +62,6 @@ impl S3Server {
             TcpStream::connect((Ipv4Addr::LOCALHOST, port)).map(Ok).map_err(|it| it.to_string())
         })??;
         Ok(Self { proxy: Proxy::start(port)?, _process: process })
-    }
-
-    /// The rclone on `PATH` if it can serve S3, or else conda-forge's, which `micromamba` installs
-    /// into `target/tools` once.
-    ///
-    /// # Errors
-    /// Neither is available. The message says what to install.
-    pub fn install() -> Result<PathBuf, String> {
-        let help = Child::run(Command::new("rclone").args(["serve", "s3", "--help"]), TIMEOUT);
-        if help.is_ok_and(|help| help.stdout.contains("--auth-key")) {
-            return Ok("rclone".into());
-        }
-        let prefix = workspace_root().join("target/tools/rclone");
-        let installed = cache::build_once(&prefix, RCLONE_PACKAGE, |partial| {
-            let mut command = Command::new("micromamba");
-            command.args(["create", "--yes", "--quiet", "--override-channels"]);
-            command.args(["--channel", "conda-forge", RCLONE_PACKAGE, "--prefix"]).arg(partial);
-            Child::run(&mut command, TIMEOUT).map(drop)
-        });
-        installed.map(|()| prefix.join("bin/rclone")).map_err(|error| {
-            format!(
-                "rclone with `serve s3` is missing (that of Debian 12 is too old); put a current \
-                 release on PATH, or install `micromamba`, which then fetches it ({error})"
-            )
-        })
     }
 
     /// Its URL. Clients must use path-style requests.

@@ -4,6 +4,17 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// The Cargo arguments that build the binary of the packages and the image. It links the system's
+/// OpenSSL and zstd, which get the distribution's security updates.
+pub const DIST_BUILD: [&str; 6] = [
+    "--locked",
+    "--profile=dist",
+    "--package=corelane",
+    "--bin=corelane",
+    "--no-default-features",
+    "--features=azure,gcs,system-zstd",
+];
+
 /// The directory that contains the workspace's `Cargo.toml` and `target/`.
 pub fn workspace_root() -> PathBuf {
     let parent = Path::new(env!("CARGO_MANIFEST_DIR")).parent();
@@ -26,20 +37,24 @@ pub fn in_workspace(mut command: Command) -> Command {
             command.env_remove(&name);
         }
     }
+    if env::var_os("CI").is_some() {
+        // CI builds nothing twice, and panics still report their file and line.
+        command.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "0");
+    }
     command.current_dir(workspace_root());
     command
 }
 
-/// The binary to test or measure: `CORELANE_BIN`, or the release build.
+/// The binary to test: `CORELANE_BIN`, or that of the profile `sim`.
 ///
 /// # Errors
 /// The file does not exist.
 pub fn corelane_binary() -> Result<PathBuf, String> {
-    let built = workspace_root().join("target/release/corelane");
+    let built = workspace_root().join("target/sim/corelane");
     let binary = env::var_os("CORELANE_BIN").map_or(built, PathBuf::from);
     if !binary.is_file() {
-        let path = binary.display();
-        return Err(format!("{path} is missing: run `cargo build --release`, or set CORELANE_BIN"));
+        let (path, build) = (binary.display(), "cargo xtask test --only build");
+        return Err(format!("{path} is missing: run `{build}`, or set CORELANE_BIN"));
     }
     Ok(binary)
 }
@@ -51,7 +66,7 @@ pub fn corelane_binary() -> Result<PathBuf, String> {
 pub fn build_dist() -> Result<PathBuf, String> {
     let target = workspace_root().join("target");
     let mut build = cargo();
-    build.args(["build", "--locked", "--profile=dist", "--bin=corelane", "--features=azure,gcs"]);
+    build.arg("build").args(DIST_BUILD);
     match build.arg("--target-dir").arg(&target).status() {
         Ok(status) if status.success() => Ok(target.join("dist/corelane")),
         Ok(_) => Err("`cargo build --profile dist` failed".to_owned()),

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::workspace_root;
+use crate::{prerequisites, workspace_root};
 
 /// Files and directories of the repository, each with its place in the package.
 const FILES: [(&str, &str); 8] = [
@@ -70,8 +70,10 @@ pub fn build(options: &Options) -> Result<Packages, String> {
     let out = std::path::absolute(&out).map_err(path_error(&out))?;
     let binary = match &options.binary {
         Some(binary) => binary.clone(),
-        None if options.pgo => pgo::build(&root)?,
-        None => harness::build_dist()?,
+        None => {
+            prerequisites::SYSTEM_LIBRARIES.require()?;
+            if options.pgo { pgo::build(&root)? } else { harness::build_dist()? }
+        }
     };
     let work = out.join(".corelane-staging");
     if work.exists() {
@@ -80,7 +82,7 @@ pub fn build(options: &Options) -> Result<Packages, String> {
     let tree = work.join("package");
     stage(&root, &binary, &tree)?;
     let version = output(Command::new(tree.join(PROGRAM)).arg("--version"))?;
-    let version = version.trim().trim_start_matches("corelane ");
+    let version = version.split_whitespace().nth(1).ok_or("the binary reports no version")?;
     let tarball = tarball(&tree, &out, version)?;
     let deb = deb(&root, &work, &tree, &out, version)?;
     fs::remove_dir_all(&work).map_err(path_error(&work))?;
@@ -128,6 +130,8 @@ fn deb(
     out: &Path,
     version: &str,
 ) -> Result<PathBuf, String> {
+    // With a tilde, 0.3.0~dev precedes 0.3.0. With a hyphen it would follow it.
+    let version = &version.replace('-', "~");
     let architecture = output(Command::new("dpkg").arg("--print-architecture"))?;
     let size = output(Command::new("du").args(["-sk", "--apparent-size", "."]).current_dir(tree))?;
     let control_directory = tree.join("DEBIAN");

@@ -11,6 +11,7 @@
 pub mod config_keys;
 pub mod dist;
 pub mod prerequisites;
+mod process;
 pub mod schemas;
 pub mod sim;
 pub mod test;

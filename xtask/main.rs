@@ -6,8 +6,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use harness::kafka;
-use xtask::prerequisites::{self, Prerequisite};
-use xtask::{config_keys, dist, schemas, sim, test, tidy, workspace_root};
+use xtask::{config_keys, dist, prerequisites, schemas, sim, test, tidy, workspace_root};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Corelane's development tasks")]
@@ -120,7 +119,7 @@ fn run_campaign(name: &str) -> Result<(), String> {
 
 /// Debian has no `helm`, so the chart's tests are not part of `cargo xtask test`.
 fn run_chart() -> Result<(), String> {
-    let build = "build --release --quiet";
+    let build = "build --profile sim --quiet";
     let test = "test --quiet -p blackbox --test cases -- --ignored deployment::chart::";
     let is_built = std::env::var_os("CORELANE_BIN").is_some();
     for line in (!is_built).then_some(build).into_iter().chain([test]) {
@@ -159,6 +158,6 @@ fn run_tool(line: &[String]) -> Result<ExitCode, String> {
 
 /// Explains how to install what Kafka's jars need, if it is missing.
 fn require_kafka() -> Result<(), String> {
-    prerequisites::require(Prerequisite::Java)?;
-    if kafka::is_fetched() { Ok(()) } else { prerequisites::require(Prerequisite::Maven) }
+    prerequisites::JAVA.require()?;
+    if kafka::is_fetched() { Ok(()) } else { prerequisites::MAVEN.require() }
 }

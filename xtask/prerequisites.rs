@@ -1,98 +1,149 @@
-//! Detects the system tools that the tests need, and suggests how to install them.
+//! The system packages and kernel features that the tests need, and how to detect them.
+
+mod install;
 
 use std::fs::File;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
+pub use self::install::{Installation, provide};
+
 const JAVA_MAJOR_MIN: u32 = 17;
-
-/// A required program or kernel feature.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Prerequisite {
-    /// Java 17 or later, with its compiler: runs Apache Kafka's tools and clients.
-    Java,
-    /// Fetches Apache Kafka.
-    Maven,
-    /// Python 3 with `venv`: runs kafka-python and confluent-kafka.
-    Python,
-    /// A command-line client built on librdkafka.
-    Kcat,
-    /// MIT's KDC, tools and headers.
-    Kerberos,
-    /// dpkg's tools, ShellCheck and `systemd-analyze`: they build and check the packages.
-    Packaging,
-    /// Makes the certificates of the TLS tests.
-    OpenSsl,
-    /// Counts instructions and allocations.
-    Valgrind,
-    /// With promtool: scrapes the nodes and checks the alerts.
-    Prometheus,
-    /// Runs the console's browser tests.
-    Chromium,
-    /// Node.js 18 or later, with npm: drives Chromium and checks the console's source.
-    Node,
-    /// FUSE, for the fault-injecting file system.
-    Fuse,
-    /// Mount namespaces, which isolate the tests' mounts.
-    Namespaces,
-}
-
-/// Everything that `cargo xtask test` needs.
-pub const ALL: &[Prerequisite] = &[
-    Prerequisite::Java,
-    Prerequisite::Maven,
-    Prerequisite::Python,
-    Prerequisite::Kcat,
-    Prerequisite::Kerberos,
-    Prerequisite::Packaging,
-    Prerequisite::OpenSsl,
-    Prerequisite::Valgrind,
-    Prerequisite::Prometheus,
-    Prerequisite::Chromium,
-    Prerequisite::Node,
-    Prerequisite::Fuse,
-    Prerequisite::Namespaces,
-];
-
 const FUSE_DEVICE: &str = "/dev/fuse";
 
-/// Fails with installation instructions if the prerequisite is missing.
-pub fn require(prerequisite: Prerequisite) -> Result<(), String> {
-    let found = match prerequisite {
-        Prerequisite::Java => has_java(),
-        Prerequisite::Maven => succeeds("mvn", &["--version"]),
-        Prerequisite::Python => succeeds("python3", &["-c", "import venv, ensurepip"]),
-        Prerequisite::Kcat => succeeds("kcat", &["-V"]),
-        Prerequisite::Kerberos => {
-            succeeds("krb5-config", &["gssapi"]) && File::open("/usr/sbin/kadmin.local").is_ok()
-        }
-        Prerequisite::Packaging => ["dpkg-shlibdeps", "shellcheck", "systemd-analyze"]
-            .iter()
-            .all(|program| succeeds(program, &["--version"])),
-        Prerequisite::OpenSsl => succeeds("openssl", &["version"]),
-        Prerequisite::Valgrind => succeeds("valgrind", &["--version"]),
-        Prerequisite::Prometheus => {
-            succeeds("prometheus", &["--version"]) && succeeds("promtool", &["--version"])
-        }
-        Prerequisite::Chromium => succeeds("chromium", &["--version"]),
-        Prerequisite::Node => {
-            let is_recent = "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)";
-            succeeds("node", &["--eval", is_recent]) && succeeds("npm", &["--version"])
-        }
-        Prerequisite::Fuse => File::options().read(true).write(true).open(FUSE_DEVICE).is_ok(),
-        Prerequisite::Namespaces => {
-            let line = "mount -t tmpfs none /tmp && umount --lazy /tmp && nsenter --version";
-            succeeds("unshare", &["--map-root-user", "--mount", "sh", "-c", line])
-        }
-    };
-    if found { Ok(()) } else { Err(how_to_install(prerequisite)) }
+/// A required program, library or kernel feature.
+#[derive(Debug)]
+pub struct Prerequisite {
+    name: &'static str,
+    is_met: fn() -> bool,
+    /// The Debian packages that provide it.
+    debian: &'static str,
+    /// The Fedora packages that provide it.
+    fedora: &'static str,
+    /// A shell command that provides it when it runs as root.
+    command: Option<&'static str>,
+    /// What to do if neither packages nor the command can provide it.
+    advice: Option<&'static str>,
 }
 
-/// Fails with one line for each missing prerequisite. Installs the S3 server if it can.
-pub fn require_all() -> Result<(), String> {
-    let missing = ALL.iter().filter_map(|prerequisite| require(*prerequisite).err());
-    let missing: Vec<String> = missing.chain(harness::S3Server::install().err()).collect();
-    if missing.is_empty() { Ok(()) } else { Err(missing.join("\n")) }
+impl Prerequisite {
+    const fn packages(
+        name: &'static str,
+        [debian, fedora]: [&'static str; 2],
+        is_met: fn() -> bool,
+    ) -> Self {
+        Self { name, is_met, debian, fedora, command: None, advice: None }
+    }
+
+    /// Fails with installation instructions if it is missing.
+    pub fn require(&self) -> Result<(), String> {
+        if (self.is_met)() { Ok(()) } else { Err(self.instructions()) }
+    }
+
+    fn instructions(&self) -> String {
+        let Self { name, debian, fedora, .. } = self;
+        let packages = (!debian.is_empty()).then(|| {
+            format!("run `apt-get install {debian}` (Debian) or `dnf install {fedora}` (Fedora)")
+        });
+        let command = self.command.map(|command| format!("run `{command}` as root"));
+        let remedies = [packages, command, self.advice.map(str::to_owned)];
+        let remedies: Vec<_> = remedies.into_iter().flatten().collect();
+        format!("missing: {name}; {}", remedies.join("; "))
+    }
 }
+
+/// Runs Apache Kafka's tools and clients.
+pub const JAVA: Prerequisite = Prerequisite::packages(
+    "a JDK of Java 17 or later",
+    ["default-jdk-headless", "java-latest-openjdk-devel"],
+    has_java,
+);
+/// Fetches Apache Kafka.
+pub const MAVEN: Prerequisite =
+    Prerequisite::packages("Maven", ["maven", "maven"], || have_versions(&["mvn"]));
+
+/// The packages link these, and so does the debug build of the tests.
+pub const SYSTEM_LIBRARIES: Prerequisite = Prerequisite::packages(
+    "the headers of OpenSSL and zstd",
+    ["libssl-dev libzstd-dev pkg-config", "openssl-devel libzstd-devel pkgconf"],
+    || succeeds("pkg-config", &["openssl", "libzstd"]),
+);
+
+/// What the unit tests and the smoke test need.
+pub const BASIC: &[Prerequisite] = &[
+    SYSTEM_LIBRARIES,
+    // The build of glommio runs it.
+    Prerequisite::packages("Git", ["git", "git"], || have_versions(&["git"])),
+    // It installs the tools that Debian lacks, and runs the Python clients.
+    Prerequisite::packages("Python 3 with venv", ["python3-venv", "python3"], || {
+        succeeds("python3", &["-c", "import venv, ensurepip"])
+    }),
+    Prerequisite::packages(
+        "the process utilities",
+        ["procps util-linux bsdutils", "procps-ng util-linux util-linux-script"],
+        || succeeds("kill", &["-l"]) && have_versions(&["prlimit", "script", "setpriv"]),
+    ),
+    Prerequisite::packages("the openssl command", ["openssl", "openssl"], || {
+        succeeds("openssl", &["version"])
+    }),
+];
+
+/// What the full suite needs besides.
+pub const FURTHER: &[Prerequisite] = &[
+    JAVA,
+    MAVEN,
+    Prerequisite::packages("kcat", ["kcat", "kcat"], || succeeds("kcat", &["-V"])),
+    Prerequisite::packages(
+        "MIT Kerberos and libclang",
+        [
+            "krb5-admin-server libkrb5-dev libclang-dev libsasl2-modules-gssapi-mit",
+            "krb5-server krb5-workstation krb5-devel clang-devel cyrus-sasl-gssapi",
+        ],
+        || {
+            succeeds("krb5-config", &["gssapi"])
+                && Path::new("/usr/sbin/kadmin.local").exists()
+                && lacks_no_debian_package(&["libclang-dev", "libsasl2-modules-gssapi-mit"])
+        },
+    ),
+    Prerequisite::packages(
+        "the tools that build and check the packages",
+        ["dpkg-dev shellcheck systemd", "dpkg-dev ShellCheck systemd"],
+        || have_versions(&["dpkg-shlibdeps", "shellcheck", "systemd-analyze"]),
+    ),
+    Prerequisite::packages("Valgrind", ["valgrind", "valgrind"], || have_versions(&["valgrind"])),
+    Prerequisite::packages("Prometheus", ["prometheus", "prometheus"], || {
+        have_versions(&["prometheus", "promtool"])
+    }),
+    // The browser test uses the sandbox unless it runs as root.
+    Prerequisite::packages("Chromium", ["chromium chromium-sandbox", "chromium"], || {
+        have_versions(&["chromium"])
+            && (is_root() || lacks_no_debian_package(&["chromium-sandbox"]))
+    }),
+    Prerequisite::packages("Node.js 18 or later, with npm", ["nodejs npm", "nodejs npm"], || {
+        let is_recent = "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)";
+        succeeds("node", &["--eval", is_recent]) && have_versions(&["npm"])
+    }),
+    Prerequisite {
+        command: Some(
+            "test -e /dev/fuse || modprobe fuse || mknod /dev/fuse c 10 229; chmod 666 /dev/fuse",
+        ),
+        advice: Some("a container needs `--device /dev/fuse`"),
+        ..Prerequisite::packages("access to /dev/fuse", ["", ""], || {
+            File::options().read(true).write(true).open(FUSE_DEVICE).is_ok()
+        })
+    },
+    Prerequisite {
+        advice: Some(
+            "if `unshare --map-root-user --mount` is refused, run `sysctl \
+             kernel.unprivileged_userns_clone=1 kernel.apparmor_restrict_unprivileged_userns=0`, \
+             or start the container with `--cap-add SYS_ADMIN --security-opt seccomp=unconfined`",
+        ),
+        ..Prerequisite::packages("mount namespaces", ["util-linux mount", "util-linux"], || {
+            let line = "mount -t tmpfs none /tmp && umount --lazy /tmp && nsenter --version";
+            succeeds("unshare", &["--map-root-user", "--mount", "sh", "-c", line])
+        })
+    },
+];
 
 fn has_java() -> bool {
     let Ok(output) = Command::new("java").arg("-version").stdin(Stdio::null()).output() else {
@@ -109,57 +160,27 @@ fn java_major(text: &str) -> Option<u32> {
     version.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
 
+fn is_root() -> bool {
+    Command::new("id").arg("-u").output().is_ok_and(|output| output.stdout == b"0\n")
+}
+
+fn has_apt() -> bool {
+    have_versions(&["apt-get"])
+}
+
+/// For packages that have no program to try. Other systems are assumed to have them.
+fn lacks_no_debian_package(packages: &[&str]) -> bool {
+    !has_apt() || succeeds("dpkg", &[&["--status"], packages].concat())
+}
+
+fn have_versions(programs: &[&str]) -> bool {
+    programs.iter().all(|program| succeeds(program, &["--version"]))
+}
+
 fn succeeds(program: &str, arguments: &[&str]) -> bool {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
-}
-
-fn how_to_install(prerequisite: Prerequisite) -> String {
-    let (name, debian, fedora, brew) = match prerequisite {
-        Prerequisite::Java => {
-            ("Java 17 (a JDK)", "openjdk-17-jdk-headless", "java-17-openjdk-devel", "openjdk@17")
-        }
-        Prerequisite::Maven => ("Maven", "maven", "maven", "maven"),
-        Prerequisite::Python => ("Python 3 with venv", "python3-venv", "python3", "python"),
-        Prerequisite::Kcat => ("kcat", "kcat", "kcat", "kcat"),
-        Prerequisite::Kerberos => (
-            "MIT Kerberos",
-            "krb5-admin-server libkrb5-dev libclang-dev pkg-config libsasl2-modules-gssapi-mit",
-            "krb5-server krb5-workstation krb5-devel clang-devel cyrus-sasl-gssapi",
-            "krb5",
-        ),
-        Prerequisite::Packaging => (
-            "A packaging tool",
-            "dpkg-dev shellcheck systemd",
-            "dpkg-dev ShellCheck systemd",
-            "dpkg shellcheck",
-        ),
-        Prerequisite::OpenSsl => ("OpenSSL", "openssl", "openssl", "openssl"),
-        Prerequisite::Valgrind => ("Valgrind", "valgrind", "valgrind", "valgrind"),
-        Prerequisite::Prometheus => ("Prometheus", "prometheus", "prometheus", "prometheus"),
-        Prerequisite::Chromium => ("Chromium", "chromium chromium-sandbox", "chromium", "chromium"),
-        Prerequisite::Node => ("Node.js 18 or later", "nodejs npm", "nodejs npm", "node"),
-        Prerequisite::Fuse => {
-            return format!(
-                "{FUSE_DEVICE} is missing or inaccessible; load it with `modprobe fuse`, \
-                 permit it with `chmod 666 {FUSE_DEVICE}`, or start the container with `--device \
-                 {FUSE_DEVICE}`"
-            );
-        }
-        Prerequisite::Namespaces => {
-            return "mount namespaces are unavailable (`unshare --map-root-user --mount`); \
-                    install it with `apt-get install util-linux mount` (Debian, Ubuntu), permit \
-                    it with `sysctl kernel.unprivileged_userns_clone=1 \
-                    kernel.apparmor_restrict_unprivileged_userns=0`, or start the container with \
-                    `--cap-add SYS_ADMIN --security-opt seccomp=unconfined`"
-                .to_owned();
-        }
-    };
-    format!(
-        "{name} is missing; install it with `apt-get install {debian}` (Debian, Ubuntu), \
-         `dnf install {fedora}` (Fedora) or `brew install {brew}` (macOS)"
-    )
 }
 
 #[cfg(test)]

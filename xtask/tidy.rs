@@ -2,7 +2,7 @@
 //!
 //! Each rule is a module. `testdata/tidy/` has example trees and their expected findings.
 
-mod crates;
+pub(crate) mod crates;
 mod edges;
 mod links;
 mod modules;

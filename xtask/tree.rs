@@ -17,10 +17,13 @@ pub struct Tree {
 }
 
 impl Tree {
-    /// Reads all UTF-8 files under `root`.
+    /// Reads all UTF-8 files under `root`, except the paths that its `.gitignore` names exactly,
+    /// such as the data of `corelane dev`.
     pub fn read(root: &Path) -> io::Result<Tree> {
+        let patterns = fs::read_to_string(root.join(".gitignore")).unwrap_or_default();
+        let ignored: Vec<_> = patterns.lines().filter_map(|it| it.strip_prefix('/')).collect();
         let mut tree = Tree::default();
-        tree.read_directory(root, "")?;
+        tree.read_directory(root, "", &ignored)?;
         Ok(tree)
     }
 
@@ -45,17 +48,22 @@ impl Tree {
         self.files.iter().map(|(path, text)| (path.as_str(), text.as_str()))
     }
 
-    fn read_directory(&mut self, directory: &Path, prefix: &str) -> io::Result<()> {
+    fn read_directory(
+        &mut self,
+        directory: &Path,
+        prefix: &str,
+        ignored: &[&str],
+    ) -> io::Result<()> {
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
-            if NAMES_SKIPPED.contains(&name.as_str()) {
+            let path = format!("{prefix}{name}");
+            if NAMES_SKIPPED.contains(&name.as_str()) || ignored.contains(&path.as_str()) {
                 continue;
             }
-            let path = format!("{prefix}{name}");
             let kind = entry.file_type()?;
             if kind.is_dir() {
-                self.read_directory(&entry.path(), &format!("{path}/"))?;
+                self.read_directory(&entry.path(), &format!("{path}/"), ignored)?;
             } else if kind.is_file() {
                 if let Ok(text) = String::from_utf8(fs::read(entry.path())?) {
                     self.files.insert(path, text);

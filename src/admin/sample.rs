@@ -26,6 +26,10 @@ pub struct Identity {
     pub roles: ProcessRoles,
     /// The release of Corelane.
     pub version: &'static str,
+    /// The abbreviated commit of the build, or `unknown`.
+    pub commit: &'static str,
+    /// The Cargo features of the build, separated by commas.
+    pub features: &'static str,
     /// When the node started, in milliseconds since 1970.
     pub started_ms: i64,
 }

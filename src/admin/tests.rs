@@ -64,6 +64,8 @@ fn sample(seconds: u32, change: impl FnOnce(&mut DataReport)) -> Sample {
         cluster_id: "cluster".to_owned(),
         roles: ProcessRoles { broker: true, controller: true },
         version: "1",
+        commit: "0123456789ab",
+        features: "azure,gcs",
         started_ms: 0,
     };
     Sample {

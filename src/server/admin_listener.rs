@@ -20,7 +20,7 @@ use runtime::Monitor;
 use telemetry::NodeReport;
 
 use self::broker_client::BrokerClient;
-use crate::listeners;
+use crate::{build_info, listeners};
 
 /// Shorter than the interval of the shards' reports, so that the history misses none.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(400);
@@ -39,7 +39,9 @@ pub(crate) fn start(plan: &NodePlan, tls: Arc<tls::Registry>) -> Result<Option<M
         node_id: config.node_id,
         cluster_id: plan.cluster_id.to_string(),
         roles: config.roles,
-        version: env!("CARGO_PKG_VERSION"),
+        version: build_info::VERSION,
+        commit: build_info::COMMIT,
+        features: build_info::FEATURES,
         started_ms: wall_ms(),
     };
     let observer = Arc::new(Observer {

@@ -4,12 +4,14 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
+use crate::build_info;
+
 /// The default client port of `corelane dev`.
 pub(crate) const DEV_PORT: u16 = 9092;
 
 /// A thread-per-core broker compatible with Apache Kafka.
 #[derive(Debug, Parser)]
-#[command(name = "corelane", version, max_term_width = 100)]
+#[command(name = "corelane", version = build_info::SUMMARY, max_term_width = 100)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,

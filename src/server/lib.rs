@@ -4,6 +4,7 @@
 //! data directories, sets up logging, and runs the shards of [`node`] on the [`runtime`].
 
 mod admin_listener;
+mod build_info;
 mod check;
 mod cli;
 mod configuration;

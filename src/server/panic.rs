@@ -37,7 +37,8 @@ fn report(panic: &PanicHookInfo<'_>) {
             // A field is escaped, unlike the message, and the cause may quote a client's text.
             cause = panic.payload_as_str(),
             location = panic.location().map(tracing::field::display),
-            version = env!("CARGO_PKG_VERSION"),
+            version = crate::build_info::VERSION,
+            commit = crate::build_info::COMMIT,
             thread = thread.name(),
             shard = runtime::current_shard().map(|shard| shard.0),
             backtrace = %format_args!("\n{backtrace}"),

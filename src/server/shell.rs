@@ -11,12 +11,10 @@ use metadata::tree::{Directory, Software};
 use self::commands::{Shell, UsageError};
 use self::files::Loaded;
 use crate::cli::ShellOptions;
-use crate::output;
+use crate::{build_info, output};
 
 const LINE_BYTES_MAX: u64 = 64 << 10;
 const PROMPT: &str = ">> ";
-/// Kafka's commit id for a build without one.
-const COMMIT_UNKNOWN: &str = "unknown";
 
 pub(crate) fn run(options: &ShellOptions) -> Result<(), String> {
     let Loaded { image, warnings } = match (&options.snapshot, &options.directory) {
@@ -27,7 +25,7 @@ pub(crate) fn run(options: &ShellOptions) -> Result<(), String> {
     for warning in warnings {
         output::error(&warning);
     }
-    let software = Software { version: env!("CARGO_PKG_VERSION"), commit: COMMIT_UNKNOWN };
+    let software = Software { version: build_info::VERSION, commit: build_info::COMMIT };
     let mut shell = Shell::new(Directory::root(&image, software));
     let mut out = io::BufWriter::new(io::stdout().lock());
     if options.command.is_empty() {
@@ -101,7 +99,7 @@ mod tests {
     fn shell_output(input: &str) -> String {
         let loaded = files::read_file(Path::new(LOG)).unwrap();
         assert_eq!(loaded.warnings, Vec::<String>::new());
-        let software = Software { version: "9.9", commit: COMMIT_UNKNOWN };
+        let software = Software { version: "9.9", commit: "0123abc" };
         let mut shell = Shell::new(Directory::root(&loaded.image, software));
         let mut out = Vec::new();
         run_repl(&mut shell, &mut input.as_bytes(), &mut out, false).unwrap();
@@ -111,7 +109,7 @@ mod tests {
     #[test]
     fn tree_matches_kafka_metadata_shell() {
         assert_eq!(shell_output("tree /image"), include_str!("testdata/kafka_shell_tree.txt"));
-        assert_eq!(shell_output("cat /local/*"), "unknown\n9.9\n");
+        assert_eq!(shell_output("cat /local/*"), "0123abc\n9.9\n");
     }
 
     #[test]
@@ -154,7 +152,7 @@ mod tests {
     #[test]
     fn interactive_mode_prints_a_prompt() {
         let image = metadata::Image::default();
-        let software = Software { version: "9.9", commit: COMMIT_UNKNOWN };
+        let software = Software { version: "9.9", commit: "0123abc" };
         let mut shell = Shell::new(Directory::root(&image, software));
         let mut out = Vec::new();
         let read = run_repl(&mut shell, &mut "pwd\n".as_bytes(), &mut out, true);

@@ -106,7 +106,8 @@ impl Prepared {
             cluster = directories.cluster_id,
             data_cores = ?layout.data,
             quorum_core = layout.quorum,
-            version = env!("CARGO_PKG_VERSION"),
+            version = crate::build_info::VERSION,
+            commit = crate::build_info::COMMIT,
             "starting"
         );
         plan.cluster_id = directories.cluster_id.as_str().into();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::{output, path_error};
-use crate::test::succeed;
+use crate::process::succeed;
 
 /// Arguments of the benchmark suite. The first run makes the request paths hot. The second visits
 /// further features, whose branches in those paths would otherwise count as never taken.
@@ -53,16 +53,7 @@ fn compile(work: &Path, host: &str, flags: &[&str], lto: &str) -> Result<PathBuf
     // Value profiles are written at exit, and a file that lacks them cannot be merged.
     let flags = [flags, &["-Cllvm-args=-disable-vp"]].concat();
     let mut build = harness::cargo();
-    build.args([
-        "rustc",
-        "--package=corelane",
-        "--locked",
-        "--profile=dist",
-        "--bin=corelane",
-        "--features=azure,gcs",
-        "--target",
-        host,
-    ]);
+    build.arg("rustc").args(harness::DIST_BUILD).args(["--target", host]);
     build.arg("--target-dir").arg(work).env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
     // A change of the Cargo profile would rename the symbols, by which the counts are matched.
     succeed(build.arg("--").arg(format!("-Clto={lto}")), "cargo rustc")?;

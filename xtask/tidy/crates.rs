@@ -10,22 +10,22 @@ use crate::tree::Tree;
 const REASONS: &str = "docs/decisions/0001-dependencies.md";
 
 /// A package's manifest, dependencies and crate root files.
-pub(super) struct Package {
-    pub(super) manifest_path: String,
-    pub(super) dependencies: BTreeSet<String>,
-    pub(super) dev_dependencies: BTreeSet<String>,
-    pub(super) roots: Vec<String>,
+pub(crate) struct Package {
+    pub(crate) manifest_path: String,
+    pub(crate) dependencies: BTreeSet<String>,
+    pub(crate) dev_dependencies: BTreeSet<String>,
+    pub(crate) roots: Vec<String>,
     manifest: Table,
 }
 
 /// All packages by name.
-pub(super) struct Crates {
-    pub(super) packages: BTreeMap<String, Package>,
+pub(crate) struct Crates {
+    pub(crate) packages: BTreeMap<String, Package>,
     workspace: Table,
 }
 
 impl Crates {
-    pub(super) fn read(tree: &Tree, findings: &mut Vec<Finding>) -> Crates {
+    pub(crate) fn read(tree: &Tree, findings: &mut Vec<Finding>) -> Crates {
         let mut crates = Crates { packages: BTreeMap::new(), workspace: Table::new() };
         for (path, text) in tree.iter() {
             let directory = match path.strip_suffix("Cargo.toml") {

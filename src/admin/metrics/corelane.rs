@@ -22,6 +22,12 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History, pr
         ("cluster_id", &identity.cluster_id),
     ]);
     out.family("corelane_node_info", "The node's identity.", [(info, 1.0)]);
+    let build = labels([
+        ("version", &identity.version),
+        ("commit", &identity.commit),
+        ("features", &identity.features),
+    ]);
+    out.family("corelane_build_info", "What the binary was built from.", [(build, 1.0)]);
     let is_ready = Probe::Readiness.failure(sample).is_none();
     out.single("corelane_ready", "1 if /readyz succeeds.", f64::from(u8::from(is_ready)));
     shards(out, sample);

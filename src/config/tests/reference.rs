@@ -45,8 +45,8 @@ and validation. Each has one of four statuses:
 
 | Status | Meaning |
 |---|---|
-| [Honoured](#honoured) | It means what it means in Kafka, apart from the listed \
-[differences](differences.md). |
+| [Honoured](#honoured) | It takes effect. A config of Kafka means the same as there, apart from \
+the listed [differences](differences.md). The `corelane.*` configs are Corelane's own. |
 | [Restricted](#restricted) | It selects a Java implementation, and only Kafka's built-in \
 ones work. |
 | [Irrelevant](#irrelevant) | It tunes a part of Kafka that Corelane does not have. |

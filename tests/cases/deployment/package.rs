@@ -51,6 +51,18 @@ fn assert_complete(packages: &Packages, root: &Path) {
     assert!(!fields.says("libc6 (>= ").stdout.contains('@'));
 }
 
+/// apt must offer a release as an upgrade of the development builds that precede it.
+fn assert_ordered_version(packages: &Packages) {
+    let mut field = Command::new("dpkg-deb");
+    let version = run(field.arg("--field").arg(&packages.deb).arg("Version")).stdout;
+    let (release, order) = match env!("CARGO_PKG_VERSION").split_once('-') {
+        Some((release, _)) => (release, "lt"),
+        None => (env!("CARGO_PKG_VERSION"), "eq"),
+    };
+    assert!(version.starts_with(release), "{version}");
+    run(Command::new("dpkg").args(["--compare-versions", version.trim(), order, release]));
+}
+
 /// systemd only warns about a setting that it does not know, so any output is a failure.
 fn assert_valid_unit(root: &Path) {
     let unit = fs::read_to_string(root.join(UNIT)).unwrap();
@@ -70,6 +82,7 @@ fn the_packaged_node_takes_load_without_root_and_io_uring() {
     let packages = dist::build(&options).unwrap();
     run(Command::new("dpkg-deb").arg("--extract").arg(&packages.deb).arg(root));
     assert_complete(&packages, root);
+    assert_ordered_version(&packages);
     assert_valid_unit(root);
 
     let (port, state) = (free_ports(2), root.join("state"));
@@ -111,4 +124,12 @@ fn the_deployment_files_name_the_current_versions() {
     ] {
         assert!(fs::read_to_string(deploy(file)).unwrap().contains(&expected), "{file}");
     }
+}
+
+#[test]
+fn the_image_is_built_like_the_packages() {
+    let text = fs::read_to_string(deploy("Dockerfile")).unwrap();
+    let command = text.split_once("RUN cargo build").unwrap().1.split_once("&&").unwrap().0;
+    let arguments: Vec<_> = command.split_whitespace().filter(|word| *word != "\\").collect();
+    assert_eq!(arguments, harness::DIST_BUILD);
 }

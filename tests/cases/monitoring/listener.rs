@@ -35,6 +35,11 @@ fn a_broker_is_live_without_a_quorum_and_ready_with_one() {
     let metrics = |port| get(port, "/metrics").expect("a response").1;
     assert!(!metrics(of_controller).contains("kafka_server_replicamanager"));
     assert!(!metrics(of_broker).contains("kafka_controller"));
+    let [version, commit, features] = crate::smoke::build_info();
+    let labels = format!(r#"version="{version}",commit="{commit}",features="{features}""#);
+    for text in [of_controller, of_broker].map(metrics) {
+        assert!(text.contains(&format!("\ncorelane_build_info{{{labels}}} 1\n")), "{text}");
+    }
 
     // Two Prometheus servers and the six connections of a browser take turns.
     thread::scope(|scope| {

@@ -1,0 +1,69 @@
+//! Installs the missing prerequisites on Debian, after saying what they are.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use super::{Prerequisite, has_apt, have_versions, is_root};
+use crate::process::succeed;
+
+const APT_INSTALL: &str =
+    "DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends";
+/// Debian starts the services of a package when it installs it.
+const PACKAGES_WITH_SERVICES: [&str; 2] = ["krb5-admin-server", "prometheus"];
+
+/// Whether the system may be changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Installation {
+    /// Missing prerequisites are installed.
+    Allowed,
+    /// They are only reported.
+    Forbidden,
+}
+
+/// Ensures that all of `wanted` are met. Without root it uses `sudo`.
+///
+/// # Errors
+/// One line for each prerequisite that is still missing, or the command that failed.
+pub fn provide(wanted: &[&Prerequisite], installation: Installation) -> Result<(), String> {
+    let mut missing = wanted.to_vec();
+    missing.retain(|it| !(it.is_met)());
+    if !missing.is_empty() && installation == Installation::Allowed && has_apt() {
+        install(&missing)?;
+        missing.retain(|it| !(it.is_met)());
+    }
+    let lines: Vec<String> = missing.iter().map(|it| it.instructions()).collect();
+    if lines.is_empty() { Ok(()) } else { Err(lines.join("\n")) }
+}
+
+fn install(missing: &[&Prerequisite]) -> Result<(), String> {
+    let packages: BTreeSet<_> =
+        missing.iter().flat_map(|it| it.debian.split_whitespace()).collect();
+    let packages = Vec::from_iter(packages);
+    let mut lines: Vec<String> = Vec::new();
+    if !packages.is_empty() {
+        lines.extend(["apt-get update".into(), format!("{APT_INSTALL} {}", packages.join(" "))]);
+    }
+    lines.extend(missing.iter().filter_map(|it| it.command.map(str::to_owned)));
+
+    println!("The tests need these, which this machine lacks:");
+    missing.iter().for_each(|it| println!("  {}", it.name));
+    println!("These commands run as root to provide them (--no-install prevents that):");
+    lines.iter().for_each(|line| println!("  {line}"));
+    for package in PACKAGES_WITH_SERVICES.iter().filter(|it| packages.contains(it)) {
+        println!("Debian also enables the service of {package}. The tests do not use it.");
+    }
+
+    let shell = if is_root() { &["sh", "-c"][..] } else { &["sudo", "sh", "-c"] };
+    if shell[0] == "sudo" && !have_versions(&["sudo"]) {
+        return Err("sudo is missing; run those commands as root, and then try again".to_owned());
+    }
+    for line in &lines {
+        let outcome = succeed(Command::new(shell[0]).args(&shell[1..]).arg(line), line);
+        // One unreachable repository fails the update, but may not be needed. The caller reports
+        // what is missing in the end.
+        if let Err(message) = outcome {
+            println!("{message}");
+        }
+    }
+    Ok(())
+}
