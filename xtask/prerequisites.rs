@@ -2,7 +2,7 @@
 
 mod install;
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -88,7 +88,18 @@ pub const BASIC: &[Prerequisite] = &[
     }),
 ];
 
-/// What the full suite needs besides.
+/// What the static checks of the full suite need besides.
+pub const LINTERS: &[Prerequisite] = &[
+    Prerequisite::packages("ShellCheck", ["shellcheck", "ShellCheck"], || {
+        have_versions(&["shellcheck"])
+    }),
+    Prerequisite::packages("Node.js 18 or later, with npm", ["nodejs npm", "nodejs npm"], || {
+        let is_recent = "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)";
+        succeeds("node", &["--eval", is_recent]) && have_versions(&["npm"])
+    }),
+];
+
+/// What the tests of the full suite need besides.
 pub const FURTHER: &[Prerequisite] = &[
     JAVA,
     MAVEN,
@@ -107,21 +118,17 @@ pub const FURTHER: &[Prerequisite] = &[
     ),
     Prerequisite::packages(
         "the tools that build and check the packages",
-        ["dpkg-dev shellcheck systemd", "dpkg-dev ShellCheck systemd"],
-        || have_versions(&["dpkg-shlibdeps", "shellcheck", "systemd-analyze"]),
+        ["dpkg-dev systemd", "dpkg-dev systemd"],
+        || have_versions(&["dpkg-shlibdeps", "systemd-analyze"]),
     ),
     Prerequisite::packages("Valgrind", ["valgrind", "valgrind"], || have_versions(&["valgrind"])),
     Prerequisite::packages("Prometheus", ["prometheus", "prometheus"], || {
         have_versions(&["prometheus", "promtool"])
     }),
-    // The browser test uses the sandbox unless it runs as root.
-    Prerequisite::packages("Chromium", ["chromium chromium-sandbox", "chromium"], || {
-        have_versions(&["chromium"])
-            && (is_root() || lacks_no_debian_package(&["chromium-sandbox"]))
-    }),
-    Prerequisite::packages("Node.js 18 or later, with npm", ["nodejs npm", "nodejs npm"], || {
-        let is_recent = "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)";
-        succeeds("node", &["--eval", is_recent]) && have_versions(&["npm"])
+    Prerequisite::packages("Chromium", ["chromium", "chromium"], || have_versions(&["chromium"])),
+    // The browser test uses it unless it runs as root. Only Debian has it in a separate package.
+    Prerequisite::packages("the sandbox of Chromium", ["chromium-sandbox", "chromium"], || {
+        is_root() || !is_debian() || lacks_no_debian_package(&["chromium-sandbox"])
     }),
     Prerequisite {
         command: Some(
@@ -162,6 +169,10 @@ fn java_major(text: &str) -> Option<u32> {
 
 fn is_root() -> bool {
     Command::new("id").arg("-u").output().is_ok_and(|output| output.stdout == b"0\n")
+}
+
+fn is_debian() -> bool {
+    fs::read_to_string("/etc/os-release").is_ok_and(|it| it.lines().any(|it| it == "ID=debian"))
 }
 
 fn has_apt() -> bool {

@@ -55,8 +55,10 @@ pub fn run(options: &Options) -> Result<(), String> {
     };
     if let Some(unknown) = options.only.iter().find(|name| !steps.iter().any(|s| s.name == **name))
     {
+        let is_quick = steps::QUICK.iter().any(|step| step.name == unknown);
+        let hint = if is_quick { ", and this one needs --quick" } else { "" };
         return Err(format!(
-            "no step is named `{unknown}`: `cargo xtask test{flag} --list` lists them"
+            "no step is named `{unknown}`: `cargo xtask test{flag} --list` lists them{hint}"
         ));
     }
     let run = Run::new(options)?;
@@ -116,9 +118,13 @@ impl Run {
             Trigger::Crates => !crates.is_empty(),
             Trigger::Crate(name) => crates.contains(name),
             Trigger::Modules => !modules.is_empty(),
-            Trigger::Tests => !crates.is_empty() || !modules.is_empty(),
+            Trigger::Tests => self.has_tests(),
             Trigger::Never => false,
         }
+    }
+
+    fn has_tests(&self) -> bool {
+        self.selection.as_ref().is_none_or(|it| !it.crates.is_empty() || !it.modules.is_empty())
     }
 
     fn report_left_out(&self, steps: &[&Step]) {

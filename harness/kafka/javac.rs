@@ -37,6 +37,7 @@ pub fn compile(directory: &Path) -> Result<PathBuf, String> {
         let streams = sources.iter().any(|it| uses_streams(it)).then(jars::streams_jar);
         let class_path = jars::class_path(VERSION, streams.transpose()?.as_deref().as_slice())?;
         let mut javac = Command::new("javac");
+        javac.args(["-encoding", "UTF-8"]);
         javac.args(["-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-proc:none", "-nowarn"]);
         javac.arg("-cp").arg(class_path).arg("-d").arg(partial).args(&sources);
         Child::run(&mut javac, TIMEOUT).map(drop)

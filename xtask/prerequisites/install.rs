@@ -7,7 +7,7 @@ use super::{Prerequisite, has_apt, have_versions, is_root};
 use crate::process::succeed;
 
 const APT_INSTALL: &str =
-    "DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends";
+    "DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-remove --no-install-recommends";
 /// Debian starts the services of a package when it installs it.
 const PACKAGES_WITH_SERVICES: [&str; 2] = ["krb5-admin-server", "prometheus"];
 

@@ -78,9 +78,9 @@ pub(super) fn select(tree: &Tree, changed: &Names) -> Selection {
         let names = if runs { &mut selection.crates } else { &mut selection.crates_left_out };
         names.insert(name.clone());
     }
-    if affected.contains(BLACKBOX) {
-        selection.crates.insert(BLACKBOX.to_owned());
-    }
+    let runs = affected.contains(BLACKBOX);
+    if runs { &mut selection.crates } else { &mut selection.crates_left_out }
+        .insert(BLACKBOX.to_owned());
 
     let imports = module_imports(tree);
     add_dependants(&mut selection.modules, imports.iter());
@@ -226,6 +226,7 @@ mod tests {
             let rest = &selection.modules_left_out;
             assert!(rest.is_disjoint(&selection.modules), "{changed}");
             assert_eq!(rest.len() + selection.modules.len(), 3, "{changed}");
+            assert_eq!(selection.crates.len() + selection.crates_left_out.len(), 6, "{changed}");
         }
     }
 

@@ -9,7 +9,7 @@ use harness::Tool;
 
 use self::Trigger::{Always, Crate, Crates, Modules, Never, Tests};
 use super::Run;
-use crate::prerequisites::{self, BASIC, FURTHER};
+use crate::prerequisites::{self, BASIC, FURTHER, LINTERS};
 use crate::process::succeed;
 use crate::tidy;
 
@@ -63,7 +63,9 @@ pub(super) const QUICK: &[Step] = &[
 
 pub(super) const FULL: &[Step] = &[
     step("prerequisites", "install the missing system packages and tools", Always, |run| {
-        prerequisites::provide(&Vec::from_iter(BASIC.iter().chain(FURTHER)), run.installation)?;
+        let further = if run.has_tests() { FURTHER } else { &[] };
+        let wanted = Vec::from_iter(BASIC.iter().chain(LINTERS).chain(further));
+        prerequisites::provide(&wanted, run.installation)?;
         [Tool::NEXTEST, Tool::DENY, Tool::RCLONE].iter().try_for_each(|it| it.path().map(drop))
     }),
     FMT,

@@ -9,15 +9,15 @@ use tempfile::TempDir;
 
 const PRESENT: [&str; 9] =
     ["pkg-config", "python3", "kill", "prlimit", "script", "setpriv", "openssl", "apt-get", "sudo"];
-const INSTALL: &str = "apt-get install --yes --no-install-recommends git\n";
+const INSTALL: &str = "apt-get install --yes --no-remove --no-install-recommends git\n";
 
 /// A `PATH` with all basic prerequisites but Git.
 struct Machine(TempDir);
 
 impl Machine {
     fn new(user_id: u32, apt_get_installs: bool) -> Self {
-        let machine = Self(TempDir::new().unwrap());
-        symlink("/bin/sh", machine.0.path().join("sh")).unwrap();
+        let machine = Self(TempDir::new().expect("a directory"));
+        symlink("/bin/sh", machine.0.path().join("sh")).expect("a link");
         PRESENT.iter().for_each(|name| machine.add(name, "true"));
         machine.add("id", &format!("echo {user_id}"));
         machine.add("cargo-nextest", "echo cargo-nextest 0.9.132");
@@ -34,20 +34,20 @@ impl Machine {
         let script = r#"printf '#!/bin/sh\n%s\n' "$1" > "$0" && chmod +x "$0""#;
         let mut shell = Command::new("sh");
         shell.args(["-c", script]).arg(self.0.path().join(name)).arg(body);
-        assert!(shell.status().unwrap().success());
+        assert!(shell.status().expect("a shell").success());
     }
 
     fn remove(&self, name: &str) {
-        fs::remove_file(self.0.path().join(name)).unwrap();
+        fs::remove_file(self.0.path().join(name)).expect("the mock exists");
     }
 
     /// Whether the step passed, and its output.
     fn run(&self, flags: &[&str]) -> (bool, String) {
         let mut xtask = Command::new(env!("CARGO_BIN_EXE_xtask"));
         xtask.args(["test", "--quick", "--only", "prerequisites"]).args(flags);
-        let output = xtask.env("PATH", self.0.path()).output().unwrap();
+        let output = xtask.env("PATH", self.0.path()).output().expect("xtask starts");
         let text = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8(text).unwrap())
+        (output.status.success(), String::from_utf8(text).expect("text"))
     }
 }
 
