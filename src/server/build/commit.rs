@@ -17,11 +17,16 @@ pub(crate) fn find(root: &Path) -> Option<String> {
 /// The existing files and directories that change when another commit is checked out. Cargo would
 /// run the build script in every build if it watched a missing one.
 pub(crate) fn inputs(root: &Path) -> Vec<PathBuf> {
-    let locate = |name| match git(root, &["rev-parse", "--git-path", name]) {
+    let locate = |name: &str| match git(root, &["rev-parse", "--git-path", name]) {
         Some(path) => root.join(path.trim_end()),
         None => root.join(".git").join(name),
     };
-    ["HEAD", "refs/heads", "reftable"].map(locate).into_iter().filter(|it| it.exists()).collect()
+    let head = fs::read_to_string(locate("HEAD")).unwrap_or_default();
+    // Other branches must not cause a build. A packed branch gets a file when it next moves.
+    let branch = head.trim_end().strip_prefix("ref: ").map(locate);
+    let branch = branch.map(|file| if file.exists() { file } else { locate("refs/heads") });
+    let inputs = ["HEAD", "reftable"].map(locate).into_iter().chain(branch);
+    inputs.filter(|it| it.exists()).collect()
 }
 
 /// The first digits of `id`, if it is a commit id.
@@ -103,6 +108,9 @@ mod tests {
         }
         assert_ne!(find(&main), find(&linked));
         assert!(inputs(&linked).iter().any(|path| path.ends_with("worktrees/linked/HEAD")));
+        assert!(inputs(&linked).last().unwrap().ends_with("refs/heads/linked"));
+        run(&main, "pack-refs --all");
+        assert!(inputs(&linked).last().unwrap().ends_with("refs/heads"));
         assert_eq!(find(&main.join("archive")), None);
         assert!(inputs(&main.join("archive")).is_empty());
     }
