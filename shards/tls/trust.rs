@@ -124,8 +124,12 @@ impl Trust {
     }
 
     fn check_path(&self, leaf: &Certificate, issuers: &[Certificate]) -> Result<(), String> {
-        // OpenSSL applies the constraints only to a common name that has a dot.
-        if let Some(name) = leaf.common_name_as_host().filter(|name| is_dns_name(name))
+        // OpenSSL 4 applies the constraints to no common name. OpenSSL 3 applies them to one that
+        // has a dot, even with underscores, and Java to any DNS name.
+        let is_host = |name: &String| {
+            is_dns_name(name) || (name.contains('.') && is_dns_name(&name.replace('_', "a")))
+        };
+        if let Some(name) = leaf.common_name_as_host().filter(is_host)
             && let Some(issuer) = issuers.iter().find(|issuer| !issuer.permits(&name))
         {
             return Err(format!("its common name violates the name constraints of {issuer}"));
