@@ -138,9 +138,9 @@ mod tests {
         let path = module.replace("corelane::", "server::").replace("::", "/");
         let parts = ["broker_core/", "broker_services/"].map(|it| path.replacen("broker/", it, 1));
         let paths = parts.iter().chain([&path]).map(|path| format!("src/{path}"));
-        let files = paths
-            .chain([format!("shards/{path}")])
-            .flat_map(|path| [".rs", "/mod.rs"].map(|end| format!("{root}/{path}{end}")));
+        let files = paths.chain([format!("shards/{path}")]).flat_map(|path| {
+            [".rs", "/mod.rs", "/lib.rs"].map(|end| format!("{root}/{path}{end}"))
+        });
         let macros = ["error!(", "warn!(", "info!(", "debug!(", "trace!("];
         let mut sources = files.flat_map(std::fs::read_to_string);
         sources.any(|source| macros.iter().any(|name| source.contains(name)))
