@@ -196,13 +196,24 @@ impl<'a> Counts<'a> {
                 };
                 for topic in internal {
                     if fixed.contains(topic) && self.count(topic) != count {
-                        return Err(wrong_count(topic, self.count(topic), count));
+                        let joined = external.first().or(fixed.first()).expect("it has a count");
+                        return Err(self.wrong_joined_count(topic, joined, count));
                     }
                     self.decided.insert(topic, count);
                 }
             }
         }
         Ok(())
+    }
+
+    fn wrong_joined_count(&self, topic: &Str, joined: &Str, needed: i32) -> Obstacle {
+        let exists = partition_count(self.image, topic).is_some();
+        let (verb, count) = (if exists { "has" } else { "is declared with" }, self.count(topic));
+        let detail = format!(
+            "the repartition topic {topic} {verb} {count} partitions, but it is joined with \
+             {joined}, which has {needed}"
+        );
+        Obstacle::Topics(StreamsStatus::IncorrectlyPartitionedTopics, detail)
     }
 
     fn common_count(&self, topics: &SortedSet<&Str>) -> Result<i32, Obstacle> {

@@ -234,6 +234,29 @@ fn missing_internal_topics_are_defined_for_the_broker() {
 }
 
 #[test]
+fn a_wrong_declared_partition_count_names_the_joined_topic() {
+    let mut world = configured(|_| ());
+    let writer = Subtopology { repartition_sink_topics: vec!["r".into()], ..reading(1, "log") };
+    let joined = CopartitionGroup {
+        source_topics: vec![0],
+        repartition_source_topics: vec![0],
+        ..Default::default()
+    };
+    let reader = Subtopology {
+        repartition_source_topics: vec![TopicInfo { partitions: 5, ..internal("r") }],
+        copartition_groups: vec![joined],
+        ..reading(0, TOPIC)
+    };
+    let response = send(&mut world, joining("a", vec![reader, writer]));
+    assert_eq!(summary(&response), "2 [] !2");
+    let expected = format!(
+        "the repartition topic r is declared with 5 partitions, but it is joined with {TOPIC}, \
+         which has 2"
+    );
+    assert_eq!(response.status.unwrap()[0].status_detail, expected);
+}
+
+#[test]
 fn invalid_and_huge_joins_change_nothing() {
     let mut world = configured(|_| ());
     add_topic(&mut world, "wide", 2, 1_000);
