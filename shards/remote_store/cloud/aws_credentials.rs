@@ -46,7 +46,7 @@ pub(super) fn source(options: &Options, environment: Environment<'_>) -> Result<
         Some("EnvironmentVariable") => variables(environment),
         Some("WebIdentityTokenFile") => web_identity(environment),
         Some("Profile") => profile(environment),
-        Some("Container") => container(environment),
+        Some("Container") => container(environment)?,
         Some("InstanceProfile") => instance(environment),
         _ => return Err(options.error(CLASS, format!("{class:?} is not built in"))),
     };
@@ -59,7 +59,10 @@ fn default_chain(environment: Environment<'_>) -> Result<Source, String> {
     if local.is_none() && environment("AWS_PROFILE").is_some() {
         return Err("AWS_PROFILE must name a profile with keys in the credentials file".to_owned());
     }
-    let found = local.or_else(|| container(environment)).or_else(|| instance(environment));
+    let found = match local {
+        Some(source) => Some(source),
+        None => container(environment)?.or_else(|| instance(environment)),
+    };
     found.ok_or_else(|| "neither the settings nor the environment have S3 credentials".to_owned())
 }
 
@@ -112,15 +115,23 @@ fn profile(environment: Environment<'_>) -> Option<Source> {
     Some(Source::Keys(CredentialFile::open(path, Box::new(parse)).ok()?))
 }
 
-fn container(environment: Environment<'_>) -> Option<Source> {
+/// A container that names its own credentials must not get those of the machine instead.
+fn container(environment: Environment<'_>) -> Result<Option<Source>, String> {
     let get = |name| environment(&format!("AWS_CONTAINER_{name}"));
-    Some(Source::Service(match get("CREDENTIALS_RELATIVE_URI") {
-        Some(uri) => vec![(Key::ContainerCredentialsRelativeUri, uri)],
-        None => vec![
-            (Key::ContainerCredentialsFullUri, get("CREDENTIALS_FULL_URI")?),
-            (Key::ContainerAuthorizationTokenFile, get("AUTHORIZATION_TOKEN_FILE")?),
-        ],
-    }))
+    let settings = match (get("CREDENTIALS_RELATIVE_URI"), get("CREDENTIALS_FULL_URI")) {
+        (Some(uri), _) => vec![(Key::ContainerCredentialsRelativeUri, uri)],
+        (None, Some(uri)) => {
+            let file = get("AUTHORIZATION_TOKEN_FILE").ok_or(
+                "AWS_CONTAINER_CREDENTIALS_FULL_URI needs AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+            )?;
+            vec![
+                (Key::ContainerCredentialsFullUri, uri),
+                (Key::ContainerAuthorizationTokenFile, file),
+            ]
+        }
+        (None, None) => return Ok(None),
+    };
+    Ok(Some(Source::Service(settings)))
 }
 
 fn instance(environment: Environment<'_>) -> Option<Source> {
@@ -174,6 +185,10 @@ mod tests {
             assert_eq!(selected(class, &all), expected);
         }
         assert!(selected("EnvironmentVariable", &all[1..]).ends_with("finds no credentials"));
+        let full = [("AWS_CONTAINER_CREDENTIALS_FULL_URI", "pod"), all[4]];
+        assert!(selected("Default", &full).ends_with("AUTHORIZATION_TOKEN_FILE"));
+        let token = ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", "-token");
+        assert_eq!(selected("Default", &[full[0], full[1], token]), "pod-token");
         assert!(selected("Own", &all).ends_with("OwnCredentialsProvider\" is not built in"));
         assert!(selected("Default", &[all[2], ("AWS_PROFILE", "half")]).starts_with("AWS_PROFILE"));
         assert!(selected("Default", &[("AWS_EC2_METADATA_DISABLED", "true")]).contains("neither"));

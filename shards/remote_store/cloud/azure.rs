@@ -2,13 +2,21 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
+use http::header::AUTHORIZATION;
 use object_store::Attributes;
-use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::azure::{
+    AzureAccessKey, AzureAuthorizer, AzureConfigKey, AzureCredential, MicrosoftAzureBuilder,
+};
+use object_store::client::{HttpClient, HttpRequest};
 
-use super::transport::Transport;
+use super::credential_fallback::CredentialFallback;
+use super::errors::Failure;
+use super::signed::{Sign, SignedClient};
+use super::transport::{Resign, Transport};
 use super::{
     Bucket, DEFAULT_PART_BYTES, PART_BYTES_MAX, base_url, client_options, endpoint, retry_config,
-    url_name,
+    url_name, wait,
 };
 use crate::options::Options;
 use crate::pacer::Pacer;
@@ -53,23 +61,58 @@ pub(super) fn open(options: &Options, pacer: &Arc<Pacer>) -> Result<Bucket, Stri
         }
         (None, None) => (NAME, MicrosoftAzureBuilder::from_env()),
     };
-    let client = builder
-        .with_account(name.unwrap_or_default())
+    // The cause can quote the credentials.
+    let malformed = || options.error(origin(source), "the credentials are malformed");
+    let account = name.unwrap_or_default().to_owned();
+    let mut transport = Transport::new(options, pacer, &url, true)?;
+    if let Some(key) = builder.get_config_value(&AzureConfigKey::AccessKey) {
+        let key = AzureAccessKey::try_new(&key).map_err(|_| malformed())?;
+        let credential = AzureCredential::AccessKey(key);
+        transport.resign = Some(Arc::new(AccountKey { credential, account: account.clone() }));
+    }
+    let builder = builder
+        .with_account(&account)
         .with_container_name(container)
         .with_endpoint(base_url(&url))
         .with_client_options(client_options(&url))
         .with_retry(retry_config())
-        .with_http_connector(Transport::new(options, pacer, &url, true)?)
-        .build()
-        // The cause can quote the credentials.
-        .map_err(|_| options.error(origin(source), "the credentials are malformed"))?;
+        .with_http_connector(transport.clone());
+    let credentials =
+        CredentialFallback::around(builder.clone().build().map_err(|_| malformed())?.credentials());
+    let client = builder.with_credentials(credentials.clone()).build().map_err(|_| malformed())?;
+    let sign: Sign = Box::new(move |request| {
+        let credential = wait(credentials.get_credential())?;
+        let signed = AzureAuthorizer::new(&credential, &account).try_authorize(request);
+        signed.map_err(|error| Failure::of(&error))
+    });
+    let bucket_url = format!("{}/{container}", base_url(&url));
     let part_bytes =
         options.number("storage.azure.upload.block.size", 100 << 10..=PART_BYTES_MAX)?;
     Ok(Bucket {
         client: Box::new(client),
-        location: format!("{}/{container}/", base_url(&url)),
+        location: format!("{bucket_url}/"),
         part_bytes: part_bytes.unwrap_or(DEFAULT_PART_BYTES),
         attributes: Attributes::new(),
         uploads: None,
+        // A batch needs more rights than a SAS token for deletions has.
+        deleter: Some(SignedClient { http: HttpClient::new(transport), bucket_url, sign }),
     })
+}
+
+/// The signature of an account key covers `Content-MD5`.
+struct AccountKey {
+    credential: AzureCredential,
+    account: String,
+}
+
+#[async_trait]
+impl Resign for AccountKey {
+    async fn resign(&self, request: &mut HttpRequest) -> object_store::Result<()> {
+        let headers = request.headers_mut();
+        if !headers.get(AUTHORIZATION).is_some_and(|it| it.as_bytes().starts_with(b"SharedKey ")) {
+            return Ok(());
+        }
+        headers.remove(AUTHORIZATION);
+        AzureAuthorizer::new(&self.credential, &self.account).try_authorize(request)
+    }
 }

@@ -7,10 +7,12 @@ use object_store::Attributes;
 use object_store::client::HttpClient;
 use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder};
 
+use super::credential_fallback::CredentialFallback;
 use super::credential_file::CredentialFile;
 use super::errors::Failure;
+use super::signed::{Sign, SignedClient, generic};
 use super::transport::Transport;
-use super::uploads::{Sign, UploadLister, generic};
+use super::uploads::UploadLister;
 use super::{
     Bucket, DEFAULT_PART_BYTES, PART_BYTES_MAX, PART_BYTES_MIN, base_url, client_options, endpoint,
     retry_config, url_name, wait,
@@ -30,17 +32,18 @@ pub(super) fn open(options: &Options, pacer: &Arc<Pacer>) -> Result<Bucket, Stri
     let url = endpoint(options, ENDPOINT, url)?;
     let transport = Transport::new(options, pacer, &url, true)?;
     let (key, builder) = with_credentials(options)?;
-    let client = builder
+    let builder = builder
         .with_bucket_name(bucket)
         .with_base_url(&base_url(&url))
         .with_disable_bulk_delete(true)
         .with_client_options(client_options(&url))
         .with_retry(retry_config())
-        .with_http_connector(transport.clone())
-        .build()
-        // The cause can quote the credentials.
-        .map_err(|_| options.error(key, "cannot read a service account key or an access token"))?;
-    let credentials = client.credentials().clone();
+        .with_http_connector(transport.clone());
+    // The cause can quote the credentials.
+    let invalid = |_| options.error(key, "cannot read a service account key or an access token");
+    let credentials =
+        CredentialFallback::around(builder.clone().build().map_err(invalid)?.credentials());
+    let client = builder.with_credentials(credentials.clone()).build().map_err(invalid)?;
     let sign: Sign = Box::new(move |request| {
         let token = &wait(credentials.get_credential())?.bearer;
         if !token.is_empty() {
@@ -53,12 +56,14 @@ pub(super) fn open(options: &Options, pacer: &Arc<Pacer>) -> Result<Bucket, Stri
     let part_bytes =
         options.number("storage.gcs.resumable.upload.chunk.size", 256 << 10..=PART_BYTES_MAX)?;
     let bucket_url = format!("{}/{bucket}", base_url(&url));
+    let http = HttpClient::new(transport);
     Ok(Bucket {
         client: Box::new(client),
         location: format!("gs://{bucket}/"),
         part_bytes: part_bytes.unwrap_or(DEFAULT_PART_BYTES).max(PART_BYTES_MIN),
         attributes: Attributes::new(),
-        uploads: Some(UploadLister::new(HttpClient::new(transport), bucket_url, sign)),
+        uploads: Some(UploadLister::new(SignedClient { http, bucket_url, sign })),
+        deleter: None,
     })
 }
 

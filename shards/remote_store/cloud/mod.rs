@@ -1,21 +1,23 @@
-//! A store in a bucket. `object_store` builds, signs and retries the requests, and the calling
-//! thread sends them.
+//! A store in a bucket. `object_store` builds and signs the requests, and the calling thread sends
+//! and retries them.
 
 mod aws_credentials;
 #[cfg(feature = "azure")]
 mod azure;
+mod credential_fallback;
 mod credential_file;
 mod errors;
 #[cfg(feature = "gcs")]
 mod gcs;
+mod retries;
 mod s3;
+mod signed;
 mod transport;
 mod unverified;
 mod uploads;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::{RemoteErrorKind, RemoteResult};
 use bytes::{Bytes, BytesMut};
@@ -30,6 +32,8 @@ use object_store::{
 use remote_format::names::MANIFEST;
 
 use self::errors::Failure;
+use self::retries::RETRY_TIME;
+use self::signed::SignedClient;
 use self::uploads::UploadLister;
 use crate::backend::{Backend, Content, corrupt, unavailable};
 use crate::options::Options;
@@ -41,9 +45,8 @@ const DEFAULT_PART_BYTES: u64 = 16 << 20;
 /// The least part that S3 and GCS accept.
 const PART_BYTES_MIN: u64 = 5 << 20;
 const PART_BYTES_MAX: u64 = i32::MAX as u64;
-/// Retries cover a lost connection or a throttled request. The shards handle longer outages.
+/// The transport retries what it sees fail. These are for an error in a response with status 200.
 const RETRIES: usize = 3;
-const RETRY_TIME: Duration = Duration::from_secs(15);
 
 trait Client: ObjectStore + MultipartStore + PaginatedListStore {}
 
@@ -56,6 +59,8 @@ pub(crate) struct Bucket {
     attributes: Attributes,
     /// None if the provider discards unfinished uploads by itself.
     uploads: Option<UploadLister>,
+    /// Replaces the deletions of `client`, if those use a batch request.
+    deleter: Option<SignedClient>,
 }
 
 pub(crate) fn open(
@@ -142,8 +147,13 @@ impl Backend for Bucket {
         if let Some(uploads) = self.uploads.as_ref().filter(|_| !key.ends_with(MANIFEST)) {
             uploads.abort_all(&*self.client, &path)?;
         }
+        if let Some(deleter) = &self.deleter {
+            return deleter.delete(key).map_err(Failure::into_deletion_error);
+        }
         match wait(self.client.delete(&path)) {
-            Err(failure) if failure.error.kind != RemoteErrorKind::NotFound => Err(failure.error),
+            Err(failure) if failure.error.kind != RemoteErrorKind::NotFound => {
+                Err(failure.into_deletion_error())
+            }
             _ => Ok(()),
         }
     }

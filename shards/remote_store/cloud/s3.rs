@@ -3,15 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use http::Uri;
 use object_store::Attribute;
-use object_store::aws::{AmazonS3Builder, AwsAuthorizer, Checksum};
-use object_store::client::HttpClient;
+use object_store::aws::{
+    AmazonS3Builder, AmazonS3ConfigKey, AwsAuthorizer, AwsCredentialProvider, Checksum,
+};
+use object_store::client::{HttpClient, HttpRequest};
 
 use super::aws_credentials::{self, Environment, Source};
+use super::credential_fallback::CredentialFallback;
 use super::errors::Failure;
-use super::transport::{self, Transport};
-use super::uploads::{Sign, UploadLister};
+use super::signed::{Sign, SignedClient};
+use super::transport::{self, Resign, Transport};
+use super::uploads::UploadLister;
 use super::{
     Bucket, DEFAULT_PART_BYTES, PART_BYTES_MAX, PART_BYTES_MIN, base_url, client_options, endpoint,
     retry_config, url_name, wait,
@@ -40,6 +45,7 @@ pub(super) fn open(
     let call_timeout = timeout(options, "storage.s3.api.call.timeout")?;
     transport.attempt_timeout =
         timeout(options, "storage.s3.api.call.attempt.timeout")?.or(call_timeout);
+    transport.call_timeout = call_timeout;
     retry.retry_timeout = call_timeout.unwrap_or(retry.retry_timeout);
     // In this style the builder takes the URL as it is, wherever the bucket is in it.
     let builder = AmazonS3Builder::new()
@@ -47,6 +53,7 @@ pub(super) fn open(
         .with_endpoint(base_url(&url))
         .with_bucket_name(bucket)
         .with_region(&region)
+        .with_config(AmazonS3ConfigKey::StsEndpoint, format!("https://sts.{}", domain(&region)))
         .with_client_options(client_options(&url))
         .with_disable_bulk_delete(true)
         .with_retry(retry)
@@ -56,33 +63,63 @@ pub(super) fn open(
         false => builder.with_unsigned_payload(true),
     };
     let source = aws_credentials::source(options, environment)?;
-    let is_signed = !matches!(source, Source::Anonymous);
-    let builder = match source {
-        Source::Anonymous => builder.with_skip_signature(true),
-        Source::Keys(keys) => builder.with_credentials(keys),
+    let build = |it: AmazonS3Builder| it.build().map_err(|error| options.error(BUCKET, error));
+    let credentials = match source {
+        Source::Anonymous => None,
+        Source::Keys(keys) => Some(keys),
         Source::Service(settings) => {
-            settings.into_iter().fold(builder, |it, (key, value)| it.with_config(key, value))
+            let service = (settings.into_iter())
+                .fold(builder.clone(), |it, (key, value)| it.with_config(key, value));
+            Some(CredentialFallback::around(build(service)?.credentials()))
         }
     };
-    let client = builder.build().map_err(|error| options.error(BUCKET, error))?;
-    let credentials = is_signed.then(|| client.credentials().clone());
-    let sign: Sign = Box::new(move |request| {
-        let Some(credentials) = &credentials else { return Ok(()) };
-        let keys = wait(credentials.get_credential())?;
-        let signed = AwsAuthorizer::new(&keys, "s3", &region).try_authorize(request, None);
-        signed.map_err(|error| Failure::of(&error))
-    });
+    let client = build(match credentials.clone() {
+        None => builder.with_skip_signature(true),
+        Some(keys) => {
+            let mut transport = transport.clone();
+            transport.resign =
+                Some(Arc::new(Signer { keys: keys.clone(), region: region.clone() }));
+            builder.with_credentials(keys).with_http_connector(transport)
+        }
+    })?;
+    let sign = sign(credentials, region);
     let class = options.get(STORAGE_CLASS).map(|it| url_name(options, STORAGE_CLASS, it));
     let class = class.transpose()?.map(|it| (Attribute::StorageClass, it.to_owned()));
     let part_bytes =
         options.number("storage.s3.multipart.upload.part.size", PART_BYTES_MIN..=PART_BYTES_MAX)?;
+    let http = HttpClient::new(transport);
     Ok(Bucket {
         client: Box::new(client),
         location: format!("s3://{bucket}/"),
         part_bytes: part_bytes.unwrap_or(DEFAULT_PART_BYTES),
         attributes: class.into_iter().collect(),
-        uploads: Some(UploadLister::new(HttpClient::new(transport), url.to_string(), sign)),
+        uploads: Some(UploadLister::new(SignedClient { http, bucket_url: url.to_string(), sign })),
+        deleter: None,
     })
+}
+
+fn sign(credentials: Option<AwsCredentialProvider>, region: String) -> Sign {
+    Box::new(move |request| {
+        let Some(credentials) = &credentials else { return Ok(()) };
+        let keys = wait(credentials.get_credential())?;
+        let signed = AwsAuthorizer::new(&keys, "s3", &region).try_authorize(request, None);
+        signed.map_err(|error| Failure::of(&error))
+    })
+}
+
+/// AWS rejects a `Content-MD5` that the signature does not cover.
+struct Signer {
+    keys: AwsCredentialProvider,
+    region: String,
+}
+
+#[async_trait]
+impl Resign for Signer {
+    async fn resign(&self, request: &mut HttpRequest) -> object_store::Result<()> {
+        let keys = self.keys.get_credential().await?;
+        let authorizer = AwsAuthorizer::new(&keys, "s3", &self.region).with_sign_payload(false);
+        authorizer.try_authorize(request, None)
+    }
 }
 
 /// As in the AWS SDK, the bucket is part of the host name wherever that can work.
@@ -92,10 +129,9 @@ fn bucket_url(
     bucket: &str,
     region: &str,
 ) -> Result<Uri, String> {
-    let country = if region.starts_with("cn-") { ".cn" } else { "" };
     let url = (options.get(ENDPOINT).map(str::to_owned))
         .or_else(|| environment("AWS_ENDPOINT_URL_S3").or_else(|| environment("AWS_ENDPOINT_URL")))
-        .unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com{country}"));
+        .unwrap_or_else(|| format!("https://s3.{}", domain(region)));
     let service = endpoint(options, ENDPOINT, &url)?;
     let is_in_path = options.is_on("storage.s3.path.style.access.enabled")?
         || transport::address(&service).is_some()
@@ -107,6 +143,12 @@ fn bucket_url(
     endpoint(options, ENDPOINT, &url)
 }
 
+/// What follows the service in the host names of a region.
+fn domain(region: &str) -> String {
+    let country = if region.starts_with("cn-") { ".cn" } else { "" };
+    format!("{region}.amazonaws.com{country}")
+}
+
 fn timeout(options: &Options, key: &str) -> Result<Option<Duration>, String> {
     let millis = options.number(key, 1..=i64::MAX as u64)?;
     Ok(millis.map(|it| Duration::from_millis(it).min(TIMEOUT_MAX)))
@@ -115,6 +157,12 @@ fn timeout(options: &Options, key: &str) -> Result<Option<Duration>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_regions_of_china_have_their_own_domain() {
+        assert_eq!(domain("cn-north-1"), "cn-north-1.amazonaws.com.cn");
+        assert_eq!(domain("us-gov-west-1"), "us-gov-west-1.amazonaws.com");
+    }
 
     #[test]
     fn the_bucket_is_in_the_host_name_or_the_path() {

@@ -4,22 +4,16 @@
 use std::sync::Once;
 
 use api::RemoteResult;
-use http::StatusCode;
-use object_store::client::{HttpClient, HttpRequest, HttpRequestBody};
+use http::Method;
 use object_store::path::Path;
 use serde::Deserialize;
 
 use super::errors::Failure;
+use super::signed::{SignedClient, encode};
 use super::{Client, wait};
-use crate::backend::unavailable;
-
-/// Adds the credentials to a request.
-pub(super) type Sign = Box<dyn Fn(&mut HttpRequest) -> Result<(), Failure> + Send + Sync>;
 
 pub(super) struct UploadLister {
-    http: HttpClient,
-    bucket_url: String,
-    sign: Sign,
+    client: SignedClient,
     warning: Once,
 }
 
@@ -37,8 +31,8 @@ struct Upload {
 }
 
 impl UploadLister {
-    pub(super) fn new(http: HttpClient, bucket_url: String, sign: Sign) -> Self {
-        Self { http, bucket_url, sign, warning: Once::new() }
+    pub(super) fn new(client: SignedClient) -> Self {
+        Self { client, warning: Once::new() }
     }
 
     /// Succeeds if the store forbids or lacks these requests, since retention must go on.
@@ -59,23 +53,11 @@ impl UploadLister {
 
     /// One page is enough, because a key belongs to one attempt to copy.
     fn list(&self, key: &str) -> Result<Vec<String>, Failure> {
-        let prefix: String = form_urlencoded::byte_serialize(key.as_bytes()).collect();
-        let url = format!("{}?prefix={}&uploads=", self.bucket_url, prefix.replace('+', "%20"));
-        let request = http::Request::get(url).body(HttpRequestBody::empty());
-        let mut request = request.map_err(|error| Failure::of(&generic(error)))?;
-        (self.sign)(&mut request)?;
-        let (status, body): (StatusCode, _) = wait(async {
-            let response = self.http.execute(request).await.map_err(generic)?;
-            Ok((response.status(), response.into_body().bytes().await.map_err(generic)?))
-        })?;
-        let body = String::from_utf8_lossy(&body);
+        let query = format!("?prefix={}&uploads=", encode(key));
+        let (status, body) = self.client.send(Method::GET, &query)?;
         let listing =
             quick_xml::de::from_str::<Listing>(&body).ok().filter(|_| status.is_success());
         let uploads = listing.ok_or_else(|| Failure::of_response(status, &body))?.uploads;
         Ok(uploads.into_iter().filter(|it| it.key == key).map(|it| it.upload_id).collect())
     }
-}
-
-pub(super) fn generic(cause: impl ToString) -> object_store::Error {
-    object_store::Error::Generic { store: "bucket", source: Box::new(unavailable(cause)) }
 }

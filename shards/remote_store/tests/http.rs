@@ -1,6 +1,6 @@
 //! Responses that a working server does not give, from a script on the loopback interface.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::thread::JoinHandle;
 
@@ -8,12 +8,13 @@ use super::*;
 
 const KEYS: &str = "storage.aws.access.key.id=id storage.aws.secret.access.key=hunter2";
 
-/// Answers requests without a body on a single connection, and returns their heads.
+/// Responds to requests on a single connection, and returns their heads.
 fn serve(script: &[(u16, &str)]) -> (String, JoinHandle<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let responses = Vec::from_iter(script.iter().map(|(status, body)| {
-        format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+        let length = body.len();
+        format!("HTTP/1.1 {status} X\r\netag: e\r\ncontent-length: {length}\r\n\r\n{body}")
     }));
     let server = std::thread::spawn(move || {
         let mut socket = BufReader::new(listener.accept().unwrap().0);
@@ -21,6 +22,11 @@ fn serve(script: &[(u16, &str)]) -> (String, JoinHandle<Vec<String>>) {
         Vec::from_iter(responses.iter().map(|response| {
             let lines = (&mut socket).lines().map(Result::unwrap);
             let head = lines.take_while(|it| !it.is_empty()).collect::<Vec<_>>().join("\n");
+            if head.contains("expect: 100-continue") {
+                socket.get_mut().write_all(b"HTTP/1.1 100 Continue\r\n\r\n").unwrap();
+            }
+            let length = head.lines().find_map(|it| it.strip_prefix("content-length: "));
+            socket.read_exact(&mut vec![0; length.map_or(0, |it| it.parse().unwrap())]).unwrap();
             socket.get_mut().write_all(response.as_bytes()).unwrap();
             head
         }))
@@ -50,6 +56,79 @@ fn errors_have_a_kind_and_the_code_but_not_the_body() {
     }
     let (url, _) = serve(&[(403, &error("AccessDenied"))]);
     assert_eq!(s3(&url, KEYS).inspect(), Ok(Inspection::ListingDenied));
+}
+
+#[test]
+fn a_request_outlasts_more_than_three_refusals() {
+    let slow_down = error("SlowDown");
+    let (url, _) = serve(&[&[(503, &*slow_down); 5][..], &[(404, "")]].concat());
+    fails(s3(&url, KEYS).describe(&segment(1)), NotFound, "404");
+}
+
+#[test]
+fn every_store_gets_a_checksum_and_a_damaged_upload_is_sent_again() {
+    let azure = "azure.AzureBlobStorage storage.azure.container.name=b \
+        storage.azure.connection.string=BlobEndpoint=URL;AccountName=a;AccountKey=AA==";
+    let gcs = "gcs.GcsStorage storage.gcs.bucket.name=b storage.gcs.endpoint.url=URL \
+        storage.gcs.credentials.default=false";
+    let s3 = format!(
+        "s3.S3Storage storage.s3.bucket.name=b storage.s3.region=r \
+         storage.s3.endpoint.url=URL {KEYS}"
+    );
+    for (is_built, backend, code) in [
+        (true, &*s3, "BadDigest"),
+        (cfg!(feature = "gcs"), gcs, "BadDigest"),
+        (cfg!(feature = "azure"), azure, "Md5Mismatch"),
+    ] {
+        if !is_built {
+            continue;
+        }
+        let (url, server) = serve(&[(400, &error(code)), (200, ""), (200, ""), (200, "")]);
+        let store = open(&format!("{BACKEND}.{}", backend.replace("URL", &url))).unwrap();
+        store.upload(&segment(1), &upload(&Bytes::from_static(b"abc"))).unwrap();
+        let heads = server.join().unwrap();
+        // The digest of "abc" from RFC 1321.
+        let digest = "content-md5: kAFQmDzST7DWlj99KOF/cg==";
+        assert!(heads[..2].iter().all(|it| it.contains(digest)), "{heads:?}");
+        assert!(heads.iter().all(|it| it.contains("content-md5: ")), "{heads:?}");
+        let is_signed = heads.iter().all(|it| it.contains("SignedHeaders=content-md5;"));
+        assert_eq!(is_signed, backend == s3, "{heads:?}");
+    }
+}
+
+#[test]
+fn an_upload_that_is_refused_before_its_body_is_reported_as_denied() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for mut socket in listener.incoming().take(100).map(Result::unwrap) {
+            BufReader::new(&socket).lines().map(Result::unwrap).find(String::is_empty);
+            socket.write_all(b"HTTP/1.1 403 X\r\ncontent-length: 0\r\n\r\n").unwrap();
+        }
+    });
+    fails(s3(&url, KEYS).upload(&segment(1), &upload(&log(12 * MIB))), Denied, "403");
+}
+
+#[cfg(feature = "azure")]
+#[test]
+fn azure_deletes_each_blob_with_a_request_of_its_own() {
+    let missing = error("BlobNotFound");
+    let (url, server) = serve(&[(202, ""), (404, &missing), (404, &error("ContainerNotFound"))]);
+    let store = open(&format!(
+        "{BACKEND}.azure.AzureBlobStorage storage.azure.container.name=b key.prefix=a+b/ \
+         storage.azure.endpoint.url={url} storage.azure.sas.token=sig=hunter2"
+    ));
+    fails(store.unwrap().delete(&segment(1)), Unavailable, "ContainerNotFound");
+    for (head, suffix) in server.join().unwrap().iter().zip([MANIFEST, INDEXES, LOG]) {
+        let is_signed = head.contains(&format!("{suffix}?sig=hunter2 "));
+        assert!(head.starts_with("DELETE /b/a%2Bb/a-topic-") && is_signed, "{head}");
+    }
+}
+
+#[test]
+fn a_deletion_that_a_policy_prevents_is_reported_as_denied() {
+    let (url, _) = serve(&[(409, &error("ObjectLocked"))]);
+    fails(s3(&url, KEYS).delete(&segment(1)), Denied, "ObjectLocked");
 }
 
 #[test]
