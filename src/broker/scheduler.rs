@@ -1,7 +1,7 @@
 //! When the shard's periodic tasks are due.
 
-use base::{Duration, Instant, Timers};
-use config::SimpleSettings;
+use base::{Duration, Instant, Timers, millis};
+use config::{BrokerConfig, SimpleSettings};
 
 /// How long a checkpoint is delayed after a log was cleaned, so that one write covers many logs.
 const CLEANER_CHECKPOINT_DELAY: Duration = Duration::from_secs(5);
@@ -36,12 +36,19 @@ pub(crate) struct Scheduler {
 }
 
 impl Scheduler {
-    /// Schedules the first run of every periodic task.
-    pub(crate) fn start(&mut self, now: Instant, settings: &SimpleSettings) {
+    /// Schedules the first run of every periodic task. Retention waits for the initial delay, which
+    /// exceeds the interval of its checks only if the operator has set it.
+    pub(crate) fn start(&mut self, now: Instant, config: &BrokerConfig) {
         use Task::*;
-        for task in [Checkpoint, Retention, ProducerExpiration, Cleaning, IsrShrink] {
+        let settings = &config.simple;
+        for task in [Checkpoint, ProducerExpiration, Cleaning, IsrShrink] {
             self.reschedule(now, settings, task);
         }
+        let mut delay_ms = settings.log_initial_task_delay_ms;
+        if !config.settings().originals().contains_key("log.initial.task.delay.ms") {
+            delay_ms = delay_ms.min(settings.log_retention_check_interval_ms);
+        }
+        self.timers.set(now + millis(delay_ms), Retention);
     }
 
     /// Schedules a [`Task::CleanerCheckpoint`] unless one is pending.
@@ -112,10 +119,28 @@ mod tests {
     use broker_core::fixture::Fixture;
 
     #[test]
+    fn the_first_retention_check_waits_for_the_initial_delay() {
+        for (settings, expected_ms) in [
+            ("", 30_000),
+            ("log.retention.check.interval.ms=500", 500),
+            ("log.retention.check.interval.ms=500\nlog.initial.task.delay.ms=8000", 8_000),
+        ] {
+            let (fixture, mut scheduler) = (Fixture::new(settings), Scheduler::default());
+            scheduler.start(Instant::ZERO, &fixture.setup.config);
+            let mut runs = std::iter::from_fn(|| {
+                let now = scheduler.next_timer()?;
+                Some((now, scheduler.next_due(now, &fixture.setup.config.simple)?))
+            });
+            let first = runs.find(|(_, task)| *task == Task::Retention).unwrap().0;
+            assert_eq!(first, Instant::ZERO + millis(expected_ms), "{settings}");
+        }
+    }
+
+    #[test]
     fn tasks_repeat_at_their_default_intervals() {
         let (fixture, mut scheduler) = (Fixture::new(""), Scheduler::default());
         let settings = &fixture.setup.config.simple;
-        scheduler.start(Instant::ZERO, settings);
+        scheduler.start(Instant::ZERO, &fixture.setup.config);
         scheduler.on_log_cleaned(Instant::ZERO);
         scheduler.on_log_cleaned(Instant::ZERO);
         let (mut runs, end) = (Vec::new(), Instant::ZERO + Duration::from_secs(600));

@@ -11,7 +11,7 @@ pub struct LogConfig {
     pub segment_bytes: u32,
     /// `segment.ms`: the largest timestamp span of a segment.
     pub segment_ms: i64,
-    /// This log's random share of `segment.jitter.ms`, by which it rolls earlier.
+    /// `segment.jitter.ms`. Each segment rolls earlier by a random part of it.
     pub segment_jitter_ms: i64,
     /// `segment.index.bytes`: the size limit of each index file.
     pub segment_index_bytes: u32,

@@ -29,7 +29,7 @@ use crate::recovery::Recovery;
 
 pub(crate) use deletion::{Deletion, DeletionProgress};
 pub(crate) use rename::{Rename, RenameProgress};
-pub(crate) use truncation::{Truncation, TruncationPlan, TruncationTarget};
+pub(crate) use truncation::{Truncation, TruncationPlan, TruncationProgress, TruncationTarget};
 
 /// The state of a log, as its owner sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -228,7 +228,7 @@ impl Operation {
         match self {
             Self::Recovering(recovery) => !recovery.is_stalled(),
             Self::Draining(_) => false,
-            Self::Truncating(_) => true,
+            Self::Truncating(truncation) => !truncation.is_stalled(),
             Self::Renaming(rename) => !rename.is_stalled() && !rename.is_done(),
         }
     }

@@ -76,6 +76,8 @@ pub struct Log {
     eviction: Eviction,
     uploads: UploadLoader,
     highest_remote: Option<Offset>,
+    /// The last copied offset, once the log start has passed every copy.
+    last_expired_remote: Option<Offset>,
     /// What the running truncation continues from.
     restart: Option<Box<RestartPoint>>,
     /// Whether a full disk may have left the active segment without its file.
@@ -137,6 +139,7 @@ impl Log {
             eviction: Eviction::default(),
             uploads: UploadLoader::default(),
             highest_remote: None,
+            last_expired_remote: None,
             restart: None,
             was_creation_refused: false,
             needs_space: false,
@@ -191,7 +194,7 @@ impl Log {
                 .deleter
                 .on_unlinked(self.segments.partition(), outcome.done())
                 .map_err(Failure::Io),
-            Step::Truncate => self.on_truncation_step(now, outcome.done(), out),
+            Step::Truncate => self.on_truncation_step(now, outcome.done(), out, events),
             Step::Rename => self.on_rename_step(now, outcome.done(), out, events),
             Step::DeleteLog => self.on_deletion_step(now, outcome.done(), out, events),
         };
@@ -227,6 +230,7 @@ impl Log {
         }
         match self.lifecycle.operation_mut() {
             Some(Operation::Recovering(recovery)) => return recovery.retry(out),
+            Some(Operation::Truncating(truncation)) => return truncation.retry(out),
             Some(Operation::Renaming(rename)) => rename.start(&self.segments, &self.deleter, out),
             _ => {}
         }

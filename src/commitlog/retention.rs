@@ -10,6 +10,8 @@ use crate::segments::{Segments, total_bytes};
 pub(crate) struct Limits {
     pub(crate) ms: Option<i64>,
     bytes: Option<u64>,
+    /// Whether they delete only the local copies of remote segments.
+    is_local: bool,
 }
 
 impl Limits {
@@ -17,11 +19,13 @@ impl Limits {
     pub(crate) fn of(config: &LogConfig) -> Option<Self> {
         match config.tiering {
             Tiering::Copying { local_retention_ms: ms, local_retention_bytes: bytes } => {
-                Some(Self { ms, bytes })
+                Some(Self { ms, bytes, is_local: true })
             }
-            _ if config.delete_by_retention => {
-                Some(Self { ms: config.retention_ms, bytes: config.retention_bytes })
-            }
+            _ if config.delete_by_retention => Some(Self {
+                ms: config.retention_ms,
+                bytes: config.retention_bytes,
+                is_local: false,
+            }),
             _ => None,
         }
     }
@@ -29,17 +33,22 @@ impl Limits {
 
 /// How many of the oldest segments have expired. The count may include the active segment.
 pub(crate) fn expired_count(now: Now, segments: &Segments, limits: Limits) -> usize {
-    let by_age = limits.ms.map_or(0, |limit| expired_by_age(now, segments, limit));
+    let by_age = limits.ms.map_or(0, |limit| expired_by_age(now, segments, limit, limits.is_local));
     by_age.max(limits.bytes.map_or(0, |limit| expired_by_size(segments, limit)))
 }
 
-fn expired_by_age(now: Now, segments: &Segments, retention_ms: i64) -> usize {
+fn expired_by_age(now: Now, segments: &Segments, retention_ms: i64, is_local: bool) -> usize {
     let is_expired = |&index: &usize| {
         let largest = match segments.is_active(index) {
             true => segments.active_index().largest().map(|entry| entry.timestamp),
             false => segments[index].largest_timestamp.filter(|largest| *largest >= 0),
         };
-        now.wall_ms.saturating_sub(largest.unwrap_or(segments[index].modified_ms)) > retention_ms
+        let modified_ms = segments[index].modified_ms;
+        // A timestamp in the future must not keep a segment and all later ones on the disk. The
+        // modification time of the active segment does not follow its writes.
+        let written_by_ms = if segments.is_active(index) { now.wall_ms } else { modified_ms };
+        let largest = largest.filter(|largest| !is_local || *largest <= written_by_ms);
+        now.wall_ms.saturating_sub(largest.unwrap_or(modified_ms)) > retention_ms
     };
     (0..segments.len()).take_while(is_expired).count()
 }

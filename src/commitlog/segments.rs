@@ -14,7 +14,7 @@ use std::ops::{Deref, RangeInclusive};
 use std::path::{Path, PathBuf};
 
 use api::FileRef;
-use base::{Now, Offset, TopicPartition};
+use base::{Now, Offset, Random, TopicPartition};
 use records::BatchHeader;
 
 use crate::batch_positions::BatchPosition;
@@ -175,8 +175,28 @@ impl Segments {
             _ => now.wall_ms.saturating_sub(self.created_ms),
         };
         u64::from(segment.bytes) + u64::from(bytes) > u64::from(config.segment_bytes)
-            || age_ms > config.segment_ms.saturating_sub(config.segment_jitter_ms)
+            || age_ms > config.segment_ms.saturating_sub(self.jitter_ms(config))
             || self.active_index.is_full(config.segment_index_bytes)
+    }
+
+    /// How much earlier the active segment rolls: a random part of the jitter, which is at most the
+    /// roll time (`LogConfig.randomSegmentJitter`). It is the same in every call for one segment.
+    #[inline]
+    fn jitter_ms(&self, config: &LogConfig) -> i64 {
+        match config.segment_jitter_ms.min(config.segment_ms) {
+            ..=0 => 0,
+            limit => self.random_of_active().below(limit.unsigned_abs()).cast_signed(),
+        }
+    }
+
+    #[inline(never)]
+    fn random_of_active(&self) -> Random {
+        let TopicPartition { topic, partition } = &self.partition;
+        let mut random = Random::new(self.created_ms.cast_unsigned()).fork(topic);
+        for number in [i64::from(partition.0), self.active().base.0] {
+            random = Random::new(random.next_u64() ^ number.cast_unsigned());
+        }
+        random
     }
 
     pub(crate) fn savepoint(&self) -> Savepoint {

@@ -166,6 +166,7 @@ simple_settings! {
     socket_send_buffer_bytes: i32 = "socket.send.buffer.bytes",
     socket_receive_buffer_bytes: i32 = "socket.receive.buffer.bytes",
     connections_max_idle_ms: i64 = "connections.max.idle.ms",
+    log_initial_task_delay_ms: i64 = "log.initial.task.delay.ms",
     log_retention_check_interval_ms: i64 = "log.retention.check.interval.ms",
     replica_high_watermark_checkpoint_interval_ms: i64 =
         "replica.high.watermark.checkpoint.interval.ms",

@@ -186,6 +186,11 @@ impl BatchHeader {
         }
     }
 
+    /// The same header without the transactional flag. Its CRC is no longer valid.
+    pub fn outside_transaction(&self) -> Self {
+        Self { attributes: self.attributes & !TRANSACTIONAL_BIT, ..*self }
+    }
+
     /// Whether the batch is part of a transaction.
     pub fn is_transactional(&self) -> bool {
         self.attributes & TRANSACTIONAL_BIT != 0

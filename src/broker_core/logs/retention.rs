@@ -1,7 +1,7 @@
 //! Periodic expiry of segments, preallocated space and producer state.
 //! A scan covers a few logs per turn.
 
-use base::Duration;
+use base::{Duration, Instant};
 
 use super::log_set::LogSet;
 use crate::context::Context;
@@ -10,17 +10,30 @@ const LOGS_PER_TURN: usize = 128;
 /// How long a log keeps its preallocated space without a write, unless its directory is full.
 const PREALLOCATION_IDLE_MAX: Duration = Duration::from_secs(10);
 
+/// The pauses before the scans that finish what a check has begun, in seconds.
+const FOLLOW_UP_PAUSES: [u64; 5] = [1, 2, 4, 8, 16];
+
 /// The positions of the running scans.
 #[derive(Debug, Default)]
 pub(super) struct Retention {
     segments: Option<usize>,
     producers: Option<usize>,
+    /// Whether the running scan has left expired segments for a later one.
+    is_unfinished: bool,
+    follow_ups: usize,
+    follow_up_at: Option<Instant>,
 }
 
 impl Retention {
     /// Starts a scan for expired segments, unless one is running.
     pub(super) fn expire_segments(&mut self) {
         self.segments.get_or_insert(0);
+        (self.follow_ups, self.follow_up_at) = (0, None);
+    }
+
+    #[inline]
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        self.follow_up_at
     }
 
     /// Starts a scan for expired producers, unless one is running.
@@ -33,6 +46,9 @@ impl Retention {
     }
 
     pub(super) fn advance(&mut self, cx: &mut Context<'_>, logs: &mut LogSet) {
+        if self.follow_up_at.take_if(|at| *at <= cx.now.mono).is_some() {
+            self.segments = Some(0);
+        }
         if let Some(from) = self.segments {
             self.segments = logs.scan(from, LOGS_PER_TURN, |logs, token| {
                 let up_to = logs[token].high_watermark();
@@ -40,10 +56,15 @@ impl Retention {
                 let idle_for = if is_full { Duration::ZERO } else { PREALLOCATION_IDLE_MAX };
                 logs.run(cx, token, |log, now, effects, events| {
                     log.release_preallocated(now, idle_for, effects);
-                    log.apply_retention(now, up_to, effects, events);
+                    self.is_unfinished |= log.apply_retention(now, up_to, effects, events);
                 });
                 logs.schedule_flush(token);
             });
+            if self.segments.is_none() && std::mem::take(&mut self.is_unfinished) {
+                let pause = FOLLOW_UP_PAUSES.get(self.follow_ups).copied();
+                self.follow_up_at = pause.map(|it| cx.now.mono + Duration::from_secs(it));
+                self.follow_ups += 1;
+            }
         }
         if let Some(from) = self.producers {
             self.producers =
@@ -58,6 +79,22 @@ mod tests {
 
     use super::*;
     use crate::logs::testing::{TestLogs, config};
+
+    #[test]
+    fn one_check_deletes_a_segment_that_it_has_to_roll_first() {
+        let (mut test, mut retention) = (TestLogs::new(), Retention::default());
+        let token = test.open(0, config(&[("retention.bytes", "0")]));
+        test.commit(token);
+        retention.expire_segments();
+        for (start, has_follow_up) in [(0, true), (1, false)] {
+            let mut cx = test.shard.cx();
+            cx.now.mono = retention.next_timer().unwrap_or(cx.now.mono);
+            retention.advance(&mut cx, test.manager.logs_mut());
+            test.settle();
+            assert_eq!(test.manager.logs()[token].log_start_offset(), Offset(start));
+            assert_eq!(retention.next_timer().is_some(), has_follow_up);
+        }
+    }
 
     #[test]
     fn a_scan_is_spread_over_turns_and_reaches_every_log() {

@@ -30,7 +30,9 @@ pub(super) struct Scan {
     transactions: OpenTransactions,
     /// Bytes that were read and not processed yet. They start with a batch.
     unprocessed: Bytes,
-    /// That batch, if it has taken more than one turn.
+    /// The size of the read that they are from.
+    read_length: usize,
+    /// Their first batch, if it has taken more than one turn.
     current: Option<(StoredBatch, Work)>,
 }
 
@@ -73,6 +75,7 @@ impl Cursor {
     }
 
     /// Sizes the next read for the partial batch in `rest`, unless the segment ends within it.
+    /// `has_moved` says whether the last read had a whole batch, in this turn or an earlier one.
     fn fit_batch(
         &mut self,
         segments: &Segments,
@@ -106,6 +109,7 @@ impl Scan {
             is_map_complete: false,
             transactions: OpenTransactions::new(first_segment),
             unprocessed: Bytes::new(),
+            read_length: 0,
             current: None,
         }
     }
@@ -141,6 +145,7 @@ impl Scan {
     }
 
     pub(super) fn set_unprocessed(&mut self, bytes: Bytes) {
+        self.read_length = bytes.len();
         self.unprocessed = bytes;
     }
 
@@ -157,7 +162,7 @@ impl Scan {
         mut output: Option<&mut Output>,
     ) -> Result<(), String> {
         let mut rest = std::mem::take(&mut self.unprocessed);
-        let (total, mut budget) = (rest.len(), Budget::new(TURN_PLAIN_BYTES));
+        let mut budget = Budget::new(TURN_PLAIN_BYTES);
         while !rest.is_empty() && (output.is_some() || !self.is_map_complete) {
             if budget.is_spent() {
                 self.unprocessed = rest;
@@ -167,7 +172,7 @@ impl Scan {
                 Some((stored, work)) => (stored, Some(work)),
                 None => {
                     let Some(stored) = StoredBatch::read(&rest).map_err(reason)? else {
-                        return cursor.fit_batch(cx.segments, &rest, rest.len() < total);
+                        return cursor.fit_batch(cx.segments, &rest, rest.len() < self.read_length);
                     };
                     let work = self.start_batch(cx, cursor, &stored.batch, output.is_none());
                     (stored, work.map_err(reason)?)

@@ -876,3 +876,26 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_turn_may_end_with_the_last_whole_batch_of_a_read() {
+    // With one of these counts, the first batch uses up the turn exactly.
+    for count in (3_150..3_450).step_by(3).chain([3_276]) {
+        let mut bench = Bench::create(LogConfig { segment_bytes: 200_000, ..config() });
+        for count in [count, 6_000, 6_000] {
+            let mut builder = BatchBuilder::new(bench.log.end_offset(), Compression::None);
+            for number in 0..count {
+                let (key, value) = (Some(&[b'k', (number % 10) as u8][..]), Some(&[0; 7][..]));
+                builder.append(&NewRecord { key, value, ..NewRecord::default() });
+            }
+            bench.log.append(bench.now, &[appended(&builder.build())]).expect("it is open");
+            bench.run();
+        }
+        begin(&mut bench);
+        bench.run();
+        while bench.log.is_cleaning() {
+            bench.run_timer();
+        }
+        assert_eq!(bench.log.first_dirty_offset(), Some(Offset(count + 6_000)), "{count}");
+    }
+}

@@ -6,16 +6,19 @@
 //!
 //! A log with remote records keeps its first segment, because nothing else records where they end.
 //! If no batch of it remains, an empty file atomically replaces it.
+//!
+//! A full disk can refuse any step. A file that it cannot rename is unlinked at once, and any other
+//! step is repeated later.
 
-use api::{FileEffect, FileRef};
-use base::{Duration, Now, Offset};
+use api::{FileEffect, FileRef, IoError, IoErrorKind, IoResult};
+use base::{Duration, Instant, Now, Offset};
 
 use crate::deleter::SegmentDeleter;
 use crate::names;
 use crate::searcher::Searcher;
 use crate::segment::{Segment, mark_file_deleted};
 use crate::segments::Segments;
-use crate::step::{LogEffects, LogStep, Step};
+use crate::step::{LogEffects, LogStep, Step, ignore_missing};
 
 const STEP: LogStep = LogStep(Step::Truncate);
 
@@ -43,24 +46,36 @@ pub(crate) struct Truncation {
     /// The base offset of the oldest removed segment, if an empty one replaces it. Its producer
     /// snapshot stays: a replay of compacted segments could not reproduce that state.
     emptied: Option<Offset>,
+    /// The effects of the stage, each of which may be repeated.
+    effects: LogEffects,
+    outstanding: usize,
+    /// The error if the disk had no space for one of them.
+    refusal: Option<IoError>,
+    /// Whether a step was refused, and no later one has succeeded.
+    waits_for_space: bool,
+}
+
+/// What follows the outcome of an effect.
+#[derive(Debug)]
+pub(crate) enum TruncationProgress {
+    Pending,
+    /// [`Truncation::advance`] must follow.
+    StageDone,
+    /// [`Truncation::retry`] must follow after a pause.
+    Postponed(IoError),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    RenamingFiles {
-        outstanding: usize,
-    },
+    RenamingFiles,
     /// The renames of one segment become durable. This is also the initial stage.
     SyncingRenames,
-    RecreatingSegment {
-        outstanding: usize,
-    },
+    RecreatingSegment,
     /// The empty file that replaces the first segment is created and synced.
-    CreatingReplacement {
-        outstanding: usize,
-    },
+    CreatingReplacement,
     TruncatingSegment,
     SyncingSegment,
+    SyncingNewSegment,
 }
 
 impl TruncationTarget {
@@ -103,14 +118,69 @@ impl Truncation {
         tracing::info!(partition = %segments.partition(), %offset, keep, "truncating log");
         let removed = segments.split_off(keep, offset);
         let emptied = removed.first().map(|it| it.base).filter(|base| keep > 0 && *base <= offset);
-        Self { stage: Stage::SyncingRenames, removed, position, emptied }
+        Self {
+            stage: Stage::SyncingRenames,
+            removed,
+            position,
+            emptied,
+            effects: Vec::new(),
+            outstanding: 0,
+            refusal: None,
+            waits_for_space: false,
+        }
     }
 
     pub(crate) fn is_renaming_files(&self) -> bool {
-        matches!(self.stage, Stage::RenamingFiles { .. })
+        self.stage == Stage::RenamingFiles && !self.is_stalled()
     }
 
-    /// Call it at the start and after each successful effect. Returns whether it has finished.
+    pub(crate) fn waits_for_space(&self) -> bool {
+        self.waits_for_space
+    }
+
+    /// Whether it waits for space and has no effect in flight.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.waits_for_space && self.outstanding == 0
+    }
+
+    /// Takes the outcome of one effect.
+    pub(crate) fn on_done(
+        &mut self,
+        result: IoResult<()>,
+        out: &mut LogEffects,
+    ) -> IoResult<TruncationProgress> {
+        self.outstanding -= 1;
+        match ignore_missing(result) {
+            // After a failed sync, the kernel may have dropped the records that remain.
+            Err(it) if it.kind == IoErrorKind::NoSpace && self.stage != Stage::SyncingSegment => {
+                self.refusal = Some(it);
+            }
+            result => result?,
+        }
+        if self.outstanding > 0 {
+            return Ok(TruncationProgress::Pending);
+        }
+        let Some(cause) = self.refusal.take() else {
+            self.waits_for_space = false;
+            return Ok(TruncationProgress::StageDone);
+        };
+        if self.is_renaming_files() && matches!(self.effects[0], FileEffect::Rename { .. }) {
+            self.effects = self.effects.drain(..).filter_map(removal_instead_of).collect();
+            self.send(out);
+            return Ok(TruncationProgress::Pending);
+        }
+        self.waits_for_space = true;
+        Ok(TruncationProgress::Postponed(cause))
+    }
+
+    /// Repeats the stage that the disk has refused, if there is one.
+    pub(crate) fn retry(&mut self, out: &mut LogEffects) {
+        if self.is_stalled() {
+            self.send(out);
+        }
+    }
+
+    /// Starts the first or the next stage. Returns whether the truncation has finished instead.
     pub(crate) fn advance(
         &mut self,
         now: Now,
@@ -119,17 +189,31 @@ impl Truncation {
         deleter: &mut SegmentDeleter,
         out: &mut LogEffects,
     ) -> bool {
-        match &mut self.stage {
-            Stage::RenamingFiles { outstanding }
-            | Stage::RecreatingSegment { outstanding }
-            | Stage::CreatingReplacement { outstanding }
-                if *outstanding > 1 =>
-            {
-                *outstanding -= 1;
-            }
-            Stage::RenamingFiles { .. } | Stage::RecreatingSegment { .. } => {
-                let is_last = !self.is_renaming_files();
-                self.stage = if is_last { Stage::SyncingSegment } else { Stage::SyncingRenames };
+        let mut effects = LogEffects::new();
+        let has_finished =
+            self.next_stage(now.mono + delete_delay, now, segments, deleter, &mut effects);
+        self.effects = effects;
+        self.send(out);
+        has_finished
+    }
+
+    fn send(&mut self, out: &mut LogEffects) {
+        self.outstanding = self.effects.len();
+        out.extend(self.effects.iter().cloned());
+    }
+
+    fn next_stage(
+        &mut self,
+        unlink_at: Instant,
+        now: Now,
+        segments: &mut Segments,
+        deleter: &mut SegmentDeleter,
+        out: &mut LogEffects,
+    ) -> bool {
+        match self.stage {
+            Stage::RenamingFiles | Stage::RecreatingSegment => {
+                let is_last = self.stage == Stage::RecreatingSegment;
+                self.stage = if is_last { Stage::SyncingNewSegment } else { Stage::SyncingRenames };
                 let directory = segments.directory().into();
                 out.push(FileEffect::SyncDirectory { token: STEP, directory });
             }
@@ -137,14 +221,14 @@ impl Truncation {
                 let files = segment.files(segments.directory(), self.emptied != Some(segment.base));
                 let files: Vec<_> = files.into_iter().map(|(_, file)| file).collect();
                 files.iter().for_each(|file| mark_file_deleted(file, STEP, out));
-                self.stage = Stage::RenamingFiles { outstanding: files.len() };
+                self.stage = Stage::RenamingFiles;
                 deleter.revoke_replaced_by(&files);
-                deleter.schedule(now.mono + delete_delay, files);
+                deleter.schedule(unlink_at, files);
             }
             Stage::SyncingRenames if let Some(base) = self.emptied => {
                 let mut segment = Segment::empty(segments.directory(), base, now.wall_ms);
-                let outstanding = segment.create_files(segments.directory(), STEP, out) as usize;
-                self.stage = Stage::RecreatingSegment { outstanding };
+                segment.create_files(segments.directory(), STEP, out);
+                self.stage = Stage::RecreatingSegment;
                 segments.push(segment);
             }
             Stage::SyncingRenames
@@ -153,16 +237,16 @@ impl Truncation {
                 let file = replacement(segments);
                 out.push(FileEffect::Truncate { token: STEP, file: file.clone(), length: 0 });
                 out.push(FileEffect::Sync { token: STEP, file });
-                self.stage = Stage::CreatingReplacement { outstanding: 2 };
+                self.stage = Stage::CreatingReplacement;
             }
-            Stage::CreatingReplacement { .. } => {
+            Stage::CreatingReplacement => {
                 let empty =
                     Segment::empty(segments.directory(), segments.active().base, now.wall_ms);
                 let (from, to) =
                     (replacement(segments).path().to_path_buf(), empty.log.path().to_path_buf());
                 std::mem::replace(segments.active_mut(), empty).log.revoke();
                 out.push(FileEffect::Rename { token: STEP, from, to, files: Vec::new() });
-                self.stage = Stage::RecreatingSegment { outstanding: 1 };
+                self.stage = Stage::RecreatingSegment;
             }
             Stage::SyncingRenames if !segments.is_empty() => {
                 segments.active_mut().bytes = self.position;
@@ -174,10 +258,29 @@ impl Truncation {
                 out.push(FileEffect::Sync { token: STEP, file: segments.active().log.clone() });
                 self.stage = Stage::SyncingSegment;
             }
-            Stage::SyncingRenames | Stage::SyncingSegment => return true,
+            Stage::SyncingRenames | Stage::SyncingSegment | Stage::SyncingNewSegment => {
+                return true;
+            }
         }
         false
     }
+}
+
+/// A cancelled truncation no longer tracks the paths of the segments that it has not reached.
+impl Drop for Truncation {
+    fn drop(&mut self) {
+        self.removed.iter().for_each(|segment| segment.log.revoke());
+    }
+}
+
+/// The removal of a file whose rename has not succeeded.
+fn removal_instead_of(rename: FileEffect<LogStep>) -> Option<FileEffect<LogStep>> {
+    let FileEffect::Rename { token, from, files, .. } = rename else { return None };
+    let is_refused = files.iter().any(|file| *file.path() == *from);
+    is_refused.then(|| {
+        files.iter().for_each(FileRef::revoke);
+        FileEffect::Remove { token, path: from, files }
+    })
 }
 
 /// Recovery, also Kafka's, removes a leftover of this name.

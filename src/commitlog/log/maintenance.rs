@@ -120,32 +120,34 @@ impl Log {
     }
 
     /// Deletes the expired segments below the high watermark `up_to`. Call it every
-    /// `log.retention.check.interval.ms`. A call may only look up timestamps, or roll an expired
-    /// active segment, and leave the deletion to the next one.
+    /// `log.retention.check.interval.ms`. Returns true if it should be called again soon, because
+    /// a deletion waits for the lookup of timestamps, or for the roll and seal of a segment.
     pub fn apply_retention(
         &mut self,
         now: Now,
         up_to: Offset,
         out: &mut LogEffects,
         events: &mut Vec<LogEvent>,
-    ) {
+    ) -> bool {
         if !self.lifecycle.is_idle() || self.awaits_tiering_config() {
-            return;
+            return false;
         }
         self.delete_segments_below_start(now, out);
         let (end, count) = (self.end_offset(), self.segments.len());
         let can_roll = self.can_roll();
         if self.needs_space && self.log_start_offset() == end && can_roll {
             // Only a sealed segment can be deleted.
-            return self.roll_empty(now, end, out);
+            self.roll_empty(now, end, out);
+            return false;
         }
-        let Some(limits) = Limits::of(&self.config) else { return };
+        let Some(limits) = Limits::of(&self.config) else { return false };
         if limits.ms.is_some() && !self.searcher.load_timestamps(&self.segments, 0..count - 1, out)
         {
-            return;
+            return true;
         }
         if self.copies_segments() {
-            return self.apply_local_retention(now, limits, up_to, out);
+            self.apply_local_retention(now, limits, up_to, out);
+            return false;
         }
         let expired = retention::expired_count(now, &self.segments, limits);
         if expired == count && can_roll && up_to >= end {
@@ -158,6 +160,7 @@ impl Log {
             events.push(LogEvent::LogStartAdvanced { log_start_offset });
             self.raise_log_start(now, log_start_offset, out);
         }
+        reached > Some(self.log_start_offset())
     }
 
     /// Expires idle producers. Call it every `producer.id.expiration.check.interval.ms`.

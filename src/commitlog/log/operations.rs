@@ -7,14 +7,14 @@ use super::{Handled, Log};
 use crate::config::{Checkpoints, LogParams};
 use crate::lifecycle::{
     Deletion, DeletionProgress, Input, LogState, Operation, Rename, RenameProgress, Truncation,
-    TruncationPlan, TruncationTarget,
+    TruncationPlan, TruncationProgress, TruncationTarget,
 };
 use crate::names;
 use crate::recovery::{Progress, Recovered, Recovery};
 use crate::recovery_case::Case;
 use crate::restart::RestartPoint;
 use crate::searcher::Searcher;
-use crate::step::{LogEffects, LogEvent, ignore_missing};
+use crate::step::{LogEffects, LogEvent};
 use crate::syncer::Syncer;
 use crate::write_back::WriteBack;
 
@@ -56,8 +56,11 @@ impl Log {
 impl Log {
     /// Whether the log cannot open until the disk has space.
     pub fn waits_for_space(&self) -> bool {
-        let operation = self.lifecycle.operation();
-        matches!(operation, Some(Operation::Recovering(it)) if it.waits_for_space())
+        match self.lifecycle.operation() {
+            Some(Operation::Recovering(recovery)) => recovery.waits_for_space(),
+            Some(Operation::Truncating(truncation)) => truncation.waits_for_space(),
+            _ => false,
+        }
     }
 
     pub(super) fn on_recovery(
@@ -263,9 +266,22 @@ impl Log {
         now: Now,
         result: IoResult<()>,
         out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
     ) -> Handled {
-        ignore_missing(result)?;
-        self.advance_truncation(now, out);
+        let is_deleted = self.lifecycle.is_deleted();
+        let Some(Operation::Truncating(truncation)) = self.lifecycle.operation_mut() else {
+            return Ok(());
+        };
+        let was_waiting = truncation.waits_for_space();
+        match truncation.on_done(result, out)? {
+            TruncationProgress::Pending => {}
+            TruncationProgress::StageDone => self.advance_truncation(now, out),
+            TruncationProgress::Postponed(_) if is_deleted => self.lifecycle.apply(Input::Finish),
+            TruncationProgress::Postponed(cause) => {
+                events.extend((!was_waiting).then_some(LogEvent::NoSpace { cause }));
+                self.schedule_retry(now);
+            }
+        }
         Ok(())
     }
 

@@ -86,6 +86,16 @@ impl Log {
             offset.map(|it| it.min(last)).filter(|it| self.is_tiered() && it.0 >= 0);
     }
 
+    /// The last offset that was copied to remote storage, even if its segment has been deleted.
+    pub fn latest_tiered_offset(&self) -> Option<Offset> {
+        self.highest_remote.or(self.last_expired_remote).filter(|_| self.is_tiered())
+    }
+
+    /// Sets what [`Log::latest_tiered_offset`] returns while no copy reaches the log start.
+    pub fn set_last_expired_remote_offset(&mut self, offset: Option<Offset>) {
+        self.last_expired_remote = offset;
+    }
+
     /// Each leader epoch with its start offset, in both tiers. The last may have no record.
     pub fn leader_epochs(&self) -> &[(LeaderEpoch, Offset)] {
         self.epochs.entries()

@@ -744,3 +744,30 @@ fn the_fixture_lies_where_the_tests_look() {
     assert!(fixture().files.keys().all(|path| path.starts_with(DIRECTORY)));
     assert_eq!(kafka_states(134).len(), 21);
 }
+
+#[test]
+fn a_crash_keeps_the_deleted_batches_of_a_recovered_segment_for_deduplication() {
+    let mut bench = Bench::create(LogConfig::default());
+    let now_ms = bench.now.wall_ms;
+    let mut open = BatchBuilder::new(Offset(1), Compression::None)
+        .producer(ProducerId(2), ProducerEpoch(0), 0)
+        .transactional();
+    open.append(&NewRecord { timestamp: now_ms, ..NewRecord::default() });
+    let batches = [
+        batch_of(Offset(0), (1, 0), 0, 1, now_ms),
+        open.build(),
+        batch_of(Offset(2), (3, 0), 0, 1, now_ms),
+    ];
+    for batch in &batches {
+        bench.log.append(bench.now, &[appended(batch)]).expect("there is room");
+    }
+    bench.run();
+    for start in [2, 3] {
+        let found = Checkpoints { log_start_offset: Offset(start), ..Checkpoints::default() };
+        let disk = Disk { files: bench.disk.files.clone(), ..Disk::default() };
+        let log = Bench::open(disk, LogConfig::default(), found).log;
+        let verdicts = batches.each_ref().map(|it| verdict(log.check_producer(it.header())));
+        assert_eq!(verdicts, ["at 0", "at 1", "at 2"], "from {start}");
+        assert!(log.producers().all(|it| it.transaction_start.is_none()), "from {start}");
+    }
+}

@@ -31,6 +31,8 @@ pub(super) struct Rebuild {
     unverified: Option<Producers>,
     /// A clean shutdown left no snapshot, so no batch is replayed.
     is_skipped: bool,
+    /// The offset at which the state was last empty.
+    empty_at: Offset,
 }
 
 impl Rebuild {
@@ -46,7 +48,7 @@ impl Rebuild {
     /// Resets to the empty state at `start`.
     pub(super) fn restart(&mut self, start: Offset) {
         self.producers = Producers::empty(start);
-        self.end = start;
+        (self.end, self.empty_at) = (start, start);
     }
 
     /// The newest snapshot up to `end`.
@@ -90,6 +92,16 @@ impl Rebuild {
         }
     }
 
+    /// Replays a deleted batch of the segment in which the log starts, so that a retry of it is
+    /// still recognised. Every later batch of the segment must follow.
+    pub(super) fn take_deleted(&mut self, header: &BatchHeader, records: &Bytes) {
+        if self.end == self.empty_at && header.last_offset() < self.end {
+            // It begins no transaction, because the marker of a deleted batch may never come.
+            let header = if header.is_control() { *header } else { header.outside_transaction() };
+            self.producers.replay(&header, records);
+        }
+    }
+
     /// Records a new snapshot, which may overwrite a bad one.
     pub(super) fn replaces(&mut self, offset: Offset) {
         self.bad.retain(|bad| *bad != offset);
@@ -124,6 +136,10 @@ impl Rebuild {
     /// Records that the segment at `base` is recovered, in a log that starts at `start`.
     pub(super) fn recovers(&mut self, base: Offset, start: Offset) {
         self.is_skipped = false;
+        if self.end == self.empty_at && self.end == start {
+            // The deleted batches of an earlier segment are not followed by all later ones.
+            self.restart(start);
+        }
         if base.max(start) != self.end {
             self.uncovered.get_or_insert(base);
         }

@@ -79,6 +79,9 @@ impl Walk {
             } else if next > log_start {
                 new_epoch |= epochs.restore(header.leader_epoch, header.base_offset.max(log_start));
             }
+            if self.recovers {
+                rebuild.take_deleted(header, &records);
+            }
             rebuild.take(header, &records, follows);
             *end = next;
             *valid_bytes = position + header.batch_bytes().unwrap_or(0) as u64;

@@ -13,9 +13,9 @@ fn log_with_records() -> Bench {
 
 #[test]
 fn deletion_ends_a_truncation_that_waits_for_disk_space() {
-    for deletes_first in [false, true] {
+    for (failing, deletes_first) in [("truncate", false), ("truncate", true), ("names", false)] {
         let mut bench = log_with_records();
-        bench.disk.failing = Some(("truncate", IoErrorKind::NoSpace));
+        bench.disk.failing = Some((failing, IoErrorKind::NoSpace));
         bench.log.truncate_fully_and_start_at(
             bench.now,
             Offset(9),
@@ -26,6 +26,7 @@ fn deletion_ends_a_truncation_that_waits_for_disk_space() {
             bench.run();
             assert!(bench.log.waits_for_space());
         }
+        bench.disk.failing.take_if(|_| failing == "names");
         bench.log.delete(Uuid([1; 16]), &mut bench.out);
         bench.run();
         assert_eq!(bench.events.last(), Some(&LogEvent::Renamed));
@@ -58,5 +59,36 @@ fn an_earlier_retry_timer_does_not_restart_the_reload_after_a_truncation() {
         bench.run_timer();
         assert!(bench.events.contains(&LogEvent::Truncated { end_offset: Offset(2) }));
         assert_eq!(bench.consume(Offset(0), Offset(2), 1_000).len(), 2);
+    }
+}
+
+#[test]
+fn a_truncation_survives_each_step_that_a_full_disk_refuses() {
+    for failing in ["rename", "names", "truncate"] {
+        for (offset, is_full) in [(9, true), (1, false), (2, false)] {
+            let mut bench = Bench::create(LogConfig { segment_bytes: 160, ..LogConfig::default() });
+            for _ in 0..6 {
+                bench.append(1, 10, 1_000).expect("there is room");
+            }
+            bench.run();
+            bench.disk.failing = Some((failing, IoErrorKind::NoSpace));
+            let truncate =
+                if is_full { Log::truncate_fully_and_start_at } else { Log::truncate_to };
+            truncate(&mut bench.log, bench.now, Offset(offset), &mut bench.out, &mut bench.events);
+            bench.run();
+            let case = format!("{failing} refused, to {offset}: {:?}", bench.events);
+            assert_ne!(bench.log.state(), LogState::Failed, "{case}");
+            let has = |bench: &Bench, name| bench.disk.files.contains_key(&Bench::path(name));
+            assert_eq!(has(&bench, "00000000000000000004.log"), failing == "names", "{case}");
+
+            bench.disk.failing = None;
+            while bench.log.waits_for_space() {
+                bench.run_timer();
+            }
+            let truncated = LogEvent::Truncated { end_offset: Offset(offset) };
+            assert!(bench.events.contains(&truncated), "{case}");
+            let kept = if is_full { 0 } else { offset as usize };
+            assert_eq!(bench.disk.batches().len(), kept, "{case}");
+        }
     }
 }

@@ -199,3 +199,23 @@ fn a_timestamp_search_continues_behind_a_match_below_the_log_start() {
     bench.log.delete_records(bench.now, Offset(1), &mut bench.out).expect("it is in range");
     assert_eq!(find(&mut bench, 4_000), Some(2));
 }
+
+#[test]
+fn each_segment_rolls_earlier_by_its_own_part_of_the_jitter() {
+    // A jitter above the roll time counts as the roll time.
+    for (segment_jitter_ms, shortest, mean) in [(0, 101, 101), (50, 52, 76), (86_400_000, 2, 51)] {
+        let config = LogConfig { segment_ms: 100, segment_jitter_ms, ..LogConfig::default() };
+        let mut bench = Bench::create(config);
+        for timestamp in 0..10_000 {
+            bench.append(1, 1, timestamp).expect("there is room");
+            bench.run();
+        }
+        let logs = bench.disk.files.keys().filter(|it| it.extension() == Some("log".as_ref()));
+        let base = |path: &std::path::PathBuf| path.file_stem()?.to_str()?.parse::<i64>().ok();
+        let bases = Vec::from_iter(logs.filter_map(base));
+        let lengths = Vec::from_iter(bases.windows(2).map(|pair| pair[1] - pair[0]));
+        assert!(lengths.iter().all(|it| (shortest..=101).contains(it)), "{lengths:?}");
+        let found = lengths.iter().sum::<i64>() / lengths.len() as i64;
+        assert!(found.abs_diff(mean) <= 6, "{segment_jitter_ms}: {lengths:?}");
+    }
+}

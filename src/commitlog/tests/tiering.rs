@@ -540,3 +540,18 @@ fn a_future_replica_starts_with_the_state_of_the_remote_records() {
     assert_eq!(crash_at_every_step(&mut future), [[0, 0, 0], [0, 8, 8]]);
     assert_complete(future);
 }
+
+#[test]
+fn a_timestamp_in_the_future_does_not_keep_a_copied_segment_on_the_disk() {
+    let tiering =
+        Tiering::Copying { local_retention_ms: Some(60_000), local_retention_bytes: None };
+    let mut bench = Bench::create(config(tiering));
+    let ahead = batch(Offset(0), 1, 10, bench.now.wall_ms + 3_000_000);
+    bench.log.append(bench.now, &[appended(&ahead)]).expect("it is open");
+    fill(&mut bench, END);
+    for (passed_ms, local_start) in [(60_000, 0), (1, 8)] {
+        bench.now.wall_ms += passed_ms;
+        retain(&mut bench, Some(7), END);
+        assert_eq!(offsets(&bench), [0, local_start, END]);
+    }
+}

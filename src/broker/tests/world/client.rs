@@ -636,8 +636,10 @@ fn setup(
     settings: &str,
 ) -> Setup {
     let list = directories.join(",");
+    // The tests' records are dated 1970.
     let text = format!(
         "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=C\n\
+         log.retention.hours=-1\n\
          listeners=PLAINTEXT://127.0.0.1:{PORT},C://127.0.0.1:9093\n\
          listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:PLAINTEXT\n\
          controller.quorum.voters=1@127.0.0.1:9093\nlog.dirs={list}\n{settings}"
