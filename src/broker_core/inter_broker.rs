@@ -19,7 +19,7 @@ use crate::context::Context;
 /// The purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Channel {
-    /// Replica fetches and their offset lookups.
+    /// Replica fetches.
     Fetcher,
     /// Replica fetches for partitions that are behind the high watermark.
     CatchUp,
@@ -43,11 +43,13 @@ pub enum Channel {
     RemoteMetadataReads,
     /// Offset lookups of followers that restart from remote storage.
     Rebuild,
+    /// Offset lookups of followers whose fetch offset is out of range.
+    OutOfRange,
 }
 
 impl Channel {
     /// In the order of their discriminants.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Fetcher,
         Self::CatchUp,
         Self::Markers,
@@ -60,6 +62,7 @@ impl Channel {
         Self::RemoteMetadataWrites,
         Self::RemoteMetadataReads,
         Self::Rebuild,
+        Self::OutOfRange,
     ];
 
     /// Connections per broker. A transaction request waits for replication; with several
@@ -72,7 +75,8 @@ impl Channel {
             | Self::Handover
             | Self::LogStarts
             | Self::RemoteMetadataReads
-            | Self::Rebuild => 1,
+            | Self::Rebuild
+            | Self::OutOfRange => 1,
             Self::Markers | Self::Verification | Self::DeadLetters | Self::RemoteMetadataWrites => {
                 4
             }
@@ -84,7 +88,7 @@ impl Channel {
     /// The receiver recognises cluster traffic by this id.
     fn client_id(self, node: NodeId) -> Str {
         match self {
-            Self::Fetcher | Self::CatchUp | Self::LogStarts | Self::Rebuild => {
+            Self::Fetcher | Self::CatchUp | Self::LogStarts | Self::Rebuild | Self::OutOfRange => {
                 format!("broker-{node}-fetcher").into()
             }
             Self::Markers | Self::Verification | Self::Handover => {

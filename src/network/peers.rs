@@ -25,7 +25,8 @@ use misdirection::Misdirection;
 pub const PEER_REQUESTS_MAX: usize = 64;
 /// Known peers, and connections being opened.
 const PEERS_MAX: usize = 1 << 16;
-/// The largest accepted response, in bytes: somewhat above a broker's largest request.
+/// The largest accepted response, in bytes: somewhat above a broker's largest request. A Fetch is
+/// exempt, because the fetch settings and the size of a batch already limit its response.
 pub const RESPONSE_BYTES_MAX: i32 = 128 << 20;
 /// The ApiVersions version of the handshake: the first one that names the software. Every release
 /// of Kafka with KRaft supports it.
@@ -530,7 +531,9 @@ impl<P: Copy + Eq + Hash, T> Peers<P, T> {
         let mut known = self.peers.get_mut(&peer).expect("a socket belongs to a peer");
         known.frames.push(bytes);
         loop {
-            let taken = match known.frames.next(RESPONSE_BYTES_MAX) {
+            let is_fetch = known.sent.front().is_some_and(|sent| sent.api_key == ApiKey::Fetch);
+            let limit = if is_fetch { i32::MAX } else { RESPONSE_BYTES_MAX };
+            let taken = match known.frames.next(limit) {
                 Ok(None) => {
                     known.frames.settle();
                     if !known.unsent.is_empty() || known.misdirection.is_detected() {

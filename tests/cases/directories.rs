@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use blackbox::{Broker, CLUSTER_ID, Target, await_that, quick_java, run_java, target};
+use blackbox::{Broker, CLUSTER_ID, Cluster, Target, await_that, quick_java, run_java, target};
 use client::ConfigResource;
 
 pub(crate) const TWO_LOG_DIRS: (&str, &str) = ("log.dirs", "{node_dir}/data,{node_dir}/more");
@@ -433,4 +433,18 @@ fn moves_are_rejected_while_a_log_dir_is_offline() {
         format!("{partition} NONE\n")
     );
     await_log_dir(&broker, &partition, from);
+}
+
+#[test]
+fn a_replica_whose_directory_fails_before_it_opens_gives_up_its_leadership() {
+    let mut cluster = Cluster::start_combined(2, &[TWO_LOG_DIRS]);
+    let client = cluster.client();
+    client.await_brokers(2);
+    let node = cluster.node(1);
+    fs::rename(node.path("more"), node.path("away")).expect("renaming");
+    fs::write(node.path("more"), []).expect("a file in the way of the directory");
+    client.create_assigned_topic("t", &[&[1, 2][..]; 8], &[]);
+    for partition in 0..8 {
+        client.produce("t", partition, &["a"]);
+    }
 }

@@ -52,6 +52,20 @@ impl Fetch<'_> {
 }
 
 #[test]
+fn a_follower_accepts_a_response_as_large_as_its_settings_allow() {
+    let limits = ["fetch.max.bytes", "replica.fetch.max.bytes", "replica.fetch.response.max.bytes"];
+    let mut cluster = blackbox::Cluster::start(1, 2, &limits.map(|key| (key, "200000000")));
+    let client = cluster.client();
+    client.await_brokers(2);
+    client.create_assigned_topic("t", &[&[1, 2]], &[]);
+    cluster.node(2).stop();
+    let value = vec![b'x'; 1_000_000];
+    (0..140).for_each(|_| _ = client.produce("t", 0, &[&value]));
+    cluster.node(2).start_and_wait();
+    client.await_partitions("t", |partition| partition.isr.len() == 2);
+}
+
+#[test]
 fn max_bytes_is_allocated_in_request_order() {
     let broker = Broker::shared();
     let mut client = broker.connection();

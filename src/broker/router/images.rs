@@ -132,6 +132,9 @@ impl Router {
         self.fetcher.set_leader(key, state.leader);
         let future = self.log_dirs.future_log(&name);
         let path = cx.setup.log_directories[usize::from(directory)].path.join(name.to_string());
+        if stored == StoredLog::Offline {
+            self.assignments.assign_if_unassigned(cx, key, directory);
+        }
         let log = NewLog { key, name, directory, path, config, stored };
         self.replicas.add_partition(cx, log, &state);
         if let Some(future) = future {

@@ -29,6 +29,9 @@ impl Router {
                     self.assignments.reconcile(cx, key, directory);
                     self.advance_deletions(cx);
                 }
+                ReplicaEvent::Offline(key, directory) => {
+                    self.assignments.assign_if_unassigned(cx, key, directory);
+                }
                 ReplicaEvent::Stray(key) => {
                     self.publisher.defer(key);
                     self.publisher.wake();

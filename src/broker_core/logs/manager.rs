@@ -64,6 +64,8 @@ pub enum ReplicaEvent {
     Stray(PartitionKey),
     /// A log has opened in this log directory.
     Opened(PartitionKey, u16),
+    /// The log is offline, in this log directory. It may never have opened.
+    Offline(PartitionKey, u16),
     /// The controller must assign the replica to this log directory.
     AssignDirectory(PartitionKey, u16),
     /// A future replica has replaced a log. Checkpoints are due.
@@ -374,7 +376,8 @@ impl LogManager {
 
     #[inline]
     pub(crate) fn next_timer(&self) -> Option<Instant> {
-        Instant::earliest([self.logs.next_timer(), self.futures.next_timer()])
+        let retention = self.retention.next_timer();
+        Instant::earliest([self.logs.next_timer(), self.futures.next_timer(), retention])
     }
 }
 
@@ -628,7 +631,10 @@ impl LogManager {
         self.logs.count_dirty_bytes(token);
         self.release_name(token);
         self.updates.push_back((token, LogUpdate::Offline));
-        if !self.logs.is_current(token) {
+        if self.logs.is_current(token) {
+            let log = &self.logs[token];
+            self.events.push(ReplicaEvent::Offline(log.key(), log.directory()));
+        } else {
             // A later start deletes the remaining files.
             self.logs.discard(token);
         }

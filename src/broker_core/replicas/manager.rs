@@ -10,7 +10,7 @@ use std::sync::Arc;
 use api::FileOutcome;
 use base::{Instant, Offset, ProducerEpoch, ProducerId, Random, Token, TopicId, Uuid};
 use bytes::Bytes;
-use commitlog::{Checkpoints, Read, ReadRequest};
+use commitlog::{Checkpoints, LogState, Read, ReadRequest};
 use intercom::{
     AppendRequest, Appended, DiskSpace, FetchParams, FetchPartition, Operation, PartitionKey,
     Reply, Request,
@@ -284,7 +284,8 @@ impl ReplicaManager {
 
     #[inline(never)]
     fn fetch(&mut self, cx: &mut Context<'_>, from: Requester, mut params: FetchParams) {
-        if let Some(on) = self.first_loading(params.partitions.iter().map(|part| part.key)) {
+        let keys = params.partitions.iter().map(|part| part.key);
+        if let Some(on) = self.first_blocking_fetch(keys, params.mode.follower.is_some()) {
             return self.deferred.add(cx, on, Retry::Fetch(from, params));
         }
         cx.mail.charge_work(from.shard, params.partitions.len());
@@ -309,7 +310,8 @@ impl ReplicaManager {
 
     fn serve_session(&mut self, cx: &mut Context<'_>, id: SubscriptionId) {
         if self.logs().is_any_loading()
-            && let Some(on) = self.first_loading(self.subscriptions.active(id).map(|part| part.key))
+            && let keys = self.subscriptions.active(id).map(|part| part.key)
+            && let Some(on) = self.first_blocking_fetch(keys, self.subscriptions.is_of_follower(id))
         {
             return self.subscriptions.block(id, on);
         }
@@ -368,8 +370,22 @@ impl ReplicaManager {
 
     fn first_loading(&self, keys: impl Iterator<Item = PartitionKey>) -> Option<(Token, Blocker)> {
         let logs = Some(self.logs()).filter(|logs| logs.is_any_loading())?;
-        let token = keys.filter_map(|key| logs.find(key)).find(|it| logs[*it].is_loading())?;
+        let will_load_soon = |it: &Token| logs[*it].is_loading() && !logs[*it].waits_for_space();
+        let token = keys.filter_map(|key| logs.find(key)).find(will_load_soon)?;
         Some((token, Blocker::Loading))
+    }
+
+    /// A follower has one Fetch in flight for all its partitions, and producers wait for it. So it
+    /// gets an error for a log that is opening, which can take seconds.
+    fn first_blocking_fetch(
+        &self,
+        keys: impl Iterator<Item = PartitionKey>,
+        is_follower: bool,
+    ) -> Option<(Token, Blocker)> {
+        let logs = self.logs();
+        let is_opening =
+            |key| logs.find(key).is_some_and(|it| logs[it].state() == LogState::Opening);
+        self.first_loading(keys.filter(|key| !(is_follower && is_opening(*key))))
     }
 
     fn retry(&mut self, cx: &mut Context<'_>, token: Token, is_gone: impl Fn(Blocker) -> bool) {

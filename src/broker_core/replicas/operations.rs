@@ -119,7 +119,7 @@ impl Operations {
         partitions: &mut Partitions,
         (slot, key, operation): (Slot, PartitionKey, Operation),
     ) {
-        // None was loading when the request was added.
+        // The request has waited for those that were loading, unless they lack space.
         let result =
             if logs.is_any_loading() && logs.find(key).is_some_and(|it| logs[it].is_loading()) {
                 Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
@@ -264,7 +264,7 @@ impl Operations {
             LATEST => (log.readable_end(query.read_committed), partition.leader_epoch()),
             EARLIEST => with_epoch(Some(log.log_start_offset())),
             EARLIEST_LOCAL => with_epoch(Some(log.local_log_start_offset())),
-            LATEST_TIERED => with_epoch(log.highest_remote_offset()),
+            LATEST_TIERED => with_epoch(log.latest_tiered_offset()),
             EARLIEST_PENDING_UPLOAD => with_epoch(earliest_pending_upload(log)),
             MAX_TIMESTAMP | 0.. => {
                 let ticket = logs.run(cx, token, |log, _, effects, _| match query.timestamp {

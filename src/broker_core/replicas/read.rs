@@ -2,7 +2,7 @@
 
 use api::Part;
 use base::{Instant, LeaderEpoch, Offset, Token};
-use commitlog::{Log, Read, ReadError, ReadPlan, ReadRequest};
+use commitlog::{Log, LogState, Read, ReadError, ReadPlan, ReadRequest};
 use intercom::{ClientLocation, FetchMode, FetchParams, FetchPartition, FetchSource, Fetched};
 use protocol::ErrorCode;
 use tiering::read::Read as RemoteRead;
@@ -214,7 +214,7 @@ fn validate(
     };
     let (log, partition, offset) = (&logs[token], &partitions[token], part.offset);
     partition.check_leader_epoch(part.leader_epoch)?;
-    if log.is_truncating() {
+    if log.is_truncating() || log.state() == LogState::Opening {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     if let Some(follower) = mode.follower

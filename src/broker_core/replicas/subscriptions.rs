@@ -223,6 +223,10 @@ impl Subscriptions {
         ready.map(|(id, _)| id).collect()
     }
 
+    pub(super) fn is_of_follower(&self, id: SubscriptionId) -> bool {
+        self.all.get(&id).is_some_and(|it| it.mode.follower.is_some())
+    }
+
     /// The positions of the active partitions.
     pub(super) fn active(&self, id: SubscriptionId) -> impl Iterator<Item = FetchPartition> {
         self.all.get(&id).into_iter().flat_map(|it| {

@@ -1,7 +1,8 @@
 //! Fetches the partitions that this shard follows (`ReplicaFetcherThread`).
 //!
 //! Each leader has two lanes. Partitions that are behind its high watermark use the second, so that
-//! their large reads from disk do not delay acknowledgements (decision 0049).
+//! their large reads from disk do not delay acknowledgements (decision 0049). Offset lookups have
+//! a third connection, because they would wait for a Fetch that waits for records.
 
 use base::{Duration, Instant, Map, NodeId, Offset, SortedMap, SortedSet, Spares, millis};
 use bytes::Bytes;
@@ -119,7 +120,9 @@ impl ReplicaFetcher {
     pub fn close_idle(&mut self, cx: &mut Context<'_>, client: &mut InterBrokerClient) {
         let idle = self.leaders.remove_if(|_, it| it.in_sync.is_empty() && it.catch_up.is_empty());
         for (broker, _) in idle {
-            LANES.into_iter().for_each(|channel| client.disconnect(cx, channel, broker));
+            for channel in LANES.into_iter().chain([Channel::OutOfRange]) {
+                client.disconnect(cx, channel, broker);
+            }
         }
     }
 
@@ -191,6 +194,36 @@ impl ReplicaFetcher {
                 self.process_response(cx, client, logs, channel, completion);
             }
         }
+        while let Some(completion) = client.poll(Channel::OutOfRange) {
+            self.process_lookup(cx, client, logs, completion);
+        }
+    }
+
+    #[cold]
+    fn process_lookup(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        logs: &mut impl FollowerLogs,
+        Completion { id, broker, result }: Completion,
+    ) {
+        let Some(lookup) = self.lookups.remove(&id) else { return };
+        let key = lookup.key;
+        match (result.ok().as_ref().and_then(wire::listed_offset), lookup.end) {
+            (None, _) => self.back_off(cx.now.mono, key),
+            (end, None) => self.look_up(cx, client, broker, RangeLookup { end, ..lookup }),
+            (Some(start), _)
+                if start > lookup.position.offset && logs.request_rebuild(key, false) => {}
+            (Some(start), Some(end)) => {
+                // The leader's log start can pass it again while a Fetch of `in_sync` waits.
+                let is_followed = self.leader_of.get(&key) == Some(&broker);
+                if let Some(leader) = self.leaders.get_mut(&broker).filter(|_| is_followed) {
+                    leader.choose_lane(Channel::Fetcher, key, true);
+                }
+                self.delay(key, Instant::ZERO);
+                logs.on_out_of_range(cx, key, lookup.position, (start, end));
+            }
+        }
     }
 
     #[inline(never)]
@@ -202,21 +235,6 @@ impl ReplicaFetcher {
         channel: Channel,
         Completion { id, broker, result }: Completion,
     ) {
-        if !self.lookups.is_empty()
-            && let Some(lookup) = self.lookups.remove(&id)
-        {
-            return match (result.ok().as_ref().and_then(wire::listed_offset), lookup.end) {
-                (None, _) => self.back_off(cx.now.mono, lookup.key),
-                (end, None) => self.look_up(cx, client, broker, RangeLookup { end, ..lookup }),
-                (Some(start), _)
-                    if start > lookup.position.offset
-                        && logs.request_rebuild(lookup.key, false) => {}
-                (Some(start), Some(end)) => {
-                    self.delay(lookup.key, Instant::ZERO);
-                    logs.on_out_of_range(cx, lookup.key, lookup.position, (start, end));
-                }
-            };
-        }
         let Some(lane) = self.leaders.get_mut(&broker).map(|it| it.lane(channel)) else { return };
         let mut response =
             ReplicaResponse { partitions: self.spare_partitions.take(), ..Default::default() };
@@ -321,7 +339,7 @@ impl ReplicaFetcher {
         let partition = (cx.topic_name(lookup.key.topic).unwrap_or_default(), lookup.key.partition);
         let epoch = lookup.position.leader_epoch;
         let request = wire::list_offsets_request(self.node, partition, epoch, timestamp);
-        let id = client.send(cx, Channel::Fetcher, broker, request, self.timeout);
+        let id = client.send(cx, Channel::OutOfRange, broker, request, self.timeout);
         self.lookups.insert(id, lookup);
     }
 
@@ -657,10 +675,14 @@ mod tests {
 
     #[test]
     fn an_offset_out_of_range_looks_up_both_ends_of_the_leaders_log() {
-        let mut harness = Harness::new(1);
-        harness.serve_fetch(ErrorCode::OFFSET_OUT_OF_RANGE);
+        let mut harness = Harness::new(2);
+        let fetch = harness.turn().remove(0);
+        let error_code = ErrorCode::OFFSET_OUT_OF_RANGE;
+        harness.respond(&fetch, vec![PartitionData { error_code, ..Default::default() }]);
         for (timestamp, offset) in [(-1, 90), (-2, 10)] {
-            let sent = harness.turn().remove(0);
+            // The Fetch for the other partition stays in flight.
+            let mut others = harness.turn().into_iter().filter(|it| it.socket != fetch.socket);
+            let sent = others.next().unwrap();
             let request: ListOffsetsRequest = sent.body();
             assert_eq!(request.topics[0].partitions[0].timestamp, timestamp);
             let partitions = vec![ListOffsetsPartitionResponse { offset, ..Default::default() }];
@@ -668,8 +690,9 @@ mod tests {
             let response = ListOffsetsResponse { topics, ..Default::default() };
             harness.network.respond::<ListOffsetsRequest>(&mut harness.fixture, &sent, &response);
         }
-        harness.turn();
+        let next: FetchRequest = harness.turn()[0].body();
         assert_eq!(harness.logs.leader_range, Some((Offset(10), Offset(90))));
+        assert_eq!(Vec::from_iter(next.topics[0].partitions.iter().map(|it| it.partition)), [0]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use base::{SortedMap, Uuid};
 use broker_core::context::Context;
 use intercom::{PartitionKey, QuorumRequest};
+use metadata::RESERVED_DIRECTORIES;
 
 /// Assignments per request. The controller writes them as one batch.
 const BATCH_SIZE_MAX: usize = 2_000;
@@ -24,10 +25,17 @@ impl DirectoryAssignments {
 
     /// Queues an assignment if the metadata names another directory than the one holding the log.
     pub fn reconcile(&mut self, cx: &Context<'_>, key: PartitionKey, directory: u16) {
-        let partition = cx.image.and_then(|image| image.partition(key.topic, key.partition));
-        let assigned = partition.and_then(|partition| partition.directory_of(cx.setup.node));
-        if assigned.is_some_and(|id| id != cx.setup.log_directories[usize::from(directory)].id) {
+        let id = cx.setup.log_directories[usize::from(directory)].id;
+        if assigned_directory(cx, key).is_some_and(|assigned| assigned != id) {
             self.assign(cx, key, directory);
+        }
+    }
+
+    /// Queues an assignment for an offline log. Without one, the controller cannot know that the
+    /// replica has failed with its directory, and leaves it the leader.
+    pub fn assign_if_unassigned(&mut self, cx: &Context<'_>, key: PartitionKey, directory: u16) {
+        if assigned_directory(cx, key).is_some_and(|id| RESERVED_DIRECTORIES.contains(&id)) {
+            self.reconcile(cx, key, directory);
         }
     }
 
@@ -62,6 +70,10 @@ impl DirectoryAssignments {
     pub fn on_metadata(&mut self) {
         self.awaits_metadata = false;
     }
+}
+
+fn assigned_directory(cx: &Context<'_>, key: PartitionKey) -> Option<Uuid> {
+    cx.image?.partition(key.topic, key.partition)?.directory_of(cx.setup.node)
 }
 
 #[cfg(test)]

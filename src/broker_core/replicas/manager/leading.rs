@@ -1,6 +1,7 @@
 //! The replica manager's side of replication as the leader: follower progress and ISR changes.
 
 use base::{LeaderEpoch, NodeId, Now, SortedMap, Token};
+use commitlog::LogState;
 use intercom::{FetchPartition, Follower, PartitionKey};
 use replica::{IsrChange, IsrChangeError};
 
@@ -76,6 +77,9 @@ impl ReplicaManager {
         for part in parts {
             let Ok(token) = self.partitions.leader(self.logs(), part.key) else { continue };
             let (log, partition) = (&self.storage.logs()[token], &mut self.partitions[token]);
+            if log.state() == LogState::Opening {
+                continue;
+            }
             let before = partition.followers().and_then(|it| it.position_of(by.node));
             if !self.isr_changes.on_follower_fetch(cx, log, partition, by, part) {
                 continue;

@@ -84,6 +84,13 @@ impl TierLogs<'_> {
         }
     }
 
+    /// See [`commitlog::Log::latest_tiered_offset`].
+    pub fn set_last_expired_remote_offset(&mut self, key: PartitionKey, offset: Option<Offset>) {
+        if let Some(token) = self.0.serving(key) {
+            self.0.storage.logs_mut()[token].set_last_expired_remote_offset(offset);
+        }
+    }
+
     /// See [`commitlog::Log::next_segment`]. A change follows [`NextSegment::Loading`].
     pub fn next_segment(
         &mut self,

@@ -15,6 +15,7 @@ impl Fixture {
     /// Leads empty partitions, to which broker 2 has subscribed.
     fn followed(partitions: i32) -> Self {
         let mut test = Self::new(partitions);
+        test.run();
         for index in 0..partitions {
             test.replicas.update_partition(&mut test.shard.cx(), key(index), &state(&[1, 2], 1, 1));
         }
@@ -156,7 +157,7 @@ fn a_request_that_waits_for_a_log_gets_exactly_one_reply() {
     for end in [None, Some(Request::Expire), Some(Request::CloseSession(SESSION))] {
         let (mut test, succeeds) = (Fixture::new(0), end.is_none());
         test.add("t", 0);
-        test.follow([(0, 0)]);
+        test.follow_with([(0, 0)], |fetch| fetch.mode.follower = None);
         assert_eq!(test.replicas.parked_requests(), 1);
         end.into_iter().for_each(|request| test.request(1, request));
         test.set_time(100);
@@ -193,4 +194,15 @@ fn a_new_high_watermark_is_read_only_if_the_fetch_can_end_without_another_read()
         let [(_, fetched)] = test.report().unwrap().partitions.try_into().unwrap();
         assert_eq!((fetched.high_watermark.0, fetched.bytes as usize), (1, batch(b"b").len()));
     }
+}
+
+#[test]
+fn a_log_that_is_opening_does_not_delay_a_followers_other_partitions() {
+    let mut test = Fixture::followed(1);
+    test.add("t", 1);
+    test.replicas.update_partition(&mut test.shard.cx(), key(1), &state(&[1, 2], 1, 1));
+    test.follow([(1, 0)]);
+    let Some((_, Reply::Session(Some(report)))) = test.shard.reply() else { panic!("no reply") };
+    let errors = Vec::from_iter(report.partitions.iter().map(|(slot, it)| (slot.0, it.error)));
+    assert_eq!(errors, [(1, ErrorCode::NOT_LEADER_OR_FOLLOWER)]);
 }
