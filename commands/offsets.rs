@@ -73,12 +73,39 @@ pub(crate) fn locate(
     Ok(located.collect())
 }
 
+/// The first offset that each leader has on its disk.
+pub(crate) fn local_starts(
+    session: &mut Session,
+    partitions: &[Partition],
+) -> ByPartition<Result<i64>> {
+    const EARLIEST_LOCAL: i64 = -4;
+    list(session, partitions, EARLIEST_LOCAL, Isolation::ReadUncommitted)
+}
+
 fn list(
     session: &mut Session,
     partitions: &[Partition],
     timestamp: i64,
     isolation: Isolation,
 ) -> ByPartition<Result<i64>> {
+    let listed = list_with_epochs(session, partitions, timestamp, isolation).into_iter();
+    listed.map(|(partition, found)| (partition, found.map(|(offset, _)| offset))).collect()
+}
+
+/// The log start offset of each partition, with its leader epoch or -1.
+pub(crate) fn log_starts(
+    session: &mut Session,
+    partitions: &[Partition],
+) -> ByPartition<Result<(i64, i32)>> {
+    list_with_epochs(session, partitions, requests::EARLIEST, Isolation::ReadUncommitted)
+}
+
+fn list_with_epochs(
+    session: &mut Session,
+    partitions: &[Partition],
+    timestamp: i64,
+    isolation: Isolation,
+) -> ByPartition<Result<(i64, i32)>> {
     let timeout_ms = session.write_timeout_ms();
     let request = |led: &[Partition]| ListOffsetsRequest {
         replica_id: -1,
@@ -93,7 +120,7 @@ fn list(
         let mut offsets = Vec::new();
         for topic in client.call(&request(led))?.topics {
             for it in topic.partitions {
-                let offset = check(it.error_code, &None).map(|()| it.offset);
+                let offset = check(it.error_code, &None).map(|()| (it.offset, it.leader_epoch));
                 offsets.push(((topic.name.clone(), it.partition_index), offset));
             }
         }

@@ -2,6 +2,8 @@
 
 mod describe;
 mod lifecycle;
+mod orphans;
+mod remote_metadata;
 mod replication;
 mod restore;
 mod trim;
@@ -28,6 +30,8 @@ pub(crate) enum Action {
     Trim(trim::Trim),
     /// Rebuilds a tiered topic of another cluster from its bucket.
     Restore(restore::Restore),
+    /// Lists or deletes the remote segments that no topic reads.
+    Orphans(orphans::Orphans),
 }
 
 impl Action {
@@ -40,6 +44,7 @@ impl Action {
             Self::Delete(action) => action.run(session),
             Self::Trim(action) => action.run(session),
             Self::Restore(action) => action.run(session, read),
+            Self::Orphans(action) => action.run(session),
         }
     }
 }

@@ -1,13 +1,16 @@
 //! `topic restore` (decision 0056).
 //!
-//! `source` finds a topic's segments, of which `chain` chooses one history. `target` creates a
-//! topic that accepts no records, `copy` stores the segments under its id, and `journal` records
-//! them. The leaders then continue their logs after the copies, and `target` opens the topic.
+//! `source` finds a topic's segments, `history` chooses one log among them, and `chain` finds the
+//! segments of that log. `target` creates a topic that accepts no records, `copy` stores the
+//! segments under its id, and `journal` records them. The leaders then continue their logs after
+//! the copies, and `target` opens the topic.
 
 mod batches;
 mod chain;
 mod copy;
+mod history;
 mod journal;
+mod segment;
 mod source;
 mod target;
 #[cfg(test)]
@@ -58,6 +61,10 @@ pub(crate) struct Restore {
     /// Set a topic config (repeatable). Retention is unlimited unless it is set here.
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse::pair)]
     config: Vec<Pair>,
+    /// Where a partition has several histories, restore the latest, the oldest, or the one with
+    /// this id (repeatable).
+    #[arg(long, value_name = "latest|oldest|ID", allow_hyphen_values = true)]
+    history: Vec<history::Choice>,
     /// Where offsets are missing, restore only the records after the last gap.
     #[arg(long)]
     after_gaps: bool,

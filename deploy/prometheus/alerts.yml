@@ -201,6 +201,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} leads a partition whose remote segments are not all recorded."
 
+      - alert: CorelaneRemoteOrphans
+        expr: corelane_remote_orphaned_bytes{job=~".*corelane.*"} > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps remote segments that no topic reads."
+
       - alert: CorelaneRemoteStorageOff
         expr: corelane_remote_unserved_topics{job=~".*corelane.*"} > 0
         labels: { severity: critical }

@@ -388,6 +388,10 @@ tests:
         values: 9x60
       - series: 'corelane_remote_missing_offsets{job="corelane-healthy", instance="a"}'
         values: 0x60
+      - series: 'corelane_remote_orphaned_bytes{job="corelane", instance="a"}'
+        values: 9x60
+      - series: 'corelane_remote_orphaned_bytes{job="corelane-healthy", instance="a"}'
+        values: 0x60
       - series: 'corelane_remote_unserved_topics{job="corelane", instance="b"}'
         values: 1x60
       - series: 'corelane_remote_unserved_topics{job="corelane-healthy", instance="b"}'
@@ -399,6 +403,12 @@ tests:
           - exp_labels: { job: corelane, instance: a, severity: critical }
             exp_annotations:
               summary: "a leads a partition whose remote segments are not all recorded."
+      - alertname: CorelaneRemoteOrphans
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a keeps remote segments that no topic reads."
       - alertname: CorelaneRemoteStorageOff
         eval_time: 1m
         exp_alerts:

@@ -6,6 +6,7 @@ use base::{NodeId, Offset, PartitionIndex, ProducerId, SortedMap, SortedSet, Top
 
 use crate::configs::ResourceType;
 use crate::features::METADATA_VERSION;
+use crate::removed_topics::RemovedTopics;
 use crate::security::{Acl, DelegationToken, QuotaEntity, Quotas, ScramCredential, ScramUser};
 use crate::{
     Broker, Change, Configs, Controller, MetadataVersion, Partition, Resource, SharedMap, Topic,
@@ -40,6 +41,7 @@ pub struct Image {
     pub(crate) controllers: SharedMap<NodeId, Arc<Controller>>,
     pub(crate) topics: SharedMap<TopicId, Arc<Topic>>,
     pub(crate) topic_ids: SharedMap<Arc<str>, TopicId>,
+    pub(crate) removed_topics: RemovedTopics,
     /// Topic names with `.` or `_`, keyed by [`unified_name`], to detect collisions.
     pub(crate) unified_names: SharedMap<Arc<str>, Arc<SortedSet<Arc<str>>>>,
     pub(crate) configs: SharedMap<Resource, Arc<Configs>>,
@@ -59,6 +61,12 @@ impl Image {
     /// A topic by its id.
     pub fn topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.topics.get(&id)
+    }
+
+    /// Whether this process has replayed the topic's deletion. It has not if that precedes the
+    /// snapshot that it loaded, and it forgets deletions after tens of thousands more.
+    pub fn was_topic_deleted(&self, id: TopicId) -> bool {
+        self.removed_topics.contains(id)
     }
 
     /// A topic by its name.

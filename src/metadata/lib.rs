@@ -12,6 +12,7 @@ mod configs;
 mod describe;
 mod features;
 mod image;
+mod removed_topics;
 mod replay;
 mod security;
 mod shared_map;

@@ -251,6 +251,7 @@ impl Image {
         let removed =
             self.topics.remove(&topic).ok_or(ReplayError::UnknownTopic { record: name, topic })?;
         self.topic_ids.remove(&*removed.name);
+        self.removed_topics.insert(topic);
         self.configs.remove(&Resource::topic(Arc::clone(&removed.name)));
         if let Some(unified) = unified_name(&removed.name) {
             let mut names = self.unified_names.remove(&*unified).unwrap_or_default();

@@ -30,6 +30,8 @@ pub struct TieringReport {
     pub copy_throttled: Duration,
     /// Counts orphaned segments that it has deleted.
     pub swept_segments: u64,
+    /// The size of the remote segments whose topic is unknown, but not known to be deleted.
+    pub orphaned_bytes: u64,
 }
 
 /// Each is `None` until it has a sample.
@@ -81,6 +83,8 @@ summable! {
         delete_lag_segments,
         /// The offsets below the local segments for which no remote segment is recorded.
         missing_offsets,
+        /// The size of the remote segments that belong to another history of the partition.
+        orphaned_bytes,
         /// How long the last read of the metadata behind these numbers took.
         computation_ms,
     }

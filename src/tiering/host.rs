@@ -23,6 +23,8 @@ pub trait Host {
     fn has_copy_lag(&self, key: Key) -> bool;
     /// Lets local retention delete the segments that end at or below `offset`.
     fn set_highest_remote_offset(&mut self, key: Key, offset: Option<Offset>);
+    /// Sets the last offset that was copied before the log start passed all copies.
+    fn set_last_expired_offset(&mut self, key: Key, offset: Option<Offset>);
     /// Moves the start of both tiers.
     fn raise_log_start(&mut self, key: Key, offset: Offset);
     /// The closed segment that contains `offset`.
@@ -35,6 +37,8 @@ pub trait Host {
 
     /// Whether the image has the topic.
     fn has_topic(&self, topic: TopicId) -> bool;
+    /// Whether this broker has replayed the record that deleted the topic.
+    fn was_deleted(&self, topic: TopicId) -> bool;
     /// The id of the metadata topic, or why it cannot be used.
     fn metadata_topic(&self) -> Result<TopicId, String>;
     /// Whether this broker leads a partition of the metadata topic.
@@ -48,7 +52,8 @@ pub trait Host {
 
     /// Reads from a partition of the metadata topic, or from its snapshot.
     fn ask(&mut self, asker: Asker, query: Query);
-    /// Appends records about one partition as one batch, with `acks=all` and without retries.
+    /// Appends records that share a partition of the metadata topic as one batch,
+    /// with `acks=all` and without retries.
     fn write(&mut self, task: Token, records: &[Record]);
     /// Starts an operation on the store.
     fn store(&mut self, task: Token, segment: RemoteSegment, operation: RemoteOperation);

@@ -23,6 +23,7 @@ pub struct SegmentIndex {
     /// No segment ends further from its start. It bounds the search for overlapping ones.
     span_max: i64,
     deleted_end: Offset,
+    is_marked_deleted: bool,
 }
 
 /// A finished segment with records of a replica's log.
@@ -39,7 +40,8 @@ impl SegmentIndex {
     /// An index without segments.
     pub fn new(partition: PartitionId) -> Self {
         let (segments, start_offsets) = Default::default();
-        Self { partition, segments, start_offsets, span_max: 0, deleted_end: Offset(0) }
+        let (deleted_end, is_marked_deleted) = (Offset(0), false);
+        Self { partition, segments, start_offsets, span_max: 0, deleted_end, is_marked_deleted }
     }
 
     /// The partition.
@@ -68,6 +70,7 @@ impl SegmentIndex {
                     self.start_offsets.remove(&id);
                 }
             }
+            Change::MarkDeleted => self.is_marked_deleted = true,
             Change::Clear => *self = Self::new(self.partition.clone()),
         }
     }
@@ -75,6 +78,32 @@ impl SegmentIndex {
     /// All segments, in any state, by start offset.
     pub fn segments(&self) -> impl ExactSizeIterator<Item = &Segment> + DoubleEndedIterator {
         self.segments.iter()
+    }
+
+    /// Whether it has replayed [`Change::MarkDeleted`].
+    pub fn is_marked_deleted(&self) -> bool {
+        self.is_marked_deleted
+    }
+
+    /// The finished segments of another history of the partition, for a log whose first record is
+    /// at `log_start` and has `first_epoch`. A replica that lost its disk, or an unclean election,
+    /// has left them behind. They may be the only copy of their records.
+    ///
+    /// There are none unless the other segments reach `local_start`: the epoch may be wrong.
+    pub fn orphans(
+        &self,
+        [log_start, local_start]: [Offset; 2],
+        first_epoch: LeaderEpoch,
+    ) -> impl Iterator<Item = &Segment> {
+        let finished = || self.segments.iter().filter(|it| it.is_finished());
+        let own = finished().filter(|it| it.last_epoch() >= first_epoch);
+        let covered = own.fold(log_start, |end, it| match it.start_offset <= end {
+            true => end.max(it.end_offset.plus(1)),
+            false => end,
+        });
+        finished().filter(move |it| {
+            covered >= local_start && it.end_offset >= log_start && it.last_epoch() < first_epoch
+        })
     }
 
     /// The offset after the last finished segment whose deletion has begun. It tells records that

@@ -11,6 +11,7 @@ mod host;
 mod index;
 mod lineage;
 mod manager;
+mod outage;
 mod partition;
 mod policy;
 mod queue;

@@ -17,6 +17,7 @@ use crate::catalog::Catalog;
 use crate::copy_quota::CopyQuota;
 use crate::host::{Answer, Asker, Host, Settings};
 use crate::index::SegmentIndex;
+use crate::outage::Outage;
 use crate::partition::Partition;
 use crate::queue::Queue;
 use crate::segment::{Key, PartitionId};
@@ -73,6 +74,7 @@ pub struct RemoteLogManager {
     copies: Queue,
     deletions: Queue,
     quota: CopyQuota,
+    outage: Outage,
     tick_at: Instant,
     counters: SortedMap<TopicId, RemoteCounters>,
     throttled: Duration,
@@ -96,6 +98,7 @@ impl RemoteLogManager {
             copies: Queue::default(),
             deletions: Queue::default(),
             quota: CopyQuota::default(),
+            outage: Outage::default(),
             tick_at: Instant::ZERO,
             counters: SortedMap::new(),
             throttled: Duration::ZERO,
@@ -204,6 +207,7 @@ impl RemoteLogManager {
         report.times.copy_throttle.clone_from(&self.throttle_times);
         report.copies = self.tasks.copies() as u64;
         report.swept_segments = self.swept_segments;
+        report.orphaned_bytes = self.sweeper.orphaned_bytes();
     }
 
     /// When [`Self::advance`] has work.
@@ -283,7 +287,7 @@ impl RemoteLogManager {
                 self.tasks.on_stored(host, &self.settings, task, result)
             }
             Completion::ImageRefreshed(is_fresh) => self.sweeper.on_image_refreshed(is_fresh),
-            Completion::SnapshotSaved => self.sweeper.on_snapshot_saved(host),
+            Completion::SnapshotSaved => self.sweeper.on_snapshot_saved(),
         }
         Some(cost)
     }
@@ -302,6 +306,7 @@ impl RemoteLogManager {
         self.catalog.sync(key);
         match outcome {
             Outcome::Copied(bytes) => {
+                self.outage.on_copy_ended(false);
                 counters.copy_bytes += u64::from(bytes);
                 tracing::debug!(topic_id = %key.0, partition = %key.1, bytes, "copied a segment");
                 partition.into_iter().for_each(Partition::on_copied);
@@ -312,6 +317,7 @@ impl RemoteLogManager {
                 }
             }
             Outcome::CopyFailed(failure) => {
+                self.outage.on_copy_ended(true);
                 counters.copy_errors += 1;
                 if let Some(partition) = partition {
                     partition.on_copy_failed(
@@ -325,6 +331,8 @@ impl RemoteLogManager {
             }
             Outcome::CopyCancelled => {}
             Outcome::Deleted { origin, segments, error } => {
+                let cause = error.as_ref().map(|it| it.cause);
+                self.outage.on_deletion_ended(cause == Some(CopyDelay::StoreDenied));
                 counters.delete_requests += segments as u64 + u64::from(error.is_some());
                 counters.delete_errors += u64::from(error.is_some());
                 if origin == Origin::Sweeper {
@@ -339,7 +347,7 @@ impl RemoteLogManager {
                     partition.on_discard_failed(now);
                 }
                 if let Some(error) = error {
-                    self.warn(now, key, "delete a segment from", &error);
+                    self.warn(now, key, "delete a segment from", &error.message);
                 }
             }
         }
@@ -364,7 +372,7 @@ impl RemoteLogManager {
         if let Some(segment) = partition.take_lost_copy(index) {
             self.tasks.discard(host, segment);
         }
-        if partition.wants_copy(host, &self.settings) {
+        if partition.wants_copy(host, &self.settings, &self.outage) {
             self.copies.push(key);
         }
         if !partition.apply_retention(host, (&self.settings, pause), index, &self.tasks) {
@@ -383,11 +391,12 @@ impl RemoteLogManager {
         let key = self.can_copy().then(|| self.copies.pop())??;
         if let Some((partition, index)) =
             refresh(&mut self.partitions, &mut self.catalog, host, key)
-            && partition.wants_copy(host, &self.settings)
+            && partition.wants_copy(host, &self.settings, &self.outage)
             && let Some(bytes) =
                 partition.start_copy(host, index, &mut self.tasks, &mut self.random)
         {
             self.copies.on_started(key);
+            self.outage.on_copy_started(host.now().mono, self.settings.backoff_max);
             self.quota.charge(self.settings.copy_rate.map_or(0, |_| bytes));
         }
         Some(0)

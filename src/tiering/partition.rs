@@ -8,6 +8,7 @@ use telemetry::{CopyDelay, RemoteSizes};
 
 use crate::host::{Candidate, Host, Replica, Settings};
 use crate::index::SegmentIndex;
+use crate::outage::Outage;
 use crate::record::METADATA_TOPIC;
 use crate::retention;
 use crate::segment::{Key, PartitionId, Segment, SegmentState};
@@ -53,6 +54,7 @@ struct Leader {
     repeat_at: Instant,
     /// Describes the first gap in the remote log.
     gap: Option<Arc<str>>,
+    has_logged_orphans: bool,
 }
 
 type SurveyInputs = ([Option<Offset>; 3], usize);
@@ -72,10 +74,25 @@ impl Leader {
         self.gap = gap;
     }
 
-    /// Each failed copy stays in the index until it is deleted. In a long outage the deletions,
-    /// whose retries add no records, therefore take over the probing of the store.
-    fn next_copy(&self, settings: &Settings) -> Instant {
-        let is_outage = self.failure.is_some()
+    /// Logs the segments of another history when they first appear.
+    fn find_orphans(&mut self, index: &SegmentIndex, replica: &Replica<'_>) {
+        let first = replica.lineage.first().filter(|it| it.1 <= replica.log_start);
+        let Some((epoch, _)) = first.filter(|_| replica.is_first_epoch_certain) else { return };
+        let orphans = index.orphans([replica.log_start, replica.local_start], epoch);
+        let bytes = orphans.map(|it| u64::from(it.size_bytes)).sum();
+        self.sizes.orphaned_bytes = bytes;
+        if bytes > 0 && !std::mem::replace(&mut self.has_logged_orphans, true) {
+            tracing::warn!(
+                partition = %index.partition(), bytes,
+                "keeping remote segments that this log lacks; see `corelane topic orphans`"
+            );
+        }
+    }
+
+    /// `holds_copies` is [`crate::outage::Outage::holds_copies`].
+    fn next_copy(&self, settings: &Settings, holds_copies: bool) -> Instant {
+        let is_outage = holds_copies
+            && self.failure.is_some()
             && self.backoff == settings.backoff_max
             && self.delete_at.is_some()
             && self.sizes.delete_lag_segments >= UNDELETED_SEGMENTS_MAX;
@@ -106,6 +123,11 @@ impl Partition {
         self.highest_remote_offset = index.zip(replica).and_then(|(index, replica)| {
             retention::highest_remote_offset(index, &replica, &self.doomed)
         });
+        let expired = index
+            .zip(replica)
+            .filter(|_| self.highest_remote_offset.is_none())
+            .and_then(|(index, replica)| retention::last_expired_offset(index, replica.log_start));
+        host.set_last_expired_offset(self.key, expired);
         if let Some(offset) = index.and_then(|index| self.first_suspect(host, index)) {
             host.check_epochs(self.key, offset);
             let below = Some(offset.plus(-1)).filter(|it| it.0 >= 0);
@@ -164,6 +186,7 @@ impl Partition {
             host.local_bytes_from(self.key, highest.map_or(Offset(0), |it| it.plus(1)));
         let log_start = retention::log_start(index, &replica, (highest, local_bytes), now.wall_ms);
         leader.find_gaps(index, &Replica { log_start, ..replica });
+        leader.find_orphans(index, &replica);
         if log_start > replica.log_start {
             let partition = index.partition();
             tracing::info!(%partition, %log_start, "advancing the start of the remote log");
@@ -186,7 +209,8 @@ impl Partition {
         let age = settings.task_interval.saturating_mul(INTERVALS_UNTIL_ABANDONED);
         let age_ms = age.as_millis().try_into().unwrap_or(i64::MAX);
         let is_lingering = |it: &&Segment| tasks.is_lingering(self.key, it, now.wall_ms);
-        let deletable = retention::deletable(index, &replica, now.wall_ms.saturating_sub(age_ms));
+        let times = (now.wall_ms.saturating_sub(age_ms), now.wall_ms);
+        let deletable = retention::deletable(index, &replica, times);
         let repeats = now.mono >= leader.repeat_at;
         if repeats {
             leader.repeat_at = now.mono + age;
@@ -223,8 +247,11 @@ impl Partition {
         index.get(copy.id).is_none_or(|it| it.state == SegmentState::DeleteStarted).then_some(copy)
     }
 
-    pub(crate) fn wants_copy(&self, host: &dyn Host, settings: &Settings) -> bool {
-        self.leader.as_ref().is_some_and(|leader| host.now().mono >= leader.next_copy(settings))
+    pub(crate) fn wants_copy(&self, host: &dyn Host, settings: &Settings, outage: &Outage) -> bool {
+        let now = host.now().mono;
+        self.leader
+            .as_ref()
+            .is_some_and(|it| now >= it.next_copy(settings, outage.holds_copies(now)))
             && host.replica(self.key).is_some_and(|it| !it.policy.is_copy_disabled)
             && host.has_copy_lag(self.key)
     }

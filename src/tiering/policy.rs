@@ -18,6 +18,12 @@ pub struct Policy {
 }
 
 impl Policy {
+    /// Whether records with this largest timestamp have breached `retention.ms`.
+    pub(crate) fn is_expired(&self, timestamp_ms: i64, now_ms: i64) -> bool {
+        let age_ms = u64::try_from(now_ms.saturating_sub(timestamp_ms)).unwrap_or(0);
+        self.retention_ms.is_some_and(|max| age_ms > max)
+    }
+
     /// Whether a closed segment has reached one of the copy lags (KIP-1241). A timestamp in the
     /// future does not delay it.
     pub(crate) fn is_copy_due(&self, age_ms: i64, bytes_after: u64) -> bool {

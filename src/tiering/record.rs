@@ -7,6 +7,7 @@ use base::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, Uuid};
 use bytes::Bytes;
 use protocol::remote_log_segment_metadata_record as added;
 use protocol::remote_log_segment_metadata_update_record as updated;
+use protocol::remote_partition_delete_metadata_record as deleted;
 use protocol::{
     DecodeError, Message, Reader, RemoteLogSegmentMetadataRecord,
     RemoteLogSegmentMetadataUpdateRecord, RemotePartitionDeleteMetadataRecord, Writer,
@@ -21,6 +22,7 @@ const FRAME_VERSION: u32 = 1;
 const SEGMENT_TYPE: u32 = 0;
 const UPDATE_TYPE: u32 = 1;
 const PARTITION_DELETE_TYPE: u32 = 2;
+const PARTITION_DELETE_MARKED: i8 = 0;
 const PARTITION_DELETE_FINISHED: i8 = 2;
 
 /// The partition of the metadata topic that has the records of a partition
@@ -61,6 +63,9 @@ pub enum Change {
         /// What the store returned for the copy.
         custom_metadata: Option<Bytes>,
     },
+    /// Someone has deleted the partition's topic, or asked for the deletion of what remains of it.
+    /// Kafka reads this record, but does not act on it.
+    MarkDeleted,
     /// The partition's objects have all been deleted. No broker writes this.
     Clear,
 }
@@ -85,8 +90,13 @@ impl Record {
                 let body = RemotePartitionDeleteMetadataRecord::decode(reader, 0).map_err(text)?;
                 let name = &body.topic_id_partition;
                 let partition = partition_id(&name.name, name.id, name.partition);
-                let is_finished = body.remote_partition_delete_state == PARTITION_DELETE_FINISHED;
-                Ok(is_finished.then_some(Self { partition, change: Change::Clear }))
+                Ok(match body.remote_partition_delete_state {
+                    PARTITION_DELETE_MARKED => {
+                        Some(Self { partition, change: Change::MarkDeleted })
+                    }
+                    PARTITION_DELETE_FINISHED => Some(Self { partition, change: Change::Clear }),
+                    _ => None,
+                })
             }
             [frame, kind, version] => {
                 Err(format!("unknown type {kind}, version {version} or frame version {frame}"))
@@ -102,7 +112,8 @@ impl Record {
         let (id, state, custom_metadata) = match &self.change {
             Change::Add(segment) => return encode_segment(&self.partition, segment, broker),
             Change::Update { id, state, custom_metadata } => (*id, *state, custom_metadata.clone()),
-            Change::Clear => unreachable!("partition deletions are only read"),
+            Change::MarkDeleted => return encode_deletion_mark(&self.partition, broker, now_ms),
+            Change::Clear => unreachable!("the end of a partition's deletion is only read"),
         };
         let topic_id_partition = updated::TopicIdPartitionEntry {
             name: (*self.partition.topic).into(),
@@ -197,6 +208,23 @@ pub(crate) fn encode_segment(partition: &PartitionId, segment: &Segment, broker:
         ..Default::default()
     };
     frame(SEGMENT_TYPE, &body)
+}
+
+pub(crate) fn encode_deletion_mark(partition: &PartitionId, broker: NodeId, now_ms: i64) -> Bytes {
+    let topic_id_partition = deleted::TopicIdPartitionEntry {
+        name: (*partition.topic).into(),
+        id: partition.topic_id,
+        partition: partition.partition.0,
+        ..Default::default()
+    };
+    let body = RemotePartitionDeleteMetadataRecord {
+        topic_id_partition,
+        broker_id: broker.0,
+        event_timestamp_ms: now_ms,
+        remote_partition_delete_state: PARTITION_DELETE_MARKED,
+        ..Default::default()
+    };
+    frame(PARTITION_DELETE_TYPE, &body)
 }
 
 fn frame(kind: u32, body: &impl Message) -> Bytes {

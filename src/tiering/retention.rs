@@ -26,6 +26,14 @@ pub(crate) fn highest_remote_offset(
     index.find(replica.lineage, end).map(|_| end)
 }
 
+/// The end of the copies that lie wholly below the log start, or that were deleted there.
+pub(crate) fn last_expired_offset(index: &SegmentIndex, log_start: Offset) -> Option<Offset> {
+    let below = index.segments().take_while(|it| it.start_offset < log_start);
+    let ends = below.filter(|it| it.is_finished()).map(|it| it.end_offset);
+    let deleted = index.deleted_end().min(log_start).plus(-1);
+    ends.filter(|end| *end < log_start).chain([deleted]).max().filter(|end| end.0 >= 0)
+}
+
 /// The log start that the retention limits ask for. `local_bytes` is the size of the segments above
 /// `highest`.
 pub(crate) fn log_start(
@@ -50,9 +58,7 @@ pub(crate) fn log_start(
             true => max_timestamp_ms.max(started_ms),
             false => max_timestamp_ms,
         };
-        let age_ms = u64::try_from(now_ms.saturating_sub(newest_ms)).unwrap_or(0);
-        let is_expired = replica.policy.retention_ms.is_some_and(|max| age_ms > max);
-        if !is_expired && bytes.max(1) > excess {
+        if !replica.policy.is_expired(newest_ms, now_ms) && bytes.max(1) > excess {
             break;
         }
         excess = excess.saturating_sub(bytes);
@@ -79,7 +85,7 @@ pub(crate) fn gaps<'a>(
 pub(crate) fn deletable<'a>(
     index: &'a SegmentIndex,
     replica: &Replica<'_>,
-    abandoned_ms: i64,
+    (abandoned_ms, now_ms): (i64, i64),
 ) -> impl Iterator<Item = &'a Segment> {
     let is_start_replicated = replica.replicated_log_start >= replica.log_start;
     // The epochs before the first have no offset from the log start on, if the lineage is right.
@@ -90,7 +96,12 @@ pub(crate) fn deletable<'a>(
         SegmentState::DeleteStarted => true,
         _ if Some(it.last_epoch()) > replica.leader_epoch => false,
         _ if it.end_offset < replica.replicated_log_start => true,
-        _ if first.is_some_and(|(epoch, _)| it.last_epoch() < epoch) => true,
+        // The log lacks these records. That is no reason to delete what may be their only copy.
+        _ if first.is_some_and(|(epoch, _)| it.last_epoch() < epoch) => {
+            let newest_ms =
+                if it.max_timestamp_ms < 0 { it.started_ms } else { it.max_timestamp_ms };
+            replica.policy.is_expired(newest_ms, now_ms)
+        }
         // It could still finish and be relied on, so its records must be in other segments too.
         SegmentState::CopyStarted if it.started_ms < abandoned_ms => {
             let from = it.start_offset.max(replica.replicated_log_start);

@@ -1,7 +1,7 @@
 //! The local snapshot of one partition of the metadata topic.
 //!
 //! It is a sequence of record batches with one record for each segment, in its latest state, and
-//! one for each partition with deleted segments. A last batch has the trailer.
+//! one for each partition with deleted segments or a deletion mark. A last batch has the trailer.
 //! `docs/contributing/data_format.md` specifies it.
 
 use std::collections::VecDeque;
@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut, Bytes};
 use records::{BatchBuilder, Compression, NewRecord};
 
 use crate::index::SegmentIndex;
-use crate::record::encode_segment;
+use crate::record::{encode_deletion_mark, encode_segment};
 use crate::segment::{Key, PartitionId};
 
 /// The key of the trailer, which includes the format's version. Segments have no key.
@@ -95,6 +95,10 @@ impl SnapshotWriter {
                 if index.deleted_end() > Offset(0) {
                     let (key, value) = (Some(DELETED_KEY), write_deleted_end(index));
                     builder.append(&NewRecord { key, value: Some(&value), ..NewRecord::default() });
+                }
+                if index.is_marked_deleted() {
+                    let value = encode_deletion_mark(index.partition(), NodeId::NONE, 0);
+                    builder.append(&NewRecord { value: Some(&value), ..NewRecord::default() });
                 }
                 self.keys.pop_front();
                 self.written = 0;

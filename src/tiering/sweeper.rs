@@ -4,17 +4,23 @@
 //! Both need every segment in a partition of the metadata topic. The shards divide those partitions
 //! among them, and each holds only one in memory, for the length of a *pass*.
 //!
-//! A topic that is missing from the image may just be newer than the image. A pass therefore reads
-//! the segments first, then refreshes the image, and only then judges them.
+//! A topic can be missing from the image although nobody deleted it, if the metadata was restored
+//! from an earlier copy. Its segments are therefore only reported, unless this broker has replayed
+//! the deletion or the metadata topic has a *deletion mark*. Any broker that has replayed the
+//! deletion writes that mark, so that the evidence outlasts restarts.
+//!
+//! The image may also be older than the segments. A pass therefore reads the segments first, then
+//! refreshes the image, and only then judges them.
 
 use std::collections::VecDeque;
 
 use base::{Duration, Instant, PartitionIndex, SortedMap, SortedSet};
 
 use crate::host::{Answer, Asker, Host, Settings};
+use crate::index::SegmentIndex;
 use crate::record::metadata_partition;
 use crate::replay::Replay;
-use crate::segment::Key;
+use crate::segment::{Key, Segment, SegmentState};
 use crate::snapshot::SnapshotWriter;
 use crate::tasks::{Origin, SEGMENTS_PER_DELETION, Tasks};
 
@@ -37,6 +43,8 @@ struct Duty {
     is_leader: bool,
     /// The orphans that this broker led. It sweeps them in any case, as a Kafka broker would.
     own_orphans: SortedSet<Key>,
+    /// The size of the segments that its leader kept in the last pass, for lack of evidence.
+    kept_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -48,6 +56,8 @@ struct Pass {
     waiting: VecDeque<(Key, usize)>,
     running: SortedMap<Key, usize>,
     has_failed: bool,
+    /// `None` until the segments were judged.
+    kept_bytes: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -55,6 +65,7 @@ enum Stage {
     Reading,
     Encoding(SnapshotWriter),
     Saving,
+    Judging,
     Refreshing { since: Instant },
     Deleting { until: Instant },
 }
@@ -97,6 +108,11 @@ impl Sweeper {
         }
     }
 
+    /// The size of the segments of unknown topics, in the partitions that this broker leads.
+    pub(crate) fn orphaned_bytes(&self) -> u64 {
+        self.duties.values().filter(|it| it.is_leader).map(|it| it.kept_bytes).sum()
+    }
+
     pub(crate) fn has_work(&self) -> bool {
         matches!(self.pass, Some(Pass { stage: Stage::Encoding(_), .. }))
     }
@@ -105,11 +121,18 @@ impl Sweeper {
         let Some(pass) = self.pass.take_if(|pass| pass.advance(host, settings, tasks)) else {
             return;
         };
-        if let Some(duty) = self.duties.get_mut(&pass.replay.position().partition)
-            && pass.has_failed
-        {
-            duty.own_orphans.extend(pass.own_orphans);
-            duty.schedule(host.now().mono + settings.task_interval);
+        if let Some(duty) = self.duties.get_mut(&pass.replay.position().partition) {
+            let kept_bytes = pass.kept_bytes.unwrap_or(duty.kept_bytes);
+            if std::mem::replace(&mut duty.kept_bytes, kept_bytes) < kept_bytes {
+                tracing::warn!(
+                    bytes = kept_bytes,
+                    "keeping the remote segments of unknown topics; see `corelane topic orphans`"
+                );
+            }
+            if pass.has_failed {
+                duty.own_orphans.extend(pass.own_orphans);
+                duty.schedule(host.now().mono + settings.task_interval);
+            }
         }
         self.begin_pass(host, settings);
     }
@@ -126,12 +149,12 @@ impl Sweeper {
                 let writer = SnapshotWriter::new(pass.replay.position(), keys);
                 pass.stage = Stage::Encoding(writer);
             }
-            Some(Ok(())) => pass.find_orphans(host),
+            Some(Ok(())) => pass.stage = Stage::Judging,
         }
     }
 
-    pub(crate) fn on_snapshot_saved(&mut self, host: &dyn Host) {
-        self.pass().find_orphans(host);
+    pub(crate) fn on_snapshot_saved(&mut self) {
+        self.pass().stage = Stage::Judging;
     }
 
     pub(crate) fn on_image_refreshed(&mut self, is_fresh: bool) {
@@ -170,6 +193,7 @@ impl Sweeper {
             waiting: VecDeque::new(),
             running: SortedMap::new(),
             has_failed: false,
+            kept_bytes: None,
         });
     }
 }
@@ -186,6 +210,10 @@ impl Pass {
         let now = host.now().mono;
         match &mut self.stage {
             Stage::Reading | Stage::Saving | Stage::Refreshing { .. } => {}
+            Stage::Judging => {
+                self.find_orphans(host, tasks);
+                return self.advance(host, settings, tasks);
+            }
             Stage::Encoding(writer) => {
                 if let Some(content) = writer.advance(self.replay.indexes()) {
                     host.save_snapshot(self.replay.position().partition, content);
@@ -204,14 +232,26 @@ impl Pass {
         false
     }
 
-    fn find_orphans(&mut self, host: &dyn Host) {
+    fn find_orphans(&mut self, host: &mut dyn Host, tasks: &mut Tasks) {
         let is_leader = host.leads_metadata(self.replay.position().partition);
-        let orphans = self.replay.indexes().iter().filter(|(key, index)| {
-            (is_leader || self.own_orphans.contains(*key))
-                && index.segments().len() > 0
-                && host.is_orphaned(index.partition())
-        });
-        self.waiting = orphans.map(|(key, _)| (*key, 0)).collect();
+        let (mut unmarked, mut kept_bytes) = (Vec::new(), 0);
+        for (key, index) in self.replay.indexes() {
+            if index.segments().len() == 0 || !host.is_orphaned(index.partition()) {
+                continue;
+            }
+            if host.was_deleted(key.0) && !index.is_marked_deleted() {
+                unmarked.push(index.partition().clone());
+            }
+            let kept = index.segments().filter(|it| !is_unwanted(host, index, it));
+            let kept = Vec::from_iter(kept.map(|it| u64::from(it.size_bytes)));
+            kept_bytes += kept.iter().sum::<u64>();
+            if kept.len() < index.segments().len() && (is_leader || self.own_orphans.contains(key))
+            {
+                self.waiting.push_back((*key, 0));
+            }
+        }
+        tasks.mark_deleted(host, &unmarked);
+        self.kept_bytes = Some(if is_leader { kept_bytes } else { 0 });
         self.stage = Stage::Deleting { until: Instant::ZERO };
     }
 
@@ -220,14 +260,16 @@ impl Pass {
             && let Some((key, deleted)) = self.waiting.pop_front()
         {
             let index = &self.replay.indexes()[&key];
-            let segments: Vec<_> =
-                index.segments().skip(deleted).take(SEGMENTS_PER_DELETION).collect();
+            let unwanted = || index.segments().filter(|it| is_unwanted(host, index, it));
+            let segments = Vec::from_iter(unwanted().skip(deleted).take(SEGMENTS_PER_DELETION));
             if segments.is_empty() {
                 let (partition, now_ms) = (index.partition(), host.now().wall_ms);
-                if !index.segments().all(|it| tasks.is_lingering(key, it, now_ms)) {
+                if deleted == index.segments().len()
+                    && !index.segments().all(|it| tasks.is_lingering(key, it, now_ms))
+                {
                     tracing::info!(%partition, segments = deleted, "deleted the remote log");
                 }
-            } else if host.is_orphaned(index.partition()) {
+            } else {
                 self.running.insert(key, deleted + segments.len());
                 tasks.delete(host, Origin::Sweeper, index, &segments);
             }
@@ -239,4 +281,16 @@ impl Pass {
         self.has_failed = true;
         self.stage = Stage::Deleting { until: Instant::ZERO };
     }
+}
+
+/// Whether someone has deleted the topic, or has asked for the deletion of its remote data or of
+/// this segment.
+fn is_unwanted(host: &dyn Host, index: &SegmentIndex, segment: &Segment) -> bool {
+    let topic = index.partition().topic_id;
+    let is_begun = segment.state == SegmentState::DeleteStarted;
+    host.is_orphaned(index.partition())
+        && (is_begun
+            || host.has_topic(topic)
+            || host.was_deleted(topic)
+            || index.is_marked_deleted())
 }

@@ -23,6 +23,7 @@ use crate::segment::{Key, PartitionId, Segment, SegmentState};
 
 /// The segments of one deletion. Their starts are one batch, so a failure leaves no gap in a log.
 pub(crate) const SEGMENTS_PER_DELETION: usize = 64;
+const MARKS_PER_WRITE: usize = 512;
 const TASKS_MAX: usize = 4096;
 const LEFTOVERS_MAX: usize = 256;
 /// How long the end of a copy is retried before the segment is copied again.
@@ -31,7 +32,7 @@ const RECORDING_TIMEOUT: Duration = Duration::from_secs(120);
 /// The age at which every upload has ended, even by a clock that is hours off.
 const LINGER_MS: i64 = 2 * UPLOAD_DURATION_MAX.as_millis() as i64;
 
-/// Why a copy failed.
+/// Why a copy or a deletion failed.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub(crate) cause: CopyDelay,
@@ -78,7 +79,7 @@ pub(crate) enum Outcome {
     Deleted {
         origin: Origin,
         segments: usize,
-        error: Option<String>,
+        error: Option<Failure>,
     },
 }
 
@@ -97,6 +98,8 @@ pub(crate) struct Tasks {
 enum Task {
     Copy(CopyTask),
     Deletion(Deletion),
+    /// A write of deletion marks. The next pass repeats one that fails.
+    Marking,
 }
 
 #[derive(Debug)]
@@ -123,7 +126,7 @@ struct Deletion {
     removed: usize,
     /// Those whose deletion does not end yet.
     lingering: Vec<Uuid>,
-    error: Option<String>,
+    error: Option<Failure>,
 }
 
 impl Default for Tasks {
@@ -212,6 +215,20 @@ impl Tasks {
         self.start_deletion(host, deletion, is_announced);
     }
 
+    /// Records that the topics of these partitions were deleted, as far as there is room. They
+    /// share a partition of the metadata topic.
+    pub(crate) fn mark_deleted(&mut self, host: &mut dyn Host, partitions: &[PartitionId]) {
+        for chunk in partitions.chunks(MARKS_PER_WRITE) {
+            if self.tasks.is_full() {
+                return;
+            }
+            let mark =
+                |it: &PartitionId| Record { partition: it.clone(), change: Change::MarkDeleted };
+            let token = self.tasks.must_insert((chunk[0].key(), Task::Marking), "there is room");
+            host.write(token, &Vec::from_iter(chunk.iter().map(mark)));
+        }
+    }
+
     /// Deletes a copy that can never be finished. Without room, retention does that later.
     pub(crate) fn discard(&mut self, host: &mut dyn Host, segment: RemoteSegment) {
         if !self.tasks.is_full() {
@@ -224,6 +241,7 @@ impl Tasks {
         let outcome = match &mut self.tasks.get_mut(token).expect("a task outlives its write").1 {
             Task::Copy(copy) => copy.on_written(host, token, error),
             Task::Deletion(deletion) => deletion.on_written(host, token, error),
+            Task::Marking => return drop(self.tasks.remove(token)),
         };
         self.finish(host, token, outcome);
     }
@@ -238,6 +256,7 @@ impl Tasks {
         let outcome = match &mut self.tasks.get_mut(token).expect("a task outlives its effect").1 {
             Task::Copy(copy) => copy.on_uploaded(host, settings, token, result),
             Task::Deletion(deletion) => deletion.on_removed(host, token, result.err()),
+            Task::Marking => unreachable!("a mark does not involve the store"),
         };
         self.finish(host, token, outcome);
     }
@@ -293,6 +312,7 @@ impl Tasks {
                     self.leftovers.truncate(LEFTOVERS_MAX);
                 }
             }
+            Task::Marking => unreachable!("a mark has no outcome"),
         }
     }
 }
@@ -381,7 +401,8 @@ impl Deletion {
         token: Token,
         error: Option<String>,
     ) -> Option<Outcome> {
-        self.error = self.error.take().or(error);
+        let failure = error.map(|it| Failure::new(CopyDelay::MetadataUnavailable, &it));
+        self.error = self.error.take().or(failure);
         if self.error.is_some() || self.removed > 0 {
             return Some(self.outcome());
         }
@@ -396,7 +417,7 @@ impl Deletion {
         error: Option<RemoteError>,
     ) -> Option<Outcome> {
         self.removed += usize::from(error.is_none());
-        self.error = error.map(|error| error.message);
+        self.error = error.as_ref().map(Failure::of_store);
         if let Some(next) = self.segments.get(self.removed).filter(|_| self.error.is_none()) {
             host.store(token, next.clone(), RemoteOperation::Delete);
         } else if self.origin == Origin::Leftover || self.finished().next().is_none() {

@@ -36,6 +36,12 @@ impl Piece {
         self.description.end_offset.plus(1)
     }
 
+    /// Whether all its records belong to this history, or precede its log start offset.
+    pub(super) fn is_explained_by(&self, history: &[(LeaderEpoch, Offset)], end: Offset) -> bool {
+        self.end_in(history, end) == Some(self.end())
+            || history.first().is_some_and(|(_, start)| self.end() <= *start)
+    }
+
     /// Two logs with the same epoch at an offset are equal up to there (KIP-101).
     fn end_in(&self, history: &[(LeaderEpoch, Offset)], history_end: Offset) -> Option<Offset> {
         let shared = self.epochs().filter_map(|(epoch, own)| {
@@ -56,8 +62,8 @@ impl Piece {
 }
 
 /// The segment with the last record of the latest epoch.
-pub(super) fn head(pieces: &[Piece]) -> Option<&Piece> {
-    pieces.iter().max_by_key(|it| {
+pub(super) fn head<'a>(pieces: &[&'a Piece]) -> Option<&'a Piece> {
+    pieces.iter().copied().max_by_key(|it| {
         (it.epochs().last().map(|(epoch, _)| epoch), it.end(), it.description.event_timestamp_ms)
     })
 }

@@ -14,7 +14,8 @@ use tiering::restore::{EPOCH, segment_id};
 
 use super::batches::Batches;
 use super::chain::Piece;
-use super::source::{Source, SourcePartition, damaged, label, read_index, unreadable};
+use super::segment::{damaged, label, read_index, unreadable};
+use super::source::{Source, SourcePartition};
 use crate::error::fatal;
 use crate::parse;
 

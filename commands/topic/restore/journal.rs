@@ -1,17 +1,15 @@
 //! Records the copies in `__remote_log_metadata`, as a leader would.
 
 use api::RemoteSegment;
-use base::{NodeId, Offset, SortedSet};
-use client::requests::{EARLIEST, LATEST};
-use client::{Client, Result};
+use base::SortedSet;
+use client::Result;
 use protocol::ErrorCode;
-use records::{BatchBuilder, Compression, NewRecord};
 use tiering::{Change, METADATA_TOPIC, PartitionId, Record, Segment, SegmentState};
 
 use super::copy::SegmentCopy;
-use crate::error::{fatal, is_denied, single, unavailable};
-use crate::parse;
+use crate::error::{fatal, is_denied, unavailable};
 use crate::session::{Backoff, Session};
+use crate::topic::remote_metadata;
 
 type Copies<'a, 'b> = Vec<&'a SegmentCopy<'b>>;
 
@@ -46,7 +44,7 @@ impl Journal {
     ) -> Result<(Copies<'a, 'b>, Copies<'a, 'b>)> {
         let mut finished = SortedSet::new();
         for index in SortedSet::from_iter(copies.iter().map(|it| self.partition_of(&it.segment))) {
-            replay(session, index, &mut |record| {
+            remote_metadata::replay(session, index, &mut |record| {
                 if record.partition.topic_id == copies[0].segment.topic_id
                     && let Change::Update { id, state: SegmentState::CopyFinished, .. } =
                         record.change
@@ -76,17 +74,10 @@ impl Journal {
         self.append(session, &copy.segment, Change::Update { id, state, custom_metadata: None })
     }
 
-    /// A retry can repeat the record, which readers ignore.
     fn append(&self, session: &mut Session, segment: &RemoteSegment, change: Change) -> Result<()> {
         let RemoteSegment { topic, topic_id, partition, .. } = segment.clone();
         let record = Record { partition: PartitionId { topic, topic_id, partition }, change };
-        let timestamp = parse::now_ms();
-        let value = record.encode(NodeId::NONE, timestamp);
-        let mut batch = BatchBuilder::new(Offset(0), Compression::None);
-        batch.append(&NewRecord { timestamp, value: Some(&value), ..NewRecord::default() });
-        let (batch, index) = (batch.build(), self.partition_of(segment));
-        on_leader(session, index, &|it| it.produce(METADATA_TOPIC, index, batch.bytes().clone()))
-            .map(drop)
+        remote_metadata::append(session, self.partition_of(segment), &[record])
     }
 
     fn partition_of(&self, segment: &RemoteSegment) -> i32 {
@@ -97,31 +88,4 @@ impl Journal {
 fn is_missing(session: &Session) -> bool {
     let topic = session.metadata.topics.get(METADATA_TOPIC);
     topic.is_some_and(|it| it.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
-}
-
-fn replay(session: &mut Session, index: i32, apply: &mut dyn FnMut(Record)) -> Result<()> {
-    let mut bound = |at| on_leader(session, index, &|it| it.list_offset(METADATA_TOPIC, index, at));
-    let (mut offset, end) = (bound(EARLIEST)?, bound(LATEST)?);
-    while offset < end {
-        let fetched = on_leader(session, index, &|client| {
-            let fetched = client.fetch(METADATA_TOPIC, index, offset)?;
-            let advanced = (fetched.next_offset > offset).then_some(fetched);
-            advanced.ok_or_else(|| unavailable("the leader returns no records"))
-        })?;
-        offset = fetched.next_offset;
-        let values = fetched.records.into_iter().filter_map(|it| it.value);
-        values.filter_map(|it| Record::decode(it.into()).ok()?).for_each(&mut *apply);
-    }
-    Ok(())
-}
-
-fn on_leader<T: Send + 'static>(
-    session: &mut Session,
-    index: i32,
-    query: &(dyn Fn(&mut Client) -> Result<T> + Sync),
-) -> Result<T> {
-    let results = session.on_leaders(&[(METADATA_TOPIC.into(), index)], &|client, led| {
-        Ok(vec![(led[0].clone(), Ok(query(client)?))])
-    });
-    single(results.into_values().collect())?
 }

@@ -1,17 +1,16 @@
 //! What a bucket holds of a topic. This only reads.
 
-use std::fmt::Display;
-
-use api::{RemoteError, RemoteErrorKind, RemoteIndex, RemoteSegment};
+use api::{RemoteIndex, RemoteSegment};
 use base::{CompactSort, Offset, SortedMap, TopicId};
-use bytes::Bytes;
-use client::{Error, Result};
+use client::Result;
 use commitlog::ProducerState;
 use records::NO_TIMESTAMP;
 use remote_store::Store;
 
 use super::batches::Batches;
-use super::chain::{self, Piece};
+use super::chain::Piece;
+use super::history::{self, History};
+use super::segment::{damaged, read_index, unreadable};
 use super::{Restore, workers};
 use crate::error::fatal;
 use crate::report::{counted, time};
@@ -52,9 +51,17 @@ impl Source {
         let pieces = workers::map(&segments, READERS, &|it| describe(store, it))?;
         let partitions =
             pieces.chunk_by(|one, next| one.segment.partition == next.segment.partition);
-        let partitions = workers::map(&Vec::from_iter(partitions), READERS, &|pieces| {
-            let partition = SourcePartition::choose(store, pieces, options.after_gaps)?;
-            Ok((pieces[0].segment.partition.0, partition))
+        let histories =
+            workers::map(&Vec::from_iter(partitions), READERS, &|it| history::find(store, it))?;
+        let chosen = history::choose(&histories, &options.history)?;
+        for (all, chosen) in histories.iter().zip(&chosen) {
+            for other in all.iter().filter(|it| !std::ptr::eq(*it, *chosen)) {
+                terminal::note(&format!("{} It is left out.", other.describe()));
+            }
+        }
+        let partitions = workers::map(&chosen, READERS, &|history| {
+            let partition = SourcePartition::of(store, history, options.after_gaps)?;
+            Ok((history.head.segment.partition.0, partition))
         })?;
         Ok(Self { id, partitions: partitions.into_iter().collect() })
     }
@@ -70,14 +77,8 @@ impl SourcePartition {
         self.last().end().plus(self.open.len() as i64)
     }
 
-    fn choose(store: &Store, pieces: &[Piece], after_gaps: bool) -> Result<Self> {
-        let head = chain::head(pieces).expect("a listed partition has a segment");
-        let segment = &head.segment;
-        let history = read_index(store, segment, RemoteIndex::LeaderEpoch)?;
-        let history = commitlog::parse_epochs(&String::from_utf8_lossy(&history))
-            .map_err(|it| damaged(segment, format_args!("its leader epochs: {it}")))?;
-        let chain = chain::choose(pieces, head, &history)
-            .ok_or_else(|| damaged(segment, "its leader epochs contradict its manifest"))?;
+    fn of(store: &Store, history: &History<'_>, after_gaps: bool) -> Result<Self> {
+        let (segment, chain) = (&history.head.segment, &history.chain);
         if let Some(gap) = &chain.gap {
             let (partition, first, last) = (segment.partition, gap.start, gap.end.plus(-1));
             let message = format!("partition {partition} lacks offsets {first} to {last}");
@@ -95,31 +96,6 @@ impl SourcePartition {
         let pieces = chain.links.iter().map(|(piece, end)| cut(store, piece, *end));
         Ok(Self { start: chain.start, pieces: pieces.collect::<Result<_>>()?, open })
     }
-}
-
-pub(super) fn read_index(
-    store: &Store,
-    segment: &RemoteSegment,
-    index: RemoteIndex,
-) -> Result<Bytes> {
-    store.read_index(segment, index).map_err(|error| unreadable(segment, &error))
-}
-
-pub(super) fn unreadable(segment: &RemoteSegment, error: &RemoteError) -> Error {
-    match error.kind {
-        RemoteErrorKind::NotFound | RemoteErrorKind::Corrupt => damaged(segment, error),
-        _ => fatal(format!("cannot read {}: {error}", label(segment))),
-    }
-}
-
-pub(super) fn damaged(segment: &RemoteSegment, cause: impl Display) -> Error {
-    let (label, id) = (label(segment), segment.id);
-    fatal(format!("{label} is damaged: {cause}; --exclude-segment {id} leaves it out"))
-}
-
-pub(super) fn label(segment: &RemoteSegment) -> String {
-    let RemoteSegment { topic, partition, start_offset, .. } = segment;
-    format!("the segment of {topic}-{partition} at offset {start_offset}")
 }
 
 /// The one topic of this name that has segments.

@@ -109,7 +109,7 @@ impl Bucket {
     }
 
     fn restore(&self) -> Result<Vec<RemoteSegment>> {
-        let source = self.find("t")?;
+        let source = self.find("t --history latest")?;
         let copies = SegmentCopy::plan(&source, "t", NEW_ID).into_iter();
         copies.map(|it| it.run(&self.store, &self.store).map(|_| it.segment)).collect()
     }
@@ -137,7 +137,30 @@ fn the_chain_follows_the_latest_history() {
         ("trimmed", &[(0..2, ONE), (4..8, ONE), (8..9, &[(3, 5)])], "5 #2:4..8 #3:8..9"),
     ];
     for (name, segments, expected) in CASES {
-        assert_eq!(Bucket::with(segments).plan("t"), *expected, "{name}");
+        assert_eq!(Bucket::with(segments).plan("t --history latest"), *expected, "{name}");
+        let has_several = ["deposed leader", "discarded end", "foreign epoch"].contains(name);
+        let plan = Bucket::with(segments).plan("t");
+        assert_eq!(plan != *expected, has_several, "{name}: {plan}");
+    }
+}
+
+#[test]
+fn several_histories_need_a_choice() {
+    // The replicas lost their disks twice.
+    let bucket = Bucket::with(&[(0..4, ONE), (4..8, ONE), (0..5, &[(4, 0)]), (0..2, &[(6, 0)])]);
+    let [first, second, third] = [1, 2, 3].map(|number| Uuid([number; 16]));
+    for (arguments, expected) in [
+        ("t".to_owned(), "the bucket has several histories of 1 partition"),
+        ("t --history latest".to_owned(), "0 #4:0..2"),
+        ("t --history oldest".to_owned(), "0 #1:0..4 #2:4..8"),
+        (format!("t --history {second}"), "0 #1:0..4 #2:4..8"),
+        (format!("t --history latest --history {third}"), "0 #3:0..5"),
+        (format!("t --history {first}"), "the topic has no history"),
+        (format!("t --history {second} --history {third}"), "--history selects two"),
+        ("t --history latest --history oldest".to_owned(), "--history selects two"),
+    ] {
+        let plan = bucket.plan(&arguments);
+        assert!(plan.starts_with(expected), "{arguments}: {plan}");
     }
 }
 

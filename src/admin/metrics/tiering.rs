@@ -105,9 +105,12 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History) {
     }
 
     let missing = partitions().map(|it| it.sizes.missing_offsets).sum::<u64>() as f64;
+    let other_histories = partitions().map(|it| it.sizes.orphaned_bytes).sum::<u64>() as f64;
+    let orphaned = other_histories + sum(&|it| it.orphaned_bytes);
     let throttled = sum(&|it| it.copy_throttled.as_millis() as u64) / 1e3;
     let others = [
         ("missing_offsets", "Remote offsets without a recorded segment.", missing),
+        ("orphaned_bytes", "Remote segments that no topic reads, and that are kept.", orphaned),
         ("unserved_topics", "Tiered topics, if this broker has no store.", unserved(sample)),
         ("store_operations_total", "Store operations.", sum(&|it| it.store.operations)),
         ("swept_segments_total", "Deleted orphans.", sum(&|it| it.swept_segments)),

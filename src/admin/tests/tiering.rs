@@ -42,6 +42,7 @@ fn metrics_sum_by_topic_and_by_cause() {
     times.record(Duration::from_micros(200));
     report.times.copy_throttle = Some(times.into());
     report.partitions[1].sizes.missing_offsets = 5;
+    (report.partitions[1].sizes.orphaned_bytes, report.orphaned_bytes) = (20, 3);
     report.partitions[1].sizes.computation_ms = 3;
     [None, Some(StoreFailure::Denied)].into_iter().for_each(|it| report.store.record(it));
     assert_lines(
@@ -60,6 +61,7 @@ fn metrics_sum_by_topic_and_by_cause() {
             "kafka_server_remotelogmanager_remote_fetch_throttle_time_max 0",
             "corelane_remote_store_operations_total 2",
             "corelane_remote_missing_offsets 5",
+            "corelane_remote_orphaned_bytes 23",
             "corelane_remote_unserved_topics 0",
             r#"kafka_server_brokertopicmetrics_remotelogsizecomputationtime{topic="t"} 3"#,
             "kafka_log_remote_remotestoragethreadpool_remotelogreaderavgidlepercent 0",

@@ -58,6 +58,10 @@ impl Host for ShardHost<'_> {
         self.logs.set_highest_remote_offset(key_of(key), offset);
     }
 
+    fn set_last_expired_offset(&mut self, key: Key, offset: Option<Offset>) {
+        self.logs.set_last_expired_remote_offset(key_of(key), offset);
+    }
+
     fn raise_log_start(&mut self, key: Key, offset: Offset) {
         self.logs.raise_log_start(&mut self.cx, key_of(key), offset);
     }
@@ -82,6 +86,10 @@ impl Host for ShardHost<'_> {
 
     fn has_topic(&self, topic: TopicId) -> bool {
         self.cx.topic_name(topic).is_some()
+    }
+
+    fn was_deleted(&self, topic: TopicId) -> bool {
+        self.cx.image.is_some_and(|image| image.was_topic_deleted(topic))
     }
 
     fn metadata_topic(&self) -> Result<TopicId, String> {

@@ -26,11 +26,11 @@ fn only_the_leader_copies_and_a_follower_learns_how_far() {
 #[test]
 fn failed_copies_back_off_and_leave_nothing_behind() {
     let mut node = Node::leader(10);
-    node.fake.store_error = Some(RemoteErrorKind::Denied);
+    node.fake.store_error = Some(RemoteErrorKind::Unavailable);
     node.run(30);
     // At 1, 2, 4, 8, 16 and 24 seconds, with two records each.
     assert_eq!((node.fake.uploads, node.fake.cluster.borrow().batches.len()), (6, 12));
-    assert_eq!((node.fake.highest, delay(&node)), (None, Some(CopyDelay::StoreDenied)));
+    assert_eq!((node.fake.highest, delay(&node)), (None, Some(CopyDelay::StoreUnavailable)));
     node.run(300);
     assert_eq!(node.fake.uploads, 8);
     node.fake.store_error = None;
@@ -57,6 +57,90 @@ fn an_outage_stops_the_copies_of_any_number_of_partitions_until_it_ends() {
             all.into_iter().all(|it| node.manager.index(it.key()).unwrap().segments().len() == 1)
         );
     }
+}
+
+#[test]
+fn copies_resume_although_the_store_goes_on_refusing_deletions() {
+    for (error, probes) in [(RemoteErrorKind::Unavailable, 0), (RemoteErrorKind::Denied, 10)] {
+        let mut node = Node::leader(10);
+        let all = (0..100).map(|it| PartitionId { partition: PartitionIndex(it), ..partition() });
+        all.clone().for_each(|it| node.manager.on_changed(Instant::ZERO, it));
+        (node.fake.store_error, node.fake.refuses_deletions) = (Some(error), true);
+        node.run(90);
+        // One partition of the shard tries in each backoff of 8 seconds.
+        let before = node.fake.uploads;
+        node.run(80);
+        assert_eq!(node.fake.uploads - before, probes, "{error:?}");
+        let is_denied = delay(&node) == Some(CopyDelay::StoreDenied);
+        assert_eq!(is_denied, error == RemoteErrorKind::Denied);
+        node.fake.store_error = None;
+        node.run(20);
+        for partition in all {
+            let mut segments = node.manager.index(partition.key()).unwrap().segments();
+            assert!(segments.any(|it| it.is_finished()), "{error:?} {partition}");
+        }
+    }
+}
+
+#[test]
+fn the_last_copied_offset_outlasts_its_segments() {
+    let mut node = Node::leader(25);
+    node.run(1);
+    assert_eq!((node.fake.highest, node.fake.last_expired), (Some(Offset(19)), None));
+    for (refuses_deletions, objects) in [(true, 2), (false, 0)] {
+        (node.fake.log_start, node.fake.refuses_deletions) = (23, refuses_deletions);
+        node = Node::start(node.fake);
+        node.run(3);
+        assert_eq!((node.fake.last_expired, node.objects().len()), (Some(Offset(19)), objects));
+    }
+}
+
+#[test]
+fn a_topic_that_is_only_absent_is_reported_and_swept_once_any_broker_saw_its_deletion() {
+    let mut leader = Node::leader(700);
+    leader.run(1);
+    leader.fake.cluster.borrow_mut().is_orphaned = true;
+    let [mut sweeper, mut witness] = [true, false].map(|leads_metadata| {
+        let mut node = leader.follower();
+        node.manager.on_removed(KEY);
+        (node.fake.sees_orphan, node.fake.leads_metadata) = (true, leads_metadata);
+        node.fake.lacks_deletion_record = leads_metadata;
+        node
+    });
+    let reported = |node: &Node| {
+        let mut report = telemetry::TieringReport::default();
+        node.manager.report(&mut report);
+        (node.objects().len(), report.orphaned_bytes)
+    };
+    sweeper.manager.on_orphaned(Instant::ZERO, KEY, true);
+    sweeper.run(50);
+    assert_eq!(reported(&sweeper), (70, 7000));
+
+    witness.run(3);
+    witness.fake.snapshot.clear();
+    witness.run(21);
+    assert_eq!(reported(&witness), (70, 0));
+    // The mark is also in the snapshot.
+    (sweeper.fake.snapshot, sweeper.fake.fetched_batches) = (witness.fake.snapshot.clone(), 0);
+    sweeper.run(1);
+    assert_eq!((reported(&sweeper), sweeper.fake.fetched_batches), ((0, 0), 0));
+}
+
+#[test]
+fn a_deletion_that_has_begun_needs_no_further_evidence() {
+    let mut node = Node::leader(25);
+    node.run(1);
+    (node.fake.log_start, node.fake.refuses_deletions) = (10, true);
+    node.run(3);
+    assert_eq!(node.objects().len(), 2);
+    node.fake.cluster.borrow_mut().is_orphaned = true;
+    let mut sweeper = node.follower();
+    sweeper.manager.on_removed(KEY);
+    let fake = &mut sweeper.fake;
+    (fake.sees_orphan, fake.leads_metadata, fake.lacks_deletion_record) = (true, true, true);
+    fake.refuses_deletions = false;
+    sweeper.run(50);
+    assert_eq!(sweeper.objects().len(), 1);
 }
 
 #[test]

@@ -135,7 +135,36 @@ fn the_log_start_passes_only_segments_that_are_known_to_be_deleted() {
 #[test]
 fn a_wrong_first_epoch_deletes_no_remote_records() {
     let (index, history) = (index(&SEGMENTS[..2]), epochs(&[(2, 0)]));
-    assert_eq!(retention::deletable(&index, &replica(&history, 0, 20), 0).count(), 0);
+    assert_eq!(
+        retention::deletable(&index, &expiring(replica(&history, 0, 20)), (0, 100)).count(),
+        0
+    );
+}
+
+fn expiring(replica: Replica<'_>) -> Replica<'_> {
+    Replica { policy: Policy { retention_ms: Some(0), ..Policy::default() }, ..replica }
+}
+
+#[test]
+fn a_leader_that_lost_its_disk_keeps_the_earlier_segments_until_they_expire() {
+    let (index, history) = (index(&SEGMENTS[..3]), epochs(&[(2, 0)]));
+    for (retention_ms, retention_bytes, expected) in
+        [(None, None, 0), (None, Some(0), 0), (Some(91), None, 0), (Some(80), None, 2)]
+    {
+        let policy = Policy { retention_ms, retention_bytes, ..Policy::default() };
+        let replica = Replica { policy, ..replica(&history, 0, 0) };
+        assert_eq!(
+            retention::deletable(&index, &replica, (0, 100)).count(),
+            expected,
+            "{policy:?}"
+        );
+    }
+    // In the last row, the log needs those segments for the offsets below 20.
+    for (starts, epoch, expected) in
+        [([0, 0], 2, 3), ([10, 10], 2, 2), ([0, 0], 0, 0), ([0, 20], 2, 0)]
+    {
+        assert_eq!(index.orphans(starts.map(Offset), LeaderEpoch(epoch)).count(), expected);
+    }
 }
 
 #[test]
@@ -150,8 +179,9 @@ fn a_leader_deletes_only_what_no_replica_can_need() {
         (&HISTORY[1..], 25, 25, 0, &[0, 1, 6, 2, 3, 8]),
     ] {
         let (history, replicated_log_start) = (epochs(history), Offset(replicated));
-        let replica = Replica { replicated_log_start, ..replica(&history, log_start, 45) };
-        let ids = retention::deletable(&index, &replica, abandoned_ms).map(|it| it.id.0[0]);
+        let replica =
+            Replica { replicated_log_start, ..expiring(replica(&history, log_start, 45)) };
+        let ids = retention::deletable(&index, &replica, (abandoned_ms, 100)).map(|it| it.id.0[0]);
         assert_eq!(ids.collect::<Vec<_>>(), expected, "{replica:?}");
     }
 }

@@ -116,6 +116,10 @@ pub(super) struct Fake {
     pub(super) leads_metadata: bool,
     /// What its image says, until that is refreshed.
     pub(super) sees_orphan: bool,
+    /// It has not replayed the deletion of the topic that its image lacks.
+    pub(super) lacks_deletion_record: bool,
+    pub(super) last_expired: Option<Offset>,
+    pub(super) refuses_deletions: bool,
     pub(super) has_no_controller: bool,
     pub(super) store_error: Option<RemoteErrorKind>,
     pub(super) custom_metadata: Option<Bytes>,
@@ -236,6 +240,10 @@ impl Host for Fake {
         self.highest = offset;
     }
 
+    fn set_last_expired_offset(&mut self, _: Key, offset: Option<Offset>) {
+        self.last_expired = offset;
+    }
+
     fn raise_log_start(&mut self, _: Key, offset: Offset) {
         self.log_start = offset.0;
     }
@@ -269,6 +277,10 @@ impl Host for Fake {
 
     fn has_topic(&self, _: TopicId) -> bool {
         !self.sees_orphan
+    }
+
+    fn was_deleted(&self, _: TopicId) -> bool {
+        self.sees_orphan && !self.lacks_deletion_record
     }
 
     fn metadata_topic(&self) -> Result<TopicId, String> {
@@ -327,13 +339,15 @@ impl Host for Fake {
         self.uploads += usize::from(is_copy);
         let (has_effect, is_reported) = self.luck();
         let objects = &mut self.cluster.borrow_mut().objects;
+        let refusal = (self.refuses_deletions && !is_copy).then_some(RemoteErrorKind::Denied);
+        let error = self.store_error.or(refusal);
         if is_copy && has_effect {
             objects.insert(segment.id, segment.start_offset.0);
-        } else if has_effect && self.store_error.is_none() {
+        } else if has_effect && error.is_none() {
             objects.remove(&segment.id);
         }
         let custom_metadata = self.custom_metadata.clone();
-        let result = match self.store_error.or((!is_reported).then_some(RemoteErrorKind::Busy)) {
+        let result = match error.or((!is_reported).then_some(RemoteErrorKind::Busy)) {
             Some(kind) => Err(RemoteError::new(kind, "refused")),
             None if is_copy => Ok(RemoteOutcome::Copied { custom_metadata }),
             None => Ok(RemoteOutcome::Deleted),

@@ -7,7 +7,7 @@ use client::{ConfigResource, ErrorKind};
 use harness::Link;
 use protocol::ErrorCode;
 
-use super::fixture::{Tiered, list_offset};
+use super::fixture::{LATEST_TIERED, Tiered, list_offset};
 
 const TOPIC: ConfigResource<'_> = ConfigResource::Topic("t");
 
@@ -37,6 +37,10 @@ fn delete_records_and_retention_move_the_log_start_through_remote_segments() {
     tiered.client.alter_configs(TOPIC, &[("retention.ms", Some("23400000"))]);
     tiered.await_remote_segments("t", &[3_000]);
     tiered.assert_readable("t", 0, 3_000..4_500);
+
+    tiered.client.delete_records("t", 0, 4_100);
+    tiered.await_remote_segments("t", &[]);
+    assert_eq!(list_offset(&tiered.client, "t", 0, LATEST_TIERED), 3_999);
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod deletion;
 mod failures;
 mod fixture;
 mod monitoring;
+mod orphans;
 mod reads;
 mod replicas;
 mod restore;
