@@ -3,6 +3,7 @@
 
 mod groups;
 mod security;
+mod tiered;
 mod topics;
 mod transactions;
 
@@ -80,6 +81,16 @@ fn release_486841b_opens_without_the_active_transaction_index() {
     let active = segments(&broker.data().join("payments-0")).pop().expect("a segment");
     fs::remove_file(active.with_extension("txnindex")).expect("the fixture has it");
     check_all((broker, sasl_port));
+}
+
+#[test]
+fn release_80138bd9_opens_after_a_clean_shutdown() {
+    check_all(restore("format-1-80138bd9", &[]));
+}
+
+#[test]
+fn release_80138bd9_opens_after_a_crash() {
+    check_all(restore("format-1-80138bd9", &[CLEAN_SHUTDOWN, RECOVERY_POINTS]));
 }
 
 #[test]
