@@ -39,6 +39,8 @@ pub struct Options {
 struct Run {
     root: PathBuf,
     installation: Installation,
+    /// The steps that were named, if any.
+    only: Vec<String>,
     /// Without one, all tests run.
     selection: Option<Selection>,
 }
@@ -62,9 +64,8 @@ pub fn run(options: &Options) -> Result<(), String> {
         ));
     }
     let run = Run::new(options)?;
-    let (steps, left_out): (Vec<&Step>, Vec<&Step>) = steps.iter().partition(|step| {
-        run.triggers(step) && (options.only.is_empty() || options.only.contains(&step.name.into()))
-    });
+    let (steps, left_out): (Vec<&Step>, Vec<&Step>) =
+        steps.iter().partition(|step| run.triggers(step));
     if options.list {
         steps.iter().for_each(|step| println!("{:14} {}", step.name, step.about));
         run.report_left_out(&left_out);
@@ -108,10 +109,13 @@ impl Run {
         let selection = options.changed.as_ref().map(select).transpose()?;
         let installation =
             if options.no_install { Installation::Forbidden } else { Installation::Allowed };
-        Ok(Self { root, installation, selection })
+        Ok(Self { root, installation, only: options.only.clone(), selection })
     }
 
     fn triggers(&self, step: &Step) -> bool {
+        if !self.only.is_empty() && !self.only.iter().any(|name| name == step.name) {
+            return false;
+        }
         let Some(Selection { crates, modules, .. }) = &self.selection else { return true };
         match step.trigger {
             Trigger::Always => true,

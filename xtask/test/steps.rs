@@ -47,6 +47,7 @@ const FMT: Step = step("fmt", "formatting", Always, |run| fmt(&run.root));
 const TIDY: Step =
     step("tidy", "edges, cycles, sizes and words", Always, |run| tidy::run(&run.root));
 const CLIPPY: Step = step("clippy", "Rust lints", Always, |run| clippy(&run.root));
+const SIM: Step = step("sim", "the simulator's workloads", Crate("sim"), |_| sim());
 
 pub(super) const QUICK: &[Step] = &[
     step("prerequisites", "install Git, Python, C headers and nextest", Always, |run| {
@@ -84,9 +85,12 @@ pub(super) const FULL: &[Step] = &[
         smoke(&run.root, Some("glommio"))
     }),
     step("loom", "model checking of the mesh", Crate("mesh"), |run| loom(&run.root)),
-    step("build", "the optimised binary and simulator", Modules, |run| build(&run.root)),
+    step("build", "the optimised binary", Modules, |run| {
+        // One build of both keeps more cores busy.
+        build(&run.root, if run.triggers(&SIM) { &["--bins", "--test=*"] } else { BINARY })
+    }),
     step("budgets", "instructions and allocations per request", Never, |run| budgets(&run.root)),
-    step("sim", "the simulator's workloads", Crate("sim"), |_| sim()),
+    SIM,
     step("blackbox", "real tools and clients against the optimised binary", Modules, blackbox),
 ];
 
@@ -102,8 +106,8 @@ const FEATURES: [&str; 2] = [
 const DEV_BUILD: &[&str] = &["--workspace", "--bins", "--tests", FEATURES[0], FEATURES[1]];
 /// The build of the profile `sim`. It has the default features, so the budgets and the black-box
 /// tests see the bundled libraries.
-const SIM_BUILD: &[&str] =
-    &["-p", "corelane", "-p", "sim", "--features", "corelane/gssapi", "--test", "*"];
+const SIM_BUILD: &[&str] = &["-p", "corelane", "-p", "sim", "--features", "corelane/gssapi"];
+const BINARY: &[&str] = &["--bin=corelane"];
 
 const BLACKBOX_TESTS: &str = "binary_id(blackbox::cases)";
 const SIM_TESTS: &str = "(package(=sim) & kind(test))";
@@ -209,8 +213,8 @@ fn python(root: &Path) -> Result<(), String> {
     fs::write(&done, wanted).map_err(|error| format!("writing {}: {error}", done.display()))
 }
 
-fn build(root: &Path) -> Result<(), String> {
-    cargo(root, &[&["build", "--profile", "sim", "--bins"], SIM_BUILD].concat())
+fn build(root: &Path, targets: &[&str]) -> Result<(), String> {
+    cargo(root, &[&["build", "--profile", "sim"], SIM_BUILD, targets].concat())
 }
 
 fn budgets(root: &Path) -> Result<(), String> {
@@ -224,7 +228,7 @@ fn budgets(root: &Path) -> Result<(), String> {
 
 fn sim() -> Result<(), String> {
     let mut command = nextest(SIM_TESTS)?;
-    succeed(command.args(["--cargo-profile", "sim"]).args(SIM_BUILD), "cargo nextest")
+    succeed(command.args(["--cargo-profile", "sim", "--test=*"]).args(SIM_BUILD), "cargo nextest")
 }
 
 fn blackbox(run: &Run) -> Result<(), String> {
@@ -237,7 +241,7 @@ fn blackbox(run: &Run) -> Result<(), String> {
 
 fn use_optimised_binary(root: &Path, command: &mut Command) -> Result<(), String> {
     if std::env::var_os("CORELANE_BIN").is_none() {
-        build(root)?;
+        build(root, BINARY)?;
         command.env("CORELANE_BIN", root.join("target/sim/corelane"));
     }
     Ok(())

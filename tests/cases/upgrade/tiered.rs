@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use blackbox::wire::Batch;
-use blackbox::{Broker, CLUSTER_ID, NodeClient, PlainRecord, Running, await_that, corelane};
+use blackbox::{Broker, CLUSTER_ID, NodeClient, Running, await_that, corelane};
 use blackbox::{Target, segments, target};
 use harness::Bucket;
 use protocol::ErrorCode;
@@ -46,12 +46,11 @@ fn remote_segments_of_release_80138bd9_are_read_extended_and_deleted() {
             fs::remove_file(broker.data().join(file)).expect("the fixture has it");
         }
         broker.start_and_wait();
-        let mut client = NodeClient::new(broker.port());
-        assert_eq!(client.read_all("cold", 0), records(RECORDS));
+        assert_eq!(broker.client().read_values("cold", 0), values(RECORDS));
         append(&broker, RECORDS..RECORDS + 10);
         assert_eq!(bucket.objects("cold-").len(), 9);
-        assert_eq!(client.read_all("cold", 0), records(RECORDS + 10));
-        assert_eq!(client.delete_topic("cold"), Some(ErrorCode::NONE));
+        assert_eq!(broker.client().read_values("cold", 0), values(RECORDS + 10));
+        assert_eq!(NodeClient::new(broker.port()).delete_topic("cold"), Some(ErrorCode::NONE));
         await_that("the objects are deleted", || bucket.objects("cold-").is_empty());
     }
 }
@@ -68,7 +67,7 @@ fn a_bucket_of_release_80138bd9_is_restored_into_a_new_cluster() {
     let mut restore = Command::new(corelane());
     restore.args(["topic", "restore", "cold", "-p", "1", "-b", &broker.address()]);
     Running::start(restore.arg("--server-config").arg(broker.properties_file())).finish().ok();
-    assert_eq!(NodeClient::new(broker.port()).read_all("cold", 0), records(20));
+    assert_eq!(broker.client().read_values("cold", 0), values(20));
 }
 
 #[test]
@@ -101,7 +100,7 @@ fn copy_bucket(bucket: &Bucket) {
 fn append(broker: &Broker, numbers: std::ops::Range<i32>) {
     let client = broker.client();
     for number in numbers {
-        let mut batch = Batch { values: vec![record(number).value], ..Batch::default() };
+        let mut batch = Batch { values: vec![value(number).into()], ..Batch::default() };
         batch.timestamp += 1_000 * i64::from(number);
         let offset = client.on_leader("cold", 0, |it| it.produce("cold", 0, batch.encode().into()));
         assert_eq!(offset, i64::from(number));
@@ -109,10 +108,10 @@ fn append(broker: &Broker, numbers: std::ops::Range<i32>) {
     await_that("the topic is tiered", || segments(&broker.data().join("cold-0")).len() == 1);
 }
 
-fn records(count: i32) -> Vec<PlainRecord> {
-    (0..count).map(record).collect()
+fn values(count: i32) -> Vec<String> {
+    (0..count).map(value).collect()
 }
 
-fn record(number: i32) -> PlainRecord {
-    PlainRecord { offset: number.into(), key: None, value: format!("value-{number}").into() }
+fn value(number: i32) -> String {
+    format!("value-{number}")
 }
