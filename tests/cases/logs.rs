@@ -43,6 +43,15 @@ fn list_offsets_reflects_timestamps_and_delete_records() {
 }
 
 #[test]
+fn delete_records_is_allowed_with_an_empty_cleanup_policy() {
+    let client = Broker::shared().client();
+    client.create_topic("logs-no-policy", 1, &[("cleanup.policy", "")]);
+    client.produce("logs-no-policy", 0, &["a", "b", "c"]);
+    assert_eq!(client.delete_records("logs-no-policy", 0, 2), 2);
+    assert_eq!(client.read_values("logs-no-policy", 0), ["c"]);
+}
+
+#[test]
 fn delete_records_rejects_compacted_and_internal_topics() {
     let broker = Broker::shared();
     broker.client().create_topic("logs-kept", 1, &[("cleanup.policy", "compact")]);

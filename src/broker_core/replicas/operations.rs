@@ -329,7 +329,8 @@ pub(super) fn delete_records(
     token: Token,
     before: Offset,
 ) -> Result<Offset, ErrorCode> {
-    if !logs[token].config().log.delete_by_retention {
+    let config = &logs[token].config().log;
+    if config.compact && !config.delete_by_retention {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
     let high_watermark = logs[token].high_watermark();
