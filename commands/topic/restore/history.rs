@@ -81,8 +81,11 @@ pub(super) fn choose<'a, 'b>(
     if !undecided.is_empty() {
         undecided.iter().copied().flatten().for_each(|it| crate::terminal::note(&it.describe()));
         let count = counted(undecided.len(), "partition");
-        return Err(fatal(format!("the bucket has several histories of {count}"))
-            .hint("choose with --history latest, --history oldest or --history ID"));
+        let message =
+            format!("the bucket has several histories of {count}, and all but one are left out");
+        return Err(
+            fatal(message).hint("choose with --history latest, --history oldest or --history ID")
+        );
     }
     Ok(partitions.iter().filter_map(pick).collect())
 }
