@@ -4,10 +4,10 @@
 //! Both need every segment in a partition of the metadata topic. The shards divide those partitions
 //! among them, and each holds only one in memory, for the length of a *pass*.
 //!
-//! A topic can be missing from the image although nobody deleted it, if the metadata was restored
-//! from an earlier copy. Its segments are therefore only reported, unless this broker has replayed
-//! the deletion or the metadata topic has a *deletion mark*. Any broker that has replayed the
-//! deletion writes that mark, so that the evidence outlasts restarts.
+//! A topic can be missing from the image although it was never deleted, if the metadata was
+//! restored from an earlier copy. Its segments are therefore only reported, unless this broker has
+//! replayed the deletion or the metadata topic has a *deletion mark*. Any broker that has replayed
+//! the deletion writes that mark, so that the evidence outlasts restarts.
 //!
 //! The image may also be older than the segments. A pass therefore reads the segments first, then
 //! refreshes the image, and only then judges them.

@@ -48,8 +48,8 @@ fn failures_name_their_cause() {
     fails(short, NotFound, "cannot read the source");
     assert_eq!(bucket.objects(""), objects);
     server.set_link(Link::Down);
-    let impatient = self::store(&server, "storage.s3.api.call.timeout=500");
-    fails(impatient.delete(&segment(2)), Unavailable, "cannot delete s3://tiered/a-topic");
+    let limited = self::store(&server, "storage.s3.api.call.timeout=500");
+    fails(limited.delete(&segment(2)), Unavailable, "cannot delete s3://tiered/a-topic");
     server.set_link(Link::Up);
     check_damaged(&store);
 }

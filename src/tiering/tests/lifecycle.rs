@@ -100,7 +100,7 @@ fn a_topic_that_is_only_absent_is_reported_and_swept_once_any_broker_saw_its_del
     let mut leader = Node::leader(700);
     leader.run(1);
     leader.fake.cluster.borrow_mut().is_orphaned = true;
-    let [mut sweeper, mut witness] = [true, false].map(|leads_metadata| {
+    let [mut sweeper, mut observer] = [true, false].map(|leads_metadata| {
         let mut node = leader.follower();
         node.manager.on_removed(KEY);
         (node.fake.sees_orphan, node.fake.leads_metadata) = (true, leads_metadata);
@@ -116,12 +116,12 @@ fn a_topic_that_is_only_absent_is_reported_and_swept_once_any_broker_saw_its_del
     sweeper.run(50);
     assert_eq!(reported(&sweeper), (70, 7000));
 
-    witness.run(3);
-    witness.fake.snapshot.clear();
-    witness.run(21);
-    assert_eq!(reported(&witness), (70, 0));
+    observer.run(3);
+    observer.fake.snapshot.clear();
+    observer.run(21);
+    assert_eq!(reported(&observer), (70, 0));
     // The mark is also in the snapshot.
-    (sweeper.fake.snapshot, sweeper.fake.fetched_batches) = (witness.fake.snapshot.clone(), 0);
+    (sweeper.fake.snapshot, sweeper.fake.fetched_batches) = (observer.fake.snapshot.clone(), 0);
     sweeper.run(1);
     assert_eq!((reported(&sweeper), sweeper.fake.fetched_batches), ((0, 0), 0));
 }
