@@ -7,7 +7,7 @@ ARG BINARY=build
 
 FROM ${BUILD_IMAGE} AS build
 # The commit for --version, if the context is not a checkout.
-ARG CORELANE_COMMIT
+ARG CORELANE_COMMIT=""
 WORKDIR /source
 COPY . .
 # The binary links the base image's OpenSSL and zstd, so a rebuild gets their security updates.
