@@ -28,6 +28,7 @@ pub mod planted_faults;
 mod producers;
 pub mod runner;
 pub mod scenario;
+pub mod scripted;
 pub mod single;
 pub mod violation;
 pub mod workload;

@@ -2,6 +2,7 @@
 //!
 //! Each rule is a module. `testdata/tidy/` has example trees and their expected findings.
 
+mod config_tests;
 pub(crate) mod crates;
 mod edges;
 mod links;
@@ -59,6 +60,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
     let crates = Crates::read(tree, &mut findings);
     crates.check(tree, &mut findings);
+    config_tests::check(tree, &mut findings);
     edges::check(tree, &crates, &mut findings);
     links::check(tree, &mut findings);
     modules::check(tree, &crates, &mut findings);

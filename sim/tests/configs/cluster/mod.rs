@@ -1,0 +1,1 @@
+//! Configs of the quorum, the controller, replication, transactions and quotas.

@@ -1,0 +1,1 @@
+//! Configs of the group and share coordinators, and of single groups.

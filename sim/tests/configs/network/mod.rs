@@ -1,0 +1,1 @@
+//! Configs of listeners, connections and requests.
