@@ -191,6 +191,7 @@ fn run<N: Node>(
     options: Options,
 ) -> (Report, Vec<Change>) {
     let scenario = Scenario {
+        tuning: api::Tuning::DEFAULT,
         length: Duration::from_secs(1),
         faults: FaultPlan::fault_free(),
         disk_fault: DiskFault::None,

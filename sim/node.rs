@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
+use api::Tuning;
 use base::Random;
 use commitlog::MetaProperties;
 use config::{BrokerConfig, Pairs};
@@ -94,6 +95,7 @@ pub(crate) struct NodeLimits {
     pub(crate) lane_slots: usize,
     pub(crate) memory_bytes: usize,
     pub(crate) dirty_bytes_max: u64,
+    pub(crate) tuning: Tuning,
 }
 
 impl Default for NodeLimits {
@@ -102,6 +104,7 @@ impl Default for NodeLimits {
             lane_slots: RealNode::LANE_SLOTS,
             memory_bytes: 256 << 20,
             dirty_bytes_max: 256 << 20,
+            tuning: Tuning::DEFAULT,
         }
     }
 }
@@ -215,6 +218,7 @@ impl Node for RealNode {
             data_shards: self.data_shards,
             memory_bytes: self.limits.memory_bytes,
             log_levels: Arc::default(),
+            tuning: self.limits.tuning,
             seed: random.next_u64(),
         };
         let machines = node::machines(&plan)?;

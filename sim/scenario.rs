@@ -1,11 +1,12 @@
 //! Draws a single node's settings, topics, clients and faults from a seed.
 
+use api::Tuning;
 use base::{Duration, Random};
 use sim_driver::{Crash, DirectoryFault, DiskFaults, FaultPlan};
 
 use crate::fault::Fault;
 use crate::history::{GroupHistory, History, PartitionHistory, TopicHistory};
-use crate::node::{FIRST_DIRECTORY, NodeSpec, RealNode, SECOND_DIRECTORY};
+use crate::node::{FIRST_DIRECTORY, NodeLimits, NodeSpec, RealNode, SECOND_DIRECTORY};
 use crate::operations::{ClientPlan, NODE};
 
 /// Longer than any run, including its clock jumps.
@@ -18,6 +19,8 @@ pub(crate) enum DiskFault {
     SyncErrors,
     WriteErrors,
     ReadErrors,
+    /// Renames, removals, truncations, listings and the other effects fail.
+    OtherErrors,
     /// The disk is temporarily full.
     Full,
     /// The second log directory fails.
@@ -29,7 +32,7 @@ pub(crate) enum DiskFault {
 impl DiskFault {
     /// An I/O error in the metadata log is fatal. A full disk is not, even during startup.
     fn may_be_fatal(self) -> bool {
-        matches!(self, DiskFault::SyncErrors | DiskFault::WriteErrors | DiskFault::ReadErrors)
+        matches!(self, Self::SyncErrors | Self::WriteErrors | Self::ReadErrors | Self::OtherErrors)
     }
 
     fn plan(self, disk: &mut DiskFaults) {
@@ -37,6 +40,7 @@ impl DiskFault {
             DiskFault::SyncErrors => disk.sync_errors_per_million = 10_000,
             DiskFault::WriteErrors => disk.write_errors_per_million = 5_000,
             DiskFault::ReadErrors => disk.read_errors_per_million = 5_000,
+            DiskFault::OtherErrors => disk.other_errors_per_million = 3_000,
             DiskFault::Full
             | DiskFault::FailedDirectory
             | DiskFault::FullDirectory
@@ -55,7 +59,11 @@ impl DiskFault {
             }
             Self::FailedDirectory => vec![second(Some(DirectoryFault::Failed))],
             Self::FullDirectory => vec![second(Some(DirectoryFault::Full)), second(None)],
-            Self::None | Self::SyncErrors | Self::WriteErrors | Self::ReadErrors => Vec::new(),
+            Self::None
+            | Self::SyncErrors
+            | Self::WriteErrors
+            | Self::ReadErrors
+            | Self::OtherErrors => Vec::new(),
         };
         [from_us, until_us].map(Duration::from_micros).into_iter().zip(faults).collect()
     }
@@ -80,6 +88,7 @@ pub struct Scenario {
     pub(crate) settings: Vec<(&'static str, String)>,
     /// The crash between the two audits, or `None` for a graceful shutdown.
     pub(crate) last_crash: Option<Crash>,
+    pub(crate) tuning: Tuning,
 }
 
 impl Scenario {
@@ -96,7 +105,8 @@ impl Scenario {
             0 => DiskFault::SyncErrors,
             1 => DiskFault::WriteErrors,
             2 => DiskFault::ReadErrors,
-            3 => DiskFault::Full,
+            3 | 4 => DiskFault::Full,
+            5 | 6 => DiskFault::OtherErrors,
             20 => DiskFault::FailedDirectory,
             21 => DiskFault::FullDirectory,
             _ => DiskFault::None,
@@ -139,6 +149,7 @@ impl Scenario {
             },
             settings,
             last_crash: [None, Some(Crash::Kill), Some(Crash::PowerLoss)][rng.below(3) as usize],
+            tuning: crate::cluster::limits::tuning(random),
         };
         let history = History {
             topics,
@@ -157,6 +168,7 @@ impl Scenario {
             false => &[FIRST_DIRECTORY],
         };
         RealNode::new(&[self.spec], NODE, directories, self.settings.iter().cloned())
+            .with_limits(NodeLimits { tuning: self.tuning, ..NodeLimits::default() })
     }
 }
 

@@ -19,6 +19,7 @@ mod machine;
 mod remote;
 mod socket;
 mod tls;
+mod tuning;
 
 pub use effect::{Effect, Effects, Lane, Report};
 pub use event::Event;
@@ -34,5 +35,6 @@ pub use remote::{
 };
 pub use socket::{CloseReason, Part, SocketEffect, SocketId};
 pub use tls::{TlsListener, TlsUpdate, TlsUpdateMode};
+pub use tuning::{Tunable, Tuning};
 
 pub use base::{Instant, Now, ShardId, Token};

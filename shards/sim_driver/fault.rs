@@ -72,6 +72,20 @@ pub struct DiskFaults {
     /// The rate of failed syncs. As in Linux, the pages are then clean, so a later sync succeeds
     /// without making them durable.
     pub sync_errors_per_million: u32,
+    /// The rate at which every other effect fails, with EIO or EROFS.
+    pub other_errors_per_million: u32,
+    /// The share of renames and new files that a full disk refuses, as XFS does.
+    pub full_refuses_names_percent: u64,
+    /// The share of removals and truncations that a full disk refuses, as btrfs and ZFS do.
+    pub full_refuses_removals_percent: u64,
+}
+
+impl DiskFaults {
+    /// Chooses what a full disk refuses besides writes.
+    pub fn draw_full_behaviour(&mut self, random: &mut Random) {
+        self.full_refuses_names_percent = [0, 30, 100, 100][random.below(4) as usize];
+        self.full_refuses_removals_percent = [0, 0, 30][random.below(3) as usize];
+    }
 }
 
 /// A fault of one directory tree, as if it were on a separate disk.
@@ -79,7 +93,8 @@ pub struct DiskFaults {
 pub enum DirectoryFault {
     /// Every operation fails with EIO.
     Failed,
-    /// Writes, allocations and new directories fail with ENOSPC.
+    /// Writes, allocations and new directories fail with ENOSPC. So may other changes: see
+    /// [`DiskFaults::full_refuses_names_percent`].
     Full,
     /// File syncs and write-back take this long.
     SlowSyncs(Delay),
@@ -120,6 +135,9 @@ impl FaultPlan {
                 read_errors_per_million: 0,
                 write_errors_per_million: 0,
                 sync_errors_per_million: 0,
+                other_errors_per_million: 0,
+                full_refuses_names_percent: 0,
+                full_refuses_removals_percent: 0,
             },
             network: NetworkFaults {
                 latency: Delay::us(10, 60),
@@ -146,6 +164,7 @@ impl FaultPlan {
         plan.disk.read = Delay::us(20, 100 + random.below(5_000));
         plan.disk.sync = Delay::us(200, 1_000 + random.below(30_000));
         plan.disk.metadata = Delay::us(10, 50 + random.below(5_000));
+        plan.disk.draw_full_behaviour(random);
         plan.network.latency = Delay::us(10, 60 + random.below(3_000));
         plan.network.small_packet_bytes_max =
             [7, 100, 1_500, 65_536, 262_144][random.below(5) as usize];

@@ -22,6 +22,8 @@ use crate::sendfile::{Pages, Truncations};
 const TRACKED_FILES_MAX: usize = 4_096;
 /// Repeats of one truncation at which a machine counts as stuck in a loop.
 const TRUNCATION_REPEATS_MAX: u32 = 100;
+/// With less free space, a disk may have no room for a directory entry or a journal record.
+const NEARLY_FULL_BYTES: u64 = 1_024;
 /// The delay of a write under [`DriverBug::SendBeforeWrite`].
 const WRITE_BEHIND: Delay = Delay::us(1_000, 40_000);
 
@@ -364,8 +366,43 @@ impl Storage {
         }
     }
 
+    /// Refuses `percent` of the changes on a nearly full disk.
+    fn check_room(&mut self, percent: u64, action: &'static str, path: &Path) -> IoResult<()> {
+        let is_refused = percent > 0
+            && self.space(path).usable_bytes < NEARLY_FULL_BYTES
+            && self.random.below(100) < percent;
+        if is_refused { Err(no_space(action, path)) } else { Ok(()) }
+    }
+
+    /// The errors of an effect other than a read, a write or the sync of a file.
+    fn check_other(&mut self, action: &'static str, path: &Path) -> IoResult<()> {
+        self.check_online(action, path)?;
+        if !occurs(self.faults.other_errors_per_million, &mut self.random) {
+            return Ok(());
+        }
+        Err(match self.random.chance(50) {
+            true => io_error(action, path),
+            false => error(IoErrorKind::Permission, action, path, "Read-only file system"),
+        })
+    }
+
+    /// The errors of a change that frees space.
+    fn check_removal(&mut self, action: &'static str, path: &Path) -> IoResult<()> {
+        self.check_other(action, path)?;
+        self.check_room(self.faults.full_refuses_removals_percent, action, path)
+    }
+
+    /// The errors of a change that adds a directory entry.
+    fn check_new_name(&mut self, action: &'static str, path: &Path) -> IoResult<()> {
+        self.check_other(action, path)?;
+        self.check_room(self.faults.full_refuses_names_percent, action, path)
+    }
+
     fn open(&mut self, file: &FileRef, create: bool, wall_ms: i64) -> IoResult<Arc<OpenFile>> {
         self.check_online("open", &file.path())?;
+        if create && file.handle().is_none() && self.disk.peek(&file.path()).is_none() {
+            self.check_room(self.faults.full_refuses_names_percent, "create", &file.path())?;
+        }
         let disk = &mut self.disk;
         let handle =
             file.handle_or_open(|path| disk.open(path, create, wall_ms).map(|file| file as _))?;
@@ -408,6 +445,7 @@ impl Storage {
             }
             FileEffect::Allocate { token, file, position, length } => {
                 let result = self.open(&file, true, wall_ms).and_then(|open| {
+                    self.check_other("allocate space for", &file.path())?;
                     self.check_space("allocate space for", &file.path())?;
                     self.disk.allocate(open.inode, position + length, &file.path())
                 });
@@ -419,15 +457,20 @@ impl Storage {
                 (token, FileOutcome::Done(Ok(())))
             }
             FileEffect::Truncate { token, file, length } => {
-                let result = self.open(&file, true, wall_ms).map(|open| {
+                let result = self.open(&file, true, wall_ms).and_then(|open| {
+                    self.check_removal("truncate", &file.path())?;
                     self.truncations.truncated(open.inode, length);
                     self.disk.truncate(open.inode, length, wall_ms);
+                    Ok(())
                 });
+                if result.is_err() {
+                    self.truncation_counts.retain(|(path, _), _| *path != file.path());
+                }
                 (token, FileOutcome::Done(result))
             }
             // Write-back does not guarantee durability, so the pages stay dirty.
             FileEffect::WriteBack { token, file, .. } => {
-                let checked = self.check_online("write back", &file.path());
+                let checked = self.check_other("write back", &file.path());
                 let result = checked.and_then(|()| self.open(&file, false, wall_ms).map(drop));
                 (token, FileOutcome::Done(result))
             }
@@ -443,12 +486,12 @@ impl Storage {
     ) -> (Token, FileOutcome) {
         match effect {
             FileEffect::SyncDirectory { token, directory } => {
-                let checked = self.check_online("sync", &directory);
+                let checked = self.check_other("sync", &directory);
                 let result = checked.and_then(|()| self.disk.sync_directory(&directory));
                 (token, FileOutcome::Done(result))
             }
             FileEffect::Rename { token, from, to, files } => {
-                let checked = self.check_online("rename", &from);
+                let checked = self.check_new_name("rename", &from);
                 let result = checked.and_then(|()| self.disk.rename(&from, &to, wall_ms));
                 if result.is_ok() {
                     files.iter().for_each(|file| update_path(file, &from, &to));
@@ -457,22 +500,27 @@ impl Storage {
             }
             // The driver does not delay small files either.
             FileEffect::Remove { token, path, .. } | FileEffect::Discard { token, path, .. } => {
-                let checked = self.check_online("remove", &path);
+                let checked = self.check_removal("remove", &path);
                 let result = checked.and_then(|()| self.disk.remove(&path, wall_ms));
                 (token, FileOutcome::Done(result))
             }
             FileEffect::MakeDirectory { token, path } => {
-                let checked = self.check_space("make", &path);
+                let checked = match self.disk.list(&path) {
+                    Ok(_) => self.check_other("make", &path),
+                    Err(_) => {
+                        self.check_new_name("make", &path).and(self.check_space("make", &path))
+                    }
+                };
                 let result = checked.and_then(|()| self.disk.make_directory(&path, wall_ms));
                 (token, FileOutcome::Done(result))
             }
             FileEffect::List { token, directory } => {
-                let checked = self.check_online("list", &directory);
+                let checked = self.check_other("list", &directory);
                 let result = checked.and_then(|()| self.disk.list(&directory));
                 (token, FileOutcome::Listed(result))
             }
             FileEffect::Space { token, path } => {
-                let checked = self.check_online("get the disk usage of", &path);
+                let checked = self.check_other("get the disk usage of", &path);
                 (token, FileOutcome::Space(checked.map(|()| self.space(&path))))
             }
             other => panic!("{other:?} is not a directory operation"),

@@ -1,5 +1,6 @@
 //! Random limits. A small workload never reaches the defaults, so each limit is often tiny.
 
+use api::Tuning;
 use base::Random;
 
 use crate::node::NodeLimits;
@@ -18,7 +19,14 @@ pub(crate) fn of_node(rng: &mut Random) -> NodeLimits {
         lane_slots: pick(rng, &[1, 2, 4, 16, 64, default.lane_slots]),
         memory_bytes: pick(rng, &[0, 64 << 10, 1 << 20, 8 << 20, default.memory_bytes]),
         dirty_bytes_max: pick(rng, &[1, 64 << 10, default.dirty_bytes_max]),
+        ..default
     }
+}
+
+/// The sizes of reads and slices of work.
+pub(crate) fn tuning(random: &Random) -> Tuning {
+    let mut rng = random.fork("tuning");
+    if rng.chance(30) { Tuning::DEFAULT } else { Tuning::random(&mut rng) }
 }
 
 /// The limits that are settings. With `must_keep_up`, replication stays fast enough that a burst

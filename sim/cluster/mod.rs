@@ -12,7 +12,7 @@ mod checkers;
 mod expected_state;
 mod groups;
 mod incidents;
-mod limits;
+pub(crate) mod limits;
 mod load;
 mod logs;
 mod plan;

@@ -137,7 +137,11 @@ impl Plan {
         } else {
             settings.push(("offsets.topic.num.partitions", "1".to_owned()));
         }
-        let limits = limits::of_node(&mut random.fork("limits"));
+        let mut limits = limits::of_node(&mut random.fork("limits"));
+        // Tiny slices of work would make bursts miss their deadlines.
+        if matches!(focus, Focus::Faults | Focus::Transactions | Focus::Groups) {
+            limits.tuning = limits::tuning(random);
+        }
         let replica_lag_max = Duration::from_millis(lag_ms);
         Self {
             focus,

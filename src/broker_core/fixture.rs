@@ -189,6 +189,7 @@ fn setup(settings: &str) -> Setup {
         dirty_bytes_max: 256 << 20,
         coordinator_requests_max: Setup::PENDING_REQUESTS_MAX,
         report_interval: None,
+        tuning: api::Tuning::DEFAULT,
         listeners: Arc::new([ListenerSetup {
             name: "PLAINTEXT".into(),
             address: ([127, 0, 0, 1], 0).into(),

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use api::Tuning;
 use base::{Duration, NodeId, ShardId, Uuid};
 use config::BrokerConfig;
 use intercom::ListenerSetup;
@@ -48,6 +49,8 @@ pub struct Setup {
     pub listeners: Arc<[ListenerSetup]>,
     /// How often it publishes its report. None without an admin listener.
     pub report_interval: Option<Duration>,
+    /// The sizes of its reads and slices of work.
+    pub tuning: Tuning,
 }
 
 impl Setup {

@@ -7,7 +7,7 @@ mod preallocation;
 
 use std::collections::VecDeque;
 
-use api::FileEffect;
+use api::{FileEffect, Tunable};
 use base::{Duration, Now, Offset};
 use bytes::Bytes;
 use records::{Batch, BatchHeader, HEADER_BYTES};
@@ -21,7 +21,7 @@ use preallocation::Preallocation;
 /// With this many unwritten bytes, a log returns [`crate::AppendError::Busy`].
 pub const UNWRITTEN_BYTES_MAX: usize = 64 << 20;
 /// The size limit of one write, unless a single batch is larger.
-const WRITE_BYTES_MAX: u32 = 8 << 20;
+const WRITE_BYTES_MAX: Tunable = Tunable::new("write", 50, 8 << 20);
 /// `IOV_MAX`.
 const WRITE_PARTS_MAX: usize = 1024;
 
@@ -136,7 +136,7 @@ impl Appender {
         let segment = segments.active().base;
         let fits = self.queued.back().is_some_and(|write| {
             write.start.segment == segment
-                && write.bytes.saturating_add(bytes) <= WRITE_BYTES_MAX
+                && write.bytes.saturating_add(bytes) <= WRITE_BYTES_MAX.get(segments.tuning())
                 && write.parts.len() + 2 <= WRITE_PARTS_MAX
         });
         let (first_offset, next_offset) = (header.base_offset, header.next_offset());
@@ -145,7 +145,7 @@ impl Appender {
             self.queued.push_back(Write { start, first_offset, next_offset, bytes: 0, parts });
         }
         let write = self.queued.back_mut().expect("a write is queued");
-        if bytes as usize <= TAIL_BATCH_BYTES_MAX
+        if bytes as usize <= TAIL_BATCH_BYTES_MAX.count(segments.tuning())
             && (batch.unchanged.is_none() || tail.has_reader())
         {
             let whole = tail.join(&batch.header, &batch.records);

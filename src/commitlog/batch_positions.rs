@@ -4,8 +4,10 @@
 //! of every batch. Older positions are thinned out, which bounds the memory and still leaves a next
 //! one for a sequential reader.
 
+use api::{Tunable, Tuning};
+
 /// The newest positions are all kept, for tail readers and the high watermark.
-const DENSE_MAX: usize = 256;
+const DENSE_MAX: Tunable = Tunable::new("dense positions", 1, 256);
 /// The limit per segment: 64 KB of memory.
 const POSITIONS_MAX: usize = 8192;
 /// The initial distance between thinned positions, in bytes.
@@ -36,6 +38,11 @@ impl Default for BatchPositions {
 
 impl BatchPositions {
     pub(crate) fn push(&mut self, entry: BatchPosition) {
+        self.push_tuned(entry, Tuning::DEFAULT);
+    }
+
+    pub(crate) fn push_tuned(&mut self, entry: BatchPosition, tuning: Tuning) {
+        let dense_max = DENSE_MAX.count(tuning);
         if let Some(last) = self.positions.last() {
             assert!(
                 entry.relative_offset > last.relative_offset && entry.position > last.position,
@@ -43,10 +50,10 @@ impl BatchPositions {
             );
         }
         self.positions.push(entry);
-        if self.positions.len() - self.dense_from >= 2 * DENSE_MAX {
-            self.thin(self.positions.len() - DENSE_MAX);
+        if self.positions.len() - self.dense_from >= 2 * dense_max {
+            self.thin(self.positions.len() - dense_max);
         }
-        if self.dense_from > POSITIONS_MAX - 2 * DENSE_MAX {
+        if self.dense_from > POSITIONS_MAX - 2 * dense_max {
             self.spacing = self.spacing.saturating_mul(2);
             let end = self.dense_from;
             self.dense_from = 0;
@@ -124,7 +131,7 @@ mod tests {
             positions.push(entry(index, 1000));
             assert!(positions.positions.len() <= POSITIONS_MAX);
         }
-        for index in 4_000_000 - DENSE_MAX as u32..4_000_000 {
+        for index in 4_000_000 - DENSE_MAX.default_count() as u32..4_000_000 {
             assert_eq!(positions.position_of(index), Some(index * 1000));
         }
         let mut before = entry(0, 0);

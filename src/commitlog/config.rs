@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use api::Tuning;
 use base::{Duration, Offset, TopicId, TopicPartition};
 
 /// The effective topic configs of a log.
@@ -41,6 +42,8 @@ pub struct LogConfig {
     pub tiering: Tiering,
     /// Whether the broker has remote storage, so that the topic can be tiered at any time.
     pub may_become_tiered: bool,
+    /// The sizes of its reads and slices of work. They are fixed when the log opens.
+    pub tuning: Tuning,
 }
 
 /// How a log uses remote storage (KIP-405, KIP-950).
@@ -89,6 +92,7 @@ impl Default for LogConfig {
             producer_id_expiration_ms: 24 * 3600 * 1000,
             tiering: Tiering::Off,
             may_become_tiered: false,
+            tuning: Tuning::DEFAULT,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The shared files of a log directory: the checkpoints and the clean shutdown marker. It also
 //! renames and removes log directories before any log opens.
 
+use std::collections::VecDeque;
 use std::path::PathBuf;
 
 use api::{FileEffect, FileOutcome, FileRef, IoError, IoErrorKind};
@@ -76,6 +77,8 @@ pub enum DirectoryEvent {
     CheckpointWritten(CheckpointKind),
     /// The disk is full, and the previous checkpoint stays.
     CheckpointRefused,
+    /// The disk is full, and [`Directory::retry_preparation`] must follow.
+    PreparationRefused,
     /// The clean shutdown marker is durable. If the disk was too full for it, the next start
     /// recovers the logs.
     Closed,
@@ -140,6 +143,8 @@ pub struct Directory {
     /// Directories to remove once their names are durable.
     pending_removal: Vec<PathBuf>,
     preparation: Preparation,
+    /// The changes of the preparation that have not succeeded yet. They run one at a time.
+    preparing: VecDeque<FileEffect<DirectoryStep>>,
     future_search: FutureSearch,
     writing: SortedMap<CheckpointKind, AtomicFile>,
     /// The newest entries that arrived during a write of the checkpoint.
@@ -152,9 +157,8 @@ pub struct Directory {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Preparation {
     Idle,
-    /// The renames in flight, plus the removal of the clean shutdown marker.
-    Renaming(usize),
-    Syncing,
+    Running,
+    AwaitingSpace,
 }
 
 /// The search for future replicas that already have the name of their log.
@@ -195,6 +199,7 @@ impl Directory {
             deleted: Vec::new(),
             pending_removal: Vec::new(),
             preparation: Preparation::Idle,
+            preparing: VecDeque::new(),
             future_search: FutureSearch::default(),
             writing: SortedMap::new(),
             next: SortedMap::new(),
@@ -225,8 +230,8 @@ impl Directory {
             Step::Checkpoint(kind) => self.on_checkpoint(kind, outcome, out, events),
             Step::CleanShutdown => self.on_marker(outcome, out, events),
             Step::SyncDeleted => outcome.done().map(|()| self.remove_pending(out)),
-            Step::RemoveDeleted => outcome.done(),
-            Step::Prepare => self.on_prepared(outcome, out),
+            Step::RemoveDeleted => outcome.done().or_else(keep_on_full_disk),
+            Step::Prepare => self.on_prepared(outcome, out, events),
             Step::FutureMarker(index) => self.on_future_marker(index, outcome, events),
         };
         if let Err(cause) = result {
@@ -279,16 +284,25 @@ impl Directory {
         if self.has_failed {
             return;
         }
-        self.preparation = Preparation::Renaming(renames.len() + 1);
         let (token, path) = (DirectoryStep(Step::Prepare), self.path.join(CLEAN_SHUTDOWN));
-        out.push(FileEffect::Remove { token, path, files: Vec::new() });
+        self.preparing.push_back(FileEffect::Remove { token, path, files: Vec::new() });
         for Renaming { from, to, message } in renames {
             let (from, path) = (self.path.join(from), self.path.join(&to));
             tracing::warn!(from = %from.display(), to = %path.display(), "{message}");
             if parse_directory_name(&to) == DirectoryName::Deleted {
                 self.pending_removal.push(path.clone());
             }
-            out.push(FileEffect::Rename { token, from, to: path, files: Vec::new() });
+            self.preparing.push_back(FileEffect::Rename { token, from, to: path, files: Vec::new() });
+        }
+        // After the first append, no crash may restore the marker.
+        self.preparing.push_back(FileEffect::SyncDirectory { token, directory: self.path.clone() });
+        self.continue_preparation(out);
+    }
+
+    /// Repeats the step of [`Self::prepare`] that a full disk has refused, if there is one.
+    pub fn retry_preparation(&mut self, out: &mut Out) {
+        if self.preparation == Preparation::AwaitingSpace && !self.has_failed {
+            self.continue_preparation(out);
         }
     }
 
@@ -421,22 +435,35 @@ impl Directory {
         }
     }
 
-    fn on_prepared(&mut self, outcome: FileOutcome, out: &mut Out) -> Result<(), IoError> {
-        outcome.done()?;
-        self.preparation = match self.preparation {
-            // After the first append, no crash may restore the marker.
-            Preparation::Renaming(1) => {
-                let token = DirectoryStep(Step::Prepare);
-                out.push(FileEffect::SyncDirectory { token, directory: self.path.clone() });
-                Preparation::Syncing
+    fn on_prepared(
+        &mut self,
+        outcome: FileOutcome,
+        out: &mut Out,
+        events: &mut Vec<DirectoryEvent>,
+    ) -> Result<(), IoError> {
+        match outcome.done() {
+            Err(cause) if cause.kind == IoErrorKind::NoSpace => {
+                tracing::warn!(%cause, "waiting for disk space to load the log directory");
+                self.preparation = Preparation::AwaitingSpace;
+                events.push(DirectoryEvent::PreparationRefused);
             }
-            Preparation::Renaming(left) => Preparation::Renaming(left - 1),
-            Preparation::Syncing | Preparation::Idle => {
-                self.remove_pending(out);
-                Preparation::Idle
+            result => {
+                result?;
+                self.preparing.pop_front();
+                self.continue_preparation(out);
             }
-        };
+        }
         Ok(())
+    }
+
+    fn continue_preparation(&mut self, out: &mut Out) {
+        if let Some(next) = self.preparing.front() {
+            self.preparation = Preparation::Running;
+            out.push(next.clone());
+        } else {
+            self.preparation = Preparation::Idle;
+            self.remove_pending(out);
+        }
     }
 
     fn on_future_marker(
@@ -528,6 +555,15 @@ impl Directory {
         events.push(DirectoryEvent::Closed);
         Ok(())
     }
+}
+
+/// A deleted log that a full disk cannot remove stays until the next start.
+fn keep_on_full_disk(cause: IoError) -> Result<(), IoError> {
+    if cause.kind != IoErrorKind::NoSpace {
+        return Err(cause);
+    }
+    tracing::warn!(%cause, "cannot remove the remains of a deleted log");
+    Ok(())
 }
 
 /// The text that was read, or `None` for a missing file.

@@ -120,9 +120,9 @@ impl Log {
     fn new(params: LogParams, recovery: Option<Recovery>) -> Self {
         Self {
             topic_id: params.topic_id,
-            config: params.config,
             lifecycle: Lifecycle::new(recovery),
-            segments: Segments::new(params.partition, params.directory),
+            segments: Segments::new(params.partition, params.directory, params.config.tuning),
+            config: params.config,
             appender: Appender::default(),
             syncer: Syncer::default(),
             sealer: Sealer::default(),

@@ -389,7 +389,7 @@ impl Recovery {
         outcome: FileOutcome,
         out: &mut Out,
     ) -> IoResult<Progress> {
-        match swap.on_file(outcome, out)? {
+        match swap.on_file(outcome, self.params.config.tuning, out)? {
             SwapProgress::Pending => self.stage = Stage::Swapping(swap),
             SwapProgress::Unreadable(message) => return Ok(Progress::Unreadable(message)),
             SwapProgress::Done => {
@@ -521,7 +521,7 @@ impl Recovery {
     ) -> IoResult<Progress> {
         let entry = index.offsets().last();
         let begin = entry.map_or(0, |entry| u64::from(entry.position));
-        let scanner = Scanner::headers(begin, files.log_bytes);
+        let scanner = Scanner::headers(begin, files.log_bytes, self.params.config.tuning);
         let walk = self.walk(files, scanner, index, false);
         if begin == 0 {
             return self.continue_walk(now, walk, out);
@@ -561,7 +561,7 @@ impl Recovery {
     fn recovering(&mut self, files: SegmentFiles) -> Box<Walk> {
         self.rebuild.recovers(files.base, self.found.log_start_offset);
         self.recovered.push(files.base);
-        let scanner = Scanner::checking(0, files.log_bytes);
+        let scanner = Scanner::checking(0, files.log_bytes, self.params.config.tuning);
         self.walk(files, scanner, SegmentIndex::default(), true)
     }
 

@@ -2,14 +2,15 @@
 
 use std::ops::ControlFlow;
 
+use api::{Tunable, Tuning};
 use bytes::{Bytes, BytesMut};
 use crc_fast::Digest;
 use records::{BatchHeader, HEADER_BYTES, LEGACY_HEADER_BYTES, MAGIC};
 
 /// The size of a read that validates CRCs.
-const CHECKING_READ_BYTES: u32 = 1 << 20;
+const CHECKING_READ_BYTES: Tunable = Tunable::new("checking read", 50, 1 << 20);
 /// The size of a read that needs only headers.
-const HEADERS_READ_BYTES: u32 = 64 << 10;
+const HEADERS_READ_BYTES: Tunable = Tunable::new("headers read", 20, 64 << 10);
 /// The largest control batch body that is buffered. A transaction marker has under 30 bytes.
 const MARKER_BYTES_MAX: u64 = 1 << 10;
 
@@ -31,6 +32,7 @@ pub(crate) struct Scanner {
     wanted: u64,
     end: u64,
     checks_crc: bool,
+    read_bytes: u32,
     /// The incomplete header at `position`.
     partial: Vec<u8>,
     body: Option<Body>,
@@ -48,18 +50,18 @@ struct Body {
 
 impl Scanner {
     /// Walks from the batch at `position` to the end, checking each CRC.
-    pub(crate) fn checking(position: u64, end: u64) -> Self {
-        Self::new(position, end, true)
+    pub(crate) fn checking(position: u64, end: u64, tuning: Tuning) -> Self {
+        Self::new(position, end, true, CHECKING_READ_BYTES.get(tuning))
     }
 
     /// Walks from the batch at `position` to the end, reading little but the headers.
-    pub(crate) fn headers(position: u64, end: u64) -> Self {
-        Self::new(position, end, false)
+    pub(crate) fn headers(position: u64, end: u64, tuning: Tuning) -> Self {
+        Self::new(position, end, false, HEADERS_READ_BYTES.get(tuning))
     }
 
-    fn new(position: u64, end: u64, checks_crc: bool) -> Self {
+    fn new(position: u64, end: u64, checks_crc: bool, read_bytes: u32) -> Self {
         let partial = Vec::with_capacity(HEADER_BYTES);
-        Self { position, wanted: position, end, checks_crc, partial, body: None }
+        Self { position, wanted: position, end, checks_crc, read_bytes, partial, body: None }
     }
 
     /// The position after the last complete batch.
@@ -70,7 +72,7 @@ impl Scanner {
     /// The position and length of the next read. `None` at the end; see [`Scanner::finish`].
     pub(crate) fn next_read(&self) -> Option<(u64, u32)> {
         let left = self.end.checked_sub(self.wanted).filter(|left| *left > 0)?;
-        let most = if self.checks_crc { CHECKING_READ_BYTES } else { HEADERS_READ_BYTES };
+        let most = self.read_bytes;
         Some((self.wanted, u32::try_from(left).map_or(most, |left| left.min(most))))
     }
 

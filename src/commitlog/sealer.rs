@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use api::IoResult;
+use api::{IoResult, Tunable};
 use base::Offset;
 
 use crate::aborted::Aborted;
@@ -14,7 +14,7 @@ use crate::segments::{Rolled, Segments};
 use crate::step::{LogEffects, LogStep, Step};
 
 /// Unsealed segments at which appends should wait. Each holds its indexes and a producer snapshot.
-const UNSEALED_MAX: usize = 16;
+const UNSEALED_MAX: Tunable = Tunable::new("unsealed segments", 1, 16);
 
 #[derive(Debug, Default)]
 pub(crate) struct Sealer {
@@ -48,8 +48,8 @@ impl Sealer {
         self.queue.push_back(Unsealed { rolled, snapshot, stage: Stage::Waiting });
     }
 
-    pub(crate) fn is_behind(&self) -> bool {
-        self.queue.len() >= UNSEALED_MAX
+    pub(crate) fn is_behind(&self, segments: &Segments) -> bool {
+        self.queue.len() >= UNSEALED_MAX.count(segments.tuning())
     }
 
     /// The base offset of the oldest rolled segment that is not sealed.
@@ -120,6 +120,12 @@ impl Sealer {
             _ => {}
         }
         true
+    }
+
+    /// Whether a full disk has refused an effect of the current attempt to sync a segment.
+    pub(crate) fn was_refused(&self) -> bool {
+        let stage = self.queue.front().map(|unsealed| &unsealed.stage);
+        matches!(stage, Some(Stage::Syncing { is_refused: true, .. }))
     }
 
     /// Takes an outcome of [`Stage::Syncing`]. After the last one, returns whether the segment is

@@ -13,7 +13,7 @@ use std::cmp::Ordering;
 use std::ops::{Deref, RangeInclusive};
 use std::path::{Path, PathBuf};
 
-use api::FileRef;
+use api::{FileRef, Tuning};
 use base::{Now, Offset, Random, TopicPartition};
 use records::BatchHeader;
 
@@ -43,6 +43,7 @@ pub(crate) struct Segments {
     first_timestamp: Option<i64>,
     /// When the active segment was created or loaded.
     created_ms: i64,
+    tuning: Tuning,
 }
 
 /// A former active segment, with the state that seals it or undoes its roll.
@@ -66,6 +67,10 @@ pub(crate) struct Savepoint {
 impl Segments {
     pub(crate) fn partition(&self) -> &TopicPartition {
         &self.partition
+    }
+
+    pub(crate) fn tuning(&self) -> Tuning {
+        self.tuning
     }
 
     pub(crate) fn directory(&self) -> &Path {
@@ -219,7 +224,7 @@ impl Segments {
 /// Changes.
 impl Segments {
     /// Empty until [`Self::load`].
-    pub(crate) fn new(partition: TopicPartition, directory: PathBuf) -> Self {
+    pub(crate) fn new(partition: TopicPartition, directory: PathBuf, tuning: Tuning) -> Self {
         Self {
             partition,
             directory,
@@ -232,6 +237,7 @@ impl Segments {
             active_index: SegmentIndex::default(),
             first_timestamp: None,
             created_ms: 0,
+            tuning,
         }
     }
 
@@ -280,7 +286,7 @@ impl Segments {
             self.first_timestamp = Some(header.max_timestamp);
         } else {
             let relative_offset = index::relative(segment.base, self.end_offset);
-            segment.positions.push(BatchPosition { relative_offset, position });
+            segment.positions.push_tuned(BatchPosition { relative_offset, position }, self.tuning);
         }
         segment.bytes += bytes;
         self.end_offset = header.next_offset();

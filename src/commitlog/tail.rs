@@ -4,14 +4,14 @@
 
 use std::collections::VecDeque;
 
-use api::Part;
+use api::{Part, Tunable};
 use base::Offset;
 use bytes::{Bytes, BytesMut};
 
 /// The cache size per log. Each batch is a copy, so that it pins no receive buffer.
 pub(crate) const TAIL_BYTES_MAX: usize = 32 << 10;
 /// The largest batch that is copied and kept, in bytes; a larger one is sent from the file.
-pub(crate) const TAIL_BATCH_BYTES_MAX: usize = 4 << 10;
+pub(crate) const TAIL_BATCH_BYTES_MAX: Tunable = Tunable::new("cached batch", 30, 4 << 10);
 
 /// Small batches share allocations of up to this size.
 const BLOCK_BYTES_MAX: usize = 2 << 10;

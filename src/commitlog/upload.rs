@@ -77,7 +77,7 @@ impl UploadLoader {
     /// wrong CRC must not prevent its copy, for which all later copies and retention wait.
     pub(crate) fn check(&mut self, segments: &Segments, index: usize, out: &mut LogEffects) {
         if self.is_idle() {
-            let scanner = Scanner::headers(0, u64::from(segments[index].bytes));
+            let scanner = Scanner::headers(0, u64::from(segments[index].bytes), segments.tuning());
             let stage = Stage::Check(Box::new((scanner, Runs::new())));
             self.read(segments, segments.end_of(index), index, stage, out);
         }
@@ -162,7 +162,7 @@ impl UploadLoader {
         out: &mut LogEffects,
     ) {
         if let Some(index) = (from..segments.index_from(end)).find(|it| segments[*it].bytes > 0) {
-            let scanner = Scanner::headers(0, u64::from(segments[index].bytes));
+            let scanner = Scanner::headers(0, u64::from(segments[index].bytes), segments.tuning());
             let stage = Stage::Replay(Box::new((scanner, producers)));
             return self.read(segments, end, index, stage, out);
         }

@@ -4,13 +4,13 @@
 //! proceeds in small chunks, one at a time, because the thread that writes pages back competes with
 //! the shards for a core, and a sync of another file waits for the chunks in the disk's queue.
 
-use api::FileEffect;
+use api::{FileEffect, Tunable};
 use base::Offset;
 
 use crate::segments::{Savepoint, Segments, total_bytes};
 use crate::step::{LogEffects, LogStep, Step};
 
-const CHUNK_BYTES: u32 = 2 << 20;
+const CHUNK_BYTES: Tunable = Tunable::new("write-back", 200, 2 << 20);
 
 /// A log position counts bytes from the start of the segment that was active when the log opened.
 #[derive(Debug, Default)]
@@ -91,7 +91,7 @@ impl WriteBack {
     pub(crate) fn write_next_chunk(&mut self, segments: &Segments, out: &mut LogEffects) {
         let Some(index) = segments.index_of(self.segment) else { return };
         let end = self.requested_to.min(segments.written_bytes(index));
-        let length = end.saturating_sub(self.started_to).min(CHUNK_BYTES);
+        let length = end.saturating_sub(self.started_to).min(CHUNK_BYTES.get(segments.tuning()));
         if length == 0 || self.is_in_flight() {
             return;
         }

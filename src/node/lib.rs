@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::Machine;
+use api::{Machine, Tuning};
 use base::{Duration, LogLevels, Random, ShardId, Uuid};
 use broker::{Setup, Shard};
 use broker_apis::APIS;
@@ -47,6 +47,8 @@ pub struct NodePlan {
     pub log_levels: Arc<LogLevels>,
     /// How often each machine publishes its monitoring report. `None` disables reports.
     pub report_interval: Option<Duration>,
+    /// The sizes of reads and of slices of work.
+    pub tuning: Tuning,
     /// The seed of all random streams in the node.
     pub seed: u64,
 }
@@ -106,6 +108,7 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
         listeners: Arc::clone(&plan.controller_listeners),
         log_levels: Arc::clone(&plan.log_levels),
         report_interval: plan.report_interval,
+        tuning: plan.tuning,
         random: random.fork("quorum"),
     };
     let build: Build = Box::new(move || Box::new(Quorum::new(params)));
@@ -138,6 +141,7 @@ fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId) -> Setup {
         coordinator_requests_max: Setup::PENDING_REQUESTS_MAX,
         listeners: Arc::clone(&plan.listeners),
         report_interval: plan.report_interval,
+        tuning: plan.tuning,
     }
 }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use api::Tuning;
 use base::{Duration, LogLevels, Random, Uuid};
 use config::BrokerConfig;
 use intercom::ListenerSetup;
@@ -32,6 +33,8 @@ pub struct QuorumParams {
     pub log_levels: Arc<LogLevels>,
     /// How often the shard publishes its report; `None` disables reports.
     pub report_interval: Option<Duration>,
+    /// The sizes of the metadata log's reads and writes.
+    pub tuning: Tuning,
     /// The source of ids, replica placements and jitter.
     pub random: Random,
 }

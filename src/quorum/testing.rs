@@ -66,6 +66,7 @@ pub(crate) fn config_with(extra: &[(&str, &str)]) -> BrokerConfig {
 pub(crate) fn params() -> QuorumParams {
     QuorumParams {
         report_interval: None,
+        tuning: api::Tuning::DEFAULT,
         sasl: Default::default(),
         listeners: Arc::new([]),
         cluster_id: CLUSTER.to_owned(),

@@ -80,6 +80,7 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
         controller_listeners: listeners.controller.into(),
         log_levels: Arc::new(log_levels),
         report_interval: None,
+        tuning: api::Tuning::DEFAULT,
         sasl,
         seed: seed()?,
         config: Arc::new(config),

@@ -1,6 +1,6 @@
 //! What the [`RemoteLogManager`](crate::RemoteLogManager) needs from the shard that runs it.
 
-use api::{RemoteOperation, RemoteSegment, SegmentUpload};
+use api::{RemoteOperation, RemoteSegment, SegmentUpload, Tuning};
 use base::{Duration, LeaderEpoch, Now, Offset, PartitionIndex, Token, TopicId};
 use bytes::Bytes;
 
@@ -68,6 +68,8 @@ pub trait Host {
 pub struct Settings {
     /// The index of this shard, and the number of data shards.
     pub shard: (u16, u16),
+    /// The size of a turn's work.
+    pub tuning: Tuning,
     /// The number of partitions of the metadata topic.
     pub metadata_partitions: i32,
     /// `remote.log.manager.task.interval.ms`.

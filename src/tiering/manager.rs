@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::{RemoteOutcome, RemoteResult};
+use api::{RemoteOutcome, RemoteResult, Tunable};
 use base::{
     Duration, Instant, LogRateLimiter, Map, Offset, Random, ShardId, SortedMap, Token, TopicId,
     Uuid,
@@ -27,7 +27,7 @@ use crate::tasks::{Origin, Outcome, Tasks};
 /// The longest time between two ticks. A shorter task interval replaces it.
 const TICK_MAX: Duration = Duration::from_secs(1);
 /// The work of each kind in one turn, roughly in microseconds.
-const COST_PER_TURN: usize = 256;
+const COST_PER_TURN: Tunable = Tunable::new("tiering turn", 1, 256);
 /// The cost of looking at a partition or an answer, apart from its size.
 const COST_MIN: usize = 4;
 const SEGMENTS_PER_COST: usize = 64;
@@ -236,7 +236,7 @@ impl RemoteLogManager {
     /// `step` returns its cost, or `None` if it had nothing to do.
     fn repeat(&mut self, host: &mut dyn Host, step: fn(&mut Self, &mut dyn Host) -> Option<usize>) {
         let mut spent = 0;
-        while spent < COST_PER_TURN
+        while spent < COST_PER_TURN.count(self.settings.tuning)
             && let Some(cost) = step(self, host)
         {
             spent += COST_MIN + cost;

@@ -4,7 +4,7 @@ use base::Random;
 use sim_driver::FaultPlan;
 
 use super::{Focus, Plan};
-use crate::cluster::limits::pick;
+use crate::cluster::limits::{pick, tuning};
 use crate::node::{FIRST_DIRECTORY, NodeLimits, NodeSpec, SECOND_DIRECTORY};
 
 impl Plan {
@@ -28,7 +28,7 @@ impl Plan {
         Self {
             members: data_shards.iter().copied().chain([0]).map(member).collect(),
             faults,
-            limits: NodeLimits { dirty_bytes_max, ..default },
+            limits: NodeLimits { dirty_bytes_max, tuning: tuning(random), ..default },
             directories: &[FIRST_DIRECTORY, SECOND_DIRECTORY],
             settings,
             ..Self::draw(random, Focus::Storage)

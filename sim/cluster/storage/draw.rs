@@ -105,6 +105,7 @@ impl Generator {
             faults = FaultPlan { network: faults.network, ..randomized };
             faults.network.latency = randomized.network.latency;
         }
+        faults.disk.draw_full_behaviour(&mut random.fork("full disks"));
         let crashes: &[Crash] = match rng.chance(50) {
             true => &[Crash::Kill],
             false => &[Crash::Kill, Crash::PowerLoss, Crash::PowerLoss],

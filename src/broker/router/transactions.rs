@@ -36,7 +36,7 @@ impl Router {
         }
         self.verifications.process_responses(&mut self.client);
         // A result releases a batch.
-        for _ in 0..APPENDS_PER_TURN {
+        for _ in 0..APPENDS_PER_TURN.count(cx.setup.tuning) {
             let Some((origin, id, code)) = self.verifications.next_result() else { break };
             match origin {
                 Origin::Produce => self.replicas.verification_completed(cx, id, code),

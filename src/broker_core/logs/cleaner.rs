@@ -1,6 +1,7 @@
 //! Chooses the log to compact (`LogCleanerManager`): one at a time per shard, the dirtiest first.
 //! The log itself splits the compaction into short steps.
 
+use api::Tunable;
 use base::{Random, Token};
 use commitlog::CleaningLimits;
 use config::BrokerConfig;
@@ -11,7 +12,7 @@ use crate::context::Context;
 /// The minimum size of a shard's offset map, as for a cleaner thread in Kafka.
 const MAP_BYTES_MIN: usize = 1 << 20;
 /// Computing a dirty ratio walks the log's segments, so a scan is spread over turns.
-const LOGS_PER_TURN: usize = 512;
+const LOGS_PER_TURN: Tunable = Tunable::new("logs scanned by the cleaner", 1, 512);
 
 /// The log cleaner of one shard.
 #[derive(Debug)]
@@ -68,6 +69,7 @@ impl Cleaner {
         is_moving: impl Fn(Token) -> bool,
     ) {
         let Some(Scan { next, mut dirtiest }) = self.scan.take() else { return };
+        let count = LOGS_PER_TURN.count(cx.setup.tuning);
         let mut dirty_ratio = |logs: &mut LogSet, token| {
             if !logs[token].config().compacted || is_moving(token) {
                 return None;
@@ -76,7 +78,7 @@ impl Cleaner {
             logs.run(cx, token, |log, now, effects, _| log.cleanable(now, up_to, effects))
                 .map(|cleanable| cleanable.dirty_ratio)
         };
-        let next = logs.scan(next, LOGS_PER_TURN, |logs, token| {
+        let next = logs.scan(next, count, |logs, token| {
             if let Some(ratio) = dirty_ratio(logs, token)
                 && dirtiest.is_none_or(|(highest, _)| ratio > highest)
             {

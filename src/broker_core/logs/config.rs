@@ -1,5 +1,6 @@
 //! A topic's configuration, in the form that its partitions use.
 
+use api::Tuning;
 use base::{Duration, TopicPartition, millis};
 use commitlog::{LogConfig, Tiering};
 use config::{BrokerConfig, TopicConfig};
@@ -61,6 +62,7 @@ impl PartitionConfig {
             producer_id_expiration_ms: i64::from(broker.simple.producer_id_expiration_ms),
             tiering: if has_remote_storage { tiering_of(config) } else { Tiering::Off },
             may_become_tiered: has_remote_storage,
+            tuning: Tuning::DEFAULT,
         };
         Self {
             log,

@@ -5,9 +5,9 @@ use std::ops::{Index, IndexMut};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::FileEffect;
+use api::{FileEffect, Tunable, Tuning};
 use base::{
-    Instant, Map, Now, RecentMap, Slab, SortedMap, SortedSet, Timers, Token, TopicPartition,
+    Duration, Instant, Map, Now, RecentMap, Slab, SortedMap, SortedSet, Timers, Token, TopicPartition,
 };
 use commitlog::{Log, LogConfig, LogEffects, LogEvent, LogParams, LogState};
 use intercom::{DiskSpace, PartitionKey};
@@ -26,15 +26,19 @@ const PARTITIONS_MAX: usize = 1 << 20;
 /// Future replicas, and deleted logs that wait for `file.delete.delay.ms`. No move starts beyond.
 const EXTRA_LOGS_MAX: usize = 1 << 16;
 /// Timers that run in one turn. Each may remove or sync files.
-const TIMERS_PER_TURN: usize = 64;
+const TIMERS_PER_TURN: Tunable = Tunable::new("log timers", 1, 64);
 /// Logs that stop waiting for the disk in one turn. Each then has a write.
-const RESUMED_PER_TURN: usize = 256;
+const RESUMED_PER_TURN: Tunable = Tunable::new("resumed logs", 1, 256);
 /// Logs of one log directory that are created at a time.
-const CREATIONS_MAX: usize = 16;
+const CREATIONS_MAX: Tunable = Tunable::new("log creations", 1, 16);
 /// Logs of one log directory that are recovered at a time. Each holds a read of up to 1 MiB.
-const RECOVERIES_MAX: usize = 64;
+const RECOVERIES_MAX: Tunable = Tunable::new("log recoveries", 1, 64);
 /// Logs of one log directory that seal or delete a segment at a time, unless that is urgent.
-const MAINTAINED_MAX: usize = 2;
+const MAINTAINED_MAX: Tunable = Tunable::new("maintained logs", 1, 2);
+/// How long requests wait for a log while other logs of its directory queue to be opened.
+const QUEUED_OPENING_WAIT: Duration = Duration::from_millis(50);
+/// How long they wait for it otherwise. Only a struggling disk takes so long.
+const OPENING_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The log of a partition that is assigned to this shard.
 #[derive(Debug)]
@@ -55,6 +59,8 @@ enum Timer {
     Log(Token),
     /// `flush.ms` has passed.
     Flush(Token),
+    /// The log may be [overdue](ManagedLog::is_overdue). It began to open at this time.
+    Opening(Token, Instant),
     /// An [`ElectionPause`] ends, or paced work is due. The turn's flush resumes the work.
     Resume,
 }
@@ -82,6 +88,7 @@ pub struct LogSet {
     short: Map<u16, DiskSpace>,
     cache_flush: Option<CacheFlush>,
     election_pause: ElectionPause,
+    tuning: Tuning,
     creations: Pacer<LogEffects>,
     recoveries: Pacer<LogEffects>,
     maintenance: Pacer<()>,
@@ -110,8 +117,13 @@ impl IndexMut<Token> for LogSet {
 
 /// Membership.
 impl LogSet {
-    pub(super) fn new(write_back: WriteBack, cache_flush: Option<CacheFlush>) -> Self {
+    pub(super) fn new(
+        write_back: WriteBack,
+        cache_flush: Option<CacheFlush>,
+        tuning: Tuning,
+    ) -> Self {
         Self {
+            tuning,
             logs: Slab::new(PARTITIONS_MAX + EXTRA_LOGS_MAX),
             current: RecentMap::default(),
 
@@ -124,9 +136,9 @@ impl LogSet {
             short: Map::default(),
             cache_flush,
             election_pause: ElectionPause::default(),
-            creations: Pacer::new(CREATIONS_MAX),
-            recoveries: Pacer::new(RECOVERIES_MAX),
-            maintenance: Pacer::new(MAINTAINED_MAX),
+            creations: Pacer::new(CREATIONS_MAX.count(tuning)),
+            recoveries: Pacer::new(RECOVERIES_MAX.count(tuning)),
+            maintenance: Pacer::new(MAINTAINED_MAX.count(tuning)),
             timers: Timers::default(),
             deadlines: Map::default(),
             events: VecDeque::new(),
@@ -160,13 +172,14 @@ impl LogSet {
             StoredLog::Offline => {}
         }
         self.start_opening(cx);
+        self.timers.set(cx.now.mono + QUEUED_OPENING_WAIT, Timer::Opening(token, cx.now.mono));
         self.current.insert(key, token);
         self.set_loading(token, self[token].state() == LogState::Opening);
         token
     }
 
     pub(super) fn log_config(&self, config: &PartitionConfig, name: &TopicPartition) -> LogConfig {
-        config.for_log(name, self.are_configs_current)
+        LogConfig { tuning: self.tuning, ..config.for_log(name, self.are_configs_current) }
     }
 
     pub(super) fn reconfigure(&mut self, token: Token, config: Arc<PartitionConfig>) {
@@ -454,8 +467,9 @@ impl LogSet {
         self.timers.next_at()
     }
 
-    pub(super) fn on_time(&mut self, cx: &mut Context<'_>) {
-        for _ in 0..TIMERS_PER_TURN {
+    /// Passes each log that has become [overdue](ManagedLog::is_overdue) to `on_overdue`.
+    pub(super) fn on_time(&mut self, cx: &mut Context<'_>, mut on_overdue: impl FnMut(Token)) {
+        for _ in 0..TIMERS_PER_TURN.count(self.tuning) {
             let Some(timer) = self.timers.expired(cx.now.mono) else { break };
             match timer {
                 Timer::Log(token) => {
@@ -470,9 +484,28 @@ impl LogSet {
                 Timer::Flush(token) if self.get(token).is_some() => {
                     self.run(cx, token, |log, _, effects, _| log.on_flush_timer(effects));
                 }
-                Timer::Flush(_) | Timer::Resume => {}
+                Timer::Opening(token, since) if self.check_opening(cx.now.mono, token, since) => {
+                    on_overdue(token);
+                }
+                Timer::Flush(_) | Timer::Opening(..) | Timer::Resume => {}
             }
         }
+    }
+
+    /// Returns whether the log has become overdue.
+    fn check_opening(&mut self, now: Instant, token: Token, since: Instant) -> bool {
+        if !self.loading.contains(&token) || self[token].has_opened() {
+            return false;
+        }
+        let (directory, deadline) = (self[token].directory(), since + OPENING_WAIT_MAX);
+        let has_queue =
+            self.creations.has_waiting(directory) || self.recoveries.has_waiting(directory);
+        if !has_queue && now < deadline {
+            self.timers.set(deadline, Timer::Opening(token, since));
+            return false;
+        }
+        self[token].set_overdue();
+        true
     }
 
     fn set_timer(&mut self, token: Token) {
@@ -536,10 +569,10 @@ impl LogSet {
             self.count_dirty_bytes(self.unflushed[index]);
         }
         for (directory, count) in self.write_back.blocked_counts() {
-            for index in 1..=count.min(RESUMED_PER_TURN) {
+            for index in 1..=count.min(RESUMED_PER_TURN.count(self.tuning)) {
                 let Some(token) = self.write_back.next_unblocked(directory) else { break };
                 resume(self, token);
-                self.may_resume_more |= index == RESUMED_PER_TURN;
+                self.may_resume_more |= index == RESUMED_PER_TURN.count(self.tuning);
             }
         }
         self.write_back.refresh_backlog();

@@ -41,6 +41,7 @@ pub struct ManagedLog {
     flush: FlushState,
     ack_limit: Option<AckLimit>,
     is_paused: bool,
+    is_overdue: bool,
     truncation: Option<CheckpointLimits>,
     /// The highest offset that the checkpoints found at startup may still hold for this log. After
     /// a clean shutdown that is its end.
@@ -99,6 +100,7 @@ impl ManagedLog {
             flush: FlushState::default(),
             ack_limit: None,
             is_paused: false,
+            is_overdue: false,
             truncation: None,
             stale_checkpoint: match stored {
                 StoredLog::Existing(found, high_watermark) => {
@@ -152,6 +154,16 @@ impl ManagedLog {
         self.is_paused
             || (self.is_truncating() && self.state() != LogState::Failed)
             || (self.state() == LogState::Opening && !self.waits_for_space())
+    }
+
+    /// Whether it has been opening for so long that requests get an error instead of waiting. Their
+    /// responses would delay those for other partitions on the same connections.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.is_overdue && !self.has_opened()
+    }
+
+    pub(super) fn set_overdue(&mut self) {
+        self.is_overdue = true;
     }
 
     /// Whether a future replica is about to replace the log.

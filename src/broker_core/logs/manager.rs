@@ -29,7 +29,7 @@ use crate::setup::Setup;
 #[derive(Clone, Copy, Debug)]
 pub enum LogUpdate {
     Opened,
-    /// Opening waits for disk space.
+    /// Opening waits for disk space, or is overdue.
     OpenDelayed,
     /// More is written or synced.
     Flushed,
@@ -119,6 +119,7 @@ impl LogManager {
             logs: LogSet::new(
                 WriteBack::new(setup.data_shards, setup.dirty_bytes_max),
                 CacheFlush::of(setup),
+                setup.tuning,
             ),
             cleaner: Cleaner::new(&setup.config, setup.data_shards, random.fork("cleaning")),
             retention: Retention::default(),
@@ -415,7 +416,7 @@ impl LogManager {
         }
         self.cleaner.advance(cx, &mut self.logs, |token| self.futures.is_moving(token));
         self.retention.advance(cx, &mut self.logs);
-        self.logs.on_time(cx);
+        self.logs.on_time(cx, |token| self.updates.push_back((token, LogUpdate::OpenDelayed)));
         self.futures.on_time(cx.now.mono);
     }
 
@@ -424,7 +425,7 @@ impl LogManager {
         if self.searches.is_empty() {
             return;
         }
-        self.searches.run(|token, budget, is_contended| {
+        self.searches.run(cx.setup.tuning, |token, budget, is_contended| {
             if self.logs.get(token).is_some() {
                 self.logs.run(cx, token, |log, _, effects, events| {
                     log.scan_batches(budget, is_contended, effects, events);
@@ -692,7 +693,8 @@ mod tests {
         for (metadata_directory, during_election) in [(0, 0), (1, 1)] {
             let mut test = TestLogs::new();
             let flush = CacheFlush::new(metadata_directory, "/0".as_ref());
-            test.manager.logs = LogSet::new(WriteBack::new(1, DIRTY_BYTES_MAX), Some(flush));
+            test.manager.logs =
+                LogSet::new(WriteBack::new(1, DIRTY_BYTES_MAX), Some(flush), api::Tuning::DEFAULT);
             let token = test.open(0, config(&[]));
             test.shard.stalled = Some(Vec::new());
             let write_backs = |test: &TestLogs| test.shard.stalled.iter().flatten().count();

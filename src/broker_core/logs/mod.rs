@@ -27,4 +27,4 @@ pub use log_set::{LogSet, NewLog};
 pub use managed_log::{ManagedLog, StoredLog};
 pub use manager::{LogManager, LogUpdate, ReplicaEvent};
 pub(crate) use table::LogTable;
-pub(crate) use time_slices::{BYTES_PER_TURN, Slice, SliceQueue, VALIDATIONS_MAX};
+pub(crate) use time_slices::{BYTES_PER_TURN, Slice, SliceQueue, VALIDATIONS_MAX, arrival_budget};

@@ -1,12 +1,13 @@
 //! Periodic expiry of segments, preallocated space and producer state.
 //! A scan covers a few logs per turn.
 
+use api::Tunable;
 use base::{Duration, Instant};
 
 use super::log_set::LogSet;
 use crate::context::Context;
 
-const LOGS_PER_TURN: usize = 128;
+const LOGS_PER_TURN: Tunable = Tunable::new("logs checked for retention", 1, 128);
 /// How long a log keeps its preallocated space without a write, unless its directory is full.
 const PREALLOCATION_IDLE_MAX: Duration = Duration::from_secs(10);
 
@@ -50,7 +51,7 @@ impl Retention {
             self.segments = Some(0);
         }
         if let Some(from) = self.segments {
-            self.segments = logs.scan(from, LOGS_PER_TURN, |logs, token| {
+            self.segments = logs.scan(from, LOGS_PER_TURN.count(cx.setup.tuning), |logs, token| {
                 let up_to = logs[token].high_watermark();
                 let is_full = logs.space(logs[token].directory()).is_full();
                 let idle_for = if is_full { Duration::ZERO } else { PREALLOCATION_IDLE_MAX };
@@ -68,7 +69,9 @@ impl Retention {
         }
         if let Some(from) = self.producers {
             self.producers =
-                logs.scan(from, LOGS_PER_TURN, |logs, token| logs[token].expire_producers(cx.now));
+                logs.scan(from, LOGS_PER_TURN.count(cx.setup.tuning), |logs, token| {
+                    logs[token].expire_producers(cx.now)
+                });
         }
     }
 }
@@ -98,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_scan_is_spread_over_turns_and_reaches_every_log() {
-        const LOGS: usize = 2 * LOGS_PER_TURN + 1;
+        const LOGS: usize = 2 * LOGS_PER_TURN.default_count() + 1;
         let (mut test, config) = (TestLogs::new(), config(&[("retention.bytes", "0")]));
         for index in 0..LOGS {
             let token = test.open(index as i32, config.clone());

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use api::{Tunable, Tuning};
 use base::Token;
 
 /// Decompressed bytes that a shard validates per turn as requests arrive. This is milliseconds of
@@ -15,6 +16,13 @@ pub(crate) const VALIDATIONS_MAX: usize = 3;
 pub(crate) const SEARCHES_MAX: usize = 1;
 /// Decompressed bytes that each running task processes per turn.
 pub(crate) const BYTES_PER_SLICE: usize = BYTES_PER_TURN / (VALIDATIONS_MAX + SEARCHES_MAX);
+const SLICE: Tunable = Tunable::new("decompression slice", 20, BYTES_PER_SLICE as u32);
+
+/// The bytes that a shard validates in one turn as requests arrive.
+#[inline]
+pub(crate) fn arrival_budget(tuning: Tuning) -> usize {
+    SLICE.count(tuning) * (VALIDATIONS_MAX + SEARCHES_MAX)
+}
 
 /// How a slice of work ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,14 +62,19 @@ impl<const RUNNING_MAX: usize> SliceQueue<RUNNING_MAX> {
     }
 
     /// Runs one turn. `work` gets a log, a byte budget to deduct from, and whether others wait.
-    pub(crate) fn run(&mut self, mut work: impl FnMut(Token, &mut usize, bool) -> Slice) {
-        let mut budget = RUNNING_MAX * BYTES_PER_SLICE;
+    pub(crate) fn run(
+        &mut self,
+        tuning: Tuning,
+        mut work: impl FnMut(Token, &mut usize, bool) -> Slice,
+    ) {
+        let slice_bytes = SLICE.count(tuning);
+        let mut budget = RUNNING_MAX * slice_bytes;
         let mut suspended = 0;
         while budget > 0
             && suspended < RUNNING_MAX
             && let Some(&log) = self.0.get(suspended)
         {
-            let mut slice = budget.min(BYTES_PER_SLICE);
+            let mut slice = budget.min(slice_bytes);
             budget -= slice;
             match work(log, &mut slice, self.0.len() > RUNNING_MAX) {
                 Slice::Suspended => suspended += 1,
@@ -87,7 +100,7 @@ mod tests {
         [a, b, c].into_iter().for_each(|log| queue.push(log));
         let mut order = Vec::new();
         for _ in 0..3 {
-            queue.run(|log, budget, is_contended| {
+            queue.run(Tuning::DEFAULT, |log, budget, is_contended| {
                 assert_eq!((std::mem::take(budget), is_contended), (BYTES_PER_SLICE, true));
                 order.push(log);
                 if log == a { Slice::Suspended } else { Slice::Yielded }

@@ -17,7 +17,9 @@ use super::partitions::Partitions;
 use super::produce_purgatory::{PartState, ProducePurgatory};
 use super::validation::{self, Validation};
 use crate::context::Context;
-use crate::logs::{BYTES_PER_TURN, LogSet, ManagedLog, Slice, SliceQueue, VALIDATIONS_MAX};
+use crate::logs::{
+    BYTES_PER_TURN, LogSet, ManagedLog, Slice, SliceQueue, VALIDATIONS_MAX, arrival_budget,
+};
 use crate::rejections::{BatchSequence, Rejections};
 
 /// Unwritten bytes of one log at which producers wait. The rest of the log's own limit is left for
@@ -165,7 +167,7 @@ impl Appender {
         if logs.may_have_blocked() || !self.sealing.is_empty() || self.has_work() {
             self.run_queues(cx, logs, partitions, purgatory);
         }
-        self.budget = BYTES_PER_TURN;
+        self.budget = arrival_budget(cx.setup.tuning);
     }
 
     pub(super) fn has_work(&self) -> bool {
@@ -195,7 +197,7 @@ impl Appender {
             }
         }
         let mut validating = std::mem::take(&mut self.validating);
-        validating.run(|token, budget, is_contended| {
+        validating.run(cx.setup.tuning, |token, budget, is_contended| {
             self.drain(cx, logs, partitions, purgatory, token, budget, is_contended)
         });
         self.validating = validating;

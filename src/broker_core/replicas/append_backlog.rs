@@ -5,13 +5,14 @@
 
 use std::collections::VecDeque;
 
+use api::{Tunable, Tuning};
 use base::Map;
 use intercom::PartitionKey;
 
 use super::append::ClientBatch;
 
 /// Batches that one turn appends for large requests. Each costs a write.
-pub const APPENDS_PER_TURN: usize = 256;
+pub const APPENDS_PER_TURN: Tunable = Tunable::new("appends", 1, 256);
 
 /// The home shards' memory budgets bound it: records stay charged until they are written.
 #[derive(Debug, Default)]
@@ -31,8 +32,13 @@ impl AppendBacklog {
 
     /// Returns the batch if it need not wait. Its request has `request_len` batches.
     #[inline]
-    pub(super) fn admit(&mut self, batch: ClientBatch, request_len: usize) -> Option<ClientBatch> {
-        let is_small = request_len <= APPENDS_PER_TURN;
+    pub(super) fn admit(
+        &mut self,
+        batch: ClientBatch,
+        request_len: usize,
+        tuning: Tuning,
+    ) -> Option<ClientBatch> {
+        let is_small = request_len <= APPENDS_PER_TURN.count(tuning);
         if is_small && (self.is_empty() || !self.counts.contains_key(&batch.part.key)) {
             return Some(batch);
         }
@@ -42,8 +48,8 @@ impl AppendBacklog {
     }
 
     /// How many batches to [`Self::pop`] in this turn.
-    pub(super) fn take_slice_len(&mut self) -> usize {
-        APPENDS_PER_TURN + std::mem::take(&mut self.extra)
+    pub(super) fn take_slice_len(&mut self, tuning: Tuning) -> usize {
+        APPENDS_PER_TURN.count(tuning) + std::mem::take(&mut self.extra)
     }
 
     pub(super) fn pop(&mut self) -> Option<ClientBatch> {

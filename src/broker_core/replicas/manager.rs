@@ -128,7 +128,7 @@ impl ReplicaManager {
 
     pub fn on_time(&mut self, cx: &mut Context<'_>) {
         self.fetches.expire(cx.now.mono);
-        let slice = self.operations.next_slice();
+        let slice = self.operations.next_slice(cx.setup.tuning);
         self.run_operations(cx, slice);
         self.storage.on_time(cx);
         self.apply_log_updates(cx);
@@ -143,7 +143,7 @@ impl ReplicaManager {
         }
         self.operations.end_of_turn();
         if !self.backlog.is_empty() {
-            let count = self.backlog.take_slice_len();
+            let count = self.backlog.take_slice_len(cx.setup.tuning);
             self.append_from_backlog(cx, count);
         }
         let logs = self.storage.logs_mut();
@@ -248,7 +248,7 @@ impl ReplicaManager {
         cx.mail.charge_work(from.shard, count);
         for (index, part) in append.partitions.drain(..).enumerate() {
             let batch = ClientBatch { part, slot: Slot { request, index }, guard: None };
-            if let Some(batch) = self.backlog.admit(batch, count) {
+            if let Some(batch) = self.backlog.admit(batch, count, cx.setup.tuning) {
                 self.verify_and_append(cx, batch);
             }
         }
@@ -370,7 +370,10 @@ impl ReplicaManager {
 
     fn first_loading(&self, keys: impl Iterator<Item = PartitionKey>) -> Option<(Token, Blocker)> {
         let logs = Some(self.logs()).filter(|logs| logs.is_any_loading())?;
-        let will_load_soon = |it: &Token| logs[*it].is_loading() && !logs[*it].waits_for_space();
+        let will_load_soon = |it: &Token| {
+let log = &logs[*it];
+log.is_loading() && !log.waits_for_space() && !log.is_overdue()
+};
         let token = keys.filter_map(|key| logs.find(key)).find(will_load_soon)?;
         Some((token, Blocker::Loading))
     }
@@ -831,8 +834,9 @@ impl ReplicaManager {
     }
 
     pub fn is_partition_loading(&self, key: PartitionKey) -> bool {
-        let loading = self.first_loading([key].into_iter());
-        loading.is_some_and(|(token, _)| self.partitions[token].is_leader())
+        let logs = self.logs();
+        let is_loading = |token: &Token| logs[*token].is_loading() && !logs[*token].waits_for_space();
+        logs.find(key).filter(is_loading).is_some_and(|token| self.partitions[token].is_leader())
     }
 
     pub fn coordinator_log(&self, key: PartitionKey) -> Option<CoordinatorLog> {

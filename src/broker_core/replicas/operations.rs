@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::iter::Enumerate;
 use std::vec::IntoIter;
 
+use api::{Tunable, Tuning};
 use base::{LeaderEpoch, Map, Offset, Set, Token};
 use commitlog::{FoundTimestamp, ProducerState, Ticket};
 use intercom::{
@@ -30,9 +31,9 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 /// The weight of the operations that run when a request arrives. The rest of all requests share as
 /// much per turn.
-pub(super) const OPERATIONS_PER_SLICE: usize = 256;
-/// Once the arrivals of a turn have run this much, further requests start in the backlog.
-const ARRIVALS_PER_TURN: usize = 2 * OPERATIONS_PER_SLICE;
+pub(super) const OPERATIONS_PER_SLICE: Tunable = Tunable::new("operations", 1, 256);
+/// Once the arrivals of a turn have run this many slices, further requests start in the backlog.
+const ARRIVING_SLICES_PER_TURN: usize = 2;
 
 /// The operations to [`Operations::run`] now.
 pub(super) type Slice = Vec<(Slot, PartitionKey, Operation)>;
@@ -65,7 +66,8 @@ impl Operations {
         let mut slice = Slice::new();
         cx.mail.charge_work(requester.shard, operations.len());
         if let Some(request) = self.purgatory.park(cx, requester, operations.len()) {
-            let limit = if self.arrivals < ARRIVALS_PER_TURN { OPERATIONS_PER_SLICE } else { 0 };
+            let weight = OPERATIONS_PER_SLICE.count(cx.setup.tuning);
+            let limit = if self.arrivals < ARRIVING_SLICES_PER_TURN * weight { weight } else { 0 };
             self.arrivals +=
                 self.take((request, operations.into_iter().enumerate()), limit, &mut slice);
         }
@@ -77,12 +79,13 @@ impl Operations {
     }
 
     /// The backlog's slice of this turn.
-    pub(super) fn next_slice(&mut self) -> Slice {
+    pub(super) fn next_slice(&mut self, tuning: Tuning) -> Slice {
+        let weight = OPERATIONS_PER_SLICE.count(tuning);
         let (mut slice, mut taken) = (Slice::new(), 0);
-        while taken < OPERATIONS_PER_SLICE
+        while taken < weight
             && let Some(request) = self.backlog.pop_front()
         {
-            taken += self.take(request, OPERATIONS_PER_SLICE - taken, &mut slice);
+            taken += self.take(request, weight - taken, &mut slice);
         }
         slice
     }
@@ -119,7 +122,7 @@ impl Operations {
         partitions: &mut Partitions,
         (slot, key, operation): (Slot, PartitionKey, Operation),
     ) {
-        // The request has waited for those that were loading, unless they lack space.
+        // The request has waited for those that were loading, unless they lack space or are overdue.
         let result =
             if logs.is_any_loading() && logs.find(key).is_some_and(|it| logs[it].is_loading()) {
                 Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)

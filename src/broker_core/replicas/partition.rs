@@ -180,6 +180,7 @@ impl Partition {
     pub(super) fn check_leader(&self, log: &ManagedLog) -> Result<(), ErrorCode> {
         match log.state() {
             LogState::Opening if log.waits_for_space() => Err(ErrorCode::KAFKA_STORAGE_ERROR),
+            LogState::Opening if log.is_overdue() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             LogState::Open | LogState::Opening if self.is_leader => Ok(()),
             LogState::Failed => Err(ErrorCode::KAFKA_STORAGE_ERROR),
             _ => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),

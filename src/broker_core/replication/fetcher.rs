@@ -241,8 +241,11 @@ impl ReplicaFetcher {
         if !lane.complete(cx.now.mono, (id, broker), result, self.backoff, &mut response) {
             return;
         }
-        if response.partitions.len() > APPENDS_PER_TURN {
-            response.partitions.drain(APPENDS_PER_TURN..).for_each(|it| lane.postpone(it));
+        if response.partitions.len() > APPENDS_PER_TURN.count(cx.setup.tuning) {
+            response
+                .partitions
+                .drain(APPENDS_PER_TURN.count(cx.setup.tuning)..)
+                .for_each(|it| lane.postpone(it));
             self.has_unprocessed = true;
         }
         for partition in &mut response.partitions {
@@ -262,7 +265,7 @@ impl ReplicaFetcher {
         for (&broker, leader) in &mut self.leaders {
             for channel in LANES {
                 let lane = leader.lane(channel);
-                let postponed = lane.take_postponed(APPENDS_PER_TURN);
+                let postponed = lane.take_postponed(APPENDS_PER_TURN.count(cx.setup.tuning));
                 slice.extend(postponed.into_iter().map(|it| ((broker, channel), it)));
                 self.has_unprocessed |= lane.has_postponed();
             }
@@ -708,7 +711,7 @@ mod tests {
 
     #[test]
     fn a_large_response_is_applied_over_several_turns_before_the_next_fetch() {
-        let count = 2 * APPENDS_PER_TURN as i32 + 1;
+        let count = 2 * APPENDS_PER_TURN.default_count() as i32 + 1;
         let mut harness = Harness::new(count);
         let sent = harness.turn().remove(0);
         let data = |partition_index| PartitionData { partition_index, ..Default::default() };
@@ -716,7 +719,7 @@ mod tests {
         let topic = FetchableTopicResponse { topic_id: TOPIC, partitions, ..Default::default() };
         let response = FetchResponse { responses: vec![topic], ..Default::default() };
         harness.network.respond::<FetchRequest>(&mut harness.fixture, &sent, &response);
-        for expected in [APPENDS_PER_TURN, APPENDS_PER_TURN, 1] {
+        for expected in [APPENDS_PER_TURN.default_count(), APPENDS_PER_TURN.default_count(), 1] {
             let (cx, client) = (&mut harness.fixture.cx(), &mut harness.network.client);
             harness.fetcher.process_responses(cx, client, &mut harness.logs);
             assert_eq!(std::mem::take(&mut harness.logs.fetched), expected);

@@ -9,6 +9,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use api::Tunable;
 use base::{
     Map, NodeId, Offset, PartitionIndex, ShardId, SortedMap, SortedSet, TopicId, TopicPartition,
 };
@@ -20,7 +21,7 @@ use metadata::{Change, Configs, Image, Partition, Resource, ResourceType, Topic,
 use super::dynamic_config::DynamicConfig;
 
 /// The cost of the changes that one turn applies: a few milliseconds.
-const COST_PER_TURN: usize = 2048;
+const COST_PER_TURN: Tunable = Tunable::new("metadata changes", 1, 2048);
 
 /// A replica that the shard must start hosting.
 #[derive(Debug)]
@@ -69,6 +70,7 @@ pub struct MetadataPublisher {
     applied_offset: Offset,
     /// What is left of [`COST_PER_TURN`].
     budget: usize,
+    budget_per_turn: usize,
     /// Whether the replicas reflect the registration of this process.
     has_registered: bool,
     has_work: bool,
@@ -89,7 +91,8 @@ impl MetadataPublisher {
             image: Arc::default(),
             queued: VecDeque::new(),
             applied_offset: Offset(-1),
-            budget: COST_PER_TURN,
+            budget: COST_PER_TURN.count(setup.tuning),
+            budget_per_turn: COST_PER_TURN.count(setup.tuning),
             has_registered: false,
             has_work: false,
             retries_deferred: false,
@@ -162,7 +165,7 @@ impl MetadataPublisher {
     }
 
     pub fn end_of_turn(&mut self) {
-        self.budget = COST_PER_TURN;
+        self.budget = self.budget_per_turn;
     }
 
     /// Offers a replica again after the next [`Self::wake`].

@@ -6,6 +6,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::vec::IntoIter;
 
+use api::{Tunable, Tuning};
 use base::{
     Duration, Instant, LeaderEpoch, Now, Random, SortedMap, SortedSet, TimerId, Timers, Token,
     TopicPartition,
@@ -33,7 +34,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// After this much work, the remaining parts of a request wait for the next turn, and so do the
 /// timers of further coordinators.
-pub(super) const WORK_PER_TURN: usize = 1_000 * RECORD_WORK;
+pub(super) const WORK_PER_TURN: Tunable =
+    Tunable::new("coordinator turn", 1, 1_000 * RECORD_WORK as u32);
 /// The work of a part besides what its coordinator counts.
 pub(super) const PART_WORK: usize = 8;
 /// Converts the bytes that a load replays to records.
@@ -82,6 +84,7 @@ pub(super) struct Host<M: Hosted> {
     waiting: VecDeque<(Instant, Token, CoordinatorRequest<M::Request>)>,
     /// Requests that were too large for one turn. They take turns, and the router bounds them.
     backlog: VecDeque<Parts<M::Request>>,
+    tuning: Tuning,
     timers: Timers<PartitionKey>,
     /// The partitions whose coordinators had input since the last flush.
     dirty: Vec<PartitionKey>,
@@ -107,8 +110,14 @@ struct Instance<M: Hosted> {
 
 impl<M: Hosted> Host<M> {
     /// A host at which up to `pending_max` request parts may wait.
-    pub(super) fn new(config: M::Config, random: Random, pending_max: usize) -> Self {
+    pub(super) fn new(
+        config: M::Config,
+        random: Random,
+        pending_max: usize,
+        tuning: Tuning,
+    ) -> Self {
         Self {
+            tuning,
             config,
             random,
             image: Arc::default(),
@@ -280,7 +289,7 @@ impl<M: Hosted> Host<M> {
 
     pub(super) fn on_time(&mut self, now: Now, logs: &mut impl Logs) {
         let mut work = 0;
-        while work < WORK_PER_TURN
+        while work < WORK_PER_TURN.count(self.tuning)
             && let Some(key) = self.timers.expired(now.mono)
         {
             let instance = self.touch(key).expect("an unload cancels the timer");
@@ -333,7 +342,7 @@ impl<M: Hosted> Host<M> {
 
     fn dispatch_parts(&mut self, now: Now, logs: &impl Logs, mut parts: Parts<M::Request>) {
         let mut work = 0;
-        while work < WORK_PER_TURN
+        while work < WORK_PER_TURN.count(self.tuning)
             && let Some((ticket, part)) = parts.next()
         {
             work += PART_WORK + self.dispatch(now, logs, now.mono + WAIT_TIMEOUT, ticket, part);
@@ -384,7 +393,7 @@ impl<M: Hosted> Host<M> {
             name,
             coordinator: Coordinator::new(machine, write, epoch, Arc::clone(&self.image)),
             tag,
-            loader: Some(Loader::new(key, tag)),
+            loader: Some(Loader::new(key, tag, self.tuning)),
             load_at: None,
             timer: None,
             is_dirty: false,

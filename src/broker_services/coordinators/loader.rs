@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use api::Part;
+use api::{Part, Tunable, Tuning};
 use base::Offset;
 use broker_core::replicas::{CoordinatorLog, LoadRead};
 use bytes::{Bytes, BytesMut};
@@ -11,7 +11,7 @@ use intercom::PartitionKey;
 use super::log::Logs;
 
 /// The size of a chunk: what one turn can replay without delaying other work.
-const CHUNK_BYTES: u32 = 256 << 10;
+const CHUNK_BYTES: Tunable = Tunable::new("coordinator load", 50, 256 << 10);
 
 /// How far [`Loader::advance`] got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,13 +34,15 @@ pub(super) struct Loader {
     /// The unread parts of the current chunk.
     parts: VecDeque<Part>,
     chunk: BytesMut,
+    chunk_bytes: u32,
     is_reading_file: bool,
 }
 
 impl Loader {
-    pub(super) fn new(key: PartitionKey, tag: u64) -> Self {
+    pub(super) fn new(key: PartitionKey, tag: u64, tuning: Tuning) -> Self {
+        let chunk_bytes = CHUNK_BYTES.get(tuning);
         let (parts, chunk) = Default::default();
-        Self { key, tag, next_offset: Offset(0), parts, chunk, is_reading_file: false }
+        Self { key, tag, next_offset: Offset(0), parts, chunk, chunk_bytes, is_reading_file: false }
     }
 
     pub(super) fn on_file_read(&mut self, bytes: &[u8]) {
@@ -67,14 +69,16 @@ impl Loader {
                     logs.read_file(self.key, slice, self.tag);
                 }
                 None if self.chunk.is_empty() => {
-                    match logs.read(self.key, self.next_offset.max(log.start), CHUNK_BYTES) {
+                    match logs.read(self.key, self.next_offset.max(log.start), self.chunk_bytes) {
                         LoadRead::Parts(parts) if parts.is_empty() => return Ok(at_end),
                         LoadRead::Parts(parts) => self.parts = parts.into(),
                         LoadRead::Pending => break,
                         LoadRead::Failed(error) => return Err(error),
                     }
                 }
-                None if replayed_bytes > CHUNK_BYTES as usize / 2 => return Ok(Progress::Paused),
+                None if replayed_bytes > self.chunk_bytes as usize / 2 => {
+                    return Ok(Progress::Paused);
+                }
                 None => {
                     replayed_bytes += self.chunk.len();
                     let next = replay(std::mem::take(&mut self.chunk).freeze())?;

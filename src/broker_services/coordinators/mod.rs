@@ -80,15 +80,24 @@ impl Coordinators {
     pub fn new(setup: &Setup, random: Random) -> Self {
         let pending_max = setup.coordinator_requests_max * PENDING_PER_CALL_MAX;
         let group_config = groups::config(&setup.config);
-        let transactions =
-            Host::new(transactions::config(&setup.config), random.fork("txn"), pending_max);
+        let transactions = Host::new(
+            transactions::config(&setup.config),
+            random.fork("txn"),
+            pending_max,
+            setup.tuning,
+        );
         Self {
             verifier: OffsetVerifier::new(
                 setup.coordinator_requests_max,
                 group_config.write.commit_timeout,
             ),
-            shares: Host::new(shares::config(&setup.config), random.fork("share"), pending_max),
-            groups: Host::new(group_config, random, pending_max),
+            shares: Host::new(
+                shares::config(&setup.config),
+                random.fork("share"),
+                pending_max,
+                setup.tuning,
+            ),
+            groups: Host::new(group_config, random, pending_max, setup.tuning),
             transactions,
             share_writes: 0,
             marker_commands: VecDeque::new(),

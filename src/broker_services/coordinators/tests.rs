@@ -78,7 +78,7 @@ impl StateMachine for Counter {
 
     fn on_timer(&mut self, turn: &mut Turn<'_, Self>) {
         self.1 = None;
-        turn.charge(WORK_PER_TURN / 2);
+        turn.charge(WORK_PER_TURN.default_count() / 2);
         turn.act_now(turn.epoch);
     }
 
@@ -158,8 +158,10 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let (host, now) =
-            (Host::new((), Random::new(1), 3), Now { mono: Instant::ZERO, wall_ms: 1 });
+        let (host, now) = (
+            Host::new((), Random::new(1), 3, api::Tuning::DEFAULT),
+            Now { mono: Instant::ZERO, wall_ms: 1 },
+        );
         Self { host, log: FakeLog::default(), now, replies: Vec::new(), actions: Vec::new() }
     }
 
@@ -364,10 +366,13 @@ fn a_changed_batch_size_limit_applies_without_a_reload() {
 
 #[test]
 fn a_large_request_takes_several_turns_and_lets_others_pass() {
-    let mut fixture = Fixture { host: Host::new((), Random::new(1), 1 << 16), ..Fixture::new() };
-    fixture.request(&vec![OTHER; 3 * WORK_PER_TURN / PART_WORK]);
+    let mut fixture = Fixture {
+        host: Host::new((), Random::new(1), 1 << 16, api::Tuning::DEFAULT),
+        ..Fixture::new()
+    };
+    fixture.request(&vec![OTHER; 3 * WORK_PER_TURN.default_count() / PART_WORK]);
     fixture.request(&[OTHER]);
-    for expected in [&[1][..], &[1, 3 * WORK_PER_TURN / PART_WORK]] {
+    for expected in [&[1][..], &[1, 3 * WORK_PER_TURN.default_count() / PART_WORK]] {
         fixture.run_timer();
         assert_eq!(Vec::from_iter(fixture.replies.iter().map(Vec::len)), expected);
     }

@@ -20,8 +20,10 @@ use super::inventory::inventory;
 use super::reserve::Reserve;
 use super::strays::{self, Replicas};
 
-/// How long a full directory may hold up the truncations and deletions of the others.
-const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a full directory may hold up the loading, truncations and deletions of the others.
+const FULL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay before a full directory is prepared again.
+const PREPARATION_BACKOFF: Duration = Duration::from_millis(500);
 
 /// What the manager reports to its own shard.
 #[derive(Debug)]
@@ -56,6 +58,9 @@ pub struct LogDirManager {
     first_view: Option<Arc<Published>>,
     /// The directories whose listing or copy marks are being read.
     reading: SortedSet<u16>,
+    /// When a full directory first refused a step of the loading.
+    first_refusal: Option<Instant>,
+    prepare_again_at: Option<Instant>,
     rounds: CheckpointRounds,
     /// Of the online directories. They are watched from the start of the process, because the
     /// metadata log may need their space to open.
@@ -82,6 +87,8 @@ impl LogDirManager {
             found: Vec::new(),
             first_view: None,
             reading: SortedSet::new(),
+            first_refusal: None,
+            prepare_again_at: None,
             rounds: CheckpointRounds::new(setup.data_shards),
             broker_epoch: -1,
             random,
@@ -142,11 +149,12 @@ impl LogDirManager {
                 }
                 DirectoryEvent::CheckpointRefused => {
                     events.extend(self.on_no_space(cx, index));
-                    let has_timed_out = self.rounds.on_refused(cx.now.mono) >= CHECKPOINT_TIMEOUT;
+                    let has_timed_out = self.rounds.on_refused(cx.now.mono) >= FULL_TIMEOUT;
                     if has_timed_out && self.is_dispensable(cx.setup, index) {
                         events.extend(self.on_failure(cx, index, "it is too full for checkpoints"));
                     }
                 }
+                DirectoryEvent::PreparationRefused => self.on_preparation_refused(cx, index),
                 DirectoryEvent::CheckpointWritten(_) | DirectoryEvent::Closed => {}
             }
         }
@@ -335,13 +343,19 @@ impl LogDirManager {
 /// Disk space.
 impl LogDirManager {
     pub fn next_timer(&self) -> Option<Instant> {
-        self.reserves.values().filter_map(Reserve::next_timer).chain(self.rounds.next_timer()).min()
+        let reserves = self.reserves.values().filter_map(Reserve::next_timer);
+        reserves.chain(self.rounds.next_timer()).chain(self.prepare_again_at).min()
     }
 
     pub fn on_time(&mut self, cx: &mut Context<'_>) -> Option<LogDirEvent> {
         for (index, reserve) in &mut self.reserves {
             if let Some(effect) = reserve.poll(cx.now.mono) {
                 cx.files.file(cx.effects, effect, |step| FileStep::Reserve(*index, step));
+            }
+        }
+        if self.prepare_again_at.take_if(|at| *at <= cx.now.mono).is_some() {
+            for (index, directory) in (0..).zip(&mut self.directories) {
+                with_files(cx, index, |out| directory.retry_preparation(out));
             }
         }
         self.rounds.on_time(cx.now.mono).then(|| self.advance_checkpoints(cx)).flatten()
@@ -367,6 +381,19 @@ impl LogDirManager {
         let before = reserve.state();
         reserve.on_no_space(cx.now.mono);
         self.on_space(cx, index, before)
+    }
+
+    /// Nothing is published while the directories load, so this has no event.
+    fn on_preparation_refused(&mut self, cx: &mut Context<'_>, index: u16) {
+        let now = cx.now.mono;
+        self.on_no_space(cx, index);
+        self.prepare_again_at.get_or_insert(now + PREPARATION_BACKOFF);
+        let has_timed_out = *self.first_refusal.get_or_insert(now) + FULL_TIMEOUT <= now;
+        if has_timed_out && self.is_dispensable(cx.setup, index) {
+            let path = cx.setup.log_directories[usize::from(index)].path.clone();
+            self.directories[usize::from(index)] = Directory::offline(path);
+            self.on_failure(cx, index, "it is too full to rename its stray logs");
+        }
     }
 
     /// The controller is Kafka or an older release. Where Kafka would lose only this directory, it

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use api::Tunable;
 use base::{LeaderEpoch, Offset, Set};
 use broker_core::inter_broker::Channel;
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use tiering::{Answer, Asker, METADATA_TOPIC, Query};
 use crate::cluster::{BATCH_ITEMS_MAX, Destination, Item};
 
 /// The size of one read, whose records are applied in one turn.
-pub(super) const CHUNK_BYTES: u32 = 128 << 10;
+pub(super) const CHUNK_BYTES: Tunable = Tunable::new("remote metadata read", 50, 128 << 10);
 
 /// A query other than [`Query::Snapshot`].
 #[derive(Debug)]
@@ -23,6 +24,8 @@ pub(super) struct Read {
     pub(super) query: Query,
     /// Keeps a deposed leader from answering.
     pub(super) leader_epoch: LeaderEpoch,
+    /// The limit of a fetch.
+    pub(super) bytes_max: u32,
 }
 
 impl Read {
@@ -48,7 +51,7 @@ impl Read {
         self.position().map(|(offset, last_epoch)| FetchPartition {
             key: self.key(),
             offset,
-            bytes_max: CHUNK_BYTES,
+            bytes_max: self.bytes_max,
             leader_epoch: self.leader_epoch,
             last_epoch,
             log_start: Offset(-1),
@@ -94,7 +97,10 @@ impl Item for Read {
                 batch.iter().map(|it| (it.key(), it.as_lookup().into())).collect(),
             );
         };
-        let mode = FetchMode { bytes_max: CHUNK_BYTES * batch.len() as u32, ..Default::default() };
+        let mode = FetchMode {
+            bytes_max: batch.iter().map(|it| it.bytes_max).sum::<u32>(),
+            ..Default::default()
+        };
         Request::Fetch(FetchParams { partitions, mode, is_reread: false, delay: None })
     }
 
@@ -129,7 +135,7 @@ impl Item for Read {
             partitions: partitions.collect(),
             ..Default::default()
         };
-        let max_bytes = (CHUNK_BYTES * batch.len() as u32).cast_signed();
+        let max_bytes = batch.iter().map(|it| it.bytes_max).sum::<u32>().cast_signed();
         PeerRequest::new(FetchRequest { max_bytes, topics: vec![topic], ..Default::default() })
     }
 

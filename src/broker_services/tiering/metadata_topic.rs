@@ -116,7 +116,10 @@ impl MetadataTopic {
 
     pub(super) fn read(&mut self, cx: &Context<'_>, asker: Asker, query: Query) {
         match self.route(cx, asker.partition) {
-            Ok((_, to, leader_epoch)) => self.reads.push(to, Read { asker, query, leader_epoch }),
+            Ok((_, to, leader_epoch)) => {
+                let bytes_max = CHUNK_BYTES.get(cx.setup.tuning);
+                self.reads.push(to, Read { asker, query, leader_epoch, bytes_max });
+            }
             Err(error) => self.answer(asker, Answer::Failed(error)),
         }
     }
@@ -146,7 +149,11 @@ impl MetadataTopic {
         position: u64,
     ) {
         let part = |path| {
-            Part::File(FileSlice { file: FileRef::new(path), position, length: CHUNK_BYTES })
+            Part::File(FileSlice {
+                file: FileRef::new(path),
+                position,
+                length: CHUNK_BYTES.default_count() as u32,
+            })
         };
         self.completions.extend(self.files.read(cx, asker, path.into_iter().map(part).collect()));
     }

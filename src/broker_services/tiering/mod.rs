@@ -10,7 +10,7 @@ mod rebuild;
 mod restore;
 mod status;
 
-use api::{DOWNLOADS_PER_READ, FileOutcome, RemoteEvent};
+use api::{DOWNLOADS_PER_READ, FileOutcome, RemoteEvent, Tunable};
 use base::{Instant, Random, ShardId, Token, millis};
 use broker_core::context::Context;
 use broker_core::files::TieringStep;
@@ -30,7 +30,7 @@ use self::rebuild::Rebuilder;
 use self::restore::Restores;
 
 /// The changed replicas that one turn looks at.
-const CHANGES_PER_TURN: usize = 512;
+const CHANGES_PER_TURN: Tunable = Tunable::new("tiered log changes", 1, 512);
 
 /// On a broker without tiered storage, logs the topics that have just become tiered. A controller
 /// accepts those according to its own properties.
@@ -154,7 +154,7 @@ impl Tiering {
         let mut logs = replicas.tier_logs();
         let index_of = |key: PartitionKey| self.manager.index((key.topic, key.partition));
         self.rebuilder.advance(cx, client, &mut logs, index_of);
-        for _ in 0..CHANGES_PER_TURN {
+        for _ in 0..CHANGES_PER_TURN.count(cx.setup.tuning) {
             let Some(key) = logs.next_changed() else { break };
             self.restores.on_changed(&logs, key);
             let (topic_id, partition) = (key.topic, key.partition);
@@ -217,6 +217,7 @@ fn settings(setup: &Setup, config: &SimpleSettings, metadata_partitions: i32) ->
     let rate = config.remote_copy_max_bytes_per_second;
     Settings {
         shard: (setup.shard.0, setup.data_shards),
+        tuning: setup.tuning,
         metadata_partitions,
         task_interval: millis(config.remote_task_interval_ms),
         backoff_min: millis(config.remote_task_retry_backoff_ms),

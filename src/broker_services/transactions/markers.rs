@@ -12,6 +12,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use api::Tunable;
 use base::{CompactSort, Duration, Instant, Map, Timers, Token, TopicPartition};
 use broker_core::context::Context;
 use broker_core::inter_broker::{Channel, InterBrokerClient};
@@ -31,7 +32,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How many markers of a transaction are routed when it ends, and of the remainders in each turn.
 /// It equals what a shard writes per turn from its backlog. New arrivals would be written on top.
-const ROUTES_PER_TURN: usize = 256;
+const ROUTES_PER_TURN: Tunable = Tunable::new("marker routes", 1, 256);
 
 /// The marker writes of this shard's transaction coordinators.
 #[derive(Debug, Default)]
@@ -83,7 +84,7 @@ impl MarkerChannel {
         for index in 0..unwritten {
             let action = Arc::clone(&action);
             let marker = Marker { transaction, action, index, backoff: BACKOFF_MIN };
-            if index < ROUTES_PER_TURN {
+            if index < ROUTES_PER_TURN.count(cx.setup.tuning) {
                 self.route(cx, marker);
             } else {
                 self.unrouted.push_back(marker);
@@ -113,7 +114,7 @@ impl MarkerChannel {
         if std::mem::take(&mut self.has_abandoned) {
             self.reroute_queued(cx);
         }
-        for _ in 0..ROUTES_PER_TURN {
+        for _ in 0..ROUTES_PER_TURN.count(cx.setup.tuning) {
             let Some(marker) = self.unrouted.pop_front() else { break };
             self.route(cx, marker);
         }

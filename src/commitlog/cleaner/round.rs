@@ -17,7 +17,7 @@
 
 use std::ops::Range;
 
-use api::{FileEffect, FileOutcome, FileRef, IoErrorKind};
+use api::{FileEffect, FileOutcome, FileRef, IoErrorKind, Tunable};
 use base::{Duration, Instant, Now, Offset};
 use bytes::Bytes;
 
@@ -30,7 +30,7 @@ use crate::step::{LogEffects, LogStep, RETRY_BACKOFF, Step};
 
 /// The output is written back in chunks of this size, to keep its final sync short. A sync per
 /// chunk would commit the file system's journal, and so delay the writes of other logs.
-const WRITE_BACK_BYTES: u32 = 2 << 20;
+const WRITE_BACK_BYTES: Tunable = Tunable::new("cleaner write-back", 100, 2 << 20);
 /// A shorter delay is not worth a timer.
 const THROTTLE_DELAY_MIN: Duration = Duration::from_millis(1);
 
@@ -107,7 +107,7 @@ impl Round {
         let first = segments[segments.index_containing(first_dirty)].base;
         Self {
             scan: Scan::new(now, first, dirty, high_watermark, &limits),
-            stage: Stage::Mapping(Cursor::at(first)),
+            stage: Stage::Mapping(Cursor::at(segments, first)),
             outstanding: 0,
             resume_at: None,
             needs_retry: false,
@@ -173,6 +173,8 @@ impl Round {
         let deletes = matches!(self.stage, Stage::DeletingOld(..) | Stage::Discarding);
         match (cause.kind, self.stage.swap_phase()) {
             (IoErrorKind::NotFound, _) if deletes || self.is_retry => Ok(()),
+            // A file that a full disk has refused to create is missing when its sync runs.
+            (IoErrorKind::NotFound, None) if self.is_aborted => Ok(()),
             (IoErrorKind::NoSpace, None) => {
                 tracing::warn!(partition = %segments.partition(), %cause, "compaction postponed");
                 self.is_aborted = true;
@@ -345,7 +347,8 @@ impl Round {
         let segment = CleanedSegment::new(segments.directory(), first, last.modified_ms);
         segment.create_files(STEP, out);
         let output = Output { segment, last_records: last_records.collect() };
-        let group = Group { last: last.base, cursor: Cursor::at(first), output, written_back: 0 };
+        let group =
+            Group { last: last.base, cursor: Cursor::at(segments, first), output, written_back: 0 };
         Some(Stage::Copying(Box::new(group)))
     }
 
@@ -361,7 +364,7 @@ impl Round {
         if let Some(bytes) = output.write(STEP, out) {
             self.bytes_written += u64::from(bytes);
             self.throttle(now, u64::from(bytes));
-        } else if output.bytes() - group.written_back >= WRITE_BACK_BYTES {
+        } else if output.bytes() - group.written_back >= WRITE_BACK_BYTES.get(segments.tuning()) {
             output.write_back(group.written_back, STEP, out);
             group.written_back = output.bytes();
         } else if let Some(cursor) = group.cursor.next(segments, group.last.plus(1)) {

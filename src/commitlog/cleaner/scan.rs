@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 
+use api::Tunable;
 use base::{Map, Now, Offset, ProducerId};
 use bytes::Bytes;
-use records::{Batch, BatchHeader, StoredBatch};
+use records::{Batch, BatchHeader, HEADER_BYTES, StoredBatch};
 
 use super::{
     Budget, CleanedSegment, CleanerContext, CleaningLimits, Corruption, Fate, Filter, Filtered,
@@ -13,9 +14,9 @@ use super::{
 use crate::segments::Segments;
 
 /// The size of one read, unless a single batch is larger.
-const READ_BYTES: u32 = 128 << 10;
+const READ_BYTES: Tunable = Tunable::new("cleaner read", HEADER_BYTES as u32, 128 << 10);
 /// The uncompressed bytes that one turn processes, in about a millisecond.
-const TURN_PLAIN_BYTES: usize = 256 << 10;
+const TURN_PLAIN_BYTES: Tunable = Tunable::new("cleaner turn", 30, 256 << 10);
 
 #[derive(Debug)]
 pub(super) struct Scan {
@@ -60,8 +61,9 @@ pub(super) struct Output {
 }
 
 impl Cursor {
-    pub(super) fn at(segment: Offset) -> Self {
-        Self { segment, position: 0, read_bytes: READ_BYTES, next_offset: segment }
+    pub(super) fn at(segments: &Segments, segment: Offset) -> Self {
+        let read_bytes = READ_BYTES.get(segments.tuning());
+        Self { segment, position: 0, read_bytes, next_offset: segment }
     }
 
     /// This cursor, or the start of the next segment below `limit` that has batches.
@@ -71,7 +73,7 @@ impl Cursor {
             return Some(self);
         }
         let mut later = later.iter().take_while(|segment| segment.base < limit);
-        later.find(|segment| segment.bytes > 0).map(|segment| Self::at(segment.base))
+        later.find(|segment| segment.bytes > 0).map(|segment| Self::at(segments, segment.base))
     }
 
     /// Sizes the next read for the partial batch in `rest`, unless the segment ends within it.
@@ -84,7 +86,8 @@ impl Cursor {
     ) -> Result<(), String> {
         let size = BatchHeader::stored(rest).and_then(|header| header.batch_bytes()).unwrap_or(0);
         let size = u32::try_from(size).unwrap_or(u32::MAX);
-        let before = std::mem::replace(&mut self.read_bytes, size.max(READ_BYTES));
+        let before =
+            std::mem::replace(&mut self.read_bytes, size.max(READ_BYTES.get(segments.tuning())));
         let remaining = segments[segments.index_from(self.segment)].bytes - self.position;
         let is_torn = size > remaining || (!has_moved && self.read_bytes <= before);
         if is_torn { Err("truncated batch".to_owned()) } else { Ok(()) }
@@ -162,7 +165,7 @@ impl Scan {
         mut output: Option<&mut Output>,
     ) -> Result<(), String> {
         let mut rest = std::mem::take(&mut self.unprocessed);
-        let mut budget = Budget::new(TURN_PLAIN_BYTES);
+        let mut budget = Budget::new(TURN_PLAIN_BYTES.count(cx.segments.tuning()));
         while !rest.is_empty() && (output.is_some() || !self.is_map_complete) {
             if budget.is_spent() {
                 self.unprocessed = rest;
@@ -194,7 +197,7 @@ impl Scan {
             rest = rest.slice(stored.bytes.len()..);
             cursor.position += u32::try_from(stored.bytes.len()).expect("a segment is below 2 GB");
             cursor.next_offset = stored.batch.header().next_offset();
-            cursor.read_bytes = READ_BYTES;
+            cursor.read_bytes = READ_BYTES.get(cx.segments.tuning());
         }
         Ok(())
     }

@@ -155,7 +155,7 @@ impl Log {
     /// not, because that can take indefinitely.
     #[inline]
     pub fn has_seal_backlog(&self) -> bool {
-        self.sealer.is_behind() && self.retry_at.is_none() && !self.needs_space
+        self.sealer.is_behind(&self.segments) && self.retry_at.is_none() && !self.needs_space
     }
 
     /// Issues one write for the queued batches, unless one is in flight. Call it at the end of
@@ -372,8 +372,9 @@ impl Log {
         out: &mut LogEffects,
         events: &mut Vec<LogEvent>,
     ) -> Handled {
-        let is_deleted = self.segments.index_of(base).is_none();
-        let result = if is_deleted { ignore_missing(result) } else { result };
+        // A file that a full disk has refused to create is missing when its sync runs.
+        let may_be_missing = self.segments.index_of(base).is_none() || self.sealer.was_refused();
+        let result = if may_be_missing { ignore_missing(result) } else { result };
         let is_refused = result.is_err();
         result.or_else(|cause| self.retry_later(now, cause))?;
         match self.sealer.on_synced(base, is_refused) {

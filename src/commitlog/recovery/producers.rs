@@ -239,7 +239,7 @@ impl Recovery {
         if self.rebuild.lacks_snapshot_at(segment.base) {
             return self.cross_boundary(now, segment.base, Resume::Replay(at), out);
         }
-        let scanner = Scanner::headers(0, u64::from(segment.bytes));
+        let scanner = Scanner::headers(0, u64::from(segment.bytes), self.params.config.tuning);
         self.continue_replay(now, Box::new(Replay { at, log: segment.log.clone(), scanner }), out)
     }
 

@@ -16,7 +16,7 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
-use api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoResult};
+use api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoResult, Tuning};
 use base::Offset;
 
 use super::{INDEX_BYTES_MAX, Out, STEP, done_or_missing, found_bytes};
@@ -102,13 +102,14 @@ impl Swap {
     pub(super) fn on_file(
         &mut self,
         outcome: FileOutcome,
+        tuning: Tuning,
         out: &mut Out,
     ) -> IoResult<SwapProgress> {
         match std::mem::replace(&mut self.stage, Stage::Deciding) {
             Stage::ReadingIndex(base, length) => {
                 let index = SegmentIndex::load(&found_bytes(outcome)?, &[]);
                 let begin = index.offsets().last().map_or(0, |entry| u64::from(entry.position));
-                let scanner = Box::new(Scanner::headers(begin.min(length), length));
+                let scanner = Box::new(Scanner::headers(begin.min(length), length, tuning));
                 return Ok(self.continue_walk(base, base, scanner, out));
             }
             Stage::Walking { base, mut end, mut scanner } => {

@@ -1,5 +1,6 @@
 //! Finds the first batch that ends at or after an offset.
 
+use api::Tunable;
 use base::Offset;
 
 use super::cache::PositionCache;
@@ -10,7 +11,7 @@ use crate::index;
 use crate::segments::Segments;
 
 /// Between known positions that are at most this far apart, headers are read without the index.
-const NEAR_BYTES: u32 = 256 << 10;
+const NEAR_BYTES: Tunable = Tunable::new("walk instead of index search", 60, 256 << 10);
 
 #[derive(Debug)]
 pub(super) struct OffsetSearch {
@@ -38,8 +39,9 @@ impl OffsetSearch {
         let relative_offset = index::clamped(segment.base, offset);
         let known = segment.positions.floor(relative_offset).position;
         let next_known = segment.positions.first_after(known).map_or(end, |it| it.position);
-        let is_far = next_known.saturating_sub(known) > NEAR_BYTES;
-        let walk_from = |position: u32| Stage::Walk(Walk::new(position.max(known), end));
+        let is_far = next_known.saturating_sub(known) > NEAR_BYTES.get(segments.tuning());
+        let walk_from =
+            |position: u32| Stage::Walk(Walk::new(position.max(known), end, segments.tuning()));
         let stage = match cache.floor(segment.base, relative_offset) {
             // An index entry that points beyond the end is corrupt.
             Some(entry) if entry.position < end => walk_from(entry.position),
@@ -86,7 +88,7 @@ impl OffsetSearch {
                     let known = segments[at].positions.floor(index::clamped(segment, offset));
                     let end = segments.written_bytes(at);
                     let start = known.position.max(if indexed < end { indexed } else { 0 });
-                    self.stage = Stage::Walk(Walk::new(start, end));
+                    self.stage = Stage::Walk(Walk::new(start, end, segments.tuning()));
                 }
             }
             Stage::Walk(walk) => match walk.on_read(bytes, |it| it.last_offset() >= offset) {

@@ -218,7 +218,7 @@ impl TimestampSearch {
     }
 
     fn walk_from(&mut self, segments: &Segments, at: usize, position: u32) -> Next {
-        let walk = Walk::new(position, segments.written_bytes(at));
+        let walk = Walk::new(position, segments.written_bytes(at), segments.tuning());
         let next = walk.next_read(&segments[at]);
         self.stage = Stage::Walk(walk);
         next.unwrap_or_else(|| self.search_next_segment(segments, at))

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use api::Tuning;
 use records::BatchHeader;
 
 use super::Next;
@@ -19,8 +20,8 @@ pub(super) enum Walked {
 }
 
 impl Walk {
-    pub(super) fn new(position: u32, end: u32) -> Self {
-        Self(Box::new(Scanner::headers(u64::from(position), u64::from(end))))
+    pub(super) fn new(position: u32, end: u32, tuning: Tuning) -> Self {
+        Self(Box::new(Scanner::headers(u64::from(position), u64::from(end), tuning)))
     }
 
     /// `None` at the end of the segment.

@@ -99,7 +99,7 @@ impl RaftDriver {
             is_log_paused: false,
             election_write: None,
             high_watermark: None,
-            store: Store::new(directory, settings::log_config(config)),
+            store: Store::new(directory, settings::log_config(config, params.tuning)),
             snapshots: Snapshots::new(&config.simple),
             timeline: Timeline::default(),
             bootstrap_records: Vec::new(),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::Tuning;
 use base::{Uuid, millis};
 use commitlog::LogConfig;
 use config::{BrokerConfig, SimpleSettings};
@@ -23,7 +24,7 @@ pub(super) fn raft_params(params: &QuorumParams) -> raft::Params {
 }
 
 /// Only snapshot retention deletes from the metadata log (`KafkaRaftLog`).
-pub(super) fn log_config(config: &BrokerConfig) -> LogConfig {
+pub(super) fn log_config(config: &BrokerConfig, tuning: Tuning) -> LogConfig {
     let (simple, defaults) = (&config.simple, LogConfig::default());
     let segment_bytes = match config.settings().get("internal.metadata.log.segment.bytes") {
         Some(config::Value::Integer(bytes)) => u32::try_from(*bytes),
@@ -35,6 +36,7 @@ pub(super) fn log_config(config: &BrokerConfig) -> LogConfig {
         retention_ms: None,
         retention_bytes: None,
         delete_by_retention: false,
+        tuning,
         ..defaults
     }
 }

@@ -40,6 +40,7 @@ pub(super) fn description(end: i64, entries: &[(i32, i64)]) -> SegmentDescriptio
 pub(super) fn settings() -> Settings {
     Settings {
         shard: (0, 1),
+        tuning: api::Tuning::DEFAULT,
         metadata_partitions: 1,
         task_interval: Duration::from_secs(1),
         backoff_min: Duration::from_secs(1),

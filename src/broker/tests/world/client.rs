@@ -665,6 +665,7 @@ fn setup(
             .collect(),
         dirty_bytes_max: 256 << 20,
         report_interval: None,
+        tuning: api::Tuning::DEFAULT,
         coordinator_requests_max,
         listeners: vec![ListenerSetup {
             name: "PLAINTEXT".into(),

@@ -496,6 +496,7 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
         dirty_bytes_max: 256 << 20,
         coordinator_requests_max: Setup::PENDING_REQUESTS_MAX,
         report_interval: None,
+        tuning: api::Tuning::DEFAULT,
         listeners: vec![ListenerSetup {
             name: "PLAINTEXT".into(),
             address,

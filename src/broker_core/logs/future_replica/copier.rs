@@ -1,7 +1,7 @@
 //! Copies batches to future replicas. Each target directory has one chunk in flight: it is read,
 //! checked, appended and written before the next one is read.
 
-use api::{FileEffect, IoErrorKind, IoResult};
+use api::{FileEffect, IoErrorKind, IoResult, Tunable, Tuning};
 use base::{Duration, Instant, Map, Now, SortedMap, SortedSet, Timers, Token};
 use bytes::Bytes;
 use commitlog::{CopyPosition, CopyRead, Log};
@@ -18,10 +18,10 @@ pub(super) const DISK_FULL_BACKOFF: Duration = Duration::from_secs(1);
 /// The delay after the source was found corrupt.
 const CORRUPTION_BACKOFF: Duration = Duration::from_secs(60);
 /// The size of a read, unless a single batch is larger.
-const CHUNK_BYTES: u32 = 512 << 10;
+const CHUNK_BYTES: Tunable = Tunable::new("copier read", records::HEADER_BYTES as u32, 512 << 10);
 /// The largest batch that is copied. No request can carry a larger one.
 const BATCH_BYTES_MAX: u32 = 128 << 20;
-const MOVES_PER_TURN: usize = 16;
+const MOVES_PER_TURN: Tunable = Tunable::new("moves", 1, 16);
 
 /// Why copying cannot continue.
 #[derive(Debug)]
@@ -55,6 +55,8 @@ struct Cursor {
     is_aligned: bool,
     /// Whether appends wait for this move. It is not throttled then.
     is_urgent: bool,
+    chunk_bytes: u32,
+    /// Above `chunk_bytes` while the next batch is larger.
     read_bytes: u32,
     not_before: Option<Instant>,
 }
@@ -66,13 +68,15 @@ enum Chunk {
 }
 
 impl Copier {
-    pub(super) fn start(&mut self, pair: LogPair) {
+    pub(super) fn start(&mut self, pair: LogPair, tuning: Tuning) {
+        let chunk_bytes = CHUNK_BYTES.get(tuning);
         let cursor = Cursor {
             future: pair.future,
             position: None,
             is_aligned: false,
             is_urgent: false,
-            read_bytes: CHUNK_BYTES,
+            chunk_bytes,
+            read_bytes: chunk_bytes,
             not_before: None,
         };
         self.cursors.insert(pair.source, cursor);
@@ -128,7 +132,7 @@ impl Copier {
     /// Whether at most one chunk is left, so that appends would not wait long for the future.
     pub(super) fn is_nearly_done(&self, logs: &LogSet, source: Token) -> bool {
         let left = self.cursors[&source].position.and_then(|at| logs[source].bytes_to_copy(&at));
-        left.is_some_and(|left| left <= u64::from(CHUNK_BYTES))
+        left.is_some_and(|left| left <= CHUNK_BYTES.default_count() as u64)
     }
 
     /// Whether everything written to the source is written to the future.
@@ -146,7 +150,7 @@ impl Copier {
         logs: &LogSet,
         woken: &mut SortedSet<Token>,
     ) {
-        for source in self.schedule.take(MOVES_PER_TURN) {
+        for source in self.schedule.take(MOVES_PER_TURN.count(cx.setup.tuning)) {
             let cursor = self.cursors.get_mut(&source).expect("a scheduled move is copying");
             let Some(position) = &mut cursor.position else { continue };
             let (future, directory) = (cursor.future, logs[cursor.future].directory());
@@ -245,7 +249,7 @@ impl Copier {
         if chunk.batches.is_empty() {
             return cursor.enlarge_read(&logs[source], bytes.len(), chunk.next_bytes);
         }
-        cursor.read_bytes = CHUNK_BYTES;
+        cursor.read_bytes = cursor.chunk_bytes;
         cursor.is_aligned = true;
         cursor.position.as_mut().expect("it was read from").advance(chunk.bytes);
         if let Err(error) = logs[future].append_copied(now, &chunk.batches) {
@@ -296,7 +300,7 @@ impl Cursor {
     fn enlarge_read(&mut self, source: &Log, read: usize, size: u32) -> Result<(), CopyError> {
         let Some(CopyRead::Next { length: left, .. }) = self.peek(source, u32::MAX) else {
             // The next read finds that the segment was deleted.
-            self.read_bytes = CHUNK_BYTES;
+            self.read_bytes = self.chunk_bytes;
             return Ok(());
         };
         let error = if read < left.min(self.read_bytes) as usize {
@@ -306,7 +310,7 @@ impl Cursor {
         } else if size > BATCH_BYTES_MAX {
             format!("a batch of {size} bytes exceeds the limit of {BATCH_BYTES_MAX}")
         } else {
-            self.read_bytes = size.max(CHUNK_BYTES);
+            self.read_bytes = size.max(self.chunk_bytes);
             return Ok(());
         };
         Err(CopyError::Corrupt(error))

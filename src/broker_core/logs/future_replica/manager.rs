@@ -428,7 +428,7 @@ impl FutureReplicas {
     ) -> Option<Stage> {
         match pair.prepare(cx, logs)? {
             Reusable::All => {
-                self.copier.start(pair);
+                self.copier.start(pair, cx.setup.tuning);
                 Some(Stage::Copying)
             }
             Reusable::Below(offset) => {
@@ -592,7 +592,7 @@ impl FutureReplicas {
                 }
             }
             LogEvent::Truncated { .. } if stage == Stage::Truncating => {
-                self.copier.start(pair);
+                self.copier.start(pair, cx.setup.tuning);
                 self.state(source).stage = Stage::Copying;
             }
             LogEvent::Moved => self.promote(cx, logs, pair),

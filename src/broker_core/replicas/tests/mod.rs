@@ -522,15 +522,15 @@ fn a_request_with_many_operations_takes_turns_with_others() {
         let part = (key(0), intercom::DescribeProducers.into());
         Request::Partitions(vec![part; count])
     };
-    test.request(1, request(2 * OPERATIONS_PER_SLICE + 1));
-    test.request(2, request(OPERATIONS_PER_SLICE));
-    assert_eq!(test.shard.outputs().len(), OPERATIONS_PER_SLICE);
+    test.request(1, request(2 * OPERATIONS_PER_SLICE.default_count() + 1));
+    test.request(2, request(OPERATIONS_PER_SLICE.default_count()));
+    assert_eq!(test.shard.outputs().len(), OPERATIONS_PER_SLICE.default_count());
     for _ in 0..2 {
         assert!(test.shard.reply().is_none() && test.replicas.has_work());
         test.replicas.on_time(&mut test.shard.cx());
     }
     let outputs = test.shard.outputs();
-    assert_eq!(outputs.iter().flatten().count(), 2 * OPERATIONS_PER_SLICE + 1);
+    assert_eq!(outputs.iter().flatten().count(), 2 * OPERATIONS_PER_SLICE.default_count() + 1);
     assert!(!test.turn());
 }
 
@@ -539,7 +539,7 @@ fn a_shutdown_writes_the_batches_that_wait_for_a_later_turn() {
     let mut test = Fixture::new(1);
     test.run();
     let part = || append_request(0, batch(b"value")).partitions.remove(0);
-    let partitions = (0..=APPENDS_PER_TURN).map(|_| part()).collect();
+    let partitions = (0..=APPENDS_PER_TURN.default_count()).map(|_| part()).collect();
     test.request(1, Request::Append(intercom::AppendRequest { partitions }));
     test.replicas.close_all(&mut test.shard.cx());
     test.run();

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use api::{FileEffect, FileSlice, Part};
+use api::{FileEffect, FileSlice, Part, Tunable};
 use base::{Duration, Instant, LeaderEpoch, Offset, Token};
 use broker_core::context::Context;
 use broker_core::files::FileStep;
@@ -15,7 +15,7 @@ use records::{Batches, RecordReader};
 use share_state::ShareKey;
 
 /// The size of a read. It includes the first batch even if that is larger.
-const CHUNK_BYTES: u32 = 128 << 10;
+const CHUNK_BYTES: Tunable = Tunable::new("dead letter read", 50, 128 << 10);
 /// A larger record in a compressed batch hides the rest of that batch.
 const RECORD_BYTES_MAX: usize = 16 << 20;
 /// What decoding a record costs besides its key and value.
@@ -185,14 +185,14 @@ impl Originals {
         let partition = FetchPartition {
             key,
             offset: self.position,
-            bytes_max: CHUNK_BYTES,
+            bytes_max: CHUNK_BYTES.get(cx.setup.tuning),
             leader_epoch: LeaderEpoch::NONE,
             last_epoch: LeaderEpoch::NONE,
             log_start: Offset(-1),
             high_watermark: Offset(-1),
         };
         let mode = FetchMode {
-            bytes_max: CHUNK_BYTES,
+            bytes_max: CHUNK_BYTES.get(cx.setup.tuning),
             read_committed: false,
             follower: None,
             // The records are committed, so they are the same after a change of leader.

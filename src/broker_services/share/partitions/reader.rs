@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use api::{FileEffect, FileSlice, IoResult, Part};
+use api::{FileEffect, FileSlice, IoResult, Part, Tunable};
 use base::{Offset, Token};
 use broker_core::context::Context;
 use broker_core::files::FileStep;
@@ -16,7 +16,7 @@ use tiering::read::Read as RemoteRead;
 use super::batch_index::BatchIndex;
 
 /// How much of a file one read covers.
-const CHUNK_BYTES: u32 = 256 << 10;
+const CHUNK_BYTES: Tunable = Tunable::new("share read", 50, 256 << 10);
 /// How far a share partition reads ahead in remote storage, whose batches it keeps in memory.
 const REMOTE_BYTES_MAX: usize = 1 << 20;
 /// File reads in flight on a shard. They bound the memory, and the copying of one turn.
@@ -93,8 +93,12 @@ impl Reader {
             if offset >= up_to {
                 return;
             }
-            let mut request =
-                ReadRequest { offset, up_to, bytes_max: CHUNK_BYTES, at_least_one: true };
+            let mut request = ReadRequest {
+                offset,
+                up_to,
+                bytes_max: CHUNK_BYTES.get(cx.setup.tuning),
+                at_least_one: true,
+            };
             if current.is_remote(offset) {
                 let (committed, local) = (wanted.read_committed, current.local_log_start_offset());
                 let stable = ReadRequest { up_to: current.readable_end(committed), ..request };
@@ -153,7 +157,7 @@ impl Reader {
                 Part::File(slice) => {
                     reads.in_flight += 1;
                     // Only a single batch exceeds the limit of a read.
-                    let is_single = slice.length > CHUNK_BYTES;
+                    let is_single = slice.length > CHUNK_BYTES.get(cx.setup.tuning);
                     let length = if is_single { HEADER_BYTES as u32 } else { slice.length };
                     let (file, position) = (slice.file.clone(), slice.position);
                     let effect = FileEffect::Read { token: id, file, position, length };

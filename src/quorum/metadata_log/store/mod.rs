@@ -13,7 +13,7 @@ mod tests;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
-use api::{Effects, FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult};
+use api::{Effects, FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult, Tunable};
 use base::{
     Duration, Instant, LeaderEpoch, Now, Offset, PartitionIndex, Token, TopicPartition, Uuid,
 };
@@ -42,7 +42,7 @@ pub(super) const PARTIAL_SUFFIX: &str = ".part";
 const COMMITTED_FILE_BYTES_MAX: u64 = 64;
 /// Enough for a snapshot's first batch.
 const SNAPSHOT_HEAD_BYTES: u64 = 64 << 10;
-const LOAD_CHUNK_BYTES: u32 = 4 << 20;
+const LOAD_CHUNK_BYTES: Tunable = Tunable::new("metadata load", 200, 4 << 20);
 const DISK_FULL_BACKOFF: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -344,7 +344,7 @@ impl Store {
 
     /// Reads the next chunk of the log at startup.
     pub(super) fn load_from(&mut self, from: Offset, effects: &mut Effects<Message>) {
-        self.read(None, (from, self.offsets().1), LOAD_CHUNK_BYTES, effects);
+        self.read(None, (from, self.offsets().1), LOAD_CHUNK_BYTES.get(self.log_config.tuning), effects);
     }
 
     /// Reads complete batches up to `bytes_max`, but at least one, unwritten ones included. Waits

@@ -1,0 +1,76 @@
+//! Slow, failed and full log directories, in fixed scenarios.
+
+use std::path::Path;
+
+use base::Offset;
+use protocol::fetch_request::{FetchPartition, FetchTopic};
+use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use protocol::produce_request::{PartitionProduceData, TopicProduceData};
+use protocol::{ErrorCode, FetchRequest, ListOffsetsRequest, ProduceRequest, Records};
+use records::{BatchBuilder, Compression, NewRecord};
+use sim::node::FIRST_DIRECTORY;
+use sim::scripted::Cluster;
+use sim_driver::{Delay, DirectoryFault};
+
+/// Sends one request for partition 0 of `old` and for a partition of `new`. Returns both errors.
+type Call = fn(&mut Cluster, i32) -> Vec<ErrorCode>;
+
+fn partitions(new: i32) -> [(&'static str, i32); 2] {
+    [("old", 0), ("new", new)]
+}
+
+fn produce(cluster: &mut Cluster, new: i32) -> Vec<ErrorCode> {
+    let mut builder = BatchBuilder::new(Offset(0), Compression::None);
+    builder.append(&NewRecord { timestamp: cluster.wall_ms(0), ..Default::default() });
+    let records = Some(Records::Bytes(builder.build().bytes().clone()));
+    let topic_data = partitions(new).map(|(name, index)| {
+        let data = PartitionProduceData { index, records: records.clone(), ..Default::default() };
+        TopicProduceData { name: name.into(), partition_data: vec![data], ..Default::default() }
+    });
+    let topic_data = topic_data.into();
+    let request = ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data, ..Default::default() };
+    let topics = cluster.call_version(0, 12, &request).responses;
+    topics.iter().map(|topic| topic.partition_responses[0].error_code).collect()
+}
+
+fn fetch(cluster: &mut Cluster, new: i32) -> Vec<ErrorCode> {
+    let topics = partitions(new).map(|(name, partition)| {
+        let partitions = vec![FetchPartition { partition, ..Default::default() }];
+        FetchTopic { topic: name.into(), partitions, ..Default::default() }
+    });
+    let request = FetchRequest { topics: topics.into(), ..Default::default() };
+    let topics = cluster.call_version(0, 12, &request).responses;
+    topics.iter().map(|topic| topic.partitions[0].error_code).collect()
+}
+
+fn list_offsets(cluster: &mut Cluster, new: i32) -> Vec<ErrorCode> {
+    let topics = partitions(new).map(|(name, partition_index)| {
+        let partition = ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };
+        ListOffsetsTopic { name: name.into(), partitions: vec![partition], ..Default::default() }
+    });
+    let request = ListOffsetsRequest { replica_id: -1, topics: topics.into(), ..Default::default() };
+    let topics = cluster.call_version(0, 7, &request).topics;
+    topics.iter().map(|topic| topic.partitions[0].error_code).collect()
+}
+
+#[test]
+fn a_log_that_opens_slowly_does_not_delay_the_other_partitions_of_a_request() {
+    const RETRY: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+    // The new partitions, the time of a directory sync, the wait and the new partition's result.
+    for (count, sync_ms, wait_ms, error) in
+        [(1, 100, 20..450, ErrorCode::NONE), (1, 3_000, 400..500, RETRY), (400, 100, 0..20, RETRY)]
+    {
+        for call in [produce as Call, fetch, list_offsets] {
+            let mut cluster = Cluster::single(&[]);
+            cluster.create_topic("old", &[0], &[]);
+            let slow = DirectoryFault::SlowDirectorySyncs(Delay::us(sync_ms * 1_000, 0));
+            cluster.world().set_directory_fault(0, Path::new(FIRST_DIRECTORY), Some(slow));
+            cluster.create_partitions("new", &vec![&[0][..]; count], &[]);
+            let (start, last) = (cluster.now(), count as i32 - 1);
+            assert_eq!(call(&mut cluster, last), [ErrorCode::NONE, error], "{count} partitions");
+            let waited_ms = cluster.ms_since(start);
+            assert!(wait_ms.contains(&waited_ms), "{waited_ms} ms for {count} partitions");
+            cluster.wait_until("the log is open", |it| call(it, last) == [ErrorCode::NONE; 2]);
+        }
+    }
+}
