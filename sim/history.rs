@@ -262,6 +262,12 @@ pub struct Counts {
     pub store: sim_driver::StoreCounts,
     /// The storage events that met on one partition.
     pub event_pairs: crate::coverage::EventPairs,
+    /// The excuses that the storage checkers applied.
+    pub excuses: crate::excuses::ExcuseCounts,
+    /// Brokers that got empty disks.
+    pub disks_replaced: u64,
+    /// Objects that stayed in the store after the metadata was restored.
+    pub objects_orphaned: u64,
 }
 
 impl Counts {
@@ -293,6 +299,9 @@ impl Counts {
         self.store.reads += other.store.reads;
         self.store.snapshot_reads += other.store.snapshot_reads;
         self.event_pairs.add(&other.event_pairs);
+        self.excuses.add(&other.excuses);
+        self.disks_replaced += other.disks_replaced;
+        self.objects_orphaned += other.objects_orphaned;
     }
 }
 

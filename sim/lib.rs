@@ -15,6 +15,7 @@ mod client;
 pub mod cluster;
 mod commits;
 pub mod coverage;
+pub mod excuses;
 pub mod fault;
 #[cfg(test)]
 mod full_disk_tests;

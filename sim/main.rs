@@ -140,12 +140,16 @@ fn main() -> ExitCode {
             println!("seed {seed}: trace {:016x}, the same twice", report.hash);
         }
     }
+    if arguments.storage || arguments.tiering {
+        println!("{}", total.excuses);
+    }
     if failures > 0 {
         println!("seeds {}..{}: {failures} of {runs} failed", seeds.start, seeds.end);
         return ExitCode::FAILURE;
     }
     if arguments.tiering {
-        println!("{:?}", total.store);
+        let Counts { store, disks_replaced, objects_orphaned, .. } = total;
+        println!("{store:?}, {disks_replaced} disks replaced, {objects_orphaned} objects orphaned");
     }
     if arguments.storage {
         let (Ok(summary) | Err(summary)) = &total.event_pairs.check(runs);

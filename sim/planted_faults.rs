@@ -20,6 +20,8 @@ pub enum PlantedFault {
     SkipUpload,
     /// The object store confirms a deletion without effect.
     SkipRemoteDeletion,
+    /// The object store drops another object when it stores one.
+    LoseObject,
     /// The log start offset returns to 0.
     #[value(alias = "start-goes-back")]
     LogStartRegresses,
@@ -69,6 +71,7 @@ impl PlantedFault {
             Self::SkipTruncation => Some(DriverBug::SkipTruncation),
             Self::SkipUpload => Some(DriverBug::SkipUpload),
             Self::SkipRemoteDeletion => Some(DriverBug::SkipRemoteDeletion),
+            Self::LoseObject => Some(DriverBug::LoseObject),
             _ => None,
         }
     }

@@ -196,6 +196,8 @@ pub enum DriverBug {
     SkipUpload,
     /// The object store confirms a deletion without effect.
     SkipRemoteDeletion,
+    /// The object store drops another object when it stores one.
+    LoseObject,
 }
 
 /// An unclean end of a node.

@@ -5,12 +5,13 @@ use sim::cluster::storage::Library::{Java, Librdkafka};
 use sim::cluster::storage::ProducerKind::{Idempotent, LeaderOnly, Plain, Transactional};
 use sim::cluster::storage::Step::{
     Abort, AwaitCrashes, AwaitIsr, Commit, Crash, ExpectRemoved, ExpectWritable, Fill, Flush, Heal,
-    Pause, Produce, RepairDisk, Sleep, SlowSyncs, Start, Stop,
+    Pause, Produce, RepairDisk, Sleep, SlowSyncs, Stall, Start, Stop,
 };
 use sim::cluster::storage::{
     Admin, Batch, ProducerKind, Setup, Step, Trigger, TriggeredCrash, run_script, settings,
 };
 use sim::cluster::{Focus, run_with};
+use sim::excuses::{Excuse, ExcuseCounts};
 use sim::planted_faults::PlantedFault;
 use sim::runner::Options;
 use sim_driver::Crash::{Kill, PowerLoss};
@@ -48,10 +49,11 @@ fn setup(subject: ProducerKind) -> Setup {
 }
 
 #[track_caller]
-fn check(setup: Setup, steps: impl IntoIterator<Item = Step>) {
+fn check(setup: Setup, steps: impl IntoIterator<Item = Step>) -> ExcuseCounts {
     let report = run_script(setup, steps.into_iter().collect(), Options::default());
     let counts = report.outcome.unwrap_or_else(|violation| panic!("{violation}"));
     assert!(counts.acknowledged > 0, "{counts}");
+    counts.excuses
 }
 
 #[test]
@@ -157,7 +159,7 @@ fn a_new_replica_keeps_its_records_after_compaction_gaps() {
 
 /// The leader deletes records that only it has, and returns after an unclean election.
 fn check_deletion_of_divergent_records(below: i64, end_of_leader: Step) {
-    check(
+    let excuses = check(
         setup(Plain),
         [
             create(&[0, 1], &[]),
@@ -178,6 +180,7 @@ fn check_deletion_of_divergent_records(below: i64, end_of_leader: Step) {
             admin(Admin::Reassign(vec![0, 1])),
         ],
     );
+    assert_eq!(excuses.uses(Excuse::UncleanElection), 10, "{excuses}");
 }
 
 #[test]
@@ -347,6 +350,67 @@ fn a_coordinator_below_its_minimum_isr_rejects_a_write_at_once() {
 fn a_retry_is_recognised_after_70_000_other_producers() {
     let first_write = Produce(PLAIN, vec![small(0)]);
     check(setup(Plain), [create(&[0], &[]), first_write, Step::ExpectDeduplication(70_000)]);
+}
+
+#[test]
+fn a_retry_of_a_deleted_batch_is_recognised_after_a_kill() {
+    for below in [1, 2] {
+        let settings = settings(&[(CHECKPOINT_INTERVAL, "100")]);
+        let excuses = check(
+            Setup { settings, ..setup(Idempotent(Java)) },
+            [
+                create(&[0], &[]),
+                Stall(SUBJECT, 4_000),
+                Produce(SUBJECT, vec![small(0)]),
+                Sleep(1_000),
+                Produce(PLAIN, vec![small(1)]),
+                Sleep(100),
+                admin(Admin::DeleteRecords(below)),
+                Sleep(300),
+                Crash(0, Kill),
+                Start(0),
+                Flush,
+            ],
+        );
+        assert_eq!(excuses.uses(Excuse::DeletedBatch), 0, "{excuses}");
+    }
+}
+
+#[test]
+fn a_replica_that_misses_a_compacted_marker_passes_the_other_checks() {
+    let (expiry, roll) = (("delete.retention.ms", "0"), ("segment.ms", "100"));
+    let mut steps = vec![create(&[0, 1], &[COMPACT, EAGER_CLEANER, expiry, roll])];
+    steps.extend([Produce(SUBJECT, vec![small(0)]), Flush, Stop(1), Abort(SUBJECT), Flush]);
+    for _ in 0..8 {
+        steps.extend([Sleep(200), Produce(PLAIN, vec![small(1)]), Flush]);
+    }
+    let excuses = check(setup(Transactional(Java)), steps);
+    assert!(excuses.uses(Excuse::MissedMarker) > 0, "{excuses}");
+}
+
+#[test]
+fn a_replica_that_keeps_a_divergent_tail_passes_the_other_checks() {
+    let excuses = check(
+        setup(Transactional(Java)),
+        [
+            create(&[0, 1], &[]),
+            Produce(PLAIN, vec![small(0)]),
+            Flush,
+            Stop(1),
+            Produce(SUBJECT, vec![small(1); 6]),
+            Flush,
+            Stop(0),
+            Start(1),
+            admin(Admin::ElectUnclean),
+            Abort(SUBJECT),
+            Flush,
+            Sleep(500),
+            Produce(PLAIN, vec![small(2); 10]),
+            Flush,
+            admin(Admin::DeleteRecords(4)),
+        ],
+    );
+    assert!(excuses.uses(Excuse::DivergentTail) > 0, "{excuses}");
 }
 
 /// Two partitions share each fetcher, and their syncs end at different times.

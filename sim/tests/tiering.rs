@@ -1,9 +1,56 @@
 //! The storage workload with tiered storage and a faulty object store.
 
+use sim::cluster::storage::{Admin, Batch, ProducerKind, Setup, Step, run_script, settings};
 use sim::cluster::{Focus, run_with};
+use sim::excuses::Excuse;
 use sim::history::Counts;
 use sim::planted_faults::PlantedFault;
 use sim::runner::Options;
+
+/// Each batch fills a segment, which leaves the disk once it is copied.
+fn create_and_fill(replicas: &[usize]) -> Vec<Step> {
+    let topic = settings(&[
+        ("remote.storage.enable", "true"),
+        ("local.retention.bytes", "1"),
+        ("internal.segment.bytes", "1000"),
+    ]);
+    [vec![Step::Admin(0, Admin::Create(replicas.to_vec(), topic))], fill(6)].concat()
+}
+
+fn fill(batches: usize) -> Vec<Step> {
+    let batch = Batch { key: 0, records: 1, value_bytes: Some(750) };
+    vec![Step::Produce(0, vec![batch; batches]), Step::Flush, Step::Sleep(5_000)]
+}
+
+#[track_caller]
+fn check(steps: &[Vec<Step>]) -> Counts {
+    let producers = vec![(0, ProducerKind::Plain)];
+    let setup = Setup { producers, is_tiered: true, ..Setup::default() };
+    let report = run_script(setup, steps.concat(), Options::default());
+    report.outcome.unwrap_or_else(|violation| panic!("{violation}"))
+}
+
+#[test]
+fn restored_metadata_deletes_no_object_of_a_later_topic() {
+    let counts = check(&[vec![Step::BackUpMetadata], create_and_fill(&[0, 1])]);
+    assert!(counts.objects_orphaned >= 6, "{}", counts.objects_orphaned);
+}
+
+#[test]
+fn followers_back_off_if_restored_metadata_has_lowered_the_leader_epochs() {
+    let restarts = (0..3).flat_map(|node| [Step::Stop(node), Step::Heal]).collect();
+    let counts = check(&[vec![Step::BackUpMetadata], restarts, create_and_fill(&[0, 1])]);
+    assert!(counts.objects_orphaned >= 6, "{}", counts.objects_orphaned);
+}
+
+#[test]
+fn a_replaced_disk_loses_no_object_and_only_a_sole_replicas_records() {
+    for (replicas, lost) in [(&[0][..], 6), (&[0, 1], 0)] {
+        let replacement = vec![Step::Heal, Step::Stop(0), Step::ReplaceDisk(0), Step::Heal];
+        let excuses = check(&[create_and_fill(replicas), replacement, fill(2)]).excuses;
+        assert_eq!(excuses.uses(Excuse::IncompleteLastLeader), lost, "{excuses}");
+    }
+}
 
 #[test]
 fn seeds_pass_and_use_the_store() {
@@ -30,6 +77,7 @@ fn planted_faults_are_found() {
     for (planted, rule) in [
         (PlantedFault::SkipUpload, "no progress"),
         (PlantedFault::SkipRemoteDeletion, "orphaned segment"),
+        (PlantedFault::LoseObject, "lost object"),
     ] {
         let options = |seed| Options { seed, planted: Some(planted), ..Options::default() };
         let violation =

@@ -60,6 +60,11 @@ impl<L> Context<'_, L> {
         self.exchange.as_ref().expect("a pipeline has ended").sent_at
     }
 
+    /// The node that has just responded.
+    pub(crate) fn responder(&self) -> usize {
+        self.exchange.as_ref().expect("a pipeline has ended").node
+    }
+
     /// The partition's leader epoch, if the node that responded led it throughout the pipeline.
     pub(crate) fn responder_epoch(&self, partition @ (topic, index): Partition) -> Option<i32> {
         let exchange = self.exchange.as_ref()?;

@@ -16,9 +16,9 @@ use protocol::{
 
 use super::ledger::Ledger;
 use super::script::{Admin, BROKERS, Settings, TOPICS, node_id, nodes};
-use super::{Context, DIRECTORIES};
+use super::{Context, DIRECTORIES, storage_errors, tiering};
 use crate::cluster::actors::{
-    Actor, Next, Outcome, Phase, Pipeline, Progress, STATE_TOPIC, Target, only,
+    Actor, Next, Outcome, Phase, Pipeline, Progress, STATE_TOPIC, Target, leader, only,
 };
 use crate::cluster::limits::pick;
 use crate::cluster::requests;
@@ -31,6 +31,8 @@ const TOPIC_RESOURCE: i8 = 2;
 const UNCLEAN_ELECTION: i8 = 1;
 const TRANSACTION_COORDINATOR: i8 = 1;
 const TIMEOUT_MS: i32 = 500;
+/// How long a request can still take effect after its client has given up.
+const LATE_EFFECT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct AdminClient {
@@ -49,6 +51,7 @@ impl Actor<Ledger> for AdminClient {
         if is_done || cx.now >= self.deadline || cx.phase == Phase::Shutdown {
             cx.ledger.admins_running -= 1;
             cx.ledger.admins_failed += usize::from(!is_done);
+            self.on_exit(cx, is_done);
             return Next::Exit;
         }
         self.pipeline(cx).map_or(Next::Sleep(Duration::from_millis(20)), Next::Send)
@@ -71,6 +74,7 @@ impl Actor<Ledger> for AdminClient {
                 let response =
                     decode_response::<AlterReplicaLogDirsRequest>(&responses[0], VERSION)?;
                 let code = only(&only(&response.results)?.partitions)?.error_code;
+                storage_errors::check(cx, code, None)?;
                 self.is_accepted = code == ErrorCode::NONE;
             }
             Admin::DeleteRecords(offset) => {
@@ -90,17 +94,38 @@ impl Actor<Ledger> for AdminClient {
                     topic.policy.deletions[self.deletion].0 = 0;
                     self.deadline = cx.now;
                 }
+                storage_errors::check(cx, result.error_code, None)?;
             }
             _ => {}
         }
         let is_over = self.is_done(cx.ledger) || cx.now >= self.deadline;
         Ok(if is_over { Progress::Continue } else { Progress::Retry(ErrorCode::NONE) })
     }
+
+    fn on_timeout(&mut self, cx: &mut Context<'_>) {
+        if matches!(self.request, Admin::DeleteRecords(_)) {
+            cx.ledger.topics[self.topic].policy.deletions[self.deletion].1 = cx.now + LATE_EFFECT;
+        }
+    }
 }
 
 impl AdminClient {
     pub(super) fn new(topic: usize, request: Admin, deadline: Instant) -> Self {
         Self { topic, request, deadline, is_accepted: false, deletion: 0 }
+    }
+
+    /// Limits what the request, or an earlier one that it has undone, can still cause.
+    fn on_exit(&self, cx: &mut Context<'_>, is_done: bool) {
+        let (topic, end) = (&mut cx.ledger.topics[self.topic], cx.now + LATE_EFFECT);
+        match &self.request {
+            Admin::ElectUnclean => topic.elects_uncleanly_until = end,
+            Admin::Alter(settings)
+                if is_done && settings.contains(&(tiering::ENABLE, "true".to_owned())) =>
+            {
+                topic.policy.untiered_until = topic.policy.untiered_until.map(|it| it.min(end));
+            }
+            _ => {}
+        }
     }
 
     fn is_done(&self, ledger: &Ledger) -> bool {
@@ -143,6 +168,7 @@ impl AdminClient {
                 }
             }
             Admin::ElectUnclean => {
+                cx.ledger.topics[self.topic].elects_uncleanly_until = Instant::FAR_FUTURE;
                 let preferred = requests::elect_preferred(name, 0);
                 let request = ElectLeadersRequest { election_type: UNCLEAN_ELECTION, ..preferred };
                 Pipeline::new(any, VERSION, &request)
@@ -151,14 +177,11 @@ impl AdminClient {
                 Pipeline::new(Target::Node(*node), VERSION, &move_to(name, DIRECTORIES[*directory]))
             }
             Admin::DeleteRecords(offset) => {
+                let leader = Target::Node(leader(cx.image, (name, 0))?);
                 let deletions = &mut cx.ledger.topics[self.topic].policy.deletions;
                 self.deletion = deletions.len();
                 deletions.push((if *offset < 0 { i64::MAX } else { *offset }, Instant::FAR_FUTURE));
-                Pipeline::new(
-                    Target::CurrentLeader((name, 0)),
-                    VERSION,
-                    &delete_records(name, *offset),
-                )
+                Pipeline::new(leader, VERSION, &delete_records(name, *offset))
             }
         })
     }

@@ -28,12 +28,17 @@ enum Incident {
     Failover,
     UncleanElection,
     FullDisk,
+    FailedDirectory,
     SlowDisk,
+    /// A producer loses responses, and retries after a restart or another incident.
+    LateRetry,
     /// Only with tiered storage.
     FaultyStore,
+    /// Only with tiered storage.
+    ReplacedDisk,
 }
 
-const INCIDENTS: [Incident; 13] = [
+const INCIDENTS: [Incident; 15] = [
     Incident::FlushChange,
     Incident::PolicyChange,
     Incident::Retention,
@@ -46,7 +51,9 @@ const INCIDENTS: [Incident; 13] = [
     Incident::Failover,
     Incident::UncleanElection,
     Incident::FullDisk,
+    Incident::FailedDirectory,
     Incident::SlowDisk,
+    Incident::LateRetry,
 ];
 
 const STATE_MIN_ISR: &str = "transaction.state.log.min.isr";
@@ -111,7 +118,10 @@ impl Generator {
             false => &[Crash::Kill, Crash::PowerLoss, Crash::PowerLoss],
         };
         let mut setup = Setup { is_tiered, ..setup(&mut rng, topics.len()) };
+        let mut steps = Vec::new();
         if is_tiered {
+            steps.extend(rng.chance(15).then_some(Step::BackUpMetadata));
+            incidents.extend(rng.chance(35).then_some(Incident::ReplacedDisk));
             incidents.extend(rng.chance(70).then_some(Incident::FaultyStore));
             let skips_tiered = rng.chance(50).to_string();
             setup.settings.push(("follower.fetch.last.tiered.offset.enable", skips_tiered));
@@ -134,7 +144,7 @@ impl Generator {
             keys: pick(&mut rng, &[3, 8, 40]),
             remaining: 3 + rng.below(6),
             rng,
-            steps: Vec::new(),
+            steps,
         }
     }
 
@@ -213,6 +223,9 @@ impl Generator {
             Incident::Failover => self.failover(subject),
             Incident::UncleanElection => self.unclean_election(subject),
             Incident::FullDisk => self.full_disk(subject, node),
+            Incident::FailedDirectory => self.failed_directory(subject, node),
+            Incident::LateRetry => self.late_retry(subject),
+            Incident::ReplacedDisk => self.replaced_disk(subject, node),
             Incident::SlowDisk => {
                 self.steps.push(Step::SlowSyncs(node, pick(&mut self.rng, &[20, 150])));
                 self.meanwhile(subject);
@@ -241,6 +254,36 @@ impl Generator {
         self.traffic();
         self.meanwhile(subject);
         self.steps.extend(self.rng.chance(50).then_some(Step::Store(StoreFaults::NONE)));
+    }
+
+    /// The other brokers are in sync first, so that the internal topics lose nothing.
+    fn replaced_disk(&mut self, subject: &Subject, node: usize) {
+        self.steps.push(Step::Heal);
+        // The broker may then be the last member of the ISR.
+        let other = subject.replicas().into_iter().find(|it| *it != node && self.rng.chance(15));
+        self.steps.extend(other.map(Step::Stop));
+        self.traffic();
+        self.stop_or_crash(node);
+        self.steps.extend([Step::ReplaceDisk(node), Step::Start(node)]);
+        self.traffic();
+        self.steps.push(Step::Heal);
+    }
+
+    fn late_retry(&mut self, subject: &Subject) {
+        let producers = self.setup.producers.iter().enumerate();
+        let own = producers.filter(|(_, it)| it.0 == subject.topic).map(|(index, _)| index);
+        let producer = pick(&mut self.rng, &own.skip(1).collect::<Vec<_>>());
+        let batches = (0..pick(&mut self.rng, &[1, 1, 3])).map(|_| self.batch()).collect();
+        let stall = Step::Stall(producer, 1_000 + self.rng.below(2_000));
+        self.steps.extend([stall, Step::Produce(producer, batches), Step::Sleep(100)]);
+        if self.rng.chance(50) {
+            self.admin(subject.topic, Admin::DeleteRecords(-1));
+        }
+        self.meanwhile(subject);
+        if self.rng.chance(50) {
+            self.stop_or_crash(subject.leader);
+            self.steps.push(Step::Start(subject.leader));
+        }
     }
 
     /// The model expects a synced setup to stay so.
@@ -342,11 +385,44 @@ impl Generator {
         self.steps.extend(filled.into_iter().map(Step::RepairDisk));
     }
 
+    /// The broker notices the failure only when it next uses the directory, often to create a log.
+    fn failed_directory(&mut self, subject: &Subject, node: usize) {
+        let (topic, is_only_fault) = (subject.topic, self.rng.chance(60));
+        let is_recreated = is_only_fault && self.rng.chance(60);
+        self.steps.extend(is_only_fault.then_some(Step::Heal));
+        if is_recreated {
+            self.admin(topic, Admin::Delete);
+            self.sleep(400);
+        } else if self.rng.chance(60) {
+            self.admin(topic, Admin::Move(node, 1));
+            self.traffic();
+        }
+        self.steps.push(Step::FailSecondDirectory(node));
+        if is_recreated {
+            let replicas = (0..pick(&mut self.rng, &[2, 3])).map(|it| (node + it) % BROKERS);
+            self.admin(topic, Admin::Create(replicas.collect(), self.topics[topic].clone()));
+        }
+        if is_only_fault {
+            self.steps.push(Step::ExpectWritable(topic));
+        } else {
+            self.traffic();
+            self.meanwhile(subject);
+        }
+        self.steps.push(Step::RepairDisk(node));
+    }
+
     /// Traffic during an incident, often with another one that takes few steps.
     fn meanwhile(&mut self, subject: &Subject) {
         let incident = pick(&mut self.rng, &self.incidents);
-        let is_long = matches!(incident, Incident::Failover | Incident::UncleanElection);
-        if !is_long && incident != Incident::FullDisk && self.rng.chance(60) {
+        let is_long = matches!(
+            incident,
+            Incident::Failover
+                | Incident::UncleanElection
+                | Incident::FullDisk
+                | Incident::FailedDirectory
+                | Incident::ReplacedDisk
+        );
+        if !is_long && self.rng.chance(60) {
             self.incident(incident, subject);
         }
         self.traffic();

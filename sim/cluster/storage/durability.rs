@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use bytes::Bytes;
 use node::Message;
-use records::{BatchHeader, Batches};
+use records::BatchHeader;
 use sim_driver::World;
 
 use super::ledger::Ledger;
-use super::model::Content;
-use super::script::{TOPICS, nodes};
+use super::model::{Content, headers};
+use super::script::{TOPICS, nodes, replica_directories};
+use crate::excuses::Excuse;
 use crate::violation::{Violation, ensure};
 
 /// Checks an entry of a topic's model whose acknowledgement has just arrived. A replica that has
@@ -25,21 +25,24 @@ pub(super) fn check(
         return Ok(());
     };
     let (batch, rules) = (&model.entries[index].batch, ledger.rules(topic, world.now()));
-    if model.unclean_epoch.is_some_and(|epoch| batch.epoch() < epoch)
-        || model.is_deletable(index, batch.base(), rules)
-        || world.object_store().segments().any(|(_, log)| log.is_some_and(|it| contains(it, batch)))
-    {
-        return Ok(());
-    }
     for node in nodes(&partition.isr) {
         let disk = world.peek_disk(node);
         let is_synced = durable_batches(world, node, topic).contains(&identity(&batch.header));
-        let is_compacted = || {
+        let is_removed = || {
             let mut segments = disk.files().into_iter().filter(|path| is_segment_of(path, topic));
-            rules.policy.was_compacted
-                && !segments.any(|path| disk.peek(&path).is_some_and(|it| contains(it, batch)))
+            let mut objects = world.object_store().segments().filter_map(|(_, log)| log);
+            let is_compacted = rules.policy.was_compacted
+                && !segments.any(|path| disk.peek(&path).is_some_and(|it| contains(it, batch)));
+            is_compacted
+                || model.is_deletable(index, batch.base(), rules)
+                || objects.any(|log| contains(log, batch))
+                || ledger.has_replaced_disk(node, topic)
         };
-        ensure(is_synced || is_compacted(), || {
+        let is_excused = || {
+            rules.excuses.apply(model.discarded(index))
+                || rules.excuses.apply_if(Excuse::RemovedBatch, is_removed())
+        };
+        ensure(is_synced || is_excused(), || {
             let (id, offset, name) = (batch.id, batch.base(), TOPICS[topic]);
             format!(
                 "unsynced record: n{node} can lose the acknowledged {id:?} at {offset} of {name}"
@@ -59,6 +62,20 @@ pub(super) fn durable_batches(
     files.filter(|(path, _)| is_segment_of(path, topic)).flat_map(|(_, it)| batches(it)).collect()
 }
 
+/// The batches of a replica's last segment.
+pub(super) fn active_batches(
+    world: &World<Message>,
+    node: usize,
+    topic: usize,
+) -> Vec<BatchHeader> {
+    let (disk, directories) = (world.peek_disk(node), replica_directories(topic));
+    let segments = directories.iter().flat_map(|directory| {
+        let files = disk.list(directory).unwrap_or_default().into_iter();
+        files.filter(|it| it.name.ends_with(".log")).map(|it| directory.join(it.name))
+    });
+    headers(segments.max().and_then(|path| disk.peek(&path)).unwrap_or_default()).collect()
+}
+
 pub(super) fn identity(header: &BatchHeader) -> (i64, u32) {
     (header.base_offset.0, header.crc)
 }
@@ -70,9 +87,8 @@ fn is_segment_of(path: &Path, topic: usize) -> bool {
         && names.next().is_some_and(|directory| directory.starts_with(TOPICS[topic]))
 }
 
-fn batches(segment: &[u8]) -> impl Iterator<Item = (i64, u32)> + use<> {
-    let batches = Batches::new(Bytes::copy_from_slice(segment)).map_while(Result::ok);
-    batches.map(|it| identity(it.header()))
+fn batches(segment: &[u8]) -> impl Iterator<Item = (i64, u32)> {
+    headers(segment).map(|it| identity(&it))
 }
 
 fn contains(segment: &[u8], batch: &Content) -> bool {

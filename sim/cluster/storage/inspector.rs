@@ -9,16 +9,17 @@ use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{DescribeProducersRequest, ErrorCode, FetchRequest, ListOffsetsRequest, Records};
 use records::Batches;
 
-use super::Context;
 use super::ledger::{Depth, Ledger, Scan};
 use super::model::{Content, Model};
 use super::script::{TOPICS, node_id};
 use super::view::{Offsets, View};
+use super::{Context, storage_errors};
 use crate::cluster::actors::{
     Actor, Next, Outcome, Phase, Pipeline, Progress, Target, only, retry,
 };
 use crate::cluster::limits::pick;
 use crate::coverage::Event;
+use crate::excuses::Excuse;
 use crate::operations::{decode_response, frame};
 use crate::violation::{Violation, ensure};
 
@@ -27,13 +28,17 @@ const FETCH_VERSION: i16 = 13;
 const LIST_OFFSETS_VERSION: i16 = 7;
 /// How long a fetch waits for a download.
 const REMOTE_WAIT_MS: i32 = 100;
-/// Failed pipelines after which an inspection is dropped.
+/// Failed pipelines after which an inspection is postponed. None is ever dropped.
 const FAILURES_MAX: u32 = 12;
+const IDLE_TIME: Duration = Duration::from_millis(1);
+const POSTPONEMENT: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct Inspector {
     node: usize,
     current: Option<Inspection>,
+    /// The topic to try first, so that a postponed inspection does not hold up the other.
+    next_topic: usize,
 }
 
 /// The first pipeline fetches at a guessed offset, asks for the producers, looks up timestamps and
@@ -54,6 +59,8 @@ struct Inspection {
     timestamps: Vec<i64>,
     /// The replica's rewinds and the partition epoch when the pipeline was sent.
     sent_in: (u64, i32),
+    /// The partition epoch when the first pipeline was sent.
+    begun_in: i32,
 }
 
 impl Actor<Ledger> for Inspector {
@@ -62,16 +69,25 @@ impl Actor<Ledger> for Inspector {
             return Next::Exit;
         }
         if self.current.is_none() {
-            let due = cx.ledger.inspections[self.node].pop_first();
+            let queue = &mut cx.ledger.inspections[self.node];
+            let due = queue.remove_entry(&self.next_topic).or_else(|| queue.pop_first());
             self.current = due.and_then(|(topic, depth)| Inspection::new(cx, topic, depth));
+            self.current.take_if(|it| !it.is_hosted(cx.ledger, self.node));
         }
-        match self.current.as_mut().and_then(|it| it.frames(cx, self.node)) {
-            Some(frames) => Next::Send(Pipeline { target: Target::Node(self.node), frames }),
-            None => {
-                self.current = None;
-                Next::Sleep(Duration::from_millis(1))
-            }
+        cx.ledger.inspecting[self.node] = None;
+        let Some(inspection) = self.current.take() else { return Next::Sleep(IDLE_TIME) };
+        let (topic, excuses) = (inspection.topic, &cx.ledger.excuses);
+        let is_stuck = inspection.failures.max(inspection.empty_fetches) > FAILURES_MAX;
+        if excuses.apply_if(Excuse::RemovedReplica, !inspection.is_hosted(cx.ledger, self.node)) {
+            return Next::Sleep(IDLE_TIME);
+        } else if excuses.apply_if(Excuse::PostponedInspection, is_stuck) {
+            cx.ledger.inspect(self.node, topic, inspection.depth);
+            self.next_topic = (topic + 1) % TOPICS.len();
+            return Next::Sleep(POSTPONEMENT);
         }
+        cx.ledger.inspecting[self.node] = Some(topic);
+        let frames = self.current.insert(inspection).frames(cx, self.node);
+        Next::Send(Pipeline { target: Target::Node(self.node), frames })
     }
 
     fn on_responses(&mut self, cx: &mut Context<'_>, responses: &[Bytes]) -> Outcome {
@@ -104,7 +120,7 @@ impl Actor<Ledger> for Inspector {
 
 impl Inspector {
     pub(super) fn new(node: usize) -> Self {
-        Self { node, current: None }
+        Self { node, current: None, next_topic: 0 }
     }
 }
 
@@ -121,6 +137,7 @@ impl Inspection {
             is_read_committed: true,
             timestamps: Vec::new(),
             sent_in: (0, 0),
+            begun_in: 0,
         })
     }
 
@@ -129,33 +146,35 @@ impl Inspection {
         self.scan = None;
     }
 
-    /// `None` if the inspection cannot continue.
-    fn frames(&mut self, cx: &mut Context<'_>, node: usize) -> Option<Vec<Bytes>> {
+    fn is_hosted(&self, ledger: &Ledger, node: usize) -> bool {
+        ledger.image.topic_id(TOPICS[self.topic]) == Some(self.id)
+            && ledger.partition(self.topic).is_some_and(|it| it.replicas.contains(&node_id(node)))
+    }
+
+    fn frames(&mut self, cx: &mut Context<'_>, node: usize) -> Vec<Bytes> {
         let name = TOPICS[self.topic];
-        let (partition, model) = (cx.ledger.partition(self.topic)?, cx.ledger.model(self.topic)?);
-        let is_hosted =
-            cx.image.topic_id(name) == Some(self.id) && partition.replicas.contains(&node_id(node));
-        if !is_hosted || self.failures.max(self.empty_fetches) > FAILURES_MAX {
-            return None;
-        }
+        let replica = cx.ledger.partition(self.topic).zip(cx.ledger.model(self.topic));
+        let (partition, model) = replica.expect("the broker hosts the replica");
         self.sent_in = (model.replicas[node].rewinds, partition.partition_epoch);
         if let Some(scan) = &self.scan {
             self.is_read_committed = self.offset < scan.offsets.stable;
             let is_tiered = cx.ledger.topics[self.topic].policy.was_tiered;
             let wait_ms = if is_tiered { REMOTE_WAIT_MS } else { 0 };
-            return Some(vec![self.fetch(pick(cx.random, &[1_500, 1 << 20]), wait_ms)]);
+            return vec![self.fetch(pick(cx.random, &[1_500, 1 << 20]), wait_ms)];
         }
+        self.begun_in = partition.partition_epoch;
         let path = &model.replicas[node].path;
         let mut recent = |count: usize| {
             let back = cx.random.below(count.min(path.len()).max(1) as u64) as usize;
             path.iter().rev().nth(back).map(|index| &model.entries[*index].batch)
         };
         // An error carries no offsets, so a valid offset has to be guessed.
-        self.offset = match self.failures % 4 {
+        self.offset = match self.failures % 5 {
             0 => recent(usize::MAX).map_or(0, Content::base),
             1 => recent(1).map_or(0, Content::end),
             2 => model.end_offset(),
-            _ => recent(8).map_or(0, |batch| batch.end() - 1),
+            3 => recent(8).map_or(0, |batch| batch.end() - 1),
+            _ => recent(8).map_or(0, Content::base),
         };
         self.is_read_committed = true;
         let lookups = [3, 8, usize::MAX].into_iter().filter(|_| partition.leader == node_id(node));
@@ -166,7 +185,7 @@ impl Inspection {
         let mut frames = vec![self.fetch(pick(cx.random, &[1, 700]), 0), frame(1, 0, &describe)];
         frames.extend(self.timestamps.iter().map(|timestamp| list_offset(name, *timestamp)));
         frames.push(self.fetch(1, 0));
-        Some(frames)
+        frames
     }
 
     fn fetch(&self, partition_max_bytes: i32, max_wait_ms: i32) -> Bytes {
@@ -193,6 +212,11 @@ impl Inspection {
         responses: &[Bytes],
     ) -> Result<Result<bool, ErrorCode>, Violation> {
         let (first, last) = (fetched(&responses[0])?, fetched(&responses[responses.len() - 1])?);
+        // The model of a deleted topic says nothing about its objects.
+        let is_hosted = self.is_hosted(cx.ledger, node);
+        for data in [&first, &last].into_iter().filter(|_| is_hosted) {
+            storage_errors::check(cx, data.error_code, Some((self.topic, self.offset)))?;
+        }
         if let Some(failed) =
             [&first, &last].into_iter().find(|it| it.error_code != ErrorCode::NONE)
         {
@@ -204,9 +228,9 @@ impl Inspection {
         let model = &cx.ledger.topics[self.topic].models[&self.id];
         // A follower may have truncated its log, and not yet written what it has copied since.
         let is_rewinding = model.divergence(node).is_some_and(|it| it < last.high_watermark);
-        if model.replicas[node].rewinds != self.sent_in.0 || is_rewinding || model.is_undefined {
-            self.scan = None;
-            return Ok(Ok(true));
+        if model.replicas[node].rewinds != self.sent_in.0 || is_rewinding {
+            self.failures = FAILURES_MAX + 1;
+            return Ok(Ok(false));
         }
         let rules = cx.ledger.rules(self.topic, cx.now);
         let view = View::new(model, node, rules);
@@ -226,11 +250,11 @@ impl Inspection {
             if self.is_in_sync(cx.ledger, model, node) {
                 view.check_start(offsets.start)?;
             }
-            let later = offsets_of(&last);
+            let (first_start, later) = (offsets.start, offsets_of(&last));
             let high_watermark = offsets.high_watermark.min(later.high_watermark);
             let offsets =
                 Offsets { start: later.start.max(offsets.start), high_watermark, ..offsets };
-            match self.check_queries(&view, &responses[1..], offsets)? {
+            match self.check_queries(cx, &view, &responses[1..], (first_start, offsets))? {
                 Ok(scan) => self.scan = Some(scan),
                 Err(code) => return Ok(Err(code)),
             }
@@ -250,7 +274,9 @@ impl Inspection {
     fn check_out_of_range(&self, cx: &Context<'_>, node: usize) -> Result<(), Violation> {
         let model = &cx.ledger.topics[self.topic].models[&self.id];
         let rules = cx.ledger.rules(self.topic, cx.now);
-        let is_committed = self.scan.is_some() && model.unclean_epoch.is_none();
+        // An unclean election can have lowered the high watermark since the first pipeline.
+        let is_committed = self.scan.is_some()
+            && (model.unclean_epoch().is_none() || self.begun_in == self.sent_in.1);
         if !(rules.policy.was_tiered && is_committed && self.is_in_sync(cx.ledger, model, node)) {
             return Ok(());
         }
@@ -289,16 +315,20 @@ impl Inspection {
         Ok((batches, range.1))
     }
 
-    /// Checks the producer state and the timestamp lookups.
+    /// Checks the producer state and the timestamp lookups, which search from `first_start` on.
     fn check_queries(
         &self,
+        cx: &Context<'_>,
         view: &View<'_>,
         responses: &[Bytes],
-        offsets: Offsets,
+        (first_start, offsets): (i64, Offsets),
     ) -> Result<Result<Scan, ErrorCode>, Violation> {
         for (timestamp, bytes) in self.timestamps.iter().zip(&responses[1..]) {
             let response = decode_response::<ListOffsetsRequest>(bytes, LIST_OFFSETS_VERSION)?;
             let result = only(&only(&response.topics)?.partitions)?;
+            if self.is_hosted(cx.ledger, cx.responder()) {
+                storage_errors::check(cx, result.error_code, Some((self.topic, first_start)))?;
+            }
             match result.error_code {
                 ErrorCode::NONE => view.check_lookup(*timestamp, result.offset, offsets)?,
                 code => drop(retry(code)?),
@@ -306,6 +336,7 @@ impl Inspection {
         }
         let response = decode_response::<DescribeProducersRequest>(&responses[0], 0)?;
         let result = only(&only(&response.topics)?.partitions)?;
+        storage_errors::check(cx, result.error_code, None)?;
         if result.error_code != ErrorCode::NONE {
             return Ok(Err(result.error_code));
         }

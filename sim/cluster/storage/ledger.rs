@@ -3,19 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use base::{Instant, NodeId, PartitionIndex, TopicId};
+use base::{Duration, Instant, PartitionIndex, TopicId, Uuid};
 use bytes::Bytes;
-use metadata::{Image, LeaderRecovery, Partition};
+use metadata::{Image, Partition};
 use protocol::describe_producers_response::ProducerState;
-use records::Batches;
+use records::{BatchHeader, Batches};
 
-use super::model::{BatchId, Content, Model, Policy, Rules};
+use super::elections::{Leadership, Loss, broker_epoch};
+use super::model::{BatchId, Content, Model, Place, Policy, Rules};
 use super::observer::Observation;
 use super::script::{BROKERS, Batch, Settings, TOPICS, Trigger, node_id, nodes};
+use super::storage_errors::Causes;
 use super::tiering;
 use super::view::Offsets;
 use crate::cluster::actors::STATE_TOPIC;
 use crate::coverage::Event;
+use crate::excuses::{Excuse, Excuses};
 use crate::history::Counts;
 use crate::violation::{Violation, ensure};
 
@@ -26,8 +29,12 @@ pub(super) struct Ledger {
     pub(super) topics: [Topic; TOPICS.len()],
     /// By producer.
     pub(super) work: Vec<VecDeque<Work>>,
+    /// The producers that ignore their next Produce responses, and how long each then waits.
+    pub(super) stalls: BTreeMap<usize, Duration>,
     /// The replicas that each broker's inspector has yet to read, by topic.
     pub(super) inspections: [BTreeMap<usize, Depth>; BROKERS],
+    /// The topic that each inspector is reading.
+    pub(super) inspecting: [Option<usize>; BROKERS],
     /// The admin requests that are running, and those that gave up.
     pub(super) admins_running: usize,
     pub(super) admins_failed: usize,
@@ -35,10 +42,16 @@ pub(super) struct Ledger {
     pub(super) committed: BTreeSet<BatchId>,
     /// The topics and entries that the current event has acknowledged.
     pub(super) newly_acknowledged: Vec<(usize, usize)>,
-    /// Whether a partition of a coordinator had an unclean election.
-    pub(super) has_lost_coordinator_state: bool,
-    /// Whether one of those was a partition of `__transaction_state`.
-    pub(super) has_lost_transaction_state: bool,
+    /// The producers that have contacted a coordinator, each with its partition of the state topic.
+    pub(super) coordinated: BTreeMap<u8, PartitionIndex>,
+    /// Those whose partition has had an unclean election since.
+    pub(super) lost_producers: BTreeSet<u8>,
+    /// The remote segments whose copy a broker has tried to record as finished.
+    pub(super) finished_copies: BTreeSet<Uuid>,
+    /// When the metadata was replaced by an earlier copy. The models end there.
+    pub(super) restored_at: Option<Instant>,
+    pub(super) causes: Causes,
+    pub(super) excuses: Excuses,
     pub(super) probe_response: Option<Bytes>,
     pub(super) counts: Counts,
     leaderships: BTreeMap<(TopicId, PartitionIndex), Leadership>,
@@ -50,6 +63,8 @@ pub(super) struct Topic {
     pub(super) models: BTreeMap<TopicId, Model>,
     pub(super) policy: Policy,
     pub(super) events: BTreeSet<Event>,
+    /// The latest time at which a request for an unclean election can take effect.
+    pub(super) elects_uncleanly_until: Instant,
     /// The last complete read of each replica.
     pub(super) scans: [Option<Scan>; BROKERS],
 }
@@ -76,14 +91,6 @@ pub(super) struct Scan {
     pub(super) present: BTreeSet<i64>,
 }
 
-#[derive(Debug)]
-struct Leadership {
-    partition: Arc<Partition>,
-    last_leader: NodeId,
-    /// Brokers that lost unsynced writes, and have not caught up since.
-    incomplete: BTreeSet<NodeId>,
-}
-
 impl Ledger {
     pub(super) fn partition(&self, topic: usize) -> Option<&Arc<Partition>> {
         self.image.topic_by_name(TOPICS[topic])?.partition(PartitionIndex(0))
@@ -95,7 +102,7 @@ impl Ledger {
     }
 
     pub(super) fn rules(&self, topic: usize, now: Instant) -> Rules<'_> {
-        Rules { policy: &self.topics[topic].policy, now }
+        Rules { policy: &self.topics[topic].policy, now, excuses: &self.excuses }
     }
 
     pub(super) fn inspect(&mut self, node: usize, topic: usize, depth: Depth) {
@@ -112,10 +119,39 @@ impl Ledger {
         }
     }
 
-    pub(super) fn on_unsynced_writes_lost(&mut self, node: usize) {
-        for leadership in self.leaderships.values_mut() {
-            leadership.incomplete.insert(node_id(node));
+    /// Whether a broker's replica is on an empty disk, and has not caught up.
+    pub(super) fn has_replaced_disk(&self, node: usize, topic: usize) -> bool {
+        let key = self.image.topic_id(TOPICS[topic]).map(|id| (id, PartitionIndex(0)));
+        let leadership = key.and_then(|key| self.leaderships.get(&key));
+        leadership.is_some_and(|it| it.has_replaced_disk(node_id(node)))
+    }
+
+    pub(super) fn on_writes_lost(&mut self, node: usize, is_disk_replaced: bool) {
+        let broker = node_id(node);
+        let loss = Loss { broker_epoch: broker_epoch(&self.image, broker), is_disk_replaced };
+        self.leaderships.values_mut().for_each(|leadership| leadership.on_loss(broker, loss));
+    }
+
+    pub(super) fn on_disk_replaced(&mut self, node: usize) {
+        self.counts.disks_replaced += 1;
+        self.on_writes_lost(node, true);
+        for model in self.topics.iter_mut().flat_map(|topic| topic.models.values_mut()) {
+            model.on_new_replica(node);
+            model.replicas[node].path.clear();
+            model.replicas[node].rewinds += 1;
         }
+    }
+
+    /// See [`Model::on_reload`].
+    pub(super) fn on_reload(
+        &mut self,
+        now: Instant,
+        (node, topic): (usize, usize),
+        active: &[BatchHeader],
+    ) {
+        let Topic { models, policy, .. } = &mut self.topics[topic];
+        let rules = Rules { policy, now, excuses: &self.excuses };
+        models.values_mut().for_each(|model| model.on_reload(node, active, rules));
     }
 
     /// After a power loss, the leader may compact a lost batch before the replica fetches it again.
@@ -142,10 +178,7 @@ impl Ledger {
                 "retention.ms" => policy.retention_ms_min = lower(policy.retention_ms_min),
                 "retention.bytes" => policy.retention_bytes_min = lower(policy.retention_bytes_min),
                 tiering::ENABLE if value == "true" => policy.was_tiered = true,
-                tiering::ENABLE => {
-                    policy.was_tiering_disabled = true;
-                    policy.deletions.push((i64::MAX, Instant::FAR_FUTURE));
-                }
+                tiering::ENABLE => policy.untiered_until = Some(Instant::FAR_FUTURE),
                 _ => {}
             }
         }
@@ -154,20 +187,24 @@ impl Ledger {
     /// See [`Model::on_acknowledged`]. The batch may be in a topic that was deleted since.
     pub(super) fn on_acknowledged(
         &mut self,
+        now: Instant,
         topic: usize,
         id: BatchId,
         offset: i64,
     ) -> Result<(), Violation> {
         self.counts.acknowledged += 1;
         let current = self.image.topic_id(TOPICS[topic]);
-        let mut is_stored = false;
-        for (topic_id, model) in &mut self.topics[topic].models {
-            let is_current = Some(*topic_id) == current;
-            if is_current && let Some(entry) = model.on_acknowledged(id, offset)? {
-                self.newly_acknowledged.push((topic, entry));
-                is_stored = true;
-            }
-            is_stored |= (!is_current || model.unclean_epoch.is_some()) && model.has_batch(id);
+        let Topic { models, policy, .. } = &mut self.topics[topic];
+        let rules = Rules { policy, now, excuses: &self.excuses };
+        let mut is_stored = models.values().any(|model| model.is_deleted && model.has_batch(id));
+        if let Some(model) = current.and_then(|current| models.get_mut(&current)) {
+            let entry = model.on_acknowledged(id, offset, rules)?;
+            self.newly_acknowledged.extend(entry.map(|entry| (topic, entry)));
+            let copies =
+                (0..model.entries.len()).filter(|it| model.entries[*it].batch.id == Some(id));
+            is_stored = is_stored
+                || entry.is_some()
+                || rules.excuses.apply(copies.filter_map(|it| model.discarded(it)).next_back());
         }
         ensure(is_stored, || format!("lost record: {id:?} is not in the log up to offset {offset}"))
     }
@@ -178,12 +215,14 @@ impl Ledger {
         observation: Observation,
     ) -> Result<(), Violation> {
         match observation {
-            Observation::Image(image) => self.on_image(image),
-            Observation::Write { node, topic, id, bytes, is_first } => {
+            _ if self.restored_at.is_some() => {}
+            Observation::Image(image) => self.on_image(now, image)?,
+            Observation::FinishedCopies(ids) => self.finished_copies.extend(ids),
+            Observation::Write { node, topic, id, bytes, place } => {
                 let id = id.ok_or_else(|| {
                     Violation(format!("n{node} appends to {} without a topic id", TOPICS[topic]))
                 })?;
-                self.on_write(now, node, (topic, id), bytes, is_first)
+                self.on_write(now, node, (topic, id), bytes, place)
                     .map_err(|violation| Violation(format!("{violation}; in {}", TOPICS[topic])))?;
             }
             Observation::Change { node, topic, trigger } => {
@@ -194,6 +233,9 @@ impl Ledger {
                     Trigger::DirectoryMove => (Event::DirectoryMove, Depth::Everything),
                     Trigger::Checkpoint => return Ok(()),
                 };
+                if matches!(trigger, Trigger::Truncation | Trigger::DirectoryMove) {
+                    self.on_reload(now, (node, topic), &[]);
+                }
                 self.counts.moves += u64::from(event == Event::DirectoryMove);
                 self.topics[topic].events.insert(event);
                 self.inspect(node, topic, depth);
@@ -208,24 +250,31 @@ impl Ledger {
         node: usize,
         (topic, id): (usize, TopicId),
         bytes: Bytes,
-        mut is_first: bool,
+        mut place: Place,
     ) -> Result<(), Violation> {
         let Topic { models, policy, events, .. } = &mut self.topics[topic];
         for batch in Batches::new(bytes) {
             let batch = batch.map_err(|error| Violation(format!("n{node} writes {error}")))?;
             let batch = Content::of(&batch)?;
             events.extend((batch.is_commit == Some(false)).then_some(Event::Abort));
-            let is_first = std::mem::take(&mut is_first);
-            models.entry(id).or_default().on_write(node, batch, is_first, Rules { policy, now })?;
+            let next = Place { is_first: false, previous: Some(batch.header) };
+            let (place, excuses) = (std::mem::replace(&mut place, next), &self.excuses);
+            let rules = Rules { policy, now, excuses };
+            models.entry(id).or_default().on_write(node, batch, place, rules)?;
         }
         Ok(())
     }
 
-    fn on_image(&mut self, image: Arc<Image>) {
+    fn on_image(&mut self, now: Instant, image: Arc<Image>) -> Result<(), Violation> {
         if image.provenance().last_offset <= self.image.provenance().last_offset {
-            return;
+            return Ok(());
         }
-        self.image = Arc::clone(&image);
+        let before = std::mem::replace(&mut self.image, Arc::clone(&image));
+        for (name, topic) in TOPICS.iter().zip(&mut self.topics) {
+            for (id, model) in &mut topic.models {
+                model.is_deleted = image.topic_id(name) != Some(*id);
+            }
+        }
         for topic in image.topics().values() {
             let own = TOPICS.iter().position(|name| **name == *topic.name);
             if let Some(own) = own {
@@ -234,24 +283,23 @@ impl Ledger {
                 events.extend((models.len() > 1).then_some(Event::Recreation));
             }
             for (index, new) in topic.partitions.iter() {
-                let leadership = self.leaderships.entry((topic.id, *index)).or_insert_with(|| {
-                    let (partition, incomplete) = (Arc::clone(new), BTreeSet::new());
-                    Leadership { partition, last_leader: new.leader, incomplete }
-                });
+                let leadership = self.leaderships.entry((topic.id, *index));
+                let leadership = leadership.or_insert_with(|| Leadership::new(new));
                 let old = Arc::clone(&leadership.partition);
-                let is_unclean = leadership.update(new);
-                match own {
-                    Some(own) => self.on_partition((own, topic.id), &old, new, is_unclean),
-                    // Its records are synced, so it must survive any power loss.
-                    None if *topic.name == *tiering::METADATA_TOPIC => {}
-                    None => {
-                        self.has_lost_coordinator_state |= is_unclean;
-                        self.has_lost_transaction_state |=
-                            is_unclean && *topic.name == *STATE_TOPIC;
-                    }
+                let is_requested =
+                    own.is_some_and(|own| now <= self.topics[own].elects_uncleanly_until);
+                let loss = leadership
+                    .update((&before, &image), new, is_requested)
+                    .map_err(|it| Violation(format!("{it}; in {}-{index}", topic.name)))?;
+                if let Some(own) = own {
+                    self.on_partition((own, topic.id), &old, new, loss);
+                } else if loss.is_some() && *topic.name == *STATE_TOPIC {
+                    let producers = self.coordinated.iter().filter(|(_, it)| *it == index);
+                    self.lost_producers.extend(producers.map(|(producer, _)| *producer));
                 }
             }
         }
+        Ok(())
     }
 
     fn on_partition(
@@ -259,20 +307,20 @@ impl Ledger {
         (topic, id): (usize, TopicId),
         old: &Partition,
         new: &Partition,
-        is_unclean: bool,
+        loss: Option<Excuse>,
     ) {
         let Topic { models, events, .. } = &mut self.topics[topic];
         let model = models.entry(id).or_default();
         model.leader_epoch = new.leader_epoch.0;
         model.leader = nodes(&[new.leader]).pop().or(model.leader);
-        if is_unclean {
-            model.unclean_epoch = Some(model.leader_epoch);
+        if let Some(excuse) = loss {
+            model.on_unclean_election(excuse);
             events.insert(Event::UncleanElection);
         }
         for node in
             nodes(&new.replicas).into_iter().filter(|it| !old.replicas.contains(&node_id(*it)))
         {
-            model.replicas[node].copied.clear();
+            model.on_new_replica(node);
             events.insert(Event::Reassignment);
         }
         for node in nodes(&new.isr) {
@@ -281,21 +329,5 @@ impl Ledger {
                 self.inspect(node, topic, Depth::Everything);
             }
         }
-    }
-}
-
-impl Leadership {
-    /// Returns whether a leader was elected that may lack committed records.
-    fn update(&mut self, new: &Arc<Partition>) -> bool {
-        let old = std::mem::replace(&mut self.partition, Arc::clone(new));
-        let mut is_unclean = false;
-        if new.leader_epoch != old.leader_epoch && new.leader.0 >= 0 {
-            let is_recovering = new.leader_recovery == LeaderRecovery::Recovering;
-            is_unclean = self.incomplete.remove(&new.leader)
-                || (is_recovering && new.leader != self.last_leader);
-            self.last_leader = new.leader;
-        }
-        self.incomplete.retain(|id| old.isr.contains(id) || !new.isr.contains(id));
-        is_unclean
     }
 }

@@ -13,10 +13,16 @@
 //! | `observer`, `ledger` | collect the brokers' appends and metadata |
 //! | `model`, `view` | the expected log, and its comparison with a replica |
 //! | `durability` | checks that acknowledged batches are synced on the ISR |
+//! | `elections` | tells which elections may lose records |
+//! | `storage_errors` | checks that KAFKA_STORAGE_ERROR has a cause |
+//! | `bucket`, `disasters` | check that the store keeps its objects, and try to make it lose some |
 
 mod admin;
+mod bucket;
+mod disasters;
 mod draw;
 mod durability;
+mod elections;
 mod inspector;
 mod ledger;
 mod model;
@@ -26,6 +32,7 @@ mod producer;
 mod progress;
 mod run;
 mod script;
+mod storage_errors;
 mod tiering;
 mod tiering_progress;
 mod view;

@@ -8,13 +8,25 @@ use base::Instant;
 use records::{Batch, BatchHeader, EndTransaction};
 
 use super::script::BROKERS;
+use crate::excuses::{Excuse, Excuses};
 use crate::violation::{Violation, ensure};
 
 /// The wall clock of every node when a run begins, in milliseconds since 1970.
 const WALL_START_MS: i64 = 1_767_225_600_000;
+/// How many batches of each producer a log remembers.
+const CACHED_BATCHES: usize = 5;
 
 pub(super) fn wall_ms(now: Instant) -> i64 {
     WALL_START_MS + (now.as_nanos() / 1_000_000) as i64
+}
+
+/// The headers of the complete batches at the start of a segment.
+pub(super) fn headers(mut segment: &[u8]) -> impl Iterator<Item = BatchHeader> {
+    std::iter::from_fn(move || {
+        let header = BatchHeader::read(segment.first_chunk()?);
+        segment = segment.get(header.batch_bytes()?..)?;
+        Some(header)
+    })
 }
 
 /// Identifies a batch across retries. Every record has it in a header.
@@ -115,7 +127,9 @@ pub(super) struct Entry {
     /// The bytes of all entries up to this one, on any branch.
     total_bytes: u64,
     /// The brokers that have ever written it.
-    holders: [bool; BROKERS],
+    pub(super) holders: [bool; BROKERS],
+    /// Set if the leader of an unclean election lacked it.
+    discarded: Option<Excuse>,
 }
 
 /// What clients have ever allowed the brokers to remove from a topic.
@@ -123,13 +137,13 @@ pub(super) struct Entry {
 pub(super) struct Policy {
     pub(super) was_compacted: bool,
     pub(super) was_tiered: bool,
-    pub(super) was_tiering_disabled: bool,
+    /// If tiered storage was disabled, the latest time at which that can have deleted records.
+    pub(super) untiered_until: Option<Instant>,
     /// Whether `delete.retention.ms` was short enough to expire within a run.
     pub(super) expires_markers: bool,
     pub(super) retention_ms_min: Option<i64>,
     pub(super) retention_bytes_min: Option<i64>,
     /// The offset of each DeleteRecords request, and the latest time at which it took effect.
-    /// Disabling tiered storage counts as one without limits.
     pub(super) deletions: Vec<(i64, Instant)>,
 }
 
@@ -142,6 +156,32 @@ pub(super) struct Replica {
     /// The entries that it has written since it was assigned or last lost writes. Compaction or
     /// retention may have removed the others of its path before it could copy them.
     pub(super) copied: BTreeSet<usize>,
+    /// The entries that it has written since it last built its producer state from its files.
+    cached: BTreeSet<usize>,
+    /// The entries that its producer state reflects, even if they are deleted by now.
+    known: BTreeSet<usize>,
+    /// The markers of its path that the leader had removed before it could copy them.
+    pub(super) missed: BTreeMap<usize, Excuse>,
+    /// The entries of other branches that it did not truncate.
+    pub(super) strays: BTreeMap<usize, Excuse>,
+}
+
+/// Where in its log a broker writes a batch.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Place {
+    /// Whether the log has no other batch.
+    pub(super) is_first: bool,
+    /// The batch before it on the disk.
+    pub(super) previous: Option<BatchHeader>,
+}
+
+/// An election that may have lost records of earlier epochs.
+#[derive(Clone, Copy, Debug)]
+struct Election {
+    epoch: i32,
+    excuse: Excuse,
+    /// Whether an append has shown which records the leader has.
+    is_settled: bool,
 }
 
 #[derive(Debug, Default)]
@@ -154,13 +194,13 @@ pub(super) struct Model {
     positions: BTreeMap<(i32, i64), usize>,
     acknowledged: BTreeSet<usize>,
     pub(super) leader_epoch: i32,
-    /// The epoch of the last election that may have lost the records of earlier epochs.
-    pub(super) unclean_epoch: Option<i32>,
+    /// The last unclean one.
+    election: Option<Election>,
     pub(super) leader: Option<usize>,
-    /// The leader has removed records that a replica needed in order to correct its own: a marker,
-    /// or the offset where the logs diverge. As in Kafka, that replica's state stays different.
-    pub(super) is_undefined: bool,
-    /// Batches that a broker may store twice, because it has forgotten their sequence numbers.
+    /// Whether a client has deleted the topic.
+    pub(super) is_deleted: bool,
+    /// The batches that a producer sends again in a new epoch, because a leader that did not cache
+    /// one of them rejected its retry.
     pub(super) forgotten: BTreeSet<BatchId>,
 }
 
@@ -194,25 +234,79 @@ impl Model {
         self.entries.iter().any(|entry| entry.batch.id == Some(id))
     }
 
+    pub(super) fn find(&self, header: &BatchHeader) -> Option<usize> {
+        self.positions.get(&(header.leader_epoch.0, header.base_offset.0)).copied()
+    }
+
+    /// The epoch of the last election that may have lost records.
+    pub(super) fn unclean_epoch(&self) -> Option<i32> {
+        self.election.map(|election| election.epoch)
+    }
+
+    /// Why the entry is missing from later logs, if an unclean election may have removed it.
+    pub(super) fn discarded(&self, index: usize) -> Option<Excuse> {
+        let entry = &self.entries[index];
+        let pending = self.election.filter(|it| !it.is_settled && entry.batch.epoch() < it.epoch);
+        entry.discarded.or(pending.map(|election| election.excuse))
+    }
+
+    /// Whether a broker must recognise the retry of a batch.
+    pub(super) fn caches(&self, node: usize, id: BatchId) -> bool {
+        let replica = &self.replicas[node];
+        let batches = replica.path.iter().rev().map(|index| (index, self.entries[*index].batch.id));
+        let own = batches.filter(|(_, other)| other.is_some_and(|it| it.producer == id.producer));
+        let mut cache = own.take(CACHED_BATCHES);
+        cache.any(|(index, other)| other == Some(id) && replica.cached.contains(index))
+    }
+
     /// Whether DeleteRecords or retention may have deleted the entry's record at `offset`.
     pub(super) fn is_deletable(&self, index: usize, offset: i64, rules: Rules<'_>) -> bool {
         let (entry, policy) = (&self.entries[index], rules.policy);
         let age_ms = wall_ms(rules.now) - entry.batch.header.max_timestamp;
         let later_bytes = self.entries.last().map_or(0, |it| it.total_bytes) - entry.total_bytes;
         policy.deletions.iter().any(|&(below, at)| offset < below && entry.appended_at <= at)
+            || policy.untiered_until.is_some_and(|until| entry.appended_at <= until)
             || policy.retention_ms_min.is_some_and(|ms| age_ms > ms)
             || policy.retention_bytes_min.is_some_and(|bytes| later_bytes as i64 >= bytes)
     }
 
-    /// A broker writes a batch, as the leader or as a follower. With `is_first`, its log is empty.
+    /// The leader of the current epoch may lack committed records.
+    pub(super) fn on_unclean_election(&mut self, excuse: Excuse) {
+        self.election = Some(Election { epoch: self.leader_epoch, excuse, is_settled: false });
+    }
+
+    /// A replica builds its producer state from its files, and ignores those below its log start.
+    /// After a restart, `active` is the batches of its last segment. Kafka replays all of that
+    /// segment or has a snapshot at its end, and keeps the result unless the log is empty.
+    pub(super) fn on_reload(&mut self, node: usize, active: &[BatchHeader], rules: Rules<'_>) {
+        let active: Vec<usize> = active.iter().filter_map(|header| self.find(header)).collect();
+        let has_records = active.last().is_some_and(|&last| {
+            !self.is_deletable(last, self.entries[last].batch.end() - 1, rules)
+        });
+        let mut known = std::mem::take(&mut self.replicas[node].known);
+        known.retain(|&index| {
+            !self.is_deletable(index, self.entries[index].batch.base(), rules)
+                || (has_records && active.contains(&index))
+        });
+        self.replicas[node].known = known;
+        self.replicas[node].cached.clear();
+    }
+
+    /// A broker is assigned the partition, or gets an empty disk.
+    pub(super) fn on_new_replica(&mut self, node: usize) {
+        let Replica { copied, cached, known, .. } = &mut self.replicas[node];
+        [copied, cached, known].into_iter().for_each(BTreeSet::clear);
+    }
+
+    /// A broker writes a batch, as the leader or as a follower.
     pub(super) fn on_write(
         &mut self,
         node: usize,
         batch: Content,
-        is_first: bool,
+        place: Place,
         rules: Rules<'_>,
     ) -> Result<(), Violation> {
-        let known = self.positions.get(&(batch.epoch(), batch.base())).copied();
+        let known = self.find(&batch.header);
         let index = match known.map(|index| (index, &self.entries[index])) {
             Some((index, entry)) if entry.leader != node => {
                 ensure(batch.is_copy_of(&entry.batch), || {
@@ -227,30 +321,23 @@ impl Model {
             }
             // A leader reuses offsets after it has rolled back a write.
             _ => {
-                let parent = self.parent_of(node, batch.base(), is_first);
+                let parent = self.parent_of(node, batch.base(), place.is_first);
                 return self.append(node, batch, parent, rules);
             }
         };
-        let is_emptied = batch.records.is_empty();
-        let old_path = self.replicas[node].path.clone();
         let kept = self.move_replica(node, index);
-        let path = &self.replicas[node].path;
-        // It continues after a batch of its old branch, because the leader has deleted its own.
-        let has_diverged = !is_first
-            && self.entries[index].parent.is_some_and(|parent| {
-                let offset = batch.base();
-                old_path[kept..].iter().any(|old| self.entries[*old].batch.end() == offset)
-                    && self.is_deletable(parent, offset - 1, rules)
-            });
-        // A power loss may have taken the end of the old path. The model does not know whether it
-        // has, so all that was written before one counts as skipped.
-        let is_held = |it: &usize| *it != index && self.replicas[node].copied.contains(it);
-        let held = path[..kept].iter().rposition(is_held).map_or(0, |last| last + 1);
-        let skipped = held..path.len() - usize::from(!is_emptied);
-        let misses_marker = rules.policy.was_compacted
-            && rules.policy.expires_markers
-            && skipped.into_iter().any(|position| self.ends_held_batch(node, position));
-        self.is_undefined |= misses_marker || has_diverged;
+        let divergence = self.check_previous(node, place.previous, rules)?;
+        let is_compacted = rules.policy.was_compacted && rules.policy.expires_markers;
+        let Replica { path, copied, missed, .. } = &mut self.replicas[node];
+        missed.remove(&index);
+        if let Some(excuse) = divergence.or(is_compacted.then_some(Excuse::MissedMarker)) {
+            // A power loss may have taken the end of the old path, from its last durable batch on.
+            let is_held = |it: &usize| *it != index && copied.contains(it);
+            let held = path[..kept].iter().rposition(is_held).map_or(0, |last| last + 1);
+            let skipped = &path[held..path.len() - usize::from(!batch.records.is_empty())];
+            let markers = skipped.iter().filter(|it| self.entries[**it].batch.header.is_control());
+            missed.extend(markers.map(|marker| (*marker, excuse)));
+        }
         Ok(())
     }
 
@@ -260,6 +347,7 @@ impl Model {
         &mut self,
         id: BatchId,
         offset: i64,
+        rules: Rules<'_>,
     ) -> Result<Option<usize>, Violation> {
         let is_at_offset = |index: &usize| {
             let batch = &self.entries[*index].batch;
@@ -277,7 +365,7 @@ impl Model {
         self.acknowledged.insert(index);
         // A leader that has not appended yet is checked when it does.
         if self.head.is_some_and(|head| self.entries[head].batch.epoch() >= self.leader_epoch) {
-            self.check_acknowledged()?;
+            self.check_acknowledged(rules)?;
         }
         Ok(Some(index))
     }
@@ -290,7 +378,7 @@ impl Model {
         rules: Rules<'_>,
     ) -> Result<(), Violation> {
         let index = self.entries.len();
-        self.check_idempotence(&batch, parent, rules)?;
+        self.check_idempotence(node, &batch, parent, rules)?;
         self.positions.insert((batch.epoch(), batch.base()), index);
         let is_latest = self.head.is_none_or(|it| self.entries[it].batch.epoch() <= batch.epoch());
         self.entries.push(Entry {
@@ -300,15 +388,69 @@ impl Model {
             leader: node,
             appended_at: rules.now,
             holders: [false; BROKERS],
+            discarded: None,
         });
         self.move_replica(node, index);
+        self.settle_election(node, index);
         if is_latest {
             self.head = Some(index);
         }
         if self.entries[index].batch.epoch() >= self.leader_epoch {
-            self.check_acknowledged()?;
+            self.check_acknowledged(rules)?;
         }
         Ok(())
+    }
+
+    /// The first append after an unclean election shows which entries it has discarded.
+    fn settle_election(&mut self, node: usize, appended: usize) {
+        let Some(election) = &mut self.election else { return };
+        if self.entries[appended].batch.epoch() < election.epoch {
+            self.entries[appended].discarded = Some(election.excuse);
+        } else if !std::mem::replace(&mut election.is_settled, true) {
+            let path = &self.replicas[node].path;
+            for (index, entry) in self.entries.iter_mut().enumerate() {
+                if path.binary_search(&index).is_err() {
+                    entry.discarded.get_or_insert(election.excuse);
+                }
+            }
+        }
+    }
+
+    /// A follower must truncate its old branch before it copies another. It cannot if the leader no
+    /// longer has the offsets at which the two differ, and so not their epochs either.
+    fn check_previous(
+        &mut self,
+        node: usize,
+        previous: Option<BatchHeader>,
+        rules: Rules<'_>,
+    ) -> Result<Option<Excuse>, Violation> {
+        let (path, previous) = (&self.replicas[node].path, previous.and_then(|it| self.find(&it)));
+        let strays = self.ancestors(previous).take_while(|it| path.binary_search(it).is_err());
+        let strays: Vec<usize> = strays.collect();
+        let (Some(&last), Some(&first)) = (strays.first(), strays.last()) else { return Ok(None) };
+        let (from, to) = (self.entries[first].batch.base(), self.entries[last].batch.end());
+        let replaced = path.iter().copied().filter(|it| self.entries[*it].batch.end() > from);
+        let mut replaced = replaced.take_while(|it| self.entries[*it].batch.base() < to);
+        let is_deleted = |index: usize| {
+            self.is_deletable(index, self.entries[index].batch.end().min(to) - 1, rules)
+        };
+        let is_skipped = |index: usize| {
+            let lacks = |it: &Replica| it.path.contains(&index) && !it.copied.contains(&index);
+            let mut others = self.replicas.iter().enumerate().filter(|(other, _)| *other != node);
+            rules.policy.was_compacted && others.any(|(_, replica)| lacks(replica))
+        };
+        let excuse = match replaced.clone().all(is_deleted) {
+            true => Some(Excuse::DivergentTail),
+            false => {
+                replaced.all(|it| is_deleted(it) || is_skipped(it)).then_some(Excuse::LateEpoch)
+            }
+        };
+        let excuse = excuse.or(self.replicas.iter().find_map(|it| it.strays.get(&last).copied()));
+        ensure(rules.excuses.apply(excuse), || {
+            format!("diverged replica: n{node} keeps offsets {from} to {to} of another branch")
+        })?;
+        self.replicas[node].strays.extend(strays.into_iter().filter_map(|it| Some((it, excuse?))));
+        Ok(excuse)
     }
 
     /// The entry after which a leader appends at `offset`.
@@ -322,41 +464,40 @@ impl Model {
 
     fn check_idempotence(
         &self,
+        node: usize,
         batch: &Content,
         parent: Option<usize>,
         rules: Rules<'_>,
     ) -> Result<(), Violation> {
-        let is_checked = batch.header.has_producer_id() && self.unclean_epoch.is_none();
-        let Some(id) = batch.id.filter(|id| is_checked && !self.forgotten.contains(id)) else {
+        let Some(id) = batch.id.filter(|_| batch.header.has_producer_id()) else { return Ok(()) };
+        let id_of = |index: usize| self.entries[index].batch.id;
+        let is_later = |it: BatchId| it.producer == id.producer && it >= id;
+        let Some(index) = self.ancestors(parent).find(|it| id_of(*it).is_some_and(is_later)) else {
             return Ok(());
         };
-        for index in self.ancestors(parent) {
-            let earlier = &self.entries[index].batch;
-            let Some(other) = earlier.id.filter(|it| it.producer == id.producer && *it >= id)
-            else {
-                continue;
-            };
-            // A broker that never had the earlier batch cannot know of it.
-            if self.is_deletable(index, earlier.base(), rules) {
-                return Ok(());
-            }
-            let is_stored = self.ancestors(parent).any(|it| self.entries[it].batch.id == Some(id));
+        let earlier = &self.entries[index].batch;
+        let writer = |it: &Content| (it.producer(), it.header.producer_epoch);
+        let is_forgotten = self.forgotten.contains(&id)
+            && (writer(earlier) != writer(batch) || earlier.id != Some(id));
+        let is_deleted = !self.replicas[node].known.contains(&index)
+            && self.is_deletable(index, earlier.base(), rules);
+        let is_excused = rules.excuses.apply_if(Excuse::UncachedBatch, is_forgotten)
+            || rules.excuses.apply_if(Excuse::DeletedBatch, is_deleted);
+        ensure(is_excused, || {
+            let is_stored = self.ancestors(parent).any(|it| id_of(it) == Some(id));
             let rule = if is_stored { "duplicate" } else { "reordered" };
-            let (offset, first) = (batch.base(), earlier.base());
-            return Err(Violation(format!(
-                "{rule}: {id:?} at {offset} follows {other:?} at {first}"
-            )));
-        }
-        Ok(())
+            let (offset, other, first) = (batch.base(), earlier.id, earlier.base());
+            format!("{rule}: {id:?} at {offset} follows {other:?} at {first}")
+        })
     }
 
-    fn check_acknowledged(&self) -> Result<(), Violation> {
+    fn check_acknowledged(&mut self, rules: Rules<'_>) -> Result<(), Violation> {
         let head = self.head_path();
-        for index in self.acknowledged.iter().filter(|index| head.binary_search(index).is_err()) {
-            let batch = &self.entries[*index].batch;
-            ensure(self.unclean_epoch.is_some_and(|epoch| batch.epoch() < epoch), || {
+        let lost = self.acknowledged.extract_if(.., |index| head.binary_search(index).is_err());
+        for index in lost.collect::<Vec<_>>() {
+            ensure(rules.excuses.apply(self.discarded(index)), || {
                 let leader = self.head.map(|head| self.entries[head].leader);
-                let (id, offset) = (batch.id, batch.base());
+                let (id, offset) = (self.entries[index].batch.id, self.entries[index].batch.base());
                 format!("lost record: leader {leader:?} lacks the acknowledged {id:?} at {offset}")
             })?;
         }
@@ -366,7 +507,10 @@ impl Model {
     /// Makes `index` the end of a replica's path. Returns how many entries of the path remain.
     fn move_replica(&mut self, node: usize, index: usize) -> usize {
         self.entries[index].holders[node] = true;
-        self.replicas[node].copied.insert(index);
+        let Replica { copied, cached, known, .. } = &mut self.replicas[node];
+        for entries in [copied, cached, known] {
+            entries.insert(index);
+        }
         let length = self.replicas[node].path.len();
         if self.replicas[node].path.last().copied() == self.entries[index].parent {
             self.replicas[node].path.push(index);
@@ -380,18 +524,7 @@ impl Model {
         kept
     }
 
-    /// Whether this position of a replica's path has the marker of records that the replica wrote.
-    fn ends_held_batch(&self, node: usize, position: usize) -> bool {
-        let marker = &self.entries[self.replicas[node].path[position]];
-        let earlier = self.ancestors(marker.parent).map(|index| &self.entries[index]);
-        marker.batch.header.is_control()
-            && earlier
-                .filter(|entry| entry.batch.producer() == marker.batch.producer())
-                .take_while(|entry| !entry.batch.header.is_control())
-                .any(|entry| entry.holders[node])
-    }
-
-    fn ancestors(&self, last: Option<usize>) -> impl Iterator<Item = usize> {
+    fn ancestors(&self, last: Option<usize>) -> impl Iterator<Item = usize> + Clone {
         std::iter::successors(last, |index| self.entries[*index].parent)
     }
 
@@ -403,9 +536,10 @@ impl Model {
     }
 }
 
-/// What may have been removed by now.
+/// What may have been removed by now, and the run's count of excuses.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules<'a> {
     pub(super) policy: &'a Policy,
     pub(super) now: Instant,
+    pub(super) excuses: &'a Excuses,
 }

@@ -7,15 +7,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use api::{DirectoryEntry, FileEffect};
-use base::{Token, TopicId};
+use base::{Token, TopicId, Uuid};
 use bytes::Bytes;
 use metadata::Image;
 use node::Message;
-use records::Batches;
+use protocol::{Message as _, Reader, RemoteLogSegmentMetadataUpdateRecord};
+use records::{BatchHeader, Batches};
 use sim_driver::{Crash, Disk};
 
+use super::model::{Place, headers};
 use super::script::{BROKERS, TOPICS, Trigger, TriggeredCrash, nodes};
+use super::tiering::METADATA_TOPIC;
 use crate::workload::Env;
+
+/// The frame version, type and version of a RemoteLogSegmentMetadataUpdateRecord.
+const SEGMENT_UPDATE: [u8; 3] = [1, 1, 0];
+const COPY_SEGMENT_FINISHED: i8 = 1;
 
 #[derive(Debug)]
 pub(super) enum Observation {
@@ -27,9 +34,10 @@ pub(super) enum Observation {
         topic: usize,
         id: Option<TopicId>,
         bytes: Bytes,
-        /// Whether the log has no other batch.
-        is_first: bool,
+        place: Place,
     },
+    /// A broker attempts to record that these remote segments are copied.
+    FinishedCopies(Vec<Uuid>),
     Change {
         node: usize,
         topic: usize,
@@ -60,6 +68,7 @@ impl fmt::Display for Observation {
                     )
                 })
             }
+            Self::FinishedCopies(ids) => write!(out, "finished copies {ids:?}"),
             Self::Change { node, topic, trigger } => {
                 write!(out, "n{node} {}: {trigger:?}", TOPICS[*topic])
             }
@@ -102,12 +111,19 @@ impl Observer {
         let (topic, trigger) = match effect {
             FileEffect::Write { file, position, parts, .. } => {
                 let path = file.path();
+                if name(path.parent()?).starts_with(METADATA_TOPIC) && name(&path).ends_with(".log")
+                {
+                    let ids =
+                        Some(finished_copies(parts.concat().into())).filter(|it| !it.is_empty());
+                    self.observations.extend(ids.map(Observation::FinishedCopies));
+                }
                 let topic = topic_of_file(&path, ".log")?;
                 let (id, bytes) = (topic_id(disk, path.parent()?), parts.concat().into());
                 let is_earlier = |it: &DirectoryEntry| it.name < name(&path) && it.length > 0;
                 let is_roll = *position == 0 && segments(disk, &path).any(|it| is_earlier(&it));
                 let is_first = *position == 0 && !is_roll;
-                self.observations.push(Observation::Write { node, topic, id, bytes, is_first });
+                let place = Place { is_first, previous: previous_batch(disk, &path, *position) };
+                self.observations.push(Observation::Write { node, topic, id, bytes, place });
                 (topic, is_roll.then_some(Trigger::Roll)?)
             }
             FileEffect::Truncate { file, length, .. } => {
@@ -137,6 +153,32 @@ impl Observer {
             .take_if(|armed| armed.after.is_empty() && armed.changes == 0)
             .map(|armed| armed.crash)
     }
+}
+
+/// The last batch of a log before a position of one of its segments.
+fn previous_batch(disk: &Disk, segment: &Path, position: u64) -> Option<BatchHeader> {
+    if position > 0 {
+        return headers(disk.peek(segment)?.get(..position as usize)?).last();
+    }
+    let earlier = segments(disk, segment).filter(|it| it.name < name(segment));
+    headers(disk.peek(&segment.with_file_name(earlier.map(|it| it.name).max()?))?).last()
+}
+
+fn finished_copies(batches: Bytes) -> Vec<Uuid> {
+    let mut ids = Vec::new();
+    for batch in Batches::new(batches).map_while(Result::ok) {
+        let Ok(mut records) = batch.records(usize::MAX) else { continue };
+        while let Ok(Some(record)) = records.next_record() {
+            let body = record.value.and_then(|value| value.strip_prefix(&SEGMENT_UPDATE));
+            let update = body.and_then(|body| {
+                let reader = &mut Reader::new(Bytes::copy_from_slice(body));
+                RemoteLogSegmentMetadataUpdateRecord::decode(reader, 0).ok()
+            });
+            let end = update.filter(|it| it.remote_log_segment_state == COPY_SEGMENT_FINISHED);
+            ids.extend(end.map(|it| it.remote_log_segment_id.id));
+        }
+    }
+    ids
 }
 
 fn classify_rename(disk: &Disk, from: &Path, to: &Path) -> Option<(usize, Trigger)> {

@@ -114,7 +114,7 @@ impl StorageRun {
     }
 
     /// Sends one request and returns its response.
-    fn probe(&mut self, pipeline: Pipeline) -> Result<Bytes, Violation> {
+    pub(super) fn probe(&mut self, pipeline: Pipeline) -> Result<Bytes, Violation> {
         self.workload.clients.spawn(Probe(Some(pipeline)));
         self.run_until(DEADLINE, |run| run.ledger().probe_response.is_some())?;
         let response = self.workload.clients.ledger.probe_response.take();

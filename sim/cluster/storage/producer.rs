@@ -1,21 +1,23 @@
 //! A producer that pipelines its queued batches, and reacts to errors as its library does.
 
-use base::{Duration, Offset, ProducerEpoch, ProducerId};
+use base::{Duration, Instant, Offset, PartitionIndex, ProducerEpoch, ProducerId};
 use bytes::Bytes;
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{ErrorCode, InitProducerIdRequest, ProduceRequest, Records};
 use records::{BatchBuilder, BatchHeader, Compression, NewRecord, RecordHeader};
 
-use super::Context;
 use super::ledger::{Ledger, Work};
 use super::model::BatchId;
 use super::script::{Batch, Library, ProducerKind, TOPICS};
+use super::{Context, storage_errors};
 use crate::cluster::actors::{
-    Actor, Next, Outcome, Phase, Pipeline, Progress, Target, leader, only, retry,
+    Actor, Next, Outcome, Phase, Pipeline, Progress, STATE_TOPIC, Target, leader, only,
+    partition_of, retry,
 };
 use crate::cluster::checkers::transactions::Identity;
 use crate::cluster::transactions::requests::{Protocol, Session};
 use crate::coverage::Event;
+use crate::excuses::Excuse;
 use crate::operations::{decode_response, frame};
 use crate::violation::{Violation, ensure};
 
@@ -61,6 +63,7 @@ pub(super) struct Producer {
     resent: Vec<BatchId>,
     paced: Option<Paced>,
     pacing_percent: u64,
+    stalled_until: Instant,
 }
 
 /// A pipeline whose requests are so far apart that the leader has finished each before the next
@@ -83,6 +86,9 @@ impl Actor<Ledger> for Producer {
     fn next(&mut self, cx: &mut Context<'_>) -> Next {
         if cx.phase == Phase::Shutdown {
             return Next::Exit;
+        }
+        if cx.now < self.stalled_until {
+            return Next::Sleep(self.stalled_until.since(cx.now));
         }
         if let Some(paced) = &self.paced {
             return Next::Send(paced.pipeline());
@@ -113,7 +119,11 @@ impl Actor<Ledger> for Producer {
         cx.ledger.counts.requests += 1;
         let partition = (TOPICS[self.topic], 0);
         Next::Send(match self.request {
-            Request::Init if is_transactional => self.session.init(TRANSACTION_TIMEOUT_MS),
+            Request::Init if is_transactional => {
+                let (_, index) = partition_of(STATE_TOPIC, &self.session.transactional_id);
+                cx.ledger.coordinated.insert(self.index as u8, PartitionIndex(index));
+                self.session.init(TRANSACTION_TIMEOUT_MS)
+            }
             Request::Init => {
                 let request =
                     InitProducerIdRequest { transactional_id: None, ..Default::default() };
@@ -135,6 +145,13 @@ impl Actor<Ledger> for Producer {
             }
             responses = paced.responses;
         }
+        if self.request == Request::Produce
+            && let Some(stall) = cx.ledger.stalls.remove(&self.index)
+        {
+            self.stalled_until = cx.now + stall;
+            self.on_timeout(cx);
+            return Ok(Progress::Retry(ErrorCode::NETWORK_EXCEPTION));
+        }
         let (session, bytes) = (&self.session, &responses[0]);
         let result = match self.request {
             Request::Init => session.decode_init(bytes)?.map(|it| self.set_identity(cx, it)),
@@ -146,6 +163,9 @@ impl Actor<Ledger> for Producer {
                 session.decode_end(bytes)?.map(|identity| self.on_ended(cx, identity, is_commit))
             }
         };
+        if let (Err(code), false) = (result, self.request == Request::Produce) {
+            storage_errors::check(cx, code, None)?;
+        }
         match result {
             Ok(()) => Ok(Progress::Continue),
             Err(code) if self.is_transactional() && TRANSACTION_ERRORS.contains(&code) => {
@@ -187,6 +207,7 @@ impl Producer {
             resent: Vec::new(),
             paced: None,
             pacing_percent,
+            stalled_until: Instant::ZERO,
         }
     }
 
@@ -281,6 +302,7 @@ impl Producer {
                 decode_response::<ProduceRequest>(bytes, self.session.protocol.produce_version())?;
             let partition = only(&only(&response.responses)?.partition_responses)?;
             let code = partition.error_code;
+            storage_errors::check(cx, code, None)?;
             // No Kafka since 1.0 returns it, and it has no offset that could be checked.
             ensure(code != ErrorCode::DUPLICATE_SEQUENCE_NUMBER, || {
                 format!("unexpected error {code}")
@@ -330,9 +352,9 @@ impl Producer {
                 && header.last_offset_delta + 1 == i32::from(batch.records)
         };
         let mut entries = ledger.topics[self.topic].models.values().flat_map(|it| &it.entries);
-        ledger.has_lost_transaction_state
-            && self.is_transactional()
-            && entries.any(|it| it.batch.id != Some(id) && is_same(&it.batch.header))
+        let repeats = ledger.lost_producers.contains(&id.producer)
+            && entries.any(|it| it.batch.id != Some(id) && is_same(&it.batch.header));
+        ledger.excuses.apply_if(Excuse::LostTransactionState, repeats)
     }
 
     fn choose_error(
@@ -342,8 +364,11 @@ impl Producer {
     ) -> Option<ErrorCode> {
         const OUT_OF_ORDER: ErrorCode = ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
         // A producer snapshot keeps only the last batch, so a retry of an earlier one can fail.
-        if errors.iter().any(|(id, code)| *code == OUT_OF_ORDER && self.resent.contains(id)) {
-            for model in cx.ledger.topics[self.topic].models.values_mut() {
+        let leader = cx.responder();
+        let retries =
+            errors.iter().filter(|it| it.1 == OUT_OF_ORDER && self.resent.contains(&it.0));
+        for model in cx.ledger.topics[self.topic].models.values_mut() {
+            if retries.clone().any(|(id, _)| !model.caches(leader, *id)) {
                 model.forgotten.extend(errors.iter().map(|(id, _)| *id));
             }
         }
@@ -369,7 +394,7 @@ impl Producer {
         }
         match self.kind {
             ProducerKind::LeaderOnly => Ok(()),
-            _ => cx.ledger.on_acknowledged(self.topic, id, offset),
+            _ => cx.ledger.on_acknowledged(cx.now, self.topic, id, offset),
         }
     }
 

@@ -1,17 +1,17 @@
 //! Liveness checks, after the faults and while a broker has a full disk.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
 
 use base::Duration;
 use sim_driver::FaultPlan;
 
-use super::DIRECTORIES;
 use super::admin::setting;
 use super::ledger::{Depth, Scan};
 use super::run::{DEADLINE, StorageRun};
-use super::script::{Admin, BROKERS, Batch, ProducerKind, Step, TOPICS, nodes, settings};
+use super::script::{Admin, BROKERS, Batch, Step, TOPICS, nodes, replica_directories, settings};
 use super::view::View;
 use crate::cluster::actors::Phase;
+use crate::excuses::Excuse;
 use crate::violation::{Violation, ensure};
 
 /// Its key is one that no other batch has.
@@ -36,33 +36,36 @@ impl StorageRun {
             }
             self.execute(Step::Abort(producer), true)?;
         }
+        // A coordinator that has lost epochs writes markers that the partitions reject.
+        let waiting = |run: &Self| {
+            let queues = (0..).zip(&run.ledger().work).filter(|(_, queue)| !queue.is_empty());
+            queues.map(|(producer, _)| producer).collect::<BTreeSet<u8>>()
+        };
         self.expect("no progress: the producers do not finish", |run| {
-            // A coordinator that has lost epochs writes markers that the partitions reject.
-            let may_hang = |kind| {
-                matches!(kind, ProducerKind::Transactional(_))
-                    && run.ledger().has_lost_coordinator_state
-            };
-            let mut producers = run.workload.setup.producers.iter().zip(&run.ledger().work);
-            producers.all(|(&(_, kind), queue)| queue.is_empty() || may_hang(kind))
+            waiting(run).is_subset(&run.ledger().lost_producers)
         })?;
+        self.ledger().excuses.apply_if(Excuse::LostTransactionState, !waiting(self).is_empty());
+        // A restore is to find objects in the store.
+        let keeps_records = self.workload.backup.is_some();
         for topic in topics {
             self.write_probe(topic)?;
-            if self.ledger().model(topic).is_some_and(|model| !model.is_undefined) {
-                self.expect_convergence(topic)?;
-                if self.workload.setup.is_tiered {
-                    // As in Kafka, a hanging transaction stops the copies, and so the retention.
-                    if self.has_open_transaction(topic) {
-                        self.execute(Step::Admin(topic, Admin::Delete), true)?;
-                        continue;
-                    }
-                    self.expect_tiering(topic)?;
-                } else {
-                    self.expect_compaction(topic)?;
-                }
+            self.expect_convergence(topic)?;
+            if !self.workload.setup.is_tiered {
+                self.expect_compaction(topic)?;
+            } else if self.has_open_transaction(topic) {
+                // As in Kafka, a hanging transaction stops the copies, and so the retention.
+                self.ledger().excuses.apply(Some(Excuse::OpenTransaction));
+                self.execute(Step::Admin(topic, Admin::Delete), true)?;
+                continue;
+            } else {
+                self.expect_tiering(topic)?;
+            }
+            if !keeps_records {
                 self.expect_retention(topic)?;
             }
         }
-        self.expect_empty_store()
+        self.expect_inspections()?;
+        if keeps_records { Ok(()) } else { self.expect_empty_store() }
     }
 
     pub(super) fn heal(&mut self) -> Result<(), Violation> {
@@ -75,12 +78,28 @@ impl StorageRun {
                 && (0..BROKERS).all(|node| world.is_running(node))
                 && ledger.image.alive_brokers().count() == BROKERS
                 && partitions.all(|it| it.leader.0 >= 0 && it.isr.len() == it.replicas.len())
+        })?;
+        self.expect_inspections()
+    }
+
+    /// Without faults, every inspection completes. Only a write shows the model that a replica of
+    /// another branch has restarted at the leader's end, so the final checks read those.
+    fn expect_inspections(&mut self) -> Result<(), Violation> {
+        self.expect("dropped inspection", |run| {
+            let ledger = run.ledger();
+            (0..BROKERS).all(|node| {
+                let mut due = ledger.inspections[node].keys().chain(&ledger.inspecting[node]);
+                due.all(|topic| {
+                    ledger.model(*topic).is_some_and(|it| it.divergence(node).is_some())
+                })
+            })
         })
     }
 
     pub(super) fn expect_writable(&mut self, topic: usize) -> Result<(), Violation> {
         let Some(partition) = self.ledger().partition(topic) else { return Ok(()) };
-        let with_space = nodes(&partition.isr).into_iter().filter(|node| !self.is_full(*node));
+        let with_space =
+            nodes(&partition.isr).into_iter().filter(|node| !self.has_faulty_disk(*node));
         let minimum = setting(self.ledger(), topic, "min.insync.replicas");
         if with_space.count() < minimum.and_then(|it| it.parse().ok()).unwrap_or(1) {
             return Ok(());
@@ -117,32 +136,30 @@ impl StorageRun {
             view.check_start(scan.offsets.start)?;
             view.check_present((scan.offsets.start, end), &scan.present)?;
             view.check_producers(&scan.producers, scan.offsets, true)?;
-            // An unclean election can lose a marker, as in Kafka.
-            if model.unclean_epoch.is_none() && !ledger.has_lost_coordinator_state {
-                view.check_outcomes(&ledger.committed)?;
-                ensure(scan.offsets.stable == end, || format!("no progress: {:?}", scan.offsets))?;
-            }
-            let indexed = run.indexed_markers(node, topic);
+            view.check_outcomes(&ledger.committed, &ledger.lost_producers)?;
+            view.check_stable_offset(scan.offsets)?;
             let start = run.local_start_offset(node, topic);
-            let mut markers = view.abort_markers(&scan.present).into_iter();
-            let missing = markers.find(|it| *it >= start && !indexed.contains(it));
-            ensure(missing.is_none(), || format!("abort not indexed: the marker at {missing:?}"))
+            view.check_indexed(&scan.present, start, &run.indexed_markers(node, topic))
         })
     }
 
-    /// Compaction must reach the last stable offset. Further writes roll the active segment.
+    /// Compaction must reach the segment of the last stable offset. Further writes roll the active
+    /// segment.
     fn expect_compaction(&mut self, topic: usize) -> Result<(), Violation> {
-        let end = self.stable_offset(topic);
-        if self.has_open_transaction(topic) {
-            return Ok(());
-        }
+        let end = self.ledger().model(topic).map_or(0, |model| model.end_offset());
         let changes = settings(&[
             ("cleanup.policy", "compact"),
             ("min.cleanable.dirty.ratio", "0"),
             ("segment.ms", "100"),
         ]);
         self.execute(Step::Admin(topic, Admin::Alter(changes)), true)?;
-        self.await_replicas(topic, true, |_, view, _, scan| {
+        self.await_replicas(topic, true, |run, view, node, scan| {
+            let is_open = scan.offsets.stable < end;
+            let stable = run.segment_bases(node, topic).filter(|it| *it <= scan.offsets.stable);
+            let end = match run.ledger().excuses.apply_if(Excuse::OpenTransaction, is_open) {
+                true => stable.max().unwrap_or(0),
+                false => end,
+            };
             view.check_compacted(&scan.present, end)
         })
     }
@@ -186,7 +203,7 @@ impl StorageRun {
                     .and_then(|scan| check(self, &view, node, scan))
                     .map_err(|it| Violation(format!("{it}; in {} on n{node}", TOPICS[topic])))
             });
-            if result.is_ok() || model.is_undefined {
+            if result.is_ok() {
                 return Ok(());
             } else if self.now() >= until {
                 return result;
@@ -219,9 +236,13 @@ impl StorageRun {
 
     /// The base offset of a replica's first segment file.
     pub(super) fn local_start_offset(&self, node: usize, topic: usize) -> i64 {
+        self.segment_bases(node, topic).min().unwrap_or(0)
+    }
+
+    fn segment_bases(&self, node: usize, topic: usize) -> impl Iterator<Item = i64> {
         let (disk, directories) = (self.env.world.peek_disk(node), replica_directories(topic));
-        let files = directories.iter().flat_map(|it| disk.list(it).unwrap_or_default());
-        files.filter_map(|file| file.name.strip_suffix(".log")?.parse().ok()).min().unwrap_or(0)
+        let files = directories.into_iter().flat_map(|it| disk.list(&it).unwrap_or_default());
+        files.filter_map(|file| file.name.strip_suffix(".log")?.parse().ok())
     }
 
     /// The offsets of the abort markers in a replica's `.txnindex` files.
@@ -239,8 +260,4 @@ impl StorageRun {
         }
         markers
     }
-}
-
-fn replica_directories(topic: usize) -> [PathBuf; 2] {
-    DIRECTORIES.map(|directory| Path::new(directory).join(format!("{}-0", TOPICS[topic])))
 }

@@ -1,7 +1,7 @@
 //! Executes steps on a cluster.
 
 use base::{Duration, Random};
-use sim_driver::{Delay, DirectoryFault, FaultPlan, StoreFaults};
+use sim_driver::{Crash, Delay, DirectoryFault, FaultPlan, StoreFaults};
 
 use super::admin::{AdminClient, CoordinatorLookup};
 use super::inspector::Inspector;
@@ -73,7 +73,11 @@ impl StorageRun {
             run.workload.clients.enter(Phase::Shutdown);
             run.expect("a client does not exit", |run| run.workload.clients.is_idle())?;
             run.stop_nodes(&run.workload.plan.clone())?;
-            Ok(Counts { store: run.env.world.object_store().counts(), ..run.ledger().counts })
+            if let Some(backup) = run.workload.backup.take() {
+                run.restore_metadata(backup)?;
+            }
+            let (store, ledger) = (run.env.world.object_store().counts(), run.ledger());
+            Ok(Counts { store, excuses: ledger.excuses.counts(), ..ledger.counts })
         })
     }
 
@@ -112,6 +116,7 @@ impl StorageRun {
             Step::ExpectRemoved(topic) => self.expect_removed(*topic).map(|()| true)?,
             Step::ExpectPromptRejection => self.expect_prompt_rejection().map(|()| true)?,
             &Step::ExpectDeduplication(count) => self.expect_deduplication(count).map(|()| true)?,
+            Step::BackUpMetadata => self.back_up_metadata().map(|()| true)?,
             Step::Heal => self.heal().map(|()| true)?,
             Step::ExpectWritable(topic) => self.expect_writable(*topic).map(|()| true)?,
             _ => self.apply(&step).map(|()| true)?,
@@ -135,6 +140,9 @@ impl StorageRun {
                 ledger.work[producer].push_back(Work::End { is_commit: false })
             }
             Step::RestartProducer(producer) => ledger.work[producer].push_back(Work::Restart),
+            Step::Stall(producer, ms) => {
+                ledger.stalls.insert(producer, Duration::from_millis(ms));
+            }
             Step::ArmCrash(node, armed) => {
                 self.workload.observer.borrow_mut().armed_crashes[node] = Some(armed)
             }
@@ -148,23 +156,41 @@ impl StorageRun {
                 self.workload.is_full[node] = true;
                 self.inject(Fault::Directory(node, DIRECTORIES[1], Some(DirectoryFault::Full)))?;
             }
+            Step::FailSecondDirectory(node) => {
+                self.workload.has_failed[node] = true;
+                self.inject(Fault::Directory(node, DIRECTORIES[1], Some(DirectoryFault::Failed)))?;
+            }
+            Step::SlowSyncs(node, _) if self.workload.has_failed[node] => {}
             Step::SlowSyncs(node, ms) => {
                 let directory_fault = Some(DirectoryFault::SlowSyncs(Delay::us(200, ms * 1_000)));
                 for directory in DIRECTORIES {
                     self.inject(Fault::Directory(node, directory, directory_fault))?;
                 }
             }
-            Step::RepairDisk(node) => {
-                self.workload.is_full[node] = false;
-                self.inject(Fault::FreeSpace(node, None))?;
-                for directory in DIRECTORIES {
-                    self.inject(Fault::Directory(node, directory, None))?;
-                }
+            Step::RepairDisk(node) => self.repair_disk(node)?,
+            Step::ReplaceDisk(node) => self.replace_disk(node),
+            Step::Store(faults) => {
+                ledger.causes.on_store_faults(self.env.world.now(), faults);
+                self.env.world.set_store_faults(faults);
             }
-            Step::Store(faults) => self.env.world.set_store_faults(faults),
             _ => unreachable!("{step:?} waits"),
         }
         Ok(())
+    }
+
+    fn repair_disk(&mut self, node: usize) -> Result<(), Violation> {
+        let has_failed = std::mem::take(&mut self.workload.has_failed[node]);
+        if has_failed {
+            // The checkers learn of a power loss when it ends a process.
+            self.start(node)?;
+            self.crash(node, Crash::PowerLoss)?;
+        }
+        self.workload.is_full[node] = false;
+        self.inject(Fault::FreeSpace(node, None))?;
+        for directory in DIRECTORIES {
+            self.inject(Fault::Directory(node, directory, None))?;
+        }
+        if has_failed { self.start(node) } else { Ok(()) }
     }
 
     pub(super) fn produce(&mut self, producer: usize, batch: Batch) {
@@ -181,8 +207,8 @@ impl StorageRun {
         self.ledger().work.iter().all(|queue| queue.is_empty())
     }
 
-    pub(super) fn is_full(&self, node: usize) -> bool {
-        self.workload.is_full[node]
+    pub(super) fn has_faulty_disk(&self, node: usize) -> bool {
+        self.workload.is_full[node] || self.workload.has_failed[node]
     }
 
     /// Returns whether the request has had its effect.
@@ -215,7 +241,8 @@ impl StorageRun {
 
     pub(super) fn repair_brokers(&mut self) -> Result<(), Violation> {
         self.workload.observer.borrow_mut().armed_crashes = Default::default();
-        self.env.world.set_store_faults(StoreFaults::NONE);
+        self.workload.clients.ledger.stalls.clear();
+        self.apply(&Step::Store(StoreFaults::NONE))?;
         for node in 0..BROKERS {
             self.apply(&Step::RepairDisk(node))?;
             self.start(node)?;

@@ -1,7 +1,11 @@
 //! The operations and faults of a storage run. A seed draws them, and a test spells them out.
 
+use std::path::{Path, PathBuf};
+
 use base::NodeId;
 use sim_driver::{Crash, StoreFaults};
+
+use super::DIRECTORIES;
 
 /// The brokers are nodes 0 to 2. Node 3 is the controller, which has no faults.
 pub const BROKERS: usize = 3;
@@ -120,6 +124,8 @@ pub enum Step {
     Abort(usize),
     /// Queues a restart at an idempotent producer, which gets a new producer id.
     RestartProducer(usize),
+    /// Makes a producer lose its next Produce responses, and retry after a time in milliseconds.
+    Stall(usize, u64),
     /// Waits until the producers have emptied their queues.
     Flush,
     /// Waits for a time in milliseconds.
@@ -142,10 +148,18 @@ pub enum Step {
     Fill(usize, u64),
     /// Fills only the second log directory of a broker.
     FillSecondDirectory(usize),
+    /// Makes every operation in the second log directory of a broker fail.
+    FailSecondDirectory(usize),
     /// Sets a broker's maximum sync latency in milliseconds.
     SlowSyncs(usize, u64),
-    /// Gives a broker a fast disk with unlimited space again.
+    /// Gives a broker a fast disk with unlimited space again. If a directory has failed, the host
+    /// reboots, because its page cache is undefined.
     RepairDisk(usize),
+    /// Gives a broker empty log directories, unless it is running.
+    ReplaceDisk(usize),
+    /// Copies the metadata of all nodes. The run then keeps its records, and ends by restoring
+    /// that copy. It needs tiered storage.
+    BackUpMetadata,
     /// Sets the latency and error rates of the object store.
     Store(StoreFaults),
     /// Ends all faults, and requires that every replica gets in sync.
@@ -172,4 +186,8 @@ pub(super) fn node_id(node: usize) -> NodeId {
 
 pub(super) fn nodes(ids: &[NodeId]) -> Vec<usize> {
     ids.iter().filter_map(|id| usize::try_from(id.0 - 1).ok()).collect()
+}
+
+pub(super) fn replica_directories(topic: usize) -> [PathBuf; 2] {
+    DIRECTORIES.map(|directory| Path::new(directory).join(format!("{}-0", TOPICS[topic])))
 }

@@ -1,9 +1,9 @@
 //! The final checks of runs with tiered storage.
 
-use base::{Duration, TopicId};
+use base::Duration;
 
 use super::run::{DEADLINE, StorageRun};
-use super::script::{Admin, Step, TOPICS, nodes};
+use super::script::{Admin, Step, nodes};
 use super::tiering::topic_settings;
 use crate::violation::{Violation, ensure};
 
@@ -16,7 +16,7 @@ impl StorageRun {
         let stable = self.stable_offset(topic);
         let changes = topic_settings(&[("local.retention.ms", "1")]);
         self.execute(Step::Admin(topic, Admin::Alter(changes)), true)?;
-        if self.ledger().topics[topic].policy.was_tiering_disabled {
+        if self.ledger().topics[topic].policy.untiered_until.is_some() {
             let replicas = self.ledger().partition(topic).map(|it| nodes(&it.replicas));
             self.run_until(REENABLING_DELAY, |run| {
                 replicas.iter().flatten().all(|node| run.local_start_offset(*node, topic) >= stable)
@@ -32,18 +32,11 @@ impl StorageRun {
     /// Retention has covered all records, so nothing may remain of any topic, deleted or not.
     pub(super) fn expect_empty_store(&mut self) -> Result<(), Violation> {
         let orphan = |run: &Self| {
-            let mut segments = run.env.world.object_store().segments();
-            let found = segments.find(|(segment, _)| !run.is_undefined(segment.topic_id));
+            let found = run.env.world.object_store().segments().next();
             found.map(|(segment, log)| (segment.clone(), log.is_some()))
         };
         ensure(self.run_until(DEADLINE, |run| orphan(run).is_none())?, || {
             format!("orphaned segment: {:?}", orphan(self))
         })
-    }
-
-    fn is_undefined(&self, id: TopicId) -> bool {
-        let ledger = self.ledger();
-        let topic = TOPICS.iter().position(|name| ledger.image.topic_id(name) == Some(id));
-        topic.and_then(|topic| ledger.model(topic)).is_some_and(|model| model.is_undefined)
     }
 }

@@ -1,12 +1,14 @@
 //! Passes the runner's events and the observations of the disks to the clients and their ledger.
 
 use std::cell::RefCell;
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use base::Duration;
 use node::Message;
 use sim_driver::Crash;
 
+use super::bucket::Bucket;
 use super::durability;
 use super::ledger::{Depth, Ledger};
 use super::observer::Observer;
@@ -20,6 +22,9 @@ use crate::workload::{Env, Event, Timers, Workload};
 /// How often idle clients look for work. The runner's ticks are too far apart.
 const POLL_INTERVAL: Duration = Duration::from_millis(4);
 
+/// The files of each node's metadata log.
+pub(super) type Backup = Vec<Vec<(PathBuf, Vec<u8>)>>;
+
 #[derive(Debug)]
 pub(super) struct Storage {
     pub(super) clients: Clients<Ledger>,
@@ -30,8 +35,13 @@ pub(super) struct Storage {
     pub(super) is_full: [bool; BROKERS],
     /// Whether the running process has been asked to shut down.
     pub(super) is_stopping: [bool; BROKERS],
+    /// Whether a broker's second log directory has failed.
+    pub(super) has_failed: [bool; BROKERS],
     /// How many batches were queued.
     pub(super) batches: u32,
+    /// The metadata that the end of the run restores.
+    pub(super) backup: Option<Backup>,
+    bucket: Bucket,
     polls: Timers<()>,
 }
 
@@ -45,7 +55,10 @@ impl Storage {
             observer,
             is_full: [false; BROKERS],
             is_stopping: [false; BROKERS],
+            has_failed: [false; BROKERS],
             batches: 0,
+            backup: None,
+            bucket: Bucket::default(),
             polls,
         }
     }
@@ -59,11 +72,12 @@ impl Storage {
 
 impl Workload<Message> for Storage {
     fn handle(&mut self, env: &mut Env<Message>, event: &Event) -> Result<(), Violation> {
-        let ledger = &mut self.clients.ledger;
+        let (ledger, now) = (&mut self.clients.ledger, env.world.now());
         for observation in std::mem::take(&mut self.observer.borrow_mut().observations) {
             env.world.note(format_args!("observed {observation}"), &[]);
-            ledger.observe(env.world.now(), observation)?;
+            ledger.observe(now, observation)?;
         }
+        self.bucket.check(env.world.object_store(), ledger, now)?;
         if let Event::Exited(node @ ..BROKERS, _) = *event {
             self.is_stopping[node] = false;
         }
@@ -74,17 +88,25 @@ impl Workload<Message> for Storage {
                 self.clients.handle(env, &Event::Tick)?;
             }
             Event::Started(node) if node < BROKERS => {
-                (0..TOPICS.len()).for_each(|topic| ledger.inspect(node, topic, Depth::Everything));
+                ledger.causes.on_started(now, node);
+                for topic in 0..TOPICS.len() {
+                    let active = durability::active_batches(&env.world, node, topic);
+                    ledger.on_reload(now, (node, topic), &active);
+                    ledger.inspect(node, topic, Depth::Everything);
+                }
             }
+            Event::Fault(fault) => ledger.causes.on_fault(now, fault),
             Event::Exited(node, Some(Crash::Kill)) => {
                 ledger.on_broker_event(node, coverage::Event::Kill);
             }
             Event::Exited(node, Some(Crash::PowerLoss)) => {
                 ledger.on_broker_event(node, coverage::Event::PowerLoss);
                 if !self.setup.is_synced {
-                    ledger.on_unsynced_writes_lost(node);
+                    ledger.on_writes_lost(node, false);
                 }
                 for topic in 0..TOPICS.len() {
+                    // Recovery may end the log before its last segment.
+                    ledger.on_reload(now, (node, topic), &[]);
                     let durable = durability::durable_batches(&env.world, node, topic);
                     ledger.retain_copied(node, topic, |batch| {
                         durable.contains(&durability::identity(&batch.header))
