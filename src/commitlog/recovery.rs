@@ -482,8 +482,9 @@ impl Recovery {
                 self.stage = Stage::LoadingAborted(files);
                 return Ok(Progress::Pending);
             }
-            if self.waiting.is_empty() && self.is_reload() {
-                // Its indexes may refer to truncated batches.
+            let is_too_large = files.time_index_bytes > u64::from(INDEX_BYTES_MAX);
+            if self.waiting.is_empty() && (self.is_reload() || is_too_large) {
+                // Its indexes may refer to truncated batches, or would be loaded only in part.
                 return self.load_end(now, files, SegmentIndex::default(), out);
             }
             if self.waiting.is_empty() {

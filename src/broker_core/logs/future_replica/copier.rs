@@ -19,8 +19,6 @@ pub(super) const DISK_FULL_BACKOFF: Duration = Duration::from_secs(1);
 const CORRUPTION_BACKOFF: Duration = Duration::from_secs(60);
 /// The size of a read, unless a single batch is larger.
 const CHUNK_BYTES: Tunable = Tunable::new("copier read", records::HEADER_BYTES as u32, 512 << 10);
-/// The largest batch that is copied. No request can carry a larger one.
-const BATCH_BYTES_MAX: u32 = 128 << 20;
 const MOVES_PER_TURN: Tunable = Tunable::new("moves", 1, 16);
 
 /// Why copying cannot continue.
@@ -296,7 +294,8 @@ impl Cursor {
         Ok(())
     }
 
-    /// A read of `read` bytes returned only part of a batch that declares `size` bytes.
+    /// A read of `read` bytes returned only part of a batch that declares `size` bytes. Only the
+    /// segment bounds it: `max.message.bytes` may have been higher when the batch was written.
     fn enlarge_read(&mut self, source: &Log, read: usize, size: u32) -> Result<(), CopyError> {
         let Some(CopyRead::Next { length: left, .. }) = self.peek(source, u32::MAX) else {
             // The next read finds that the segment was deleted.
@@ -307,8 +306,6 @@ impl Cursor {
             "a segment file is truncated".to_owned()
         } else if size > left {
             format!("a batch of {size} bytes exceeds the {left} bytes left in its segment")
-        } else if size > BATCH_BYTES_MAX {
-            format!("a batch of {size} bytes exceeds the limit of {BATCH_BYTES_MAX}")
         } else {
             self.read_bytes = size.max(self.chunk_bytes);
             return Ok(());
