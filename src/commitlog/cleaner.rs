@@ -218,6 +218,13 @@ impl Cleaner {
         }
     }
 
+    /// Like [`Self::stop`], but the round ends only at its next step, with an event.
+    pub(crate) fn abort(&mut self) {
+        if let Some(round) = &mut self.round {
+            round.abort();
+        }
+    }
+
     /// Stops the round at the next safe point. If that is now, no event follows.
     pub(crate) fn stop(&mut self, cx: &mut CleanerContext<'_>, out: &mut LogEffects) {
         self.round.take_if(|round| round.stop(cx, out));

@@ -296,6 +296,9 @@ impl Log {
 
     /// Applies new settings.
     pub fn set_config(&mut self, config: LogConfig) {
+        if !config.compact {
+            self.cleaner.abort();
+        }
         self.config = config;
         if self.state() == LogState::Open {
             self.apply_tiering_config();

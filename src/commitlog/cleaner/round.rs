@@ -134,6 +134,11 @@ impl Round {
         self.uncleanable.take()
     }
 
+    /// Ends the round at its next step. A swap that has started is completed.
+    pub(super) fn abort(&mut self) {
+        self.is_aborted = true;
+    }
+
     /// Aborts the round. Returns whether it has ended already. A swap is completed first, unless
     /// the whole log is deleted.
     pub(super) fn stop(&mut self, cx: &mut CleanerContext<'_>, out: &mut LogEffects) -> bool {
