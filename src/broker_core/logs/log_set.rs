@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use api::{FileEffect, Tunable, Tuning};
 use base::{
-    Duration, Instant, Map, Now, RecentMap, Slab, SortedMap, SortedSet, Timers, Token, TopicPartition,
+    Duration, Instant, Map, Now, RecentMap, Slab, SortedMap, SortedSet, Timers, Token,
+    TopicPartition,
 };
 use commitlog::{Log, LogConfig, LogEffects, LogEvent, LogParams, LogState};
 use intercom::{DiskSpace, PartitionKey};
@@ -357,8 +358,8 @@ impl LogSet {
         for index in 0..self.unflushed.len() {
             let token = self.unflushed[index];
             let Some(log) = self.logs.get_mut(token) else { continue };
-            if let Some(delay) = log.flush(cx.now, &mut self.new_effects) {
-                self.timers.set(cx.now.mono + delay, Timer::Flush(token));
+            if let Some(at) = log.flush(cx.now, &mut self.new_effects) {
+                self.timers.set(at, Timer::Flush(token));
             }
             if log.take_maintenance_request() {
                 self.maintenance.push(log.directory(), token, ());
@@ -482,7 +483,7 @@ impl LogSet {
                     }
                 }
                 Timer::Flush(token) if self.get(token).is_some() => {
-                    self.run(cx, token, |log, _, effects, _| log.on_flush_timer(effects));
+                    self.run(cx, token, |log, now, effects, _| log.on_flush_timer(now, effects));
                 }
                 Timer::Opening(token, since) if self.check_opening(cx.now.mono, token, since) => {
                     on_overdue(token);

@@ -3,7 +3,7 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use base::{Duration, Now, Offset};
+use base::{Instant, Now, Offset};
 use commitlog::{Checkpoints, Durability, Log, LogEffects, LogState};
 use intercom::{DiskSpace, LogPosition, PartitionKey};
 
@@ -61,8 +61,8 @@ struct FlushState {
     unsynced_records: i64,
     /// The end of the latest append whose acknowledgement needs a sync.
     awaited_end: Offset,
-    /// Whether the `flush.ms` timer is set.
-    has_timer: bool,
+    /// The time of the `flush.ms` timer, if it is set.
+    sync_at: Option<Instant>,
     /// Whether the next flush syncs regardless of the policy.
     is_forced: bool,
 }
@@ -127,6 +127,9 @@ impl ManagedLog {
 
     pub(super) fn reconfigure(&mut self, config: Arc<PartitionConfig>, is_current: bool) {
         self.log.set_config(config.for_log(self.partition(), is_current));
+        if config.flush_after != self.config.flush_after {
+            self.flush.sync_at = None;
+        }
         self.config = config;
         self.count_unsynced_tail();
     }
@@ -328,9 +331,9 @@ impl ManagedLog {
         self.flush.is_forced = true;
     }
 
-    /// Writes the turn's appends and syncs if that is due. Returns the delay after which
+    /// Writes the turn's appends and syncs if that is due. Returns the time at which
     /// [`Self::on_flush_timer`] must be called, if a new timer is needed.
-    pub(super) fn flush(&mut self, now: Now, effects: &mut LogEffects) -> Option<Duration> {
+    pub(super) fn flush(&mut self, now: Now, effects: &mut LogEffects) -> Option<Instant> {
         if self.log.needs_flush() {
             self.log.flush_turn(now, effects);
         }
@@ -339,16 +342,18 @@ impl ManagedLog {
             self.flush.unsynced_records = 0;
             self.log.request_sync(effects);
         }
-        let needs_timer = self.flush.unsynced_records > 0 && !self.flush.has_timer;
+        let needs_timer = self.flush.unsynced_records > 0 && self.flush.sync_at.is_none();
         let delay = self.config.flush_after.filter(|_| needs_timer)?;
-        self.flush.has_timer = true;
-        Some(delay)
+        self.flush.sync_at = Some(now.mono + delay);
+        self.flush.sync_at
     }
 
-    pub(super) fn on_flush_timer(&mut self, effects: &mut LogEffects) {
-        self.flush.has_timer = false;
-        self.flush.unsynced_records = 0;
-        self.log.request_sync(effects);
+    /// Ignores a timer from before a change of `flush.ms`.
+    pub(super) fn on_flush_timer(&mut self, now: Now, effects: &mut LogEffects) {
+        if self.flush.sync_at.take_if(|at| *at <= now.mono).is_some() {
+            self.flush.unsynced_records = 0;
+            self.log.request_sync(effects);
+        }
     }
 
     fn require(&mut self, end: Offset, needs_sync: bool) -> Durability {

@@ -51,7 +51,8 @@ impl DynamicConfig {
         let cluster = overrides(image, &Resource::all_brokers());
         let own = overrides(image, &resource_of(setup.node));
         let rate = own.get(MOVE_RATE_KEY).or_else(|| cluster.get(MOVE_RATE_KEY));
-        let rate = rate.and_then(|it| it.parse::<u64>().ok()).filter(|it| *it < i64::MAX as u64);
+        let rate = rate.and_then(|it| it.trim().parse::<u64>().ok());
+        let rate = rate.filter(|it| *it < i64::MAX as u64);
         self.move_rate = rate.map(|rate| (rate / u64::from(setup.data_shards)).max(1));
 
         let invalid = self.layers.alter(cluster, own);
