@@ -90,7 +90,7 @@ impl Router {
             markers: MarkerChannel::default(),
             verifications: VerificationChannel::default(),
             handovers: Handovers::default(),
-            persister: Persister::default(),
+            persister: Persister::new(&setup.config),
             dead_letters: DeadLetterWriter::default(),
             end_offsets: EndOffsets::default(),
             tiering: Tiering::new(setup, random.fork("tiering")),
@@ -357,7 +357,7 @@ impl Router {
         self.route_log_dir_events(cx, events);
         let retries = self.alter_partition.due_retries(cx.now.mono);
         self.replicas.retry_isr_changes(cx, &retries);
-        while let Some(task) = self.scheduler.next_due(cx.now.mono, &cx.setup.config.simple) {
+        while let Some(task) = self.scheduler.next_due(cx.now.mono, &self.config.current().simple) {
             match task {
                 Task::HighWatermarkCheckpoint if !self.replicas.needs_high_watermarks() => {}
                 Task::Checkpoint | Task::HighWatermarkCheckpoint | Task::CleanerCheckpoint => {

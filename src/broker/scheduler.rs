@@ -1,6 +1,6 @@
 //! When the shard's periodic tasks are due.
 
-use base::{Duration, Instant, Timers, millis};
+use base::{Duration, Instant, TimerId, Timers, millis};
 use config::{BrokerConfig, SimpleSettings};
 
 /// How long a checkpoint is delayed after a log was cleaned, so that one write covers many logs.
@@ -30,6 +30,8 @@ pub(crate) struct Scheduler {
     timers: Timers<Task>,
     /// When a checkpoint is due even without replicated partitions.
     checkpoint_at: Instant,
+    /// The timer of [`Task::Cleaning`], and the backoff in milliseconds that it was set with.
+    cleaning: Option<(TimerId, i64)>,
     has_cleaner_checkpoint: bool,
     is_disk_full: bool,
     has_urgent_retention: bool,
@@ -49,6 +51,15 @@ impl Scheduler {
             delay_ms = delay_ms.min(settings.log_retention_check_interval_ms);
         }
         self.timers.set(now + millis(delay_ms), Retention);
+    }
+
+    /// Ends the cleaner's backoff if its length has changed.
+    pub(crate) fn reconfigure(&mut self, now: Instant, settings: &SimpleSettings) {
+        let backoff_ms = settings.log_cleaner_backoff_ms;
+        if let Some((timer, _)) = self.cleaning.filter(|(_, old_ms)| *old_ms != backoff_ms) {
+            self.timers.cancel(timer);
+            self.cleaning = Some((self.timers.set(now, Task::Cleaning), backoff_ms));
+        }
     }
 
     /// Schedules a [`Task::CleanerCheckpoint`] unless one is pending.
@@ -104,8 +115,12 @@ impl Scheduler {
                 }
                 return;
             }
+            Task::Cleaning => {
+                let backoff_ms = settings.log_cleaner_backoff_ms;
+                self.cleaning = Some((self.timers.set(after(backoff_ms), task), backoff_ms));
+                return;
+            }
             Task::Retention => settings.log_retention_check_interval_ms,
-            Task::Cleaning => settings.log_cleaner_backoff_ms,
             Task::ProducerExpiration => settings.producer_id_expiration_check_interval_ms.into(),
             Task::IsrShrink => settings.replica_lag_time_max_ms / 2,
         };

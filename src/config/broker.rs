@@ -301,6 +301,7 @@ simple_settings! {
     remote_task_retry_jitter: f64 = "remote.log.manager.task.retry.jitter",
     remote_copier_pool_size: i32 = "remote.log.manager.copier.thread.pool.size",
     remote_expiration_pool_size: i32 = "remote.log.manager.expiration.thread.pool.size",
+    remote_reader_threads: i32 = "remote.log.reader.threads",
     remote_custom_metadata_max_bytes: i32 = "remote.log.metadata.custom.metadata.max.bytes",
     remote_copy_max_bytes_per_second: i64 = "remote.log.manager.copy.max.bytes.per.second",
     remote_copy_quota_window_num: i32 = "remote.log.manager.copy.quota.window.num",
@@ -337,7 +338,6 @@ const OTHER_KEYS: &[&str] = &[
     "remote.log.metadata.manager.class.name",
     "remote.log.metadata.manager.impl.prefix",
     "remote.log.reader.max.pending.tasks",
-    "remote.log.reader.threads",
     "remote.log.storage.manager.class.name",
     "remote.log.storage.manager.impl.prefix",
     "replica.alter.log.dirs.io.max.bytes.per.second",
@@ -346,15 +346,7 @@ const OTHER_KEYS: &[&str] = &[
 ];
 
 /// Keys that are dynamic in Kafka, but are read only at startup here.
-const FILE_ONLY_KEYS: &[&str] = &[
-    "advertised.listeners",
-    "config.providers",
-    "log.cleaner.backoff.ms",
-    "log.cleaner.dedupe.buffer.size",
-    "log.cleaner.io.buffer.load.factor",
-    "log.cleaner.io.max.bytes.per.second",
-    "remote.log.reader.threads",
-];
+const FILE_ONLY_KEYS: &[&str] = &["advertised.listeners", "config.providers"];
 
 /// Topic defaults that have no effect.
 const IGNORED_TOPIC_DEFAULTS: &[&str] = &["compression.lz4.level", "log.preallocate"];

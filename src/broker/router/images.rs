@@ -67,8 +67,10 @@ impl Router {
         let settings = &self.config.current().simple;
         self.replicas.set_verification_enabled(settings.transaction_partition_verification_enable);
         self.fetcher.reconfigure(settings);
+        self.replicas.reconfigure_cleaner(cx, settings);
+        self.scheduler.reconfigure(cx.now.mono, settings);
         if let Some(tiering) = &mut self.tiering {
-            tiering.reconfigure(cx.setup, settings);
+            tiering.reconfigure(cx, settings);
             let rate = settings.remote_fetch_max_bytes_per_second;
             self.replicas.remote_reads_mut().set_quota(cx.now.mono, rate);
         }

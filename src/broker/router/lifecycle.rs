@@ -25,7 +25,7 @@ impl Router {
         self.publisher.wake();
         self.apply_due_changes(cx, view);
         self.advance_deletions(cx);
-        self.scheduler.start(cx.now.mono, &cx.setup.config);
+        self.scheduler.start(cx.now.mono, self.config.current());
         self.acceptor.listen(cx);
     }
 

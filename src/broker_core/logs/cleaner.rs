@@ -4,7 +4,7 @@
 use api::Tunable;
 use base::{Random, Token};
 use commitlog::CleaningLimits;
-use config::BrokerConfig;
+use config::{BrokerConfig, SimpleSettings};
 
 use super::log_set::LogSet;
 use crate::context::Context;
@@ -21,6 +21,8 @@ pub(super) struct Cleaner {
     limits: CleaningLimits,
     /// The log that was chosen last.
     latest: Option<Token>,
+    /// Whether its compaction was aborted for new limits.
+    is_restarting: bool,
     scan: Option<Scan>,
     random: Random,
 }
@@ -34,15 +36,40 @@ struct Scan {
 impl Cleaner {
     /// Takes the shard's share of the node's limits.
     pub(super) fn new(config: &BrokerConfig, data_shards: u16, random: Random) -> Self {
-        let simple = &config.simple;
-        let bytes = usize::try_from(simple.log_cleaner_dedupe_buffer_size_bytes).unwrap_or(0);
-        let limits = CleaningLimits {
-            map_bytes: (bytes / usize::from(data_shards)).max(MAP_BYTES_MIN),
-            map_load_factor: simple.log_cleaner_io_buffer_load_factor,
-            bytes_per_second: simple.log_cleaner_io_max_bytes_per_second / f64::from(data_shards),
-            hash_seed: 0,
-        };
-        Self { is_enabled: simple.log_cleaner_enable, limits, latest: None, scan: None, random }
+        Self {
+            is_enabled: config.simple.log_cleaner_enable,
+            limits: limits_of(&config.simple, data_shards),
+            latest: None,
+            is_restarting: false,
+            scan: None,
+            random,
+        }
+    }
+
+    /// Takes the current limits. If they have changed, a running compaction starts again, because
+    /// it could take hours under the old ones (`LogCleaner.reconfigure`).
+    pub(super) fn reconfigure(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        settings: &SimpleSettings,
+    ) {
+        let limits = limits_of(settings, cx.setup.data_shards);
+        if std::mem::replace(&mut self.limits, limits) != limits
+            && let Some(token) = self.latest
+            && logs.get(token).is_some_and(|log| log.is_open() && log.is_cleaning())
+        {
+            logs.run(cx, token, |log, _, effects, _| log.stop_cleaning(effects));
+            self.is_restarting = true;
+            self.start(logs);
+        }
+    }
+
+    /// A compaction has ended. Unless it has failed, the next one does not wait for the backoff.
+    pub(super) fn on_cleaned(&mut self, logs: &LogSet, has_progressed: bool) {
+        if has_progressed || self.is_restarting {
+            self.start(logs);
+        }
     }
 
     /// Starts a scan for the dirtiest log, unless a scan or a compaction is running.
@@ -97,12 +124,22 @@ impl Cleaner {
 
     fn clean(&mut self, cx: &mut Context<'_>, logs: &mut LogSet, token: Token) {
         let limits = CleaningLimits { hash_seed: self.random.next_u64(), ..self.limits };
-        self.latest = Some(token);
+        (self.latest, self.is_restarting) = (Some(token), false);
         logs.run(cx, token, |log, now, effects, events| {
             let (up_to, high_watermark) = (log.last_stable_offset(), log.high_watermark());
             log.clean(now, up_to, high_watermark, limits, effects, events);
         });
         logs.schedule_flush(token);
+    }
+}
+
+fn limits_of(settings: &SimpleSettings, data_shards: u16) -> CleaningLimits {
+    let bytes = usize::try_from(settings.log_cleaner_dedupe_buffer_size_bytes).unwrap_or(0);
+    CleaningLimits {
+        map_bytes: (bytes / usize::from(data_shards)).max(MAP_BYTES_MIN),
+        map_load_factor: settings.log_cleaner_io_buffer_load_factor,
+        bytes_per_second: settings.log_cleaner_io_max_bytes_per_second / f64::from(data_shards),
+        hash_seed: 0,
     }
 }
 

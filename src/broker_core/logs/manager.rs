@@ -7,6 +7,7 @@ use std::sync::Arc;
 use api::{FileOutcome, IoError, IoErrorKind};
 use base::{Instant, LogRateLimiter, Map, Offset, Random, SortedSet, Token, Uuid};
 use commitlog::{Case, Cases, FoundTimestamp, LogEvent, LogState, RestartPoint, Ticket};
+use config::SimpleSettings;
 use intercom::{DiskSpace, LogPosition, LogSize, PartitionKey};
 use protocol::ErrorCode;
 use replica::OutOfRangeAction;
@@ -291,6 +292,10 @@ impl LogManager {
     pub(crate) fn start_cleaning(&mut self) {
         self.cleaner.start(&self.logs);
     }
+
+    pub(crate) fn reconfigure_cleaner(&mut self, cx: &mut Context<'_>, settings: &SimpleSettings) {
+        self.cleaner.reconfigure(cx, &mut self.logs, settings);
+    }
 }
 
 /// Queries.
@@ -525,9 +530,9 @@ impl LogManager {
             // A shutdown does not wait for disk space.
             LogEvent::DeletionDelayed => self.on_closed(token),
             LogEvent::Moved => self.futures.on_source_renamed(cx, &mut self.logs, token),
-            LogEvent::Cleaned { moved: true } => {
-                self.events.push(ReplicaEvent::Cleaned);
-                self.start_cleaning();
+            LogEvent::Cleaned { moved } => {
+                self.events.extend(moved.then_some(ReplicaEvent::Cleaned));
+                self.cleaner.on_cleaned(&self.logs, moved);
             }
             LogEvent::Closed { .. } => {
                 self.on_closed(token);
@@ -552,7 +557,7 @@ impl LogManager {
                 self.take_offline(cx, token);
             }
             LogEvent::LogStartAdvanced { .. } => return Some(LogUpdate::StartMoved),
-            LogEvent::Truncated { .. } | LogEvent::Cleaned { .. } => {}
+            LogEvent::Truncated { .. } => {}
         }
         None
     }

@@ -371,9 +371,9 @@ impl ReplicaManager {
     fn first_loading(&self, keys: impl Iterator<Item = PartitionKey>) -> Option<(Token, Blocker)> {
         let logs = Some(self.logs()).filter(|logs| logs.is_any_loading())?;
         let will_load_soon = |it: &Token| {
-let log = &logs[*it];
-log.is_loading() && !log.waits_for_space() && !log.is_overdue()
-};
+            let log = &logs[*it];
+            log.is_loading() && !log.waits_for_space() && !log.is_overdue()
+        };
         let token = keys.filter_map(|key| logs.find(key)).find(will_load_soon)?;
         Some((token, Blocker::Loading))
     }
@@ -756,6 +756,10 @@ impl ReplicaManager {
         self.storage.start_cleaning();
     }
 
+    pub fn reconfigure_cleaner(&mut self, cx: &mut Context<'_>, settings: &config::SimpleSettings) {
+        self.storage.reconfigure_cleaner(cx, settings);
+    }
+
     pub fn set_space(&mut self, directory: u16, space: DiskSpace) {
         self.storage.set_space(directory, space);
     }
@@ -835,7 +839,8 @@ impl ReplicaManager {
 
     pub fn is_partition_loading(&self, key: PartitionKey) -> bool {
         let logs = self.logs();
-        let is_loading = |token: &Token| logs[*token].is_loading() && !logs[*token].waits_for_space();
+        let is_loading =
+            |token: &Token| logs[*token].is_loading() && !logs[*token].waits_for_space();
         logs.find(key).filter(is_loading).is_some_and(|token| self.partitions[token].is_leader())
     }
 
