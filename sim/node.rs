@@ -81,7 +81,6 @@ pub struct RealNode {
     /// The node's index in the world.
     index: usize,
     config: Arc<BrokerConfig>,
-    directories: &'static [&'static str],
     data_shards: u16,
     cores: usize,
     limits: NodeLimits,
@@ -110,7 +109,8 @@ impl Default for NodeLimits {
 }
 
 impl RealNode {
-    /// Node `index` of `cluster`. `settings` override the derived roles, id and listeners.
+    /// Node `index` of `cluster`. `settings` override the derived roles, id and listeners. Without
+    /// `directories`, `log.dirs` is not set.
     ///
     /// # Panics
     /// If the settings are invalid.
@@ -128,28 +128,22 @@ impl RealNode {
         let controller = is_controller
             .then(|| ("controller", format!("CONTROLLER://{}", address(index, CONTROLLER_PORT))));
         let (roles, listeners): (Vec<_>, Vec<_>) = broker.into_iter().chain(controller).unzip();
+        let settings: Vec<_> = settings.into_iter().collect();
+        let has_alias = settings.iter().any(|(key, _)| *key == "broker.id");
         let defaults = [
             ("process.roles", roles.join(",")),
-            ("node.id", (index + 1).to_string()),
+            (if has_alias { "broker.id" } else { "node.id" }, (index + 1).to_string()),
             ("controller.quorum.voters", voters.collect::<Vec<_>>().join(",")),
             ("controller.listener.names", "CONTROLLER".to_owned()),
             ("listeners", listeners.join(",")),
             ("log.dirs", directories.join(",")),
             ("auto.create.topics.enable", "false".to_owned()),
         ];
-        let settings = defaults.into_iter().chain(settings);
+        let settings = defaults.into_iter().filter(|it| !it.1.is_empty()).chain(settings);
         let pairs: Pairs = settings.map(|(key, value)| (key.to_owned(), value)).collect();
         let config = BrokerConfig::from_pairs(pairs).expect("these settings are valid");
         let limits = NodeLimits::default();
-        Self {
-            index,
-            config: Arc::new(config),
-            directories,
-            data_shards,
-            cores,
-            limits,
-            features: Vec::new(),
-        }
+        Self { index, config: Arc::new(config), data_shards, cores, limits, features: Vec::new() }
     }
 
     pub(crate) fn with_features(self, features: Vec<(String, i16)>) -> Self {
@@ -189,7 +183,7 @@ impl Node for RealNode {
         disk: &mut Disk,
         random: &mut Random,
     ) -> Result<Vec<PinnedMachine<Message>>, String> {
-        let directories = self.directories.iter().map(|path| log_directory(disk, path));
+        let directories = self.config.log_dirs.iter().map(|path| log_directory(disk, path));
         let log_directories = directories.collect::<Result<Arc<[LogDirectorySetup]>, String>>()?;
         let setup = |port| {
             let address = World::<Message>::address(self.index, port);
@@ -217,6 +211,8 @@ impl Node for RealNode {
             controller_listeners: setup(CONTROLLER_PORT),
             data_shards: self.data_shards,
             memory_bytes: self.limits.memory_bytes,
+            connections_max: None,
+            controller_connections_max: None,
             log_levels: Arc::default(),
             tuning: self.limits.tuning,
             seed: random.next_u64(),
