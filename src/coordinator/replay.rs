@@ -68,7 +68,8 @@ fn replay_batch(
             };
             machine.replay_marker(Marker { offset, producer_id, is_commit }, is_committed);
         } else {
-            let replayed = Replayed { offset, key, value, transaction, is_committed };
+            let timestamp_ms = record.timestamp;
+            let replayed = Replayed { offset, timestamp_ms, key, value, transaction, is_committed };
             machine.replay(&replayed).map_err(|reason| LoadError::Record { offset, reason })?;
         }
     }

@@ -123,6 +123,8 @@ pub enum ReplayError {
 pub struct Replayed<'a> {
     /// The record's offset.
     pub offset: Offset,
+    /// When the record was written, by the clock of the coordinator that wrote it.
+    pub timestamp_ms: i64,
     /// The key, empty if null.
     pub key: &'a [u8],
     /// The value, or `None` for a tombstone.

@@ -66,7 +66,7 @@ impl StateMachine for GroupCoordinator {
                 (key.group, (key.topic, key.partition), value)
             }
             other => {
-                self.groups.replay(other, value.is_none());
+                self.groups.replay(other, record.timestamp_ms, value.is_none());
                 return Ok(());
             }
         };

@@ -98,6 +98,11 @@ impl GroupManager {
         self.typed().into_iter().find_map(|groups| groups.get_committed(id))
     }
 
+    /// When the last member left, if the group is empty and not a classic one.
+    pub(crate) fn empty_since_ms(&self, id: &str) -> Option<i64> {
+        self.typed().into_iter().find_map(|groups| groups.empty_since_ms(id))
+    }
+
     pub(crate) fn is_subscribed(&self, group_id: &str, topic: &str) -> bool {
         self.classic.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
             || self.find(group_id).is_some_and(|group| group.consumes(topic))
@@ -135,11 +140,11 @@ impl GroupManager {
         self.share_jobs.respond(turn, ticket, reply);
     }
 
-    pub(crate) fn replay(&mut self, record: GroupRecord, is_tombstone: bool) {
+    pub(crate) fn replay(&mut self, record: GroupRecord, timestamp_ms: i64, is_tombstone: bool) {
         if let GroupRecord::GroupMetadata(key, value) = record {
             return self.classic.replay(key.group, value);
         }
-        let id = self.typed_mut().into_iter().find_map(|it| it.replay(&record));
+        let id = self.typed_mut().into_iter().find_map(|it| it.replay(&record, timestamp_ms));
         if let Some(id) = id.filter(|_| !is_tombstone) {
             // Compaction can leave offsets first, which imply a classic group.
             self.classic.replay(id, None);

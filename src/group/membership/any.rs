@@ -38,7 +38,8 @@ pub(crate) trait AnyGroups {
     fn get_committed(&self, id: &str) -> Option<&dyn AnyGroup>;
     fn list(&self, after: Option<&Str>) -> Listing<'_>;
     fn list_committed(&self, after: Option<&Str>) -> Listing<'_>;
-    fn replay(&mut self, record: &GroupRecord) -> Option<Str>;
+    fn empty_since_ms(&self, id: &str) -> Option<i64>;
+    fn replay(&mut self, record: &GroupRecord, timestamp_ms: i64) -> Option<Str>;
     fn on_loaded(&mut self, now: Now, image: &Image);
     fn on_commit(&mut self, position: Position);
     fn rollback(&mut self, now: Now, image: &Image, position: Position);
@@ -120,8 +121,12 @@ impl<K: Managed> AnyGroups for Groups<K> {
         listing(self.committed(), after)
     }
 
-    fn replay(&mut self, record: &GroupRecord) -> Option<Str> {
-        Self::replay(self, record)
+    fn empty_since_ms(&self, id: &str) -> Option<i64> {
+        Self::empty_since_ms(self, id)
+    }
+
+    fn replay(&mut self, record: &GroupRecord, timestamp_ms: i64) -> Option<Str> {
+        Self::replay(self, record, timestamp_ms)
     }
 
     fn on_loaded(&mut self, now: Now, image: &Image) {

@@ -116,6 +116,8 @@ impl<K: Managed> Default for Background<K> {
 pub(crate) struct Groups<K: Managed> {
     config: K::Config,
     store: Store<Group<K>>,
+    /// The timestamp of each group's epoch record. After a rollback it may be a later time.
+    epoch_written_ms: SortedMap<Str, i64>,
     sessions: Sessions,
     background: SortedMap<Str, Background<K>>,
     /// The groups that wait for a slice, each at most once.
@@ -132,6 +134,7 @@ impl<K: Managed> Groups<K> {
         Self {
             config,
             store: Store::default(),
+            epoch_written_ms: SortedMap::new(),
             sessions: Sessions::default(),
             background: SortedMap::new(),
             runnable: VecDeque::new(),
@@ -157,6 +160,12 @@ impl<K: Managed> Groups<K> {
 
     pub(crate) fn get(&self, id: &str) -> Option<&Group<K>> {
         self.latest().get(id)
+    }
+
+    /// When the last member left, if the group is empty. No record has a field for that. But the
+    /// removal of a member bumps the epoch, and compaction keeps that record and its timestamp.
+    pub(super) fn empty_since_ms(&self, id: &str) -> Option<i64> {
+        self.get(id).filter(|group| group.is_empty()).and(self.epoch_written_ms.get(id).copied())
     }
 
     /// The group of an operation, which has checked that it exists.
@@ -189,8 +198,13 @@ impl<K: Managed> Groups<K> {
     }
 
     /// Applies a record of this type and returns the id of its group.
-    pub(super) fn replay(&mut self, record: &GroupRecord) -> Option<Str> {
+    pub(super) fn replay(&mut self, record: &GroupRecord, timestamp_ms: i64) -> Option<Str> {
         let (id, change) = K::decode(record)?;
+        match change {
+            Change::Epoch(Some(_)) => self.epoch_written_ms.insert(id.clone(), timestamp_ms),
+            Change::Epoch(None) => self.epoch_written_ms.remove(&id),
+            _ => None,
+        };
         self.store.replay(&id, &change);
         Some(id)
     }
@@ -293,7 +307,13 @@ impl<K: Managed> Groups<K> {
         for change in self.store.staged() {
             match change {
                 Change::Member(id, None) => self.sessions.remove(&(cx.id.clone(), id.clone())),
-                Change::Epoch(None) => drop(self.background.remove(cx.id)),
+                Change::Epoch(Some(_)) => {
+                    self.epoch_written_ms.insert(cx.id.clone(), cx.now.wall_ms);
+                }
+                Change::Epoch(None) => {
+                    self.epoch_written_ms.remove(cx.id);
+                    self.background.remove(cx.id);
+                }
                 _ => {}
             }
         }
@@ -552,6 +572,12 @@ impl<K: Managed> Groups<K> {
     /// Continues from the group's records alone.
     fn resume(&mut self, cx: Context<'_>) {
         self.background.remove(cx.id);
+        // A rollback may have undone the group's creation or deletion.
+        if self.get(cx.id).is_some() {
+            self.epoch_written_ms.entry(cx.id.clone()).or_insert(cx.now.wall_ms);
+        } else {
+            self.epoch_written_ms.remove(cx.id);
+        }
         self.start_sessions(cx);
     }
 }

@@ -7,6 +7,7 @@ use super::OffsetManager;
 use super::store::{OffsetAndMetadata, TopicPartition};
 use super::sweep::select;
 use crate::classic::group::{Group, GroupState};
+use crate::consumer::group::ConsumerGroup;
 use crate::manager::GroupManager;
 use crate::turn::{GROUP_WORK, Machine};
 
@@ -15,8 +16,8 @@ use crate::turn::{GROUP_WORK, Machine};
 enum UnusedSince {
     /// Since the group became empty, where that is known.
     Empty(Option<i64>),
-    /// Since it was committed.
-    Commit,
+    /// Since it was committed, or since this time if that is later.
+    Commit(Option<i64>),
     /// It is in use.
     Never,
 }
@@ -32,8 +33,7 @@ impl OffsetManager {
         after: Option<&TopicPartition>,
     ) -> Option<TopicPartition> {
         turn.charge(GROUP_WORK);
-        // Only a classic group records when it became empty.
-        let since = groups.classic().get(id).map_or(UnusedSince::Commit, unused_since);
+        let since = unused_since(groups, id);
         let now_ms = turn.now.wall_ms;
         let (expired, last) = select(turn, self.offsets.of_after(id, after), |partition, value| {
             self.is_expired(value, since, now_ms)
@@ -56,7 +56,9 @@ impl OffsetManager {
         let since_ms = match since {
             UnusedSince::Never => return false,
             UnusedSince::Empty(since_ms) => since_ms.unwrap_or(committed.commit_timestamp_ms),
-            UnusedSince::Commit => committed.commit_timestamp_ms,
+            UnusedSince::Commit(since_ms) => {
+                committed.commit_timestamp_ms.max(since_ms.unwrap_or(i64::MIN))
+            }
         };
         match committed.expire_timestamp_ms {
             Some(at_ms) => now_ms >= at_ms,
@@ -65,13 +67,26 @@ impl OffsetManager {
     }
 }
 
-fn unused_since(group: &Group) -> UnusedSince {
+/// Kafka counts from the commit for all but classic groups, so a consumer or streams group loses
+/// its old offsets as soon as its last member leaves.
+fn unused_since(groups: &GroupManager, id: &str) -> UnusedSince {
+    let is_resolving = |it: &ConsumerGroup| it.regexes().any(|regex| it.is_unresolved(regex));
+    match groups.classic().get(id) {
+        Some(group) => classic_unused_since(group),
+        // Its topics are not known yet, as during the rebalance of a classic group.
+        None if groups.consumers().get(id).is_some_and(is_resolving) => UnusedSince::Never,
+        None => UnusedSince::Commit(groups.empty_since_ms(id)),
+    }
+}
+
+fn classic_unused_since(group: &Group) -> UnusedSince {
     match group.state {
-        // A simple consumer, which commits without joining.
-        _ if group.protocol_type.is_none() => UnusedSince::Commit,
+        // A simple consumer, which commits without joining. Its offsets are older than the group
+        // only if a JoinGroup has converted an empty group of another type.
+        _ if group.protocol_type.is_none() => UnusedSince::Commit(group.state_since_ms),
         GroupState::Empty => UnusedSince::Empty(group.state_since_ms),
         GroupState::Stable if group.uses_consumer_protocol() && group.subscribed.is_some() => {
-            UnusedSince::Commit
+            UnusedSince::Commit(None)
         }
         _ => UnusedSince::Never,
     }

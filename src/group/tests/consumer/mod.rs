@@ -313,9 +313,29 @@ fn offsets_expire_without_subscribers_and_then_the_group() {
     world.round_trip(10, commit("g", "a", 2, &[(TOPIC, 0, 7)]));
     world.advance_ms(40_000);
     assert_eq!(fetch(&mut world, 10, "g", None), [(0, 7, ErrorCode::NONE)]);
-    world.advance_ms(6_000);
+    world.advance_ms(5_500);
+    assert_eq!((members(&mut world).len(), fetch(&mut world, 10, "g", None).len()), (0, 1));
+    world.advance_ms(500);
     world.restart();
     assert!(fetch(&mut world, 10, "g", None).is_empty() && list(&mut world, &[], &[]).is_empty());
+}
+
+#[test]
+fn no_offset_expires_while_a_regular_expression_is_unresolved() {
+    let mut world = configured(|config| {
+        (config.offsets_retention_ms, config.retention_check_interval_ms) = (1_000, 1);
+    });
+    // With this many topics, the resolution takes several slices.
+    (0..2_000).for_each(|id| add_topic(&mut world, &format!("x{id}"), 10 + id, 1));
+    beat(&mut world, "a", 0, &[]);
+    world.round_trip(10, commit("g", "a", 2, &[(TOPIC, 0, 7)]));
+    world.advance_ms(2_000);
+    beat(&mut world, "a", -1, &[]);
+    let subscribed_topic_regex = Some(format!("{TOPIC}|x.*y").into());
+    let join = request("b", 0, &[]);
+    send(&mut world, Request { subscribed_topic_names: None, subscribed_topic_regex, ..join });
+    world.advance_ms(2_000);
+    assert_eq!(fetch(&mut world, 10, "g", None), [(0, 7, ErrorCode::NONE)]);
 }
 
 #[test]

@@ -399,6 +399,9 @@ fn a_group_is_reported_until_it_expires_with_its_offsets() {
     assert_eq!(Vec::from_iter(rows), [("streams", "Stable", 1, 1)]);
     assert_eq!(report::counters(&world).streams_rebalances, 1);
     beat(&mut world, "a", -1, None);
+    world.advance_ms(world.config.offsets_retention_ms - 1);
+    world.restart();
+    assert_eq!(list(&mut world, &[], &[]), ["g"]);
     world.advance_ms(600_000);
     world.restart();
     assert!(list(&mut world, &[], &[]).is_empty());
