@@ -15,8 +15,9 @@ pub use assignments::DirectoryAssignments;
 pub use deletions::DeletionTracker;
 pub use dynamic_config::DynamicConfig;
 pub use lifecycle::Lifecycle;
-pub use outbox::{BATCH_ITEMS_MAX, Destination, Item, Outbox, Route, is_service_id};
 #[cfg(test)]
-pub(crate) use outbox::{LOCAL_REQUESTS_MAX, REQUEST_TIMEOUT};
+pub(crate) use outbox::LOCAL_REQUESTS_MAX;
+pub(crate) use outbox::REQUEST_TIMEOUT;
+pub use outbox::{BATCH_ITEMS_MAX, Destination, Item, Outbox, Route, is_service_id};
 pub(crate) use produce::Append;
 pub use publisher::{AssignedReplica, MetadataPublisher, ReplicaChange, is_registered};

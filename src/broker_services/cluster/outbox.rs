@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use base::{Duration, Instant, Map, NodeId, PartitionIndex, ShardId, SortedMap, Token};
 use broker_core::context::Context;
 use broker_core::inter_broker::{Channel, InterBrokerClient, RequestId};
+use config::BrokerConfig;
 use intercom::{PartitionKey, Request};
 use network::{PeerRequest, PeerResponse};
 
@@ -56,9 +57,13 @@ impl Route {
 /// How items become requests.
 pub trait Item: Sized {
     const CHANNEL: Channel;
-    const TIMEOUT: Duration = REQUEST_TIMEOUT;
     /// What another broker responds.
     type Response;
+
+    /// How long a request may take.
+    fn timeout(_: &BrokerConfig) -> Duration {
+        REQUEST_TIMEOUT
+    }
 
     /// Takes the items for one request from a queue; at least the first.
     fn take_batch(queue: &mut VecDeque<Self>, _: Destination) -> Vec<Self> {
@@ -205,7 +210,7 @@ impl<T: Item> Outbox<T> {
         self.check_at = Instant::FAR_FUTURE;
         for (id, batch) in &mut self.local {
             if batch.deadline <= cx.now.mono {
-                batch.deadline = cx.now.mono + T::TIMEOUT;
+                batch.deadline = cx.now.mono + T::timeout(&cx.setup.config);
                 cx.request(batch.shard, *id, Request::Expire);
             }
             self.check_at = self.check_at.min(batch.deadline);
@@ -226,10 +231,11 @@ impl<T: Item> Outbox<T> {
         destination: Destination,
         mut items: Vec<T>,
     ) {
+        let timeout = T::timeout(&cx.setup.config);
         match destination {
             Destination::Shard(shard) => {
                 let id = u64::from(Self::ID_INDEX) << 32 | u64::from(self.next_sequence);
-                let (id, deadline) = (Token::from_bits(id), cx.now.mono + T::TIMEOUT);
+                let (id, deadline) = (Token::from_bits(id), cx.now.mono + timeout);
                 self.next_sequence = self.next_sequence.wrapping_add(1);
                 self.check_at = self.check_at.min(deadline);
                 cx.request(shard, id, T::local_request(&mut items));
@@ -238,7 +244,7 @@ impl<T: Item> Outbox<T> {
             }
             Destination::Broker(broker) => {
                 let request = T::remote_request(&mut items);
-                let id = client.send_boxed(cx, T::CHANNEL, broker, request, T::TIMEOUT);
+                let id = client.send_boxed(cx, T::CHANNEL, broker, request, timeout);
                 self.remote.insert(id, items);
             }
         }

@@ -21,17 +21,21 @@ use base::{Duration, Instant, PartitionIndex, SortedMap, Timers, Token};
 use broker_core::context::Context;
 use broker_core::inter_broker::InterBrokerClient;
 use broker_core::mail::Requester;
+use config::BrokerConfig;
 use intercom::Reply;
 use protocol::ErrorCode;
 use share_state::{Operation, Request, Response, SHARE_STATE_TOPIC, ShareKey};
 
 use self::attempt::{Attempt, QueuedRequest};
 use self::submissions::{Origin, Submissions};
-use crate::cluster::{Outbox, Route};
+use crate::cluster::{Item, Outbox, Route};
 
 /// The first retry delay. It doubles with each failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// How much longer than one attempt a submission may take. With the default configs, it outlasts
+/// the fencing of a failed coordinator, and ends before a client's request times out.
+const RETRY_TIME: Duration = Duration::from_secs(10);
 /// The least time between two attempts to create the topic.
 const CREATION_INTERVAL: Duration = Duration::from_secs(1);
 /// A write of this many batches absorbs no more, and a larger one is split, so that its record
@@ -39,7 +43,7 @@ const CREATION_INTERVAL: Duration = Duration::from_secs(1);
 const MERGED_BATCHES_MAX: usize = 4_096;
 
 /// The shard's client of the share coordinators.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Persister {
     submissions: Submissions,
     /// The requests that have not started. A key is present while it is `ready` or has a started
@@ -61,6 +65,18 @@ pub fn state_partition(cx: &Context<'_>, key: &ShareKey) -> Option<PartitionInde
 }
 
 impl Persister {
+    pub fn new(config: &BrokerConfig) -> Self {
+        Self {
+            submissions: Submissions::new(Attempt::timeout(config) + RETRY_TIME),
+            queues: SortedMap::new(),
+            ready: Vec::new(),
+            outbox: Outbox::default(),
+            retries: Timers::default(),
+            needs_topic: false,
+            next_creation: Instant::ZERO,
+        }
+    }
+
     /// Starts one operation. Its response comes from [`Self::next_result`].
     pub(crate) fn submit(&mut self, now: Instant, tag: u64, request: Request) {
         self.enqueue(now, Origin::Single(tag), split(request));

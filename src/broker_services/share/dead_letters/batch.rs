@@ -86,7 +86,7 @@ impl Draft {
             let seek = match *budget {
                 0 => Seek::Paused,
                 _ if target.copies_records => {
-                    self.originals.seek(cx, (task, key), range.next, budget)
+                    self.originals.seek(cx, (task, key), range.next, target.batch_bytes_max, budget)
                 }
                 _ => Seek::Done,
             };

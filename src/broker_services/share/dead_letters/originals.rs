@@ -16,7 +16,8 @@ use share_state::ShareKey;
 
 /// The size of a read. It includes the first batch even if that is larger.
 const CHUNK_BYTES: Tunable = Tunable::new("dead letter read", 50, 128 << 10);
-/// A larger record in a compressed batch hides the rest of that batch.
+/// A record in a compressed batch hides the rest of that batch if it exceeds both this and what a
+/// dead letter can hold.
 const RECORD_BYTES_MAX: usize = 16 << 20;
 /// What decoding a record costs besides its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 64;
@@ -76,12 +77,14 @@ pub(super) fn is_read_id(id: Token) -> bool {
 }
 
 impl Originals {
-    /// Moves to `offset`, and charges the bytes that it decodes to `budget`.
+    /// Moves to `offset`, and charges the bytes that it decodes to `budget`. `letter_bytes_max` is
+    /// the limit of the dead-letter topic.
     pub(super) fn seek(
         &mut self,
         cx: &mut Context<'_>,
         (task, key): (Token, &ShareKey),
         offset: Offset,
+        letter_bytes_max: usize,
         budget: &mut usize,
     ) -> Seek {
         if offset < self.position {
@@ -96,7 +99,7 @@ impl Originals {
                 *budget = budget.saturating_sub(self.read_record());
             } else if offset < self.batch_end {
                 break;
-            } else if !self.open_batch() {
+            } else if !self.open_batch(letter_bytes_max.max(RECORD_BYTES_MAX)) {
                 match self.parts.pop_front() {
                     Some(Part::Bytes(bytes)) => self.chunk.extend_from_slice(&bytes),
                     Some(Part::File(FileSlice { file, position, length })) => {
@@ -166,11 +169,11 @@ impl Originals {
     }
 
     /// Returns false at the end of the chunk.
-    fn open_batch(&mut self) -> bool {
+    fn open_batch(&mut self, record_bytes_max: usize) -> bool {
         let Some(Ok(batch)) = self.batches.as_mut().and_then(Iterator::next) else { return false };
         self.batch_end = batch.header().next_offset();
         if self.position < self.batch_end && !batch.header().is_control() {
-            self.reader = batch.check_crc().and_then(|()| batch.records(RECORD_BYTES_MAX)).ok();
+            self.reader = batch.check_crc().and_then(|()| batch.records(record_bytes_max)).ok();
         }
         true
     }

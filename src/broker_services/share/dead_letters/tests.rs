@@ -256,7 +256,7 @@ fn a_failed_file_read_is_repeated_once() {
         let mut originals = Originals::default();
         let mut seek = |originals: &mut Originals| {
             let mut budget = TURN_BYTES_MAX;
-            originals.seek(&mut fixture.cx(), (Token::NONE, &key), Offset(0), &mut budget)
+            originals.seek(&mut fixture.cx(), (Token::NONE, &key), Offset(0), 1 << 20, &mut budget)
         };
         for read in [None, second_read] {
             assert_eq!(seek(&mut originals), Seek::Reading);

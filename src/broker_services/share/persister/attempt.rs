@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::mem::discriminant;
 
-use base::{CompactSort, Duration, Map, PartitionIndex, TopicId};
+use base::{CompactSort, Duration, Map, PartitionIndex, TopicId, millis};
 use broker_core::inter_broker::Channel;
+use config::BrokerConfig;
 use intercom::{CoordinatorRequest, PartitionKey};
 use network::{PeerRequest, PeerResponse};
 use protocol::{
@@ -14,12 +15,15 @@ use protocol::{
 use share_state::{Operation, Request, Response, StateApi};
 
 use super::submissions::Slot;
-use crate::cluster::{BATCH_ITEMS_MAX, Destination, Item};
+use crate::cluster::{BATCH_ITEMS_MAX, Destination, Item, REQUEST_TIMEOUT};
 
 /// How far into a queue a batch looks for calls of its group.
 const SEARCH_ITEMS_MAX: usize = 4 * BATCH_ITEMS_MAX;
 /// A write counts as one more item of its request for each this many state batches.
 const STATE_BATCHES_PER_ITEM: usize = 16;
+/// The shortest timeout of an attempt, and the time that it allows besides the write.
+const TIMEOUT_MIN: Duration = Duration::from_secs(10);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 
 /// One operation for the coordinator. It has several slots if operations were merged.
 #[derive(Debug)]
@@ -57,9 +61,14 @@ macro_rules! with_api {
 
 impl Item for Attempt {
     const CHANNEL: Channel = Channel::ShareState;
-    /// Twice a coordinator's default write timeout, and half of a submission's.
-    const TIMEOUT: Duration = Duration::from_secs(10);
     type Response = Map<(TopicId, PartitionIndex), Response>;
+
+    /// It outlasts the coordinator's write timeout, which is assumed to equal this broker's. The
+    /// upper bound limits how long a silent coordinator holds up a share partition.
+    fn timeout(config: &BrokerConfig) -> Duration {
+        let write_timeout = millis(config.simple.share_write_timeout_ms);
+        (write_timeout + TIMEOUT_MARGIN).clamp(TIMEOUT_MIN, REQUEST_TIMEOUT)
+    }
 
     /// An inter-broker request has one group and one kind of operation.
     fn take_batch(queue: &mut VecDeque<Self>, destination: Destination) -> Vec<Self> {

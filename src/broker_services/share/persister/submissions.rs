@@ -10,8 +10,6 @@ use share_state::{Operation, Request, Response};
 
 /// Submissions are refused while this many operations of their [`Pool`] are pending.
 pub(super) const OPERATIONS_MAX: usize = 65_536;
-/// It outlasts the fencing of a failed coordinator, and ends before a client's request times out.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 /// The least time between two searches for overdue submissions.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -66,6 +64,7 @@ struct Submission {
 /// The pending submissions, and the completed ones that have not been taken.
 #[derive(Debug)]
 pub(super) struct Submissions {
+    timeout: Duration,
     pending: Slab<Submission>,
     operations: [usize; Pool::COUNT],
     expire_at: Instant,
@@ -74,9 +73,10 @@ pub(super) struct Submissions {
     replies: VecDeque<(Requester, Vec<Response>)>,
 }
 
-impl Default for Submissions {
-    fn default() -> Self {
+impl Submissions {
+    pub(super) fn new(timeout: Duration) -> Self {
         Self {
+            timeout,
             pending: Slab::new(OPERATIONS_MAX * Pool::COUNT),
             operations: [0; Pool::COUNT],
             expire_at: Instant::FAR_FUTURE,
@@ -85,9 +85,7 @@ impl Default for Submissions {
             replies: VecDeque::new(),
         }
     }
-}
 
-impl Submissions {
     /// Returns a slot for each operation, or none if the submission has completed at once.
     pub(super) fn admit(
         &mut self,
@@ -103,7 +101,7 @@ impl Submissions {
             self.deliver(origin, vec![unavailable(); count]);
             (Token::NONE, 0)
         } else {
-            let deadline = now + TIMEOUT;
+            let deadline = now + self.timeout;
             self.operations[pool as usize] += count;
             self.expire_at = self.expire_at.min(deadline);
             let submission =

@@ -4,10 +4,12 @@ use intercom::PartitionKey;
 use protocol::{ReadShareGroupStateRequest, WriteShareGroupStateRequest};
 use share_state::{State, StateApi, StateBatch, Write};
 
-use super::submissions::{OPERATIONS_MAX, TIMEOUT};
+use super::submissions::OPERATIONS_MAX;
 use super::*;
 
 const STATE_TOPIC: Uuid = Uuid([5; 16]);
+/// The timeout of a submission with the default configs.
+const TIMEOUT: Duration = Duration::from_secs(20);
 const UNAVAILABLE: ErrorCode = ErrorCode::COORDINATOR_NOT_AVAILABLE;
 
 struct Harness {
@@ -25,7 +27,8 @@ impl Harness {
         if let Some(leader) = leader {
             fixture.create_topic(SHARE_STATE_TOPIC, STATE_TOPIC, &[leader]);
         }
-        Self { fixture, network: Network::new(), persister: Persister::default() }
+        let persister = Persister::new(&fixture.cx().setup.config);
+        Self { fixture, network: Network::new(), persister }
     }
 
     fn submit(&mut self, tag: u64, request: Request) {
