@@ -178,6 +178,8 @@ struct Listening {
 #[derive(Debug)]
 pub(crate) struct Network {
     pub(crate) faults: NetworkFaults,
+    /// The address from which clients connect.
+    pub(crate) client_ip: IpAddr,
     random: Random,
     arrivals: Queue<Arrival>,
     connections: BTreeMap<u64, [Side; 2]>,
@@ -202,6 +204,7 @@ impl Network {
             random,
             arrivals: Queue::default(),
             connections: BTreeMap::new(),
+            client_ip: IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1)),
             next_connection: 0,
             clients: BTreeMap::new(),
             sockets: BTreeMap::new(),
@@ -430,7 +433,7 @@ impl Network {
     pub(crate) fn client_connect(&mut self, now: Instant, to: SocketAddr) -> ClientSocket {
         let client = ClientSocket(self.next_connection);
         let port = 10_000 + (self.next_connection % 50_000) as u16;
-        let from = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1)), port);
+        let from = SocketAddr::new(self.client_ip, port);
         let connection = self.send_syn(now, Owner::Client(client), from, to);
         self.clients.insert(client, connection);
         client

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use api::{
@@ -327,6 +327,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.object_store.faults = faults;
     }
 
+    /// Sets the custom metadata that the object store returns for each copy.
+    pub fn set_custom_metadata(&mut self, bytes: Bytes) {
+        self.object_store.custom_metadata = Some(bytes);
+    }
+
     /// The object store, for checkers.
     pub fn object_store(&self) -> &ObjectStore {
         &self.object_store
@@ -357,6 +362,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
     /// Schedules a [`WorldEvent::Timer`].
     pub fn wake_at(&mut self, at: Instant, timer: u64) {
         self.queue.push(at.max(self.now), Item::Timer(timer));
+    }
+
+    /// Sets the address of the clients that connect from now on. It starts as 10.1.0.1.
+    pub fn set_client_ip(&mut self, ip: IpAddr) {
+        self.network.client_ip = ip;
     }
 
     /// Connects a client; [`WorldEvent::Connected`] or [`WorldEvent::Closed`] follows.
@@ -617,6 +627,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                     (self.now + self.object_store.latency(), self.process(from.node).number);
                 self.queue.push(at, Item::Remote { from, process, effect });
             }
+            Effect::SetRemoteThreads(it) => self.object_store.on_resized(from.node, it),
             Effect::WakeAt(at) => self.set_timer(from, at),
             // All simulated nodes share one logger.
             Effect::SetLogLevels(_) => {}
