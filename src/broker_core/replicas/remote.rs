@@ -54,7 +54,12 @@ impl RemoteReads {
         let bytes = usize::try_from(setup.config.simple.corelane_remote_fetch_cache_bytes);
         let bytes = bytes.unwrap_or(NODE_CACHE_BYTES.max(shards * SHARD_CACHE_BYTES));
         let (searches, counters, warnings) = Default::default();
-        Self { reader: RemoteReader::new(bytes / shards), searches, counters, warnings }
+        Self {
+            reader: RemoteReader::new(bytes / shards).with_tuning(setup.tuning),
+            searches,
+            counters,
+            warnings,
+        }
     }
 
     /// Whether the event with this token is for [`Self::on_remote`].
@@ -248,6 +253,7 @@ impl Catalog for Tiers<'_, '_> {
     fn span(&self, log: Token, offset: Offset) -> Result<Span, Failure> {
         let log = &self.logs[log];
         let lineage = Lineage::new(log.leader_epochs(), log.written_end_offset());
-        Span::find((self.indexes)(log.key()), lineage, offset)
+        let span = Span::find((self.indexes)(log.key()), lineage, offset)?;
+        Ok(span.with_message_bytes_max(log.config().batch_bytes_max))
     }
 }

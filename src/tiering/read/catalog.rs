@@ -10,6 +10,10 @@ use base::{LeaderEpoch, Offset, Token};
 use crate::index::{Located, SegmentIndex};
 use crate::lineage::Lineage;
 
+/// Batches up to this size stay readable after `max.message.bytes` is lowered. Requests have
+/// 100 MiB by default.
+const BATCH_BYTES_MAX: usize = 256 << 20;
+
 /// The remote segments of a shard's logs.
 pub trait Catalog {
     /// From the log start offset to the local log start offset.
@@ -36,6 +40,8 @@ pub struct Span {
     pub(super) has_aborts: bool,
     /// The segment's leader epochs with their first offsets, ascending.
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
+    /// A larger length counts as corrupt, and is not downloaded.
+    pub(super) batch_bytes_max: usize,
 }
 
 impl Span {
@@ -62,7 +68,14 @@ impl Span {
             max_timestamp: segment.max_timestamp_ms,
             has_aborts: !segment.is_transaction_index_empty,
             epochs: segment.epochs().collect(),
+            batch_bytes_max: BATCH_BYTES_MAX,
         })
+    }
+
+    /// Also accepts the batches that the topic's `max.message.bytes` allows.
+    #[must_use]
+    pub fn with_message_bytes_max(self, bytes: usize) -> Self {
+        Self { batch_bytes_max: self.batch_bytes_max.max(bytes), ..self }
     }
 
     pub(super) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {

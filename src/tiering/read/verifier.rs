@@ -10,8 +10,6 @@ use records::{BatchHeader, HEADER_BYTES, LEGACY_HEADER_BYTES, MAGIC, crc_of, off
 use super::catalog::Span;
 use super::rope::Rope;
 
-/// A larger length counts as corrupt, and is not downloaded. Requests have 100 MiB by default.
-const BATCH_BYTES_MAX: usize = 256 << 20;
 /// What a batch counts as in the work of a turn, besides its size.
 pub(super) const BATCH_COST_BYTES: usize = 512;
 const OFFSET_BYTES: usize = size_of::<i64>();
@@ -107,7 +105,7 @@ impl Verifier {
         left: usize,
     ) -> Result<usize, &'static str> {
         let size_min = if header.magic == MAGIC { HEADER_BYTES } else { LEGACY_HEADER_BYTES };
-        let sizes = size_min..=left.min(BATCH_BYTES_MAX);
+        let sizes = size_min..=left.min(span.batch_bytes_max);
         let (first, last) = (header.base_offset, header.last_offset());
         // The metadata lacks the epochs below the log start offset at the time of the copy.
         let epoch = span.epoch_at(last).filter(|_| header.leader_epoch != LeaderEpoch::NONE);

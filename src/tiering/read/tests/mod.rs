@@ -4,14 +4,18 @@ mod model;
 mod world;
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 use api::{RemoteErrorKind, RemoteIndex};
 use base::{Duration, Instant, Offset, Random, Token};
+use records::{BatchBuilder, Compression, NewRecord, offsets};
 
 use self::model::{Log, Store};
 use self::world::World;
+use super::cache::Block;
 use super::reader::{LOG_CURSORS_MAX, SEARCHES_MAX, TURN_BYTES};
-use super::{FailureKind, Query, Read, ReadRequest};
+use super::verifier::{Place, Step, Verifier};
+use super::{Catalog as _, FailureKind, Query, Read, ReadRequest, Span};
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -251,4 +255,25 @@ fn cursors_and_searches_are_limited() {
     world.run_until(|it| it.reader.report().waiting == 0);
     let found = world.results.iter().map(|it| it.unwrap().unwrap().offset.0);
     assert_eq!(Vec::from_iter(found), [7; 40]);
+}
+
+#[test]
+fn a_very_large_batch_is_downloaded_only_if_the_topic_allows_its_size() {
+    let span = Store::even(&Log::uniform(1, 1), 1).span(Token::NONE, Offset(0)).unwrap();
+    let span = Span { size: 400 * MIB, epochs: Vec::new(), ..span };
+    for (batch_mib, allowed_mib, is_valid) in [(200, 1, true), (300, 1, false), (300, 301, true)] {
+        let mut builder = BatchBuilder::new(Offset(0), Compression::None);
+        builder.append(&NewRecord::default());
+        let mut start = builder.build().bytes().to_vec();
+        start[offsets::LENGTH..][..4].copy_from_slice(&((batch_mib * MIB) as u32).to_be_bytes());
+        let segment = span.segment.id;
+        let block = Arc::new(Block::detached(segment, 0, start.into()));
+        let mut verifier =
+            Verifier::new(Place { segment, position: 0, offset: Offset(0), indexed: None });
+        verifier.input.push(&block, block.range.clone());
+        let mut budget = MIB;
+        let step =
+            verifier.step(&span.clone().with_message_bytes_max(allowed_mib * MIB), &mut budget);
+        assert_eq!(matches!(step, Ok(Step::Missing(_))), is_valid, "{batch_mib}: {step:?}");
+    }
 }
