@@ -2,7 +2,8 @@
 
 use base::{NodeId, Offset};
 use client::requests::{EARLIEST, LATEST};
-use client::{Client, Result};
+use client::{Client, ErrorKind, Result};
+use protocol::ErrorCode;
 use records::{BatchBuilder, Compression, NewRecord};
 use tiering::{METADATA_TOPIC, Record};
 
@@ -35,16 +36,25 @@ pub(super) fn replay(
 
 /// Appends to one of the topic's partitions. A retry can repeat records, which readers ignore.
 pub(super) fn append(session: &mut Session, index: i32, records: &[Record]) -> Result<()> {
-    for chunk in records.chunks(RECORDS_PER_BATCH) {
-        let timestamp = parse::now_ms();
-        let mut batch = BatchBuilder::new(Offset(0), Compression::None);
-        for value in chunk.iter().map(|record| record.encode(NodeId::NONE, timestamp)) {
-            batch.append(&NewRecord { timestamp, value: Some(&value), ..NewRecord::default() });
-        }
-        let batch = batch.build();
-        on_leader(session, index, &|it| it.produce(METADATA_TOPIC, index, batch.bytes().clone()))?;
+    records.chunks(RECORDS_PER_BATCH).try_for_each(|chunk| append_batch(session, index, chunk))
+}
+
+/// Splits a batch that exceeds the topic's `max.message.bytes`.
+fn append_batch(session: &mut Session, index: i32, records: &[Record]) -> Result<()> {
+    let timestamp = parse::now_ms();
+    let mut batch = BatchBuilder::new(Offset(0), Compression::None);
+    for value in records.iter().map(|record| record.encode(NodeId::NONE, timestamp)) {
+        batch.append(&NewRecord { timestamp, value: Some(&value), ..NewRecord::default() });
     }
-    Ok(())
+    let (batch, too_large) = (batch.build(), ErrorKind::Kafka(ErrorCode::MESSAGE_TOO_LARGE));
+    match on_leader(session, index, &|it| it.produce(METADATA_TOPIC, index, batch.bytes().clone()))
+    {
+        Err(error) if error.kind() == too_large && records.len() > 1 => {
+            let mut halves = records.chunks(records.len().div_ceil(2));
+            halves.try_for_each(|half| append_batch(session, index, half))
+        }
+        result => result.map(drop),
+    }
 }
 
 fn on_leader<T: Send + 'static>(

@@ -88,6 +88,8 @@ pub struct Settings {
     pub copy_rate: Option<f64>,
     /// The seconds of unused quota that can be saved.
     pub copy_burst_seconds: f64,
+    /// `message.max.bytes`, which the metadata topic inherits.
+    pub message_bytes_max: usize,
     /// `remote.log.metadata.custom.metadata.max.bytes`.
     pub custom_metadata_bytes_max: usize,
 }

@@ -12,7 +12,7 @@ use crate::outage::Outage;
 use crate::record::METADATA_TOPIC;
 use crate::retention;
 use crate::segment::{Key, PartitionId, Segment, SegmentState};
-use crate::tasks::{Failure, Origin, SEGMENTS_PER_DELETION, Tasks};
+use crate::tasks::{Failure, Origin, Tasks, next_deletion};
 
 /// The task intervals after which an unfinished copy counts as abandoned, and after which the
 /// deletion of one that lingers is repeated.
@@ -217,7 +217,7 @@ impl Partition {
         }
         let repeated = index.segments().filter(|it| repeats && is_lingering(it));
         let segments = deletable.filter(|it| !is_lingering(it)).chain(repeated);
-        let segments: Vec<_> = segments.take(SEGMENTS_PER_DELETION).collect();
+        let segments = next_deletion(settings, index, segments);
         if !segments.is_empty() {
             tasks.delete(host, Origin::Retention, index, &segments);
         }

@@ -22,7 +22,7 @@ use crate::record::metadata_partition;
 use crate::replay::Replay;
 use crate::segment::{Key, Segment, SegmentState};
 use crate::snapshot::SnapshotWriter;
-use crate::tasks::{Origin, SEGMENTS_PER_DELETION, Tasks};
+use crate::tasks::{Origin, Tasks, next_deletion};
 
 /// The task intervals between two passes over a partition, unless something asks for one.
 const INTERVALS_PER_PASS: u32 = 20;
@@ -211,7 +211,7 @@ impl Pass {
         match &mut self.stage {
             Stage::Reading | Stage::Saving | Stage::Refreshing { .. } => {}
             Stage::Judging => {
-                self.find_orphans(host, tasks);
+                self.find_orphans(host, settings, tasks);
                 return self.advance(host, settings, tasks);
             }
             Stage::Encoding(writer) => {
@@ -232,7 +232,7 @@ impl Pass {
         false
     }
 
-    fn find_orphans(&mut self, host: &mut dyn Host, tasks: &mut Tasks) {
+    fn find_orphans(&mut self, host: &mut dyn Host, settings: &Settings, tasks: &mut Tasks) {
         let is_leader = host.leads_metadata(self.replay.position().partition);
         let (mut unmarked, mut kept_bytes) = (Vec::new(), 0);
         for (key, index) in self.replay.indexes() {
@@ -250,7 +250,7 @@ impl Pass {
                 self.waiting.push_back((*key, 0));
             }
         }
-        tasks.mark_deleted(host, &unmarked);
+        tasks.mark_deleted(host, settings, &unmarked);
         self.kept_bytes = Some(if is_leader { kept_bytes } else { 0 });
         self.stage = Stage::Deleting { until: Instant::ZERO };
     }
@@ -261,7 +261,7 @@ impl Pass {
         {
             let index = &self.replay.indexes()[&key];
             let unwanted = || index.segments().filter(|it| is_unwanted(host, index, it));
-            let segments = Vec::from_iter(unwanted().skip(deleted).take(SEGMENTS_PER_DELETION));
+            let segments = next_deletion(settings, index, unwanted().skip(deleted));
             if segments.is_empty() {
                 let (partition, now_ms) = (index.partition(), host.now().wall_ms);
                 if deleted == index.segments().len()

@@ -14,6 +14,7 @@ use api::{
     SegmentUpload, UPLOAD_DURATION_MAX,
 };
 use base::{Duration, Instant, LeaderEpoch, Map, Set, Slab, Token, Uuid};
+use records::HEADER_BYTES;
 use telemetry::CopyDelay;
 
 use crate::host::{Host, Settings};
@@ -22,8 +23,10 @@ use crate::record::{Change, METADATA_TOPIC, Record};
 use crate::segment::{Key, PartitionId, Segment, SegmentState};
 
 /// The segments of one deletion. Their starts are one batch, so a failure leaves no gap in a log.
-pub(crate) const SEGMENTS_PER_DELETION: usize = 64;
+const SEGMENTS_PER_DELETION: usize = 64;
 const MARKS_PER_WRITE: usize = 512;
+/// An upper bound of an update or a mark in a batch, without the topic and the custom metadata.
+const RECORD_BYTES: usize = 80;
 const TASKS_MAX: usize = 4096;
 const LEFTOVERS_MAX: usize = 256;
 /// How long the end of a copy is retried before the segment is copied again.
@@ -217,8 +220,15 @@ impl Tasks {
 
     /// Records that the topics of these partitions were deleted, as far as there is room. They
     /// share a partition of the metadata topic.
-    pub(crate) fn mark_deleted(&mut self, host: &mut dyn Host, partitions: &[PartitionId]) {
-        for chunk in partitions.chunks(MARKS_PER_WRITE) {
+    pub(crate) fn mark_deleted(
+        &mut self,
+        host: &mut dyn Host,
+        settings: &Settings,
+        partitions: &[PartitionId],
+    ) {
+        let name_bytes = partitions.iter().map(|it| it.topic.len()).max().unwrap_or(0);
+        let count = records_per_batch(settings, name_bytes).min(MARKS_PER_WRITE);
+        for chunk in partitions.chunks(count) {
             if self.tasks.is_full() {
                 return;
             }
@@ -436,6 +446,25 @@ impl Deletion {
         let segments = self.finished().count();
         Outcome::Deleted { origin: self.origin, segments, error: self.error.take() }
     }
+}
+
+/// As many of the first `segments` as one deletion can record.
+pub(crate) fn next_deletion<'a>(
+    settings: &Settings,
+    index: &SegmentIndex,
+    segments: impl Iterator<Item = &'a Segment>,
+) -> Vec<&'a Segment> {
+    let mut segments = Vec::from_iter(segments.take(SEGMENTS_PER_DELETION));
+    let custom_bytes = segments.iter().filter_map(|it| Some(it.custom_metadata()?.len())).max();
+    let variable_bytes = index.partition().topic.len() + custom_bytes.unwrap_or(0);
+    segments.truncate(records_per_batch(settings, variable_bytes));
+    segments
+}
+
+/// How many records the metadata topic accepts in one batch; at least one.
+fn records_per_batch(settings: &Settings, variable_bytes: usize) -> usize {
+    let room = settings.message_bytes_max.saturating_sub(HEADER_BYTES);
+    (room / (RECORD_BYTES + variable_bytes)).max(1)
 }
 
 fn updates<'a>(

@@ -50,6 +50,7 @@ pub(super) fn settings() -> Settings {
         deletions_max: 1,
         copy_rate: None,
         copy_burst_seconds: 1.0,
+        message_bytes_max: 1 << 20,
         custom_metadata_bytes_max: 4,
     }
 }
