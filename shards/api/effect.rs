@@ -6,7 +6,9 @@ use std::sync::Arc;
 use base::{Instant, LogLevels, ShardId, Spares, Token};
 
 use crate::socket::Part;
-use crate::{FileEffect, RemoteEffect, RemoteOperation, RemoteSegment, SocketEffect};
+use crate::{
+    FileEffect, RemoteEffect, RemoteOperation, RemoteSegment, RemoteThreads, SocketEffect,
+};
 
 /// One of the two queues from a shard to another. They are separate so that a reply never waits
 /// behind a burst of requests. Receiving a request frees its slot, without waiting for the reply.
@@ -30,6 +32,8 @@ pub enum Effect<M> {
     Socket(SocketEffect),
     /// An operation on the object store of tiered storage.
     Remote(Box<RemoteEffect>),
+    /// Changes how many of those operations the node runs at a time.
+    SetRemoteThreads(RemoteThreads),
     /// Sends `message` to a shard of this node, possibly the sender. Messages of one lane arrive in
     /// order. A full lane delays them.
     Mesh {

@@ -31,7 +31,7 @@ pub use machine::Machine;
 pub use remote::{
     DOWNLOADS_PER_READ, RemoteCallback, RemoteEffect, RemoteError, RemoteErrorKind, RemoteEvent,
     RemoteIndex, RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment, RemoteStorage,
-    SegmentDescription, SegmentUpload, UPLOAD_DURATION_MAX,
+    RemoteThreads, SegmentDescription, SegmentUpload, UPLOAD_DURATION_MAX,
 };
 pub use socket::{CloseReason, Part, SocketEffect, SocketId};
 pub use tls::{TlsListener, TlsUpdate, TlsUpdateMode};

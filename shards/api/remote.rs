@@ -16,6 +16,17 @@ pub const UPLOAD_DURATION_MAX: Duration = Duration::from_secs(6 * 3600);
 /// a consumer, prefetching has several downloads.
 pub const DOWNLOADS_PER_READ: usize = 8;
 
+/// How many operations of each kind a node runs at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RemoteThreads {
+    /// `remote.log.reader.threads`. Each stands for [`DOWNLOADS_PER_READ`] downloads.
+    pub readers: u32,
+    /// `remote.log.manager.copier.thread.pool.size`.
+    pub copiers: u32,
+    /// `remote.log.manager.expiration.thread.pool.size`.
+    pub deleters: u32,
+}
+
 /// An operation on one remote segment. It has exactly one [`RemoteEvent`], within a deadline.
 /// Operations run concurrently and complete in any order.
 #[derive(Debug)]
@@ -190,4 +201,7 @@ pub type RemoteCallback = Box<dyn FnOnce(RemoteResult<RemoteOutcome>) + Send>;
 pub trait RemoteStorage: std::fmt::Debug + Send + Sync {
     /// Queues the operation without waiting for it.
     fn submit(&self, segment: RemoteSegment, operation: RemoteOperation, done: RemoteCallback);
+
+    /// Changes the limits. Running operations continue.
+    fn resize(&self, threads: RemoteThreads);
 }

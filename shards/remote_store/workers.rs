@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use api::{
     DOWNLOADS_PER_READ, RemoteCallback, RemoteError, RemoteErrorKind, RemoteOperation,
-    RemoteOutcome, RemoteResult, RemoteSegment, RemoteStorage, UPLOAD_DURATION_MAX,
+    RemoteOutcome, RemoteResult, RemoteSegment, RemoteStorage, RemoteThreads, UPLOAD_DURATION_MAX,
 };
 use base::Uuid;
 use config::Pairs;
@@ -26,6 +26,7 @@ use crate::store::{Proceed, Store};
 const TICK: Duration = Duration::from_millis(250);
 /// A thread without work ends after this time, which frees its memory.
 const IDLE_TIME: Duration = Duration::from_secs(60);
+const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 
 type Outcome = RemoteResult<RemoteOutcome>;
 pub(crate) type Perform =
@@ -41,6 +42,8 @@ pub(crate) struct PoolLimits {
     /// Added to the nice value, which also lowers the I/O priority.
     niceness: i32,
     pub(crate) threads: usize,
+    /// It applies whatever the configs say.
+    threads_max: usize,
     pub(crate) queued: usize,
     /// For the wait in the queue, and then again for the operation or each step of a copy.
     pub(crate) timeout: Duration,
@@ -68,6 +71,7 @@ impl Limits {
                 name: "remote-read",
                 niceness: 5,
                 threads: size("remote.log.reader.threads", 10) * DOWNLOADS_PER_READ,
+                threads_max: usize::MAX,
                 queued: size("remote.log.reader.max.pending.tasks", 100) * DOWNLOADS_PER_READ,
                 timeout: Duration::from_secs(30),
                 duration_max: UPLOAD_DURATION_MAX,
@@ -76,6 +80,7 @@ impl Limits {
                 name: "remote-copy",
                 niceness: 10,
                 threads: size("remote.log.manager.copier.thread.pool.size", 10),
+                threads_max: usize::MAX,
                 queued: 1024,
                 timeout: Duration::from_secs(600),
                 duration_max: UPLOAD_DURATION_MAX,
@@ -84,11 +89,29 @@ impl Limits {
                 name: "remote-delete",
                 niceness: 10,
                 threads: size("remote.log.manager.expiration.thread.pool.size", 10),
+                threads_max: usize::MAX,
                 queued: 1024,
                 timeout: Duration::from_secs(120),
                 duration_max: UPLOAD_DURATION_MAX,
             },
         ])
+    }
+
+    /// Copies share `upload.rate.limit.bytes.per.second`. If too many ran at once, all of them
+    /// could reach their deadline, and do so again with every retry.
+    pub(crate) fn with_upload_rate(mut self, bytes_per_second: Option<u64>) -> Self {
+        let copies = &mut self.0[Kind::Copy as usize];
+        if let Some(rate) = bytes_per_second {
+            let seconds = copies.duration_max.saturating_sub(copies.timeout).as_secs();
+            copies.threads_max = (rate * seconds / SEGMENT_BYTES_MAX).max(1) as usize;
+        }
+        self
+    }
+}
+
+impl PoolLimits {
+    fn threads(&self) -> usize {
+        self.threads.min(self.threads_max)
     }
 }
 
@@ -102,6 +125,7 @@ impl Workers {
     /// # Errors
     /// The thread cannot be started.
     pub fn start(store: Store, limits: Limits) -> io::Result<Self> {
+        let limits = limits.with_upload_rate(store.settings().upload_rate_max);
         Self::start_with(
             Arc::new(move |it, what, proceed| store.perform(it, what, proceed)),
             limits,
@@ -131,6 +155,10 @@ impl RemoteStorage for Workers {
         let job = Job { segment, operation, status: Arc::default() };
         self.0.send(Message::Submit(job, done)).expect("the dispatcher outlives its handle");
     }
+
+    fn resize(&self, threads: RemoteThreads) {
+        self.0.send(Message::Resize(threads)).expect("the dispatcher outlives its handle");
+    }
 }
 
 impl Drop for Workers {
@@ -142,6 +170,7 @@ impl Drop for Workers {
 enum Message {
     Submit(Job, RemoteCallback),
     Finished(Job, Outcome),
+    Resize(RemoteThreads),
     Stop,
 }
 
@@ -203,6 +232,12 @@ fn dispatch(mut pools: [Pool; 3], messages: &Receiver<Message>) {
             Ok(Message::Finished(job, outcome)) => {
                 pools[job.kind() as usize].finish(now, &job, outcome);
             }
+            Ok(Message::Resize(RemoteThreads { readers, copiers, deleters })) => {
+                let [reads, copies, deletions] = &mut pools;
+                reads.limits.threads = readers as usize * DOWNLOADS_PER_READ;
+                copies.limits.threads = copiers as usize;
+                deletions.limits.threads = deleters as usize;
+            }
             Ok(Message::Stop) => return,
             Err(_) => {}
         }
@@ -245,7 +280,7 @@ impl Pool {
     /// Starts queued jobs, except those for the segments of `blockers`.
     fn start(&mut self, now: Instant, blockers: &[(Ticket, Worker)]) {
         let is_free = |it: &(Ticket, Job)| blockers.iter().all(|by| by.0.segment != it.0.segment);
-        while self.running.len() < self.limits.threads
+        while self.running.len() < self.limits.threads()
             && let Some(index) = self.queue.iter().position(is_free)
             && let Some((mut ticket, job)) = self.queue.remove(index)
         {
@@ -292,7 +327,7 @@ impl Pool {
     }
 
     fn busy(&self) -> RemoteError {
-        let PoolLimits { name, threads, .. } = self.limits;
+        let (name, threads) = (self.limits.name, self.limits.threads());
         RemoteError::new(RemoteErrorKind::Busy, format!("all {threads} {name} threads are busy"))
     }
 

@@ -113,8 +113,8 @@ impl<M: Send + 'static> Core<M> {
         let spinner = Spinner::new(settings.spin, ring.polls_cheaply());
         let files = Files::new(settings, Arc::clone(&shared), links.thread());
         Self {
-            remote: Remote::new(settings.remote_storage.clone(), Arc::clone(&eventfd)),
-            network: Network::new(settings, machines.len(), Arc::clone(&counters), eventfd),
+            remote: Remote::new(settings.remote_storage.clone(), eventfd),
+            network: Network::new(settings, machines.len(), Arc::clone(&shared), links.thread()),
             files,
             machines,
             shards,
@@ -355,6 +355,7 @@ impl<M: Send + 'static> Core<M> {
                         self.deferred.mesh.push((owner, MeshEffect::Post { to, message }));
                     }
                     Effect::Remote(effect) => self.remote.start(owner, *effect),
+                    Effect::SetRemoteThreads(threads) => self.remote.resize(threads),
                     Effect::WakeAt(at) => hosted.wake_at = at,
                     Effect::SetLogLevels(levels) => (self.set_log_levels)(&levels),
                     Effect::Report(report) => {

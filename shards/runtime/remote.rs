@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use api::{Event, RemoteEffect, RemoteError, RemoteErrorKind, RemoteEvent, RemoteStorage};
+use api::{
+    Event, RemoteEffect, RemoteError, RemoteErrorKind, RemoteEvent, RemoteStorage, RemoteThreads,
+};
 use uring::EventFd;
 
 use crate::context::{Events, MachineId};
@@ -39,6 +41,13 @@ impl Remote {
                 RemoteErrorKind::Unavailable,
                 "this node has no object store",
             ))),
+        }
+    }
+
+    #[cold]
+    pub(crate) fn resize(&self, threads: RemoteThreads) {
+        if let Some(storage) = &self.storage {
+            storage.resize(threads);
         }
     }
 

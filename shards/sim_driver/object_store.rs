@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::{
     Part, RemoteEffect, RemoteError, RemoteErrorKind, RemoteIndex, RemoteOperation, RemoteOutcome,
-    RemoteResult, RemoteSegment, SegmentUpload,
+    RemoteResult, RemoteSegment, RemoteThreads, SegmentUpload,
 };
 use base::{Duration, Random, Uuid};
 use bytes::Bytes;
@@ -62,7 +62,10 @@ pub struct ObjectStore {
     segments: BTreeMap<RemoteSegment, Option<Objects>>,
     /// The node and segment of each running upload.
     uploads: BTreeSet<(usize, Uuid)>,
+    threads: BTreeMap<usize, RemoteThreads>,
     pub(crate) faults: StoreFaults,
+    /// What each copy returns.
+    pub(crate) custom_metadata: Option<Bytes>,
     chunk_size: u32,
     is_plain: bool,
     planted: Option<DriverBug>,
@@ -75,7 +78,9 @@ impl ObjectStore {
         Self {
             segments: BTreeMap::new(),
             uploads: BTreeSet::new(),
+            threads: BTreeMap::new(),
             faults: StoreFaults::NONE,
+            custom_metadata: None,
             chunk_size: [300, 1_024, 4 << 20][random.below(3) as usize],
             is_plain: random.chance(50),
             planted,
@@ -92,6 +97,15 @@ impl ObjectStore {
     /// The activity so far.
     pub fn counts(&self) -> StoreCounts {
         self.counts
+    }
+
+    /// The limits that a node has last set at runtime. This store does not enforce them.
+    pub fn threads(&self, node: usize) -> Option<RemoteThreads> {
+        self.threads.get(&node).copied()
+    }
+
+    pub(crate) fn on_resized(&mut self, node: usize, threads: RemoteThreads) {
+        self.threads.insert(node, threads);
     }
 
     pub(crate) fn latency(&mut self) -> Duration {
@@ -178,11 +192,14 @@ impl ObjectStore {
         for (index, part) in indexes.into_iter().chain(aborted) {
             objects.indexes.insert(index, read(part)?);
         }
+        if self.planted == Some(DriverBug::LoseObject) {
+            self.segments.pop_first();
+        }
         if self.planted != Some(DriverBug::SkipUpload) {
             self.segments.insert(segment, Some(objects));
         }
         self.counts.copies += 1;
-        Ok(RemoteOutcome::Copied { custom_metadata: None })
+        Ok(RemoteOutcome::Copied { custom_metadata: self.custom_metadata.clone() })
     }
 
     fn read(&mut self, segment: &RemoteSegment, from: usize, length: usize) -> RemoteResult<Bytes> {

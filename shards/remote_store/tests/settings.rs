@@ -45,3 +45,17 @@ fn a_brokers_configs_select_the_prefix_and_no_other_plugin() {
         assert!(error.starts_with(&format!("{key}=a.Plugin is a Java plugin")), "{error}");
     }
 }
+
+// Tests configs (broker): remote.log.storage.manager.impl.prefix
+#[test]
+fn a_segment_goes_to_the_store_that_the_prefix_selects() {
+    let prefix = ("remote.log.storage.manager.impl.prefix", "own.");
+    for (configs, expected) in [(None, [true, false]), (Some(prefix), [false, true])] {
+        let roots = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let paths = roots.each_ref().map(|root| root.path().to_str().unwrap());
+        let stores = ["rsm.config.storage.root", "own.storage.root"].into_iter().zip(paths);
+        let settings = StoreSettings::from_properties(stores.chain(configs)).unwrap();
+        Store::open(&settings).unwrap().upload(&segment(1), &upload(&log(1))).unwrap();
+        assert_eq!(roots.each_ref().map(|root| object(root.path(), LOG).exists()), expected);
+    }
+}

@@ -10,14 +10,14 @@ mod rebuild;
 mod restore;
 mod status;
 
-use api::{DOWNLOADS_PER_READ, FileOutcome, RemoteEvent, Tunable};
+use api::{Effect, FileOutcome, RemoteEvent, RemoteThreads, Tunable};
 use base::{Instant, Random, ShardId, Token, millis};
 use broker_core::context::Context;
 use broker_core::files::TieringStep;
 use broker_core::inter_broker::InterBrokerClient;
 use broker_core::replicas::ReplicaManager;
 use broker_core::setup::Setup;
-use config::{RemoteMetadataTopic, SimpleSettings, Value};
+use config::{RemoteMetadataTopic, SimpleSettings};
 use intercom::{LogDirectory, PartitionKey, Reply};
 use metadata::{Image, ResourceType, Topic, TopicChange, Unsupported};
 use telemetry::StoreHealth;
@@ -56,8 +56,8 @@ pub struct Tiering {
     barrier: Barrier,
     rebuilder: Rebuilder,
     health: StoreHealth,
-    /// The limits on the store's threads for copies and for downloads, which are fixed at startup.
-    threads: (u64, u64),
+    /// The limits that the driver applies.
+    threads: RemoteThreads,
 }
 
 impl Tiering {
@@ -65,10 +65,6 @@ impl Tiering {
     pub fn new(setup: &Setup, random: Random) -> Option<Box<Self>> {
         let config = Some(&setup.config).filter(|it| it.simple.remote_log_storage_system_enable)?;
         let topic = RemoteMetadataTopic::read(config.settings()).expect("the node checked it");
-        let threads = |key| match config.settings().get(key) {
-            Some(Value::Integer(count)) => count.unsigned_abs(),
-            _ => 1,
-        };
         Some(Box::new(Self {
             manager: RemoteLogManager::new(
                 settings(setup, &config.simple, topic.partitions),
@@ -79,10 +75,7 @@ impl Tiering {
             barrier: Barrier::default(),
             rebuilder: Rebuilder::default(),
             health: StoreHealth::default(),
-            threads: (
-                threads("remote.log.manager.copier.thread.pool.size"),
-                threads("remote.log.reader.threads") * DOWNLOADS_PER_READ as u64,
-            ),
+            threads: threads(&config.simple),
         }))
     }
 
@@ -92,8 +85,12 @@ impl Tiering {
         self.manager.index((key.topic, key.partition))
     }
 
-    pub fn reconfigure(&mut self, setup: &Setup, config: &SimpleSettings) {
-        self.manager.reconfigure(settings(setup, config, self.topic.partitions()));
+    pub fn reconfigure(&mut self, cx: &mut Context<'_>, config: &SimpleSettings) {
+        self.manager.reconfigure(settings(cx.setup, config, self.topic.partitions()));
+        let previous = std::mem::replace(&mut self.threads, threads(config));
+        if self.threads != previous && cx.setup.is_primary() {
+            cx.effects.push(Effect::SetRemoteThreads(self.threads));
+        }
     }
 
     /// Starts the deletion of the remote data that the new image no longer wants.
@@ -212,6 +209,14 @@ impl Tiering {
     }
 }
 
+fn threads(config: &SimpleSettings) -> RemoteThreads {
+    RemoteThreads {
+        readers: config.remote_reader_threads.unsigned_abs(),
+        copiers: config.remote_copier_pool_size.unsigned_abs(),
+        deleters: config.remote_expiration_pool_size.unsigned_abs(),
+    }
+}
+
 fn settings(setup: &Setup, config: &SimpleSettings, metadata_partitions: i32) -> Settings {
     let share = |threads: i32| (threads.max(1) as usize).div_ceil(setup.data_shards.into());
     let rate = config.remote_copy_max_bytes_per_second;
@@ -228,6 +233,7 @@ fn settings(setup: &Setup, config: &SimpleSettings, metadata_partitions: i32) ->
         copy_rate: (rate < i64::MAX).then_some(rate as f64),
         copy_burst_seconds: f64::from(config.remote_copy_quota_window_num)
             * f64::from(config.remote_copy_quota_window_seconds),
+        message_bytes_max: config.message_max_bytes.max(0) as usize,
         custom_metadata_bytes_max: config.remote_custom_metadata_max_bytes.max(0) as usize,
     }
 }

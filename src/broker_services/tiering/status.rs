@@ -1,6 +1,6 @@
 //! What tiered storage reports about itself.
 
-use api::{RemoteErrorKind, RemoteEvent};
+use api::{DOWNLOADS_PER_READ, RemoteErrorKind, RemoteEvent};
 use base::Offset;
 use broker_core::replicas::ReplicaManager;
 use intercom::PartitionKey;
@@ -40,7 +40,8 @@ impl Tiering {
         self.manager.report(report);
         report.topics.extend(self.rebuilder.counters());
         replicas.remote_reads().report(report);
-        (report.copier_threads, report.reader_threads) = self.threads;
+        report.copier_threads = self.threads.copiers.into();
+        report.reader_threads = u64::from(self.threads.readers) * DOWNLOADS_PER_READ as u64;
         report.store = self.health.clone();
         None
     }
