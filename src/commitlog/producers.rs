@@ -1,8 +1,9 @@
 //! The state of idempotent and transactional producers, which detects duplicate batches
 //! (`ProducerStateManager`, KIP-98).
 //!
-//! The state depends only on the batches. Every append updates it, and the rollback of a failed
-//! write reverts it.
+//! Every append updates the state, and the rollback of a failed write reverts it. A producer
+//! expires by the time of its last write, where Kafka uses the timestamp of its last record. That
+//! time is only in memory, and everything else depends only on the batches.
 
 mod entry;
 mod snapshot;
@@ -16,7 +17,7 @@ use records::BatchHeader;
 
 use crate::aborted::AbortedTransaction;
 
-use entry::{Before, Entry};
+use entry::{Before, Entry, UNKNOWN_WRITE_TIME};
 use transactions::Transactions;
 
 pub use entry::{EarlierBatch, ProducerError, ProducerState};
@@ -31,6 +32,9 @@ const PRODUCERS_MAX: usize = 400_000;
 const ENTRIES_MAX: usize = 2 * PRODUCERS_MAX;
 /// How many are evicted at once. More than [`PRODUCERS_MAX`] stay, so the leader has expired these.
 const EVICTED_AT_ONCE: usize = ENTRIES_MAX / 8;
+/// How many producers outlast an expiry check although their last timestamp has expired. A new
+/// replica or a replay makes all producers of a log look active, and they must not fill it.
+const BACKDATED_MAX: usize = 10_000;
 
 /// The producers of one log.
 #[derive(Debug, Default)]
@@ -67,7 +71,8 @@ impl Producers {
         Self { snapshot_end: start, ..Self::default() }
     }
 
-    /// Loads the snapshot at `offset`, without the producers that have expired since.
+    /// Loads the snapshot at `offset`. Most producers expire only after
+    /// [`Self::estimate_write_times`].
     pub(crate) fn from_snapshot(
         offset: Offset,
         states: Vec<ProducerState>,
@@ -108,6 +113,24 @@ impl Producers {
         self.entries.len() >= PRODUCERS_MAX
     }
 
+    /// Dates the producers of a recovered log. `modified_ms` is an upper bound of the time at which
+    /// an offset was written. `previous` is the state before a truncation.
+    pub(crate) fn estimate_write_times(
+        &mut self,
+        previous: &Self,
+        modified_ms: impl Fn(Offset) -> i64,
+    ) {
+        let log_modified_ms = modified_ms(Offset(i64::MAX));
+        for (id, entry) in &mut self.entries {
+            let state = entry.state(*id);
+            entry.written_ms = match previous.entries.get(id) {
+                Some(known) if known.state(*id) == state => known.written_ms,
+                // A marker may follow the last record. It has the time of a broker.
+                _ => modified_ms(state.last_offset).max(state.last_timestamp.min(log_modified_ms)),
+            };
+        }
+    }
+
     /// Keeps the cached batches of `replayed` for the producers on which both states agree. A
     /// snapshot has only the last one.
     pub(crate) fn keep_batches_of(&mut self, replayed: &Self) {
@@ -140,10 +163,11 @@ impl Producers {
     /// Applies an unwritten batch. Returns the transaction that it aborts.
     pub(crate) fn append(
         &mut self,
+        now_ms: i64,
         header: &BatchHeader,
         records: &Bytes,
     ) -> Option<AbortedTransaction> {
-        let (before, aborted) = self.apply(header, records)?;
+        let (before, aborted) = self.apply(now_ms, header, records)?;
         let (next, producer_id) = (header.next_offset(), header.producer_id);
         self.unwritten.push_back(Change { next, producer_id, before });
         aborted
@@ -156,7 +180,7 @@ impl Producers {
         header: &BatchHeader,
         records: &Bytes,
     ) -> Option<AbortedTransaction> {
-        self.apply(header, records)?.1
+        self.apply(UNKNOWN_WRITE_TIME, header, records)?.1
     }
 
     /// The batches below `end` are written, and can no longer be rolled back.
@@ -194,10 +218,22 @@ impl Producers {
         self.transactions.first_unstable(up_to)
     }
 
-    /// Removes the producers whose last record is older than `expiration_ms`, unless their
-    /// transaction is open.
+    /// Removes the producers that have not written for `expiration_ms`, and the earliest ones
+    /// beyond [`BACKDATED_MAX`], unless their transaction is open.
     pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.entries.retain(|_, entry| !entry.is_expired(now_ms, expiration_ms));
+        if self.entries.len() > BACKDATED_MAX {
+            let backdated = self
+                .entries
+                .iter()
+                .filter_map(|(id, entry)| Some((entry.backdated_at(now_ms, expiration_ms)?, *id)));
+            let mut backdated: Vec<(Offset, ProducerId)> = backdated.collect();
+            if let Some(excess) = backdated.len().checked_sub(BACKDATED_MAX) {
+                for (_, id) in backdated.select_nth_unstable(excess).0 {
+                    self.entries.remove(id);
+                }
+            }
+        }
         self.entries.shrink_to(self.entries.len() * 2);
     }
 
@@ -235,6 +271,7 @@ impl Producers {
 
     fn apply(
         &mut self,
+        written_ms: i64,
         header: &BatchHeader,
         records: &Bytes,
     ) -> Option<(Before, Option<AbortedTransaction>)> {
@@ -252,6 +289,7 @@ impl Producers {
         };
         let begun = entry.transaction_start();
         let before = entry.append(header, records);
+        entry.written_ms = written_ms;
         let begins = entry.transaction_start();
         let before = if is_known { before } else { Before::Absent };
         let aborted = (begun != begins)

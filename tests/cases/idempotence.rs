@@ -218,10 +218,12 @@ fn producers_are_described() {
 
 #[test]
 fn idle_producer_state_expires() {
-    let broker = Broker::start(&[("producer.id.expiration.check.interval.ms", "100")]);
+    let broker = Broker::start(&[
+        ("producer.id.expiration.ms", "500"),
+        ("producer.id.expiration.check.interval.ms", "100"),
+    ]);
     broker.client().create_topic("idem-old", 1, &[]);
     let mut raw = RawProducer::start(&broker, "idem-old");
-    // Expiry uses the record timestamps, which are years old.
     raw.check(&[((0, 0, 1), (ErrorCode::NONE, 0))]);
     let started = Instant::now();
     while raw.describe("idem-old", 0) != (ErrorCode::NONE, None, 0) {
@@ -235,7 +237,7 @@ fn producer_state_survives_clean_and_unclean_restarts() {
     let mut broker = Broker::start(&[("log.flush.interval.messages", "1")]);
     broker.client().create_topic("idem-kept", 1, &[]);
     let id = RawProducer::start(&broker, "idem-kept").id;
-    // Current timestamps keep the producer within `producer.id.expiration.ms`.
+    // In Kafka, only current timestamps keep the producer within `producer.id.expiration.ms`.
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a time after 1970");
     let timestamp = i64::try_from(now.as_millis()).expect("a valid timestamp");
     let mut end = 0;

@@ -113,7 +113,7 @@ impl Log {
             let fits = index::fits(end, header.last_offset());
             self.roll(now, if fits { end } else { header.base_offset });
         }
-        if let Some(aborted) = self.producers.append(&header, &batch.records) {
+        if let Some(aborted) = self.producers.append(now.wall_ms, &header, &batch.records) {
             self.aborted.insert(aborted);
         }
         self.appender.push(&self.segments, &mut self.tail, (batch, &header), bytes);

@@ -10,6 +10,7 @@ use crate::lifecycle::{
     TruncationPlan, TruncationProgress, TruncationTarget,
 };
 use crate::names;
+use crate::producers::Producers;
 use crate::recovery::{Progress, Recovered, Recovery};
 use crate::recovery_case::Case;
 use crate::restart::RestartPoint;
@@ -132,7 +133,7 @@ impl Log {
         active.aborted_entries = self.aborted.between(active.base, end_offset).len();
         self.syncer = Syncer::new(flushed_end, active.base);
         self.write_back = WriteBack::new(&self.segments);
-        self.producers = recovered.producers;
+        self.load_producers(now, recovered.producers);
         self.appender.reset();
         if cases.contains(Case::Unflushed) && self.segments.active().bytes > 0 {
             self.appender.assume_preallocated();
@@ -144,6 +145,17 @@ impl Log {
             true => LogEvent::Truncated { end_offset },
             false => LogEvent::Opened { log_start_offset, end_offset, cases },
         }
+    }
+
+    /// A producer has last written no later than the segment with its last record was modified.
+    fn load_producers(&mut self, now: Now, mut producers: Producers) {
+        producers.estimate_write_times(&self.producers, |offset| {
+            let modified_ms = self.segments[self.segments.index_containing(offset)].modified_ms;
+            // Some tools reset the times of the files that they copy.
+            if modified_ms > 0 { modified_ms.min(now.wall_ms) } else { now.wall_ms }
+        });
+        producers.expire(now.wall_ms, self.config.producer_id_expiration_ms);
+        self.producers = producers;
     }
 }
 
@@ -242,7 +254,7 @@ impl Log {
         let truncation = Truncation::new(&mut self.segments, plan);
         self.lifecycle.apply(Input::StartTruncation(Box::new(truncation)));
         let (offset, from) = (plan.offset, if is_full { Offset(0) } else { plan.offset });
-        self.searcher = Searcher::default();
+        self.searcher = Searcher::new(self.segments.tuning());
         self.tail.clear();
         self.uploads.cancel();
         self.highest_remote = None;

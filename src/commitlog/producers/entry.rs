@@ -10,6 +10,8 @@ use records::{
 const BATCHES_MAX: usize = 5;
 /// The coordinator epoch of a producer without a marker.
 const NO_COORDINATOR_EPOCH: i32 = -1;
+/// The write time of a batch that was loaded or replayed. No file records it.
+pub(super) const UNKNOWN_WRITE_TIME: i64 = i64::MAX;
 
 /// A batch that the log holds already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +113,8 @@ pub(super) struct Entry {
     /// The first `count` are valid, oldest first.
     batches: [Span; BATCHES_MAX],
     last_timestamp: i64,
+    /// This node's wall clock when it appended the last batch or marker, or an upper bound of that.
+    pub(super) written_ms: i64,
     /// −1 for none.
     transaction_start: i64,
     coordinator_epoch: i32,
@@ -123,6 +127,7 @@ impl Default for Entry {
         Self {
             batches: [Span::default(); BATCHES_MAX],
             last_timestamp: NO_TIMESTAMP,
+            written_ms: UNKNOWN_WRITE_TIME,
             transaction_start: -1,
             coordinator_epoch: NO_COORDINATOR_EPOCH,
             epoch: ProducerEpoch::NONE,
@@ -256,7 +261,14 @@ impl Entry {
     }
 
     pub(super) fn is_expired(&self, now_ms: i64, expiration_ms: i64) -> bool {
-        self.transaction_start < 0 && now_ms.saturating_sub(self.last_timestamp) >= expiration_ms
+        self.transaction_start < 0 && now_ms.saturating_sub(self.written_ms) >= expiration_ms
+    }
+
+    /// The offset of its last record, if Kafka would expire it because of that record's timestamp.
+    pub(super) fn backdated_at(&self, now_ms: i64, expiration_ms: i64) -> Option<Offset> {
+        let is_old = now_ms.saturating_sub(self.last_timestamp) >= expiration_ms;
+        (self.transaction_start < 0 && is_old)
+            .then(|| self.last().map_or(Offset(-1), |span| span.last_offset))
     }
 
     pub(super) fn transaction_start(&self) -> Option<Offset> {
@@ -270,9 +282,9 @@ impl Entry {
         start
     }
 
-    /// The timestamp from which it expires, unless it has an open transaction.
+    /// The earlier of its last write and its last timestamp, unless it has an open transaction.
     pub(super) fn idle_since(&self) -> Option<i64> {
-        (self.transaction_start < 0).then_some(self.last_timestamp)
+        (self.transaction_start < 0).then_some(self.last_timestamp.min(self.written_ms))
     }
 
     fn last(&self) -> Option<&Span> {

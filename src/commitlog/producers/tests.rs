@@ -115,7 +115,7 @@ fn a_batch_is_validated_against_the_cached_batches() {
         let mut end = Offset(0);
         for (epoch, sequence, records) in *before {
             let batch = batch_of(end, (9, *epoch), *sequence, *records, 0);
-            producers.append(batch.header(), &batch.record_bytes());
+            producers.append(0, batch.header(), &batch.record_bytes());
             end = batch.header().next_offset();
         }
         let header = header_of((9, *epoch), *sequence, *records);
@@ -137,7 +137,7 @@ fn transactions_begin_and_end_by_their_batches() {
         let record = NewRecord { timestamp: 7, key, value: Some(value), ..NewRecord::default() };
         builder.append(&record);
         let batch = builder.build();
-        producers.append(batch.header(), &batch.record_bytes());
+        producers.append(0, batch.header(), &batch.record_bytes());
         let plain = verdict(producers.check(&header_of((5, 1), 0, 1)));
         (producers.states().next().expect("it is known"), plain)
     };
@@ -170,11 +170,45 @@ fn transactions_begin_and_end_by_their_batches() {
 fn idle_producers_expire() {
     let mut producers = Producers::default();
     for id in 0..100 {
-        let batch = batch_of(Offset(id), (id, 0), 0, 1, id * 10);
-        producers.append(batch.header(), &batch.record_bytes());
+        let batch = batch_of(Offset(id), (id, 0), 0, 1, 0);
+        producers.append(id * 10, batch.header(), &batch.record_bytes());
     }
     producers.expire(1000, 500);
     assert_eq!(producers.states().map(|it| it.producer_id.0).min(), Some(51));
+}
+
+#[test]
+fn only_the_latest_producers_outlast_their_timestamps() {
+    let (limit, template) = (BACKDATED_MAX as i64, header_of((0, 0), 0, 1));
+    let mut producers = Producers::default();
+    // Only the first producer has a current timestamp.
+    for id in 0..limit + 5 {
+        let (producer_id, base_offset) = (ProducerId(id), Offset(id));
+        let max_timestamp = if id == 0 { 1_000 } else { 5 };
+        let header = BatchHeader { producer_id, base_offset, max_timestamp, ..template };
+        producers.append(1_000, &header, &Bytes::new());
+    }
+    producers.expire(1_000, 500);
+    let removed = (0..limit + 5).filter(|id| producers.state(ProducerId(*id)).is_none());
+    assert_eq!(Vec::from_iter(removed), [1, 2, 3, 4]);
+}
+
+#[test]
+fn a_truncation_does_not_renew_the_producers_below_it() {
+    let config = LogConfig { producer_id_expiration_ms: 1_000, ..LogConfig::default() };
+    let mut bench = Bench::create(config);
+    for id in 0..2 {
+        let batch = batch_of(Offset(id), (id, 0), 0, 1, 0);
+        bench.log.append(bench.now, &[appended(&batch)]).expect("there is room");
+    }
+    bench.run();
+    bench.now.wall_ms += 900;
+    bench.log.truncate_to(bench.now, Offset(1), &mut bench.out, &mut bench.events);
+    bench.run();
+    assert_eq!(states_of(&bench).len(), 1);
+    bench.now.wall_ms += 100;
+    bench.log.expire_producers(bench.now);
+    assert_eq!(states_of(&bench), []);
 }
 
 #[test]
@@ -427,25 +461,25 @@ fn a_rollback_reverts_transaction_state() {
     let ((record, bytes), (marker, marker_bytes)) = (of(119), of(120));
     let (begin, end) = (record.base_offset, marker.next_offset());
     let mut producers = Producers::empty(Offset(0));
-    assert_eq!(producers.append(record, &bytes), None);
+    assert_eq!(producers.append(0, record, &bytes), None);
     assert_eq!(producers.first_unstable(end), Some(begin));
     producers.roll_back();
     assert_eq!(producers.first_unstable(begin), None, "it was not begun");
 
-    producers.append(record, &bytes);
+    producers.append(0, record, &bytes);
     producers.written(marker.base_offset);
-    let aborted = producers.append(marker, &marker_bytes).expect("it aborts");
+    let aborted = producers.append(0, marker, &marker_bytes).expect("it aborts");
     assert_eq!((aborted.first_offset, aborted.last_offset), (begin, marker.base_offset));
     producers.roll_back();
     assert_eq!(producers.first_unstable(end), Some(begin), "it was not ended");
 
-    producers.append(marker, &marker_bytes);
+    producers.append(0, marker, &marker_bytes);
     assert_eq!(producers.first_unstable(marker.base_offset), Some(begin), "its end has no reader");
     assert_eq!(producers.first_unstable(end), None);
 
     let mut producers = Producers::empty(Offset(0));
-    producers.append(record, &bytes);
-    producers.append(marker, &marker_bytes);
+    producers.append(0, record, &bytes);
+    producers.append(0, marker, &marker_bytes);
     producers.roll_back();
     assert_eq!(producers.first_unstable(begin), None, "neither was begun nor ended");
 }
@@ -730,7 +764,7 @@ proptest! {
         for (index, (id, epoch, sequence, records)) in (0..).zip(sent) {
             let batch = batch_of(Offset(index * 10), (id, epoch), sequence, records, 0);
             let _ = producers.check(batch.header());
-            producers.append(batch.header(), &batch.record_bytes());
+            producers.append(0, batch.header(), &batch.record_bytes());
         }
         producers.roll_back();
         let states: Vec<_> = producers.states().collect();
