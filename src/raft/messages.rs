@@ -127,6 +127,8 @@ pub struct FetchRequest {
     pub log_end: EpochOffset,
     /// How long the leader may delay an empty response.
     pub max_wait_ms: i32,
+    /// The size limit of the response's records, which the first batch may exceed (KIP-1219).
+    pub bytes_max: u32,
     /// The sender's high watermark (KIP-1166): `Some(None)` if unknown, `None` in older versions.
     pub high_watermark: Option<Option<Offset>>,
 }
@@ -202,6 +204,8 @@ pub enum FetchContent {
         from: Offset,
         /// The end offset, exclusive.
         up_to: Offset,
+        /// The request's size limit.
+        bytes_max: u32,
     },
     /// Inbound only: zero or more batches, of which the last may be partial.
     Records(Bytes),

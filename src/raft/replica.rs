@@ -91,6 +91,10 @@ pub struct Params {
     pub bootstrap_servers: usize,
     /// `controller.quorum.auto.join.enable` (KIP-1186).
     pub auto_join: bool,
+    /// `controller.quorum.fetch.max.bytes`: the size limit in this replica's Fetch requests.
+    pub fetch_bytes_max: u32,
+    /// `controller.quorum.fetch.snapshot.max.bytes`: that in its FetchSnapshot requests.
+    pub snapshot_chunk_bytes_max: i32,
     /// The timeouts.
     pub timing: Timing,
     /// The source of timeout jitter and peer selection.
@@ -161,6 +165,8 @@ pub struct Raft {
     cluster_id: Arc<str>,
     bootstrap_servers: usize,
     auto_join: bool,
+    fetch_bytes_max: u32,
+    snapshot_chunk_bytes_max: i32,
     timing: Timing,
     random: Random,
     epoch: LeaderEpoch,
@@ -192,6 +198,8 @@ impl Raft {
             cluster_id,
             bootstrap_servers,
             auto_join,
+            fetch_bytes_max: params.fetch_bytes_max,
+            snapshot_chunk_bytes_max: params.snapshot_chunk_bytes_max,
             timing,
             random,
             epoch: LeaderEpoch(0),

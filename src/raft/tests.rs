@@ -102,6 +102,8 @@ fn new(port: u16, configured_voters: VoterSet) -> Raft {
         configured_voters,
         bootstrap_servers: 0,
         auto_join: false,
+        fetch_bytes_max: 1 << 20,
+        snapshot_chunk_bytes_max: 1 << 20,
         timing: Timing::default(),
         random: Random::new(1),
     })

@@ -18,6 +18,8 @@ use raft::snapshot::{Snapshot, SnapshotId, SnapshotWriter};
 use super::store::{Installed, PARTIAL_SUFFIX, SnapshotStep, Store};
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(60);
+/// The longest time between two checks of the retention limits, as in `KafkaRaftClient`.
+const RETENTION_INTERVAL: Duration = Duration::from_secs(60);
 /// Kafka's suffix for a snapshot that it is about to delete.
 const DELETED_SUFFIX: &str = ".deleted";
 
@@ -48,6 +50,8 @@ pub(crate) struct Snapshots {
     due_at: Instant,
     /// No snapshot starts before this, after a failure.
     retry_at: Instant,
+    /// When the retention limits are checked next.
+    retention_at: Instant,
     in_progress: Option<InProgress>,
 }
 
@@ -66,6 +70,7 @@ impl Snapshots {
             appended_at_last: 0,
             due_at: Instant::FAR_FUTURE,
             retry_at: Instant::ZERO,
+            retention_at: Instant::FAR_FUTURE,
             in_progress: None,
         }
     }
@@ -114,6 +119,24 @@ impl Snapshots {
     ) {
         self.restart_interval(now);
         self.apply_retention(now, raft, store, effects);
+    }
+
+    /// When [`Self::apply_retention_if_due`] has work.
+    pub(crate) fn next_timer(&self) -> Instant {
+        self.retention_at
+    }
+
+    /// Snapshots also age, and the log also grows, while no snapshot is taken.
+    pub(crate) fn apply_retention_if_due(
+        &mut self,
+        now: Now,
+        raft: &mut Raft,
+        store: &mut Store,
+        effects: &mut Effects<Message>,
+    ) {
+        if self.retention_at <= now.mono {
+            self.apply_retention(now, raft, store, effects);
+        }
     }
 
     /// Starts a snapshot of the committed `image` if one is due.
@@ -247,6 +270,7 @@ impl Snapshots {
         store: &mut Store,
         effects: &mut Effects<Message>,
     ) {
+        self.retention_at = now.mono + RETENTION_INTERVAL;
         while let Some(id) = self.pop_expired(now, store.log_bytes()) {
             raft.drop_snapshot(id);
             let (oldest, _) = self.retained.first_key_value().expect("the latest is kept");

@@ -19,6 +19,9 @@ use crate::request::{Requester, ResponseFrame};
 
 /// The limit on requests in progress. Further ones get BROKER_NOT_AVAILABLE.
 const IN_PROGRESS_MAX: usize = 1 << 12;
+/// The most that a response carries, whatever was requested, unless one batch is larger. It is read
+/// into memory, and must stay below [`network::RESPONSE_BYTES_MAX`].
+const PAYLOAD_BYTES_MAX: u32 = 64 << 20;
 
 /// An encoded request for raft.
 #[derive(Debug)]
@@ -48,8 +51,6 @@ struct Entry {
 #[derive(Debug)]
 pub(super) struct InboundRequests {
     listener: Arc<str>,
-    fetch_bytes_max: u32,
-    snapshot_bytes_max: u32,
     in_progress: Slab<Entry>,
     /// Drained in the step that fills it.
     responses: VecDeque<(Requester, ResponseFrame)>,
@@ -57,11 +58,8 @@ pub(super) struct InboundRequests {
 
 impl InboundRequests {
     pub(super) fn new(config: &BrokerConfig) -> Self {
-        let limit = |bytes: i32| u32::try_from(bytes).unwrap_or(0);
         Self {
             listener: controller_listener(config).into(),
-            fetch_bytes_max: limit(config.simple.controller_quorum_fetch_max_bytes),
-            snapshot_bytes_max: limit(config.simple.controller_quorum_fetch_snapshot_max_bytes),
             in_progress: Slab::new(IN_PROGRESS_MAX),
             responses: VecDeque::new(),
         }
@@ -100,15 +98,19 @@ impl InboundRequests {
         let token = Token::from_bits(id.0);
         let Some(entry) = self.in_progress.get_mut(token) else { return };
         match &reply.body {
-            Ok(ReplyBody::Fetch { content: FetchContent::Range { from, up_to }, .. }) => {
-                store.read_range(token, (*from, *up_to), self.fetch_bytes_max, effects);
+            Ok(ReplyBody::Fetch {
+                content: FetchContent::Range { from, up_to, bytes_max },
+                ..
+            }) => {
+                let bytes_max = PAYLOAD_BYTES_MAX.min(*bytes_max);
+                store.read_range(token, (*from, *up_to), bytes_max, effects);
                 entry.reply = Some(reply);
             }
             Ok(ReplyBody::FetchSnapshot { id, position, content, .. }) => {
                 let SnapshotContent::UpTo(requested) = content else {
                     unreachable!("raft does not read snapshots")
                 };
-                let bytes_max = self.snapshot_bytes_max.min(*requested);
+                let bytes_max = PAYLOAD_BYTES_MAX.min(*requested);
                 store.read_snapshot_chunk(token, (*id, *position), bytes_max, effects);
                 entry.reply = Some(reply);
             }

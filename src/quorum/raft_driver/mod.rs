@@ -13,7 +13,7 @@ pub(crate) mod wire;
 
 use std::collections::VecDeque;
 
-use api::{Effect, Effects, FileOutcome};
+use api::{Effect, Effects, FileOutcome, Tuning};
 use base::{Duration, Instant, NodeId, Now, Offset, Token};
 use controller::ApiError;
 use intercom::Message;
@@ -75,6 +75,7 @@ pub(crate) struct RaftDriver {
     election_write: Option<ElectionWritten>,
     /// The last high watermark among the executed outputs. Raft may know a higher one.
     high_watermark: Option<Offset>,
+    tuning: Tuning,
     store: Store,
     snapshots: Snapshots,
     timeline: Timeline,
@@ -99,6 +100,7 @@ impl RaftDriver {
             is_log_paused: false,
             election_write: None,
             high_watermark: None,
+            tuning: params.tuning,
             store: Store::new(directory, settings::log_config(config, params.tuning)),
             snapshots: Snapshots::new(&config.simple),
             timeline: Timeline::default(),
@@ -107,6 +109,10 @@ impl RaftDriver {
             leaderless: Leaderless::default(),
             unclean_elections: 0,
         }
+    }
+
+    pub(crate) fn tuning(&self) -> Tuning {
+        self.tuning
     }
 
     pub(crate) fn raft(&self) -> &Raft {
@@ -277,7 +283,8 @@ impl RaftDriver {
 
     pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
         let raft = self.is_running().then(|| self.raft.next_timer(now));
-        [raft, self.store.next_timer(), self.leaderless.next_timer()].into_iter().flatten().min()
+        let retention = self.may_change_snapshots().then(|| self.snapshots.next_timer());
+        Instant::earliest([raft, retention, self.store.next_timer(), self.leaderless.next_timer()])
     }
 
     pub(crate) fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
@@ -290,11 +297,16 @@ impl RaftDriver {
                 duration.as_secs()
             );
         }
-        if self.is_running() && !self.is_log_paused {
+        if self.may_change_snapshots() {
+            self.snapshots.apply_retention_if_due(now, &mut self.raft, &mut self.store, effects);
             let image = self.timeline.stable();
             self.snapshots.start_if_due(now, image, &self.raft, &mut self.store, effects);
         }
         self.store.end_of_turn(now, effects);
+    }
+
+    fn may_change_snapshots(&self) -> bool {
+        self.is_running() && !self.is_log_paused
     }
 
     /// Yields to a voter that may have space. This node cannot be re-elected meanwhile, because its

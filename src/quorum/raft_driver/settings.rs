@@ -18,6 +18,8 @@ pub(super) fn raft_params(params: &QuorumParams) -> raft::Params {
         configured_voters: static_voters(config),
         bootstrap_servers: config.quorum_bootstrap_servers.len(),
         auto_join: config.simple.controller_quorum_auto_join_enable,
+        fetch_bytes_max: config.simple.controller_quorum_fetch_max_bytes.unsigned_abs(),
+        snapshot_chunk_bytes_max: config.simple.controller_quorum_fetch_snapshot_max_bytes,
         timing: timing(&config.simple),
         random: params.random.fork("raft"),
     }

@@ -55,7 +55,7 @@ impl Raft {
                 if let Err(rejection) = self.check_leader_request(fetch.epoch) {
                     return self.reply(id, Err(rejection));
                 }
-                FetchContent::Range { from, up_to: own_end }
+                FetchContent::Range { from, up_to: own_end, bytes_max: fetch.bytes_max }
             }
         };
         let high_watermark = self.established_high_watermark();

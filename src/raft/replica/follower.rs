@@ -16,8 +16,6 @@ use crate::outbox::Output;
 use crate::snapshot::SnapshotId;
 use crate::voters::VoterSet;
 
-/// `KafkaRaftClient.MAX_FETCH_SIZE_BYTES`.
-const SNAPSHOT_CHUNK_BYTES_MAX: i32 = 8 * 1024 * 1024;
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 /// A voter warns after this many updates that the leader has not stored, and then at this interval.
 const UNSTORED_UPDATES_WARNING: (u32, u32) = (3, 30);
@@ -33,6 +31,8 @@ pub(crate) struct Follower {
     has_timed_out: bool,
     /// The leader has resigned or is unreachable.
     has_lost_leader: bool,
+    /// The leader has sent EndQuorumEpoch, so it never leads this epoch again.
+    has_leader_resigned: bool,
     /// Unlike a resigned leader, an unreachable one cannot vote.
     is_leader_unreachable: bool,
     /// The election was already postponed for another voter.
@@ -63,6 +63,7 @@ impl Follower {
             has_fetched: false,
             has_timed_out: false,
             has_lost_leader: false,
+            has_leader_resigned: false,
             is_leader_unreachable: false,
             has_postponed: false,
             download: None,
@@ -85,6 +86,7 @@ impl Follower {
     /// Brings the fetch deadline forward to `at`, unless it is earlier already.
     pub(super) fn on_leader_lost(&mut self, at: Instant, is_leader_unreachable: bool) {
         self.has_lost_leader = true;
+        self.has_leader_resigned |= !is_leader_unreachable;
         self.is_leader_unreachable |= is_leader_unreachable;
         self.fetch_deadline = self.fetch_deadline.min(at);
     }
@@ -101,6 +103,10 @@ impl Follower {
     }
 
     pub(super) fn reset_fetch_timeout(&mut self, fetch_deadline: Instant) {
+        // EndQuorumEpoch uses another connection, and can overtake the leader's last response.
+        if self.has_leader_resigned {
+            return;
+        }
         self.has_fetched = true;
         self.has_timed_out = false;
         self.has_lost_leader = false;
@@ -228,8 +234,9 @@ impl Raft {
         if !is_fully_synced || self.installing.is_some() || !self.peers.is_ready(peer, now.mono) {
             return;
         }
-        // An empty response must arrive before the fetch timeout, even a short one.
-        let fetch_wait = self.timing.fetch_wait.min(self.timing.fetch_timeout / 2);
+        // An empty response must arrive before both timeouts, even short ones.
+        let timeout = self.timing.fetch_timeout.min(self.timing.request_timeout);
+        let fetch_wait = self.timing.fetch_wait.min(timeout / 2);
         let download = match &self.role {
             Role::Follower(role) if Self::peer_of(&role.leader) == peer => role.download,
             _ => None,
@@ -240,13 +247,14 @@ impl Raft {
                 replica: self.own.key,
                 id,
                 position: i64::try_from(position).unwrap_or(i64::MAX),
-                bytes_max: SNAPSHOT_CHUNK_BYTES_MAX,
+                bytes_max: self.snapshot_chunk_bytes_max,
             },
             None => RequestBody::Fetch(FetchRequest {
                 epoch: self.epoch,
                 replica: self.own.key,
                 log_end: self.log.end(),
                 max_wait_ms: i32::try_from(fetch_wait.as_millis()).unwrap_or(i32::MAX),
+                bytes_max: self.fetch_bytes_max,
                 high_watermark: Some(self.high_watermark),
             }),
         };

@@ -55,6 +55,8 @@ impl Fixture {
             configured_voters: if is_static { voters.clone() } else { VoterSet::default() },
             bootstrap_servers: 0,
             auto_join: false,
+            fetch_bytes_max: 1 << 20,
+            snapshot_chunk_bytes_max: 1 << 20,
             timing: Timing::default(),
             random: Random::new(seed),
         });
@@ -232,7 +234,14 @@ fn fetched(high_watermark: Option<i64>, content: FetchContent) -> Result<ReplyBo
 }
 
 fn fetch(epoch: LeaderEpoch, by: i32, log_end: EpochOffset) -> FetchRequest {
-    FetchRequest { epoch, replica: key(by), log_end, max_wait_ms: 500, high_watermark: None }
+    FetchRequest {
+        epoch,
+        replica: key(by),
+        log_end,
+        max_wait_ms: 500,
+        bytes_max: 700,
+        high_watermark: None,
+    }
 }
 
 fn vote(epoch: i32, candidate: i32, log_end: EpochOffset, pre_vote: bool) -> RequestBody {
@@ -261,6 +270,8 @@ fn loading_rejects_gaps_overlaps_and_epoch_regressions() {
         configured_voters: VoterSet::default(),
         bootstrap_servers: 0,
         auto_join: false,
+        fetch_bytes_max: 1 << 20,
+        snapshot_chunk_bytes_max: 1 << 20,
         timing: Timing::default(),
         random: Random::new(SEED),
     });
@@ -532,7 +543,11 @@ fn leader_commits_nothing_before_its_leader_change_record() {
 fn fetch_returns_records_or_a_diverging_epoch_or_waits() {
     let mut node = Fixture::leader();
     let end = node.raft.end_offset().0;
-    let range = |from, up_to| FetchContent::Range { from: Offset(from), up_to: Offset(up_to) };
+    let range = |from, up_to| FetchContent::Range {
+        from: Offset(from),
+        up_to: Offset(up_to),
+        bytes_max: 700,
+    };
     let cases = [
         (at(4, 10), range(10, end)),
         (at(2, 5), range(5, end)),

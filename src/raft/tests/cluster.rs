@@ -411,6 +411,8 @@ impl Cluster {
             configured_voters: self.configured.clone(),
             bootstrap_servers,
             auto_join: false,
+            fetch_bytes_max: 1 << 20,
+            snapshot_chunk_bytes_max: 1 << 20,
             timing,
             random: Random::new(seed),
         });

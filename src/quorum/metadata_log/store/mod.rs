@@ -344,7 +344,12 @@ impl Store {
 
     /// Reads the next chunk of the log at startup.
     pub(super) fn load_from(&mut self, from: Offset, effects: &mut Effects<Message>) {
-        self.read(None, (from, self.offsets().1), LOAD_CHUNK_BYTES.get(self.log_config.tuning), effects);
+        self.read(
+            None,
+            (from, self.offsets().1),
+            LOAD_CHUNK_BYTES.get(self.log_config.tuning),
+            effects,
+        );
     }
 
     /// Reads complete batches up to `bytes_max`, but at least one, unwritten ones included. Waits
@@ -465,8 +470,13 @@ impl Store {
 
     fn append_to_log(&mut self, now: Now, batch: &Batch) {
         let log = self.log.as_mut().expect("the log is open");
-        let append = AppendBatch::stamped(batch.header().write(), batch);
-        match log.append(now, &[append]) {
+        let append = [AppendBatch::stamped(batch.header().write(), batch)];
+        let appended = match log.append(now, &append) {
+            // Raft has accepted the batch, so it gets a segment of its own.
+            Err(AppendError::TooLarge { .. }) => log.append_copied(now, &append),
+            appended => appended,
+        };
+        match appended {
             Ok(info) => assert_eq!(info.base_offset, batch.header().base_offset),
             // The log is still rolling back a write that did not fit.
             Err(AppendError::Busy) if !self.is_congested() => {

@@ -24,8 +24,6 @@ const FETCH_BY_ID_FIRST_VERSION: i16 = 13;
 const FETCH_HIGH_WATERMARK_FIRST_VERSION: i16 = 18;
 /// The high watermark of a Fetch that does not report one.
 const HIGH_WATERMARK_ABSENT: i64 = i64::MAX;
-/// The size limit that a replica requests (`KafkaRaftClient.MAX_FETCH_SIZE_BYTES`).
-const FETCH_BYTES_MAX: i32 = 8 << 20;
 
 pub(super) fn decode_fetch(request: &FetchRequest, version: i16) -> Decoded {
     if version < FETCH_FIRST_VERSION {
@@ -59,6 +57,7 @@ pub(super) fn decode_fetch(request: &FetchRequest, version: i16) -> Decoded {
             offset: Offset(partition.fetch_offset),
         },
         max_wait_ms: request.max_wait_ms,
+        bytes_max: u32::try_from(request.max_bytes).unwrap_or(0),
         high_watermark,
     };
     let cluster_id = request.cluster_id.as_deref().map(Into::into);
@@ -92,7 +91,7 @@ pub(super) fn fetch(cluster_id: Option<&str>, fetch: &raft::FetchRequest) -> Fet
         cluster_id: cluster_id.map(Into::into),
         replica_state,
         max_wait_ms: fetch.max_wait_ms,
-        max_bytes: FETCH_BYTES_MAX,
+        max_bytes: i32::try_from(fetch.bytes_max).unwrap_or(i32::MAX),
         topics: vec![topic],
         ..FetchRequest::default()
     }
@@ -249,7 +248,7 @@ pub(super) fn fetch_snapshot(
     FetchSnapshotRequest {
         cluster_id: cluster_id.map(Into::into),
         replica_id: replica.id.0,
-        max_bytes: bytes_max.min(FETCH_BYTES_MAX),
+        max_bytes: bytes_max,
         topics: vec![topic],
         ..FetchSnapshotRequest::default()
     }

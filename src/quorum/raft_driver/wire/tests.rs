@@ -49,6 +49,7 @@ fn requests() -> Vec<RequestBody> {
             replica: replica(2),
             log_end: end(6, 90),
             max_wait_ms: 500,
+            bytes_max: 8 << 20,
             high_watermark: Some(Some(Offset(80))),
         }),
         RequestBody::Fetch(raft::FetchRequest {
@@ -56,6 +57,7 @@ fn requests() -> Vec<RequestBody> {
             replica: replica(2),
             log_end: end(0, 0),
             max_wait_ms: 0,
+            bytes_max: 8 << 20,
             high_watermark: Some(None),
         }),
         RequestBody::FetchSnapshot {

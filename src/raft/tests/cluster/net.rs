@@ -107,7 +107,7 @@ impl Cluster {
         let ends_mid_batch = self.random.chance(10);
         match &mut reply.body {
             Ok(ReplyBody::Fetch { content, .. }) => {
-                if let FetchContent::Range { from: offset, up_to } = *content {
+                if let FetchContent::Range { from: offset, up_to, .. } = *content {
                     let bytes = read(&self.nodes[from], offset, up_to, ends_mid_batch)?;
                     *content = FetchContent::Records(bytes);
                 }
