@@ -76,7 +76,8 @@ impl TopicSettings<'_> {
     /// Only for keys whose topic and broker configs have the same name.
     fn get(&self, key: &str) -> Option<String> {
         match self.dynamic.iter().flatten().find_map(|configs| configs.get(key)) {
-            Some(value) => Some(value.to_string()),
+            // Values are stored as they were sent, and brokers ignore the whitespace around them.
+            Some(value) => Some(value.trim().to_owned()),
             None => self.static_config.settings().get(key).and_then(config::Value::to_text),
         }
     }
