@@ -398,6 +398,7 @@ fn voter_is_added_and_removed() {
     assert!(row("Observer").is_some(), "node 2 continues as an observer");
 }
 
+// Tests configs (broker): controller.quorum.auto.join.enable
 #[test]
 fn auto_join_adds_voters_and_replaces_a_lost_directory() {
     let ports = [free_port(), free_port(), free_port()];

@@ -45,6 +45,7 @@ fn create(client: &mut NodeClient, topic: &str) {
     assert_eq!(client.create_topic(topic, 1, &settings), Some(ErrorCode::NONE));
 }
 
+// Tests configs (broker): metadata.log.dir
 #[test]
 fn a_stalled_disk_delays_neither_another_disk_nor_heartbeats() {
     if target() == Target::Kafka {

@@ -1,0 +1,138 @@
+//! The expiry of producer state.
+
+use base::{Offset, ProducerEpoch, ProducerId};
+use protocol::describe_producers_request::TopicRequest;
+use protocol::{DescribeProducersRequest, ErrorCode};
+use records::{Batch, BatchBuilder, Compression, NewRecord};
+use sim::scripted::{Cluster, Configs, Entity};
+
+use super::{Source, assert_within};
+
+const EXPIRATION_MS: u64 = 20_000;
+const CONFIGS: Configs<'static> =
+    &[("producer.id.expiration.ms", "20000"), ("producer.id.expiration.check.interval.ms", "500")];
+/// How far the timestamps of records are from the brokers' clocks.
+const SKEWS_MS: [i64; 3] = [-3_000_000, 0, 3_000_000];
+
+/// Writes a batch of the only producer, and returns it.
+fn write(cluster: &mut Cluster, sequence: i32, skew_ms: i64) -> Batch {
+    let builder = BatchBuilder::new(Offset(0), Compression::None);
+    let mut builder = builder.producer(ProducerId(7), ProducerEpoch(0), sequence);
+    builder.append(&NewRecord { timestamp: cluster.wall_ms(0) + skew_ms, ..NewRecord::default() });
+    let batch = builder.build();
+    assert_eq!(cluster.produce("t", &batch).error_code, ErrorCode::NONE);
+    batch
+}
+
+fn is_known(cluster: &mut Cluster, node: usize) -> bool {
+    let topic = TopicRequest { name: "t".into(), partition_indexes: vec![0], ..Default::default() };
+    let request = DescribeProducersRequest { topics: vec![topic], ..Default::default() };
+    let response = cluster.call(node, &request);
+    let partition = &response.topics[0].partitions[0];
+    assert_eq!(partition.error_code, ErrorCode::NONE);
+    !partition.active_producers.is_empty()
+}
+
+fn time_until_expiry(cluster: &mut Cluster) -> u64 {
+    let leader = cluster.leader("t", 0);
+    cluster.time_until(60_000, 200, |it| !is_known(it, leader)).expect("the producer expires")
+}
+
+fn restart(cluster: &mut Cluster, end: fn(&mut Cluster, usize), downtime_ms: u64) {
+    end(cluster, 0);
+    cluster.run_ms(downtime_ms);
+    cluster.start(0);
+    cluster.run_ms(2_000);
+}
+
+// Tests configs (broker, dynamic): producer.id.expiration.ms
+#[test]
+fn an_idle_producer_expires() {
+    for source in Source::ALL {
+        for expiration_ms in [3_000, 9_000] {
+            let value = expiration_ms.to_string();
+            let tested = [("producer.id.expiration.ms", &*value)];
+            let mut cluster = source.start(1, &CONFIGS[1..], &tested);
+            cluster.create_topic("t", &[0], &[]);
+            write(&mut cluster, 0, 0);
+            let expected = expiration_ms - 10..=expiration_ms + 750;
+            assert_within(time_until_expiry(&mut cluster), expected, source);
+        }
+    }
+}
+
+#[test]
+fn a_new_expiration_time_applies_to_existing_logs() {
+    let mut cluster = Cluster::single(&CONFIGS[1..]);
+    cluster.create_topic("t", &[0], &[]);
+    write(&mut cluster, 0, 0);
+    cluster.alter(Entity::AllBrokers, &[("producer.id.expiration.ms", "3000")]);
+    assert_within(time_until_expiry(&mut cluster), 2_900..=3_750, "lowered");
+}
+
+// Tests configs (broker): producer.id.expiration.check.interval.ms
+#[test]
+fn an_expired_producer_is_removed_at_the_next_check() {
+    for interval_ms in [5_000, 15_000] {
+        let value = interval_ms.to_string();
+        let mut cluster = Cluster::single(&[
+            ("producer.id.expiration.ms", "1"),
+            ("producer.id.expiration.check.interval.ms", &value),
+        ]);
+        cluster.create_topic("t", &[0], &[]);
+        write(&mut cluster, 0, 0);
+        let expected = interval_ms - 1_000..=interval_ms + 250;
+        assert_within(time_until_expiry(&mut cluster), expected, interval_ms);
+    }
+}
+
+#[test]
+fn a_producer_expires_by_its_last_write_on_leaders_and_followers() {
+    for (skew_ms, fails_over) in SKEWS_MS.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let mut cluster = Cluster::with_brokers(2, CONFIGS);
+        cluster.create_topic("t", &[0, 1], &[]);
+        write(&mut cluster, 0, skew_ms);
+        cluster.run_ms(15_000);
+        let (batch, written) = (write(&mut cluster, 1, skew_ms), cluster.now());
+        cluster.run_ms(15_000);
+        if fails_over {
+            cluster.stop(0);
+        }
+        assert_eq!(cluster.produce("t", &batch).base_offset, 1, "{skew_ms}, {fails_over}");
+        time_until_expiry(&mut cluster);
+        let expected = EXPIRATION_MS - 10..=EXPIRATION_MS + 750;
+        assert_within(cluster.ms_since(written), expected, (skew_ms, fails_over));
+    }
+}
+
+#[test]
+fn a_restart_keeps_an_active_producer_until_it_expires() {
+    for skew_ms in SKEWS_MS {
+        for end in [Cluster::stop, Cluster::kill] {
+            let mut cluster = Cluster::single(CONFIGS);
+            cluster.create_topic("t", &[0], &[]);
+            let (batch, written) = (write(&mut cluster, 0, skew_ms), cluster.now());
+            restart(&mut cluster, end, 8_000);
+            assert_eq!(cluster.produce("t", &batch).base_offset, 0, "{skew_ms}");
+            time_until_expiry(&mut cluster);
+            let expected = EXPIRATION_MS - 10..=EXPIRATION_MS + 1_000;
+            assert_within(cluster.ms_since(written), expected, skew_ms);
+        }
+    }
+}
+
+#[test]
+fn a_restart_does_not_restore_a_producer_whose_segment_has_expired() {
+    for skew_ms in [-3_000_000, 0] {
+        let mut cluster = Cluster::single(&CONFIGS[..1]);
+        cluster.create_topic("t", &[0], &[("internal.segment.bytes", "1000")]);
+        write(&mut cluster, 0, skew_ms);
+        for _ in 0..2 {
+            cluster.write("t", ("key", Some(&[0; 900])));
+            cluster.run_ms(12_000);
+        }
+        cluster.write("t", ("key", None));
+        restart(&mut cluster, Cluster::stop, 0);
+        assert!(!is_known(&mut cluster, 0), "{skew_ms}");
+    }
+}
