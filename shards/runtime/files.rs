@@ -80,6 +80,7 @@ pub(crate) struct Files {
     /// The open files of all cores.
     open_count: OpenCount,
     open_files_max: usize,
+    shared: Arc<Shared>,
     slow_disk: Duration,
     /// Whether other threads compete for the CPU.
     is_contended: bool,
@@ -113,6 +114,7 @@ impl Files {
             is_contended: false,
             check_at: Instant::ZERO,
             warn_at: Instant::ZERO,
+            shared: Arc::clone(&shared),
             clock: shared.clock(),
             counters: shared.counters(thread),
             workers: Workers::new(DiskQueues::new(settings.disks.clone()), shared, thread),
@@ -609,7 +611,9 @@ impl Files {
         if !opened.is_new {
             return;
         }
-        if self.open_count.load(Ordering::Relaxed) > self.open_files_max {
+        if self.open_count.load(Ordering::Relaxed) > self.open_files_max
+            || self.shared.files_crowd_sockets()
+        {
             self.evict_lru();
         }
         if self.opened.len() == self.opened.capacity() {

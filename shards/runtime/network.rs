@@ -12,7 +12,7 @@ use api::{CloseReason, Event, Instant, IoError, IoErrorKind, Part, SocketEffect}
 use api::{SocketId, Token};
 use base::{Duration, Slab};
 use bytes::{Bytes, BytesMut};
-use uring::{ChunkPool, Completion, EventFd, Listener, Operation, OperationId, Ring, Socket};
+use uring::{ChunkPool, Completion, Listener, Operation, OperationId, Ring, Socket};
 use uring::{DiskQueue, QueueKind, SocketBuffers, io_error};
 
 use crate::connection::{Connection, SendState, Stage};
@@ -24,6 +24,7 @@ use crate::resolver::{Lookup, Resolver};
 use crate::scratch::Scratch;
 use crate::sending::{Budget, ColdReadPacer, Pending, SendStatus, Source};
 use crate::settings::Settings;
+use crate::shared::Shared;
 use crate::tls_offload::TlsOffload;
 use crate::tls_stream::ReadResult;
 use crate::transport::Transport;
@@ -67,16 +68,18 @@ pub(crate) struct Network {
     cold_reads: ColdReadPacer,
     scratch: Scratch,
     counters: Arc<Counters>,
+    shared: Arc<Shared>,
 }
 
 impl Network {
-    /// Helper threads wake the core through `eventfd`.
     pub(crate) fn new(
         settings: &Settings,
         machines: usize,
-        counters: Arc<Counters>,
-        eventfd: Arc<EventFd>,
+        shared: Arc<Shared>,
+        thread: usize,
     ) -> Self {
+        // Helper threads wake the core through it.
+        let eventfd = Arc::clone(shared.eventfd(thread));
         let limit = settings.connections_max;
         Self {
             settings: settings.clone(),
@@ -93,7 +96,8 @@ impl Network {
             to_send_files: VecDeque::new(),
             cold_reads: ColdReadPacer::new(settings.cold_read_rate_min),
             scratch: Scratch::default(),
-            counters,
+            counters: shared.counters(thread),
+            shared,
         }
     }
 
@@ -257,7 +261,10 @@ impl Network {
 
     fn insert(&mut self, owner: MachineId, connection: Connection) -> Option<SocketId> {
         match self.connections[usize::from(owner)].insert(connection) {
-            Ok(token) => Some(SocketId(token)),
+            Ok(token) => {
+                self.shared.add_socket();
+                Some(SocketId(token))
+            }
             Err(connection) => {
                 let limit = self.settings.connections_max;
                 let peer = connection.peer;
@@ -298,6 +305,7 @@ impl Network {
         let connections = &mut self.connections[usize::from(owner)];
         let accepted = connections.get(socket.0)?.stage == Stage::Accepted;
         assert!(accepted, "{socket:?} is handed over a second time");
+        self.shared.remove_socket();
         connections.remove(socket.0)
     }
 
@@ -328,6 +336,7 @@ impl Network {
         ring: &mut Ring<UserData>,
     ) -> Option<Connection> {
         let mut connection = self.connections[usize::from(owner)].remove(socket.0)?;
+        self.shared.remove_socket();
         if let Some(read_poll) = connection.read_poll.take() {
             ring.cancel(read_poll);
         }

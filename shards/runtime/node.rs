@@ -17,9 +17,6 @@ use crate::links::{Links, build_links};
 use crate::settings::Settings;
 use crate::shared::{RunError, Shared};
 
-/// Data files may use this fraction of the open file limit. The rest is for connections.
-const OPEN_FILES_SHARE: usize = 2;
-
 /// Constructs a machine on the thread that will run it.
 pub type MachineFactory<M> = Box<dyn FnOnce() -> Box<dyn Machine<Message = M>> + Send>;
 
@@ -93,9 +90,9 @@ impl Node {
             .iter()
             .map(|thread| thread.machines.iter().map(|(shard, _)| *shard).collect())
             .collect();
-        let files = usize::try_from(probe.open_files_max).unwrap_or(usize::MAX) / OPEN_FILES_SHARE;
+        let limit = usize::try_from(probe.open_files_max).unwrap_or(usize::MAX);
         let names = spec.threads.iter().map(|thread| thread.name.clone()).collect();
-        let shared = Arc::new(Shared::new(names, shards.iter().map(Vec::len).sum(), files)?);
+        let shared = Arc::new(Shared::new(names, shards.iter().map(Vec::len).sum(), limit)?);
         if let Some(monitor) = &spec.settings.monitor {
             monitor.attach(Arc::clone(&shared), shards.clone());
         }

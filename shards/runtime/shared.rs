@@ -52,6 +52,13 @@ pub enum RunError {
     },
 }
 
+/// Data files may use this fraction of the open file limit.
+const OPEN_FILES_SHARE: usize = 2;
+/// Data files and connections leave this fraction of it for all other descriptors.
+const SPARE_SHARE: usize = 16;
+/// They also leave this many for each thread.
+const THREAD_DESCRIPTORS: usize = 4;
+
 /// The flags, counters and wake-up handles that a node's threads share.
 pub(crate) struct Shared {
     threads: Vec<SharedThread>,
@@ -63,7 +70,10 @@ pub(crate) struct Shared {
     termination: EventFd,
     clock: Clock,
     open_count: OpenCount,
-    open_files_max: usize,
+    /// The soft `RLIMIT_NOFILE`.
+    descriptors_max: usize,
+    /// The connections of all cores, inbound and outbound.
+    sockets: AtomicUsize,
     /// How often a disk thread ran out of descriptors.
     descriptor_shortages: AtomicU64,
     /// When a descriptor shortage may next be logged, in nanoseconds.
@@ -83,7 +93,7 @@ impl Shared {
     pub(crate) fn new(
         names: Vec<String>,
         machines: usize,
-        open_files_max: usize,
+        descriptors_max: usize,
     ) -> Result<Self, RunError> {
         let eventfd =
             || EventFd::new().map_err(|error| RunError::Ring { cause: error.to_string() });
@@ -107,7 +117,8 @@ impl Shared {
             termination: eventfd()?,
             clock: Clock::start(),
             open_count: OpenCount::default(),
-            open_files_max,
+            descriptors_max,
+            sockets: AtomicUsize::new(0),
             descriptor_shortages: AtomicU64::new(0),
             warn_of_descriptors_at: AtomicU64::new(0),
         })
@@ -173,7 +184,26 @@ impl Shared {
     }
 
     pub(crate) fn open_files_max(&self) -> usize {
-        self.open_files_max
+        self.descriptors_max / OPEN_FILES_SHARE
+    }
+
+    /// Counts a connection. Data files make room for it, because they can be opened again.
+    pub(crate) fn add_socket(&self) {
+        self.sockets.fetch_add(1, Ordering::Relaxed);
+        if self.files_crowd_sockets() {
+            self.report_descriptor_shortage();
+        }
+    }
+
+    pub(crate) fn remove_socket(&self) {
+        self.sockets.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Whether data files and connections together are close to the open file limit.
+    pub(crate) fn files_crowd_sockets(&self) -> bool {
+        let spare = self.descriptors_max / SPARE_SHARE + THREAD_DESCRIPTORS * self.threads.len();
+        let used = self.open_count.load(Ordering::Relaxed) + self.sockets.load(Ordering::Relaxed);
+        used + spare > self.descriptors_max
     }
 
     /// Makes every core close its least recently used files.

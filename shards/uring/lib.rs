@@ -32,7 +32,7 @@ pub use eventfd::EventFd;
 pub use file::{OpenCount, OpenFile, Residency, page_start};
 pub use operation::{Completion, Operation, OperationId};
 pub use pool::{DiskPool, DiskQueue, JobQueue, QueueKind, SYNCS_MAX, is_disk_thread};
-pub use probe::{BackendUnavailable, Probe, probe, raise_open_files_limit};
+pub use probe::{BackendUnavailable, Probe, open_files_limit, probe, raise_open_files_limit};
 pub use ring::{Backend, Ring, RingHandle, Wait};
 pub use signal::{Signals, WakeReason};
 pub use socket::{Listener, Socket, SocketBuffers};

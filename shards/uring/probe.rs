@@ -50,7 +50,7 @@ impl fmt::Display for BackendUnavailable {
 pub fn probe(wanted: Option<Backend>) -> Result<Probe, BackendUnavailable> {
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease")
         .map_or_else(|_| "unknown".to_owned(), |text| text.trim().to_owned());
-    let open_files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let open_files_max = open_files_limit();
     let mut advice = Vec::new();
     if open_files_max < OPEN_FILES_RECOMMENDED {
         advice.push(format!(
@@ -146,6 +146,11 @@ fn probe_glommio(kernel: &str) -> Result<(), BackendUnavailable> {
 fn try_ring(backend: Backend) -> io::Result<()> {
     let body = async |mut ring: Ring<()>| ring.wait(Wait::AtMost(Duration::ZERO)).await;
     Ring::run(backend, None, body)?
+}
+
+/// The soft `RLIMIT_NOFILE`.
+pub fn open_files_limit() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 /// Raises the soft `RLIMIT_NOFILE` to the hard limit, as a JVM does.

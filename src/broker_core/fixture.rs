@@ -187,6 +187,7 @@ fn setup(settings: &str) -> Setup {
         config: Arc::new(BrokerConfig::parse(text.as_bytes()).expect("a valid config")),
         log_directories: ["/a", "/b"].into_iter().zip(DIRECTORY_IDS).map(directory).collect(),
         dirty_bytes_max: 256 << 20,
+        connections_max: None,
         coordinator_requests_max: Setup::PENDING_REQUESTS_MAX,
         report_interval: None,
         tuning: api::Tuning::DEFAULT,

@@ -71,7 +71,12 @@ impl Class {
 pub(crate) fn is_from_node(role: Role, prefix: &[u8]) -> bool {
     let Some((head, rest)) = prefix.split_first_chunk::<CLIENT_ID_POSITION>() else { return false };
     let length = usize::try_from(i16::from_be_bytes([head[8], head[9]])).unwrap_or(0);
-    let client_id = rest.get(..length).unwrap_or(rest);
+    is_node_client_id(role, rest.get(..length).unwrap_or(rest))
+}
+
+/// [`is_from_node`] for a client id, or the start of one.
+#[inline]
+pub(crate) fn is_node_client_id(role: Role, client_id: &[u8]) -> bool {
     if let Some(rest) = client_id.strip_prefix(b"broker-") {
         let (id, rest) = rest.split_at(rest.iter().take_while(|it| it.is_ascii_digit()).count());
         let rest = rest

@@ -2,6 +2,10 @@
 //!
 //! A connection over a limit of its listener or of the node waits unread, as it would in the
 //! listen backlog. One over a limit of its address is closed.
+//!
+//! The open file limit acts like `max.connections`, except on a listener that other nodes use. A
+//! node cannot be distinguished from a client before its first request, so such a listener admits
+//! both, and the least recently used client connections are closed instead.
 
 #[cfg(test)]
 mod tests;
@@ -22,6 +26,17 @@ const WAITING_MAX: usize = 1 << 10;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long requested evictions may take before they are requested again.
 const EVICTION_RETRY: Duration = Duration::from_secs(1);
+/// The fraction of [`ConnectionLimits::descriptors`] by which each of these may exceed it: waiting
+/// connections, delayed closes, and connections for which an eviction is still making room.
+const OVERFLOW_DIVISOR: u32 = 16;
+/// An eviction scans a shard's connections, so at a high limit it also makes room for the next few:
+/// this fraction of the limit, up to [`SPARE_MAX`].
+const SPARE_DIVISOR: u32 = 1 << 10;
+const SPARE_MAX: u32 = 32;
+/// The shortest time between two warnings about the open file limit.
+const DESCRIPTOR_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// The key of warnings that concern no listener. No listener has this number.
+const ALL_LISTENERS: u16 = u16::MAX;
 
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
@@ -77,6 +92,7 @@ pub struct ConnectionGate {
     eviction_retry: Option<Instant>,
     next_timer: Option<Instant>,
     warnings: LogRateLimiter,
+    warn_of_descriptors_at: Instant,
 }
 
 impl ConnectionGate {
@@ -112,12 +128,14 @@ impl ConnectionGate {
         peer: SocketAddr,
         effects: &mut Effects<M>,
     ) {
+        self.warn_of_descriptors(now);
+        let waiting_max = self.waiting_max(self.listeners.len());
         let Some(listener) = self.listeners.get_mut(&number) else { return close(socket, effects) };
         let connection = Waiting { socket, peer, deadline: now + WAIT_TIMEOUT };
         // An address that is over its limit must not take the places of others in the queue.
         if !self.hosts.is_pending() && self.addresses.is_full(peer.ip()) {
             self.reject(now, number, connection, Some(Rejection::Count), effects);
-        } else if listener.waiting.len() >= WAITING_MAX {
+        } else if listener.waiting.len() >= waiting_max {
             self.reject(now, number, connection, None, effects);
         } else {
             listener.waiting.push_back(connection);
@@ -164,21 +182,31 @@ impl ConnectionGate {
         None
     }
 
-    /// How many more connections to close because the node is over `max.connections`, and the
-    /// listener whose connections stay.
+    /// How many more connections to close because the node is over `max.connections` or its share
+    /// of the open file limit, and the listener whose connections stay.
     pub fn take_evictions(&mut self, now: Instant) -> Option<(u32, Option<u16>)> {
         if self.eviction_retry.take_if(|at| *at <= now).is_some() {
             self.evicting = 0;
         }
         let protected = self.limits.protected.and_then(|number| self.listeners.get(&number));
-        let kept = self.limits.total.count?.max(protected.map_or(0, |it| it.usage.count));
-        let count = self.total.count.saturating_sub(kept).saturating_sub(self.evicting);
-        if count == 0 {
-            return None;
-        }
-        self.evicting += count;
+        let protected_count = protected.map_or(0, |it| it.usage.count);
+        let staying = self.total.count.saturating_sub(self.evicting);
+        let (kept, protected) = match (self.limits.total.count, self.limits.descriptors) {
+            (Some(limit), _) if staying > limit.max(protected_count) => {
+                if let Some(suppressed) = self.warnings.allow(now, ALL_LISTENERS) {
+                    let message = "closing connections: the node is over max.connections";
+                    tracing::warn!(limit, suppressed, "{message}");
+                }
+                (limit.max(protected_count), self.limits.protected)
+            }
+            (_, Some(limit)) if staying > limit => {
+                (limit - (limit / SPARE_DIVISOR).min(SPARE_MAX), None)
+            }
+            _ => return None,
+        };
+        self.evicting += staying - kept;
         self.eviction_retry = Some(now + EVICTION_RETRY);
-        Some((count, self.limits.protected))
+        Some((staying - kept, protected))
     }
 
     /// When there may be an admitted connection or an eviction without any other event.
@@ -200,9 +228,36 @@ impl ConnectionGate {
         let (own, total) = self.limits_of(number);
         let own = self.listeners[&number].usage.ready_at(own);
         match self.limits.protected {
-            _ if self.hosts.is_pending() => Instant::FAR_FUTURE,
+            _ if self.hosts.is_pending() || self.lacks_descriptor(number) => Instant::FAR_FUTURE,
             Some(protected) if protected == number => own,
             _ => own.max(self.total.ready_at(total)),
+        }
+    }
+
+    fn lacks_descriptor(&self, number: u16) -> bool {
+        self.limits.descriptors.is_some_and(|limit| {
+            let serves_nodes = self.limits.node_listeners.contains(&number);
+            let overflow = if serves_nodes { limit.div_ceil(OVERFLOW_DIVISOR) } else { 0 };
+            self.total.count >= limit.saturating_add(overflow)
+        })
+    }
+
+    /// The length of each of `queues` queues that share their descriptors.
+    fn waiting_max(&self, queues: usize) -> usize {
+        let all = self.limits.descriptors.map_or(usize::MAX, |it| (it / OVERFLOW_DIVISOR) as usize);
+        (all / queues.max(1)).clamp(1, WAITING_MAX)
+    }
+
+    fn warn_of_descriptors(&mut self, now: Instant) {
+        if let Some(limit) = self.limits.descriptors.filter(|limit| self.total.count >= *limit)
+            && now >= self.warn_of_descriptors_at
+        {
+            self.warn_of_descriptors_at = now + DESCRIPTOR_WARNING_INTERVAL;
+            tracing::warn!(
+                limit,
+                "connections have reached their share of the open file limit, so new ones wait or \
+                 replace the least recently used; raise it with `ulimit -n` or LimitNOFILE"
+            );
         }
     }
 
@@ -221,7 +276,8 @@ impl ConnectionGate {
         rejection: Option<Rejection>,
         effects: &mut Effects<M>,
     ) {
-        if let Some(suppressed) = self.warnings.allow(now, number) {
+        let is_explained = rejection.is_none() && self.lacks_descriptor(number);
+        if !is_explained && let Some(suppressed) = self.warnings.allow(now, number) {
             let listener = &*self.limits.listeners[&number].0;
             let limit = match rejection {
                 Some(Rejection::Count) => "max.connections.per.ip",
@@ -231,7 +287,7 @@ impl ConnectionGate {
             tracing::warn!(%peer, listener, suppressed, "rejecting a connection over {limit}");
         }
         match rejection {
-            Some(Rejection::Rate(delay)) if self.delayed_closes.len() < WAITING_MAX => {
+            Some(Rejection::Rate(delay)) if self.delayed_closes.len() < self.waiting_max(1) => {
                 self.delayed_closes.set(now + delay, socket);
             }
             _ => close(socket, effects),

@@ -602,8 +602,8 @@ impl<S: Default> Server<S> {
         self.released.pop()
     }
 
-    /// Closes up to `count` of the least recently used connections, except those of the listener
-    /// `protected`. Returns how many it closed.
+    /// Closes up to `count` of the least recently used connections, except those of other nodes
+    /// and of the listener `protected`. Returns how many it closed.
     pub fn evict<M>(
         &mut self,
         now: Instant,
@@ -613,12 +613,13 @@ impl<S: Default> Server<S> {
     ) -> u32 {
         let all = self.connections.iter();
         let all = all.filter(|(_, it)| it.stage() == Stage::Open && Some(it.listener) != protected);
+        let all = all.filter(|(_, it)| !self.apis.is_node(&it.client));
         let mut victims: Vec<_> =
             all.map(|(token, it)| (it.last_active(), token, it.socket)).collect();
         victims.compact_sort();
         victims.truncate(count as usize);
         for &(_, token, socket) in &victims {
-            self.close_for(now, token, "the node is over max.connections", effects);
+            self.close_connection(now, token, effects);
             effects.socket(SocketEffect::Close { socket, flush: false });
         }
         victims.len() as u32

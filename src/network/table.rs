@@ -3,7 +3,7 @@
 use acl::{Access, Authorizer, Operation};
 use protocol::{ApiKey, Listener, RequestFrame};
 
-use crate::class::{Class, Role, is_from_node};
+use crate::class::{Class, Role, is_from_node, is_node_client_id};
 use crate::context::Client;
 use crate::descriptor::ApiDescriptor;
 
@@ -38,14 +38,23 @@ impl ApiTable {
     /// clients with ClusterAction get the memory and the limits of cluster traffic.
     pub(crate) fn classify(&self, prefix: &[u8], client: &Client) -> (Class, usize) {
         let Some(api) = self.of_frame(prefix) else { return (Class::Query, 0) };
-        let may_act_as_node = || {
-            let access = Access::new(&self.authorizer, &client.principal, client.address.ip());
-            access.allows_cluster(Operation::ClusterAction)
-        };
+        let may_act_as_node = || self.may_act_as_node(client);
         if api.class.is_between_nodes() && !may_act_as_node() {
             return (Class::Controller, 0);
         }
         api.admission(|| is_from_node(self.role, prefix) && may_act_as_node())
+    }
+
+    /// Whether the client's last request came from another node.
+    pub(crate) fn is_node(&self, client: &Client) -> bool {
+        client.id.as_ref().is_some_and(|id| is_node_client_id(self.role, id.as_bytes()))
+            && self.may_act_as_node(client)
+    }
+
+    #[inline]
+    fn may_act_as_node(&self, client: &Client) -> bool {
+        let access = Access::new(&self.authorizer, &client.principal, client.address.ip());
+        access.allows_cluster(Operation::ClusterAction)
     }
 
     /// The API of a request, or the reason to close its connection. ApiVersions accepts every

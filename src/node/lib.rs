@@ -43,6 +43,10 @@ pub struct NodePlan {
     pub data_shards: u16,
     /// The memory budget for requests and responses, over all listeners. Any value makes progress.
     pub memory_bytes: usize,
+    /// The connections of the broker's listeners that the open file limit has room for.
+    pub connections_max: Option<u32>,
+    /// The same for the controller's listeners.
+    pub controller_connections_max: Option<u32>,
     /// The initial log levels.
     pub log_levels: Arc<LogLevels>,
     /// How often each machine publishes its monitoring report. `None` disables reports.
@@ -105,6 +109,7 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
         log_directories: plan.log_directories.iter().map(|it| (it.path.clone(), it.id)).collect(),
         data_shards: plan.data_shards,
         memory_bytes: controller_memory_bytes(plan),
+        connections_max: plan.controller_connections_max,
         listeners: Arc::clone(&plan.controller_listeners),
         log_levels: Arc::clone(&plan.log_levels),
         report_interval: plan.report_interval,
@@ -138,6 +143,7 @@ fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId) -> Setup {
         sasl: plan.sasl.clone(),
         log_directories: Arc::clone(&plan.log_directories),
         dirty_bytes_max: plan.dirty_bytes_max,
+        connections_max: plan.connections_max,
         coordinator_requests_max: Setup::PENDING_REQUESTS_MAX,
         listeners: Arc::clone(&plan.listeners),
         report_interval: plan.report_interval,

@@ -58,7 +58,7 @@ impl Listeners {
             backlog: config.socket_listen_backlog_size,
             server,
             gate: ConnectionGate::default(),
-            limits: ConnectionConfig::new(&params.config),
+            limits: ConnectionConfig::new(&params.config, params.connections_max),
             bind_retries: Timers::default(),
             listening_since: None,
             awaiting_acls: late_listeners(params),

@@ -27,13 +27,15 @@ pub struct QuorumParams {
     pub data_shards: u16,
     /// The controller listeners' part of the node's memory budget.
     pub memory_bytes: usize,
+    /// Their connections that the open file limit has room for.
+    pub connections_max: Option<u32>,
     /// The controller listeners.
     pub listeners: Arc<[ListenerSetup]>,
     /// The initial log levels.
     pub log_levels: Arc<LogLevels>,
     /// How often the shard publishes its report; `None` disables reports.
     pub report_interval: Option<Duration>,
-    /// The sizes of the metadata log's reads and writes.
+    /// The sizes of its reads and slices of work.
     pub tuning: Tuning,
     /// The source of ids, replica placements and jitter.
     pub random: Random,

@@ -65,6 +65,7 @@ pub(crate) fn config_with(extra: &[(&str, &str)]) -> BrokerConfig {
 
 pub(crate) fn params() -> QuorumParams {
     QuorumParams {
+        connections_max: None,
         report_interval: None,
         tuning: api::Tuning::DEFAULT,
         sasl: Default::default(),

@@ -38,6 +38,10 @@ pub struct ConnectionLimits {
     pub listeners: SortedMap<u16, (Arc<str>, Limit)>,
     /// The listener that `total` does not block: the inter-broker one, if there are others.
     pub protected: Option<u16>,
+    /// The connections that the open file limit has room for. It applies to every listener.
+    pub descriptors: Option<u32>,
+    /// The listeners that other nodes connect to.
+    pub node_listeners: Vec<u16>,
     /// `max.connections.per.ip` and its overrides.
     pub address_counts: AddressLimit,
     /// The `connection_creation_rate` quotas.
@@ -51,16 +55,18 @@ pub struct ConnectionConfig {
     /// The cluster-wide and the node's own dynamic configs.
     overrides: [(Resource, Option<Arc<Configs>>); 2],
     quotas: QuotaTable,
+    descriptors: Option<u32>,
 }
 
 impl ConnectionConfig {
-    /// Starts from the static configuration.
-    pub fn new(file: &BrokerConfig) -> Self {
+    /// Starts from the static configuration and [`ConnectionLimits::descriptors`].
+    pub fn new(file: &BrokerConfig, descriptors: Option<u32>) -> Self {
         let own = Resource::new(ResourceType::Broker, file.node_id.to_string());
         Self {
             layers: Layers::new(file.clone()),
             overrides: [(Resource::all_brokers(), None), (own, None)],
             quotas: QuotaTable::default(),
+            descriptors,
         }
     }
 
@@ -95,6 +101,10 @@ impl ConnectionConfig {
         });
         let listeners: SortedMap<_, _> = listeners.collect();
         let inter_broker = listeners.iter().find(|(_, it)| *it.0 == config.inter_broker_listener.0);
+        let of_controller =
+            |name: &str| config.controller_listener_names.iter().any(|it| it == name);
+        let node_listeners = listeners.iter().filter(|(_, it)| of_controller(&it.0));
+        let node_listeners = node_listeners.chain(inter_broker).map(|(number, _)| *number);
         let overrides = config.connection_limits.iter();
         let overrides = overrides
             .map(|it| (it.host.as_str().into(), u32::try_from(it.connections_max).unwrap_or(0)));
@@ -105,6 +115,8 @@ impl ConnectionConfig {
                 rate: limited(config.simple.max_connection_creation_rate),
             },
             protected: inter_broker.filter(|_| listeners.len() > 1).map(|(number, _)| *number),
+            descriptors: self.descriptors,
+            node_listeners: node_listeners.collect(),
             listeners,
             address_counts: AddressLimit {
                 default: limited(config.simple.max_connections_per_ip),

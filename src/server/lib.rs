@@ -9,6 +9,7 @@ mod check;
 mod cli;
 mod configuration;
 mod container;
+mod descriptors;
 mod dev;
 mod directories;
 mod format;

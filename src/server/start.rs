@@ -10,6 +10,7 @@ use remote_store::Store;
 use runtime::{Monitor, NodeSpec, Settings, ThreadSpec, TlsWorkers};
 
 use crate::cli::StartOptions;
+use crate::descriptors::Descriptors;
 use crate::directories::{self, Directories};
 use crate::layout::{Layout, layout};
 use crate::listeners::{admin_address, listeners};
@@ -58,7 +59,9 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
     let listeners = listeners(&config)?;
     admin_address(&config)?;
     let store = remote::open(&config)?;
+    let descriptors = Descriptors::of_process(&config, layout.data.len());
     let settings = Settings {
+        connections_max: descriptors.total as usize,
         backend: io_settings::backend(&config),
         socket_buffers: io_settings::socket_buffers(&config),
         cold_read_rate_min: config.simple.corelane_cold_read_min_rate.unsigned_abs(),
@@ -71,6 +74,8 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
         data_shards: u16::try_from(layout.data.len())
             .map_err(|_| "corelane.cores: more than 65,535 cores".to_owned())?,
         memory_bytes: memory::budget_bytes(&config.simple, layout.data.len()),
+        connections_max: Some(descriptors.broker_connections),
+        controller_connections_max: Some(descriptors.controller_connections),
         cluster_id: "".into(),
         log_directories: Arc::new([]),
         dirty_bytes_max: memory::dirty_bytes_max(config.log_dirs.len()),
@@ -80,7 +85,7 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
         controller_listeners: listeners.controller.into(),
         log_levels: Arc::new(log_levels),
         report_interval: None,
-        tuning: api::Tuning::DEFAULT,
+        tuning: Default::default(),
         sasl,
         seed: seed()?,
         config: Arc::new(config),
@@ -107,6 +112,7 @@ impl Prepared {
             cluster = directories.cluster_id,
             data_cores = ?layout.data,
             quorum_core = layout.quorum,
+            connections_max = plan.connections_max.filter(|_| plan.config.roles.broker),
             version = crate::build_info::VERSION,
             commit = crate::build_info::COMMIT,
             "starting"

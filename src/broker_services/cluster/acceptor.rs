@@ -49,7 +49,8 @@ impl Acceptor {
     /// Binds every listener, if this is the primary shard.
     pub fn listen(&mut self, cx: &mut Context<'_>) {
         if cx.setup.is_primary() {
-            let config = self.config.insert(ConnectionConfig::new(&cx.setup.config));
+            let config = ConnectionConfig::new(&cx.setup.config, cx.setup.connections_max);
+            let config = self.config.insert(config);
             config.update(cx.image.expect("the metadata is loaded"));
             self.reconfigure(cx);
         }
@@ -114,8 +115,9 @@ impl Acceptor {
         socket: SocketId,
         peer: SocketAddr,
     ) {
+        let descriptors = cx.setup.connections_max.map_or(usize::MAX, |it| it as usize);
         match &mut self.state {
-            State::Holding(held) if held.len() < HELD_CONNECTIONS_MAX => {
+            State::Holding(held) if held.len() < HELD_CONNECTIONS_MAX.min(descriptors) => {
                 held.push((token, socket, peer));
             }
             State::Holding(_) | State::Closed => {

@@ -96,6 +96,16 @@ fn the_inter_broker_listener_evicts_clients_and_has_only_its_own_limit() {
 }
 
 #[test]
+fn at_the_open_file_limit_clients_wait_and_a_listener_of_nodes_evicts() {
+    let mut harness = Harness::new(|limits| {
+        (limits.descriptors, limits.node_listeners) = (Some(64), vec![INTERNAL]);
+    });
+    assert_eq!((harness.connect(EXTERNAL, CLIENT, 70), harness.evicted), ((64, 4), 0));
+    assert_eq!((harness.connect(INTERNAL, CLIENT, 10), harness.evicted), ((68, 8), 4));
+    assert_eq!((harness.release(EXTERNAL), harness.evicted), ((69, 8), 5));
+}
+
+#[test]
 fn connection_rates_delay_all_but_the_inter_broker_listener() {
     let of_listener = Harness::new(|it| it.listeners.get_mut(&EXTERNAL).unwrap().1.rate = Some(20));
     for mut harness in [of_listener, Harness::new(|it| it.total.rate = Some(20))] {

@@ -664,6 +664,7 @@ fn setup(
             })
             .collect(),
         dirty_bytes_max: 256 << 20,
+        connections_max: None,
         report_interval: None,
         tuning: api::Tuning::DEFAULT,
         coordinator_requests_max,

@@ -494,6 +494,7 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
         config: Arc::new(config),
         log_directories: vec![directory].into(),
         dirty_bytes_max: 256 << 20,
+        connections_max: None,
         coordinator_requests_max: Setup::PENDING_REQUESTS_MAX,
         report_interval: None,
         tuning: api::Tuning::DEFAULT,
