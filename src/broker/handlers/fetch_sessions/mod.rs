@@ -28,7 +28,8 @@ const PARTITIONS_PER_SLOT: usize = 250;
 /// Partitions that a shard's cache may hold however few slots it has.
 const PARTITIONS_MIN: usize = 10_000;
 
-/// Who fetches. A follower's session takes precedence in a full cache.
+/// Who fetches. A follower's session takes no slot, because each shard of each follower has its
+/// own, and it takes precedence when the cache has no room for more partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Priority {
     Consumer,
@@ -103,8 +104,8 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    /// At most `limit` sessions (this shard's share of
-    /// `max.incremental.fetch.session.cache.slots`).
+    /// At most `limit` sessions of consumers (this shard's share of
+    /// `max.incremental.fetch.session.cache.slots`). With 0, followers get none either.
     pub(crate) fn new(limit: usize, random: Random) -> Self {
         let partitions_max = limit.saturating_mul(PARTITIONS_PER_SLOT).max(PARTITIONS_MIN);
         Self {
@@ -297,18 +298,26 @@ impl Sessions {
     /// least recently used first. Evicts nothing if that would not be enough.
     #[inline(never)]
     fn make_room(&mut self, priority: Priority, weight: usize, now: Instant) -> bool {
+        if self.limit == 0 {
+            return false;
+        }
+        let slots_of = |priority| usize::from(priority == Priority::Consumer);
+        let mut slots = slots_of(priority)
+            + self.sessions.values().map(|it| slots_of(it.priority)).sum::<usize>();
         let mut total =
             weight + self.sessions.values().map(|it| it.session.weight()).sum::<usize>();
         let mut candidates: BinaryHeap<_> = self
             .sessions
             .iter()
             .filter(|(_, it)| it.priority < priority || now.since(it.last_used) >= EVICTION_IDLE)
-            .map(|(id, it)| (now.since(it.last_used), *id, it.session.weight()))
+            .map(|(id, it)| {
+                (now.since(it.last_used), *id, it.session.weight(), slots_of(it.priority))
+            })
             .collect();
         let mut evicted = Vec::new();
-        while self.sessions.len() - evicted.len() >= self.limit || total > self.partitions_max {
-            let Some((_, id, weight)) = candidates.pop() else { return false };
-            total -= weight;
+        while slots > self.limit || total > self.partitions_max {
+            let Some((_, id, weight, slot)) = candidates.pop() else { return false };
+            (total, slots) = (total - weight, slots - slot);
             evicted.push(id);
         }
         for id in evicted {
@@ -492,6 +501,8 @@ mod tests {
         let (mut sessions, consumer) = with_session(1);
         changes(sessions.get(consumer).unwrap());
         assert_ne!(create(&mut sessions, Follower, 1), NO_SESSION);
+        assert!(sessions.get(consumer).is_some(), "a follower takes no slot");
+        assert_ne!(create(&mut sessions, Follower, PARTITIONS_MIN - 1), NO_SESSION);
         assert!(sessions.get(consumer).is_none());
         assert_eq!(sessions.closed, [Closed::Subscription(ShardId(0), consumer)]);
         assert_eq!(create(&mut sessions, Follower, 1), NO_SESSION);
