@@ -1,3 +1,5 @@
+mod configs;
+
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 

@@ -14,6 +14,7 @@ use ureq::unversioned::transport::{Connector as _, TcpConnector};
 
 use crate::settings::Settings;
 
+pub(super) const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 const BODY_BYTES_MAX: u64 = 1 << 20;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,12 +49,18 @@ impl Endpoint {
             None => Ok(DEFAULT_TIMEOUT),
         };
         let connect = timeout("sasl.login.connect.timeout.ms")?;
+        let read = timeout("sasl.login.read.timeout.ms")?;
+        // Kafka has these timeouts only for tokens. For keys, only their sum applies to reads.
+        let each_read = (key == TOKEN_URL).then_some(read);
         let config = Agent::config_builder()
             .https_only(url.starts_with("https"))
             .proxy(None)
             .max_idle_connections(0)
             .timeout_connect(Some(connect))
-            .timeout_global(Some(connect + timeout("sasl.login.read.timeout.ms")?));
+            .timeout_send_request(each_read)
+            .timeout_recv_response(each_read)
+            .timeout_recv_body(each_read)
+            .timeout_global(Some(connect + read));
         let connector = TcpConnector::default().chain(TlsConnector(tls));
         let agent = Agent::with_parts(config.build(), connector, DefaultResolver::default());
         Ok(Self::Http(agent, url.to_owned()))

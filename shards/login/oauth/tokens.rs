@@ -10,12 +10,11 @@ use sasl::{ClientExchange, ClientMechanism, bearer};
 use serde_json::{Value, json};
 
 use super::claims::time_ms;
-use super::endpoint::{Endpoint, Form};
+use super::endpoint::{Endpoint, Form, TOKEN_URL};
 use super::refresh::{Backoff, Refreshed};
 use crate::error::LoginError;
 use crate::settings::{OAUTH_MODULE, Settings};
 
-const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 pub(crate) const HANDLERS: [&str; 3] = [
     "oauthbearer.OAuthBearerLoginCallbackHandler",
     "oauthbearer.internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler",
