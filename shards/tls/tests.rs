@@ -109,6 +109,8 @@ pub(crate) fn assert_fails<T: std::fmt::Debug>(result: Result<T, impl ToString>,
     assert!(error.contains(cause) && !error.contains('\n'), "{error}");
 }
 
+// Tests configs (broker): ssl.client.auth ssl.principal.mapping.rules
+// Tests configs (broker): ssl.truststore.certificates
 #[test]
 fn client_certificates_follow_ssl_client_auth() {
     let ca = identity("ca", None, &[CA]);
@@ -201,6 +203,7 @@ fn each_type_of_key_signs_and_is_verified() {
     }
 }
 
+// Tests configs (broker): ssl.endpoint.identification.algorithm
 #[test]
 fn host_names_are_verified_unless_that_is_turned_off() {
     for (names, host, authority, matches) in [
@@ -326,6 +329,7 @@ fn every_rejected_listener_is_reported_with_its_cause() {
     assert_eq!(error.to_string(), format!("listener L: {a}; listener L: {b}; listener L: {c}"));
 }
 
+// Tests configs (broker): ssl.enabled.protocols ssl.cipher.suites
 #[test]
 fn only_enabled_protocols_and_suites_are_negotiated() {
     let own = identity("broker", None, &[]);
@@ -341,6 +345,7 @@ fn only_enabled_protocols_and_suites_are_negotiated() {
     }
 }
 
+// Tests configs (broker): ssl.allow.dn.changes ssl.allow.san.changes
 #[test]
 fn an_update_that_would_lock_peers_out_keeps_the_old_settings() {
     let [ca, new_ca] = ["ca", "new"].map(|name| identity(name, None, &[CA]));

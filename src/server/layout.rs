@@ -149,6 +149,7 @@ mod tests {
         BrokerConfig::parse(file.as_bytes()).expect("valid").simple
     }
 
+    // Tests configs (broker): corelane.cores corelane.quorum.cores corelane.shards
     #[test]
     fn the_quorum_gets_a_dedicated_core_from_four_cores() {
         let cases = [

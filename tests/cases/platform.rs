@@ -13,6 +13,7 @@ const BACKEND: &str = "corelane.io.backend";
 const IO_URING: [i64; 3] =
     [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register];
 
+// Tests configs (broker): corelane.io.backend
 #[test]
 fn three_nodes_replicate_on_epoll() {
     if target() == Target::Kafka {
@@ -96,6 +97,7 @@ fn a_cpu_quota_limits_the_threads_and_leaves_them_unpinned() {
     }
 }
 
+// Tests configs (broker): corelane.cpu.list
 #[test]
 fn a_cpu_list_confines_every_thread() {
     if target() == Target::Kafka {

@@ -146,6 +146,7 @@ fn clients_wait_at_the_limits_and_make_room_for_brokers() {
     fourth.receive(sent).expect("the node has room again");
 }
 
+// Tests configs (broker, dynamic): listeners
 #[test]
 fn listeners_are_added_and_removed_at_run_time() {
     let (mut broker, external, new) = (Broker::start(&[SHARDS]), free_port(), free_port());
@@ -171,6 +172,7 @@ fn listeners_are_added_and_removed_at_run_time() {
     await_that("the added listener is closed", || connection::open(new).is_err());
 }
 
+// Tests configs (dynamic): listener.security.protocol.map
 #[test]
 fn a_listener_added_at_run_time_is_secured_or_stays_closed() {
     let (mut broker, files, port) =

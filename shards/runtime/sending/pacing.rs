@@ -248,6 +248,17 @@ mod tests {
         }
     }
 
+    // Tests configs (broker): corelane.cold.read.min.rate
+    #[test]
+    fn a_core_that_is_always_late_reads_at_the_minimum_rate() {
+        for floor in [20, 300] {
+            let mut core = Core { pacer: ColdReadPacer::new(floor * MB), ..Core::new(1) };
+            let rate = core.settled(MB, 0).0;
+            let expected = floor * 85 / 100..=floor;
+            assert!(expected.contains(&rate), "corelane.cold.read.min.rate={floor} MB: {rate}");
+        }
+    }
+
     #[test]
     fn a_single_miss_does_not_wait_and_the_timers_end_with_the_reads() {
         let mut core = Core::new(1);

@@ -137,6 +137,7 @@ fn secrets_are_not_described_or_logged() {
     assert!(!cluster.nodes[0].log_text().contains(PASSWORD));
 }
 
+// Tests configs (broker): early.start.listeners
 #[test]
 fn a_listener_that_does_not_start_early_waits_for_the_acls() {
     let protocols = "CONTROLLER:PLAINTEXT,LATE:PLAINTEXT";

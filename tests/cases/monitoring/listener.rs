@@ -12,6 +12,7 @@ use super::{await_ready, get, is_kafka};
 
 const LISTENER: &str = "corelane.admin.listener";
 
+// Tests configs (broker): corelane.admin.listener
 #[test]
 fn a_broker_is_live_without_a_quorum_and_ready_with_one() {
     if is_kafka() {
@@ -60,6 +61,7 @@ fn a_broker_is_live_without_a_quorum_and_ready_with_one() {
     assert!(broker.data().join(".kafka_cleanshutdown").exists());
 }
 
+// Tests configs (broker): corelane.admin.tls.enable corelane.admin.password corelane.admin.username
 #[test]
 fn a_secured_node_serves_only_probes_until_it_has_a_password() {
     if is_kafka() {
@@ -99,7 +101,33 @@ fn a_secured_node_serves_only_probes_until_it_has_a_password() {
         assert_eq!(statuses, ["401", "200"], "{path}");
     }
     assert_eq!(status("/healthz", ""), "200");
+
+    broker.stop();
+    broker.edit_properties(|file| format!("{file}corelane.admin.username=ops\n"));
+    broker.start_and_wait();
+    let statuses = ["admin:admin-s3cret", "ops:admin-s3cret"].map(|it| status("/metrics", it));
+    assert_eq!(statuses, ["401", "200"]);
     assert!(!broker.log_text().contains("s3cret"));
+}
+
+// Tests configs (broker): corelane.admin.records.enable
+#[test]
+fn records_are_served_only_if_that_is_enabled() {
+    if is_kafka() {
+        return;
+    }
+    for (enabled, status) in [("false", 403), ("true", 200)] {
+        let port = free_port();
+        let listener = format!("127.0.0.1:{port}");
+        let broker =
+            Broker::start(&[(LISTENER, &listener), ("corelane.admin.records.enable", enabled)]);
+        broker.client().create_topic_with_values("orders", &["first order"]);
+        await_that(&format!("the status is {status}"), || {
+            get(port, "/api/v1/cluster/records?id=orders").is_some_and(|(found, body)| {
+                (found, body.contains("first order")) == (status, status == 200)
+            })
+        });
+    }
 }
 
 #[test]

@@ -61,6 +61,7 @@ impl Realm {
     }
 }
 
+// Tests configs (broker): sasl.kerberos.principal.to.local.rules
 #[test]
 fn nodes_and_clients_log_in_with_kerberos() {
     let realm = Realm(TempDir::new().unwrap());
@@ -85,4 +86,17 @@ fn nodes_and_clients_log_in_with_kerberos() {
     Running::start_with_input(kcat, "record\n").finish().ok();
     cluster.assert_identical_replicas("replicated", 0);
     cluster.node(1).stop();
+}
+
+// Tests configs (broker): sasl.kerberos.service.name
+#[test]
+fn nodes_request_tickets_for_the_configured_service() {
+    let realm = Realm(TempDir::new().unwrap());
+    let _kdc = realm.start_kdc(&["queue/127.0.0.1"]);
+    let option = format!("-Djava.security.krb5.conf={}", realm.path("krb5.conf"));
+    let jaas = realm.jaas("queue/127.0.0.1").replace("serviceName=kafka ", "");
+    let settings = [("sasl.kerberos.service.name", "queue")];
+    let mut cluster = start_cluster(1, "GSSAPI", &settings, (&jaas, &option));
+    // A broker serves clients only after it has logged in to the controller and registered.
+    connection::ping(&mut cluster.node(1).connection()).unwrap();
 }

@@ -3,6 +3,7 @@
 mod kerberos;
 mod oauth;
 mod passwords;
+mod settings;
 
 use std::fs;
 use std::process::Command;

@@ -37,6 +37,7 @@ fn tool(broker: &Broker, line: &str) -> String {
     broker.kafka(&format!("{line} --command-config {file}")).ok().stdout
 }
 
+// Tests configs (broker): sasl.enabled.mechanisms sasl.jaas.config
 #[test]
 fn java_and_librdkafka_log_in_with_passwords() {
     let broker = &start();
@@ -100,6 +101,7 @@ fn nothing_is_served_before_a_login_and_failures_are_audited() {
     assert!(!broker.log_text().contains("s3cret"));
 }
 
+// Tests configs (broker): sasl.mechanism.controller.protocol sasl.mechanism.inter.broker.protocol
 #[test]
 fn a_cluster_bootstraps_and_reauthenticates_with_scram() {
     let jaas =

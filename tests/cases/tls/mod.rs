@@ -2,6 +2,7 @@
 
 mod chains;
 mod stores;
+mod updates;
 
 use std::process::Command;
 
@@ -59,6 +60,8 @@ fn list(broker: &Broker, port: u16, files: &Certificates, name: &str, trusted: &
     Running::start(kcat(broker, &line).current_dir(files.path("")))
 }
 
+// Tests configs (broker): ssl.keystore.location ssl.keystore.password ssl.keystore.type
+// Tests configs (broker): ssl.key.password ssl.keystore.key ssl.keystore.certificate.chain
 #[test]
 fn stores_of_keytool_and_openssl_are_read() {
     let files = Certificates::generate();

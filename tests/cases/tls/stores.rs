@@ -46,6 +46,7 @@ fn ec_keys_of_keytool_imported_intermediates_and_ber_are_served() {
     }
 }
 
+// Tests configs (broker): ssl.truststore.location ssl.truststore.type
 #[test]
 fn the_jvms_trust_store_replaces_the_systems_certificates() {
     let files = Certificates::generate();

@@ -1,1 +1,4 @@
 //! Configs of listeners, connections and requests.
+
+mod connections;
+mod requests;
