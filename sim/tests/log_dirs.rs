@@ -6,11 +6,14 @@ use base::Offset;
 use protocol::fetch_request::{FetchPartition, FetchTopic};
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
-use protocol::{ErrorCode, FetchRequest, ListOffsetsRequest, ProduceRequest, Records};
+use protocol::{
+    DeleteTopicsRequest, DescribeLogDirsRequest, ErrorCode, FetchRequest, ListOffsetsRequest,
+    ProduceRequest, Records,
+};
 use records::{BatchBuilder, Compression, NewRecord};
-use sim::node::FIRST_DIRECTORY;
+use sim::node::{FIRST_DIRECTORY, NodeSpec, RealNode, SECOND_DIRECTORY};
 use sim::scripted::Cluster;
-use sim_driver::{Delay, DirectoryFault};
+use sim_driver::{Delay, DirectoryFault, FaultPlan};
 
 /// Sends one request for partition 0 of `old` and for a partition of `new`. Returns both errors.
 type Call = fn(&mut Cluster, i32) -> Vec<ErrorCode>;
@@ -45,10 +48,12 @@ fn fetch(cluster: &mut Cluster, new: i32) -> Vec<ErrorCode> {
 
 fn list_offsets(cluster: &mut Cluster, new: i32) -> Vec<ErrorCode> {
     let topics = partitions(new).map(|(name, partition_index)| {
-        let partition = ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };
+        let partition =
+            ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };
         ListOffsetsTopic { name: name.into(), partitions: vec![partition], ..Default::default() }
     });
-    let request = ListOffsetsRequest { replica_id: -1, topics: topics.into(), ..Default::default() };
+    let request =
+        ListOffsetsRequest { replica_id: -1, topics: topics.into(), ..Default::default() };
     let topics = cluster.call_version(0, 7, &request).topics;
     topics.iter().map(|topic| topic.partitions[0].error_code).collect()
 }
@@ -72,5 +77,56 @@ fn a_log_that_opens_slowly_does_not_delay_the_other_partitions_of_a_request() {
             assert!(wait_ms.contains(&waited_ms), "{waited_ms} ms for {count} partitions");
             cluster.wait_until("the log is open", |it| call(it, last) == [ErrorCode::NONE; 2]);
         }
+    }
+}
+
+/// Two brokers with two log directories each, and a controller. Node 0 has a log of the topic `t`
+/// in each directory. A full disk refuses every new name.
+fn cluster_with_two_directories() -> Cluster {
+    let specs = [true, true, false].map(|is_broker| NodeSpec::new(is_broker, !is_broker));
+    let directories = &[FIRST_DIRECTORY, SECOND_DIRECTORY];
+    let mut cluster = Cluster::of((0..3).map(|node| RealNode::new(&specs, node, directories, [])));
+    let mut faults = FaultPlan::fault_free();
+    faults.disk.full_refuses_names_percent = 100;
+    cluster.world().set_faults(faults);
+    cluster.start_all(2);
+    cluster.create_partitions("t", &[&[0], &[0]], &[]);
+    cluster
+}
+
+fn set_second_directory(cluster: &mut Cluster, fault: Option<DirectoryFault>) {
+    cluster.world().set_directory_fault(0, Path::new(SECOND_DIRECTORY), fault);
+}
+
+/// The logs that still have the name of their partition.
+fn logs_in_second_directory(cluster: &mut Cluster) -> usize {
+    let entries = cluster.world().disk(0).list(Path::new(SECOND_DIRECTORY)).expect("it exists");
+    entries.iter().filter(|entry| matches!(&*entry.name, "t-0" | "t-1")).count()
+}
+
+fn offline_directories(cluster: &mut Cluster) -> usize {
+    let results = cluster.call(0, &DescribeLogDirsRequest::default()).results;
+    results.iter().filter(|directory| directory.error_code.is_error()).count()
+}
+
+#[test]
+fn a_start_waits_for_the_space_to_rename_a_deleted_log_or_continues_without_its_directory() {
+    for (full_ms, ready_ms, offline) in [(3_000, 3_000..6_000, 0), (60_000, 10_000..13_000, 1)] {
+        let mut cluster = cluster_with_two_directories();
+        cluster.stop(0);
+        let request = DeleteTopicsRequest { topic_names: vec!["t".into()], ..Default::default() };
+        assert_eq!(cluster.call_version(1, 5, &request).responses[0].error_code, ErrorCode::NONE);
+        set_second_directory(&mut cluster, Some(DirectoryFault::Full));
+        let start = cluster.now();
+        cluster.start(0);
+        let is_ready = |it: &mut Cluster| it.image().alive_brokers().count() == 2;
+        if cluster.time_until(full_ms, 10, is_ready).is_none() {
+            set_second_directory(&mut cluster, None);
+            cluster.wait_until("the broker is unfenced", is_ready);
+        }
+        assert!(ready_ms.contains(&cluster.ms_since(start)), "{}", cluster.ms_since(start));
+        cluster.run_ms(1_000);
+        assert_eq!(offline_directories(&mut cluster), offline);
+        assert_eq!(logs_in_second_directory(&mut cluster), offline);
     }
 }

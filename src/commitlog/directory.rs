@@ -292,7 +292,12 @@ impl Directory {
             if parse_directory_name(&to) == DirectoryName::Deleted {
                 self.pending_removal.push(path.clone());
             }
-            self.preparing.push_back(FileEffect::Rename { token, from, to: path, files: Vec::new() });
+            self.preparing.push_back(FileEffect::Rename {
+                token,
+                from,
+                to: path,
+                files: Vec::new(),
+            });
         }
         // After the first append, no crash may restore the marker.
         self.preparing.push_back(FileEffect::SyncDirectory { token, directory: self.path.clone() });

@@ -1,8 +1,11 @@
 //! Deletes a whole log: renames its directory, and removes it after `file.delete.delay.ms`.
+//!
+//! The new name can need space. If a full disk refuses it, the segments are unlinked until it fits:
+//! the newest first, and each durably, so that a crash leaves a prefix of the log.
 
 use std::path::{Path, PathBuf};
 
-use api::{FileEffect, IoErrorKind, IoResult};
+use api::{FileEffect, FileRef, IoErrorKind, IoResult};
 use base::{Duration, Instant, Now};
 
 use crate::deleter::SegmentDeleter;
@@ -16,6 +19,8 @@ pub(crate) struct Deletion {
     /// The new path of the directory.
     path: PathBuf,
     stage: Stage,
+    /// How many of the newest segments were unlinked to make room for the rename.
+    unlinked: usize,
     has_failed_before: bool,
     /// Whether the disk needs the space at once.
     is_urgent: bool,
@@ -26,6 +31,8 @@ enum Stage {
     /// Effects are still in flight. A late one could hit the files of a new log of the same name.
     Draining,
     Renaming,
+    UnlinkingSegment,
+    SyncingUnlink,
     Scheduled(Instant),
     /// The rename must be durable before any file is unlinked. Otherwise a power loss could restore
     /// the old name without `partition.metadata`, and the next topic of that name would adopt it.
@@ -43,7 +50,13 @@ pub(crate) enum DeletionProgress {
 
 impl Deletion {
     pub(crate) fn new(path: PathBuf) -> Self {
-        Self { path, stage: Stage::Draining, has_failed_before: false, is_urgent: false }
+        Self {
+            path,
+            stage: Stage::Draining,
+            unlinked: 0,
+            has_failed_before: false,
+            is_urgent: false,
+        }
     }
 
     /// For a directory that already has the name of a deleted log.
@@ -68,11 +81,20 @@ impl Deletion {
         out: &mut LogEffects,
     ) {
         if self.stage == Stage::Draining {
-            self.stage = Stage::Renaming;
-            let files = segments.log_files().chain(deleter.take_files()).collect();
-            let (from, to) = (segments.directory().into(), self.path.clone());
-            out.push(FileEffect::Rename { token: STEP, from, to, files });
+            self.stage = self.start_rename(segments, deleter.take_files(), out);
         }
+    }
+
+    fn start_rename(
+        &self,
+        segments: &Segments,
+        deleted_files: impl IntoIterator<Item = FileRef>,
+        out: &mut LogEffects,
+    ) -> Stage {
+        let files = segments.log_files().chain(deleted_files).collect();
+        let (from, to) = (segments.directory().into(), self.path.clone());
+        out.push(FileEffect::Rename { token: STEP, from, to, files });
+        Stage::Renaming
     }
 
     pub(crate) fn unlink_if_due(&mut self, due_by: Instant, is_urgent: bool, out: &mut LogEffects) {
@@ -103,7 +125,25 @@ impl Deletion {
             Stage::Draining | Stage::Scheduled(_) => {
                 unreachable!("no deletion effect is in flight")
             }
-            Stage::Renaming if is_refused => (Stage::Draining, DeletionProgress::Postponed),
+            Stage::Renaming if is_refused && self.unlinked < segments.len() => {
+                let file = segments[segments.len() - 1 - self.unlinked].log.clone();
+                file.revoke();
+                let path = file.path().to_path_buf();
+                out.push(FileEffect::Remove { token: STEP, path, files: vec![file] });
+                (Stage::UnlinkingSegment, DeletionProgress::Pending)
+            }
+            Stage::Renaming | Stage::UnlinkingSegment | Stage::SyncingUnlink if is_refused => {
+                (Stage::Draining, DeletionProgress::Postponed)
+            }
+            Stage::UnlinkingSegment => {
+                let directory = segments.directory().into();
+                out.push(FileEffect::SyncDirectory { token: STEP, directory });
+                (Stage::SyncingUnlink, DeletionProgress::Pending)
+            }
+            Stage::SyncingUnlink => {
+                self.unlinked += 1;
+                (self.start_rename(segments, [], out), DeletionProgress::Pending)
+            }
             Stage::Renaming => (Stage::Scheduled(now.mono + delay), DeletionProgress::Renamed),
             _ if is_refused => {
                 self.has_failed_before = true;

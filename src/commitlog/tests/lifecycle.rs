@@ -33,6 +33,26 @@ fn deletion_ends_a_truncation_that_waits_for_disk_space() {
     }
 }
 
+/// Deleting a topic is how an operator frees a full disk, so it must not depend on a new name.
+#[test]
+fn a_deletion_that_cannot_rename_the_log_unlinks_its_segments_from_the_end() {
+    let mut bench = Bench::create(LogConfig { segment_bytes: 1_500, ..LogConfig::default() });
+    for _ in 0..3 {
+        bench.append(10, 100, 1_000).expect("there is room");
+        bench.run();
+    }
+    bench.disk.failing = Some(("rename", IoErrorKind::NoSpace));
+    bench.log.delete(Uuid([1; 16]), &mut bench.out);
+    let mut remaining: Vec<Vec<Offset>> = Vec::new();
+    bench.at_every_step(|_, disk| {
+        remaining.push(disk.batches().iter().map(|it| it.header().base_offset).collect());
+    });
+    remaining.dedup();
+    let all = [0, 10, 20].map(Offset);
+    assert_eq!(remaining, [&all[..], &all[..2], &all[..1], &[]]);
+    assert_eq!(bench.events.last(), Some(&LogEvent::DeletionDelayed));
+}
+
 #[test]
 fn deletion_ends_a_rename_that_waits_for_disk_space() {
     let mut bench = log_with_records();
