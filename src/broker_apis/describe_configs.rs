@@ -1,5 +1,6 @@
 //! DescribeConfigs, by the configuration of this node. Tools request all topics at once.
 
+use api::Tunable;
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
 use controller::{DescribeBudget, OwnConfig, PerResource};
@@ -9,7 +10,7 @@ use protocol::{DecodeError, DescribeConfigsRequest, RequestFrame};
 use crate::slices::Slices;
 
 /// A topic takes tens of microseconds.
-const RESOURCES_PER_SLICE: usize = 32;
+const RESOURCES_PER_SLICE: Tunable = Tunable::new("described configs", 1, 32);
 /// The memory of a topic's encoded result, in request elements.
 const ELEMENTS_PER_TOPIC: usize = 10;
 

@@ -5,7 +5,7 @@
 
 use std::vec::IntoIter;
 
-use api::Part;
+use api::{Part, Tunable};
 use broker::handlers::exchange::{Continuation, Exchange};
 use broker::handlers::stages::TURN_PAUSE;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use network::{ErrorCodes, RequestContext};
 use protocol::{EncodeError, Encoded, Reader, Writer, encode_response};
 
 /// The usual length of a slice.
-pub(crate) const ENTRIES_PER_SLICE: usize = 256;
+pub(crate) const ENTRIES_PER_SLICE: Tunable = Tunable::new("request entries", 1, 256);
 const LENGTH_PREFIX_BYTES: usize = size_of::<i32>();
 
 /// Handles a slice. It ends with [`Slices::respond`], at once or after a fan-out.
@@ -34,10 +34,11 @@ impl<T: 'static, S: 'static> Slices<T, S> {
     pub(crate) fn start(
         exchange: &mut Exchange<'_>,
         entries: Vec<T>,
-        slice_len: usize,
+        slice_len: Tunable,
         state: S,
         handle: Handle<T, S>,
     ) {
+        let slice_len = slice_len.count(exchange.cx.setup.tuning);
         let (remaining, results) = (entries.into_iter(), Results::default());
         Box::new(Self { state, handle, remaining, slice_len, results }).handle_next(exchange);
     }

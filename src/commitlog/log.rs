@@ -118,10 +118,11 @@ impl Log {
     }
 
     fn new(params: LogParams, recovery: Option<Recovery>) -> Self {
+        let tuning = params.config.tuning;
         Self {
             topic_id: params.topic_id,
             lifecycle: Lifecycle::new(recovery),
-            segments: Segments::new(params.partition, params.directory, params.config.tuning),
+            segments: Segments::new(params.partition, params.directory, tuning),
             config: params.config,
             appender: Appender::default(),
             syncer: Syncer::default(),
@@ -132,7 +133,7 @@ impl Log {
             aborted: Aborted::default(),
             aborted_writer: AbortedWriter::default(),
             tail: Tail::default(),
-            searcher: Searcher::default(),
+            searcher: Searcher::new(tuning),
             cleaner: Cleaner::default(),
             deleter: SegmentDeleter::default(),
             pacing: Pacing::Off,
@@ -254,7 +255,7 @@ impl Log {
         self.epochs.abandon();
         self.aborted_writer = AbortedWriter::default();
         self.tail.clear();
-        self.searcher = Searcher::default();
+        self.searcher = Searcher::new(self.segments.tuning());
         self.uploads = UploadLoader::default();
         self.cleaner.abandon();
         self.deleter.abandon();

@@ -9,7 +9,7 @@ mod walk;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use api::{FileEffect, FileRef, IoResult};
+use api::{FileEffect, FileRef, IoResult, Tunable, Tuning};
 use base::{Offset, Slab, Token};
 use bytes::Bytes;
 use records::{BatchHeader, HEADER_BYTES};
@@ -24,7 +24,7 @@ use offset::OffsetSearch;
 use timestamp::TimestampSearch;
 
 /// Concurrent searches of one log.
-const SEARCHES_MAX: usize = 64;
+const SEARCHES_MAX: Tunable = Tunable::new("searches", 2, 64);
 
 /// Why a read has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -97,9 +97,9 @@ enum Next {
     Corrupt,
 }
 
-impl Default for Searcher {
-    fn default() -> Self {
-        let (searches, cache) = (Slab::new(SEARCHES_MAX), PositionCache::default());
+impl Searcher {
+    pub(crate) fn new(tuning: Tuning) -> Self {
+        let (searches, cache) = (Slab::new(SEARCHES_MAX.count(tuning)), PositionCache::default());
         Self { searches, batch_queue: VecDeque::new(), batch_read: None, cache }
     }
 }
@@ -364,8 +364,8 @@ impl Searcher {
     }
 
     /// Ends every search without an event.
-    pub(crate) fn cancel_all(&mut self) {
-        *self = Self { cache: std::mem::take(&mut self.cache), ..Self::default() };
+    pub(crate) fn cancel_all(&mut self, tuning: Tuning) {
+        *self = Self { cache: std::mem::take(&mut self.cache), ..Self::new(tuning) };
     }
 
     /// Ends the searches that have no read in flight, without an event.

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use api::Tuning;
 use base::{Duration, Instant, LeaderEpoch, Now, Offset, Token};
 use bytes::Bytes;
 
@@ -94,6 +95,12 @@ impl<M: StateMachine> Coordinator<M> {
     /// The leader epoch rose while this broker remained the leader.
     pub fn set_epoch(&mut self, epoch: LeaderEpoch) {
         self.epoch = epoch;
+    }
+
+    /// Selects the sizes of the state machine's slices of work.
+    pub fn with_tuning(mut self, tuning: Tuning) -> Self {
+        self.writer.set_tuning(tuning);
+        self
     }
 
     /// Applies the partition's limit on a batch to all later writes.

@@ -1,5 +1,6 @@
 //! The interface between the runtime and a coordinator's state machine.
 
+use api::Tunable;
 use base::wire::DecodeError;
 use base::{Instant, LeaderEpoch, Now, Offset, ProducerId, Token};
 
@@ -212,6 +213,11 @@ impl<M: StateMachine> Turn<'_, M> {
     /// Everything below this offset is committed. No record written from now on is below it.
     pub fn high_watermark(&self) -> Offset {
         self.writer.high_watermark()
+    }
+
+    /// The value of `size` on this node.
+    pub fn size(&self, size: Tunable) -> usize {
+        size.count(self.writer.tuning())
     }
 
     /// Whether the limit on uncommitted bytes is reached. Background work should pause then.

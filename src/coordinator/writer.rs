@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use api::Tuning;
 use base::{Duration, Now, Offset, ProducerEpoch, ProducerId};
 use bytes::Bytes;
 use records::{BatchBuilder, Compression, NewRecord};
@@ -106,6 +107,7 @@ pub(crate) struct Discarded {
 #[derive(Debug)]
 pub(crate) struct Writer {
     config: WriteConfig,
+    tuning: Tuning,
     written: Position,
     committed: Position,
     high_watermark: Offset,
@@ -122,6 +124,7 @@ impl Writer {
     pub(crate) fn new(config: WriteConfig) -> Self {
         Self {
             config,
+            tuning: Tuning::DEFAULT,
             written: Position(0),
             committed: Position(0),
             high_watermark: Offset(0),
@@ -146,6 +149,14 @@ impl Writer {
 
     pub(crate) fn batch_bytes_max(&self) -> usize {
         self.config.batch_bytes_max
+    }
+
+    pub(crate) fn tuning(&self) -> Tuning {
+        self.tuning
+    }
+
+    pub(crate) fn set_tuning(&mut self, tuning: Tuning) {
+        self.tuning = tuning;
     }
 
     pub(crate) fn set_batch_bytes_max(&mut self, bytes: usize) {

@@ -1,6 +1,6 @@
 //! What the components need from a turn of the coordinator runtime.
 
-use coordinator::{StateMachine, Turn};
+use coordinator::{StateMachine, Tunable, Turn};
 use metadata::Image;
 use protocol::Str;
 
@@ -17,9 +17,12 @@ pub(crate) trait Machine:
 {
 }
 
+/// The work of one slice of timers, expiry or deletion.
+pub(crate) const SLICE: Tunable = Tunable::new("group slice", 16, SLICE_WORK as u32);
+
 /// Whether the slice may do more work.
 pub(crate) fn has_room(turn: &Turn<'_, impl Machine>) -> bool {
-    turn.work() < SLICE_WORK
+    turn.work() < turn.size(SLICE)
 }
 
 pub(crate) fn context<'a>(turn: &Turn<'a, impl Machine>, id: &'a Str) -> Context<'a> {

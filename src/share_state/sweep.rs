@@ -4,7 +4,7 @@
 //! finds the offset below which the log can be pruned.
 
 use base::{Duration, Instant, Offset};
-use coordinator::{StateMachine, Turn};
+use coordinator::{StateMachine, Tunable, Turn};
 use metadata::Image;
 
 use crate::config::Config;
@@ -13,7 +13,7 @@ use crate::message::ShareKey;
 use crate::store::Store;
 
 /// The work of one turn. An entry counts once, and once more for each of its batches.
-const SLICE_WEIGHT: usize = 512;
+const SLICE_WEIGHT: Tunable = Tunable::new("share state sweep", 1, 512);
 /// How long a pass pauses while too much is uncommitted.
 const FULL_BACKOFF: Duration = Duration::from_millis(50);
 /// How long after a rejected append an interrupted cleanup starts again.
@@ -79,7 +79,7 @@ impl Sweeper {
         }
         let mut pass = self.pass.take().unwrap_or_else(|| self.begin(turn, store));
         let mut weight = 0;
-        while weight < SLICE_WEIGHT && !turn.is_full() {
+        while weight < turn.size(SLICE_WEIGHT) && !turn.is_full() {
             let Some((key, entry)) = store.after(pass.last_key.as_ref()).next() else {
                 return pass.needed_from;
             };

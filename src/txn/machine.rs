@@ -1,7 +1,7 @@
 //! Carries out the decisions of `rules`: records, markers, responses and timers.
 
 use base::{Duration, Instant, SortedSet, Timers, Token};
-use coordinator::{CoordinatorError, Position, ReplayError, Replayed, StateMachine};
+use coordinator::{CoordinatorError, Position, ReplayError, Replayed, StateMachine, Tunable};
 use metadata::Image;
 use protocol::{ErrorCode, Str};
 use tracing::{debug, info, warn};
@@ -20,7 +20,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Ids that a scan for timeouts or expiry visits in one turn. All partitions of a shard tend to
 /// scan at the same time.
-pub(crate) const IDS_PER_SLICE: usize = 64;
+pub(crate) const IDS_PER_SLICE: Tunable = Tunable::new("transactional ids", 1, 64);
 /// The pause between two slices of a scan.
 const SLICE_PAUSE: Duration = Duration::from_millis(1);
 
@@ -197,7 +197,8 @@ impl TransactionCoordinator {
 
     /// Runs one slice. Returns the pause and the next task.
     fn abort_timed_out(&mut self, turn: &mut Turn<'_>, from: &OpenKey) -> (Duration, Task) {
-        let slice: Vec<_> = self.store.open_from(from).take(IDS_PER_SLICE + 1).cloned().collect();
+        let slice: Vec<_> =
+            self.store.open_from(from).take(turn.size(IDS_PER_SLICE) + 1).cloned().collect();
         for (visited, key) in slice.into_iter().enumerate() {
             if let Some(pause) = scan_pause(turn, visited) {
                 return (pause, Task::AbortTimedOut(key));
@@ -213,7 +214,8 @@ impl TransactionCoordinator {
     /// Runs one slice. Returns the pause and the next task.
     fn remove_expired(&mut self, turn: &mut Turn<'_>, from: &Str) -> (Duration, Task) {
         let (expiration_ms, now_ms) = (self.config.id_expiration_ms, turn.now.wall_ms);
-        let slice: Vec<_> = self.store.ids_from(from).take(IDS_PER_SLICE + 1).cloned().collect();
+        let slice: Vec<_> =
+            self.store.ids_from(from).take(turn.size(IDS_PER_SLICE) + 1).cloned().collect();
         for (visited, id) in slice.into_iter().enumerate() {
             if let Some(pause) = scan_pause(turn, visited) {
                 return (pause, Task::RemoveExpired(id));
@@ -357,7 +359,7 @@ fn scan_pause(turn: &Turn<'_>, visited: usize) -> Option<Duration> {
     if turn.is_full() {
         Some(RETRY_BACKOFF)
     } else {
-        (visited == IDS_PER_SLICE).then_some(SLICE_PAUSE)
+        (visited == turn.size(IDS_PER_SLICE)).then_some(SLICE_PAUSE)
     }
 }
 

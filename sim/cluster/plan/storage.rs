@@ -25,10 +25,12 @@ impl Plan {
         let default = NodeLimits::default();
         let caps = [1, 512 << 10, default.dirty_bytes_max];
         let dirty_bytes_max = pick(&mut random.fork("write-back"), &caps);
+        let mut rng = random.fork("limits");
+        let lane_slots = pick(&mut rng, &[1, 4, default.lane_slots, default.lane_slots]);
         Self {
             members: data_shards.iter().copied().chain([0]).map(member).collect(),
             faults,
-            limits: NodeLimits { dirty_bytes_max, tuning: tuning(random), ..default },
+            limits: NodeLimits { lane_slots, dirty_bytes_max, tuning: tuning(random), ..default },
             directories: &[FIRST_DIRECTORY, SECOND_DIRECTORY],
             settings,
             ..Self::draw(random, Focus::Storage)

@@ -65,6 +65,8 @@ impl TestShard {
             dirty_bytes_max: DIRTY_BYTES_MAX,
             coordinator_requests_max: 1 << 10,
             report_interval: None,
+            connections_max: None,
+            tuning: api::Tuning::DEFAULT,
             listeners: Vec::new().into(),
             config: Arc::new(broker_config()),
         };

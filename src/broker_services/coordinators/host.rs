@@ -391,7 +391,8 @@ impl<M: Hosted> Host<M> {
         let tag = self.next_tag();
         let mut instance = Instance {
             name,
-            coordinator: Coordinator::new(machine, write, epoch, Arc::clone(&self.image)),
+            coordinator: Coordinator::new(machine, write, epoch, Arc::clone(&self.image))
+                .with_tuning(self.tuning),
             tag,
             loader: Some(Loader::new(key, tag, self.tuning)),
             load_at: None,

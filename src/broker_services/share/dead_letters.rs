@@ -14,6 +14,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
+use api::Tunable;
 use base::{Duration, Instant, Offset, Slab, SortedMap, Timers, Token};
 use broker_core::context::Context;
 use broker_core::inter_broker::{Channel, InterBrokerClient};
@@ -40,7 +41,7 @@ const FIRST_SHARE_VERSION: i16 = 2;
 /// Tasks at a time. Each holds a batch, and a chunk of the source log while it builds that.
 const TASKS_MAX: usize = 32;
 /// The bytes that all tasks together decode and encode in one turn.
-const TURN_BYTES_MAX: usize = 256 << 10;
+const TURN_BYTES_MAX: Tunable = Tunable::new("dead letter turn", 100, 256 << 10);
 /// The first retry delay. It doubles with each failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
@@ -156,7 +157,7 @@ impl DeadLetterWriter {
             let task = Task { key, deadline, backoff: BACKOFF_MIN, draft: Draft::new() };
             self.runnable.push_back(self.tasks.must_insert(task, "the slab has room"));
         }
-        let mut budget = TURN_BYTES_MAX;
+        let mut budget = TURN_BYTES_MAX.count(cx.setup.tuning);
         while budget > 0
             && let Some(token) = self.runnable.pop_front()
         {

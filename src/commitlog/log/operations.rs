@@ -427,7 +427,7 @@ impl Log {
             && self.epochs.is_persisted()
         {
             self.lifecycle.apply(Input::Finish);
-            self.searcher.cancel_all();
+            self.searcher.cancel_all(self.segments.tuning());
             self.tail.clear();
             events.push(LogEvent::Closed { end_offset });
         }

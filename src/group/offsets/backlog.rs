@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::vec::IntoIter;
 
 use base::{Instant, ProducerId, Token};
-use coordinator::{CoordinatorError, Marker, Position, Turn};
+use coordinator::{CoordinatorError, Marker, Position, Tunable, Turn};
 use protocol::Str;
 
 use super::commit_progress::AcceptedOffset;
@@ -17,7 +17,7 @@ use crate::turn::Machine;
 /// The work of validating and encoding an offset, or of applying it.
 pub(crate) const OFFSET_WORK: usize = 4;
 /// How many offsets one turn validates, and how many it applies.
-pub(crate) const OFFSETS_PER_SLICE: usize = 1_024;
+pub(crate) const OFFSETS_PER_SLICE: Tunable = Tunable::new("offsets", 1, 1_024);
 
 #[derive(Debug)]
 pub(super) enum Job {

@@ -36,7 +36,7 @@ impl OffsetManager {
         envelope: &GroupEnvelope,
         commit: &mut Commit,
     ) -> Option<OffsetCommitResponse> {
-        let (request, mut room) = (commit_request(envelope), OFFSETS_PER_SLICE);
+        let (request, mut room) = (commit_request(envelope), turn.size(OFFSETS_PER_SLICE));
         let first = commit.topics.len().saturating_sub(1);
         for (index, requested) in request.topics.iter().enumerate().skip(first) {
             if index == commit.topics.len() {

@@ -264,7 +264,7 @@ impl OffsetManager {
     /// Runs one slice of the backlog.
     fn run_backlog(&mut self, turn: &mut Turn<'_, impl Machine>, groups: &GroupManager) {
         self.backlog.continue_at = turn.now.mono;
-        let end = turn.work() + OFFSETS_PER_SLICE * OFFSET_WORK;
+        let end = turn.work() + turn.size(OFFSETS_PER_SLICE) * OFFSET_WORK;
         while let room @ 1.. = end.saturating_sub(turn.work()) / OFFSET_WORK
             && let Some((position, job)) = self.backlog.jobs.front_mut()
         {

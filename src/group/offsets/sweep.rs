@@ -9,10 +9,9 @@ use protocol::Str;
 use super::OffsetManager;
 use super::store::{OffsetAndMetadata, OffsetKey, TopicPartition, behind};
 use super::sweeper::{Cursor, Stage};
-use crate::assignor::SLICE_WORK;
 use crate::manager::GroupManager;
 use crate::membership::any::AnyGroups;
-use crate::turn::{GROUP_WORK, Machine, has_room};
+use crate::turn::{GROUP_WORK, Machine, SLICE, has_room};
 
 impl OffsetManager {
     /// Runs one slice if it is due. Deleted topics go first.
@@ -118,7 +117,7 @@ pub(super) fn select<'a>(
         if matches(partition, value) {
             selected.push(partition.clone());
         }
-        if turn.work() + selected.len() * RECORD_WORK >= SLICE_WORK {
+        if turn.work() + selected.len() * RECORD_WORK >= turn.size(SLICE) {
             return (selected, Some(partition.clone()));
         }
     }

@@ -9,7 +9,7 @@ use super::transactions::{end, in_transaction};
 use super::*;
 use crate::offsets::backlog::{OFFSET_WORK, OFFSETS_PER_SLICE};
 
-const COUNT: usize = 3 * OFFSETS_PER_SLICE + 7;
+const COUNT: usize = 3 * OFFSETS_PER_SLICE.default_count() + 7;
 const LAST: i32 = COUNT as i32 - 1;
 
 fn wide() -> World {
@@ -40,8 +40,11 @@ fn turn(world: &mut World) {
     world.pump();
     let was_rejected = world.append_error.is_some() && !world.responses.is_empty();
     let written = if was_rejected { COUNT } else { (world.end - end) as usize };
-    assert!(work <= written * RECORD_WORK + 2 * OFFSETS_PER_SLICE * OFFSET_WORK, "{work}");
-    assert!(stored(world) <= before + OFFSETS_PER_SLICE + 1);
+    assert!(
+        work <= written * RECORD_WORK + 2 * OFFSETS_PER_SLICE.default_count() * OFFSET_WORK,
+        "{work}"
+    );
+    assert!(stored(world) <= before + OFFSETS_PER_SLICE.default_count() + 1);
 }
 
 /// Sends a commit and runs the turns up to its write.
@@ -78,7 +81,7 @@ fn a_commit_is_one_batch_and_later_requests_see_all_of_it() {
     let ticket = write(&mut world, 9, GroupRequest::Commit(request(5)));
     assert_eq!(records::Batches::new(world.log.clone().into()).count(), 1);
     assert_eq!(commit_codes(world.response(ticket)), [NONE; COUNT]);
-    assert_eq!(stored(&world), OFFSETS_PER_SLICE);
+    assert_eq!(stored(&world), OFFSETS_PER_SLICE.default_count());
     let later = world.send(9, commit("g", "", -1, &[(TOPIC, LAST, 6)]));
     let read = send_fetch(&mut world);
     assert_eq!(fetched(&mut world, read), [5; COUNT]);

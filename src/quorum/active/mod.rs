@@ -5,6 +5,7 @@ pub(crate) mod decision;
 pub(crate) mod heartbeats;
 mod periodic;
 
+use api::{Tunable, Tuning};
 use base::{Instant, NodeId, Now, Offset, Uuid, millis};
 use controller::balancing::Balancer;
 use controller::{Activation, MutationQuotas, Params, Proposal};
@@ -20,7 +21,7 @@ use heartbeats::Heartbeats;
 use periodic::{Schedule, Task};
 
 /// An admin request with more records or elements is staged. One turn prepares this many records.
-pub(crate) const RECORDS_PER_TURN: usize = 1024;
+pub(crate) const RECORDS_PER_TURN: Tunable = Tunable::new("metadata records", 1, 1024);
 
 /// The remaining work of a staged request.
 #[derive(Debug)]
@@ -232,7 +233,7 @@ impl ActiveController {
         params: &Params,
         driver: &mut RaftDriver,
     ) {
-        if !self.advance_staged() {
+        if !self.advance_staged(driver.tuning()) {
             return;
         }
         self.append_staged(now, driver);
@@ -257,12 +258,12 @@ impl ActiveController {
     }
 
     /// Does one turn's work on the staged request. Returns whether only its append is left.
-    fn advance_staged(&mut self) -> bool {
+    fn advance_staged(&mut self, tuning: Tuning) -> bool {
         match &mut self.staged {
             None => true,
             // Skip a turn, to serve the requests that arrived during the previous stage.
             Some(_) if !std::mem::replace(&mut self.has_paused, true) => false,
-            Some((_, Stage::Prepare(batch, _))) => batch.advance(RECORDS_PER_TURN),
+            Some((_, Stage::Prepare(batch, _))) => batch.advance(RECORDS_PER_TURN.count(tuning)),
             Some((_, Stage::Decide(..))) => {
                 self.staged = self.staged.take().map(|(request, it)| (request, it.step()));
                 self.has_paused = false;

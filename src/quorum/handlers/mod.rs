@@ -181,12 +181,14 @@ impl Handlers {
         };
         match dispatch(&mut cx, frame) {
             Ok(Outcome::Raft(change)) => driver.on_request(now, request.from, change),
-            Ok(Outcome::Decision(decision)) => match decision.run_up_to(RECORDS_PER_TURN) {
-                large @ Decision::Pending(..) if is_admin(frame) => {
-                    active.stage(driver, request, large)
+            Ok(Outcome::Decision(decision)) => {
+                match decision.run_up_to(RECORDS_PER_TURN.count(driver.tuning())) {
+                    large @ Decision::Pending(..) if is_admin(frame) => {
+                        active.stage(driver, request, large)
+                    }
+                    other => active.submit(now, driver, request, other.finish()),
                 }
-                other => active.submit(now, driver, request, other.finish()),
-            },
+            }
             Err(message) => active.submit(now, driver, request, Err(message)),
         }
     }

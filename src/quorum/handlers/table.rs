@@ -1,6 +1,7 @@
 //! The controller's API table: one descriptor and one handler per API.
 
 use acl::Access;
+use api::Tunable;
 use base::{Random, Uuid};
 use controller::{
     AclCreations, AclRequest, ApiError, MutationQuota, OwnConfig, Params, PerResource, Proposal,
@@ -24,7 +25,7 @@ use Handler::{Envelope, Node, Raft, Read, Write, WriteAcls, WriteOrNode, WriteTo
 
 /// A created topic's result lists about this many configs.
 const ELEMENTS_PER_TOPIC: usize = 32;
-const TOPICS_PER_TURN: usize = 128;
+const TOPICS_PER_TURN: Tunable = Tunable::new("created topics", 1, 128);
 
 type Entry = (&'static ApiDescriptor, Handler);
 type LocalFn = fn(&mut LocalContext<'_>, &RequestFrame) -> ResponseFrame;
@@ -141,8 +142,9 @@ pub(super) static APIS: &[Entry] = &[
         &apis::ALTER_CLIENT_QUOTAS,
         Write(|cx, frame| {
             let mut changes = QuotaChanges::default();
+            let limit = RECORDS_PER_TURN.count(cx.driver.tuning());
             write_in_slices(cx, frame, move |_, image, request| {
-                changes.advance(image, request, RECORDS_PER_TURN)
+                changes.advance(image, request, limit)
             })
         }),
     ),
@@ -262,8 +264,9 @@ fn describe_acls(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFra
 fn create_acls(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
     let (request, image) = (decode_acls(frame)?, cx.image().clone());
     let (mut random, mut creations) = (Random::new(cx.random.next_u64()), AclCreations::default());
+    let limit = RECORDS_PER_TURN.count(cx.driver.tuning());
     propose_in_slices::<CreateAclsRequest>(frame, frame.decoded_elements(), move || {
-        creations.advance(&image, &mut random, &request, RECORDS_PER_TURN)
+        creations.advance(&image, &mut random, &request, limit)
     })
 }
 
@@ -271,9 +274,10 @@ fn create_topics(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult
     let proposal = metered(cx, frame, controller::create_topics)?;
     let (layers, count) = (cx.params.layers(cx.image()), proposal.response.topics.len());
     let (mut proposal, mut end) = (Some(proposal), 0);
+    let limit = TOPICS_PER_TURN.count(cx.driver.tuning());
     propose_in_slices::<CreateTopicsRequest>(frame, count * ELEMENTS_PER_TOPIC, move || {
         let start = end;
-        end = count.min(start + TOPICS_PER_TURN);
+        end = count.min(start + limit);
         controller::describe_created(&layers, &mut proposal.as_mut()?.response.topics[start..end]);
         proposal.take_if(|_| end == count).map(Ok)
     })
@@ -334,9 +338,10 @@ fn incremental_alter_configs(cx: &mut WriteContext<'_>, frame: &RequestFrame) ->
 
 fn alter_reassignments(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
     let mut proposal = Some(Proposal::no_records(Default::default()));
+    let limit = RECORDS_PER_TURN.count(cx.driver.tuning());
     write_in_slices(cx, frame, move |params, image, request| {
         proposal.take_if(|it| {
-            controller::alter_partition_reassignments(params, image, request, it, RECORDS_PER_TURN)
+            controller::alter_partition_reassignments(params, image, request, it, limit)
         })
     })
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::{RemoteEffect, RemoteEvent, RemoteOutcome};
+use api::{RemoteEffect, RemoteEvent, RemoteOutcome, Tunable, Tuning};
 use base::{Duration, Instant, Map, Slab, Token};
 use telemetry::{Latency, RemoteReads};
 
@@ -22,6 +22,7 @@ pub(super) const SEARCHES_MAX: usize = 16_384;
 const RUNNING_SEARCHES_MAX: usize = 32;
 /// The bytes that one turn verifies, and what running a task counts as.
 pub(super) const TURN_BYTES: usize = 2 << 20;
+const TURN: Tunable = Tunable::new("remote read turn", 64, TURN_BYTES as u32);
 const TASK_COST_BYTES: usize = 8 << 10;
 /// How often idle readers and unused blocks are looked for, and how often while readers queue.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
@@ -47,6 +48,7 @@ pub enum ReadEvent {
 #[derive(Debug)]
 pub struct RemoteReader {
     memory: Memory,
+    turn_bytes: usize,
     quota: Quota,
     cursors: Slab<Box<Cursor>>,
     by_log: Map<Token, Vec<Token>>,
@@ -73,6 +75,7 @@ impl RemoteReader {
     pub fn new(budget_bytes: usize) -> Self {
         Self {
             memory: Memory::new(budget_bytes),
+            turn_bytes: TURN_BYTES,
             quota: Quota::default(),
             cursors: Slab::new(CURSORS_MAX),
             by_log: Map::default(),
@@ -89,6 +92,11 @@ impl RemoteReader {
             download_times: None,
             throttle_times: None,
         }
+    }
+
+    /// Selects the work of one turn.
+    pub fn with_tuning(self, tuning: Tuning) -> Self {
+        Self { turn_bytes: TURN.count(tuning), ..self }
     }
 
     /// Returns what is ready, and leaves further downloads to [`Self::advance`].
@@ -273,14 +281,14 @@ impl RemoteReader {
             cursor.on_paid();
             self.events.push(ReadEvent::Changed(cursor.log));
         }
-        let mut budget = TURN_BYTES / 4;
+        let mut budget = self.turn_bytes / 4;
         self.memory.indexes.check_indexes(&mut budget);
-        budget += TURN_BYTES / 4 * 3;
+        budget += self.turn_bytes / 4 * 3;
         for which in [0, INDEX_BIT] {
             while let Some(task) = self.cache(which).next_woken() {
                 self.schedule(task);
             }
-            while budget > TURN_BYTES / 2
+            while budget > self.turn_bytes / 2
                 && let Some(task) = self.cache(which).admit_head()
             {
                 self.run(now, catalog, task, &mut budget);

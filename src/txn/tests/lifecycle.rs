@@ -127,7 +127,7 @@ fn only_idle_ids_expire() {
 
 #[test]
 fn timeouts_and_expiry_handle_a_bounded_number_of_ids_per_turn() {
-    const SLICE: usize = crate::machine::IDS_PER_SLICE;
+    const SLICE: usize = crate::machine::IDS_PER_SLICE.default_count();
     let mut harness = Harness::new(2);
     for number in 0..2 * SLICE + 1 {
         let id = format!("id-{number}");

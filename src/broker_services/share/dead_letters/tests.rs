@@ -255,7 +255,7 @@ fn a_failed_file_read_is_repeated_once() {
     for (second_read, is_found) in [(Some(source(&[(0, 1)])), true), (None, false)] {
         let mut originals = Originals::default();
         let mut seek = |originals: &mut Originals| {
-            let mut budget = TURN_BYTES_MAX;
+            let mut budget = TURN_BYTES_MAX.default_count();
             originals.seek(&mut fixture.cx(), (Token::NONE, &key), Offset(0), 1 << 20, &mut budget)
         };
         for read in [None, second_read] {
@@ -271,7 +271,9 @@ fn a_large_source_batch_is_decoded_over_many_turns() {
     let mut harness = Harness::new("", Some(1));
     harness.configure("g", "errors.deadletterqueue.copy.record.enable", "true");
     harness.submit(1, 39, 39);
-    let log = [source(&Vec::from_iter((0..40).map(|offset| (offset, TURN_BYTES_MAX / 2))))];
+    let log = [source(&Vec::from_iter(
+        (0..40).map(|offset| (offset, TURN_BYTES_MAX.default_count() / 2)),
+    ))];
     let (batches, turns) = harness.run_locally(&log);
     assert_eq!(letters(&batches), ["t 3 39 g 2 k39 131072"]);
     assert!(turns >= 20, "{turns}");
