@@ -30,6 +30,8 @@ pub(crate) struct Replay {
     is_loaded: bool,
     /// The records that were read after the snapshot; `usize::MAX` if that was rejected.
     tail_records: usize,
+    /// Whether this round has already begun again after a truncation.
+    is_truncated: bool,
 }
 
 #[derive(Debug)]
@@ -58,6 +60,7 @@ impl Replay {
             stage: Stage::Snapshot { read: 0, rest: Bytes::new(), digest: Digest::default() },
             is_loaded: false,
             tail_records: 0,
+            is_truncated: false,
         }
     }
 
@@ -83,6 +86,7 @@ impl Replay {
     }
 
     pub(crate) fn begin_round(&mut self, host: &mut dyn Host) {
+        self.is_truncated = false;
         let query = match self.stage {
             Stage::Snapshot { read, .. } => Query::Snapshot(read),
             _ => self.find_end(),
@@ -138,7 +142,12 @@ impl Replay {
                 self.fetch(end)
             }
             (Stage::FindingStart { .. }, Answer::Offset(_)) | (_, Answer::Diverged) => {
-                self.restart("the log was truncated")
+                let query = self.restart("the log was truncated");
+                // After a restore of older metadata, the leader can lack its own batches' epochs.
+                if std::mem::replace(&mut self.is_truncated, true) {
+                    return Err("the leader does not know the epochs of its records".to_owned());
+                }
+                query
             }
             other => base::unexpected(&other),
         }))

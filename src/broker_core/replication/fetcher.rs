@@ -214,6 +214,10 @@ impl ReplicaFetcher {
             (end, None) => self.look_up(cx, client, broker, RangeLookup { end, ..lookup }),
             (Some(start), _)
                 if start > lookup.position.offset && logs.request_rebuild(key, false) => {}
+            // The leader may lack the follower's epoch instead, and would refuse it again at once.
+            (Some(start), Some(end)) if (start..=end).contains(&lookup.position.offset) => {
+                self.back_off(cx.now.mono, key);
+            }
             (Some(start), Some(end)) => {
                 // The leader's log start can pass it again while a Fetch of `in_sync` waits.
                 let is_followed = self.leader_of.get(&key) == Some(&broker);
