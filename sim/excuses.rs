@@ -31,6 +31,8 @@ pub enum Excuse {
     DivergentTail,
     /// It keeps them because compaction removed the first batches of the next leader epoch.
     LateEpoch,
+    /// A log starts later, because a power loss took its unsynced first segment but not the next.
+    LostFirstSegment,
     /// A replica's producer state lacks a batch that compaction removed before it was replayed.
     CompactedBatch,
     /// A listed aborted transaction begins too early, because compaction removed an earlier one.

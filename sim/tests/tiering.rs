@@ -22,11 +22,13 @@ fn fill(batches: usize) -> Vec<Step> {
     vec![Step::Produce(0, vec![batch; batches]), Step::Flush, Step::Sleep(5_000)]
 }
 
+fn setup() -> Setup {
+    Setup { producers: vec![(0, ProducerKind::Plain)], is_tiered: true, ..Setup::default() }
+}
+
 #[track_caller]
 fn check(steps: &[Vec<Step>]) -> Counts {
-    let producers = vec![(0, ProducerKind::Plain)];
-    let setup = Setup { producers, is_tiered: true, ..Setup::default() };
-    let report = run_script(setup, steps.concat(), Options::default());
+    let report = run_script(setup(), steps.concat(), Options::default());
     report.outcome.unwrap_or_else(|violation| panic!("{violation}"))
 }
 
@@ -37,8 +39,8 @@ fn restored_metadata_deletes_no_object_of_a_later_topic() {
 }
 
 #[test]
-fn followers_back_off_if_restored_metadata_has_lowered_the_leader_epochs() {
-    let restarts = (0..3).flat_map(|node| [Step::Stop(node), Step::Heal]).collect();
+fn readers_back_off_if_restored_metadata_has_lowered_the_leader_epochs() {
+    let restarts = (0..15).flat_map(|turn| [Step::Stop(turn % 3), Step::Heal]).collect();
     let counts = check(&[vec![Step::BackUpMetadata], restarts, create_and_fill(&[0, 1])]);
     assert!(counts.objects_orphaned >= 6, "{}", counts.objects_orphaned);
 }
@@ -73,11 +75,17 @@ fn a_seed_is_reproducible() {
 }
 
 #[test]
+fn a_lost_object_is_found() {
+    let options = Options { planted: Some(PlantedFault::LoseObject), ..Options::default() };
+    let violation = run_script(setup(), create_and_fill(&[0]), options).outcome.unwrap_err();
+    assert!(violation.0.starts_with("lost object"), "{violation}");
+}
+
+#[test]
 fn planted_faults_are_found() {
     for (planted, rule) in [
         (PlantedFault::SkipUpload, "no progress"),
         (PlantedFault::SkipRemoteDeletion, "orphaned segment"),
-        (PlantedFault::LoseObject, "lost object"),
     ] {
         let options = |seed| Options { seed, planted: Some(planted), ..Options::default() };
         let violation =

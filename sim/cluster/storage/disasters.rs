@@ -20,6 +20,8 @@ const METADATA_DIRECTORY: &str = "/data/__cluster_metadata-0";
 const VERSION: i16 = 5;
 /// Two of the intervals at which brokers look for the segments of deleted topics.
 const SWEEP_TIME: Duration = Duration::from_millis(4_500);
+/// The cluster is idle after the restore, so more events than these are a busy loop.
+const RESTORE_EVENTS_MAX: u64 = 600_000;
 
 impl StorageRun {
     /// Empties and formats the directories of a broker that is down. They get new ids.
@@ -53,6 +55,7 @@ impl StorageRun {
     pub(super) fn restore_metadata(&mut self, backup: Backup) -> Result<(), Violation> {
         self.env.world.note(format_args!("step restoring the metadata"), &[]);
         self.workload.clients.ledger.restored_at = Some(self.now());
+        self.events_max = self.env.world.trace().count() + RESTORE_EVENTS_MAX;
         for (node, files) in backup.iter().enumerate() {
             let disk = self.env.world.disk(node);
             disk.uninstall(Path::new(METADATA_DIRECTORY));

@@ -62,6 +62,17 @@ pub(super) fn durable_batches(
     files.filter(|(path, _)| is_segment_of(path, topic)).flat_map(|(_, it)| batches(it)).collect()
 }
 
+/// The base offsets of a replica's segment files.
+pub(super) fn segment_bases(
+    world: &World<Message>,
+    node: usize,
+    topic: usize,
+) -> impl Iterator<Item = i64> {
+    let (disk, directories) = (world.peek_disk(node), replica_directories(topic));
+    let files = directories.into_iter().flat_map(|it| disk.list(&it).unwrap_or_default());
+    files.filter_map(|file| file.name.strip_suffix(".log")?.parse().ok())
+}
+
 /// The batches of a replica's last segment.
 pub(super) fn active_batches(
     world: &World<Message>,

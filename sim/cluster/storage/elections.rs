@@ -1,4 +1,4 @@
-//! Follows the elections of one partition, and tells which of them may lose committed records.
+//! Follows the elections of one partition, and decides which of them may lose committed records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -154,6 +154,13 @@ impl Ledger {
         models.values_mut().for_each(|model| model.on_reload(node, active, rules));
     }
 
+    /// See [`Model::on_first_segment`]. A tiered log may start below its first segment.
+    pub(super) fn on_first_segment(&mut self, node: usize, topic: usize, start: i64) {
+        let Topic { models, policy, .. } = &mut self.topics[topic];
+        let models = models.values_mut().filter(|_| !policy.was_tiered);
+        models.for_each(|model| model.on_first_segment(node, start));
+    }
+
     /// After a power loss, the leader may compact a lost batch before the replica fetches it again.
     pub(super) fn retain_copied(
         &mut self,

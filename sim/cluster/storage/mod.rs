@@ -13,7 +13,7 @@
 //! | `observer`, `ledger` | collect the brokers' appends and metadata |
 //! | `model`, `view` | the expected log, and its comparison with a replica |
 //! | `durability` | checks that acknowledged batches are synced on the ISR |
-//! | `elections` | tells which elections may lose records |
+//! | `elections` | decides which elections may lose records |
 //! | `storage_errors` | checks that KAFKA_STORAGE_ERROR has a cause |
 //! | `bucket`, `disasters` | check that the store keeps its objects, and try to make it lose some |
 

@@ -130,6 +130,8 @@ pub(super) struct Entry {
     pub(super) holders: [bool; BROKERS],
     /// Set if the leader of an unclean election lacked it.
     discarded: Option<Excuse>,
+    /// Whether a power loss left a replica only with later segments.
+    pub(super) has_lost_segment: bool,
 }
 
 /// What clients have ever allowed the brokers to remove from a topic.
@@ -292,6 +294,14 @@ impl Model {
         self.replicas[node].cached.clear();
     }
 
+    /// After a power loss, a replica's first segment begins at `start`.
+    pub(super) fn on_first_segment(&mut self, node: usize, start: i64) {
+        for &index in &self.replicas[node].copied {
+            let entry = &mut self.entries[index];
+            entry.has_lost_segment |= entry.batch.end() <= start;
+        }
+    }
+
     /// A broker is assigned the partition, or gets an empty disk.
     pub(super) fn on_new_replica(&mut self, node: usize) {
         let Replica { copied, cached, known, .. } = &mut self.replicas[node];
@@ -389,6 +399,7 @@ impl Model {
             appended_at: rules.now,
             holders: [false; BROKERS],
             discarded: None,
+            has_lost_segment: false,
         });
         self.move_replica(node, index);
         self.settle_election(node, index);

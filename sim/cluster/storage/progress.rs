@@ -6,6 +6,7 @@ use base::Duration;
 use sim_driver::FaultPlan;
 
 use super::admin::setting;
+use super::durability::segment_bases;
 use super::ledger::{Depth, Scan};
 use super::run::{DEADLINE, StorageRun};
 use super::script::{Admin, BROKERS, Batch, Step, TOPICS, nodes, replica_directories, settings};
@@ -109,10 +110,7 @@ impl StorageRun {
 
     pub(super) fn expect_removed(&mut self, topic: usize) -> Result<(), Violation> {
         self.expect("deletion stalls", |run| {
-            let has_log = |node| {
-                let disk = run.env.world.peek_disk(node);
-                replica_directories(topic).iter().any(|directory| disk.list(directory).is_ok())
-            };
+            let has_log = |node| segment_bases(&run.env.world, node, topic).next().is_some();
             run.ledger().partition(topic).is_some() || !(0..BROKERS).any(has_log)
         })
     }
@@ -155,7 +153,8 @@ impl StorageRun {
         self.execute(Step::Admin(topic, Admin::Alter(changes)), true)?;
         self.await_replicas(topic, true, |run, view, node, scan| {
             let is_open = scan.offsets.stable < end;
-            let stable = run.segment_bases(node, topic).filter(|it| *it <= scan.offsets.stable);
+            let stable =
+                segment_bases(&run.env.world, node, topic).filter(|it| *it <= scan.offsets.stable);
             let end = match run.ledger().excuses.apply_if(Excuse::OpenTransaction, is_open) {
                 true => stable.max().unwrap_or(0),
                 false => end,
@@ -236,13 +235,7 @@ impl StorageRun {
 
     /// The base offset of a replica's first segment file.
     pub(super) fn local_start_offset(&self, node: usize, topic: usize) -> i64 {
-        self.segment_bases(node, topic).min().unwrap_or(0)
-    }
-
-    fn segment_bases(&self, node: usize, topic: usize) -> impl Iterator<Item = i64> {
-        let (disk, directories) = (self.env.world.peek_disk(node), replica_directories(topic));
-        let files = directories.into_iter().flat_map(|it| disk.list(&it).unwrap_or_default());
-        files.filter_map(|file| file.name.strip_suffix(".log")?.parse().ok())
+        segment_bases(&self.env.world, node, topic).min().unwrap_or(0)
     }
 
     /// The offsets of the abort markers in a replica's `.txnindex` files.

@@ -166,7 +166,7 @@ pub enum Step {
     Heal,
     /// Requires that a topic takes a write, if enough in-sync replicas have space.
     ExpectWritable(usize),
-    /// Requires that the brokers remove a topic's logs, if it has been deleted.
+    /// Requires that the brokers remove a topic's segments, if it has been deleted.
     ExpectRemoved(usize),
     /// Leaves a transaction coordinator alone in its ISR, and requires that it rejects a write at
     /// once. It needs `transaction.state.log.min.isr=2`.

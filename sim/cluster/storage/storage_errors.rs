@@ -1,5 +1,5 @@
 //! KAFKA_STORAGE_ERROR needs a cause: a full or failed disk of the broker that returns it, or for a
-//! read of a tiered topic a faulty store or a deleted segment. The injected faults tell when a disk
+//! read of a tiered topic a faulty store or a deleted segment. The injected faults show when a disk
 //! or the store is faulty.
 
 use base::{Duration, Instant};

@@ -129,6 +129,10 @@ impl<'a> View<'a> {
         let kept = self.records(0, start).find(|(item, record)| {
             !self.model.is_deletable(item.index, record.offset, self.rules)
                 && !self.is_compactable(item, record)
+                && !self.rules.excuses.apply_if(
+                    Excuse::LostFirstSegment,
+                    self.model.entries[item.index].has_lost_segment,
+                )
         });
         ensure(kept.is_none(), || {
             let offset = kept.map(|(_, record)| record.offset);
@@ -404,6 +408,13 @@ impl<'a> View<'a> {
                     && (it.begun..marker.map_or(usize::MAX, |it| it.index)).contains(&index);
                 self.transactions[own].has_lost_marker |= is_ended;
             }
+        }
+        // A lost marker may have committed them.
+        let items = self.items.iter();
+        let ended =
+            items.filter(|item| self.transaction(item).is_some_and(|it| it.has_lost_marker));
+        for batch in ended.map(|item| item.batch).collect::<Vec<_>>() {
+            self.add_rivals(batch, Excuse::LostSuccessor);
         }
     }
 

@@ -107,6 +107,10 @@ impl Workload<Message> for Storage {
                 for topic in 0..TOPICS.len() {
                     // Recovery may end the log before its last segment.
                     ledger.on_reload(now, (node, topic), &[]);
+                    let start = durability::segment_bases(&env.world, node, topic).min();
+                    if let Some(start) = start.filter(|_| !self.setup.is_synced) {
+                        ledger.on_first_segment(node, topic, start);
+                    }
                     let durable = durability::durable_batches(&env.world, node, topic);
                     ledger.retain_copied(node, topic, |batch| {
                         durable.contains(&durability::identity(&batch.header))
