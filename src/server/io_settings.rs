@@ -1,4 +1,4 @@
-//! The configs that choose the I/O backend and size socket buffers.
+//! The configs that choose the I/O backend, size socket buffers and pace cold reads.
 
 use config::BrokerConfig;
 use runtime::{Backend, SocketBuffers};
@@ -9,6 +9,11 @@ const KERNEL_DEFAULT: i32 = -1;
 /// `corelane.io.backend`, or `None` for `auto`, which [`runtime::probe`] resolves.
 pub(crate) fn backend(config: &BrokerConfig) -> Option<Backend> {
     config.simple.corelane_io_backend.as_deref().and_then(Backend::from_name)
+}
+
+/// `corelane.cold.read.min.rate`, in bytes per second.
+pub(crate) fn cold_read_rate_min(config: &BrokerConfig) -> u64 {
+    config.simple.corelane_cold_read_min_rate.unsigned_abs()
 }
 
 /// The sizes that are configured explicitly. Kafka's default of 100 KiB does not apply: any fixed
@@ -55,6 +60,13 @@ mod tests {
         assert_eq!(backend(&parse("").unwrap()), None);
         let error = named("uring").unwrap_err().to_string();
         assert!(error.contains("corelane.io.backend") && error.contains("io_uring"), "{error}");
+    }
+
+    /// The tests of the runtime's pacer show the effect of this rate.
+    #[test]
+    fn the_minimum_rate_of_cold_reads_reaches_the_runtime() {
+        let rate = |text| cold_read_rate_min(&parse(text).unwrap());
+        assert_eq!([rate(""), rate("corelane.cold.read.min.rate=5000000")], [64 << 20, 5_000_000]);
     }
 
     #[test]

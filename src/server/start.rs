@@ -64,7 +64,7 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
         connections_max: descriptors.total as usize,
         backend: io_settings::backend(&config),
         socket_buffers: io_settings::socket_buffers(&config),
-        cold_read_rate_min: config.simple.corelane_cold_read_min_rate.unsigned_abs(),
+        cold_read_rate_min: io_settings::cold_read_rate_min(&config),
         set_log_levels: output::set_log_levels,
         release_memory: host::allocator::release,
         disks: config.log_dirs.iter().map(PathBuf::from).collect(),

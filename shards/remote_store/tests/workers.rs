@@ -121,7 +121,7 @@ fn a_copy_that_takes_too_long_is_cancelled() {
     fails(outcome(), Unavailable, "longer than 1ms");
 }
 
-// Tests configs (broker): remote.log.reader.threads, remote.log.reader.max.pending.tasks
+// Tests configs (broker): remote.log.reader.threads remote.log.reader.max.pending.tasks
 #[test]
 fn reads_beyond_the_threads_are_queued_and_those_beyond_the_queue_are_busy() {
     let configs =

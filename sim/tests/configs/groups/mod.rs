@@ -23,7 +23,7 @@ const TOPIC: &str = "t";
 /// The id of the group, in tests that need only one.
 const GROUP: &str = "g";
 /// With these configs, a paused broker stays registered and in sync.
-const PATIENT: Configs<'static> =
+const SLOW_FENCING: Configs<'static> =
     &[("broker.session.timeout.ms", "300000"), ("replica.lag.time.max.ms", "300000")];
 
 /// One broker with a loaded group coordinator, and [`TOPIC`] with two partitions.

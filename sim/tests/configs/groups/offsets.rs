@@ -8,7 +8,7 @@ use sim::scripted::{Cluster, Configs};
 
 use super::classic::join_request;
 use super::members::{Kind, Member, is_empty, listed};
-use super::{GROUP, OFFSETS_TOPIC, PATIENT, TOPIC, assert_after, prepared, single};
+use super::{GROUP, OFFSETS_TOPIC, SLOW_FENCING, TOPIC, assert_after, prepared, single};
 
 const RETENTION_MS: u64 = 60_000;
 const SHORT_RETENTION: Configs<'static> =
@@ -51,7 +51,7 @@ fn a_commit_that_is_not_replicated_fails_at_the_timeout() {
         let timeout = timeout_ms.to_string();
         let configs =
             [("offsets.commit.timeout.ms", &*timeout), ("offsets.topic.replication.factor", "2")];
-        let cluster = &mut prepared(Cluster::with_brokers(2, &[PATIENT, &configs].concat()));
+        let cluster = &mut prepared(Cluster::with_brokers(2, &[SLOW_FENCING, &configs].concat()));
         let follower = 1 - cluster.leader(OFFSETS_TOPIC, 0);
         cluster.world().pause(follower, Duration::from_secs(100));
         let start = cluster.now();

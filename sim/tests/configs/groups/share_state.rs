@@ -9,7 +9,7 @@ use sim::scripted::{Cluster, Configs, batches};
 use super::members::{Kind, Member};
 use super::share_consumer::{ACCEPT, ShareConsumer, write_records};
 use super::{
-    GROUP, PATIENT, STATE_TOPIC, TOPIC, assert_after, await_coordinator, prepared, single,
+    GROUP, SLOW_FENCING, STATE_TOPIC, TOPIC, assert_after, await_coordinator, prepared, single,
 };
 
 const TWO_REPLICAS: Configs<'static> = &[("share.coordinator.state.topic.replication.factor", "2")];
@@ -89,7 +89,8 @@ fn a_share_coordinator_below_the_minimum_isr_does_not_write() {
 fn a_state_write_that_is_not_replicated_fails_at_the_timeout() {
     for timeout_ms in [1_000, 70_000] {
         let timeout = timeout_ms.to_string();
-        let configs = [PATIENT, TWO_REPLICAS, &[("share.coordinator.write.timeout.ms", &timeout)]];
+        let configs =
+            [SLOW_FENCING, TWO_REPLICAS, &[("share.coordinator.write.timeout.ms", &timeout)]];
         let cluster = prepared(Cluster::with_brokers(2, &configs.concat()));
         let cluster = &mut with_share_coordinator(cluster);
         let follower = 1 - cluster.leader(STATE_TOPIC, 0);
@@ -105,7 +106,7 @@ fn a_state_write_that_is_not_replicated_fails_at_the_timeout() {
 fn an_acknowledgement_waits_for_a_write_within_a_long_timeout() {
     // The partition's leader is the share coordinator, or another broker.
     for coordinator in [0, 1] {
-        let configs = [PATIENT, &[("share.coordinator.write.timeout.ms", "28000")]];
+        let configs = [SLOW_FENCING, &[("share.coordinator.write.timeout.ms", "28000")]];
         let mut cluster = Cluster::with_brokers(3, &configs.concat());
         cluster.create_topic(STATE_TOPIC, &[coordinator, 2], &[]);
         let cluster = &mut prepared(cluster);

@@ -91,7 +91,7 @@ fn a_copy_waits_for_the_size_lag_unless_the_time_lag_is_zero() {
     }
 }
 
-// Tests configs (topic): remote.storage.enable, remote.log.delete.on.disable
+// Tests configs (topic): remote.storage.enable remote.log.delete.on.disable
 #[test]
 fn enabling_copies_existing_segments_and_disabling_deletes_them_only_with_consent() {
     let mut cluster = tiered(Scope::File, &[]);
@@ -140,7 +140,7 @@ fn disabled_copies_leave_the_remote_segments_readable_until_they_expire() {
 fn only_a_cluster_with_tiered_storage_accepts_a_tiered_topic() {
     for (mut cluster, error, copies) in [
         (Cluster::single(&[]), ErrorCode::INVALID_CONFIG, 0),
-        (tiered(Scope::File, &[]), ErrorCode::NONE, 1),
+        (tiered(Scope::File, &[("remote.log.storage.system.enable", "true")]), ErrorCode::NONE, 1),
     ] {
         cluster.create_topic("t", &[0], &[SMALL_SEGMENTS]);
         append(&mut cluster, "t", 2);
