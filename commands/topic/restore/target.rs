@@ -48,7 +48,8 @@ impl<'a> Target<'a> {
         match is_unfinished(&configs::describe(session, ConfigResource::Topic(self.name))?) {
             true => Ok(Some(found)),
             false => Err(fatal(format!(
-                "topic {:?} exists; delete it, or choose another name with --as",
+                "topic {:?} exists; choose another name with --as, because deleting it may also \
+                 delete the segments that you want to restore",
                 self.name
             ))),
         }

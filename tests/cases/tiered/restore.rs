@@ -45,7 +45,7 @@ fn a_destroyed_cluster_is_restored_from_its_bucket() {
     use_another_store(node, line);
     interrupt(&mut tiered, line, &source);
     restore(tiered.cluster.node(1), line).ok().says("restored");
-    restore(tiered.cluster.node(1), line).fails().says("exists");
+    restore(tiered.cluster.node(1), line).fails().says("exists; choose another name");
 
     run(tiered.cluster.node(1), "topic trim __remote_log_metadata --all -y").fails().says("tiered");
 
