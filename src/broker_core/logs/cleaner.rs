@@ -135,10 +135,13 @@ impl Cleaner {
 
 fn limits_of(settings: &SimpleSettings, data_shards: u16) -> CleaningLimits {
     let bytes = usize::try_from(settings.log_cleaner_dedupe_buffer_size_bytes).unwrap_or(0);
+    // As in Kafka, a negative rate is no limit.
+    let rate = settings.log_cleaner_io_max_bytes_per_second;
+    let rate = if rate < 0.0 { f64::MAX } else { rate };
     CleaningLimits {
         map_bytes: (bytes / usize::from(data_shards)).max(MAP_BYTES_MIN),
         map_load_factor: settings.log_cleaner_io_buffer_load_factor,
-        bytes_per_second: settings.log_cleaner_io_max_bytes_per_second / f64::from(data_shards),
+        bytes_per_second: rate / f64::from(data_shards),
         hash_seed: 0,
     }
 }

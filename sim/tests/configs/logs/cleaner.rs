@@ -57,7 +57,12 @@ fn a_compaction_fills_its_buffer_up_to_the_load_factor() {
 #[test]
 fn a_compaction_reads_and_writes_at_the_limited_rate() {
     // Five segments of 20 kB are read twice, and one is written.
-    let cases = [(None, 0..=400), (Some("50000"), 4_300..=4_900), (Some("100000"), 2_100..=2_700)];
+    let cases = [
+        (None, 0..=400),
+        (Some("-1"), 0..=400),
+        (Some("50000"), 4_300..=4_900),
+        (Some("100000"), 2_100..=2_700),
+    ];
     Setting::dynamic("log.cleaner.io.max.bytes.per.second")
         .with_broker(&[("log.cleaner.backoff.ms", "200")])
         .with_topic(ONE_ROUND)
