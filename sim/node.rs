@@ -94,6 +94,7 @@ pub(crate) struct NodeLimits {
     pub(crate) lane_slots: usize,
     pub(crate) memory_bytes: usize,
     pub(crate) dirty_bytes_max: u64,
+    pub(crate) connections_max: Option<u32>,
     pub(crate) tuning: Tuning,
 }
 
@@ -103,6 +104,7 @@ impl Default for NodeLimits {
             lane_slots: RealNode::LANE_SLOTS,
             memory_bytes: 256 << 20,
             dirty_bytes_max: 256 << 20,
+            connections_max: None,
             tuning: Tuning::DEFAULT,
         }
     }
@@ -148,6 +150,12 @@ impl RealNode {
 
     pub(crate) fn with_features(self, features: Vec<(String, i16)>) -> Self {
         Self { features, ..self }
+    }
+
+    /// The broker's share of the open file limit has room for this many connections.
+    pub fn with_connections_max(self, connections: u32) -> Self {
+        let limits = NodeLimits { connections_max: Some(connections), ..self.limits };
+        self.with_limits(limits)
     }
 
     pub(crate) fn with_limits(self, limits: NodeLimits) -> Self {
@@ -211,7 +219,7 @@ impl Node for RealNode {
             controller_listeners: setup(CONTROLLER_PORT),
             data_shards: self.data_shards,
             memory_bytes: self.limits.memory_bytes,
-            connections_max: None,
+            connections_max: self.limits.connections_max,
             controller_connections_max: None,
             log_levels: Arc::default(),
             tuning: self.limits.tuning,

@@ -16,7 +16,7 @@ pub enum ConnectionNotice {
         count: u32,
         /// The listener whose connections stay.
         protected: Option<u16>,
-        /// How many further shards have not seen this notice.
+        /// How many more times it may be passed on. It visits each shard twice.
         shards_left: u16,
     },
     /// From the primary shard: the number, name and SASL setup of a new listener.

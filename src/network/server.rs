@@ -602,17 +602,19 @@ impl<S: Default> Server<S> {
         self.released.pop()
     }
 
-    /// Closes up to `count` of the least recently used connections, except those of other nodes
-    /// and of the listener `protected`. Returns how many it closed.
+    /// Closes up to `count` of the connections that have been idle for `idle_min`, the least recently used
+    /// first, except those of other nodes and of the listener `protected`. Returns the count.
     pub fn evict<M>(
         &mut self,
         now: Instant,
         count: u32,
         protected: Option<u16>,
+        idle_min: Duration,
         effects: &mut Effects<M>,
     ) -> u32 {
         let all = self.connections.iter();
         let all = all.filter(|(_, it)| it.stage() == Stage::Open && Some(it.listener) != protected);
+        let all = all.filter(|(_, it)| now.since(it.last_active()) >= idle_min);
         let all = all.filter(|(_, it)| !self.apis.is_node(&it.client));
         let mut victims: Vec<_> =
             all.map(|(token, it)| (it.last_active(), token, it.socket)).collect();

@@ -188,7 +188,7 @@ impl Listeners {
             effects.socket(SocketEffect::HandOver { socket, to: self.shard, listener });
         }
         if let Some((count, protected)) = self.gate.take_evictions(now.mono) {
-            self.server.evict(now.mono, count, protected, effects);
+            self.server.evict(now.mono, count, protected, base::Duration::ZERO, effects);
         }
     }
 

@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use base::{ShardId, Token};
+use base::{Duration, ShardId, Token};
 use broker_core::context::Context;
 use broker_core::setup::Setup;
 use intercom::{ConnectionNotice, Request};
 use network::Server;
+
+/// Ample time for a new connection of another node to authenticate and identify itself.
+const IDLE_MIN: Duration = Duration::from_secs(2);
 
 /// Handles a notice that is not for the acceptor.
 pub(super) fn apply<S: Default>(
@@ -18,7 +21,10 @@ pub(super) fn apply<S: Default>(
     match notice {
         ConnectionNotice::Usage(report) => server.quotas_mut().merge(now, &report),
         ConnectionNotice::Evict { count, protected, shards_left } => {
-            let count = count - server.evict(now, count, protected, cx.effects);
+            // The notice passes every shard twice, and the first pass closes only idle connections.
+            let is_first_pass = shards_left >= cx.setup.data_shards;
+            let idle_min = if is_first_pass { IDLE_MIN } else { Duration::ZERO };
+            let count = count - server.evict(now, count, protected, idle_min, cx.effects);
             if let Some(shards_left) = shards_left.checked_sub(1).filter(|_| count > 0) {
                 let next = ShardId((cx.setup.shard.0 + 1) % cx.setup.data_shards);
                 send(cx, next, ConnectionNotice::Evict { count, protected, shards_left });

@@ -33,6 +33,7 @@ pub struct Acceptor {
     gate: ConnectionGate,
     /// The connection count of each data shard.
     loads: Vec<u32>,
+    next_to_evict: ShardId,
 }
 
 impl Acceptor {
@@ -43,6 +44,7 @@ impl Acceptor {
             listeners: Listeners::new(setup),
             gate: ConnectionGate::default(),
             loads: vec![0; usize::from(setup.data_shards)],
+            next_to_evict: Setup::PRIMARY,
         }
     }
 
@@ -144,9 +146,10 @@ impl Acceptor {
             cx.effects.socket(SocketEffect::HandOver { socket, to, listener });
         }
         if let Some((count, protected)) = self.gate.take_evictions(cx.now.mono) {
-            let most = (0..).map(ShardId).zip(&self.loads).max_by_key(|(_, load)| **load);
-            let (to, _) = most.expect("a broker has a data shard");
-            let shards_left = cx.setup.data_shards - 1;
+            // The most loaded shard would always be the one that has just taken a connection.
+            let to = self.next_to_evict;
+            self.next_to_evict = ShardId((to.0 + 1) % cx.setup.data_shards);
+            let shards_left = 2 * cx.setup.data_shards - 1;
             let notice = ConnectionNotice::Evict { count, protected, shards_left };
             cx.request(to, Token::NONE, Request::Connections(notice));
         }

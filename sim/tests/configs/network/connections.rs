@@ -1,6 +1,7 @@
 //! Limits on connections.
 
 use protocol::ApiVersionsRequest;
+use sim::node::{FIRST_DIRECTORY, NodeSpec, RealNode};
 use sim::scripted::{Cluster, Configs, Connection, Entity, Pending};
 
 /// The address of every simulated client.
@@ -106,4 +107,18 @@ fn connections_over_the_creation_rate_are_delayed() {
             assert!(expected_ms.contains(&elapsed), "{rate}: {elapsed}");
         }
     }
+}
+
+/// A new connection may be that of another node, which has not identified itself yet.
+#[test]
+fn at_the_open_file_limit_new_connections_replace_the_idle_ones_of_all_shards() {
+    let spec = NodeSpec { data_shards: 8, ..NodeSpec::new(true, true) };
+    let node = RealNode::new(&[spec], 0, &[FIRST_DIRECTORY], []).with_connections_max(200);
+    let mut cluster = Cluster::of([node]);
+    cluster.start_all(1);
+    let idle = open(&mut cluster, 200);
+    cluster.run_ms(3_000);
+    let new = open(&mut cluster, 150);
+    assert_eq!(count(&cluster, &new), (150, 150));
+    assert!(count(&cluster, &idle).1 <= 50, "{:?}", count(&cluster, &idle));
 }
