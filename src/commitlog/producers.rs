@@ -34,7 +34,7 @@ const ENTRIES_MAX: usize = 2 * PRODUCERS_MAX;
 const EVICTED_AT_ONCE: usize = ENTRIES_MAX / 8;
 /// How many producers outlast an expiry check although their last timestamp has expired. A new
 /// replica or a replay makes all producers of a log look active, and they must not fill it.
-const BACKDATED_MAX: usize = 10_000;
+const BACKDATED_MAX: usize = 1_000;
 
 /// The producers of one log.
 #[derive(Debug, Default)]
