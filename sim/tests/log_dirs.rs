@@ -80,9 +80,9 @@ fn a_log_that_opens_slowly_does_not_delay_the_other_partitions_of_a_request() {
     }
 }
 
-/// Two brokers with two log directories each, and a controller. Node 0 has a log of the topic `t`
-/// in each directory. A full disk refuses every new name.
-fn cluster_with_two_directories() -> Cluster {
+/// Two brokers with two log directories each, and a controller. Node 0 has just started. Its second
+/// directory has a log of a deleted topic, and is too full for any new name.
+fn starting_with_a_stray_on_a_full_disk() -> Cluster {
     let specs = [true, true, false].map(|is_broker| NodeSpec::new(is_broker, !is_broker));
     let directories = &[FIRST_DIRECTORY, SECOND_DIRECTORY];
     let mut cluster = Cluster::of((0..3).map(|node| RealNode::new(&specs, node, directories, [])));
@@ -91,6 +91,11 @@ fn cluster_with_two_directories() -> Cluster {
     cluster.world().set_faults(faults);
     cluster.start_all(2);
     cluster.create_partitions("t", &[&[0], &[0]], &[]);
+    cluster.stop(0);
+    let request = DeleteTopicsRequest { topic_names: vec!["t".into()], ..Default::default() };
+    assert_eq!(cluster.call_version(1, 5, &request).responses[0].error_code, ErrorCode::NONE);
+    set_second_directory(&mut cluster, Some(DirectoryFault::Full));
+    cluster.start(0);
     cluster
 }
 
@@ -112,13 +117,8 @@ fn offline_directories(cluster: &mut Cluster) -> usize {
 #[test]
 fn a_start_waits_for_the_space_to_rename_a_deleted_log_or_continues_without_its_directory() {
     for (full_ms, ready_ms, offline) in [(3_000, 3_000..6_000, 0), (60_000, 10_000..13_000, 1)] {
-        let mut cluster = cluster_with_two_directories();
-        cluster.stop(0);
-        let request = DeleteTopicsRequest { topic_names: vec!["t".into()], ..Default::default() };
-        assert_eq!(cluster.call_version(1, 5, &request).responses[0].error_code, ErrorCode::NONE);
-        set_second_directory(&mut cluster, Some(DirectoryFault::Full));
+        let mut cluster = starting_with_a_stray_on_a_full_disk();
         let start = cluster.now();
-        cluster.start(0);
         let is_ready = |it: &mut Cluster| it.image().alive_brokers().count() == 2;
         if cluster.time_until(full_ms, 10, is_ready).is_none() {
             set_second_directory(&mut cluster, None);
@@ -129,4 +129,16 @@ fn a_start_waits_for_the_space_to_rename_a_deleted_log_or_continues_without_its_
         assert_eq!(offline_directories(&mut cluster), offline);
         assert_eq!(logs_in_second_directory(&mut cluster), offline);
     }
+}
+
+#[test]
+fn a_shutdown_does_not_wait_for_the_space_to_rename_a_stray() {
+    let mut cluster = starting_with_a_stray_on_a_full_disk();
+    cluster.run_ms(3_000);
+    let start = cluster.now();
+    cluster.stop(0);
+    assert!(cluster.ms_since(start) < 2_000, "{} ms", cluster.ms_since(start));
+    set_second_directory(&mut cluster, None);
+    cluster.start_all(2);
+    assert_eq!((offline_directories(&mut cluster), logs_in_second_directory(&mut cluster)), (0, 0));
 }

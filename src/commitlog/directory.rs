@@ -311,6 +311,15 @@ impl Directory {
         }
     }
 
+    /// Gives up a preparation that waits for space. No log may be opened afterwards.
+    pub fn abandon_preparation(&mut self) {
+        if self.preparation == Preparation::AwaitingSpace {
+            self.preparation = Preparation::Idle;
+            self.preparing.clear();
+            self.pending_removal.clear();
+        }
+    }
+
     /// Removes the deleted logs that an earlier process has left. No rename may run meanwhile.
     pub fn remove_deleted(&mut self, out: &mut Out) {
         self.pending_removal.append(&mut self.deleted);

@@ -117,6 +117,7 @@ impl LogDirManager {
         self.reserves.clear();
         if self.stage != Stage::Loaded {
             self.stage = Stage::Aborted;
+            self.directories.iter_mut().for_each(Directory::abandon_preparation);
         }
     }
 
@@ -251,7 +252,8 @@ impl LogDirManager {
         self.stage = Stage::Loaded;
         self.first_view = cx.view.cloned().map(Arc::new);
         self.expect_recoveries(cx.setup);
-        if keeps_deleted {
+        // A directory can go offline after the strays were planned.
+        if keeps_deleted || self.found.iter().any(|it| it.offline.is_some()) {
             tracing::info!("keeping any deleted logs because a log is missing or offline");
         } else {
             for (index, directory) in (0..).zip(&mut self.directories) {
@@ -385,6 +387,9 @@ impl LogDirManager {
 
     /// Nothing is published while the directories load, so this has no event.
     fn on_preparation_refused(&mut self, cx: &mut Context<'_>, index: u16) {
+        if self.stage == Stage::Aborted {
+            return self.directories[usize::from(index)].abandon_preparation();
+        }
         let now = cx.now.mono;
         self.on_no_space(cx, index);
         self.prepare_again_at.get_or_insert(now + PREPARATION_BACKOFF);
