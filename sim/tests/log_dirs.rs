@@ -2,17 +2,19 @@
 
 use std::path::Path;
 
-use base::Offset;
+use base::{Duration, Offset};
+use protocol::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use protocol::fetch_request::{FetchPartition, FetchTopic};
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{
-    DeleteTopicsRequest, DescribeLogDirsRequest, ErrorCode, FetchRequest, ListOffsetsRequest,
-    ProduceRequest, Records,
+    AlterReplicaLogDirsRequest, DeleteTopicsRequest, DescribeLogDirsRequest, ErrorCode,
+    FetchRequest, ListOffsetsRequest, ProduceRequest, Records,
 };
 use records::{BatchBuilder, Compression, NewRecord};
 use sim::node::{FIRST_DIRECTORY, NodeSpec, RealNode, SECOND_DIRECTORY};
-use sim::scripted::Cluster;
+use sim::runner::Runner;
+use sim::scripted::{Cluster, Connections};
 use sim_driver::{Delay, DirectoryFault, FaultPlan};
 
 /// Sends one request for partition 0 of `old` and for a partition of `new`. Returns both errors.
@@ -80,12 +82,17 @@ fn a_log_that_opens_slowly_does_not_delay_the_other_partitions_of_a_request() {
     }
 }
 
-/// Two brokers with two log directories each, and a controller. Node 0 has just started. Its second
-/// directory has a log of a deleted topic, and is too full for any new name.
-fn starting_with_a_stray_on_a_full_disk() -> Cluster {
+/// Two brokers with two log directories each, and a controller. They are not running yet.
+fn brokers_with_two_directories() -> Cluster {
     let specs = [true, true, false].map(|is_broker| NodeSpec::new(is_broker, !is_broker));
     let directories = &[FIRST_DIRECTORY, SECOND_DIRECTORY];
-    let mut cluster = Cluster::of((0..3).map(|node| RealNode::new(&specs, node, directories, [])));
+    Cluster::of((0..3).map(|node| RealNode::new(&specs, node, directories, [])))
+}
+
+/// Node 0 has just started. Its second directory has a log of a deleted topic, and is too full for
+/// any new name.
+fn starting_with_a_stray_on_a_full_disk() -> Cluster {
+    let mut cluster = brokers_with_two_directories();
     let mut faults = FaultPlan::fault_free();
     faults.disk.full_refuses_names_percent = 100;
     cluster.world().set_faults(faults);
@@ -141,4 +148,37 @@ fn a_shutdown_does_not_wait_for_the_space_to_rename_a_stray() {
     set_second_directory(&mut cluster, None);
     cluster.start_all(2);
     assert_eq!((offline_directories(&mut cluster), logs_in_second_directory(&mut cluster)), (0, 0));
+}
+
+fn move_log(cluster: &mut Cluster, path: &str) {
+    let (name, partitions) = ("t".into(), vec![0]);
+    let topics = vec![AlterReplicaLogDirTopic { name, partitions, ..Default::default() }];
+    let dirs = vec![AlterReplicaLogDir { path: path.into(), topics, ..Default::default() }];
+    let response = cluster.call(0, &AlterReplicaLogDirsRequest { dirs, ..Default::default() });
+    assert_eq!(response.results[0].partitions[0].error_code, ErrorCode::NONE);
+}
+
+/// The controller has already assigned the replica to the healthy target.
+#[test]
+fn a_leader_whose_directory_fails_at_the_end_of_a_move_hands_its_partition_over() {
+    let mut cluster = brokers_with_two_directories();
+    cluster.start_all(2);
+    cluster.create_topic("t", &[0, 1], &[]);
+    cluster.write("t", ("key", None));
+    move_log(&mut cluster, SECOND_DIRECTORY);
+    cluster.run_ms(2_000);
+    let source = cluster.partition("t", 0).directories[0];
+    // The sync of the copy's mark keeps the move from ending at once.
+    let slow = DirectoryFault::SlowDirectorySyncs(Delay::us(200_000, 0));
+    cluster.world().set_directory_fault(0, Path::new(FIRST_DIRECTORY), Some(slow));
+    move_log(&mut cluster, FIRST_DIRECTORY);
+    let is_assigned = |it: &Runner<Connections>| {
+        let image = it.env.image();
+        let topic = image.topic_by_name("t").unwrap();
+        topic.partitions.values().all(|partition| partition.directories[0] != source)
+    };
+    assert_eq!(cluster.runner.run_until(Duration::from_secs(10), is_assigned), Ok(true));
+    set_second_directory(&mut cluster, Some(DirectoryFault::Failed));
+    assert!(cluster.time_until(5_000, 10, |it| it.leader("t", 0) == 1).is_some());
+    assert_eq!(cluster.write("t", ("key", None)), 1);
 }

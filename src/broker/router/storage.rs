@@ -94,7 +94,8 @@ impl Router {
             self.replicas.set_space(index, directory.space);
         }
         let is_any_full = directories.iter().any(|directory| directory.space.is_full());
-        self.resignations.set_enabled(now, is_any_full);
+        let is_any_offline = directories.iter().any(|directory| directory.offline.is_some());
+        self.resignations.set_enabled(now, is_any_full || is_any_offline);
         self.log_starts.set_enabled(now, is_any_full);
         self.scheduler.set_disk_full(now, is_any_full);
     }

@@ -11,8 +11,13 @@
 //! stops, so it must settle first. A leader waits longer, so that a follower that is still in the
 //! ISR by then has space. Coordinators keep their minimum ISR while the reserve lasts, because
 //! consumers need them.
+//!
+//! A replica also leaves, at once, if its log is offline while the metadata names another log
+//! directory, as it does near the end of a move. The controller considers that replica healthy. The
+//! assignment must stay, because the next start needs it to find the complete copy.
 
 use base::{Duration, Instant, NodeId, Offset, SortedMap};
+use commitlog::LogState;
 use intercom::{DiskSpace, PartitionKey};
 use replica::IsrChange;
 
@@ -32,7 +37,7 @@ const RESIGNATIONS_MAX: usize = 2_000;
 /// Decides which of a shard's replicas resign.
 #[derive(Debug, Default)]
 pub struct Resignations {
-    /// `None` while no log directory is full.
+    /// `None` while no log directory is full or offline.
     scan_at: Option<Instant>,
     /// The replicas that have yet to leave: their partition epochs, and when each was first seen.
     leaving: SortedMap<PartitionKey, (i32, Instant)>,
@@ -71,9 +76,11 @@ impl Resignations {
         let seen = std::mem::take(&mut self.leaving);
         for (token, log) in logs.iter() {
             let (space, key) = (logs.space(log.directory()), log.key());
-            if space.is_full()
+            let is_offline = log.state() == LogState::Failed;
+            if (space.is_full() || is_offline)
                 && logs.is_current(token)
                 && let Some(state) = view.image.partition(key.topic, key.partition)
+                && (space.is_full() || is_assigned_elsewhere(cx, state, log))
                 && let Some(delay) = delay(state, node, Replica::of(log, space))
             {
                 let first = seen.get(&key).filter(|(epoch, _)| *epoch == state.partition_epoch);
@@ -98,6 +105,7 @@ struct Replica {
     isr_min: usize,
     keeps_minimum: bool,
     is_replicated: bool,
+    is_offline: bool,
 }
 
 impl Replica {
@@ -106,8 +114,15 @@ impl Replica {
             isr_min: log.config().isr_min,
             keeps_minimum: is_internal(&log.partition().topic) && space != DiskSpace::Exhausted,
             is_replicated: log.high_watermark() >= log.end_offset(),
+            is_offline: log.state() == LogState::Failed,
         }
     }
+}
+
+fn is_assigned_elsewhere(cx: &Context<'_>, state: &metadata::Partition, log: &ManagedLog) -> bool {
+    let (directories, assigned) = (&cx.setup.log_directories, state.directory_of(cx.setup.node));
+    let index = directories.iter().position(|directory| Some(directory.id) == assigned);
+    index.is_some_and(|index| index != usize::from(log.directory()))
 }
 
 /// How long a replica stays in the ISR, if it leaves.
@@ -116,6 +131,7 @@ fn delay(state: &metadata::Partition, node: NodeId, replica: Replica) -> Option<
     match state.isr.len() {
         _ if !state.isr.contains(&node) || state.leader == NodeId::NONE => None,
         1 => None,
+        _ if replica.is_offline => Some(Duration::ZERO),
         members if members > replica.isr_min => match is_leader && !replica.is_replicated {
             true => Some(REPLICATION_DELAY),
             false => Some(Duration::ZERO),
@@ -141,12 +157,14 @@ mod tests {
 
     #[test]
     fn a_replica_leaves_at_once_only_if_nothing_is_lost_by_it() {
-        let plain = Replica { isr_min: 2, keeps_minimum: false, is_replicated: true };
+        let plain =
+            Replica { isr_min: 2, keeps_minimum: false, is_replicated: true, is_offline: false };
         let (ahead, lax) =
             (Replica { is_replicated: false, ..plain }, Replica { isr_min: 1, ..plain });
         let coordinator = Replica { keeps_minimum: true, ..plain };
+        let offline = Replica { is_offline: true, ..coordinator };
         // The ISR, the leader, and node 1's replica and delay.
-        let cases: [(&[i32], _, _, _); 10] = [
+        let cases: [(&[i32], _, _, _); 12] = [
             (&[1, 2, 3], 1, plain, Some(0)),
             (&[1, 2, 3], 1, ahead, Some(1)),
             (&[1, 2, 3], 2, ahead, Some(0)),
@@ -155,6 +173,8 @@ mod tests {
             (&[1, 2], 2, plain, Some(2)),
             (&[1, 2], 1, plain, Some(5)),
             (&[1, 2], 1, coordinator, None),
+            (&[1, 2], 1, offline, Some(0)),
+            (&[1], 1, offline, None),
             (&[1], 1, lax, None),
             (&[2, 3], 2, lax, None),
         ];
