@@ -375,6 +375,12 @@ impl Generator {
         }
         self.traffic();
         if !is_only_fault {
+            // An operator frees space, which makes a follower that is behind truncate its log.
+            if self.rng.chance(40) {
+                self.sleep(1_500);
+                self.traffic();
+                self.admin(subject.topic, Admin::DeleteRecords(-1));
+            }
             self.meanwhile(subject);
         } else if deletes {
             self.admin(subject.topic, Admin::Delete);

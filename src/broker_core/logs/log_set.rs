@@ -36,7 +36,7 @@ const CREATIONS_MAX: Tunable = Tunable::new("log creations", 1, 16);
 const RECOVERIES_MAX: Tunable = Tunable::new("log recoveries", 1, 64);
 /// Logs of one log directory that seal or delete a segment at a time, unless that is urgent.
 const MAINTAINED_MAX: Tunable = Tunable::new("maintained logs", 1, 2);
-/// How long requests wait for a log while other logs of its directory queue to be opened.
+/// How long requests wait for a log while logs queue to be opened.
 const QUEUED_OPENING_WAIT: Duration = Duration::from_millis(50);
 /// How long they wait for it otherwise. Only a struggling disk takes so long.
 const OPENING_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -60,8 +60,6 @@ enum Timer {
     Log(Token),
     /// `flush.ms` has passed.
     Flush(Token),
-    /// The log may be [overdue](ManagedLog::is_overdue). It began to open at this time.
-    Opening(Token, Instant),
     /// An [`ElectionPause`] ends, or paced work is due. The turn's flush resumes the work.
     Resume,
 }
@@ -76,6 +74,9 @@ pub struct LogSet {
 
     /// Current logs that are opening, truncating or paused.
     loading: SortedSet<Token>,
+    /// The logs that can become overdue, with the time at which each began to open. The first is
+    /// still opening.
+    awaited: VecDeque<(Token, Instant)>,
     /// By log directory: the logs and future replicas that were opened from existing files.
     opened_existing: SortedMap<u16, usize>,
     /// False while the topic configs may be older than the logs.
@@ -129,6 +130,7 @@ impl LogSet {
             current: RecentMap::default(),
 
             loading: SortedSet::new(),
+            awaited: VecDeque::new(),
             opened_existing: SortedMap::new(),
             are_configs_current: false,
             unflushed: Vec::new(),
@@ -173,8 +175,8 @@ impl LogSet {
             StoredLog::Offline => {}
         }
         self.start_opening(cx);
-        self.timers.set(cx.now.mono + QUEUED_OPENING_WAIT, Timer::Opening(token, cx.now.mono));
         self.current.insert(key, token);
+        self.awaited.push_back((token, cx.now.mono));
         self.set_loading(token, self[token].state() == LogState::Opening);
         token
     }
@@ -238,6 +240,16 @@ impl LogSet {
             self.loading.insert(token);
         } else {
             self.loading.remove(&token);
+            self.forget_opened();
+        }
+    }
+
+    fn forget_opened(&mut self) {
+        while let Some(&(token, _)) = self.awaited.front()
+            && (!self.loading.contains(&token)
+                || self.get(token).is_none_or(ManagedLog::has_opened))
+        {
+            self.awaited.pop_front();
         }
     }
 
@@ -283,7 +295,7 @@ impl LogSet {
     /// The log is no longer the current one of its partition.
     pub(super) fn retire(&mut self, token: Token) {
         self.current.remove(&self[token].key());
-        self.loading.remove(&token);
+        self.set_loading(token, false);
     }
 
     /// Queues [`LogEvent::Deleted`] for a log that will not report it itself.
@@ -465,7 +477,7 @@ impl LogSet {
     }
 
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        self.timers.next_at()
+        Instant::earliest([self.timers.next_at(), self.next_overdue().map(|(_, at)| at)])
     }
 
     /// Passes each log that has become [overdue](ManagedLog::is_overdue) to `on_overdue`.
@@ -485,28 +497,25 @@ impl LogSet {
                 Timer::Flush(token) if self.get(token).is_some() => {
                     self.run(cx, token, |log, now, effects, _| log.on_flush_timer(now, effects));
                 }
-                Timer::Opening(token, since) if self.check_opening(cx.now.mono, token, since) => {
-                    on_overdue(token);
-                }
-                Timer::Flush(_) | Timer::Opening(..) | Timer::Resume => {}
+                Timer::Flush(_) | Timer::Resume => {}
             }
+        }
+        for _ in 0..TIMERS_PER_TURN.count(self.tuning) {
+            let Some((token, _)) = self.next_overdue().filter(|it| it.1 <= cx.now.mono) else {
+                break;
+            };
+            self[token].set_overdue();
+            on_overdue(token);
+            self.awaited.pop_front();
+            self.forget_opened();
         }
     }
 
-    /// Returns whether the log has become overdue.
-    fn check_opening(&mut self, now: Instant, token: Token, since: Instant) -> bool {
-        if !self.loading.contains(&token) || self[token].has_opened() {
-            return false;
-        }
-        let (directory, deadline) = (self[token].directory(), since + OPENING_WAIT_MAX);
-        let has_queue =
-            self.creations.has_waiting(directory) || self.recoveries.has_waiting(directory);
-        if !has_queue && now < deadline {
-            self.timers.set(deadline, Timer::Opening(token, since));
-            return false;
-        }
-        self[token].set_overdue();
-        true
+    #[inline]
+    fn next_overdue(&self) -> Option<(Token, Instant)> {
+        let &(token, since) = self.awaited.front()?;
+        let has_queue = self.creations.has_waiting() || self.recoveries.has_waiting();
+        Some((token, since + if has_queue { QUEUED_OPENING_WAIT } else { OPENING_WAIT_MAX }))
     }
 
     fn set_timer(&mut self, token: Token) {

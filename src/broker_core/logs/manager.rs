@@ -765,8 +765,7 @@ mod tests {
         let token = test.open(0, config(&[]));
         test.manager.delete(&mut test.shard.cx(), token, Offset(7), Uuid([2; 16]));
         test.manager.close_all(&mut test.shard.cx());
-        test.shard.error = Some(IoErrorKind::NoSpace);
-        test.settle();
+        test.settle_without_space();
         assert!(test.manager.take_events().contains(&ReplicaEvent::AllClosed));
         assert_eq!(test.manager.unclosed_directories(), [0]);
     }
@@ -782,8 +781,7 @@ mod tests {
         request(&mut test, 1);
         while test.complete_io() {}
         request(&mut test, 0);
-        test.shard.error = Some(IoErrorKind::NoSpace);
-        test.settle();
+        test.settle_without_space();
         test.manager.close_all(&mut test.shard.cx());
         test.settle();
         assert_eq!(test.manager.unclosed_directories(), [1]);

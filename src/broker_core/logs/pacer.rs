@@ -100,8 +100,8 @@ impl<T: Default> Pacer<T> {
         queues.filter(move |(_, it)| it.running.len() < running_max && !it.waiting.is_empty())
     }
 
-    pub(super) fn has_waiting(&self, directory: u16) -> bool {
-        self.by_directory.get(&directory).is_some_and(|queue| !queue.waiting.is_empty())
+    pub(super) fn has_waiting(&self) -> bool {
+        self.by_directory.values().any(|queue| !queue.waiting.is_empty())
     }
 
     pub(super) fn is_empty(&self) -> bool {

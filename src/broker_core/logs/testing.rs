@@ -230,6 +230,18 @@ impl TestLogs {
         }
     }
 
+    /// Like [`Self::settle`], on a disk that refuses every effect for lack of space.
+    #[cfg(test)]
+    pub(crate) fn settle_without_space(&mut self) {
+        self.flush();
+        self.shard.error = Some(IoErrorKind::NoSpace);
+        while self.complete_io() {
+            self.flush();
+            self.shard.error = Some(IoErrorKind::NoSpace);
+        }
+        self.shard.error = None;
+    }
+
     fn collect_updates(&mut self) {
         while let Some((_, update)) = self.manager.next_update(&mut self.shard.cx()) {
             self.updates.push(update);

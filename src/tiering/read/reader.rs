@@ -22,7 +22,8 @@ pub(super) const SEARCHES_MAX: usize = 16_384;
 const RUNNING_SEARCHES_MAX: usize = 32;
 /// The bytes that one turn verifies, and what running a task counts as.
 pub(super) const TURN_BYTES: usize = 2 << 20;
-const TURN: Tunable = Tunable::new("remote read turn", 64, TURN_BYTES as u32);
+/// The minimum leaves a task room for its lookups, which it repeats in every turn.
+const TURN: Tunable = Tunable::new("remote read turn", 16 << 10, TURN_BYTES as u32);
 const TASK_COST_BYTES: usize = 8 << 10;
 /// How often idle readers and unused blocks are looked for, and how often while readers queue.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
