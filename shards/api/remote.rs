@@ -19,7 +19,7 @@ pub const DOWNLOADS_PER_READ: usize = 8;
 /// How many operations of each kind a node runs at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteThreads {
-    /// `remote.log.reader.threads`. Each stands for [`DOWNLOADS_PER_READ`] downloads.
+    /// `remote.log.reader.threads`. Each allows [`DOWNLOADS_PER_READ`] downloads.
     pub readers: u32,
     /// `remote.log.manager.copier.thread.pool.size`.
     pub copiers: u32,

@@ -602,7 +602,7 @@ impl<S: Default> Server<S> {
         self.released.pop()
     }
 
-    /// Closes up to `count` of the connections that have been idle for `idle_min`, the least recently used
+    /// Closes up to `count` connections that have been idle for `idle_min`, the least recently used
     /// first, except those of other nodes and of the listener `protected`. Returns the count.
     pub fn evict<M>(
         &mut self,
