@@ -40,7 +40,7 @@ fn stages(world: &mut World) -> usize {
     let turns = world.take_turns();
     let routed = turns.iter().rposition(|turn| turn.has_received).expect("a request");
     let between = turns[routed..].iter().position(|turn| turn.has_sent).expect("a response");
-    assert_eq!(between % 2, 0);
+    assert_eq!(between % 2, 0, "{:?}", &turns[routed..]);
     between / 2 + 1
 }
 
@@ -65,9 +65,12 @@ fn appends_markers_and_reads_of_many_partitions_take_several_turns() {
     assert_sliced(&mut world, PARTITIONS, |turn| turn.segment_writes);
     assert_eq!(fetched(&mut world, "t", LAST, 0), ["first", "large", "small"]);
 
-    // The first appends have started to write the leader epochs.
-    world.pause();
-    world.take_turns();
+    // The first appends have started to write the leader epochs, whose turns would be counted.
+    let is_quiet = (0..1_000).any(|_| {
+        world.pause();
+        world.take_turns().is_empty()
+    });
+    assert!(is_quiet, "the shard never becomes idle");
     let from = Vec::from_iter((0..PARTITIONS).map(|index| (index, 0)));
     let response = world.round_trip(12, &client::fetch_all("t", &from, 0));
     assert_eq!(client::values(&response.responses[0].partitions[7]), ["large"]);
