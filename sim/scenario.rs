@@ -105,7 +105,8 @@ impl Scenario {
             0 => DiskFault::SyncErrors,
             1 => DiskFault::WriteErrors,
             2 => DiskFault::ReadErrors,
-            3 | 4 => DiskFault::Full,
+            // A plain log exits on a full disk.
+            3 | 4 if has_all_apis => DiskFault::Full,
             5 | 6 => DiskFault::OtherErrors,
             20 => DiskFault::FailedDirectory,
             21 => DiskFault::FullDirectory,
