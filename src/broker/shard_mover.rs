@@ -10,6 +10,9 @@ use intercom::{PartitionKey, Placement, ShardMove};
 const QUIET_WAIT: Duration = Duration::from_millis(200);
 /// How long it then holds new appends to make such a moment, before it refuses.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
+/// That time starts once the replica's queued batches are appended, for which it waits this long.
+/// On an overloaded shard the queue never empties by itself.
+const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(crate) struct ShardMover {
@@ -31,7 +34,9 @@ struct Role {
 enum Stage {
     /// The source waits, until this time, for the replica to be free.
     Waiting(Instant),
-    /// It also holds new appends.
+    /// It also holds new appends, while the earlier ones leave their queue.
+    Draining(Instant),
+    /// It holds new appends, while their file operations end.
     Pausing(Instant),
     Departed,
     Expecting,
@@ -78,13 +83,20 @@ impl ShardMover {
                 role.stage = Stage::Departed;
                 return Some(Departure::Release);
             }
-            Stage::Waiting(until) | Stage::Pausing(until)
+            Stage::Draining(_) if matches!(mobility, Mobility::Busy | Mobility::Free) => {
+                role.stage = Stage::Pausing(now + PAUSE_MAX);
+                return None;
+            }
+            Stage::Waiting(until) | Stage::Draining(until) | Stage::Pausing(until)
                 if now < until && mobility != Mobility::Fixed =>
             {
                 return None;
             }
             Stage::Waiting(_) if mobility != Mobility::Fixed => {
-                role.stage = Stage::Pausing(now + PAUSE_MAX);
+                role.stage = match mobility {
+                    Mobility::Draining => Stage::Draining(now + DRAIN_MAX),
+                    _ => Stage::Pausing(now + PAUSE_MAX),
+                };
                 return Some(Departure::Pause);
             }
             _ => self.end(),
@@ -131,7 +143,7 @@ impl ShardMover {
     #[inline]
     pub(crate) fn next_timer(&self) -> Option<Instant> {
         match self.role.as_ref()?.stage {
-            Stage::Waiting(until) | Stage::Pausing(until) => Some(until),
+            Stage::Waiting(until) | Stage::Draining(until) | Stage::Pausing(until) => Some(until),
             _ => None,
         }
     }
@@ -147,7 +159,7 @@ mod tests {
     use broker_core::fixture::key;
 
     use super::Departure::{Pause, Refuse, Release};
-    use super::Mobility::{Busy, Fixed, Free};
+    use super::Mobility::{Busy, Draining, Fixed, Free};
     use super::*;
 
     #[test]
@@ -168,6 +180,18 @@ mod tests {
                 (219, Busy, level, None),
                 (220, Busy, level, Some(Refuse)),
             ],
+            &[
+                (200, Draining, level, Some(Pause)),
+                (900, Draining, level, None),
+                (901, Busy, level, None),
+                (920, Free, level, Some(Release)),
+            ],
+            &[
+                (200, Draining, level, Some(Pause)),
+                (901, Busy, level, None),
+                (921, Busy, level, Some(Refuse)),
+            ],
+            &[(200, Draining, level, Some(Pause)), (2_200, Draining, level, Some(Refuse))],
         ] {
             let mut mover = ShardMover::default();
             mover.prepare(Instant::ZERO, change, Offset(7));

@@ -29,6 +29,8 @@ pub enum Mobility {
     Fixed,
     /// File operations or requests are in progress.
     Busy,
+    /// Batches wait to be validated or appended, and a new one would wait behind them.
+    Draining,
     Free,
 }
 
@@ -81,9 +83,10 @@ impl ReplicaManager {
         let Some(token) = self.logs().find(key).filter(|it| !self.is_fixed(*it)) else {
             return Mobility::Fixed;
         };
-        let is_busy = self.backlog.contains(key)
-            || self.verifier.holds_batches(token)
-            || self.appender.has_queue(token)
+        if self.backlog.contains(key) || self.appender.has_queue(token) {
+            return Mobility::Draining;
+        }
+        let is_busy = self.verifier.holds_batches(token)
             || self.operations.waits_for(token)
             || self.partitions[token].followers().is_some_and(|it| it.has_pending_change())
             || self.logs()[token].batches_to_search() > 0
