@@ -27,12 +27,15 @@ use crate::operations::decode_response;
 use crate::violation::ensure;
 
 const VERSION: i16 = 1;
-const TOPIC_RESOURCE: i8 = 2;
 const UNCLEAN_ELECTION: i8 = 1;
 const TRANSACTION_COORDINATOR: i8 = 1;
 const TIMEOUT_MS: i32 = 500;
 /// How long a request can still take effect after its client has given up.
 const LATE_EFFECT: Duration = Duration::from_secs(2);
+const THROTTLED_RATES: [&str; 2] =
+    ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+const THROTTLED_REPLICAS: [&str; 2] =
+    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
 #[derive(Debug)]
 pub(super) struct AdminClient {
@@ -139,6 +142,7 @@ impl AdminClient {
             Admin::Reassign(replicas) => partition.is_some_and(|it| {
                 nodes(&it.replicas) == *replicas && it.leader == node_id(replicas[0])
             }),
+            Admin::Throttle(rate) => throttle(ledger) == Some(*rate),
             Admin::ElectUnclean => partition.is_some_and(|it| it.leader.0 >= 0),
             Admin::Move(..) | Admin::DeleteRecords(_) => self.is_accepted,
         }
@@ -159,7 +163,16 @@ impl AdminClient {
                 let request = DeleteTopicsRequest { topic_names, timeout_ms, ..Default::default() };
                 Pipeline::new(any, 5, &request)
             }
-            Admin::Alter(settings) => Pipeline::new(any, VERSION, &alter(name, settings)),
+            Admin::Alter(settings) => {
+                Pipeline::new(any, VERSION, &alter(&[(Resource::topic(name), settings)]))
+            }
+            Admin::Throttle(rate) => {
+                let replicas = THROTTLED_REPLICAS.map(|it| (it, "*".to_owned()));
+                let rates = THROTTLED_RATES.map(|it| (it, rate.to_string()));
+                let changes =
+                    [(Resource::topic(name), &replicas[..]), (Resource::all_brokers(), &rates)];
+                Pipeline::new(any, VERSION, &alter(&changes))
+            }
             Admin::Reassign(replicas) => {
                 let partition = cx.ledger.partition(self.topic)?;
                 match nodes(&partition.replicas) == *replicas {
@@ -210,6 +223,11 @@ pub(super) fn setting<'a>(ledger: &'a Ledger, topic: usize, name: &str) -> Optio
     ledger.image.config(&Resource::topic(TOPICS[topic]), name).map(|value| &**value)
 }
 
+/// The throttled rate in bytes per second.
+pub(super) fn throttle(ledger: &Ledger) -> Option<u32> {
+    ledger.image.config(&Resource::all_brokers(), THROTTLED_RATES[0])?.parse().ok()
+}
+
 fn any_broker(cx: &mut Context<'_>) -> Option<Target> {
     let is_alive = |node: &usize| cx.image.broker(node_id(*node)).is_some_and(|it| !it.fenced);
     let alive: Vec<usize> = (0..BROKERS).filter(is_alive).collect();
@@ -234,19 +252,19 @@ pub(super) fn create(name: &str, replicas: &[usize], settings: &Settings) -> Cre
     CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() }
 }
 
-fn alter(name: &str, settings: &Settings) -> IncrementalAlterConfigsRequest {
-    let configs = settings.iter().map(|(name, value)| AlterableConfig {
+fn alter(changes: &[(Resource, &[(&str, String)])]) -> IncrementalAlterConfigsRequest {
+    let config = |(name, value): &(&str, String)| AlterableConfig {
         name: (*name).into(),
         value: Some(value.as_str().into()),
         ..Default::default()
-    });
-    let resource = AlterConfigsResource {
-        resource_type: TOPIC_RESOURCE,
-        resource_name: name.into(),
-        configs: configs.collect(),
-        ..Default::default()
     };
-    IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() }
+    let resources = changes.iter().map(|(resource, settings)| AlterConfigsResource {
+        resource_type: resource.resource_type.code(),
+        resource_name: (&*resource.name).into(),
+        configs: settings.iter().map(config).collect(),
+        ..Default::default()
+    });
+    IncrementalAlterConfigsRequest { resources: resources.collect(), ..Default::default() }
 }
 
 fn move_to(name: &str, directory: &str) -> AlterReplicaLogDirsRequest {

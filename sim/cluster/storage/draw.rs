@@ -80,6 +80,8 @@ pub(super) struct Generator {
     keys: u64,
     remaining: u64,
     rng: Random,
+    /// Draws the replication throttles, in the seeds that have some.
+    throttles: Option<Random>,
     steps: Vec<Step>,
 }
 
@@ -145,6 +147,7 @@ impl Generator {
             keys: pick(&mut rng, &[3, 8, 40]),
             remaining: 3 + rng.below(6),
             rng,
+            throttles: random.fork("throttled").chance(25).then(|| random.fork("throttles")),
             steps,
         }
     }
@@ -158,6 +161,8 @@ impl Generator {
             let leader = nodes(&[partition.leader]).pop().unwrap_or(followers[0]);
             followers.retain(|node| *node != leader);
             let end_offset = ledger.model(topic).map_or(0, |model| model.end_offset());
+            let rate = self.throttles.as_mut().map(|rng| pick(rng, &[500, 3_000, 20_000]));
+            self.steps.extend(rate.map(|it| Step::Admin(topic, Admin::Throttle(it))));
             let incident = pick(&mut self.rng, &self.incidents);
             self.incident(incident, &Subject { topic, leader, followers, end_offset });
         } else {

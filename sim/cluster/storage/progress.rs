@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use base::Duration;
 use sim_driver::FaultPlan;
 
-use super::admin::setting;
+use super::admin::{setting, throttle};
 use super::durability::segment_bases;
 use super::ledger::{Depth, Scan};
 use super::run::{DEADLINE, StorageRun};
@@ -17,6 +17,8 @@ use crate::violation::{Violation, ensure};
 
 /// Its key is one that no other batch has.
 const PROBE: Batch = Batch { key: u8::MAX, records: 1, value_bytes: Some(800) };
+/// A throttle that stays in place, but lets every replica catch up within the deadline.
+const AMPLE_RATE: u32 = 1_000_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The size of an entry of a `.txnindex` file, and the position of the marker's offset in it.
 const TXN_INDEX_ENTRY_BYTES: usize = 34;
@@ -71,6 +73,9 @@ impl StorageRun {
 
     pub(super) fn heal(&mut self) -> Result<(), Violation> {
         self.repair_brokers()?;
+        if throttle(self.ledger()).is_some() {
+            self.execute(Step::Admin(0, Admin::Throttle(AMPLE_RATE)), true)?;
+        }
         self.expect("no progress: replicas stay out of sync", |run| {
             let (ledger, world) = (run.ledger(), &run.env.world);
             let topics = ledger.image.topics().values();

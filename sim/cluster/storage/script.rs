@@ -109,6 +109,8 @@ pub enum Admin {
     Move(usize, usize),
     /// Deletes the records below an offset, or with −1 below the high watermark.
     DeleteRecords(i64),
+    /// Limits the replicas that catch up to this many bytes per second, on every broker.
+    Throttle(u32),
 }
 
 /// One step. A timeout fails a scripted test, whereas a random run continues.
@@ -162,7 +164,7 @@ pub enum Step {
     BackUpMetadata,
     /// Sets the latency and error rates of the object store.
     Store(StoreFaults),
-    /// Ends all faults, and requires that every replica gets in sync.
+    /// Ends all faults and low throttles, and requires that every replica gets in sync.
     Heal,
     /// Requires that a topic takes a write, if enough in-sync replicas have space.
     ExpectWritable(usize),
