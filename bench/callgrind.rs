@@ -10,6 +10,8 @@ use harness::{Child, Node};
 const DUMP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Callgrind appends the number of each dump.
 const PROFILE: &str = "callgrind";
+/// Fixed sizes make the misses independent of the machine.
+const CACHES: &str = "--cache-sim=yes --I1=32768,8,64 --D1=32768,8,64 --LL=1048576,16,64";
 
 /// What all threads of a process did between two dumps.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,14 +22,18 @@ pub(crate) struct Totals {
     pub(crate) allocations: u64,
     /// Without clock reads, which enter the kernel only because Valgrind hides the vDSO.
     pub(crate) system_calls: u64,
+    /// Reads and writes that miss the first-level data cache, if that is simulated.
+    pub(crate) cache_misses: Option<u64>,
 }
 
 /// Makes the node's next launch run under Callgrind, which does not support io_uring.
-pub(crate) fn wrap(node: &mut Node) {
+pub(crate) fn wrap(node: &mut Node, simulates_caches: bool) {
     let fixed = "valgrind --quiet --tool=callgrind --collect-systime=yes --compress-strings=no";
     let output = format!("--callgrind-out-file={}", node.directory().join(PROFILE).display());
     let pipes = pipes_option(node);
-    node.wrapper = fixed.split(' ').chain([&*output, &pipes]).map(OsString::from).collect();
+    let caches = CACHES.split(' ').filter(|_| simulates_caches);
+    node.wrapper =
+        fixed.split(' ').chain(caches).chain([&*output, &pipes]).map(OsString::from).collect();
 }
 
 /// The node's profile since its previous dump.
@@ -76,7 +82,9 @@ impl Totals {
         };
         let instructions: u64 = total("Ir")?;
         let system_calls = total("sysCount")?.saturating_sub(clock_reads);
-        Ok(Self { instructions, allocations, system_calls })
+        let cache_misses =
+            total("D1mr").ok().zip(total("D1mw").ok()).map(|(read, write)| read + write);
+        Ok(Self { instructions, allocations, system_calls, cache_misses })
     }
 }
 
@@ -101,8 +109,11 @@ mod tests {
 
     #[test]
     fn calls_within_the_allocator_and_clock_reads_are_left_out() {
-        let expected = Totals { instructions: 1_600, allocations: 7, system_calls: 4 };
+        let expected =
+            Totals { instructions: 1_600, allocations: 7, system_calls: 4, cache_misses: None };
         assert_eq!(Totals::parse(SAMPLE), Ok(expected));
+        let with_caches = "events: Ir I1mr D1mr D1mw sysCount\ntotals: 9 100 20 3 1\n";
+        assert_eq!(Totals::parse(with_caches).unwrap().cache_misses, Some(23));
     }
 
     #[test]

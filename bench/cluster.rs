@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub(crate) use harness::Roles;
-use harness::{Layout, Member};
+use harness::{Layout, Link, Member, Properties, Proxy, reserve_ports};
 use tempfile::TempDir;
 
 use crate::scenario::OWN_DISK;
@@ -37,18 +37,20 @@ pub(crate) fn start(
     settings: &[(&str, &str)],
     roles: &[Roles],
 ) -> Result<Vec<Node>, String> {
-    let mut nodes = format(target, launch, settings, roles, None)?;
+    let mut nodes = format(target, launch, settings, roles, None, None)?;
     nodes.iter_mut().try_for_each(Node::spawn)?;
     Ok(nodes)
 }
 
-/// Only formats the nodes, optionally with a secured broker listener.
+/// Only formats the nodes, optionally with a secured broker listener, or with this round trip
+/// between the brokers.
 pub(crate) fn format(
     target: Target,
     launch: &LaunchOptions,
     settings: &[(&str, &str)],
     roles: &[Roles],
     secured: Option<&Secured>,
+    round_trip: Option<Duration>,
 ) -> Result<Vec<Node>, String> {
     let mut layout = Layout::reserve((1..).zip(roles.iter().copied()))?;
     if let Some(secured) = secured {
@@ -68,6 +70,9 @@ pub(crate) fn format(
             properties.set("inter.broker.listener.name", protocol);
             properties = properties.with(server);
         }
+        if let Some(round_trip) = round_trip {
+            node.proxy = Some(add_distant_listener(&mut properties, member, round_trip)?);
+        }
         node.write_properties(properties)?;
         if target != Target::Bare {
             node.format(secured.map_or(&[], |it| &it.format_args))?;
@@ -75,4 +80,25 @@ pub(crate) fn format(
         Ok(node)
     };
     layout.members.iter().map(prepare).collect()
+}
+
+/// Makes the other brokers reach a combined node through a proxy. Clients connect directly.
+fn add_distant_listener(
+    properties: &mut Properties,
+    member: &Member,
+    round_trip: Duration,
+) -> Result<Proxy, String> {
+    let controller =
+        member.controller_address().ok_or("a distant node must be a controller too")?;
+    let (clients, port) = (member.address(), reserve_ports(1)?);
+    let (host, proxy) = (clients.ip(), Proxy::start(port)?);
+    proxy.set_link(Link::Distant(round_trip));
+    let listeners =
+        |port| format!("PLAINTEXT://{clients},CONTROLLER://{controller},BROKERS://{host}:{port}");
+    properties.set("listeners", listeners(port));
+    properties.set("advertised.listeners", listeners(proxy.port()));
+    properties.set("inter.broker.listener.name", "BROKERS");
+    let protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,BROKERS:PLAINTEXT";
+    properties.set("listener.security.protocol.map", protocols);
+    Ok(proxy)
 }

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use client::Client;
-use harness::{Jvm, Layout, Member, Process, Program, Properties, Roles, kafka};
+use harness::{Jvm, Layout, Member, Process, Program, Properties, Proxy, Roles, kafka};
 use tempfile::TempDir;
 
 use crate::machine::on_server_core;
@@ -83,6 +83,8 @@ pub(crate) struct Node {
     pub(crate) own_disk: Option<TempDir>,
     /// The ports of the other nodes, for the bare program.
     pub(crate) peers: Vec<u16>,
+    /// It delays the traffic of the other brokers.
+    pub(crate) proxy: Option<Proxy>,
     target: Target,
     pinned: bool,
 }
@@ -103,7 +105,16 @@ impl Node {
         };
         let inner = harness::Node::create(&launch.directory, member, program, Jvm::Standard)?;
         let (id, address, pinned) = (member.id, member.address(), launch.pinned);
-        Ok(Self { id, address, inner, own_disk: None, peers: Vec::new(), target, pinned })
+        Ok(Self {
+            id,
+            address,
+            inner,
+            own_disk: None,
+            peers: Vec::new(),
+            proxy: None,
+            target,
+            pinned,
+        })
     }
 
     /// Starts it without waiting: a controller does not respond until it has a quorum.

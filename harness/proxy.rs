@@ -1,15 +1,18 @@
-//! A TCP proxy between loopback ports that can fail, respond late and change its target.
+//! A TCP proxy between loopback ports that can fail, add delays and change its target.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, SyncSender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::thread;
-use std::time::Duration;
+use std::thread::{self, Scope};
+use std::time::{Duration, Instant};
 
 use crate::ports::reserve_ports;
 
 const BUFFER_BYTES: usize = 256 << 10;
+/// How many reads a distant link holds in each direction.
+const DELAYED_READS_MAX: usize = 256;
 
 /// How a [`Proxy`] treats its connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +21,8 @@ pub enum Link {
     Up,
     /// It holds the first bytes of each response for this long. Bandwidth is not limited.
     Late(Duration),
+    /// It delays all bytes by half of this round trip, in each direction.
+    Distant(Duration),
     /// It accepts connections and discards what they send.
     Silent,
     /// It closes every connection.
@@ -104,26 +109,43 @@ fn accept(listener: &TcpListener, shared: &Arc<Mutex<State>>) {
         state.connections.push(Arc::downgrade(&connection));
         for is_request in [true, false] {
             let (connection, shared) = (Arc::clone(&connection), Arc::clone(shared));
-            thread::spawn(move || (connection.forward(is_request, &shared), connection.close()));
+            thread::spawn(move || {
+                // The connection ends whether a socket has failed or was closed.
+                let _ = thread::scope(|scope| connection.forward(is_request, &shared, scope));
+                connection.close();
+            });
         }
     }
 }
 
 impl Connection {
-    fn forward(&self, is_request: bool, state: &Mutex<State>) -> io::Result<()> {
+    fn forward<'a>(
+        &'a self,
+        is_request: bool,
+        state: &Mutex<State>,
+        scope: &'a Scope<'a, '_>,
+    ) -> io::Result<()> {
         let Self { client, server, awaits_response } = self;
         let (mut from, mut to) = if is_request { (client, server) } else { (server, client) };
         to.set_nodelay(true)?;
-        let mut buffer = vec![0; BUFFER_BYTES];
+        let (mut buffer, mut delayed) = (vec![0; BUFFER_BYTES], None);
         while let length @ 1.. = from.read(&mut buffer)? {
             let starts_response = awaits_response.swap(is_request, Ordering::SeqCst) && !is_request;
             let link = lock(state).link;
             match link {
                 Link::Silent | Link::Down => continue,
                 Link::Late(delay) if starts_response => thread::sleep(delay),
-                Link::Up | Link::Late(_) => {}
+                Link::Distant(_) if delayed.is_none() => delayed = Some(deliver_later(to, scope)),
+                Link::Up | Link::Late(_) | Link::Distant(_) => {}
             }
-            to.write_all(&buffer[..length])?;
+            let Some(delayed) = &delayed else {
+                to.write_all(&buffer[..length])?;
+                continue;
+            };
+            let delay =
+                if let Link::Distant(round_trip) = link { round_trip / 2 } else { Duration::ZERO };
+            let sent = delayed.send((Instant::now() + delay, buffer[..length].to_vec()));
+            sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
         }
         Ok(())
     }
@@ -134,14 +156,27 @@ impl Connection {
     }
 }
 
+/// Starts a thread that writes each chunk of bytes at its time.
+fn deliver_later<'a>(
+    mut to: &'a TcpStream,
+    scope: &'a Scope<'a, '_>,
+) -> SyncSender<(Instant, Vec<u8>)> {
+    let (sender, chunks) = mpsc::sync_channel::<(Instant, Vec<u8>)>(DELAYED_READS_MAX);
+    scope.spawn(move || {
+        chunks.into_iter().try_for_each(|(time, bytes)| {
+            thread::sleep(time.saturating_duration_since(Instant::now()));
+            to.write_all(&bytes)
+        })
+    });
+    sender
+}
+
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
-
     use super::*;
 
     fn echo(mut stream: &TcpStream) -> io::Result<()> {
@@ -158,6 +193,10 @@ mod tests {
         let connect = || TcpStream::connect((Ipv4Addr::LOCALHOST, proxy.port())).unwrap();
         let (stream, delay, started) = (connect(), Duration::from_millis(20), Instant::now());
         proxy.set_link(Link::Late(delay));
+        echo(&stream).and_then(|()| echo(&stream)).unwrap();
+        assert!(started.elapsed() >= 2 * delay);
+        let started = Instant::now();
+        proxy.set_link(Link::Distant(delay));
         echo(&stream).and_then(|()| echo(&stream)).unwrap();
         assert!(started.elapsed() >= 2 * delay);
 

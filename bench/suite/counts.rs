@@ -1,9 +1,10 @@
-//! What one request costs in instructions, allocations, system calls and wakeups.
+//! What one request costs in instructions, allocations, system calls, wakeups and cache misses.
 //!
 //! `bench counts` prints these for any binary, and `bench suite` stores them.
 
 mod budgets;
 mod requests;
+mod wide;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, Testbed};
 use crate::callgrind::{self, Totals};
-use crate::cluster::Roles::{Broker, Controller};
+use crate::cluster::Roles::{Broker, Combined, Controller};
 use crate::servers::{Node, Target};
 
 pub(super) const COUNTED: Setup = Setup {
@@ -29,9 +30,19 @@ pub(super) const COUNTED: Setup = Setup {
     settings: SETTINGS,
     pinned: false,
     secure: None,
+    round_trip: None,
     tiering: None,
     counted_nodes: ROLES.len(),
+    simulates_caches: false,
     is_old_release: false,
+};
+const WIDE: Setup = Setup { name: "corelane-counted-wide", simulates_caches: true, ..COUNTED };
+const SHARDED: Setup = Setup {
+    name: "corelane-counted-sharded",
+    nodes: &[Combined],
+    settings: &[SETTINGS[0], ("corelane.shards", "64"), SETTINGS[3], SETTINGS[4]],
+    counted_nodes: 1,
+    ..WIDE
 };
 const SETTINGS: &[(&str, &str)] = &[
     ("corelane.io.backend", "epoll"),
@@ -46,10 +57,15 @@ const SETTINGS: &[(&str, &str)] = &[
 const ROLES: [&str; 2] = ["leader", "follower"];
 pub(super) const HEADING: &str =
     "| Request | Node | Instructions | Allocations | System calls | Wakeups |";
+const WIDE_HEADING: &str =
+    "| Partition of a request | Node | Instructions | Allocations | System calls | Cache misses |";
 pub(super) const RULE: &str = "|---|---|--:|--:|--:|--:|";
 const MEASURES: [&str; 4] = ["instructions", "allocations", "syscalls", "wakeups"];
+const WIDE_MEASURES: [&str; 4] = [MEASURES[0], MEASURES[1], MEASURES[2], "misses"];
 const REQUESTS: u64 = 1_000;
 const WARMUP_REQUESTS: u64 = 100;
+/// A wide request stands for this many others.
+const WIDE_WEIGHT: u64 = 15;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_micros(100);
 
@@ -65,7 +81,7 @@ pub struct Options {
     /// Count only these requests.
     #[arg(long, value_delimiter = ',', value_name = "REQUEST")]
     only: Vec<Request>,
-    /// How many of each to count.
+    /// How many of each to count. Of the wide requests it counts a fifteenth.
     #[arg(long, default_value_t = REQUESTS, value_parser = clap::value_parser!(u64).range(1..))]
     requests: u64,
     /// Keep the profiles here, for `callgrind_annotate`.
@@ -84,12 +100,17 @@ pub fn run(options: &Options, print: &dyn Fn(&str)) -> Result<(), String> {
     let budgets = options.budgets.as_deref().map(budgets::read).transpose()?.unwrap_or_default();
     // The write-back of a recent build could make the disk slow, which moves appends to threads.
     rustix::fs::sync();
-    let mut testbed = Testbed::start(COUNTED, &env::temp_dir(), options.binary.as_deref())?;
-    testbed.await_brokers().map_err(|error| format!("{error}\n{}", testbed.nodes[0].log_tail()))?;
-    print(&format!("{HEADING}\n{RULE}"));
+    let mut chosen = Request::value_variants().to_vec();
+    chosen.retain(|it| options.only.is_empty() || options.only.contains(it));
     let mut exceeded = Vec::new();
-    for &request in Request::value_variants() {
-        if options.only.is_empty() || options.only.contains(&request) {
+    for requests in chosen.chunk_by(|left, right| setup(*left).name == setup(*right).name) {
+        let binary = options.binary.as_deref();
+        let mut testbed = Testbed::start(setup(requests[0]), &env::temp_dir(), binary)?;
+        let started = testbed.await_brokers();
+        started.map_err(|error| format!("{error}\n{}", testbed.nodes[0].log_tail()))?;
+        let heading = if requests[0].is_wide() { WIDE_HEADING } else { HEADING };
+        print(&format!("\n{heading}\n{RULE}"));
+        for &request in requests {
             let counts = count(&mut testbed, request, options.requests, options.keep.as_deref())?;
             table_lines(request, &counts).iter().for_each(|line| print(line));
             exceeded.extend(budgets::exceeded(&budgets, request, &counts));
@@ -109,10 +130,23 @@ pub(super) fn measure(session: &mut Session<'_>, request: Request) -> Result<Mea
 /// A line under [`HEADING`] for each node that takes part in the request.
 pub(super) fn table_lines(request: Request, counts: &Counts) -> Vec<String> {
     let line = |role| {
-        let cells = MEASURES.map(|it| number(counts.get(&format!("{role} {it}")).copied()));
+        let cells =
+            measures(request).map(|it| number(counts.get(&format!("{role} {it}")).copied()));
         format!("| {request} | {role} | {} |", cells.join(" | "))
     };
     request.roles().iter().map(line).collect()
+}
+
+fn setup(request: Request) -> Setup {
+    match request {
+        Request::ShardedFetch | Request::ShardedProduce => SHARDED,
+        _ if request.is_wide() => WIDE,
+        _ => COUNTED,
+    }
+}
+
+fn measures(request: Request) -> [&'static str; 4] {
+    if request.is_wide() { WIDE_MEASURES } else { MEASURES }
 }
 
 fn count(
@@ -122,7 +156,10 @@ fn count(
     keep: Option<&Path>,
 ) -> Result<Counts, String> {
     let mut send = request.prepare(testbed)?;
-    (0..WARMUP_REQUESTS).try_for_each(|_| send())?;
+    let (weight, partitions) =
+        if request.is_wide() { (WIDE_WEIGHT, wide::PARTITIONS) } else { (1, 1) };
+    let requests = requests.div_ceil(weight);
+    (0..WARMUP_REQUESTS.div_ceil(weight)).try_for_each(|_| send())?;
     let nodes = &testbed.nodes[..request.roles().len()];
     // These include the creation of a topic, so a count of zero means that it cannot be seen.
     for profile in dump(nodes)? {
@@ -134,11 +171,16 @@ fn count(
     (0..requests).try_for_each(|_| send().and_then(|()| await_idle(nodes)))?;
     let (after, mut counts) = (wakeups(nodes), Counts::new());
     for (index, (role, profile)) in ROLES.iter().zip(dump(nodes)?).enumerate() {
-        let Totals { instructions, allocations, system_calls } = Totals::parse(&profile)?;
-        let wakeups = after[index].saturating_sub(before[index]);
-        for (name, total) in MEASURES.iter().zip([instructions, allocations, system_calls, wakeups])
+        let Totals { instructions, allocations, system_calls, cache_misses } =
+            Totals::parse(&profile)?;
+        let last = cache_misses.unwrap_or(after[index].saturating_sub(before[index]));
+        for (name, total) in
+            measures(request).iter().zip([instructions, allocations, system_calls, last])
         {
-            counts.insert(format!("{role} {name}"), total as f64 / requests as f64);
+            counts.insert(
+                format!("{role} {name}"),
+                total as f64 / requests as f64 / f64::from(partitions),
+            );
         }
         if let Some(directory) = keep {
             // `callgrind_annotate` takes a call from before the dump for its caller's own cost.

@@ -6,16 +6,19 @@ use std::time::Duration;
 use client::Client;
 use loadgen::{Rate, Workload, significant};
 
-use super::session::{Round, Session};
+use super::session::{MEASURED_ROUNDS, Round, Session};
 use super::store::Measurement;
 use super::testbed::Testbed;
 use crate::load::{Load, Outcome};
 use crate::measure::ProduceLoad;
 use crate::quorum;
 use crate::scenario::{KEYED, SATURATING};
+use crate::table::median;
 use crate::work::Produce;
 
 const ROUND_SECONDS: f64 = 2.0;
+/// The column of the produce p99.
+pub(super) const P99: &str = "p99";
 
 /// `corelane bench` on 12 partitions: MB/s at full speed, or the end-to-end p99 at a given MB/s.
 pub(super) fn replicated(
@@ -35,6 +38,32 @@ pub(super) fn replicated(
         let value = rate.0.map_or(step.megabytes_per_second, |_| latency.p99_ms);
         Ok(Round { value, cost, note: note(step.megabytes_per_second, latency.p50_ms) })
     })
+}
+
+/// The produce p50 in milliseconds at 1,000 records/s without a linger, and the p99 as a column.
+pub(super) fn paced(session: &mut Session<'_>) -> Result<Measurement, String> {
+    let (duration, warmup) = (session.seconds(4.0), 0.3);
+    let load = Workload {
+        duration,
+        warmup,
+        producers: 4,
+        linger_ms: 0,
+        consumers: 0,
+        ..Default::default()
+    };
+    let mut p99s = Vec::new();
+    let measured = session.rounds(|Session { testbed, .. }| {
+        let (topic, before) = (testbed.topic(12)?.name, testbed.cpu_seconds()?);
+        let step = testbed.step(&topic, &load, Rate(Some(1_000)))?;
+        let latency = step.produce.ok_or("nothing was acknowledged")?;
+        p99s.push(latency.p99_ms);
+        let (cost, note) =
+            (testbed.cpu_seconds()? - before, format!("p99 {} ms", significant(latency.p99_ms)));
+        Ok(Round { value: latency.p50_ms, cost, note })
+    })?;
+    let p99 = median(p99s.into_iter().rev().take(MEASURED_ROUNDS).collect());
+    let table = p99.map(|it| [(P99.to_owned(), it)].into()).into_iter().collect();
+    Ok(Measurement { table, ..measured })
 }
 
 /// Prebuilt 16 KB batches to one node: MB/s at full speed, or the produce p99 at a given MB/s.

@@ -120,6 +120,9 @@ pub(super) const ROWS: &[Row] = &[
     versus("RF 3 at half of Kafka's peak: end-to-end p99", RF3_LATENCY, CORELANE_3, KAFKA_3)
         .needs((RF3_PEAK, KAFKA_3))
         .goal(AtMost(0.2)),
+    versus("RF 3, 2 ms between brokers: produce p50", ZONES, CORELANE_ZONES, KAFKA_ZONES),
+    versus("The same: produce p99", ZONES.column(native::P99, "ms"), CORELANE_ZONES, KAFKA_ZONES)
+        .named("zones-p99"),
     alone("RF 3, 48 partitions, `flush.messages=1`: produce p99", SYNCED, CORELANE_3)
         .against((UNSYNCED, CORELANE_3), "without syncs")
         .minimal(MINIMAL_SYNCED)
@@ -259,14 +262,19 @@ pub(super) const CORELANE_1: Setup = Setup {
     settings: &[],
     pinned: false,
     secure: None,
+    round_trip: None,
     tiering: None,
     counted_nodes: 0,
+    simulates_caches: false,
     is_old_release: false,
 };
 pub(super) const KAFKA_1: Setup = Setup { name: "kafka-1", target: Target::Kafka, ..CORELANE_1 };
 const BARE: Setup = Setup { name: "bare", target: Target::Bare, ..CORELANE_1 };
 const CORELANE_3: Setup = Setup { name: "corelane-3", nodes: &[Combined; 3], ..CORELANE_1 };
 const KAFKA_3: Setup = Setup { name: "kafka-3", target: Target::Kafka, ..CORELANE_3 };
+const CORELANE_ZONES: Setup =
+    Setup { name: "corelane-zones", round_trip: Some(Duration::from_millis(2)), ..CORELANE_3 };
+const KAFKA_ZONES: Setup = Setup { name: "kafka-zones", target: Target::Kafka, ..CORELANE_ZONES };
 const BARE_3: Setup = Setup { name: "bare-3", target: Target::Bare, ..CORELANE_3 };
 const OLD_3: Setup = Setup { name: "old-3", is_old_release: true, ..CORELANE_3 };
 const CORELANE_TIERED: Setup = Setup {
@@ -413,6 +421,7 @@ const RF3_IDLE: Load = last("rf3-idle", "µs/record", |it| perf::cpu_beside_idle
 const RF3_PEAK: Load = load("rf3-peak", "MB/s", |it| native::replicated(it, None));
 const RF3_LATENCY: Load =
     load("rf3-latency", "ms", |it| native::replicated(it, Some(half(it, (RF3_PEAK, KAFKA_3))?)));
+const ZONES: Load = load("zones", "ms", native::paced);
 const SYNCED: Load = load("synced", "ms", |it| perf::p99(it, SPREAD, &[("flush.messages", "1")]));
 const MINIMAL_SYNCED: Load = load("minimal-synced", "ms", |it| sustained::synced(it, SPREAD));
 const UNSYNCED: Load = load("unsynced", "ms", |it| perf::p99(it, SPREAD, &[]));

@@ -41,10 +41,14 @@ pub(super) struct Setup {
     /// The server runs on core 0 and the native client on core 1.
     pub(super) pinned: bool,
     pub(super) secure: Option<Secure>,
+    /// The time that proxies add to a round trip between brokers.
+    pub(super) round_trip: Option<Duration>,
     /// Enables tiered storage.
     pub(super) tiering: Option<Backend>,
     /// How many of the first nodes run under Callgrind.
     pub(super) counted_nodes: usize,
+    /// Whether Callgrind also simulates caches, which doubles its time.
+    pub(super) simulates_caches: bool,
     /// It runs the binary of `--baseline`.
     pub(super) is_old_release: bool,
 }
@@ -86,9 +90,17 @@ impl Testbed {
         let tiering = object_store.as_ref().map(|store| store.settings(setup.target));
         let tiering = tiering.transpose()?.unwrap_or_default();
         let settings = [&PROMPT_DELETION, setup.settings, &tiering.pairs()].concat();
-        let mut nodes =
-            cluster::format(setup.target, &launch, &settings, setup.nodes, secured.as_ref())?;
-        nodes[..setup.counted_nodes].iter_mut().for_each(|node| callgrind::wrap(node));
+        let mut nodes = cluster::format(
+            setup.target,
+            &launch,
+            &settings,
+            setup.nodes,
+            secured.as_ref(),
+            setup.round_trip,
+        )?;
+        nodes[..setup.counted_nodes]
+            .iter_mut()
+            .for_each(|node| callgrind::wrap(node, setup.simulates_caches));
         nodes.iter_mut().try_for_each(Node::spawn)?;
         let addresses = brokers(&nodes).map(|node| node.address.to_string()).collect();
         let cluster = Cluster::new(addresses, ClientSettings::from_properties(&client_properties)?);

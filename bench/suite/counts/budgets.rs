@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::ValueEnum;
 use loadgen::significant;
 
-use super::{Counts, MEASURES, Request};
+use super::{Counts, Request, measures};
 
 #[derive(Debug)]
 pub(super) struct Budget {
@@ -41,7 +41,7 @@ fn parse_line(line: &str) -> Option<Budget> {
         Vec::from_iter(line.split_whitespace()).try_into().ok()?;
     let request = Request::from_str(request, false).ok()?;
     let limit = limit.parse().ok().filter(|it: &f64| it.is_finite())?;
-    let is_counted = request.roles().contains(&role) && MEASURES.contains(&measure);
+    let is_counted = request.roles().contains(&role) && measures(request).contains(&measure);
     is_counted.then(|| Budget { request, column: format!("{role} {measure}"), limit })
 }
 
@@ -66,6 +66,7 @@ mod tests {
             "join leader allocations 8",
             "fetch follower allocations 8",
             "fetch leader bytes 8",
+            "fetch leader misses 8",
             "fetch leader allocations NaN",
             "fetch leader allocations",
         ] {

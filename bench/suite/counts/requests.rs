@@ -4,24 +4,25 @@ use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use base::{Offset, ProducerEpoch, ProducerId};
+use clap::ValueEnum;
 use client::requests::{self, assigned_topic};
 use client::{Client, Fetched, Topic, succeeded};
 use protocol::InitProducerIdRequest;
+use protocol::produce_request::PartitionProduceData;
 use records::{BatchBuilder, Compression, NewRecord};
 
-use super::ROLES;
+use super::{ROLES, wide};
 use crate::cluster::retry;
 use crate::load::RequestSource;
 use crate::suite::members::{Activity, Members};
 use crate::suite::testbed::Testbed;
 
 const PRODUCE_VERSION: i16 = 13;
-const FETCH_VERSION: i16 = 18;
 const RECORD_BYTES: usize = 100;
 /// The length of the fetched log: about half of an index interval.
 const FETCHED_LOG_RECORDS: i64 = 12;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Request {
     /// One record of 100 bytes from an idempotent producer, with `acks=all`.
     Produce,
@@ -31,6 +32,18 @@ pub(crate) enum Request {
     Commit,
     /// ConsumerGroupHeartbeat in a stable group.
     Heartbeat,
+    /// A Fetch without a session, in which all partitions but one are idle.
+    IdleFetch,
+    /// A Fetch without a session, in which every partition has one small batch.
+    FullFetch,
+    /// The same in a session.
+    SessionFetch,
+    /// As `produce`, with a record for every partition.
+    WideProduce,
+    /// As `idle-fetch`, on one node with 64 shards.
+    ShardedFetch,
+    /// As `wide-produce`, on that node.
+    ShardedProduce,
 }
 
 /// Sends one request and checks its response.
@@ -40,30 +53,46 @@ impl Request {
     /// The nodes that take part in it.
     pub(super) fn roles(self) -> &'static [&'static str] {
         match self {
-            Self::Produce | Self::Commit => &ROLES,
-            Self::Fetch | Self::Heartbeat => &ROLES[..1],
+            Self::Produce | Self::Commit | Self::WideProduce => &ROLES,
+            _ => &ROLES[..1],
         }
+    }
+
+    /// Whether it lists many partitions, and is counted per partition.
+    pub(super) fn is_wide(self) -> bool {
+        !matches!(self, Self::Produce | Self::Fetch | Self::Commit | Self::Heartbeat)
     }
 
     /// Creates what the request needs.
     pub(super) fn prepare(self, testbed: &mut Testbed) -> Result<Sender, String> {
-        let topic = ensure_topic(testbed, &self.to_string(), &[])?;
+        let topic = match self.is_wide() {
+            true => ensure_topic(testbed, "wide", wide::PARTITIONS, &[])?,
+            false => ensure_topic(testbed, &self.to_string(), 1, &[])?,
+        };
         match self {
-            Self::Produce => producer(testbed, topic),
+            Self::Produce | Self::WideProduce | Self::ShardedProduce => producer(testbed, topic),
             Self::Fetch => consumer(testbed, &topic),
             Self::Commit => member(testbed, topic, Activity::Commit),
             Self::Heartbeat => member(testbed, topic, Activity::Heartbeat),
+            Self::IdleFetch | Self::ShardedFetch | Self::FullFetch | Self::SessionFetch => {
+                let mut produce = producer(testbed, topic.clone())?;
+                (0..2).try_for_each(|_| produce())?;
+                let is_idle = matches!(self, Self::IdleFetch | Self::ShardedFetch);
+                let busy = if is_idle { 1 } else { topic.partitions };
+                Ok(Box::new(wide::consumer(testbed, &topic, busy, self == Self::SessionFetch)?))
+            }
         }
     }
 }
 
 impl fmt::Display for Request {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&format!("{self:?}").to_lowercase())
+        formatter.write_str(self.to_possible_value().expect("no request is skipped").get_name())
     }
 }
 
-fn producer(testbed: &Testbed, topic: Topic) -> Result<Sender, String> {
+/// Each request has a record for every partition.
+fn producer(testbed: &mut Testbed, topic: Topic) -> Result<Sender, String> {
     let mut client = Client::connect(testbed.nodes[0].address)?;
     let init = InitProducerIdRequest { transactional_id: None, ..Default::default() };
     let (id, epoch) = retry(|| {
@@ -71,7 +100,7 @@ fn producer(testbed: &Testbed, topic: Topic) -> Result<Sender, String> {
         succeeded("InitProducerId", response.error_code)?;
         Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
     })?;
-    let mut sequence = 0;
+    let (mut sequence, first_offsets) = (0, testbed.cluster.await_leaders(&topic.name)?.1);
     Ok(Box::new(move || {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past 1970");
         let (timestamp, value) = (now.as_millis() as i64, Some(&[0; RECORD_BYTES][..]));
@@ -79,20 +108,25 @@ fn producer(testbed: &Testbed, topic: Topic) -> Result<Sender, String> {
             BatchBuilder::new(Offset(0), Compression::None).producer(id, epoch, sequence);
         batch.append(&NewRecord { timestamp, value, ..Default::default() });
         let mut request = requests::produce("", 0, -1, batch.build().bytes().clone());
-        request.topic_data[0].topic_id = topic.id;
+        let data = &mut request.topic_data[0];
+        let copy = |index| PartitionProduceData { index, ..data.partition_data[0].clone() };
+        (data.topic_id, data.partition_data) =
+            (topic.id, (0..topic.partitions).map(copy).collect());
         let response = client.call_at(PRODUCE_VERSION, &request)?;
-        let result = response.responses.first().and_then(|it| it.partition_responses.first());
-        let result = result.ok_or("a Produce response omits the partition")?;
-        succeeded("Produce", result.error_code)?;
-        if result.base_offset != i64::from(sequence) {
-            return Err(format!("record {sequence} got the offset {}", result.base_offset));
+        let mut results = response.responses.iter().flat_map(|it| &it.partition_responses);
+        for first_offset in &first_offsets {
+            let result = results.next().ok_or("a Produce response omits a partition")?;
+            succeeded("Produce", result.error_code)?;
+            if result.base_offset != first_offset + i64::from(sequence) {
+                return Err(format!("record {sequence} got the offset {}", result.base_offset));
+            }
         }
         sequence += 1;
         Ok(())
     }))
 }
 
-fn consumer(testbed: &Testbed, topic: &Topic) -> Result<Sender, String> {
+fn consumer(testbed: &mut Testbed, topic: &Topic) -> Result<Sender, String> {
     let mut produce = producer(testbed, topic.clone())?;
     (0..FETCHED_LOG_RECORDS).try_for_each(|_| produce())?;
     let (mut client, offset) =
@@ -101,7 +135,7 @@ fn consumer(testbed: &Testbed, topic: &Topic) -> Result<Sender, String> {
     request.topics[0].topic_id = topic.id;
     (request.session_epoch, request.min_bytes, request.max_wait_ms) = (0, 1, 500);
     Ok(Box::new(move || {
-        let response = client.call_at(FETCH_VERSION, &request)?;
+        let response = client.call_at(wide::FETCH_VERSION, &request)?;
         succeeded("Fetch", response.error_code)?;
         request.session_id = response.session_id;
         request.session_epoch += 1;
@@ -117,7 +151,7 @@ fn consumer(testbed: &Testbed, topic: &Topic) -> Result<Sender, String> {
 
 fn member(testbed: &mut Testbed, topic: Topic, activity: Activity) -> Result<Sender, String> {
     // Automatic creation could put the coordinator on any node.
-    ensure_topic(testbed, "__consumer_offsets", &[("cleanup.policy", "compact")])?;
+    ensure_topic(testbed, "__consumer_offsets", 1, &[("cleanup.policy", "compact")])?;
     let mut client = Client::connect(testbed.nodes[0].address)?;
     let mut group = Members::new(&[topic.name.as_str().into()], 1, &[topic], 1);
     let mut send = move |group: &mut Members| {
@@ -132,18 +166,21 @@ fn member(testbed: &mut Testbed, topic: Topic, activity: Activity) -> Result<Sen
     Ok(Box::new(move || send(&mut group)))
 }
 
-/// A topic of one partition that node 1 leads, with three replicas in sync.
+/// A topic that node 1 leads, with a replica in sync on every broker.
 fn ensure_topic(
     testbed: &mut Testbed,
     name: &str,
+    partitions: i32,
     configs: &[(&str, &str)],
 ) -> Result<Topic, String> {
+    let replicas = &[1, 2, 3][..testbed.nodes.len().min(3)];
     if testbed.cluster.layout(name)?.partitions.is_empty() {
-        testbed.cluster.create_topic(assigned_topic(name, &[&[1, 2, 3]], configs))?;
+        let assignment = vec![replicas; partitions as usize];
+        testbed.cluster.create_topic(assigned_topic(name, &assignment, configs))?;
     }
     let (layout, _) = testbed.cluster.await_leaders(name)?;
-    match &layout.partitions[..] {
-        [partition] if partition.leader == 1 && partition.isr.len() == 3 => Ok(layout.topic),
-        partitions => Err(format!("{name} is not in sync under node 1: {partitions:?}")),
+    match layout.partitions.iter().find(|it| it.leader != 1 || it.isr.len() != replicas.len()) {
+        None => Ok(layout.topic),
+        Some(partition) => Err(format!("{name} is not in sync under node 1: {partition:?}")),
     }
 }
