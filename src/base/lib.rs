@@ -5,6 +5,7 @@
 //! error codes, and anything that only one crate needs.
 
 mod address;
+mod blocks;
 mod compact;
 mod double;
 mod ids;
@@ -26,6 +27,7 @@ pub mod varint;
 pub mod wire;
 
 pub use address::HostPort;
+pub use blocks::Blocks;
 pub use compact::{CompactSort, order_of};
 pub use double::java_double;
 pub use ids::{

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use acl::{Operation, Resource};
 use base::PartitionIndex;
 use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::{Route, fan_out, send_one};
+use broker::handlers::fan_out::{Route, fan_out};
 use broker::handlers::stages::next_stage;
 use broker_core::topics::OFFSETS_TOPIC;
 use group::{GroupEnvelope, GroupReply, GroupRequest};
@@ -50,16 +50,28 @@ impl<Q: TypedRequest<GroupRequest>> GroupRoute<Q> {
     }
 }
 
-/// Sends a request for one group. A large reply reaches `finish` in a later turn.
+/// Sends a request for one group. A large reply reaches `finish` in a later turn. A `finish` that
+/// captures nothing needs no allocation.
 pub(crate) fn send_to_group<Q: TypedRequest<GroupRequest>>(
     exchange: &mut Exchange<'_>,
     group: &str,
     request: Q,
     finish: impl FnOnce(&mut Exchange<'_>, Q::Reply) + 'static,
 ) {
-    let route = GroupRoute::to_group(exchange, group, request).0;
-    send_one(exchange, route, |exchange, reply| {
+    let finish = |exchange: &mut Exchange<'_>, reply: GroupReply| {
         next_stage(exchange, reply.entries(), |exchange| finish(exchange, Q::unpack(reply)));
+    };
+    let (owner, part) = match GroupRoute::to_group(exchange, group, request).0 {
+        Ok(route) => route,
+        Err(reply) => return finish(exchange, reply),
+    };
+    let mut parts = exchange.cx.mail.spares.groups.requests.take();
+    parts.reserve_exact(1);
+    parts.push(part);
+    exchange.send_and_wait(owner, parts, |exchange, mut replies| {
+        let reply = replies.pop().expect("a part has a reply");
+        exchange.cx.mail.spares.groups.replies.recycle(replies);
+        finish(exchange, reply);
     });
 }
 

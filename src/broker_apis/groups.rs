@@ -6,6 +6,7 @@ use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
 use broker::handlers::stages::next_stage;
 use broker_core::topics::OFFSETS_TOPIC;
+use group::OffsetCommit;
 use intercom::typed::FetchOffsets;
 use network::{RequestError, descriptor};
 use protocol::list_groups_response::ListedGroup;
@@ -91,9 +92,10 @@ fn commit(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         return Ok(());
     }
     let denied = take_denied_commits(exchange, &mut request);
-    send_to_group(exchange, &group, request, |exchange, mut response| {
-        response.topics.extend(denied);
+    let commit = OffsetCommit::new(request, &mut exchange.cx.mail.spares.groups.commits);
+    send_to_group(exchange, &group, commit.with_denied(denied), |exchange, response| {
         exchange.respond::<OffsetCommitRequest>(&response);
+        exchange.cx.mail.spares.groups.commits.recycle(response);
     });
     Ok(())
 }

@@ -5,7 +5,7 @@ use acl::Resource::{Group, TransactionalId};
 use base::{ProducerEpoch, ProducerId};
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
-use group::OffsetTransaction;
+use group::{OffsetCommit, OffsetTransaction};
 use network::descriptor;
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::offset_commit_response::OffsetCommitResponseTopic;
@@ -26,7 +26,7 @@ pub(crate) const API: Api = Api {
         [Write on TransactionalId, Read on Group, Read on Topic],
         |request, error| {
             let (commit, _) = split(request);
-            response(error.version, error_reply(commit, error), Vec::new())
+            response(error.version, &error_reply(commit, error), &[])
         }
     ),
     handle,
@@ -42,8 +42,10 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let group = request.group_id.clone();
     let (mut commit, transaction) = split(request);
     let denied = take_denied_commits(exchange, &mut commit);
-    send_to_group(exchange, &group, (commit, transaction), |exchange, reply| {
-        let response = response(exchange.request().version, reply, denied);
+    let commit = OffsetCommit::new(commit, &mut exchange.cx.mail.spares.groups.commits);
+    send_to_group(exchange, &group, (commit, transaction), move |exchange, reply| {
+        let response = response(exchange.request().version, &reply, &denied);
+        exchange.cx.mail.spares.groups.commits.recycle(reply);
         exchange.respond::<TxnOffsetCommitRequest>(&response);
     });
     Ok(())
@@ -81,16 +83,17 @@ fn split(request: TxnOffsetCommitRequest) -> (OffsetCommitRequest, Box<OffsetTra
 
 fn response(
     version: i16,
-    commit: OffsetCommitResponse,
-    denied: Vec<OffsetCommitResponseTopic>,
+    commit: &OffsetCommitResponse,
+    denied: &[OffsetCommitResponseTopic],
 ) -> TxnOffsetCommitResponse {
-    let topics = denied.into_iter().chain(commit.topics).map(|topic| {
+    let topics = denied.iter().chain(&commit.topics).map(|topic| {
         let partitions = topic.partitions.iter().map(|it| TxnOffsetCommitResponsePartition {
             partition_index: it.partition_index,
             error_code: error_for_version(it.error_code, version),
             ..Default::default()
         });
-        let (name, topic_id, partitions) = (topic.name, topic.topic_id, partitions.collect());
+        let (name, topic_id) = (topic.name.clone(), topic.topic_id);
+        let partitions = partitions.collect();
         TxnOffsetCommitResponseTopic { name, topic_id, partitions, ..Default::default() }
     });
     TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() }

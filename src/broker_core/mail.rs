@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use api::Effects;
 use base::{ShardId, Spares, Token};
 use intercom::{
-    AppendPartition, Appended, Fetched, Message, Reply, Request, SessionPartition, SessionSlot,
+    AppendPartition, Appended, Fetched, GroupSpares, Message, Reply, Request, SessionPartition,
+    SessionSlot,
 };
 
 /// A step on more partitions or request elements than this takes milliseconds.
@@ -36,6 +37,7 @@ pub struct Mail {
 pub struct SpareLists {
     pub appends: Spares<AppendPartition>,
     pub appended: Spares<Appended>,
+    pub groups: GroupSpares,
     pub session_changes: Spares<(SessionSlot, Option<SessionPartition>)>,
     pub session_results: Spares<(SessionSlot, Fetched)>,
 }

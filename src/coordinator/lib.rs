@@ -27,7 +27,9 @@ pub use state_machine::{
     CoordinatorError, Marker, RECORD_WORK, ReplayError, Replayed, StateMachine, Turn,
 };
 pub use uncommitted::Uncommitted;
-pub use writer::{Append, BatchTooLarge, KeyValue, TransactionalProducer, WriteConfig};
+pub use writer::{
+    Append, BatchTooLarge, KeyValue, RecordSlices, TransactionalProducer, WriteConfig,
+};
 
 #[cfg(test)]
 mod tests;

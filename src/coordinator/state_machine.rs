@@ -6,7 +6,7 @@ use base::{Instant, LeaderEpoch, Now, Offset, ProducerId, Token};
 
 use crate::outbox::Outbox;
 use crate::position::Position;
-use crate::writer::{BatchTooLarge, KeyValue, TransactionalProducer, Writer};
+use crate::writer::{BatchTooLarge, KeyValue, RecordSlices, TransactionalProducer, Writer};
 
 /// The work of writing or replaying one record. A unit of work is about one map lookup.
 pub const RECORD_WORK: usize = 16;
@@ -166,22 +166,22 @@ impl<M: StateMachine> Turn<'_, M> {
     ///
     /// # Errors
     /// If they exceed the batch size limit. Nothing is written.
-    pub fn write(&mut self, records: &[impl AsRef<KeyValue>]) -> Result<(), BatchTooLarge> {
-        self.charge(records.len() * RECORD_WORK);
-        self.writer.write(self.now, None, records)
+    pub fn write(&mut self, records: &[KeyValue]) -> Result<(), BatchTooLarge> {
+        self.write_slices(None, records.iter().map(KeyValue::as_slices))
     }
 
-    /// Writes records in a batch of their own that belongs to `producer`'s transaction.
+    /// [`Self::write`] for borrowed records. With a `producer`, they get a batch of their own that
+    /// belongs to its transaction.
     ///
     /// # Errors
     /// If they exceed the batch size limit. Nothing is written.
-    pub fn write_transactional(
+    pub fn write_slices<'r>(
         &mut self,
-        producer: TransactionalProducer,
-        records: &[impl AsRef<KeyValue>],
+        producer: Option<TransactionalProducer>,
+        records: impl ExactSizeIterator<Item = RecordSlices<'r>> + Clone,
     ) -> Result<(), BatchTooLarge> {
         self.charge(records.len() * RECORD_WORK);
-        self.writer.write(self.now, Some(producer), records)
+        self.writer.write(self.now, producer, records)
     }
 
     /// The size of the largest batch that the partition accepts.

@@ -70,7 +70,9 @@ impl StateMachine for Sums {
         if by > 0 {
             let records = [KeyValue { key: name.into(), value: Some(vec![sum].into()) }];
             let written = match name {
-                IN_TRANSACTION => turn.write_transactional(PRODUCER, &records),
+                IN_TRANSACTION => {
+                    turn.write_slices(Some(PRODUCER), records.iter().map(KeyValue::as_slices))
+                }
                 _ => turn.write(&records),
             };
             if written.is_err() {

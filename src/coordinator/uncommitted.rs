@@ -17,9 +17,16 @@ const BULK_CHANGES: usize = 128;
 /// to the machine's map. Memory is proportional to the number of uncommitted records.
 #[derive(Debug)]
 pub struct Uncommitted<K, V> {
-    /// The value before each uncommitted change of a key, oldest first. `None` is no entry.
-    previous: SortedMap<K, VecDeque<Option<V>>>,
+    previous: SortedMap<K, Previous<V>>,
     changes: VecDeque<(Position, K)>,
+}
+
+/// The value before each uncommitted change of a key. `None` is no entry.
+#[derive(Debug)]
+struct Previous<V> {
+    committed: Option<V>,
+    /// Oldest first. Most keys have only one change, which then needs no allocation.
+    later: VecDeque<Option<V>>,
 }
 
 impl<K, V> Default for Uncommitted<K, V> {
@@ -31,8 +38,12 @@ impl<K, V> Default for Uncommitted<K, V> {
 impl<K: Ord + Clone, V> Uncommitted<K, V> {
     /// The write that ends at `position` has replaced `previous`.
     pub fn record(&mut self, position: Position, key: K, previous: Option<V>) {
-        let values = self.previous.entry(key.clone());
-        values.or_insert_with(|| VecDeque::with_capacity(1)).push_back(previous);
+        match self.previous.entry(key.clone()) {
+            Entry::Occupied(mut values) => values.get_mut().later.push_back(previous),
+            Entry::Vacant(place) => {
+                place.insert(Previous { committed: previous, later: VecDeque::new() });
+            }
+        }
         self.changes.push_back((position, key));
     }
 
@@ -53,8 +64,10 @@ impl<K: Ord + Clone, V> Uncommitted<K, V> {
         }
         while let Some((_, key)) = self.changes.pop_front_if(|(at, _)| *at <= position) {
             match self.previous.entry(key) {
-                Entry::Occupied(values) if values.get().len() == 1 => drop(values.remove()),
-                Entry::Occupied(mut values) => drop(values.get_mut().pop_front()),
+                Entry::Occupied(mut values) => match values.get_mut().later.pop_front() {
+                    Some(next) => values.get_mut().committed = next,
+                    None => drop(values.remove()),
+                },
                 Entry::Vacant(_) => unreachable!("every change has a previous value"),
             }
         }
@@ -64,10 +77,8 @@ impl<K: Ord + Clone, V> Uncommitted<K, V> {
     pub fn undo_after(&mut self, position: Position) -> Option<(K, Option<V>)> {
         let (_, key) = self.changes.pop_back_if(|(at, _)| *at > position)?;
         let values = self.previous.get_mut(&key).expect("every change has a previous value");
-        let previous = values.pop_back().flatten();
-        if values.is_empty() {
-            self.previous.remove(&key);
-        }
+        let later = values.later.pop_back();
+        let previous = later.unwrap_or_else(|| self.previous.remove(&key)?.committed);
         Some((key, previous))
     }
 
@@ -78,13 +89,13 @@ impl<K: Ord + Clone, V> Uncommitted<K, V> {
 
     /// The committed value of `key`, whose latest value is `latest`.
     pub fn committed<'a>(&'a self, key: &K, latest: Option<&'a V>) -> Option<&'a V> {
-        self.previous.get(key).and_then(VecDeque::front).map_or(latest, Option::as_ref)
+        self.previous.get(key).map_or(latest, |values| values.committed.as_ref())
     }
 
     /// The changed keys from `first` on, in order, with their committed values.
     pub fn changed_from(&self, first: K) -> impl Iterator<Item = (&K, Option<&V>)> {
         let changed = self.previous.range(first..);
-        changed.map(|(key, values)| (key, values.front().and_then(Option::as_ref)))
+        changed.map(|(key, values)| (key, values.committed.as_ref()))
     }
 }
 
@@ -103,5 +114,19 @@ mod tests {
         assert_eq!(Vec::from_iter(log.changed_from(0)), [(&7, Some(&'a'))]);
         assert_eq!(log.undo_after(Position(2)), Some((7, Some('b'))));
         assert_eq!(log.undo_after(Position(2)), None);
+    }
+
+    #[test]
+    fn the_changes_of_a_key_commit_from_the_oldest_and_are_undone_from_the_newest() {
+        let mut log = Uncommitted::default();
+        for (position, previous) in [(1, None), (2, Some('a')), (3, Some('b'))] {
+            log.record(Position(position), 7, previous);
+        }
+        assert_eq!(log.committed(&7, Some(&'c')), None);
+        log.commit(Position(1));
+        assert_eq!(log.committed(&7, Some(&'c')), Some(&'a'));
+        assert_eq!(log.undo_after(Position(1)), Some((7, Some('b'))));
+        assert_eq!(log.undo_after(Position(1)), Some((7, Some('a'))));
+        assert!(!log.is_changed(&7));
     }
 }

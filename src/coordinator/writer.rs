@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use api::Tuning;
-use base::{Duration, Now, Offset, ProducerEpoch, ProducerId};
+use base::{Blocks, Duration, Now, Offset, ProducerEpoch, ProducerId, Spares};
 use bytes::Bytes;
 use records::{BatchBuilder, Compression, NewRecord};
 
@@ -53,11 +53,15 @@ pub struct KeyValue {
     pub value: Option<Bytes>,
 }
 
-impl AsRef<Self> for KeyValue {
-    fn as_ref(&self) -> &Self {
-        self
+impl KeyValue {
+    /// Borrows the key and the value.
+    pub fn as_slices(&self) -> RecordSlices<'_> {
+        (&self.key, self.value.as_deref())
     }
 }
+
+/// The key and the value of a record to write.
+pub type RecordSlices<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// The records of an atomic write do not fit into one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -118,6 +122,9 @@ pub(crate) struct Writer {
     in_flight: usize,
     /// The end and last offset of each appended batch above the high watermark.
     appended: VecDeque<(Position, Offset)>,
+    /// A small batch is built in a spare buffer and copied to a block.
+    buffers: Spares<u8>,
+    blocks: Blocks,
 }
 
 impl Writer {
@@ -132,6 +139,8 @@ impl Writer {
             sealed: VecDeque::new(),
             in_flight: 0,
             appended: VecDeque::new(),
+            buffers: Spares::default(),
+            blocks: Blocks::default(),
         }
     }
 
@@ -186,27 +195,26 @@ impl Writer {
         self.sealed.iter().filter_map(|sealed| sealed.append.producer).any(|it| it.id == id)
     }
 
-    pub(crate) fn write(
+    pub(crate) fn write<'a>(
         &mut self,
         now: Now,
         producer: Option<TransactionalProducer>,
-        records: &[impl AsRef<KeyValue>],
+        records: impl ExactSizeIterator<Item = RecordSlices<'a>> + Clone,
     ) -> Result<(), BatchTooLarge> {
-        if records.is_empty() {
+        if records.len() == 0 {
             return Ok(());
         }
         let new_records = || {
-            records.iter().map(AsRef::as_ref).map(|record| NewRecord {
+            records.clone().map(|(key, value)| NewRecord {
                 timestamp: now.wall_ms,
-                key: Some(&record.key),
-                value: record.value.as_deref(),
+                key: Some(key),
+                value,
                 headers: &[],
             })
         };
         let (start, limit) = (self.written, self.config.batch_bytes_max);
-        let size = |it: &KeyValue| it.key.len() + it.value.as_ref().map_or(0, Bytes::len);
-        let charge: usize =
-            records.iter().map(|it| size(it.as_ref()) + RECORD_OVERHEAD_BYTES).sum();
+        let size = |(key, value): RecordSlices<'_>| key.len() + value.map_or(0, <[u8]>::len);
+        let charge: usize = records.clone().map(|it| size(it) + RECORD_OVERHEAD_BYTES).sum();
         let end = Position(start.0 + charge as u64);
         if let Some((_, open)) = &mut self.open
             && producer.is_none()
@@ -216,7 +224,8 @@ impl Writer {
             self.written = end;
             return Ok(());
         }
-        let mut builder = BatchBuilder::new(Offset(0), self.config.compression);
+        let mut builder =
+            BatchBuilder::in_buffer(Offset(0), self.config.compression, self.buffers.take());
         if let Some(producer) = producer {
             builder = builder.producer(producer.id, producer.epoch, 0).transactional();
         }
@@ -224,12 +233,13 @@ impl Writer {
         if plain_bytes > self.plain_bytes_max() {
             return Err(BatchTooLarge);
         }
+        builder.reserve(plain_bytes);
         new_records().for_each(|record| builder.append(&record));
         self.seal();
         if producer.is_none() && plain_bytes <= limit {
             self.open = Some((start, builder));
         } else {
-            let append = Append { batch: builder.build().bytes().clone(), producer };
+            let append = Append { batch: self.build(builder), producer };
             if append.batch.len().min(plain_bytes) > limit {
                 return Err(BatchTooLarge);
             }
@@ -251,9 +261,19 @@ impl Writer {
 
     fn seal(&mut self) {
         if let Some((start, open)) = self.open.take() {
-            let append = Append { batch: open.build().bytes().clone(), producer: None };
+            let append = Append { batch: self.build(open), producer: None };
             self.sealed.push_back(Sealed { start, end: self.written, append, followed_by: None });
         }
+    }
+
+    fn build(&mut self, builder: BatchBuilder) -> Bytes {
+        let bytes = builder.into_bytes();
+        if bytes.len() > Blocks::SHARED_BYTES_MAX {
+            return bytes.into();
+        }
+        let batch = self.blocks.copy(&bytes);
+        self.buffers.recycle(bytes);
+        batch
     }
 
     /// The next batch to append. The open batch keeps filling while others are in flight.

@@ -33,8 +33,8 @@ pub use machine::GroupCoordinator;
 pub use manager::admin::reduce_list_filters;
 pub use membership::config::{MembershipConfig, Overridable};
 pub use message::{
-    GroupEnvelope, GroupReply, GroupRequest, OffsetTransaction, ShareReply, ShareRequest,
-    StateRequests, StateResponses, StreamsHeartbeatReply,
+    CommitSpares, GroupEnvelope, GroupReply, GroupRequest, OffsetCommit, OffsetTransaction,
+    ShareReply, ShareRequest, StateRequests, StateResponses, StreamsHeartbeatReply,
 };
 pub use placement::{
     by_partition, coordinator_partition, join_offset_fetch, remove_repeated_partitions,

@@ -198,8 +198,8 @@ fn check_group_id(envelope: &GroupEnvelope) -> Result<(), ErrorCode> {
         GroupRequest::Heartbeat(request) => (&request.group_id, false),
         GroupRequest::Leave(request) => (&request.group_id, false),
         GroupRequest::DeleteOffsets(request) => (&request.group_id, false),
-        GroupRequest::TxnCommit(request, _) => (&request.group_id, false),
-        GroupRequest::Commit(request) => (&request.group_id, true),
+        GroupRequest::TxnCommit(commit, _) => (&commit.request.group_id, false),
+        GroupRequest::Commit(commit) => (&commit.request.group_id, true),
         _ => return Ok(()),
     };
     let is_valid = id.len() <= STRING_BYTES_MAX && (may_be_empty || !id.is_empty());

@@ -1,5 +1,6 @@
 //! The requests and responses of the group coordinator.
 
+mod commit;
 mod share;
 
 use std::sync::Arc;
@@ -12,7 +13,6 @@ use protocol::create_topics_request::CreatableTopic;
 use protocol::delete_groups_response::DeletableGroupResult;
 use protocol::describe_groups_response::DescribedGroup;
 use protocol::leave_group_response::MemberResponse;
-use protocol::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use protocol::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
@@ -22,12 +22,13 @@ use protocol::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DeleteGroupsRequest,
     DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, ErrorCode,
     HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
-    LeaveGroupResponse, ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest,
-    SyncGroupResponse,
+    LeaveGroupResponse, ListGroupsRequest, ListGroupsResponse, OffsetCommitResponse,
+    OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest, SyncGroupResponse,
 };
 use protocol::{Str, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, static_str};
 
+pub(crate) use self::commit::fail_successes;
+pub use self::commit::{CommitSpares, OffsetCommit};
 pub use self::share::{ShareReply, ShareRequest, StateRequests, StateResponses};
 
 /// From this version on, LeaveGroup names several members, with one result each.
@@ -60,9 +61,9 @@ pub enum GroupRequest {
     /// LeaveGroup.
     Leave(LeaveGroupRequest),
     /// OffsetCommit.
-    Commit(OffsetCommitRequest),
+    Commit(OffsetCommit),
     /// TxnOffsetCommit, as a commit and its transaction.
-    TxnCommit(OffsetCommitRequest, Box<OffsetTransaction>),
+    TxnCommit(OffsetCommit, Box<OffsetTransaction>),
     /// One group's part of an OffsetFetch.
     Fetch {
         /// The group and the partitions; all if `topics` is none.
@@ -178,8 +179,8 @@ impl GroupEnvelope {
             GroupRequest::Leave(request) => {
                 GroupReply::Leave(leave_error(request, self.version, error))
             }
-            GroupRequest::Commit(request) | GroupRequest::TxnCommit(request, _) => {
-                GroupReply::Commit(commit_error(request, error))
+            GroupRequest::Commit(commit) | GroupRequest::TxnCommit(commit, _) => {
+                GroupReply::Commit(commit.error_response(error))
             }
             GroupRequest::Fetch { group, .. } => {
                 GroupReply::Fetch(fetch_error(group, self.version, error))
@@ -277,12 +278,7 @@ impl GroupReply {
                 GroupReply::Leave(LeaveGroupResponse { error_code: error, ..Default::default() })
             }
             GroupReply::Commit(mut response) => {
-                let topics = response.topics.iter_mut();
-                topics.flat_map(|topic| &mut topic.partitions).for_each(|partition| {
-                    if !partition.error_code.is_error() {
-                        partition.error_code = error;
-                    }
-                });
+                fail_successes(&mut response.topics, error);
                 GroupReply::Commit(response)
             }
             GroupReply::DeleteOffsets(_) => GroupReply::DeleteOffsets(OffsetDeleteResponse {
@@ -363,28 +359,6 @@ fn leave_error(request: &LeaveGroupRequest, version: i16, error: ErrorCode) -> L
         ..Default::default()
     });
     LeaveGroupResponse { members: members.collect(), ..Default::default() }
-}
-
-fn commit_error(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse {
-    let topics = request.topics.iter().map(|topic| OffsetCommitResponseTopic {
-        name: topic.name.clone(),
-        topic_id: topic.topic_id,
-        partitions: topic
-            .partitions
-            .iter()
-            .map(|partition| committed(partition.partition_index, error))
-            .collect(),
-        ..Default::default()
-    });
-    OffsetCommitResponse { topics: topics.collect(), ..Default::default() }
-}
-
-pub(crate) fn committed(partition: i32, error: ErrorCode) -> OffsetCommitResponsePartition {
-    OffsetCommitResponsePartition {
-        partition_index: partition,
-        error_code: error,
-        ..Default::default()
-    }
 }
 
 /// Versions before 2 have no top-level error, so every partition carries it.

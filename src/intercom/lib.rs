@@ -21,8 +21,8 @@ pub mod typed;
 pub use connections::ConnectionNotice;
 pub use listener::ListenerSetup;
 pub use message::{
-    CheckpointReport, CoordinatorRequest, DiskSpace, FoundFuture, FoundLog, LogDirectory,
-    LogPosition, Message, Progress, Published, Reply, Request,
+    CheckpointReport, CoordinatorRequest, DiskSpace, FoundFuture, FoundLog, GroupSpares,
+    LogDirectory, LogPosition, Message, Progress, Published, Reply, Request,
 };
 pub use metadata::Endpoint;
 pub use partition::*;

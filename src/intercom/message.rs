@@ -4,8 +4,8 @@ use std::any::Any;
 use std::sync::Arc;
 
 use api::SocketId;
-use base::{LeaderEpoch, LogLevels, Map, NodeId, Offset, Token, TopicId, TopicPartition};
-use group::{GroupEnvelope, GroupReply};
+use base::{LeaderEpoch, LogLevels, Map, NodeId, Offset, Spares, Token, TopicId, TopicPartition};
+use group::{CommitSpares, GroupEnvelope, GroupReply};
 use metadata::Image;
 use protocol::ErrorCode;
 use telemetry::AppendTimes;
@@ -219,6 +219,17 @@ pub struct CoordinatorRequest<T> {
     pub key: PartitionKey,
     /// The request.
     pub request: T,
+}
+
+/// Vectors for the messages of group coordinators.
+#[derive(Debug, Default)]
+pub struct GroupSpares {
+    /// For [`Request::Group`].
+    pub requests: Spares<CoordinatorRequest<GroupEnvelope>>,
+    /// For [`Reply::Group`].
+    pub replies: Spares<GroupReply>,
+    /// For the results of offset commits.
+    pub commits: CommitSpares,
 }
 
 /// Who may still write to a log directory.

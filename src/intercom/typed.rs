@@ -10,8 +10,8 @@ use acl::{Caller, Grants};
 use base::Offset;
 use bytes::Bytes;
 use group::{
-    GroupEnvelope, GroupReply, GroupRequest, OffsetTransaction, ShareReply as ShareGroupReply,
-    ShareRequest,
+    GroupEnvelope, GroupReply, GroupRequest, OffsetCommit, OffsetTransaction,
+    ShareReply as ShareGroupReply, ShareRequest,
 };
 use protocol::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic;
 use protocol::offset_fetch_request::OffsetFetchRequestGroup;
@@ -133,7 +133,9 @@ typed! {
     SyncGroupRequest => SyncGroupResponse, Sync;
     HeartbeatRequest => HeartbeatResponse, Heartbeat;
     LeaveGroupRequest => LeaveGroupResponse, Leave;
-    OffsetCommitRequest => OffsetCommitResponse, Commit;
+    OffsetCommit => OffsetCommitResponse, Commit;
+    OffsetCommitRequest => OffsetCommitResponse,
+        (it => GroupRequest::Commit(it.into()), GroupReply::Commit(it) => it);
     OffsetDeleteRequest => OffsetDeleteResponse, DeleteOffsets;
     ListGroupsRequest => ListGroupsResponse, List;
     DescribeGroupsRequest => DescribeGroupsResponse, Describe;
@@ -142,7 +144,7 @@ typed! {
     Box<(ConsumerGroupHeartbeatRequest, Grants)> => ConsumerGroupHeartbeatResponse,
         ConsumerHeartbeat;
     ShareRequest => ShareGroupReply, Share;
-    (OffsetCommitRequest, Box<OffsetTransaction>) => OffsetCommitResponse,
+    (OffsetCommit, Box<OffsetTransaction>) => OffsetCommitResponse,
         (it => GroupRequest::TxnCommit(it.0, it.1), GroupReply::Commit(it) => it);
     FetchOffsets => offset_fetch_response::OffsetFetchResponseGroup, (
         Self { group, require_stable } => GroupRequest::Fetch { group, require_stable },

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use api::{Effects, Part, SocketEffect, SocketId, Tuning};
 use base::{
-    CompactSort, Duration, Instant, Map, Now, Principal, RecentMap, ShardId, Slab, TimerId, Timers,
-    Token,
+    Blocks, CompactSort, Duration, Instant, Map, Now, Principal, RecentMap, ShardId, Slab, TimerId,
+    Timers, Token,
 };
 use bytes::Bytes;
 use metadata::Image;
@@ -127,6 +127,7 @@ pub struct Server<S> {
     connections: Slab<Connection>,
     by_socket: RecentMap<SocketId, Token>,
     requests: Slab<Entry<S>>,
+    frame_blocks: Blocks,
     /// Connections to poll in this turn, and in the next.
     ready: VecDeque<Token>,
     next_turn: Vec<Token>,
@@ -167,6 +168,7 @@ impl<S: Default> Server<S> {
             connections: Slab::new(TABLE_SLOTS),
             by_socket: RecentMap::default(),
             requests: Slab::new(TABLE_SLOTS),
+            frame_blocks: Blocks::default(),
             ready: VecDeque::new(),
             next_turn: Vec::new(),
             touched: Vec::new(),
@@ -459,7 +461,7 @@ impl<S: Default> Server<S> {
             // A slice would pin the core's receive chunk while the request is parked. Records are
             // written from there, and a larger frame has its own buffer.
             if frame.len() <= ORDINARY_REQUEST_BYTES_MAX && !self.apis.decodes_in_place(&frame) {
-                frame = Bytes::copy_from_slice(&frame);
+                frame = self.frame_blocks.copy(&frame);
             }
         }
         let mut connection = self.connections.get_mut(token).expect("it was just polled");

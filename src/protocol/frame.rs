@@ -193,21 +193,21 @@ pub fn encode_response<R: Request>(
     version: i16,
     response: &R::Response,
 ) -> Result<Encoded, EncodeError> {
-    response_frame(R::API_KEY, correlation_id, version, &|writer| response.encode(writer, version))
+    Writer::frame(&|writer| {
+        write_response_header(writer, R::API_KEY, correlation_id, version);
+        response.encode(writer, version);
+    })
 }
 
-fn response_frame(
+/// Writes the header with which a response starts.
+pub fn write_response_header(
+    writer: &mut Writer,
     api_key: ApiKey,
     correlation_id: i32,
     version: i16,
-    body: &dyn Fn(&mut Writer),
-) -> Result<Encoded, EncodeError> {
-    let header_version = api_key.response_header_version(version);
+) {
     let header = ResponseHeader { correlation_id, ..ResponseHeader::default() };
-    Writer::frame(&|writer| {
-        header.encode(writer, header_version);
-        body(writer);
-    })
+    header.encode(writer, api_key.response_header_version(version));
 }
 
 /// Encodes a length-prefixed request.

@@ -39,7 +39,9 @@ pub use error_code::ErrorCode;
 pub use families::{
     GroupRecord, MetadataRecord, RemoteStorageRecord, ShareRecord, TransactionRecord,
 };
-pub use frame::{RequestFrame, encode_request, encode_response, read_response_header};
+pub use frame::{
+    RequestFrame, encode_request, encode_response, read_response_header, write_response_header,
+};
 pub use messages::*;
 pub use metadata::VersionedRecord;
 pub use throttle::raise_throttle_time;

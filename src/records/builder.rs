@@ -33,6 +33,7 @@ pub struct BatchBuilder {
     pub(crate) header: BatchHeader,
     compressor: Compressor,
     next_offset: Offset,
+    /// The record that the codec takes next, in one piece. Without a codec it stays empty.
     record: Vec<u8>,
     plain_bytes: usize,
 }
@@ -40,6 +41,11 @@ pub struct BatchBuilder {
 impl BatchBuilder {
     /// An empty batch that begins at `base_offset`.
     pub fn new(base_offset: Offset, compression: Compression) -> Self {
+        Self::in_buffer(base_offset, compression, Vec::new())
+    }
+
+    /// [`Self::new`] in the allocation of `bytes`, which [`Self::into_bytes`] returns.
+    pub fn in_buffer(base_offset: Offset, compression: Compression, mut bytes: Vec<u8>) -> Self {
         let mut header = BatchHeader {
             base_offset,
             length: 0,
@@ -56,13 +62,14 @@ impl BatchBuilder {
             record_count: 0,
         };
         header.set_codec(compression.codec());
-        let mut bytes = Vec::with_capacity(INITIAL_BYTES);
+        bytes.clear();
+        bytes.reserve(INITIAL_BYTES);
         bytes.resize(HEADER_BYTES, 0);
         Self {
             header,
             compressor: Compressor::new(compression, bytes),
             next_offset: base_offset,
-            record: Vec::with_capacity(INITIAL_BYTES),
+            record: Vec::new(),
             plain_bytes: 0,
         }
     }
@@ -168,17 +175,25 @@ impl BatchBuilder {
     ///
     /// # Panics
     /// If the batch exceeds `i32::MAX` bytes. Callers have far lower limits.
-    #[expect(clippy::indexing_slicing, reason = "the output starts with room for the header")]
     pub fn build(self) -> Batch {
+        Batch::read(&Bytes::from(self.into_bytes()))
+            .expect("the header is valid")
+            .expect("the batch is complete")
+    }
+
+    /// The bytes of the batch that [`Self::build`] returns.
+    ///
+    /// # Panics
+    /// As [`Self::build`].
+    #[expect(clippy::indexing_slicing, reason = "the output starts with room for the header")]
+    pub fn into_bytes(self) -> Vec<u8> {
         let Self { mut header, compressor, .. } = self;
         let mut bytes = compressor.finish();
         header.length =
             i32::try_from(bytes.len() - LOG_OVERHEAD_BYTES).expect("a batch is smaller than 2 GiB");
         header.crc = crc_of_parts(&header, &bytes[HEADER_BYTES..]);
         bytes[..HEADER_BYTES].copy_from_slice(&header.write());
-        Batch::read(&Bytes::from(bytes))
-            .expect("the header is valid")
-            .expect("the batch is complete")
+        bytes
     }
 
     fn append_parts<'a>(
@@ -191,15 +206,8 @@ impl BatchBuilder {
     ) {
         let rest = fields_bytes(key, value, headers.clone());
         self.begin_record(offset, timestamp, rest);
-        self.plain_bytes += self.record.len() + rest;
-        // A codec takes the record in one piece. Without one, that copy is not needed.
-        let out = match &mut self.compressor {
-            Compressor::None(output) => {
-                output.extend_from_slice(&self.record);
-                output
-            }
-            _ => &mut self.record,
-        };
+        self.plain_bytes += rest;
+        let out = self.record_output();
         write_nullable(key, out);
         write_nullable(value, out);
         write_varint(size_of_field(headers.len()), out);
@@ -207,8 +215,20 @@ impl BatchBuilder {
             write_nullable(Some(header.key), out);
             write_nullable(header.value, out);
         }
-        if !matches!(self.compressor, Compressor::None(_)) {
+        self.compress_record();
+    }
+
+    fn record_output(&mut self) -> &mut Vec<u8> {
+        match &mut self.compressor {
+            Compressor::None(output) => output,
+            _ => &mut self.record,
+        }
+    }
+
+    fn compress_record(&mut self) {
+        if !self.record.is_empty() {
             self.compressor.write(&self.record);
+            self.record.clear();
         }
     }
 
@@ -230,8 +250,8 @@ impl BatchBuilder {
         // Extreme timestamps wrap, and wrap back when a reader adds the delta.
         let timestamp_delta = timestamp.wrapping_sub(self.header.base_timestamp);
         let body = 1 + varlong_bytes(timestamp_delta) + varint_bytes(offset_delta) + rest;
-        let out = &mut self.record;
-        out.clear();
+        self.plain_bytes += varint_bytes(size_of_field(body)) + body - rest;
+        let out = self.record_output();
         write_varint(size_of_field(body), out);
         out.push(0);
         write_varlong(timestamp_delta, out);
@@ -241,8 +261,7 @@ impl BatchBuilder {
     /// Starts a record whose `rest` bytes, from the key on, follow through [`Self::append_rest`].
     pub(crate) fn append_head(&mut self, offset: Offset, timestamp: i64, rest: usize) {
         self.begin_record(offset, timestamp, rest);
-        self.plain_bytes += self.record.len();
-        self.compressor.write(&self.record);
+        self.compress_record();
     }
 
     pub(crate) fn append_rest(&mut self, bytes: &[u8]) {

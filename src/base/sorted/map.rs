@@ -143,6 +143,12 @@ impl<K: Ord, V> SortedMap<K, V> {
         Some((key, value))
     }
 
+    /// Any key for which `compare` returns `Equal`. It must agree with the order of the keys.
+    pub fn find_key(&self, compare: impl Fn(&K) -> Ordering) -> Option<&K> {
+        let at = self.leaves.search(|(stored, _)| compare(stored)).ok()?;
+        Some(&self.leaves.item(at).0)
+    }
+
     /// The value of a key.
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where

@@ -149,6 +149,34 @@ fn a_frame_is_the_same_whether_it_takes_one_pass_or_two() {
 }
 
 #[test]
+fn frames_reuse_a_scratch_buffer_that_does_not_grow() {
+    let mut scratch = Vec::new();
+    for padding in [200, 3, 5_000, 0] {
+        let (body, mut parts) = (vec![7; padding], Vec::new());
+        let length =
+            Writer::emit_frame(&mut scratch, &|it| it.put(&body), &mut |part| parts.push(part));
+        let frame = [&(padding as u32).to_be_bytes()[..], &body].concat();
+        assert_eq!((length, parts), (Ok(padding + 4), vec![Part::Bytes(frame.into())]));
+        assert_eq!(scratch.capacity(), 256);
+    }
+}
+
+#[test]
+fn a_failed_append_leaves_the_buffer_as_it_was() {
+    let mut buffer = vec![1];
+    let append = |buffer: &mut Vec<u8>, text: &str| {
+        Writer::append_to(buffer, |writer| {
+            writer.i8(2);
+            writer.string(text, false, "Name");
+            writer.len()
+        })
+    };
+    assert_eq!(append(&mut buffer, "a"), Ok(5));
+    assert!(append(&mut buffer, &"a".repeat(STRING_BYTES_MAX + 1)).is_err());
+    assert_eq!(buffer, [1, 2, 0, 1, b'a']);
+}
+
+#[test]
 fn a_decoder_keeps_its_first_error_and_reads_no_further() {
     let mut reader = reader(&[0xff, 0xff, 0, 0, 0, 5]);
     let mut decoder = Decoder::new(&mut reader);

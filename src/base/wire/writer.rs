@@ -107,48 +107,86 @@ macro_rules! array_of {
 impl Writer {
     /// A writer with an initial capacity of `bytes`.
     pub fn with_capacity(bytes: usize) -> Self {
+        Self::continuing(Vec::with_capacity(bytes))
+    }
+
+    /// A writer that keeps nothing and only measures.
+    pub fn counting() -> Self {
+        Self { buffered_bytes_max: 0, ..Self::continuing(Vec::new()) }
+    }
+
+    fn continuing(buffer: Vec<u8>) -> Self {
         Self {
-            buffer: Vec::with_capacity(bytes),
+            buffered_bytes: buffer.len(),
+            buffer,
             uncopied: Vec::new(),
             buffered_bytes_max: usize::MAX,
-            buffered_bytes: 0,
             uncopied_bytes: 0,
             error: None,
         }
     }
 
-    /// A writer that keeps nothing and only measures.
-    pub fn counting() -> Self {
-        Self::up_to(0)
-    }
-
-    fn up_to(bytes: usize) -> Self {
-        Self { buffered_bytes_max: bytes, ..Self::with_capacity(bytes) }
+    /// Appends the output of `write` to `buffer`, or nothing if it fails. [`Self::len`] includes
+    /// the bytes that `buffer` already has.
+    ///
+    /// # Panics
+    /// If the output has records that are not copied.
+    pub fn append_to<T>(
+        buffer: &mut Vec<u8>,
+        write: impl FnOnce(&mut Writer) -> T,
+    ) -> Result<T, EncodeError> {
+        let start = buffer.len();
+        let mut writer = Self::continuing(std::mem::take(buffer));
+        let result = write(&mut writer);
+        assert!(writer.uncopied.is_empty(), "the output must be contiguous");
+        *buffer = writer.buffer;
+        writer.error.inspect(|_| buffer.truncate(start)).map_or(Ok(result), Err)
     }
 
     /// The output of `write` with an int32 length prefix.
-    ///
-    /// A small frame is written in one pass. For a larger one, that pass measures it and a second
-    /// one fills a buffer of exactly its size.
     pub fn frame(write: &dyn Fn(&mut Writer)) -> Result<Encoded, EncodeError> {
-        let mut writer = Self::up_to(ONE_PASS_BYTES_MAX);
+        let mut parts = Vec::new();
+        let length = Self::emit_frame(&mut Vec::new(), write, &mut |part| parts.push(part))?;
+        Ok(Encoded { parts, length })
+    }
+
+    /// Passes the parts of a [`Self::frame`] to `emit`, unless it fails, and returns its length.
+    ///
+    /// A small frame is written to `scratch` in one pass and copied from there. For a larger one,
+    /// that pass measures it and a second one fills a buffer of exactly its size.
+    pub fn emit_frame(
+        scratch: &mut Vec<u8>,
+        write: &dyn Fn(&mut Writer),
+        emit: &mut dyn FnMut(Part),
+    ) -> Result<usize, EncodeError> {
+        scratch.clear();
+        scratch.reserve(ONE_PASS_BYTES_MAX);
+        let mut writer = Self::continuing(std::mem::take(scratch));
+        writer.buffered_bytes_max = ONE_PASS_BYTES_MAX;
         writer.i32(0);
         write(&mut writer);
         if let Some(error) = writer.error {
             return Err(error);
         }
-        let bytes = writer.len() - size_of::<i32>();
+        let (measured, is_small) = (writer.len(), !writer.is_measuring());
+        let bytes = measured - size_of::<i32>();
         let length =
             i32::try_from(bytes).map_err(|_| EncodeError::TooLong { field: "a frame", bytes })?;
-        if writer.is_measuring() {
-            let measured = writer.len();
+        if !is_small {
+            *scratch = writer.buffer;
             writer = Self::with_capacity(writer.buffered_bytes);
             writer.i32(0);
             write(&mut writer);
             assert_eq!(writer.len(), measured, "both passes must write the same size");
         }
         *writer.buffer.first_chunk_mut().expect("the length prefix") = length.to_be_bytes();
-        writer.finish()
+        if is_small && writer.uncopied.is_empty() {
+            emit(Part::Bytes(Bytes::copy_from_slice(&writer.buffer)));
+            *scratch = writer.buffer;
+        } else {
+            writer.finish()?.parts.into_iter().for_each(emit);
+        }
+        Ok(measured)
     }
 
     /// How many bytes were written, gaps included.

@@ -23,7 +23,7 @@ use intercom::typed::TypedRequest;
 use intercom::{Fetched, LogDirectory, PartitionKey, Reply};
 use network::{ErrorCodes, RequestContext, Sender};
 use protocol::create_topics_request::CreatableTopic;
-use protocol::{EncodeError, Encoded, ErrorCode, RequestFrame};
+use protocol::{ErrorCode, Message, RequestFrame, Writer};
 use telemetry::TopicCounters;
 
 use super::creation_queue::Requester;
@@ -51,6 +51,8 @@ pub struct NodeState<'a> {
 pub struct Caches {
     pub(super) audit: AuditLog,
     pub(super) encoder: Encoder,
+    /// Where the generated code encodes a small response.
+    pub(super) response_buffer: Vec<u8>,
     pub(super) routes: RefCell<Routes>,
     pub(super) spare_fetches: SpareFetches,
     pub(super) spare_produces: SpareStates<PendingProduce>,
@@ -363,32 +365,41 @@ impl Exchange<'_> {
         gaps: Vec<Vec<Part>>,
     ) {
         let RequestContext { correlation_id, version, .. } = *self.request();
-        let encoded = protocol::encode_response::<R>(correlation_id, version, response);
-        if encoded.is_ok() {
+        let write = |writer: &mut Writer| {
+            protocol::write_response_header(writer, R::API_KEY, correlation_id, version);
+            response.encode(writer, version);
+        };
+        if let Some(parts) = self.encode_response(&write, gaps) {
             self.requests.server_mut().count_errors::<R>(self.id, response);
+            self.send_response(parts);
         }
-        self.send_response(encoded, gaps);
     }
 
-    fn send_response(&mut self, encoded: Result<Encoded, EncodeError>, mut gaps: Vec<Vec<Part>>) {
-        let encoded = match encoded {
-            Ok(encoded) => encoded,
-            Err(error) => {
-                let RequestContext { api, version, .. } = *self.request();
-                tracing::error!(api = %api.key, version, %error, "cannot encode the response");
-                return self.close(None);
+    /// Closes the connection if the response cannot be encoded.
+    fn encode_response(
+        &mut self,
+        write: &dyn Fn(&mut Writer),
+        mut gaps: Vec<Vec<Part>>,
+    ) -> Option<Vec<Part>> {
+        let mut parts = self.cx.effects.spare_parts().take();
+        let mut add = |part| match part {
+            protocol::Part::Bytes(bytes) => parts.push(Part::Bytes(bytes)),
+            protocol::Part::Gap { slot, .. } => {
+                parts.append(gaps.get_mut(slot as usize).expect("the handler made this gap"));
             }
         };
-        let mut parts = self.cx.effects.spare_parts().take();
-        parts.reserve(encoded.parts.len());
-        for part in encoded.parts {
-            match part {
-                protocol::Part::Bytes(bytes) => parts.push(Part::Bytes(bytes)),
-                protocol::Part::Gap { slot, .. } => {
-                    parts.append(gaps.get_mut(slot as usize).expect("the handler made this gap"));
-                }
-            }
+        if let Err(error) = Writer::emit_frame(&mut self.caches.response_buffer, write, &mut add) {
+            let RequestContext { api, version, .. } = *self.request();
+            tracing::error!(api = %api.key, version, %error, "cannot encode the response");
+            self.close(None);
+            return None;
         }
+        Some(parts)
+    }
+
+    /// Compiles [`Self::send_parts`] once for all APIs.
+    #[inline(never)]
+    fn send_response(&mut self, parts: Vec<Part>) {
         self.send_parts(parts);
     }
 

@@ -83,6 +83,7 @@ impl Handlers {
         let caches = Caches {
             audit: setup.budgets.log_limits.denials.clone(),
             encoder: Default::default(),
+            response_buffer: Vec::new(),
             spare_fetches: Default::default(),
             spare_produces: Default::default(),
             routes: Default::default(),

@@ -23,7 +23,7 @@ use telemetry::CoordinatorCounts;
 
 use super::loader::{Loader, Progress};
 use super::log::Logs;
-use super::routing::Router;
+use super::routing::{Responses, Router};
 
 /// How often a load checks whether the appends of an earlier leader epoch have been written.
 const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -65,7 +65,7 @@ pub(super) trait Hosted: StateMachine<Metadata = Image> {
 /// Something for the host's parent to deliver.
 pub(super) enum HostOutput<M: StateMachine> {
     /// The responses to all parts of a request.
-    Reply(Requester, Vec<M::Response>),
+    Reply(Requester, Responses<M::Response>),
     /// An action of the coordinator on this partition.
     Action(PartitionKey, M::Action),
     /// The coordinator on this partition is gone. Its actions must be cancelled.
@@ -174,16 +174,16 @@ impl<M: Hosted> Host<M> {
         active.map(|(key, instance)| (*key, instance.coordinator.machine()))
     }
 
-    /// Passes each part to its coordinator. Exactly one [`HostOutput::Reply`] follows.
+    /// Moves each part to its coordinator. Exactly one [`HostOutput::Reply`] follows.
     pub(super) fn handle(
         &mut self,
         now: Now,
         logs: &impl Logs,
         requester: Requester,
-        mut parts: Vec<CoordinatorRequest<M::Request>>,
+        parts: &mut Vec<CoordinatorRequest<M::Request>>,
     ) {
         let Some(request) = self.router.admit(requester, parts.len()) else {
-            return self.refuse(requester, &parts);
+            return self.refuse(requester, parts);
         };
         if parts.len() == 1
             && let Some(part) = parts.pop()
@@ -193,7 +193,7 @@ impl<M: Hosted> Host<M> {
             return;
         }
         let tickets = Vec::from_iter((0..parts.len()).map(|it| self.router.ticket(request, it)));
-        self.dispatch_parts(now, logs, tickets.into_iter().zip(parts));
+        self.dispatch_parts(now, logs, tickets.into_iter().zip(std::mem::take(parts)));
     }
 
     /// Replies to a request for which there is no room, with an error that clients retry.
@@ -204,7 +204,7 @@ impl<M: Hosted> Host<M> {
     ) {
         let error = CoordinatorError::NotCoordinator;
         let responses = parts.iter().map(|part| M::error_response(&part.request, error));
-        self.outputs.push_back(HostOutput::Reply(requester, responses.collect()));
+        self.outputs.push_back(HostOutput::Reply(requester, Responses::Many(responses.collect())));
     }
 
     /// Makes a partition's requests wait. Its coordinator loads and runs meanwhile.

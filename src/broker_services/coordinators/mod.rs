@@ -171,7 +171,8 @@ impl Coordinators {
             // The other members' requests need the same memory budget.
             cx.reply(requester, Reply::Progress(Progress::Parked { released_bytes: usize::MAX }));
         }
-        self.groups.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, parts);
+        self.groups.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, &mut parts);
+        cx.mail.spares.groups.requests.recycle(parts);
     }
 
     /// The requests for transaction coordinators that offset commits wait for.
@@ -192,7 +193,7 @@ impl Coordinators {
             replicas.cancel_verification(key, it.producer_id, it.producer_epoch);
         });
         if let Some(Commit { requester, part }) = verified {
-            self.groups.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, vec![part]);
+            self.groups.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, &mut vec![part]);
         }
     }
 
@@ -201,10 +202,10 @@ impl Coordinators {
         cx: &mut Context<'_>,
         replicas: &mut ReplicaManager,
         requester: Requester,
-        parts: Vec<CoordinatorRequest<txn::Request>>,
+        mut parts: Vec<CoordinatorRequest<txn::Request>>,
     ) {
         self.poll(cx, replicas);
-        self.transactions.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, parts);
+        self.transactions.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, &mut parts);
     }
 
     /// Makes the requests for a transaction coordinator wait for [`Self::release_transactions`].
@@ -227,12 +228,12 @@ impl Coordinators {
         cx: &mut Context<'_>,
         replicas: &mut ReplicaManager,
         requester: Requester,
-        parts: Vec<CoordinatorRequest<share_state::Request>>,
+        mut parts: Vec<CoordinatorRequest<share_state::Request>>,
     ) {
         self.poll(cx, replicas);
         let writes = parts.iter().filter(|it| matches!(it.request.operation, Operation::Write(_)));
         self.share_writes += writes.count() as u64;
-        self.shares.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, parts);
+        self.shares.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, &mut parts);
     }
 
     /// The shard drains these right after [`Self::end_of_turn`].
@@ -309,7 +310,7 @@ impl Coordinators {
         self.poll(cx, replicas);
         let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
         while let Some(Commit { requester, part }) = self.verifier.pop_expired(now.mono) {
-            self.groups.handle(now, logs, requester, vec![part]);
+            self.groups.handle(now, logs, requester, &mut vec![part]);
         }
         self.groups.on_time(now, logs);
         self.transactions.on_time(now, logs);
@@ -324,7 +325,9 @@ impl Coordinators {
         self.shares.flush(cx.now, &mut ReplicaLogs { cx, replicas });
         while let Some(output) = self.shares.next_output() {
             match output {
-                HostOutput::Reply(to, responses) => cx.reply(to, Reply::ShareState(responses)),
+                HostOutput::Reply(to, responses) => {
+                    cx.reply(to, Reply::ShareState(responses.into_vec(Vec::new)))
+                }
                 HostOutput::Action(key, Prune(before)) => replicas.prune(cx, key, before),
                 HostOutput::Unloaded(_) => {}
             }
@@ -333,6 +336,7 @@ impl Coordinators {
             match output {
                 HostOutput::Reply(to, responses) => {
                     self.rebalances.on_reply(to);
+                    let responses = responses.into_vec(|| cx.mail.spares.groups.replies.take());
                     cx.reply(to, Reply::Group(responses));
                 }
                 HostOutput::Action(key, StateRequests { group, requests }) => {
@@ -345,7 +349,9 @@ impl Coordinators {
         }
         while let Some(output) = self.transactions.next_output() {
             match output {
-                HostOutput::Reply(to, responses) => cx.reply(to, Reply::Transaction(responses)),
+                HostOutput::Reply(to, responses) => {
+                    cx.reply(to, Reply::Transaction(responses.into_vec(Vec::new)))
+                }
                 HostOutput::Action(key, markers) => {
                     self.marker_commands.push_back(MarkerCommand::Write(key, markers));
                 }

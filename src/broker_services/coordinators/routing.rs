@@ -23,6 +23,28 @@ struct Pending<R> {
     responses: Option<PartResults<R>>,
 }
 
+/// The responses to the parts of a request, in order.
+#[derive(Debug)]
+pub(super) enum Responses<R> {
+    One(R),
+    Many(Vec<R>),
+}
+
+impl<R> Responses<R> {
+    /// `spare` returns an empty vector for a single response.
+    pub(super) fn into_vec(self, spare: impl FnOnce() -> Vec<R>) -> Vec<R> {
+        match self {
+            Self::One(response) => {
+                let mut responses = spare();
+                responses.reserve_exact(1);
+                responses.push(response);
+                responses
+            }
+            Self::Many(responses) => responses,
+        }
+    }
+}
+
 impl<R> Router<R> {
     pub(super) fn new(tickets_max: usize) -> Self {
         Self { requests: Slab::new(tickets_max), tickets: Slab::new(tickets_max), tickets_max }
@@ -47,16 +69,21 @@ impl<R> Router<R> {
     }
 
     /// Records a response. After the last one, returns all of them in request order.
-    pub(super) fn complete(&mut self, ticket: Token, response: R) -> Option<(Requester, Vec<R>)> {
+    pub(super) fn complete(
+        &mut self,
+        ticket: Token,
+        response: R,
+    ) -> Option<(Requester, Responses<R>)> {
         let (request, index) = self.tickets.remove(ticket).expect("a ticket gets one response");
         let pending = self.requests.get_mut(request).expect("a request outlives its tickets");
         let Some(responses) = &mut pending.responses else {
-            return Some((self.requests.remove(request)?.requester, vec![response]));
+            return Some((self.requests.remove(request)?.requester, Responses::One(response)));
         };
         if !responses.complete(index, response) {
             return None;
         }
         let Pending { requester, responses } = self.requests.remove(request)?;
-        Some((requester, responses?.finish(|| unreachable!("every part has a response"))))
+        let responses = responses?.finish(|| unreachable!("every part has a response"));
+        Some((requester, Responses::Many(responses)))
     }
 }

@@ -184,9 +184,9 @@ impl Fixture {
     }
 
     fn request(&mut self, keys: &[PartitionKey]) {
-        let parts = keys.iter().map(|&key| CoordinatorRequest { key, request: () }).collect();
+        let mut parts = keys.iter().map(|&key| CoordinatorRequest { key, request: () }).collect();
         let requester = Requester { shard: ShardId(0), id: Token::NONE };
-        self.host.handle(self.now, &self.log, requester, parts);
+        self.host.handle(self.now, &self.log, requester, &mut parts);
         self.end_turn();
     }
 
@@ -210,7 +210,7 @@ impl Fixture {
         self.host.flush(self.now, &mut self.log);
         while let Some(output) = self.host.next_output() {
             match output {
-                HostOutput::Reply(_, responses) => self.replies.push(responses),
+                HostOutput::Reply(_, responses) => self.replies.push(responses.into_vec(Vec::new)),
                 HostOutput::Action(key, epoch) => self.actions.push((key, epoch)),
                 HostOutput::Unloaded(key) => self.actions.retain(|(source, _)| *source != key),
             }

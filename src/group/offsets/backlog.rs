@@ -4,7 +4,6 @@
 //! runtime, OffsetFetch queues here, and deletions and background passes do not run.
 
 use std::collections::VecDeque;
-use std::vec::IntoIter;
 
 use base::{Instant, ProducerId, Token};
 use coordinator::{CoordinatorError, Marker, Position, Tunable, Turn};
@@ -25,7 +24,7 @@ pub(super) enum Job {
     Store {
         group: Str,
         transaction: Option<ProducerId>,
-        offsets: IntoIter<AcceptedOffset>,
+        offsets: VecDeque<AcceptedOffset>,
     },
     End(Marker),
     Fetch(Box<GroupEnvelope>, Token),

@@ -1,12 +1,13 @@
 //! OffsetCommit and TxnOffsetCommit, and the removal of one offset.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::PartitionIndex;
 use coordinator::{TransactionalProducer, Turn};
 use metadata::{Image, Topic};
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use protocol::offset_commit_response::OffsetCommitResponseTopic;
+use protocol::offset_commit_response::OffsetCommitResponsePartition;
 use protocol::{ErrorCode, OffsetCommitRequest, OffsetCommitResponse, Str};
 
 use super::OffsetManager;
@@ -17,7 +18,7 @@ use super::store::{OffsetAndMetadata, OffsetKey, TopicPartition};
 use crate::classic::group::{Group, GroupState};
 use crate::manager::GroupManager;
 use crate::membership::any::AnyGroup;
-use crate::message::{GroupEnvelope, GroupRequest, committed as partition_result, own};
+use crate::message::{GroupEnvelope, GroupRequest, OffsetCommit, fail_successes, own};
 use crate::turn::Machine;
 
 /// From this version on topics are named by their ids.
@@ -28,54 +29,78 @@ const VERSION_MEMBER_EPOCHS: i16 = 9;
 const TXN_VERSION_TOPIC_IDS: i16 = 6;
 
 impl OffsetManager {
+    /// Validates the member. The offsets of a TxnOffsetCommit will stay pending until its marker.
+    pub(super) fn begin_commit(
+        &mut self,
+        turn: &Turn<'_, impl Machine>,
+        groups: &GroupManager,
+        envelope: &GroupEnvelope,
+    ) -> Commit {
+        let (request, options) = commit_options(envelope);
+        let allowed = options.verified.and_then(|()| match groups.find(&request.group_id) {
+            Some(group) => check_member_epoch(group, turn.metadata, request, options),
+            None => check_generation(groups.classic().get(&request.group_id), request, options),
+        });
+        Commit {
+            options,
+            allowed,
+            group_id: self.offsets.group_id(&request.group_id),
+            next: (0, 0),
+            accepted: self.spare_offsets.take(),
+            encoded: self.spare_records.take(),
+            bytes_max: turn.plain_bytes_max(),
+        }
+    }
+
     /// Runs one slice. The last one writes all offsets atomically and returns the response.
     pub(super) fn run_commit(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &mut GroupManager,
-        envelope: &GroupEnvelope,
+        OffsetCommit { request, results }: &mut OffsetCommit,
         commit: &mut Commit,
     ) -> Option<OffsetCommitResponse> {
-        let (request, mut room) = (commit_request(envelope), turn.size(OFFSETS_PER_SLICE));
-        let first = commit.topics.len().saturating_sub(1);
-        for (index, requested) in request.topics.iter().enumerate().skip(first) {
-            if index == commit.topics.len() {
-                commit.topics.push(OffsetCommitResponseTopic {
-                    name: requested.name.clone(),
-                    topic_id: requested.topic_id,
-                    partitions: Vec::with_capacity(requested.partitions.len()),
-                    ..Default::default()
-                });
-            }
-            let rest = &requested.partitions[commit.topics[index].partitions.len()..];
-            let slice = &rest[..rest.len().min(room)];
+        let mut room = turn.size(OFFSETS_PER_SLICE);
+        while let (topic, first) = commit.next
+            && let Some(requested) = request.topics.get(topic)
+        {
+            let rest = requested.partitions.len() - first;
+            let end = first + rest.min(room);
+            let slice = &mut results[topic].partitions[first..end];
             self.check_offsets(turn, request, requested, slice, commit);
+            commit.next = (topic, end);
             // A topic without partitions counts too.
-            room = room.checked_sub(rest.len().max(1))?;
+            room = room.checked_sub(rest.max(1))?;
+            commit.next = (topic + 1, 0);
         }
         if !commit.accepted.is_empty() {
             if commit.options.producer.is_none() {
                 groups.renew_classic_session(turn.now.mono, &commit.group_id, &request.member_id);
             }
-            self.write_offsets(turn, groups, commit);
+            if !self.write_offsets(turn, groups, commit) {
+                fail_successes(results, ErrorCode::UNKNOWN_SERVER_ERROR);
+            }
         }
-        let topics = std::mem::take(&mut commit.topics);
-        Some(OffsetCommitResponse { topics, ..Default::default() })
+        self.spare_offsets.recycle(std::mem::take(&mut commit.accepted));
+        self.spare_records.recycle(std::mem::take(&mut commit.encoded));
+        Some(OffsetCommitResponse { topics: std::mem::take(results), ..Default::default() })
     }
 
-    /// Adds the results for some partitions of the commit's last topic.
+    /// Sets the results of the commit's next partitions, which belong to `requested`.
     fn check_offsets(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
         request: &OffsetCommitRequest,
         requested: &OffsetCommitRequestTopic,
-        partitions: &[OffsetCommitRequestPartition],
+        results: &mut [OffsetCommitResponsePartition],
         commit: &mut Commit,
     ) {
-        turn.charge(partitions.len() * OFFSET_WORK);
+        turn.charge(results.len() * OFFSET_WORK);
         let topic = find_topic(turn.metadata, commit.options.uses_topic_ids, requested);
-        let name = topic.map(|topic| Str::from(&*topic.name)).unwrap_or_default();
-        for partition in partitions {
+        let name = topic.map(|it| self.offsets.topic_name(&commit.group_id, &it.name));
+        let name = name.unwrap_or_default();
+        commit.accepted.reserve(results.len());
+        for (partition, result) in requested.partitions[commit.next.1..].iter().zip(results) {
             let checked = topic.and_then(|topic| {
                 check_partition(topic, partition).and(commit.allowed)?;
                 self.check_metadata(partition)?;
@@ -85,39 +110,30 @@ impl OffsetManager {
                 let value = read(topic, partition, turn.now.wall_ms, request.retention_time_ms);
                 commit.accept(key, value)
             });
-            let error = checked.err().unwrap_or(ErrorCode::NONE);
-            let results = &mut commit.topics.last_mut().expect("the topic has a result").partitions;
-            results.push(partition_result(partition.partition_index, error));
+            result.error_code = checked.err().unwrap_or(ErrorCode::NONE);
         }
     }
 
+    /// Returns false if the offsets do not fit into one batch.
     fn write_offsets(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &mut GroupManager,
         commit: &mut Commit,
-    ) {
+    ) -> bool {
         let (producer, group) = (commit.options.producer, commit.group_id.clone());
-        let is_written = match producer {
-            _ if commit.is_too_large() => false,
-            Some(producer) => turn.write_transactional(producer, &commit.accepted).is_ok(),
-            None => turn.write(&commit.accepted).is_ok(),
-        };
-        if !is_written {
-            let results = commit.topics.iter_mut().flat_map(|it| &mut it.partitions);
-            for result in results.filter(|it| !it.error_code.is_error()) {
-                result.error_code = ErrorCode::UNKNOWN_SERVER_ERROR;
-            }
-            return;
+        if commit.is_too_large() || turn.write_slices(producer, commit.records()).is_err() {
+            return false;
         }
         groups.create_if_absent(turn, &group);
-        let offsets = std::mem::take(&mut commit.accepted).into_iter();
+        let offsets = VecDeque::from(std::mem::take(&mut commit.accepted));
         self.counters.offset_commits += offsets.len() as u64;
         self.submit(
             turn,
             groups,
             Job::Store { group, transaction: producer.map(|it| it.id), offsets },
         );
+        true
     }
 
     fn check_metadata(&self, partition: &OffsetCommitRequestPartition) -> Result<(), ErrorCode> {
@@ -149,13 +165,6 @@ impl OffsetManager {
         // The topic's name may be a slice of a request, and the undo log keeps the key.
         self.offsets.remove(Some(turn.position()), OffsetKey(key.0, (own(&key.1.0), key.1.1)));
         true
-    }
-}
-
-fn commit_request(envelope: &GroupEnvelope) -> &OffsetCommitRequest {
-    match &envelope.request {
-        GroupRequest::Commit(request) | GroupRequest::TxnCommit(request, _) => request,
-        other => base::unexpected(&other),
     }
 }
 
@@ -225,50 +234,38 @@ fn read(
     OffsetAndMetadata {
         offset: partition.committed_offset,
         leader_epoch: partition.committed_leader_epoch,
-        metadata: partition.committed_metadata.as_ref().map(own).unwrap_or_default(),
+        metadata: partition.committed_metadata.clone().unwrap_or_default(),
         commit_timestamp_ms: now_ms,
         expire_timestamp_ms: (retention_ms != -1).then(|| now_ms.saturating_add(retention_ms)),
         topic_id: topic.id,
     }
 }
 
-/// Validates the member. The offsets of a TxnOffsetCommit will stay pending until its marker.
-pub(super) fn begin(
-    turn: &Turn<'_, impl Machine>,
-    groups: &GroupManager,
-    envelope: &GroupEnvelope,
-) -> Commit {
-    let request = commit_request(envelope);
-    let options = match &envelope.request {
-        GroupRequest::TxnCommit(_, transaction) => CommitOptions {
-            uses_topic_ids: envelope.version >= TXN_VERSION_TOPIC_IDS,
-            knows_member_epochs: envelope.version >= TXN_VERSION_TOPIC_IDS,
-            producer: Some(TransactionalProducer {
-                id: transaction.producer_id,
-                epoch: transaction.producer_epoch,
-                guard: transaction.verification.unwrap_or_default(),
-            }),
-            verified: transaction.verification.map(|_| ()),
-        },
-        _ => CommitOptions {
-            uses_topic_ids: envelope.version >= VERSION_TOPIC_IDS,
-            knows_member_epochs: envelope.version >= VERSION_MEMBER_EPOCHS,
-            producer: None,
-            verified: Ok(()),
-        },
-    };
-    let allowed = options.verified.and_then(|()| match groups.find(&request.group_id) {
-        Some(group) => check_member_epoch(group, turn.metadata, request, options),
-        None => check_generation(groups.classic().get(&request.group_id), request, options),
-    });
-    Commit {
-        options,
-        allowed,
-        group_id: own(&request.group_id),
-        topics: Vec::with_capacity(request.topics.len()),
-        accepted: Vec::new(),
-        bytes: 0,
-        bytes_max: turn.plain_bytes_max(),
+fn commit_options(envelope: &GroupEnvelope) -> (&OffsetCommitRequest, CommitOptions) {
+    match &envelope.request {
+        GroupRequest::TxnCommit(commit, transaction) => {
+            let options = CommitOptions {
+                uses_topic_ids: envelope.version >= TXN_VERSION_TOPIC_IDS,
+                knows_member_epochs: envelope.version >= TXN_VERSION_TOPIC_IDS,
+                producer: Some(TransactionalProducer {
+                    id: transaction.producer_id,
+                    epoch: transaction.producer_epoch,
+                    guard: transaction.verification.unwrap_or_default(),
+                }),
+                verified: transaction.verification.map(|_| ()),
+            };
+            (&commit.request, options)
+        }
+        GroupRequest::Commit(commit) => {
+            let options = CommitOptions {
+                uses_topic_ids: envelope.version >= VERSION_TOPIC_IDS,
+                knows_member_epochs: envelope.version >= VERSION_MEMBER_EPOCHS,
+                producer: None,
+                verified: Ok(()),
+            };
+            (&commit.request, options)
+        }
+        other => base::unexpected(&other),
     }
 }
 

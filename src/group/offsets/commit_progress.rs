@@ -1,11 +1,11 @@
 //! What an offset commit keeps between its slices.
 
-use coordinator::{KeyValue, TransactionalProducer};
-use protocol::offset_commit_response::OffsetCommitResponseTopic;
+use coordinator::{RecordSlices, TransactionalProducer};
 use protocol::{ErrorCode, Str};
 
-use super::record::offset_commit;
+use super::record::{RecordSpan, append_offset};
 use super::store::{OffsetAndMetadata, TopicPartition};
+use crate::message::own;
 
 /// What distinguishes the APIs and versions that commit offsets.
 #[derive(Clone, Copy, Debug)]
@@ -23,10 +23,11 @@ pub(super) struct Commit {
     pub(super) options: CommitOptions,
     pub(super) allowed: Result<(), ErrorCode>,
     pub(super) group_id: Str,
-    /// The results so far, whose number is also the position of the next slice.
-    pub(super) topics: Vec<OffsetCommitResponseTopic>,
+    /// Where the next slice starts: the index of a topic in the request, and of a partition in it.
+    pub(super) next: (usize, usize),
     pub(super) accepted: Vec<AcceptedOffset>,
-    pub(super) bytes: usize,
+    /// The keys and values of the accepted offsets.
+    pub(super) encoded: Vec<u8>,
     /// The limit of the first turn. A later, higher one must not admit a partly encoded commit.
     pub(super) bytes_max: usize,
 }
@@ -36,33 +37,31 @@ pub(super) struct Commit {
 pub(super) struct AcceptedOffset {
     pub(super) partition: TopicPartition,
     pub(super) value: OffsetAndMetadata,
-    record: KeyValue,
-}
-
-impl AsRef<KeyValue> for AcceptedOffset {
-    fn as_ref(&self) -> &KeyValue {
-        &self.record
-    }
+    record: RecordSpan,
 }
 
 impl Commit {
     pub(super) fn is_too_large(&self) -> bool {
-        self.bytes > self.bytes_max
+        self.encoded.len() > self.bytes_max
     }
 
     /// Adds a valid offset to the write.
     pub(super) fn accept(
         &mut self,
         partition: TopicPartition,
-        value: OffsetAndMetadata,
+        mut value: OffsetAndMetadata,
     ) -> Result<(), ErrorCode> {
         // Every key repeats the group id. Encoding stops once the write is bound to fail.
         if !self.is_too_large() {
-            let record = offset_commit(&self.group_id, &partition, &value);
+            let record = append_offset(&mut self.encoded, &self.group_id, &partition, &value);
             let record = record.map_err(|_| ErrorCode::OFFSET_METADATA_TOO_LARGE)?;
-            self.bytes += record.key.len() + record.value.as_ref().map_or(0, |it| it.len());
+            value.metadata = own(&value.metadata);
             self.accepted.push(AcceptedOffset { partition, value, record });
         }
         Ok(())
+    }
+
+    pub(super) fn records(&self) -> impl ExactSizeIterator<Item = RecordSlices<'_>> + Clone {
+        self.accepted.iter().map(|it| it.record.slices(&self.encoded))
     }
 }

@@ -11,7 +11,7 @@ pub(crate) mod store;
 mod sweep;
 mod sweeper;
 
-use base::{Duration, Instant, SortedSet, Token, millis};
+use base::{Duration, Instant, SortedSet, Spares, Token, millis};
 use coordinator::{CoordinatorError, Marker, Position, Replayed, Turn};
 use metadata::Image;
 use protocol::offset_delete_response::OffsetDeleteResponseTopic;
@@ -66,6 +66,8 @@ pub(crate) struct OffsetManager {
     loaded: Position,
     running: Option<Running>,
     backlog: Backlog,
+    spare_offsets: Spares<AcceptedOffset>,
+    spare_records: Spares<u8>,
     sweeper: Sweeper,
     counters: GroupCounters,
 }
@@ -109,7 +111,7 @@ impl OffsetManager {
             }
             GroupRequest::Delete(_) => Progress::DeleteGroups(0),
             GroupRequest::DeleteOffsets(_) => Progress::DeleteOffsets(Vec::new()),
-            _ => Progress::Commit(commit::begin(turn, groups, &envelope)),
+            _ => Progress::Commit(self.begin_commit(turn, groups, &envelope)),
         };
         let continue_at = turn.now.mono;
         self.run_request(turn, groups, Running { envelope, ticket, progress, continue_at });
@@ -233,10 +235,11 @@ impl OffsetManager {
         groups: &mut GroupManager,
         mut running: Running,
     ) {
-        let response = match (&mut running.progress, &running.envelope.request) {
-            (Progress::Commit(commit), _) => {
-                self.run_commit(turn, groups, &running.envelope, commit).map(GroupReply::Commit)
-            }
+        let response = match (&mut running.progress, &mut running.envelope.request) {
+            (
+                Progress::Commit(commit),
+                GroupRequest::Commit(request) | GroupRequest::TxnCommit(request, _),
+            ) => self.run_commit(turn, groups, request, commit).map(GroupReply::Commit),
             (Progress::DeleteOffsets(results), GroupRequest::DeleteOffsets(request)) => {
                 self.delete_offsets(turn, groups, request, results).map(GroupReply::DeleteOffsets)
             }
@@ -273,11 +276,11 @@ impl OffsetManager {
             let (count, is_done) = match job {
                 Job::Store { group, transaction, offsets } => {
                     let count = offsets.len().min(room);
-                    for AcceptedOffset { partition, value, .. } in offsets.take(count) {
+                    for AcceptedOffset { partition, value, .. } in offsets.drain(..count) {
                         let key = OffsetKey(group.clone(), partition);
                         self.offsets.put(at, key, value, *transaction);
                     }
-                    (count, offsets.len() == 0)
+                    (count, offsets.is_empty())
                 }
                 Job::End(Marker { producer_id, is_commit, .. }) => {
                     let keys = self.offsets.end_transaction(at, *producer_id, *is_commit, room);
@@ -286,10 +289,12 @@ impl OffsetManager {
                 Job::Fetch(..) => (1, true),
             };
             turn.charge(count * OFFSET_WORK);
-            if is_done
-                && let Some((_, Job::Fetch(envelope, ticket))) = self.backlog.jobs.pop_front()
-            {
-                self.handle_fetch(turn, groups, &envelope, ticket);
+            match self.backlog.jobs.pop_front_if(|_| is_done) {
+                Some((_, Job::Store { offsets, .. })) => self.spare_offsets.recycle(offsets.into()),
+                Some((_, Job::Fetch(envelope, ticket))) => {
+                    self.handle_fetch(turn, groups, &envelope, ticket);
+                }
+                Some((_, Job::End(_))) | None => {}
             }
         }
     }

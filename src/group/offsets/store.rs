@@ -93,6 +93,17 @@ impl Offsets {
         self.by_group.get(group)
     }
 
+    /// A group id that pins no request. It shares the string of the group's offsets, if it has any.
+    pub(crate) fn group_id(&self, group: &str) -> Str {
+        self.by_group.get_key_value(group).map_or_else(|| group.into(), |(id, _)| id.clone())
+    }
+
+    /// The same for the name of a topic in a group.
+    pub(crate) fn topic_name(&self, group: &str, topic: &str) -> Str {
+        let stored = self.of(group).and_then(|it| it.find_key(|key| compare_names(&key.0, topic)));
+        stored.map_or_else(|| topic.into(), |(name, _)| name.clone())
+    }
+
     /// The offsets of a group at the high watermark.
     pub(crate) fn visible(&self, group: &Str) -> VisibleOffsets<'_> {
         let changed = self.undo.changed_from(first_key(group));

@@ -78,7 +78,7 @@ fn fetched(world: &mut World, ticket: u64) -> Vec<i64> {
 #[test]
 fn a_commit_is_one_batch_and_later_requests_see_all_of_it() {
     let mut world = wide();
-    let ticket = write(&mut world, 9, GroupRequest::Commit(request(5)));
+    let ticket = write(&mut world, 9, GroupRequest::Commit(request(5).into()));
     assert_eq!(records::Batches::new(world.log.clone().into()).count(), 1);
     assert_eq!(commit_codes(world.response(ticket)), [NONE; COUNT]);
     assert_eq!(stored(&world), OFFSETS_PER_SLICE.default_count());
@@ -93,13 +93,13 @@ fn a_commit_is_one_batch_and_later_requests_see_all_of_it() {
 fn a_commit_is_invisible_until_it_is_replicated_and_leaves_nothing_if_it_fails() {
     let mut world = wide();
     world.append_error = Some(ErrorCode::KAFKA_STORAGE_ERROR);
-    let ticket = write(&mut world, 9, GroupRequest::Commit(request(5)));
+    let ticket = write(&mut world, 9, GroupRequest::Commit(request(5).into()));
     assert!(commit_codes(world.response(ticket)).iter().all(|it| it.is_error()));
     world.advance_ms(0);
     assert_eq!(stored(&world), 0);
 
     (world.append_error, world.is_replication_paused) = (None, true);
-    write(&mut world, 9, GroupRequest::Commit(request(6)));
+    write(&mut world, 9, GroupRequest::Commit(request(6).into()));
     let read = send_fetch(&mut world);
     assert_eq!(fetched(&mut world, read), []);
     world.commit_all();
@@ -124,7 +124,7 @@ fn a_transaction_ends_in_slices_even_if_its_marker_overtakes_them() {
 #[test]
 fn a_topic_that_is_deleted_during_a_commit_keeps_no_offsets() {
     let mut world = wide();
-    let ticket = world.send(9, GroupRequest::Commit(request(5)));
+    let ticket = world.send(9, GroupRequest::Commit(request(5).into()));
     let record = protocol::RemoveTopicRecord { topic_id: TOPIC_ID, ..Default::default() };
     world.image.replay(&record.into()).unwrap();
     world.coordinator.update_metadata(world.now(), Arc::new(world.image.clone()));
@@ -137,10 +137,10 @@ fn a_topic_that_is_deleted_during_a_commit_keeps_no_offsets() {
 #[test]
 fn waiting_requests_fail_when_the_coordinator_unloads() {
     let mut world = wide();
-    let ticket = world.send(9, GroupRequest::Commit(request(5)));
+    let ticket = world.send(9, GroupRequest::Commit(request(5).into()));
     world.restart();
     assert_eq!(commit_codes(world.response(ticket)), [ErrorCode::NOT_COORDINATOR; COUNT]);
-    write(&mut world, 9, GroupRequest::Commit(request(5)));
+    write(&mut world, 9, GroupRequest::Commit(request(5).into()));
     let read = send_fetch(&mut world);
     world.restart();
     let GroupReply::Fetch(group) = world.response(read) else { panic!() };
@@ -151,7 +151,7 @@ fn waiting_requests_fail_when_the_coordinator_unloads() {
 fn a_limit_that_rises_between_slices_admits_no_part_of_a_commit() {
     let mut world = wide();
     world.coordinator.set_batch_bytes_max(1_000);
-    let ticket = world.send(9, GroupRequest::Commit(request(5)));
+    let ticket = world.send(9, GroupRequest::Commit(request(5).into()));
     world.coordinator.set_batch_bytes_max(1 << 20);
     world.advance_ms(0);
     assert_eq!(commit_codes(world.response(ticket)), [ErrorCode::UNKNOWN_SERVER_ERROR; COUNT]);
@@ -161,7 +161,7 @@ fn a_limit_that_rises_between_slices_admits_no_part_of_a_commit() {
 #[test]
 fn a_stream_of_fetches_does_not_keep_a_write_waiting() {
     let mut world = wide();
-    write(&mut world, 9, GroupRequest::Commit(request(5)));
+    write(&mut world, 9, GroupRequest::Commit(request(5).into()));
     let later = world.send(9, commit("g", "", -1, &[(TOPIC, LAST, 6)]));
     for _ in 0..20 {
         (0..3).for_each(|_| _ = send_fetch(&mut world));

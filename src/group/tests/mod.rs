@@ -33,7 +33,7 @@ use self::world::{
     protocols, records_in, sync,
 };
 use crate::classic::group::GroupState;
-use crate::offsets::record::offset_commit;
+use crate::offsets::record::append_offset;
 use crate::*;
 
 /// `__consumer_offsets-0` of Apache Kafka 4.4.0 after kcat was in group `kg`, an admin client
@@ -351,7 +351,7 @@ fn a_rejoining_static_member_keeps_its_assignment_and_fences_its_old_member_id()
     assert_eq!(join_code(&fenced), ErrorCode::FENCED_INSTANCE_ID);
     let mut request = commit_request("g", &old, 1, &[(TOPIC, 0, 1)]);
     request.group_instance_id = Some("i".into());
-    let codes = commit_codes(world.round_trip(9, GroupRequest::Commit(request)));
+    let codes = commit_codes(world.round_trip(9, GroupRequest::Commit(request.into())));
     assert_eq!(codes, [ErrorCode::FENCED_INSTANCE_ID]);
     let live = durable_state(&world.coordinator, "g");
     assert_eq!(durable_state(&world.reloaded(), "g"), live, "the new id is in the log");
@@ -482,7 +482,7 @@ fn commits_are_validated_against_the_membership() {
     let mut long = commit_request("g", &member, 1, &[(TOPIC, 0, 9), (TOPIC, 1, 6)]);
     long.topics[0].partitions[0].committed_metadata = Some("ä".repeat(4_097).into());
     long.topics[1].partitions[0].committed_metadata = Some("ä".repeat(4_096).into());
-    let codes = commit_codes(world.round_trip(9, GroupRequest::Commit(long)));
+    let codes = commit_codes(world.round_trip(9, GroupRequest::Commit(long.into())));
     assert_eq!(codes, [ErrorCode::OFFSET_METADATA_TOO_LARGE, NONE]);
 
     world.join_new_member("g");
@@ -568,7 +568,7 @@ fn offsets_and_groups_expire() {
     world.round_trip(9, commit("simple", "", -1, &[(TOPIC, 0, 5)]));
     let mut short = commit_request("short", "", -1, &[(TOPIC, 0, 5)]);
     short.retention_time_ms = 60_000;
-    world.round_trip(4, GroupRequest::Commit(short));
+    world.round_trip(4, GroupRequest::Commit(short.into()));
     // The retention of a group with members starts when it becomes empty.
     let member = world.stable_group("g");
     world.round_trip(9, commit("g", &member, 1, &[(TOPIC, 0, 5)]));
@@ -787,7 +787,10 @@ fn offset_record(group: &str, partition: i32, offset: i64) -> KeyValue {
         expire_timestamp_ms: None,
         topic_id: Uuid::ZERO,
     };
-    offset_commit(&group.into(), &(TOPIC.into(), partition), &committed).unwrap()
+    let mut buffer = Vec::new();
+    let span = append_offset(&mut buffer, &group.into(), &(TOPIC.into(), partition), &committed);
+    let (key, value) = span.unwrap().slices(&buffer);
+    KeyValue { key: Bytes::copy_from_slice(key), value: value.map(Bytes::copy_from_slice) }
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub(super) fn in_transaction(
         producer_epoch: ProducerEpoch(0),
         verification: Ok(None),
     };
-    GroupRequest::TxnCommit(request, Box::new(transaction))
+    GroupRequest::TxnCommit(request.into(), Box::new(transaction))
 }
 
 fn send_offset(world: &mut World, producer: i64, offset: i64) -> u64 {

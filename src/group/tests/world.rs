@@ -350,7 +350,7 @@ pub(crate) fn commit(
     generation: i32,
     offsets: &[(&str, i32, i64)],
 ) -> GroupRequest {
-    GroupRequest::Commit(commit_request(group, member, generation, offsets))
+    GroupRequest::Commit(commit_request(group, member, generation, offsets).into())
 }
 
 /// The state of a group that must survive a restart, as text.
