@@ -1,11 +1,13 @@
 //! A minimal server: the lower bound on a broker's cost for the same requests and connections.
 //!
-//! One thread serves all producers (`produce`). A connection that fetches moves to its own thread
-//! and gets `sendfile` from the page cache. There are no offsets, indexes, partitions or syncs. In
-//! a cluster, each node leads an equal share of the partitions and follows the rest.
+//! One thread serves all producers (`produce`), and appends to one file per partition (`logs`). A
+//! connection that fetches moves to its own thread and gets `sendfile` of a prepared file. There
+//! are no offsets, indexes, producer states, rolls or syncs. In a cluster, each node leads an equal
+//! share of the partitions and follows the rest.
 
 mod cursor;
 mod followers;
+mod logs;
 mod produce;
 
 use std::fs::{self, OpenOptions};

@@ -273,8 +273,9 @@ fn report(options: &Options, all: &[Rounds], charts: &[(String, String)]) -> Str
          disk, with one client. {pinned} Latencies count from the time at which a request was \
          meant to be sent. GB and MB are 10⁹ and 10⁶ bytes of record batches; CPU is user and \
          system time of the server's process. *bare* is a minimal server: one thread \
-         that receives, checks the CRC, writes into allocated space and responds, and \
-         does nothing else. A load ends after 2 GB, before the disk throttles writes. Servers \
+         that receives, checks the CRC, appends to one file per partition and responds. It writes \
+         the files back like Corelane, and serves fetches from a prepared file. \
+         A load ends after 2 GB, before the disk throttles writes. Servers \
          run with their defaults, `acks=1`, without compression; all run side by side and are idle \
          while another has its turn.\n\n\
          Machine: {}.\n\n{}{charts}",

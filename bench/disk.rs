@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use std::{env, fs, io, thread};
 
@@ -13,20 +12,15 @@ use harness::own_cpu_seconds;
 use loadgen::{Latencies, Schedule};
 use rustix::fs::{OFlags, fcntl_setfl, fdatasync};
 use tempfile::TempDir;
-use uring::{OpenCount, OpenFile, ThreadPool};
+use uring::{OpenCount, OpenFile};
 
+use crate::background::{Background, WRITE_BACK_BYTES};
 use crate::machine::memory_bytes;
 use crate::sustained::{Figures, REPLICAS, Retention};
 
 /// Direct I/O needs buffers, positions and lengths that are multiples of this.
 const BLOCK_BYTES: u64 = 4 << 10;
-const WRITE_BACK_BYTES: u64 = 1 << 20;
 const ALLOCATION_BYTES: u64 = 16 << 20;
-/// Write-backs and syncs of a replica beyond which its writes wait, as at a broker's dirty cap.
-const IN_FLIGHT_MAX: usize = 128;
-/// How many of them run at once.
-const BACKGROUND_THREADS: usize = 32;
-const DISK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most batches of a log in one write.
 const BATCHES_MAX: u64 = 16;
 /// Threads per replica, if each write waits for the disk.
@@ -119,41 +113,6 @@ struct Log {
     allocated: u64,
     written_back: u64,
     segments: VecDeque<(PathBuf, u64)>,
-}
-
-/// The write-backs and syncs of one writer.
-struct Background {
-    pool: ThreadPool,
-    sender: Sender<io::Result<()>>,
-    results: Receiver<io::Result<()>>,
-    in_flight: usize,
-}
-
-impl Background {
-    fn start() -> io::Result<Self> {
-        let pool = ThreadPool::start("disk-io", &[BACKGROUND_THREADS], |_| {})?;
-        let (sender, results) = channel();
-        Ok(Self { pool, sender, results, in_flight: 0 })
-    }
-
-    fn run(&mut self, call: impl FnOnce() -> io::Result<()> + Send + 'static) {
-        let sender = self.sender.clone();
-        self.in_flight += 1;
-        self.pool.queue(0).submit(Box::new(move || drop(sender.send(call()))));
-    }
-
-    /// Takes the results, and waits while too many calls are in flight.
-    fn collect(&mut self) -> io::Result<()> {
-        loop {
-            let result = match self.results.try_recv() {
-                Ok(result) => result,
-                Err(_) if self.in_flight <= IN_FLIGHT_MAX => return Ok(()),
-                Err(_) => self.results.recv_timeout(DISK_TIMEOUT).map_err(io::Error::other)?,
-            };
-            self.in_flight -= 1;
-            result?;
-        }
-    }
 }
 
 impl Writer<'_> {

@@ -5,6 +5,7 @@ mod backlog;
 mod balancing;
 mod commands;
 pub mod counts;
+mod fleet;
 mod groups;
 mod java;
 mod members;
@@ -28,7 +29,7 @@ mod tiered;
 mod transactions;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{env, fs, thread};
@@ -38,12 +39,12 @@ use loadgen::number;
 
 use self::java::Java;
 use self::rows::{
-    COUNTS, GLOMMIO_3, Job, OLD_RELEASE, Order, ROWS, Row, SOAK, backend_jobs, id, shard_jobs,
-    sustained_jobs,
+    COUNTS, FLEET_RELEASE, GLOMMIO_3, Job, Order, ROWS, Row, SOAK, backend_jobs, id, release,
+    shard_jobs, sustained_jobs,
 };
 use self::session::Session;
 use self::store::{Measurement, Store};
-use self::testbed::Testbed;
+use self::testbed::{Setup, Testbed};
 use crate::machine::{machine, memory_bytes, pin_client, reserve_memory_beyond};
 use crate::servers::Target;
 
@@ -63,6 +64,9 @@ pub struct Options {
     /// keeps its stored results.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
+    /// The same for release 80138bd9, which the row `fleet-release` compares with.
+    #[arg(long, value_name = "FILE")]
+    fleet_baseline: Option<PathBuf>,
     /// A binary with the feature `glommio`. Without one, that backend keeps its stored results.
     #[arg(long, value_name = "FILE")]
     glommio: Option<PathBuf>,
@@ -101,6 +105,17 @@ pub struct Options {
     directory: PathBuf,
 }
 
+impl Options {
+    /// The binary that was given for a setup that does not run the usual one.
+    fn binary(&self, setup: &Setup) -> Option<&Path> {
+        match release(setup) {
+            Some(FLEET_RELEASE) => self.fleet_baseline.as_deref(),
+            Some(_) => self.baseline.as_deref(),
+            None => self.glommio.as_deref().filter(|_| setup.name == GLOMMIO_3.name),
+        }
+    }
+}
+
 /// Measures, stores and prints each result, and keeps the pages current.
 ///
 /// # Errors
@@ -132,7 +147,7 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     for (index, job @ (load, setup)) in jobs.iter().enumerate() {
         let name = format!("{} on {}", load.name, setup.name);
         print(&format!("[{} s, {}/{}] {name}", started.elapsed().as_secs(), index + 1, jobs.len()));
-        let commit = if setup.is_old_release { OLD_RELEASE } else { &commit }.to_owned();
+        let commit = release(setup).unwrap_or(&commit).to_owned();
         let result = Measurement { machine: machine.clone(), commit, run, ..runner.run(*job) };
         print(&format!("    result: {} {}", number(result.figure(load.column)), load.unit));
         failed.extend(result.value.is_none().then_some(name));
@@ -177,7 +192,7 @@ fn plan(options: &Options) -> Result<Vec<Job>, String> {
     let mut seen = BTreeSet::new();
     jobs.retain(|job| seen.insert(id(job)));
     jobs.retain(|(_, setup)| options.targets.contains(&setup.target.name().to_lowercase()));
-    jobs.retain(|(_, setup)| !setup.is_old_release || options.baseline.is_some());
+    jobs.retain(|(_, setup)| !setup.is_old_release || options.binary(setup).is_some());
     jobs.retain(|(_, setup)| setup.name != GLOMMIO_3.name || options.glommio.is_some());
     // Kafka runs first: other loads need its peaks, and it warms up the client JVM. The bare
     // program needs Corelane's peaks, and only the soak follows it.
@@ -233,9 +248,7 @@ impl Runner<'_> {
 
     fn measure(&mut self, (load, setup): Job) -> Result<Measurement, String> {
         let running = self.testbed.take().filter(|testbed| testbed.setup.name == setup.name);
-        let binary = self.options.baseline.as_deref().filter(|_| setup.is_old_release);
-        let binary =
-            binary.or(self.options.glommio.as_deref().filter(|_| setup.name == GLOMMIO_3.name));
+        let binary = self.options.binary(&setup);
         let testbed =
             running.map_or_else(|| Testbed::start(setup, &self.options.directory, binary), Ok)?;
         let testbed = self.testbed.insert(testbed);
@@ -292,6 +305,17 @@ mod tests {
         let old = ("count-commit", "old-counted");
         assert!(!planned("suite --only counts").unwrap().contains(&old));
         assert!(planned("suite --only counts --baseline x").unwrap().contains(&old));
+    }
+
+    #[test]
+    fn each_old_release_runs_its_own_binary() {
+        let line = "suite --only fleet-release,rf3-wide --baseline a --fleet-baseline b";
+        let options = Options::parse_from(line.split(' '));
+        let jobs = plan(&options).unwrap();
+        let old = jobs.iter().filter_map(|(_, it)| release(it).zip(options.binary(it)?.to_str()));
+        assert_eq!(Vec::from_iter(old), [("486841b", "a"), ("80138bd9", "b")]);
+        let without = planned("suite --only fleet-release --baseline a").unwrap();
+        assert_eq!(without, [("fleet", "corelane-3")]);
     }
 
     #[test]

@@ -1,36 +1,47 @@
 //! The minimal produce path. A turn receives from every ready connection into one buffer, checks
-//! the CRCs, writes the buffer with one call into preallocated space, and then responds.
-//! With followers, a response also waits until each has done the same with its request.
+//! the CRCs, decompresses what is compressed, writes each partition's batches with one call, and
+//! then responds. With followers, a response also waits until each has checked the CRCs and written
+//! the batches.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fs::{self, File};
 use std::io::{self, IoSlice, Read};
 use std::net::TcpListener;
 use std::ops::Range;
 use std::os::fd::AsFd;
-use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
+use bytes::Bytes;
 use protocol::ApiKey;
+use records::{BatchError, Decoders, ProduceRules, TimestampType, offsets};
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, EventData, EventFlags};
-use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::retry_on_intr;
 
 use super::cursor::{self, Cursor, ProduceView};
 use super::followers::{Follower, LEADER_API_KEY};
+use super::logs::{Append, Logs};
 use super::{REQUEST_BYTES_MAX, Session, Shared, invalid, request_length};
 
 /// The most that one receive takes. A turn writes early at this size, while it is still cached.
 const RECEIVE_BYTES: usize = 256 << 10;
-const ALLOCATION_BYTES: u64 = 64 << 20;
 const EVENTS_MAX: usize = 512;
 /// Sends block, so a client that does not read is disconnected.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const LISTENER: u64 = 0;
+/// The bits of the codec in the second byte of a batch's attributes.
+const CODEC_BITS: u8 = 0x07;
+const ANY_RECORDS: ProduceRules = ProduceRules {
+    batch_bytes_max: REQUEST_BYTES_MAX,
+    decompressed_record_bytes_max: REQUEST_BYTES_MAX,
+    key_required: false,
+    timestamp_type: TimestampType::CreateTime,
+    timestamp_before_max_ms: i64::MAX,
+    timestamp_after_max_ms: i64::MAX,
+    now_ms: 0,
+};
 
 /// A session and the start of its next frame.
 type Connections = BTreeMap<u64, (Session, Vec<u8>)>;
@@ -41,7 +52,7 @@ pub(super) fn serve(listener: &TcpListener, shared: &Arc<Shared>, peers: &[u16])
     rustix::net::listen(listener, 4_096)?;
     let followers = (1..).zip(peers).map(|(id, port)| Follower::connect(*port, poller.as_fd(), id));
     let mut node = Node {
-        log: Log::new(shared.directory.join("produced.log"))?,
+        turn: Turn::new(Logs::new(shared.directory.clone())?),
         followers: followers.collect::<io::Result<_>>()?,
         connections: Connections::new(),
         led: Vec::new(),
@@ -66,7 +77,7 @@ pub(super) fn serve(listener: &TcpListener, shared: &Arc<Shared>, peers: &[u16])
                 epoll::delete(&poller, &consumer.stream)?;
                 thread::Builder::new().spawn(move || consumer.serve_fetches(&rest))?;
             }
-            if node.log.buffered >= RECEIVE_BYTES {
+            if node.turn.buffered >= RECEIVE_BYTES {
                 node.commit()?;
             }
         }
@@ -75,15 +86,15 @@ pub(super) fn serve(listener: &TcpListener, shared: &Arc<Shared>, peers: &[u16])
 }
 
 struct Node<'a> {
-    log: Log,
+    turn: Turn,
     /// Their poller ids count from 1. Those of the connections follow.
     followers: Vec<Follower<'a>>,
     connections: Connections,
-    /// The parts of the log's buffer that came from clients.
+    /// The parts of the turn's buffer that came from clients.
     led: Vec<Range<usize>>,
     /// All frames from clients so far.
     led_frames: u64,
-    /// Connections of leaders whose frames are in the log's buffer.
+    /// Connections of leaders whose frames are in the turn's buffer.
     leaders: Vec<u64>,
     waiting: VecDeque<Responses>,
 }
@@ -100,8 +111,8 @@ impl Node<'_> {
     /// Removes and returns the connection if it sends a Fetch.
     fn receive(&mut self, id: u64) -> Option<(Session, Vec<u8>)> {
         let (session, rest) = self.connections.get_mut(&id)?;
-        let (buffered, prepared) = (self.log.buffered, session.output.len());
-        match self.log.receive(session, rest) {
+        let (buffered, prepared) = (self.turn.buffered, session.output.len());
+        match self.turn.receive(session, rest) {
             Ok(Role::Producer { frames: 0 }) => {}
             Ok(Role::Producer { frames }) if session.is_from_leader => {
                 session.output.truncate(prepared);
@@ -109,7 +120,7 @@ impl Node<'_> {
                 self.leaders.push(id);
             }
             Ok(Role::Producer { frames }) => {
-                self.led.push(buffered..self.log.buffered);
+                self.led.push(buffered..self.turn.buffered);
                 self.led_frames += frames as u64;
                 let (bytes, after_frames) = (session.output.len() - prepared, self.led_frames);
                 self.waiting.push_back(Responses { connection: id, bytes, after_frames });
@@ -121,9 +132,9 @@ impl Node<'_> {
     }
 
     fn commit(&mut self) -> io::Result<()> {
-        let led = Vec::from_iter(self.led.drain(..).map(|it| IoSlice::new(&self.log.buffer[it])));
+        let led = Vec::from_iter(self.led.drain(..).map(|it| IoSlice::new(&self.turn.buffer[it])));
         self.followers.iter_mut().try_for_each(|follower| follower.push(&led))?;
-        self.log.write()?;
+        self.turn.write()?;
         while let Some(id) = self.leaders.pop() {
             self.send(id, Session::flush);
         }
@@ -152,24 +163,23 @@ enum Role {
     Consumer,
 }
 
-/// One file for the requests of all connections. Deleting any topic empties it.
-struct Log {
-    path: PathBuf,
-    file: File,
-    length: u64,
-    allocated: u64,
+/// The frames that all connections have sent since the last write.
+struct Turn {
     buffer: Vec<u8>,
     buffered: usize,
+    logs: Logs,
+    decoders: Decoders,
 }
 
-impl Log {
-    fn new(path: PathBuf) -> io::Result<Self> {
+impl Turn {
+    fn new(logs: Logs) -> Self {
         let buffer = vec![0; 4 + REQUEST_BYTES_MAX + 2 * RECEIVE_BYTES];
-        Ok(Self { file: File::create(&path)?, path, length: 0, allocated: 0, buffer, buffered: 0 })
+        Self { buffer, buffered: 0, logs, decoders: Decoders::default() }
     }
 
     /// Receives once, buffers the complete frames and prepares their responses.
     fn receive(&mut self, session: &mut Session, rest: &mut Vec<u8>) -> io::Result<Role> {
+        let buffer_address = self.buffer.as_ptr().addr();
         let room = &mut self.buffer[self.buffered..];
         room[..rest.len()].copy_from_slice(rest);
         let mut input = match session.stream.read(&mut room[rest.len()..][..RECEIVE_BYTES])? {
@@ -183,7 +193,20 @@ impl Log {
             let mut cursor = Cursor::new(frame);
             let api = cursor.i16()?;
             if api == ApiKey::Produce.code() {
-                respond(&cursor::read_produce(cursor)?, &mut session.output)?;
+                let (request, is_follower) =
+                    (cursor::read_produce(cursor)?, session.is_from_leader);
+                for (partition, batch) in &request.batches {
+                    check_crc(batch)?;
+                    if !is_follower && batch[offsets::ATTRIBUTES + 1] & CODEC_BITS != 0 {
+                        decompress(batch, &mut self.decoders).map_err(invalid)?;
+                    }
+                    let start = batch.as_ptr().addr() - buffer_address;
+                    let (partition, bytes) = (*partition as usize, start..start + batch.len());
+                    self.logs.append(Append { partition, bytes, is_follower })?;
+                }
+                if !is_follower && request.acks != 0 {
+                    respond(&request, &mut session.output);
+                }
             } else if api == ApiKey::Fetch.code() {
                 input.clone_into(rest);
                 return Ok(Role::Consumer);
@@ -191,10 +214,10 @@ impl Log {
                 session.is_from_leader = true;
             } else {
                 if api == ApiKey::DeleteTopics.code() {
-                    fs::remove_file(&self.path)?;
-                    (self.file, self.length, self.allocated) = (File::create(&self.path)?, 0, 0);
+                    self.logs.clear()?;
                 }
                 session.handle_non_produce(frame)?;
+                self.logs.create(session.shared.partitions.load(Ordering::Relaxed))?;
             }
             self.buffered += 4 + frame.len();
             frames += usize::from(api != LEADER_API_KEY);
@@ -205,29 +228,30 @@ impl Log {
     }
 
     fn write(&mut self) -> io::Result<()> {
-        let end = self.length + self.buffered as u64;
-        if end > self.allocated {
-            // Growing the file here spares each write an update of its size.
-            fallocate(&self.file, FallocateFlags::empty(), self.allocated, ALLOCATION_BYTES)?;
-            self.allocated += ALLOCATION_BYTES;
-        }
-        self.file.write_all_at(&self.buffer[..self.buffered], self.length)?;
-        (self.length, self.buffered) = (end, 0);
-        Ok(())
+        self.buffered = 0;
+        self.logs.write(&self.buffer)
     }
 }
 
-/// Checks the CRCs and appends a version 13 response.
-fn respond(request: &ProduceView<'_>, output: &mut Vec<u8>) -> io::Result<()> {
-    for (_, batch) in &request.batches {
-        let (header, checked) = batch.split_at(records::offsets::ATTRIBUTES);
-        if !header.ends_with(&records::crc_of(checked).to_be_bytes()) {
-            return Err(invalid("CRC mismatch"));
-        }
+fn check_crc(batch: &[u8]) -> io::Result<()> {
+    let (header, checked) = batch.split_at(offsets::ATTRIBUTES);
+    match header.ends_with(&records::crc_of(checked).to_be_bytes()) {
+        true => Ok(()),
+        false => Err(invalid("CRC mismatch")),
     }
-    if request.acks == 0 {
-        return Ok(());
-    }
+}
+
+/// Reads the records with a broker's decoders, which need their own copy of the compressed bytes.
+fn decompress(batch: &[u8], decoders: &mut Decoders) -> Result<(), BatchError> {
+    let batch = records::single_batch(&Bytes::copy_from_slice(batch), true)?;
+    let mut check = batch.check_records_with(&ANY_RECORDS, decoders)?;
+    while check.advance(usize::MAX)?.is_none() {}
+    check.recycle(decoders);
+    Ok(())
+}
+
+/// Appends a version 13 response.
+fn respond(request: &ProduceView<'_>, output: &mut Vec<u8>) {
     let start = output.len();
     output.extend([0; 4]);
     output.extend(request.correlation_id.to_be_bytes());
@@ -249,5 +273,4 @@ fn respond(request: &ProduceView<'_>, output: &mut Vec<u8>) -> io::Result<()> {
     output.extend([0; 6]); // the topic's tags, throttle time, tags
     let length = (output.len() - start - 4) as u32;
     output[start..start + 4].copy_from_slice(&length.to_be_bytes());
-    Ok(())
 }

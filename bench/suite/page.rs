@@ -20,8 +20,6 @@ const MISSED: &str = "**missed**";
 const NOT_MEASURED: &str = "not measured";
 /// How much worse than the minimal program Corelane may be where that misses a goal.
 const MINIMAL_FACTOR: f64 = 1.5;
-/// A cost within this factor of the row's floor meets the goal.
-const FLOOR_FACTOR: f64 = 1.3;
 /// The README has its table between two of these lines.
 const README_MARK: &str = "<!-- benchmark summary -->\n";
 
@@ -128,11 +126,8 @@ fn goal_line(row: &Row, store: &Store) -> Option<String> {
         Some((_, label)) => (label, String::new()),
         None => ("", format!(" {}", row.subject.0.unit)),
     };
-    let result = match value.map(|value| verdict(goal, value, minimal.flatten())) {
-        Some(MISSED) if is_near_floor(row, store) => "met, near the minimal program",
-        result => result.unwrap_or("not judged"),
-    };
-    let floor = row.floor.map(|job| judged_value(row, job, store));
+    let judged = value.filter(|_| !row.needs_one_run || is_from_one_run(row, store));
+    let result = judged.map_or("not judged", |value| verdict(goal, value, minimal.flatten()));
     let is_warming = compared(row, store).any(|result| result.still_warming);
     Some(format!(
         "| `{}` | {} | {baseline} | {}{unit}{} | {sign} {}{unit} | {} | {} | {} |",
@@ -142,7 +137,7 @@ fn goal_line(row: &Row, store: &Store) -> Option<String> {
         if is_warming { "†" } else { "" },
         number(Some(limit)),
         result,
-        minimal.or(floor).map(number).unwrap_or_default(),
+        minimal.map(number).unwrap_or_default(),
         commits(row, store)
     ))
 }
@@ -165,13 +160,10 @@ fn verdict(goal: Bound, value: f64, minimal: Option<f64>) -> &'static str {
     }
 }
 
-/// Both results must be from one run, because the machine's speed varies between runs.
-fn is_near_floor(row: &Row, store: &Store) -> bool {
-    let results = get(store, row.subject).zip(row.floor.and_then(|job| get(store, job)));
-    results.is_some_and(|(own, floor)| {
-        let is_near = ratio(own.value, floor.value).is_some_and(|it| it <= FLOOR_FACTOR);
-        is_near && own.run.is_some() && own.run == floor.run
-    })
+/// The machine's speed varies between runs.
+fn is_from_one_run(row: &Row, store: &Store) -> bool {
+    let runs = Vec::from_iter(compared(row, store).map(|result| result.run));
+    matches!(runs[..], [Some(subject), Some(baseline)] if subject == baseline)
 }
 
 /// The ratio of `subject` to the baseline, or its value in a row without one.
@@ -283,25 +275,23 @@ mod tests {
     }
 
     #[test]
-    fn a_cost_near_the_floor_of_the_same_run_meets_the_goal() {
+    fn the_ratio_to_the_bare_program_is_judged_only_within_one_run() {
         let directory = tempfile::tempdir().unwrap();
         let store = Store::open(directory.path().to_owned()).unwrap();
-        let row = ROWS.iter().find(|row| row.name == "rf3-bulk").unwrap();
+        let row = ROWS.iter().find(|row| row.name == "bare-bulk").unwrap();
         let put = |setup, value, run| {
-            store.put(row.name, setup, &Measurement { run, ..Measurement::of(value) }).unwrap();
+            store.put("rf3-bulk", setup, &Measurement { run, ..Measurement::of(value) }).unwrap();
         };
-        put("kafka-3", 50.0, Some(1));
-        for (value, run, floor_run, expected) in [
-            (10.0, Some(1), Some(1), "met"),
-            (13.0, Some(1), Some(1), "met, near the minimal program"),
+        for (value, run, bare_run, expected) in [
+            (13.0, Some(1), Some(1), "met"),
             (13.1, Some(1), Some(1), MISSED),
-            (13.0, Some(2), Some(1), MISSED),
-            (13.0, None, None, MISSED),
+            (13.0, Some(2), Some(1), "not judged"),
+            (13.0, None, None, "not judged"),
         ] {
             put("corelane-3", value, run);
-            put("bare-3", 10.0, floor_run);
+            put("bare-3", 10.0, bare_run);
             let line = goal_line(row, &store).unwrap();
-            assert!(line.contains(&format!("| {expected} | 0.200 |")), "{line}");
+            assert!(line.contains(&format!("| ≤ 1.30 | {expected} |")), "{line}");
         }
     }
 
@@ -323,25 +313,25 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = Store::open(directory.path().to_owned()).unwrap();
         let check = |setup, result: Measurement, values: &str, verdict: &str| {
-            store.put("rf3-bulk", setup, &result).unwrap();
-            let row = ROWS.iter().find(|row| row.name == "rf3-bulk").unwrap();
+            store.put("small", setup, &result).unwrap();
+            let row = ROWS.iter().find(|row| row.name == "small").unwrap();
             let line = result_line(row, &store);
             assert!(line.ends_with(values), "{line}");
             let line = goal_line(row, &store).unwrap();
             assert!(line.contains(verdict), "{line}");
         };
         let unjudged = "| – | ≤ 0.200 | not judged |";
-        let values = "| 2.00 s/GB | Kafka: not measured | – | `a` |";
-        check("corelane-3", measured(2.0, "a"), values, unjudged);
+        let values = "| 2.00 µs/record | Kafka: not measured | – | `a` |";
+        check("corelane-1", measured(2.0, "a"), values, unjudged);
         let values = "| Kafka: 10.0 | 0.200 | `a` |";
-        check("kafka-3", measured(10.0, "a"), values, "| 0.200 | ≤ 0.200 | met | – | `a` |");
+        check("kafka-1", measured(10.0, "a"), values, "| 0.200 | ≤ 0.200 | met |  | `a` |");
         let cold = Measurement { still_warming: true, ..measured(5.0, "b") };
         let values = "| Kafka: 5.00† | 0.400 | `a`, `b` |";
-        check("kafka-3", cold, values, "| 0.400† | ≤ 0.200 | **missed** |");
+        check("kafka-1", cold, values, "| 0.400† | ≤ 0.200 | **missed** |");
         let failed = Measurement { value: None, note: "Failed: x".into(), ..measured(0.0, "b") };
         let values = "| failed | Kafka: 5.00† | – | `b` |";
-        check("corelane-3", failed, values, "| ≤ 0.200 | not judged |");
-        assert!(result_table(&store).ends_with("full speed: CPU.* Failed: x.\n"));
+        check("corelane-1", failed, values, "| ≤ 0.200 | not judged |");
+        assert!(result_table(&store).contains("100 B, `batch.size=1`: CPU.* Failed: x.\n"));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::perf::{self, Perf};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
-use super::{acls, backlog, balancing, groups, monitoring, native, restart};
+use super::{acls, backlog, balancing, fleet, groups, monitoring, native, restart};
 use super::{security, shards, share, soak, sustained, tiered, transactions};
 use crate::cluster::Roles::{Broker, Combined};
 use crate::scenario::Bound::{self, AtLeast, AtMost};
@@ -21,6 +21,8 @@ use crate::sustained::Figures;
 
 /// The commit of the release that some rows compare with.
 pub(super) const OLD_RELEASE: &str = "486841b";
+/// The same for the fleet's goal.
+pub(super) const FLEET_RELEASE: &str = "80138bd9";
 
 /// Something to measure on a running cluster.
 #[derive(Clone, Copy, Debug)]
@@ -61,8 +63,8 @@ pub(super) struct Row {
     pub(super) goal: Option<Bound>,
     /// The minimal program under the same load. If it misses the goal too, it sets the bound.
     pub(super) minimal: Option<Job>,
-    /// The bare program under the same client. Coming close to its cost also meets the goal.
-    pub(super) floor: Option<Job>,
+    /// The goal is judged only if the subject and the baseline are from one run of the suite.
+    pub(super) needs_one_run: bool,
     /// A result that its loads read from the store.
     pub(super) needs: Option<Job>,
 }
@@ -106,16 +108,27 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtMost(0.5)),
     versus("One heartbeat: coordinator's instructions", COUNT_HEARTBEAT, COUNTED, OLD_COUNTED)
         .goal(AtMost(0.5)),
-    replicated("RF 3, 1 KB records, full speed: CPU", RF3_BULK).goal(AtMost(0.2)),
-    replicated("RF 3, 5,000 records/s, `linger.ms=0`: CPU", RF3_PACED).goal(AtMost(0.15)),
-    replicated("RF 3, JSON with lz4: CPU", RF3_LZ4).goal(AtMost(0.18)),
-    replicated("RF 3, JSON with zstd: CPU", RF3_ZSTD).goal(AtMost(0.25)),
-    replicated("RF 3, 100 B, `batch.size=1`: CPU", RF3_SMALL).goal(AtMost(0.08)),
+    BULK_ROW,
+    BULK_ROW.against_bare("bare-bulk").goal(AtMost(1.3)),
+    PACED_ROW,
+    PACED_ROW.against_bare("bare-paced").goal(AtMost(1.3)),
+    LZ4_ROW,
+    LZ4_ROW.against_bare("bare-lz4").goal(AtMost(1.3)),
+    ZSTD_ROW,
+    ZSTD_ROW.against_bare("bare-zstd").goal(AtMost(1.3)),
+    SMALL_ROW,
+    SMALL_ROW.against_bare("bare-small").goal(AtMost(2.0)),
     alone("The same beside 3,000 idle partitions", RF3_IDLE, CORELANE_3)
         .against((RF3_SMALL, CORELANE_3), "without them")
         .goal(AtMost(1.25)),
     versus("RF 3, 600 partitions, 10,000 records/s: CPU", RF3_WIDE, CORELANE_3, OLD_3)
         .goal(AtMost(0.5)),
+    FLEET_ROW,
+    FLEET_ROW
+        .against((FLEET, OLD_FLEET), FLEET_RELEASE)
+        .named("fleet-release")
+        .in_one_run()
+        .goal(AtMost(0.6)),
     versus("RF 3 with a consumer: peak throughput", RF3_PEAK, CORELANE_3, KAFKA_3),
     versus("RF 3 at half of Kafka's peak: end-to-end p99", RF3_LATENCY, CORELANE_3, KAFKA_3)
         .needs((RF3_PEAK, KAFKA_3))
@@ -246,6 +259,13 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtMost(1.0)),
 ];
 
+const BULK_ROW: Row = replicated("RF 3, 1 KB records, full speed: CPU", RF3_BULK);
+const PACED_ROW: Row = replicated("RF 3, 5,000 records/s, `linger.ms=0`: CPU", RF3_PACED);
+const LZ4_ROW: Row = replicated("RF 3, JSON with lz4: CPU", RF3_LZ4);
+const ZSTD_ROW: Row = replicated("RF 3, JSON with zstd: CPU", RF3_ZSTD);
+const SMALL_ROW: Row = replicated("RF 3, 100 B, `batch.size=1`: CPU", RF3_SMALL);
+const FLEET_ROW: Row = replicated("RF 3, 100 producers on 1,000 partitions: CPU", FLEET);
+
 /// The README's table: a title, and the name of a row that compares with Kafka.
 pub(super) const HEADLINES: [(&str, &str); 5] = [
     ("Sustained throughput, three replicas, one consumer", SUSTAINED_PEAK.name),
@@ -277,6 +297,7 @@ const CORELANE_ZONES: Setup =
 const KAFKA_ZONES: Setup = Setup { name: "kafka-zones", target: Target::Kafka, ..CORELANE_ZONES };
 const BARE_3: Setup = Setup { name: "bare-3", target: Target::Bare, ..CORELANE_3 };
 const OLD_3: Setup = Setup { name: "old-3", is_old_release: true, ..CORELANE_3 };
+const OLD_FLEET: Setup = Setup { name: "old-fleet", ..OLD_3 };
 const CORELANE_TIERED: Setup = Setup {
     name: "corelane-tiered",
     settings: tiered::SETTINGS,
@@ -418,6 +439,7 @@ const RF3_WIDE: Load = last("rf3-wide", "µs/record", |it| {
     )
 });
 const RF3_IDLE: Load = last("rf3-idle", "µs/record", |it| perf::cpu_beside_idle(it, UNBATCHED));
+const FLEET: Load = last("fleet", "µs/record", fleet::cpu);
 const RF3_PEAK: Load = load("rf3-peak", "MB/s", |it| native::replicated(it, None));
 const RF3_LATENCY: Load =
     load("rf3-latency", "ms", |it| native::replicated(it, Some(half(it, (RF3_PEAK, KAFKA_3))?)));
@@ -566,7 +588,7 @@ pub(super) const fn alone(title: &'static str, load: Load, setup: Setup) -> Row 
         baseline: None,
         goal: None,
         minimal: None,
-        floor: None,
+        needs_one_run: false,
         needs: None,
     }
 }
@@ -577,7 +599,7 @@ pub(super) const fn versus(title: &'static str, load: Load, setup: Setup, other:
 }
 
 const fn replicated(title: &'static str, load: Load) -> Row {
-    Row { floor: Some((load, BARE_3)), ..versus(title, load, CORELANE_3, KAFKA_3) }
+    versus(title, load, CORELANE_3, KAFKA_3)
 }
 
 const fn on_glommio(name: &'static str, title: &'static str, load: Load) -> Row {
@@ -613,6 +635,15 @@ impl Row {
         Self { goal: Some(goal), ..self }
     }
 
+    /// The same subject beside three nodes of the bare program.
+    const fn against_bare(self, name: &'static str) -> Self {
+        self.against((self.subject.0, BARE_3), BARE_3.target.name()).named(name).in_one_run()
+    }
+
+    const fn in_one_run(self) -> Self {
+        Self { needs_one_run: true, ..self }
+    }
+
     const fn named(self, name: &'static str) -> Self {
         Self { name, ..self }
     }
@@ -628,12 +659,18 @@ impl Row {
     /// In the order in which they must run.
     pub(super) fn jobs(&self) -> impl Iterator<Item = Job> {
         let baseline = self.baseline.map(|(job, _)| job);
-        [self.needs, baseline, Some(self.subject), self.minimal, self.floor].into_iter().flatten()
+        [self.needs, baseline, Some(self.subject), self.minimal].into_iter().flatten()
     }
 }
 
 pub(super) fn id((load, setup): &Job) -> (&'static str, &'static str) {
     (load.name, setup.name)
+}
+
+/// The commit of the release that a setup runs, unless it runs the checkout.
+pub(super) fn release(setup: &Setup) -> Option<&'static str> {
+    let commit = if setup.name == OLD_FLEET.name { FLEET_RELEASE } else { OLD_RELEASE };
+    setup.is_old_release.then_some(commit)
 }
 
 fn half_of_kafka(session: &Session<'_>) -> Result<f64, String> {

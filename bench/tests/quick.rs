@@ -8,6 +8,8 @@ use std::time::Duration;
 use bench::{
     BatchShape, Client, Fetch, FetchFrom, FetchShape, Load, OffsetUnit, Pace, Plan, Produce, bare,
 };
+use client::requests::produce;
+use records::{BatchBuilder, Codec, NewRecord, offsets};
 
 const SMALL: BatchShape = BatchShape { batch_bytes: 0, record_bytes: 100, keyed: false, acks: 1 };
 
@@ -24,6 +26,20 @@ fn bare_program() -> (SocketAddr, tempfile::TempDir) {
 fn plan(connections: usize, depth: usize, pace: Pace, milliseconds: u64) -> Plan {
     let duration = Duration::from_millis(milliseconds);
     Plan { connections, depth, pace, duration, requests_max: u64::MAX }
+}
+
+fn batch_of(value: &[u8], codec: Codec) -> Vec<u8> {
+    let mut batch = BatchBuilder::new(base::Offset(0), codec.into());
+    batch.append(&NewRecord { value: Some(value), ..Default::default() });
+    batch.build().bytes().to_vec()
+}
+
+/// Sends the batches back to back, and returns whether all were acknowledged.
+fn accepts(address: SocketAddr, batches: &[(i32, &[u8])]) -> bool {
+    let mut client = Client::connect(address).expect("connects");
+    let requests = batches.iter().map(|(index, batch)| produce("", *index, -1, batch.to_vec()));
+    let in_flight = Vec::from_iter(requests.map(|it| client.send(13, &it).expect("sends")));
+    in_flight.into_iter().all(|it| client.receive(it).is_ok())
 }
 
 /// For a run that ends by its count.
@@ -43,10 +59,8 @@ fn a_response_waits_until_every_replica_has_the_records() {
     let mut directories = Vec::from_iter(starts.by_ref().take(2));
 
     // In all, more than the socket to the absent follower holds.
-    let value = vec![7; 1 << 20];
-    let mut batch = records::BatchBuilder::new(base::Offset(0), records::Compression::None);
-    batch.append(&records::NewRecord { value: Some(&value), ..Default::default() });
-    let request = client::requests::produce("", 0, -1, batch.build().bytes().clone());
+    let batch = batch_of(&vec![7; 1 << 20], Codec::None);
+    let request = produce("", 0, -1, batch.clone());
     let mut client =
         Client::open_transport(&addresses[0].to_string(), &Default::default()).unwrap();
     let in_flight = [(); 16].map(|()| client.send(13, &request).unwrap());
@@ -57,11 +71,43 @@ fn a_response_waits_until_every_replica_has_the_records() {
     client.socket().set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     in_flight.into_iter().for_each(|it| drop(client.receive(it).unwrap()));
     for directory in &directories {
-        let log = std::fs::read(directory.path().join("produced.log")).unwrap();
-        assert_eq!(log[16 << 20..][..100], value[..100], "the end of the last record");
+        let log = std::fs::read(directory.path().join("produced-0.log")).unwrap();
+        assert!(log.starts_with(&batch.repeat(16)), "a replica lacks a batch");
     }
     let metadata = client.metadata("any").unwrap();
     assert_eq!(metadata.topics[0].partitions[0].isr_nodes, [1, 2, 3]);
+}
+
+#[test]
+fn each_partition_has_its_own_file_until_a_topic_is_deleted() {
+    let (address, directory) = bare_program();
+    let mut client = Client::connect(address).expect("connects");
+    let topic = client.create_topic("two", 2, &[]).unwrap();
+    let read = |index| std::fs::read(directory.path().join(format!("produced-{index}.log")));
+    let [first, second, third] = [b"1", b"2", b"3"].map(|value| batch_of(value, Codec::None));
+    assert!(accepts(address, &[(1, &first), (0, &second), (1, &third)]));
+    assert!(read(0).unwrap().starts_with(&[&second[..], &[0; 100]].concat()));
+    assert!(read(1).unwrap().starts_with(&[&first[..], &third, &[0; 100]].concat()));
+    assert!(!accepts(address, &[(2, &first)]));
+
+    client.delete_topic(&topic).unwrap();
+    assert!(accepts(address, &[(1, &second)]));
+    assert!(read(0).unwrap().is_empty());
+    assert!(read(1).unwrap().starts_with(&[&second[..], &[0; 100]].concat()));
+}
+
+#[test]
+fn a_leader_decompresses_each_batch() {
+    let (address, _directory) = bare_program();
+    for codec in [Codec::Lz4, Codec::Zstd] {
+        let mut batch = batch_of(&[7; 1_000], codec);
+        assert!(accepts(address, &[(0, &batch), (0, &batch)]), "{codec}");
+        // The CRC is right, so only the decoder can notice the damage.
+        batch[records::HEADER_BYTES] ^= 1;
+        let (header, checked) = batch.split_at_mut(offsets::ATTRIBUTES);
+        *header.last_chunk_mut().unwrap() = records::crc_of(checked).to_be_bytes();
+        assert!(!accepts(address, &[(0, &batch)]), "{codec}");
+    }
 }
 
 #[test]

@@ -1,0 +1,109 @@
+//! Many idempotent producers that spread their records over many partitions, and one consumer.
+//!
+//! A producer's first batch for a partition creates state on every replica. So all rounds are
+//! intervals of one run, and each lasts until every producer has visited every partition. The
+//! first batches then fall into the first round, which is always a warm-up.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, channel};
+use std::thread;
+use std::time::Duration;
+
+use loadgen::{Interval, Partitioner, Rate, Workload, number, run_step};
+
+use super::session::{MEASURED_ROUNDS, Round, Session};
+use super::store::Measurement;
+use crate::servers::Target;
+
+const PRODUCERS: u32 = 100;
+const PARTITIONS: u64 = 1_000;
+const RECORDS_PER_SECOND: u64 = 5_000;
+/// For the few partitions of a smoke run.
+const ROUND_SECONDS_MIN: f64 = 2.0;
+/// The part of the records that Corelane must acknowledge and deliver in time. A server that falls
+/// behind gets wider requests, which cost less per record.
+const SUSTAINED: f64 = 0.9;
+
+/// Server CPU in microseconds per acknowledged record.
+pub(super) fn cpu(session: &mut Session<'_>) -> Result<Measurement, String> {
+    let partitions = session.count(PARTITIONS);
+    let topic = session.testbed.topic(partitions as i32)?.name;
+    let pass = f64::from(PRODUCERS) * partitions as f64 / RECORDS_PER_SECOND as f64;
+    let round = Duration::from_secs_f64(pass.max(ROUND_SECONDS_MIN));
+    let load = Workload {
+        // The last round stops the load before this time.
+        duration: (session.warmup_max + round * (MEASURED_ROUNDS as u32 + 2)).as_secs_f64(),
+        warmup: 0.0,
+        producers: PRODUCERS,
+        linger_ms: 5,
+        partitioner: Partitioner::RoundRobin,
+        idempotence: true,
+        ..Workload::default()
+    };
+    let mut cluster = session.testbed.cluster.fork(session.testbed.cluster.settings().timeout());
+    let (stop, (sender, intervals)) = (&AtomicBool::new(false), channel());
+    let (measured, step) = thread::scope(|scope| {
+        let client = scope.spawn(move || {
+            let rate = Rate(Some(RECORDS_PER_SECOND));
+            let mut report = |interval: &Interval| drop(sender.send(interval.clone()));
+            run_step(&mut cluster, &topic, &load, rate, round, stop, &mut report)
+        });
+        let measured = measure_rounds(session, &intervals, round);
+        stop.store(true, Ordering::SeqCst);
+        (measured, client.join().expect("a load thread panicked"))
+    });
+    let (step, measured) = (step?, measured?);
+    if session.testbed.setup.target == Target::Corelane && !session.smoke {
+        let rates = step.timeline.iter().map(|it| it.records_per_second);
+        let rates = Vec::from_iter(rates.take(measured.rounds.len()));
+        check_sustained(&rates, step.acknowledged, step.consumed.unwrap_or(0))?;
+    }
+    Ok(measured)
+}
+
+/// The client drops its end of `intervals` when it fails or its duration is over.
+fn measure_rounds(
+    session: &mut Session<'_>,
+    intervals: &Receiver<Interval>,
+    round: Duration,
+) -> Result<Measurement, String> {
+    let mut before = session.testbed.cpu_seconds()?;
+    session.rounds(|session| {
+        let interval = intervals.recv().map_err(|_| "the load ended before the last round")?;
+        let Interval { records_per_second, end_to_end_p99_ms, .. } = interval;
+        if records_per_second <= 0.0 {
+            return Err("no record was acknowledged in a round".to_owned());
+        }
+        let after = session.testbed.cpu_seconds()?;
+        let cost = (after - before) * 1e6 / (records_per_second * round.as_secs_f64());
+        before = after;
+        let [rate, p99] = [Some(records_per_second), end_to_end_p99_ms].map(number);
+        Ok(Round { value: cost, cost, note: format!("{rate} records/s, end-to-end p99 {p99} ms") })
+    })
+}
+
+/// Takes the acknowledged records per second of each round, and the totals of the run.
+fn check_sustained(rates: &[f64], acknowledged: u64, consumed: u64) -> Result<(), String> {
+    let rate = rates.iter().rev().take(MEASURED_ROUNDS).sum::<f64>() / MEASURED_ROUNDS as f64;
+    if rate < SUSTAINED * RECORDS_PER_SECOND as f64 {
+        Err(format!("only {rate:.0} of {RECORDS_PER_SECOND} records/s were acknowledged"))
+    } else if (consumed as f64) < SUSTAINED * acknowledged as f64 {
+        Err(format!("only {consumed} of {acknowledged} acknowledged records were consumed"))
+    } else {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_measured_rounds_and_the_consumer_must_keep_up() {
+        let steady = [100.0, 4_000.0, 4_600.0, 5_000.0];
+        assert_eq!(check_sustained(&steady, 100, 91), Ok(()));
+        assert!(check_sustained(&steady, 100, 89).unwrap_err().contains("89 of 100"));
+        let slow = [9_000.0, 4_400.0, 4_400.0, 4_400.0];
+        assert!(check_sustained(&slow, 100, 100).unwrap_err().contains("4400 of 5000"));
+    }
+}
