@@ -81,8 +81,9 @@ pub(super) fn choose<'a, 'b>(
     if !undecided.is_empty() {
         undecided.iter().copied().flatten().for_each(|it| crate::terminal::note(&it.describe()));
         let count = counted(undecided.len(), "partition");
-        let message =
-            format!("the bucket has several histories of {count}, and a topic can have only one");
+        let message = format!(
+            "the bucket has several histories of {count}, and all but one must be left out"
+        );
         return Err(
             fatal(message).hint("choose with --history latest, --history oldest or --history ID")
         );
