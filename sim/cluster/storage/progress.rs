@@ -74,6 +74,8 @@ impl StorageRun {
     pub(super) fn heal(&mut self) -> Result<(), Violation> {
         self.repair_brokers()?;
         if throttle(self.ledger()).is_some() {
+            // The failure of an earlier request would count as that of this one.
+            self.expect("an admin client does not exit", |run| run.ledger().admins_running == 0)?;
             self.execute(Step::Admin(0, Admin::Throttle(AMPLE_RATE)), true)?;
         }
         self.expect("no progress: replicas stay out of sync", |run| {
