@@ -220,6 +220,19 @@ fn a_stalled_follower_holds_one_window_and_delays_no_other() {
 }
 
 #[test]
+fn a_follower_that_has_been_silent_for_two_waits_is_sent_nothing_more() {
+    let mut cluster = cluster(1, 40, |_| Vec::new());
+    cluster.world().pause(2, Duration::from_secs(4));
+    cluster.run_ms(1_100);
+    let connection = cluster.connect(LEADER);
+    let request = cluster.send(connection, VERSION, &produce("t", 0, 10));
+    cluster.run_ms(2_000);
+    assert_eq!(connections_of(&mut cluster, 2)[0].bytes_in_flight, 0);
+    assert!(is_stored(&cluster.receive(request).unwrap()));
+    assert_one_round_trip(produce_latencies(&mut cluster, (40, 2)));
+}
+
+#[test]
 fn a_slow_sync_delays_only_its_partition_and_ends_its_membership_of_the_isr() {
     let mut cluster = cluster(1, 40, |_| vec![("replica.lag.time.max.ms", "3000")]);
     cluster.create_topic("synced", REPLICAS, &[("flush.messages", "1")]);

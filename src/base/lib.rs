@@ -8,6 +8,7 @@ mod address;
 mod blocks;
 mod compact;
 mod double;
+mod hints;
 mod ids;
 mod log_levels;
 mod log_rate;
@@ -30,6 +31,7 @@ pub use address::HostPort;
 pub use blocks::Blocks;
 pub use compact::{CompactSort, order_of};
 pub use double::java_double;
+pub use hints::Hints;
 pub use ids::{
     LeaderEpoch, NodeId, NotAUuid, Offset, PartitionIndex, ProducerEpoch, ProducerId, ShardId,
     TopicId, TopicPartition, Uuid,

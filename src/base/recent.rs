@@ -1,26 +1,23 @@
 //! A hash map for keys that the steps of one request look up repeatedly.
 
-use std::cell::Cell;
 use std::hash::Hash;
 use std::ops::Index;
 
+use crate::hints::Hints;
 use crate::map::Map;
 
-/// Comparing this many keys costs less than hashing one.
-const SCANNED_MAX: usize = 6;
-
-/// Finds the key of the previous lookup without hashing, in a fifth of the instructions.
+/// Finds most keys that were used before in a third of the instructions of a [`Map`].
 #[derive(Debug)]
 pub struct RecentMap<K, V> {
     entries: Vec<(K, V)>,
     indexes: Map<K, usize>,
-    /// Only a hint: the key at this index is compared, so a removal need not update it.
-    recent: Cell<usize>,
+    /// The key at a guessed index is compared, so a removal need not update them.
+    hints: Hints,
 }
 
 impl<K, V> Default for RecentMap<K, V> {
     fn default() -> Self {
-        Self { entries: Vec::new(), indexes: Map::default(), recent: Cell::new(0) }
+        Self { entries: Vec::new(), indexes: Map::default(), hints: Hints::default() }
     }
 }
 
@@ -38,7 +35,10 @@ impl<K: Copy + Eq + Hash, V> RecentMap<K, V> {
     /// The value of a key.
     #[inline]
     pub fn get(&self, key: &K) -> Option<&V> {
-        self.entries.get(self.find(key)).map(|(_, value)| value)
+        match self.entries.get(self.hints.guess(key)) {
+            Some((guessed, value)) if guessed == key => Some(value),
+            _ => self.entries.get(self.look_up(*key)).map(|(_, value)| value),
+        }
     }
 
     /// The value of a key.
@@ -46,6 +46,17 @@ impl<K: Copy + Eq + Hash, V> RecentMap<K, V> {
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let index = self.find(key);
         self.entries.get_mut(index).map(|(_, value)| value)
+    }
+
+    /// The index of a key for [`Self::at`]. A removal changes it.
+    pub fn index_of(&self, key: &K) -> Option<usize> {
+        self.indexes.get(key).copied()
+    }
+
+    /// The entry at an index.
+    #[inline]
+    pub fn at(&mut self, index: usize) -> Option<(K, &mut V)> {
+        self.entries.get_mut(index).map(|(key, value)| (*key, value))
     }
 
     /// Whether the map has a key.
@@ -81,6 +92,7 @@ impl<K: Copy + Eq + Hash, V> RecentMap<K, V> {
         if self.len() + 1 < self.entries.capacity() / 4 {
             self.entries.shrink_to_fit();
             self.indexes.shrink_to_fit();
+            self.hints.fit(self.entries.len());
         }
         Some(value)
     }
@@ -125,25 +137,23 @@ impl<K: Copy + Eq + Hash, V> RecentMap<K, V> {
     /// An index beyond the end if the key is missing.
     #[inline(always)]
     fn find(&self, key: &K) -> usize {
-        match self.entries.get(self.recent.get()) {
-            Some((recent, _)) if recent == key => self.recent.get(),
+        let guess = self.hints.guess(key);
+        match self.entries.get(guess) {
+            Some((guessed, _)) if guessed == key => guess,
             _ => self.look_up(*key),
         }
     }
 
     #[inline(never)]
     fn look_up(&self, key: K) -> usize {
-        let found = if self.len() <= SCANNED_MAX {
-            self.entries.iter().position(|(other, _)| *other == key)
-        } else {
-            self.indexes.get(&key).copied()
-        };
-        found.inspect(|index| self.recent.set(*index)).unwrap_or(usize::MAX)
+        self.index_of(&key).inspect(|index| self.hints.set(&key, *index)).unwrap_or(usize::MAX)
     }
 
     #[inline(never)]
     fn push(&mut self, key: K, value: V) -> &mut V {
         self.indexes.insert(key, self.entries.len());
+        self.hints.fit(self.entries.len() + 1);
+        self.hints.set(&key, self.entries.len());
         &mut self.entries.push_mut((key, value)).1
     }
 }
@@ -167,7 +177,7 @@ mod tests {
         let (mut map, mut model, mut random) =
             (RecentMap::default(), Map::default(), Random::new(1));
         for value in 0..5000 {
-            let key = random.below(2 * SCANNED_MAX as u64);
+            let key = random.below(12);
             match random.below(4) {
                 0 => assert_eq!(map.insert(key, value), model.insert(key, value)),
                 1 => assert_eq!(map.remove(&key), model.remove(&key)),

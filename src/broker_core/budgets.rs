@@ -61,6 +61,8 @@ pub struct Budgets {
     pub directory_moves: SharedRate,
     /// `max.incremental.fetch.session.cache.slots`.
     pub fetch_sessions: FetchCache,
+    /// Partitions in the sessions that the broker keeps for consumers without one.
+    pub implicit_session_partitions: SharedMemory,
     /// `group.share.max.share.sessions`.
     pub share_sessions: SharedMemory,
     pub share_session_partitions: SharedMemory,
@@ -81,6 +83,10 @@ impl Budgets {
         let windows = SharedMemory::new(WINDOW_BYTES_MAX);
         Self {
             fetch_sessions: FetchCache::new(fetch_slots, resources.data_shards),
+            implicit_session_partitions: SharedMemory::new(FetchCache::partitions_max(
+                fetch_slots,
+                resources.data_shards,
+            )),
             share_sessions: SharedMemory::new(count(settings.group_share_max_share_sessions)),
             share_session_partitions: SharedMemory::new(SHARE_SESSION_PARTITIONS_MAX),
             producer_ids: ProducerIds::default(),

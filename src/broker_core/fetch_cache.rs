@@ -51,9 +51,14 @@ pub type Evicted = Vec<(ShardId, i32)>;
 impl FetchCache {
     /// `slots` is `max.incremental.fetch.session.cache.slots`. With 0, brokers get none either.
     pub fn new(slots: usize, data_shards: u16) -> Self {
-        let partitions_min = PARTITIONS_PER_SHARD_MIN * usize::from(data_shards);
-        let partitions_max = slots.saturating_mul(PARTITIONS_PER_SLOT).max(partitions_min);
+        let partitions_max = Self::partitions_max(slots, data_shards);
         Self(Arc::new(Locked::new(Table { slots_max: slots, partitions_max, ..Table::default() })))
+    }
+
+    /// The partitions that the sessions of clients may hold together.
+    pub fn partitions_max(slots: usize, data_shards: u16) -> usize {
+        let partitions_min = PARTITIONS_PER_SHARD_MIN * usize::from(data_shards);
+        if slots == 0 { 0 } else { slots.saturating_mul(PARTITIONS_PER_SLOT).max(partitions_min) }
     }
 
     /// Finds a place for a session of `weight` partitions, under the first unused id of `new_id`.

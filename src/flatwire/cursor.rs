@@ -77,6 +77,18 @@ impl<'a> Cursor<'a> {
         self.elements().map(|_| count)
     }
 
+    /// The most elements of `bytes_min` each that the rest of the frame can hold.
+    #[inline(always)]
+    pub(crate) fn room_for(&self, count: usize, bytes_min: usize) -> usize {
+        count.min(self.rest.len() / bytes_min)
+    }
+
+    /// Checks once that this many bytes follow, which spares the checks of the next fields.
+    #[inline(always)]
+    pub(crate) fn has(&self, bytes: usize) -> Option<()> {
+        (self.rest.len() >= bytes).then_some(())
+    }
+
     /// Skips an array that is null or empty.
     #[inline(always)]
     pub(crate) fn no_elements(&mut self) -> Option<()> {

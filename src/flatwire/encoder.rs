@@ -8,6 +8,8 @@ use bytes::Bytes;
 const COPIED_PART_BYTES_MAX: usize = 1 << 10;
 /// No records are copied into a frame that has reached this size.
 const COPYING_FRAME_BYTES_MAX: usize = 256 << 10;
+/// A frame that is expected to exceed this size is written into its own allocation.
+const COPIED_FRAME_BYTES_MAX: usize = 2 << 10;
 /// A larger buffer leaves with its frame.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 
@@ -30,13 +32,31 @@ pub(crate) use put;
 #[derive(Debug, Default)]
 pub struct Encoder {
     buffer: Vec<u8>,
+    /// The reused buffer, while a frame has its own.
+    set_aside: Option<Vec<u8>>,
     /// Records that are not copied, each with its position in the buffer.
     apart: Vec<(usize, Part)>,
     apart_bytes: usize,
-    is_flexible: bool,
+    pub(crate) is_flexible: bool,
 }
 
 impl Encoder {
+    /// Call before starting a frame with about this many bytes of fields, and of records that
+    /// [`Self::copies`] accepts.
+    #[inline(always)]
+    pub(crate) fn expect(&mut self, field_bytes: usize, record_bytes: usize) {
+        let bytes = field_bytes + record_bytes.min(COPYING_FRAME_BYTES_MAX + COPIED_PART_BYTES_MAX);
+        if bytes > COPIED_FRAME_BYTES_MAX {
+            self.set_aside = Some(std::mem::replace(&mut self.buffer, Vec::with_capacity(bytes)));
+        }
+    }
+
+    /// Whether these records are small enough to be copied into a frame.
+    #[inline(always)]
+    pub(crate) fn copies(part: &Part) -> bool {
+        matches!(part, Part::Bytes(bytes) if bytes.len() <= COPIED_PART_BYTES_MAX)
+    }
+
     /// Starts a frame. Its first field must be a placeholder for its length.
     #[inline(always)]
     pub(crate) fn start(&mut self, is_flexible: bool) {
@@ -104,9 +124,7 @@ impl Encoder {
     pub(crate) fn records(&mut self, part: &Part) {
         let may_copy = self.buffer.len() < COPYING_FRAME_BYTES_MAX;
         match part {
-            Part::Bytes(bytes) if may_copy && bytes.len() <= COPIED_PART_BYTES_MAX => {
-                self.raw(bytes)
-            }
+            Part::Bytes(bytes) if may_copy && Self::copies(part) => self.raw(bytes),
             _ => {
                 self.apart_bytes += part.len();
                 self.apart.push((self.buffer.len(), part.clone()));
@@ -123,6 +141,9 @@ impl Encoder {
             return None;
         };
         *self.buffer.first_chunk_mut()? = length.to_be_bytes();
+        if let Some(reused) = self.set_aside.take() {
+            return Some(std::mem::replace(&mut self.buffer, reused).into());
+        }
         Some(Bytes::from(match self.buffer.capacity() {
             ..=KEPT_BYTES_MAX => Box::from(self.buffer.as_slice()),
             _ => std::mem::take(&mut self.buffer).into_boxed_slice(),
@@ -144,6 +165,7 @@ impl Encoder {
 
     fn interleave(&mut self, rest: &mut Bytes, parts: &mut Vec<Part>) {
         let mut taken = 0;
+        parts.reserve(2 * self.apart.len() + 1);
         for (position, part) in self.apart.drain(..) {
             if position > taken {
                 parts.push(Part::Bytes(rest.split_to(position - taken)));

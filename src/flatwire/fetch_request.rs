@@ -21,6 +21,9 @@ pub(crate) const HIGH_WATERMARK_TAG: [u8; 2] = [1, 8];
 pub(crate) const RECEIVED_TAG: [u8; 3] =
     [STREAMING_TAG as u8 | 0x80, (STREAMING_TAG >> 7) as u8, 4];
 
+/// The least size of a partition in the versions that are decoded directly.
+const PARTITION_BYTES_MIN: usize = 28;
+
 /// How a request names a topic: by id from version 13 on, by name before.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TopicKey {
@@ -196,7 +199,11 @@ impl Fetch {
         (self.session_id, self.session_epoch) = (fields.i32()?, fields.i32()?);
         for _ in 0..fields.array()? {
             let topic = read_topic(fields, version)?;
-            for _ in 0..fields.array()? {
+            let count = fields.array()?;
+            self.partitions.reserve(fields.room_for(count, PARTITION_BYTES_MIN));
+            for _ in 0..count {
+                // At least five more bytes follow any partition.
+                fields.has(PARTITION_BYTES_MIN + 5)?;
                 let (partition, position) = (fields.i32()?, read_position(fields, version)?);
                 self.partitions.push((FetchKey { topic: topic.clone(), partition }, position));
             }

@@ -12,6 +12,11 @@ use crate::encoder::{Encoder, put};
 use crate::fetch_request::{DIRECT_FIRST_VERSION, FetchKey, TopicKey};
 use crate::{FETCH_FLEXIBLE_VERSION, TOPIC_ID_FIRST_VERSION};
 
+/// The most bytes that the fields of a response, a topic and a usual partition take.
+const RESPONSE_BYTES_MAX: usize = 32;
+const TOPIC_BYTES_MAX: usize = 24;
+const PARTITION_BYTES_MAX: usize = 42;
+
 /// The contents of a response without a top-level error.
 #[derive(Debug)]
 pub struct FetchResults {
@@ -39,15 +44,35 @@ impl FetchResults {
         encoder: &mut Encoder,
         parts: &mut Vec<Part>,
     ) -> bool {
-        let is_unusual = |(_, it): &(_, Fetched)| it.error.is_error() || it.diverging.is_some();
-        if version < DIRECT_FIRST_VERSION || self.partitions.iter().any(is_unusual) {
+        if version < DIRECT_FIRST_VERSION {
             return false;
         }
+        let mut field_bytes = RESPONSE_BYTES_MAX + self.partitions.len() * PARTITION_BYTES_MAX;
+        let (mut topics, mut record_bytes, mut last_topic) = (0, 0, None);
+        for (FetchKey { topic, .. }, fetched) in &self.partitions {
+            if fetched.error.is_error() || fetched.diverging().is_some() {
+                return false;
+            }
+            if last_topic != Some(topic) {
+                field_bytes += TOPIC_BYTES_MAX + topic.name_and_id().0.len();
+                (topics, last_topic) = (topics + 1, Some(topic));
+            }
+            if fetched.parts.first().is_some_and(Encoder::copies) {
+                record_bytes += fetched.bytes as usize;
+            }
+        }
+        encoder.expect(field_bytes, record_bytes);
         encoder.start_response(correlation_id, version >= FETCH_FLEXIBLE_VERSION);
         let throttle_time_ms = 0_i32;
         put!(encoder, throttle_time_ms, ErrorCode::NONE.0, self.session_id);
-        encoder.length(self.topics().count());
-        for (topic, partitions) in self.topics() {
+        encoder.length(topics);
+        let mut rest = self.partitions.as_slice();
+        while let Some((FetchKey { topic, .. }, _)) = rest.first() {
+            topics -= 1;
+            let is_next = |(key, _): &(FetchKey, _)| key.topic != *topic;
+            let end = if topics == 0 { None } else { rest.iter().position(is_next) };
+            let partitions;
+            (partitions, rest) = rest.split_at(end.unwrap_or(rest.len()));
             let (name, id) = topic.name_and_id();
             if version >= TOPIC_ID_FIRST_VERSION {
                 encoder.uuid(id)
@@ -76,24 +101,42 @@ impl FetchResults {
         (response, gaps)
     }
 
+    #[inline(always)]
     fn encode_partition(&self, index: i32, fetched: &Fetched, encoder: &mut Encoder) {
-        let Fetched { error, high_watermark, last_stable_offset, log_start_offset, .. } = fetched;
-        put!(encoder, index, error.0, high_watermark.0, last_stable_offset.0, log_start_offset.0);
+        let (error, end) = (fetched.error.0, fetched.high_watermark.0);
+        let (stable, start) = (fetched.last_stable_offset.0, fetched.log_start_offset.0);
+        if encoder.is_flexible && fetched.details.is_none() {
+            // The compact length of an empty array is 1, and that of a null array is 0.
+            let (aborted, replica) = (u8::from(self.read_committed), NodeId::NONE.0);
+            if fetched.bytes == 0 {
+                let (records, tags) = (1_u8, 0_u8);
+                return put!(
+                    encoder, index, error, end, stable, start, aborted, replica, records, tags
+                );
+            }
+            put!(encoder, index, error, end, stable, start, aborted, replica);
+        } else {
+            put!(encoder, index, error, end, stable, start);
+            self.encode_details(fetched, encoder);
+        }
+        encoder.length(fetched.bytes as usize);
+        if fetched.bytes > 0 {
+            fetched.parts.iter().for_each(|part| encoder.records(part));
+        }
+        encoder.no_tags();
+    }
+
+    fn encode_details(&self, fetched: &Fetched, encoder: &mut Encoder) {
         if self.read_committed {
-            encoder.length(fetched.aborted.len());
-            for (producer_id, first_offset) in &fetched.aborted {
+            encoder.length(fetched.aborted().len());
+            for (producer_id, first_offset) in fetched.aborted() {
                 put!(encoder, producer_id.0, first_offset.0);
                 encoder.no_tags();
             }
         } else {
             encoder.null_array();
         }
-        put!(encoder, fetched.preferred_replica.unwrap_or(NodeId::NONE).0);
-        encoder.length(fetched.bytes as usize);
-        if fetched.bytes > 0 {
-            fetched.parts.iter().for_each(|part| encoder.records(part));
-        }
-        encoder.no_tags();
+        put!(encoder, fetched.preferred_replica().unwrap_or(NodeId::NONE).0);
     }
 }
 
@@ -110,11 +153,12 @@ fn data_of(
         gaps.push(fetched.parts);
         Records::External { length: fetched.bytes, slot }
     };
-    let aborted = fetched.aborted.into_iter().map(|(producer_id, first_offset)| {
+    let details = fetched.details.unwrap_or_default();
+    let aborted = details.aborted.into_iter().map(|(producer_id, first_offset)| {
         let (producer_id, first_offset) = (producer_id.0, first_offset.0);
         AbortedTransaction { producer_id, first_offset, ..Default::default() }
     });
-    let diverging = fetched.diverging.map(|(epoch, end_offset)| {
+    let diverging = details.diverging.map(|(epoch, end_offset)| {
         let (epoch, end_offset) = (epoch.0, end_offset.0);
         EpochEndOffset { epoch, end_offset, ..Default::default() }
     });
@@ -125,7 +169,7 @@ fn data_of(
         last_stable_offset: fetched.last_stable_offset.0,
         log_start_offset: fetched.log_start_offset.0,
         aborted_transactions: read_committed.then(|| aborted.collect()),
-        preferred_read_replica: fetched.preferred_replica.unwrap_or(NodeId::NONE).0,
+        preferred_read_replica: details.preferred_replica.unwrap_or(NodeId::NONE).0,
         records: Some(records),
         diverging_epoch: diverging.unwrap_or_default(),
         ..Default::default()

@@ -16,6 +16,8 @@ use crate::cursor::Cursor;
 use crate::encoder::{Encoder, put};
 
 const FLEXIBLE_VERSION: i16 = 9;
+/// The least size of a partition that has a batch.
+const USUAL_PARTITION_BYTES_MIN: usize = 64;
 /// The capacity for topic names that stays allocated between requests.
 const KEPT_NAME_BYTES_MAX: usize = 1 << 10;
 
@@ -87,6 +89,7 @@ impl Produce {
             };
             let count = fields.array()?;
             self.add_topic(name, id, count);
+            self.partitions.reserve(fields.room_for(count, USUAL_PARTITION_BYTES_MIN));
             for _ in 0..count {
                 self.partitions.push((fields.i32()?, Some(fields.records()?)));
                 fields.no_tags()?;

@@ -3,7 +3,7 @@
 use api::Part;
 use base::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, Random, Uuid};
 use bytes::Bytes;
-use intercom::{Appended, Fetched, PartitionKey};
+use intercom::{Appended, Fetched, FetchedDetails, PartitionKey};
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{
     DecodeError, ErrorCode, FetchRequest, FetchResponse, Message, ProduceRequest, Reader, Records,
@@ -104,8 +104,13 @@ impl Values {
                 log_start_offset: it.offset(),
                 bytes: parts.iter().map(|part| part.len() as u32).sum(),
                 parts,
-                aborted: it.list(|it| (ProducerId(it.offset().0), it.offset())),
-                preferred_replica: it.0.chance(50).then(|| NodeId(it.int())),
+                details: it.0.chance(50).then(|| {
+                    Box::new(FetchedDetails {
+                        aborted: it.list(|it| (ProducerId(it.offset().0), it.offset())),
+                        preferred_replica: it.0.chance(50).then(|| NodeId(it.int())),
+                        diverging: None,
+                    })
+                }),
                 ..Fetched::rejected(ErrorCode::NONE)
             };
             (FetchKey { topic, partition: it.int() }, fetched)
@@ -261,7 +266,10 @@ fn fetch_responses_with_errors_or_diverging_epochs_are_declined() {
     let diverging = Some((LeaderEpoch(1), Offset(2)));
     for fetched in [
         Fetched::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-        Fetched { diverging, ..Fetched::rejected(ErrorCode::NONE) },
+        Fetched {
+            details: Some(Box::new(FetchedDetails { diverging, ..Default::default() })),
+            ..Fetched::rejected(ErrorCode::NONE)
+        },
     ] {
         let partitions =
             vec![(FetchKey { topic: TopicKey::Id(Uuid::ZERO), partition: 0 }, fetched)];

@@ -215,6 +215,13 @@ pub struct Fetched {
     pub exceeds_limit: bool,
     /// Whether the offset is in remote storage, so that a later read may return more.
     pub is_remote: bool,
+    /// Set if any of them applies.
+    pub details: Option<Box<FetchedDetails>>,
+}
+
+/// What few results have. It is kept apart, because results are moved several times.
+#[derive(Debug, Default)]
+pub struct FetchedDetails {
     /// For `read_committed`: the producer and first offset of each aborted transaction in `parts`.
     pub aborted: Vec<(ProducerId, Offset)>,
     /// The last common epoch and its end offset, if the fetcher's log has diverged.
@@ -228,6 +235,7 @@ impl Fetched {
     pub const ENOUGH: u32 = u32::MAX;
 
     /// A partition that cannot be read.
+    #[inline]
     pub fn rejected(error: ErrorCode) -> Self {
         Self {
             error,
@@ -241,21 +249,47 @@ impl Fetched {
             first_batch_bytes: 0,
             exceeds_limit: false,
             is_remote: false,
-            aborted: Vec::new(),
-            diverging: None,
-            preferred_replica: None,
+            details: None,
         }
     }
 
-    /// Truncates the records to `bytes_max`, or drops them if the first batch would not fit.
-    pub fn truncate(&mut self, bytes_max: u32) {
-        if self.bytes <= bytes_max {
-            return;
+    /// See [`FetchedDetails::aborted`].
+    pub fn aborted(&self) -> &[(ProducerId, Offset)] {
+        self.details.as_ref().map_or(&[], |it| &it.aborted)
+    }
+
+    /// Sets the aborted transactions of its records.
+    pub fn set_aborted(&mut self, aborted: impl Iterator<Item = (ProducerId, Offset)>) {
+        let aborted = Vec::from_iter(aborted);
+        if !aborted.is_empty() && self.bytes > 0 {
+            self.details.get_or_insert_default().aborted = aborted;
         }
+    }
+
+    /// See [`FetchedDetails::diverging`].
+    #[inline]
+    pub fn diverging(&self) -> Option<(LeaderEpoch, Offset)> {
+        self.details.as_ref()?.diverging
+    }
+
+    /// See [`FetchedDetails::preferred_replica`].
+    pub fn preferred_replica(&self) -> Option<NodeId> {
+        self.details.as_ref()?.preferred_replica
+    }
+
+    /// Truncates the records to `bytes_max`, or drops them if the first batch would not fit.
+    #[inline]
+    pub fn truncate(&mut self, bytes_max: u32) {
+        if self.bytes > bytes_max {
+            self.cut(bytes_max);
+        }
+    }
+
+    fn cut(&mut self, bytes_max: u32) {
         self.bytes = if self.first_batch_bytes <= bytes_max { bytes_max } else { 0 };
         self.next_offset = Offset(-1);
         if self.bytes == 0 {
-            self.aborted.clear();
+            self.details = None;
         }
         let mut left = self.bytes as usize;
         self.parts.retain_mut(|part| {

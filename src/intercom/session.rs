@@ -77,10 +77,6 @@ impl Fetched {
     /// Whether an incremental response must include this result for a client that has `known`.
     #[inline]
     pub fn must_be_sent(&self, known: Option<SentOffsets>) -> bool {
-        self.bytes > 0
-            || known.is_none()
-            || known != self.offsets()
-            || self.diverging.is_some()
-            || self.preferred_replica.is_some()
+        self.bytes > 0 || known.is_none() || known != self.offsets() || self.details.is_some()
     }
 }

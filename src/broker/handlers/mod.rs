@@ -80,6 +80,7 @@ impl Handlers {
             setup.budgets.client_usage.clone(),
         );
         let fetch_cache = setup.budgets.fetch_sessions.clone();
+        let implicit = setup.budgets.implicit_session_partitions.clone();
         let caches = Caches {
             audit: setup.budgets.log_limits.denials.clone(),
             encoder: Default::default(),
@@ -87,7 +88,7 @@ impl Handlers {
             spare_fetches: Default::default(),
             spare_produces: Default::default(),
             routes: Default::default(),
-            sessions: Sessions::new(fetch_cache, setup.shard, random.fork("sessions")),
+            sessions: Sessions::new(fetch_cache, implicit, setup.shard, random.fork("sessions")),
             listings: Default::default(),
             rejections: Default::default(),
             replica_polls: Default::default(),

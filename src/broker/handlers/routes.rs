@@ -1,4 +1,4 @@
-//! Caches the owners of the partitions that requests write to, until the next metadata image.
+//! Caches the owners of the partitions that requests name, until the next metadata image.
 
 use std::sync::Arc;
 
@@ -64,6 +64,7 @@ impl Routes {
     }
 
     /// As [`Context::locate_by_id`].
+    #[inline]
     pub(super) fn locate(
         &mut self,
         cx: &Context<'_>,

@@ -41,6 +41,8 @@ pub(super) struct IncrementalFetch {
     pub(super) awaited: Vec<ShardId>,
     /// Owners that have sent an update. They send no other until they get a request.
     pub(super) updated: Vec<ShardId>,
+    /// In an implicit session: the response as it is if all partitions are idle.
+    pub(super) listed: Vec<(FetchKey, Fetched)>,
     /// Set if the follower streams.
     pub(super) stream: Option<StreamedFetch>,
     /// Owners that do not know yet which of their records this request has sent.
@@ -55,6 +57,7 @@ pub(super) struct StreamedFetch {
     pub(super) wait: Duration,
     /// Whether it stays pending after a response.
     pub(super) stays_open: bool,
+    pub(super) has_responded: bool,
     /// Whether an owner has changes that no report describes.
     pub(super) has_changes: bool,
     pub(super) pause: Pause,

@@ -185,6 +185,7 @@ impl Partition {
     }
 
     /// Checks that this replica serves requests as the leader, now or once its log is open.
+    #[inline(always)]
     pub(super) fn check_leader(&self, log: &ManagedLog) -> Result<(), ErrorCode> {
         match log.state() {
             LogState::Opening if log.waits_for_space() => Err(ErrorCode::KAFKA_STORAGE_ERROR),

@@ -65,9 +65,14 @@ impl Partitions {
     }
 
     /// Finds a partition that this broker leads or follows.
+    #[inline(always)]
     pub(super) fn replica(&self, logs: &LogSet, key: PartitionKey) -> Result<Token, ErrorCode> {
-        let is_open_follower = |token: &Token| self[*token].is_follower() && logs[*token].is_open();
-        self.leader(logs, key).or_else(|code| logs.find(key).filter(is_open_follower).ok_or(code))
+        let token = logs.find(key).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let (partition, log) = (&self[token], &logs[token]);
+        if partition.is_follower() && log.is_open() {
+            return Ok(token);
+        }
+        partition.check_leader(log).map(|()| token)
     }
 }
 

@@ -3,7 +3,9 @@
 use api::Part;
 use base::{Instant, LeaderEpoch, Offset, Token};
 use commitlog::{Log, LogState, Read, ReadError, ReadPlan, ReadRequest};
-use intercom::{ClientLocation, FetchMode, FetchParams, FetchPartition, FetchSource, Fetched};
+use intercom::{
+    ClientLocation, FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, FetchedDetails,
+};
 use protocol::ErrorCode;
 use tiering::read::{FailureKind, Read as RemoteRead};
 
@@ -79,7 +81,7 @@ impl Reader {
                 return Ok(());
             }
         };
-        if fetched.diverging.is_some() || fetched.preferred_replica.is_some() {
+        if fetched.details.is_some() {
             return Ok(());
         }
         let request = |up_to| read_request(mode, part, budget, up_to);
@@ -141,8 +143,7 @@ impl Reader {
                 fetched.parts = records.parts.into_iter().map(Part::Bytes).collect();
                 (fetched.bytes, fetched.first_batch_bytes) = (records.bytes, records.first_bytes);
                 fetched.exceeds_limit = records.bytes > request.bytes_max;
-                fetched.aborted =
-                    records.aborted.iter().map(|it| (it.producer, it.first)).collect();
+                fetched.set_aborted(records.aborted.iter().map(|it| (it.producer, it.first)));
             }
             RemoteRead::Limited | RemoteRead::Pending | RemoteRead::Throttled => {
                 fetched.bytes_available = 0;
@@ -192,6 +193,7 @@ fn reject_follower(log: &Log, offset: Offset, error: ErrorCode, fetched: &mut Fe
 }
 
 /// If the fetcher's log has diverged from this one: the last common epoch and its end offset.
+#[inline(always)]
 pub(super) fn diverging_epoch(
     log: &Log,
     part: &FetchPartition,
@@ -239,14 +241,18 @@ fn validate(
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
     let log_start_offset = log.log_start_offset();
-    fetched.diverging = diverging_epoch(log, part)?;
-    fetched.preferred_replica = match (&mode.source, cx.image, partition.followers()) {
+    let diverging = diverging_epoch(log, part)?;
+    let preferred_replica = match (&mode.source, cx.image, partition.followers()) {
         (FetchSource::Nearest(client), Some(image), Some(leader)) if offset >= log_start_offset => {
             let ClientLocation { rack, listener } = &**client;
             replica::preferred_read_replica(image, leader, rack, listener, offset)
         }
         _ => None,
     };
+    if diverging.is_some() || preferred_replica.is_some() {
+        let aborted = Vec::new();
+        fetched.details = Some(Box::new(FetchedDetails { aborted, diverging, preferred_replica }));
+    }
     fetched.high_watermark = log.high_watermark();
     fetched.last_stable_offset = log.last_stable_offset();
     fetched.log_start_offset = log_start_offset;
@@ -276,7 +282,7 @@ fn read_records(
             fetched.exceeds_limit = plan.bytes > request.bytes_max;
             if read_committed {
                 let aborted = logs[token].aborted_transactions(request.offset, plan.below);
-                fetched.aborted = aborted.map(|it| (it.producer_id, it.first_offset)).collect();
+                fetched.set_aborted(aborted.map(|it| (it.producer_id, it.first_offset)));
             }
         }
         Ok(Read::Locating(ticket)) => return Err((token, Blocker::Lookup(ticket))),

@@ -329,6 +329,7 @@ impl Subscriptions {
             it.active.dedup();
         }
         let mut results = cx.mail.spares.session_results.take();
+        results.reserve(it.active.len());
         let mut is_quiet = true;
         let (mut budget, mut bytes_available) = (it.mode.bytes_max, 0_u32);
         let mut kept = 0;

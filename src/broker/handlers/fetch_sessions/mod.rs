@@ -1,5 +1,6 @@
 //! Incremental fetch sessions (KIP-227): requests and responses list only partitions that changed.
 
+mod implicit;
 mod session;
 mod window;
 
@@ -8,14 +9,16 @@ pub(crate) use session::{Route, Session};
 use std::any::Any;
 
 use api::SocketId;
-use base::{Instant, Map, Random, RecentMap, ShardId, Token};
+use base::{Instant, Map, Random, RecentMap, ShardId, SharedMemory, Token};
 use broker_core::context::Context;
 use broker_core::fetch_cache::{FetchCache, Place, Priority};
 use flatwire::{FetchKey, FetchPosition};
-use intercom::{Request, SentOffsets};
+use intercom::{Fetched, Request, SentOffsets};
 use metadata::{Image, TopicChange};
 use protocol::ErrorCode;
 use telemetry::FollowerConnection;
+
+use self::implicit::ImplicitSessions;
 
 /// The epoch of a request that wants no session (`FetchMetadata.FINAL_EPOCH`).
 pub(crate) const FINAL_EPOCH: i32 = -1;
@@ -85,6 +88,7 @@ pub(crate) struct Sessions {
     cache: FetchCache,
     shard: ShardId,
     sessions: RecentMap<i32, Cached>,
+    pub(crate) implicit: ImplicitSessions,
     closed: Vec<Closed>,
     /// The session that each connection of a follower has created last.
     followers: Map<SocketId, i32>,
@@ -92,11 +96,18 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    pub(crate) fn new(cache: FetchCache, shard: ShardId, random: Random) -> Self {
+    /// `implicit` is the budget for the partitions of implicit sessions.
+    pub(crate) fn new(
+        cache: FetchCache,
+        implicit: SharedMemory,
+        shard: ShardId,
+        random: Random,
+    ) -> Self {
         Self {
             cache,
             shard,
             sessions: RecentMap::default(),
+            implicit: ImplicitSessions::new(implicit),
             closed: Vec::new(),
             followers: Map::default(),
             random,
@@ -109,7 +120,7 @@ impl Sessions {
         id: i32,
         epoch: i32,
         by_id: bool,
-        changed: impl IntoIterator<Item = (FetchKey, FetchPosition)>,
+        changed: &[(FetchKey, FetchPosition)],
         forgotten: &[FetchKey],
         now: Instant,
     ) -> Result<FetchContext, SessionError> {
@@ -129,7 +140,7 @@ impl Sessions {
             return Err(SessionError::TopicIdMismatch);
         }
         let weight_before = cached.session.weight();
-        changed.into_iter().for_each(|(key, position)| cached.session.update(key, position, None));
+        changed.iter().for_each(|(key, position)| cached.session.update(key, *position, None));
         forgotten.iter().for_each(|key| cached.session.forget(key));
         cached.next_epoch = following(epoch);
         cached.place.touch(now);
@@ -146,8 +157,22 @@ impl Sessions {
         Ok(FetchContext::Incremental { id })
     }
 
+    /// Applies a request to its connection's implicit session, if that is ready. Returns its id.
+    pub(crate) fn open_implicit(
+        &mut self,
+        connection: SocketId,
+        partitions: &[(FetchKey, FetchPosition)],
+        results: &mut Vec<(FetchKey, Fetched)>,
+    ) -> Option<i32> {
+        let opened = self.implicit.open(connection, partitions, results)?;
+        opened.map_err(|(id, session)| self.on_removed(id, &session)).ok()
+    }
+
     #[inline]
     pub(crate) fn get(&mut self, id: i32) -> Option<&mut Session> {
+        if id < NO_SESSION {
+            return self.implicit.get(id);
+        }
         self.sessions.get_mut(&id).map(|cached| &mut cached.session)
     }
 
@@ -171,6 +196,9 @@ impl Sessions {
     pub(crate) fn disconnected(&mut self, connection: SocketId) {
         if let Some(id) = self.followers.remove(&connection) {
             self.close(id);
+        }
+        if let Some((id, session)) = self.implicit.remove(connection) {
+            self.on_removed(id, &session);
         }
     }
 
@@ -238,6 +266,7 @@ impl Sessions {
     /// There is a newer metadata image.
     pub(crate) fn expire_routes(&mut self) {
         self.sessions.values_mut().for_each(|cached| cached.session.expire_routes());
+        self.implicit.expire_routes();
     }
 
     /// Lets the sessions remember the names of the topics that were deleted since `old`.
@@ -270,7 +299,7 @@ impl Sessions {
         let (mut session, next_epoch) =
             (Session::with_capacity(partitions.len()), following(INITIAL_EPOCH));
         for (key, position, sent) in partitions {
-            session.update(key, position, sent);
+            session.update(&key, position, sent);
         }
         self.sessions.insert(id, Cached { next_epoch, by_id, is_bound: false, place, session });
         id
@@ -310,8 +339,12 @@ impl Sessions {
 
     fn remove(&mut self, id: i32) -> Option<Cached> {
         let cached = self.sessions.remove(&id)?;
-        self.closed.extend(cached.session.owners().map(|owner| Closed::Subscription(owner, id)));
+        self.on_removed(id, &cached.session);
         Some(cached)
+    }
+
+    fn on_removed(&mut self, id: i32, session: &Session) {
+        self.closed.extend(session.owners().map(|owner| Closed::Subscription(owner, id)));
     }
 }
 
@@ -325,7 +358,7 @@ mod tests {
     use base::Offset;
     use broker_core::fetch_cache::{EVICTION_TIME, PARTITIONS_PER_SHARD_MIN as PARTITIONS_MIN};
     use flatwire::TopicKey;
-    use intercom::{Fetched, SessionSlot};
+    use intercom::SessionSlot;
 
     use super::Priority::{Broker, Consumer, Follower};
     use super::*;
@@ -362,7 +395,7 @@ mod tests {
     }
 
     fn with_slots(slots: usize) -> Sessions {
-        Sessions::new(FetchCache::new(slots, 1), ShardId(0), Random::new(1))
+        Sessions::new(FetchCache::new(slots, 1), SharedMemory::new(3), ShardId(0), Random::new(1))
     }
 
     fn with_session(limit: usize) -> (Sessions, i32) {
@@ -376,7 +409,7 @@ mod tests {
     fn epochs_are_checked_and_grow() {
         let (mut sessions, id) = with_session(1);
         assert_ne!(id, NO_SESSION);
-        let mut open = |id, epoch, by_id| sessions.open(id, epoch, by_id, [], &[], Instant::ZERO);
+        let mut open = |id, epoch, by_id| sessions.open(id, epoch, by_id, &[], &[], Instant::ZERO);
         assert_eq!(open(id, 1, false), Ok(FetchContext::Incremental { id }));
         assert_eq!(open(id, 1, false), Err(SessionError::InvalidEpoch));
         assert_eq!(open(id, 2, true), Err(SessionError::TopicIdMismatch));
@@ -407,10 +440,10 @@ mod tests {
         assert_eq!(changes(sessions.get(id).unwrap()), [(1, Some(0)), (2, Some(0))]);
         assert_eq!(changes(sessions.get(id).unwrap()), []);
         let changed = [(key(1), position(7)), (key(2), position(9))];
-        let context = sessions.open(id, 1, false, changed, &[key(0)], Instant::ZERO);
+        let context = sessions.open(id, 1, false, &changed, &[key(0)], Instant::ZERO);
         assert_eq!(context, Ok(FetchContext::Incremental { id }));
         assert_eq!(changes(sessions.get(id).unwrap()), [(1, None), (2, Some(7)), (3, Some(9))]);
-        let context = sessions.open(id, 2, false, [], &[key(1), key(2)], Instant::ZERO);
+        let context = sessions.open(id, 2, false, &[], &[key(1), key(2)], Instant::ZERO);
         assert_eq!((context, sessions.len()), (Ok(FetchContext::Sessionless), 0));
         assert_eq!(sessions.closed, [Closed::Subscription(ShardId(0), id)]);
     }
@@ -489,7 +522,7 @@ mod tests {
         assert_eq!(create(&mut sessions, Follower, PARTITIONS_MIN + 1), NO_SESSION);
         assert_eq!(sessions.len(), 2, "nothing is evicted in vain");
         let mut replace = |epoch, old, new| {
-            sessions.open(small, epoch, false, [(new, position(0))], &[old], Instant::ZERO)
+            sessions.open(small, epoch, false, &[(new, position(0))], &[old], Instant::ZERO)
         };
         assert_eq!(replace(1, key(0), key(2)), Ok(FetchContext::Incremental { id: small }));
         let long = FetchKey { topic: TopicKey::Name("x".repeat(250).into()), partition: 0 };
@@ -501,7 +534,8 @@ mod tests {
     #[test]
     fn a_session_is_evicted_on_its_own_shard_or_on_the_way_to_another() {
         let ((mut first, id), connection) = (with_session(1), SocketId(Token::NONE));
-        let mut second = Sessions::new(first.cache.clone(), ShardId(1), Random::new(2));
+        let mut second =
+            Sessions::new(first.cache.clone(), SharedMemory::new(3), ShardId(1), Random::new(2));
         assert_eq!(create(&mut second, Consumer, 1), NO_SESSION);
         assert!(second.adopt(first.release(id, 1).unwrap(), connection));
         let in_transit = second.release(id, 1).unwrap();
@@ -521,12 +555,43 @@ mod tests {
     }
 
     #[test]
+    fn an_implicit_session_follows_its_requests_within_the_budget_of_three_partitions() {
+        let (mut sessions, [first, second]) =
+            (with_slots(1), [1, 2].map(|it| SocketId(Token::from_bits(it))));
+        let repeat = |sessions: &mut Sessions, connection, listed: &[(i32, i64)]| {
+            sessions.implicit.expect_repetition(connection, 2);
+            let listed = Vec::from_iter(listed.iter().map(|it| (key(it.0), position(it.1))));
+            let id = sessions.open_implicit(connection, &listed, &mut Vec::new())?;
+            let context = sessions.open(id, 1, false, &[], &[], Instant::ZERO);
+            assert_eq!(context, Err(SessionError::NotFound), "no client can name it");
+            Some(changes(sessions.get(id).unwrap()))
+        };
+        let sessions = &mut sessions;
+        assert_eq!(
+            repeat(sessions, first, &[(0, 5), (1, 5)]).unwrap(),
+            [(1, Some(5)), (2, Some(5))]
+        );
+        assert_eq!(repeat(sessions, first, &[(1, 5), (0, 5)]).unwrap(), []);
+        assert_eq!(
+            repeat(sessions, first, &[(1, 6), (2, 0)]).unwrap(),
+            [(1, None), (2, Some(6)), (3, Some(0))]
+        );
+        assert_eq!(repeat(sessions, second, &[(0, 0), (1, 0)]), None);
+        assert_eq!(repeat(sessions, first, &[(0, 0), (1, 0), (2, 0), (3, 0)]), None);
+        assert_eq!(sessions.closed, [Closed::Subscription(ShardId(0), -1)]);
+        assert_eq!(repeat(sessions, second, &[(0, 0), (0, 0)]), None);
+        assert!(repeat(sessions, second, &[(0, 0), (1, 0)]).is_some());
+        sessions.disconnected(second);
+        assert!(repeat(sessions, first, &[(0, 0), (1, 0), (2, 0)]).is_some());
+    }
+
+    #[test]
     fn a_route_is_reused_until_the_metadata_changes() {
         let (mut sessions, id) = with_session(1);
         changes(sessions.get(id).unwrap());
         let rejections = |sessions: &mut Sessions| {
             let session = sessions.get(id).unwrap();
-            session.update(key(0), position(1), None);
+            session.update(&key(0), position(1), None);
             session.route(|_| Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)).len()
         };
         assert_eq!(rejections(&mut sessions), 0);

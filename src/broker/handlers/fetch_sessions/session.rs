@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use acl::Caller;
-use base::{Duration, Instant, Map, Offset, RecentMap, ShardId, SortedMap, Token, Uuid};
+use base::{Duration, Hints, Instant, Map, Offset, RecentMap, ShardId, SortedMap, Token, Uuid};
 use flatwire::{FetchKey, FetchPosition, TopicKey};
 use intercom::{FetchMode, Fetched, PartitionKey, SentOffsets, SessionPartition, SessionSlot};
 use protocol::ErrorCode;
@@ -29,6 +29,10 @@ pub(crate) type Changes = Vec<(SessionSlot, Option<SessionPartition>)>;
 pub(crate) struct Session {
     entries: RecentMap<SessionSlot, Entry>,
     slots: SortedMap<FetchKey, SessionSlot>,
+    /// The index of each key in `entries`.
+    hints: Hints,
+    /// How many partitions the requests of an implicit session have listed in all.
+    listed: u64,
     /// The source of slots and ranks.
     counter: u64,
     /// The sum of its partitions' weights.
@@ -54,6 +58,10 @@ struct Entry {
     position: FetchPosition,
     /// The offsets in the last response that included it; `None` after an error.
     sent: Option<SentOffsets>,
+    /// The last stable offset in that response.
+    sent_stable_offset: Offset,
+    /// The value of [`Session::listed`] after it was last listed.
+    listed_as: u64,
     rank: u64,
     route: Option<(PartitionKey, ShardId)>,
     /// The [`Session::route_generation`] in which it was last routed.
@@ -101,19 +109,48 @@ impl Session {
     #[inline]
     pub(super) fn update(
         &mut self,
-        key: FetchKey,
+        key: &FetchKey,
         position: FetchPosition,
         sent: Option<SentOffsets>,
     ) {
-        if let Some(&known) = self.slots.get(&key) {
-            let entry = self.entries.get_mut(&known).expect("a slot has an entry");
-            entry.position = position;
-            return entry.mark_changed(known, &mut self.changed);
+        let index = self.find_or_add(key, position, sent);
+        let (slot, entry) = self.entries.at(index).expect("it was just found");
+        entry.position = position;
+        entry.mark_changed(slot, &mut self.changed);
+    }
+
+    /// The partition's index in `entries`.
+    #[inline(always)]
+    fn find_or_add(
+        &mut self,
+        key: &FetchKey,
+        position: FetchPosition,
+        sent: Option<SentOffsets>,
+    ) -> usize {
+        let guess = self.hints.guess(key);
+        match self.entries.at(guess) {
+            Some((_, entry)) if entry.key == *key => guess,
+            _ => self.search_or_add(key, position, sent),
         }
-        self.add(key, position, sent);
     }
 
     #[inline(never)]
+    fn search_or_add(
+        &mut self,
+        key: &FetchKey,
+        position: FetchPosition,
+        sent: Option<SentOffsets>,
+    ) -> usize {
+        let known = self.slots.get(key).and_then(|slot| self.entries.index_of(slot));
+        let index = known.unwrap_or(self.entries.len());
+        if known.is_none() {
+            self.add(key.clone(), position, sent);
+        }
+        self.hints.fit(self.entries.len());
+        self.hints.set(key, index);
+        index
+    }
+
     fn add(&mut self, key: FetchKey, position: FetchPosition, sent: Option<SentOffsets>) {
         self.counter += 1;
         let (slot, rank) = (SessionSlot(self.counter), self.counter);
@@ -124,6 +161,8 @@ impl Session {
             key,
             position,
             sent,
+            sent_stable_offset: Offset(-1),
+            listed_as: 0,
             rank,
             route,
             routed_in,
@@ -144,6 +183,7 @@ impl Session {
         if self.entries.len() < self.changed.capacity() / 4 {
             self.changed.retain(|slot| self.entries.contains_key(slot));
             self.changed.shrink_to_fit();
+            self.hints.fit(self.entries.len());
         }
     }
 
@@ -175,22 +215,28 @@ impl Session {
 
     /// Returns the partition's key if the response must include this result, and records it as
     /// sent. A partition with records moves to the end, so that it cannot starve others.
+    #[inline(always)]
     pub(crate) fn include(&mut self, slot: SessionSlot, fetched: &Fetched) -> Option<&FetchKey> {
+        self.record_sent(slot, fetched).map(|entry| &entry.key)
+    }
+
+    #[inline(always)]
+    fn record_sent(&mut self, slot: SessionSlot, fetched: &Fetched) -> Option<&Entry> {
         let entry = self.entries.get_mut(&slot).filter(|it| fetched.must_be_sent(it.known()))?;
-        entry.sent = fetched.offsets();
+        (entry.sent, entry.sent_stable_offset) = (fetched.offsets(), fetched.last_stable_offset);
         entry.mark_changed(slot, &mut self.changed);
         if fetched.bytes > 0 {
             self.counter += 1;
             entry.rank = self.counter;
         }
-        Some(&entry.key)
+        Some(entry)
     }
 
     /// Call before [`Self::include`] in a stream. The next read continues after this result.
     pub(crate) fn advance(&mut self, slot: SessionSlot, fetched: &Fetched) {
         let Some(entry) = self.entries.get_mut(&slot) else { return };
         entry.streamed = match entry.streamed {
-            _ if fetched.error.is_error() || fetched.diverging.is_some() => Streamed::Failure,
+            _ if fetched.error.is_error() || fetched.diverging().is_some() => Streamed::Failure,
             Streamed::Nothing if fetched.bytes == 0 => Streamed::Below(Offset(-1)),
             unchanged if fetched.bytes == 0 => unchanged,
             _ if fetched.next_offset < Offset(0) => Streamed::From(entry.unsent()),
@@ -207,6 +253,66 @@ impl Session {
 
     pub(super) fn report_follower(&self) -> Option<FollowerConnection> {
         Some(self.window.report(self.mode.as_ref()?.follower?.node))
+    }
+}
+
+/// An implicit session, whose requests list all its partitions.
+impl Session {
+    /// Makes these the session's partitions, and gives each the result that it has if it is idle.
+    /// Returns false if one is listed twice.
+    pub(super) fn list(
+        &mut self,
+        partitions: &[(FetchKey, FetchPosition)],
+        results: &mut Vec<(FetchKey, Fetched)>,
+    ) -> bool {
+        let earlier = self.listed;
+        for (key, position) in partitions {
+            // These describe a follower, and some consumers send 0.
+            let position =
+                FetchPosition { log_start_offset: -1, high_watermark: i64::MAX, ..*position };
+            let index = self.find_or_add(key, position, None);
+            let (slot, entry) = self.entries.at(index).expect("it was just found");
+            self.listed += 1;
+            if std::mem::replace(&mut entry.listed_as, self.listed) > earlier {
+                return false;
+            }
+            if entry.position != position {
+                entry.position = position;
+                entry.mark_changed(slot, &mut self.changed);
+            }
+            results.push((key.clone(), entry.idle_result()));
+        }
+        if self.entries.len() > partitions.len() {
+            let omitted = self.entries.values().filter(|entry| entry.listed_as <= earlier);
+            Vec::from_iter(omitted.map(|entry| entry.key.clone()))
+                .iter()
+                .for_each(|it| self.forget(it));
+        }
+        true
+    }
+
+    /// As [`Self::include`], but replaces the partition's result among those of [`Self::list`].
+    #[inline(always)]
+    pub(crate) fn include_listed(
+        &mut self,
+        slot: SessionSlot,
+        fetched: Fetched,
+        results: &mut [(FetchKey, Fetched)],
+    ) {
+        let listed = self.listed;
+        if let Some(entry) = self.record_sent(slot, &fetched) {
+            results[results.len() - 1 - (listed - entry.listed_as) as usize].1 = fetched;
+        }
+    }
+
+    /// The position in the latest request.
+    pub(crate) fn position(&self, key: &FetchKey) -> Option<FetchPosition> {
+        Some(self.entries.get(self.slots.get(key)?)?.position)
+    }
+
+    /// The latest request is served without the session, so it must get no update.
+    pub(crate) fn end_request(&mut self) {
+        self.request = None;
     }
 }
 
@@ -280,7 +386,12 @@ impl Session {
                 }
             }
             if let Some((key, shard)) = entry.route {
-                owner(&mut self.owners, shard).changes.push((slot, Some(entry.for_owner(key))));
+                let share = self.changed.len().checked_div(self.owners.len()).unwrap_or(0);
+                let changes = &mut owner(&mut self.owners, shard).changes;
+                if changes.len() == changes.capacity() {
+                    changes.reserve(share);
+                }
+                changes.push((slot, Some(entry.for_owner(key))));
                 entry.is_changed = false;
             }
         }
@@ -335,6 +446,20 @@ impl Session {
 }
 
 impl Entry {
+    /// Without offsets the owner reports the partition, so the error is never sent.
+    #[inline(always)]
+    fn idle_result(&self) -> Fetched {
+        let Some(SentOffsets { high_watermark, log_start }) = self.sent else {
+            return Fetched::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        };
+        Fetched {
+            high_watermark,
+            last_stable_offset: self.sent_stable_offset,
+            log_start_offset: log_start,
+            ..Fetched::rejected(ErrorCode::NONE)
+        }
+    }
+
     #[inline]
     fn for_owner(&self, key: PartitionKey) -> SessionPartition {
         let (mut part, known) = (self.position.of(key), self.known());
@@ -373,12 +498,19 @@ impl Entry {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn owner(owners: &mut Vec<Owner>, shard: ShardId) -> &mut Owner {
-    let index = owners.binary_search_by_key(&shard, |owner| owner.shard).unwrap_or_else(|index| {
+    // A wide session has every shard, so each is at its own index.
+    let guess = usize::from(shard.0).min(owners.len().saturating_sub(1));
+    let is_right = owners.get(guess).is_some_and(|owner| owner.shard == shard);
+    let index = if is_right { guess } else { find_or_add_owner(owners, shard) };
+    &mut owners[index]
+}
+
+fn find_or_add_owner(owners: &mut Vec<Owner>, shard: ShardId) -> usize {
+    owners.binary_search_by_key(&shard, |owner| owner.shard).unwrap_or_else(|index| {
         let new = Owner { shard, changes: Vec::new(), is_quiet: false, notified_at: Instant::ZERO };
         owners.insert(index, new);
         index
-    });
-    &mut owners[index]
+    })
 }

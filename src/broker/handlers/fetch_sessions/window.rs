@@ -73,7 +73,8 @@ impl Window {
             return;
         }
         // The time beyond the distance is spent in queues, which further responses would lengthen.
-        let queued = it.smoothed.saturating_sub(distance);
+        // One long stall must not slow the stream down afterwards.
+        let queued = it.smoothed.min(sample).saturating_sub(distance);
         self.pause = (distance / RESPONSES_PER_ROUND_TRIP).max(micros(PAUSE_MIN_US)) + queued / 2;
         self.responses_max = RESPONSES_MAX.count(tuning);
     }

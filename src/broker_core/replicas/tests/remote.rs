@@ -89,7 +89,8 @@ fn leaders_and_followers_wake_a_fetch_and_list_the_aborts_of_both_tiers() {
             test.run();
             wait(&mut test);
             test.request(request(fetch(1)));
-            let Fetched { parts, aborted, .. } = fetched(test.run()).remove(0);
+            let Fetched { parts, details, .. } = fetched(test.run()).remove(0);
+            let aborted = details.unwrap_or_default().aborted;
             let parts =
                 parts.into_iter().map(|it| if let Part::Bytes(it) = it { it } else { panic!() });
             assert_eq!(Vec::from_iter(parts), test.batches[..local_start as usize]);

@@ -272,7 +272,7 @@ fn a_marker_is_acknowledged_and_wakes_consumers_once_it_is_replicated() {
     };
     let fetched = &updates[0].partitions[0];
     assert_eq!(fetched.last_stable_offset, Offset(2));
-    assert_eq!(fetched.aborted, [(PRODUCER, Offset(0))]);
+    assert_eq!(fetched.aborted(), [(PRODUCER, Offset(0))]);
 }
 
 #[test]
@@ -304,7 +304,7 @@ fn a_follower_tracks_transactions_and_fences_once_it_leads() {
         test.turn();
         assert_eq!(test.read_committed(None).last_stable_offset, Offset(stable));
     }
-    assert_eq!(test.read_committed(None).aborted, [(PRODUCER, Offset(0))]);
+    assert_eq!(test.read_committed(None).aborted(), [(PRODUCER, Offset(0))]);
     test.set_leader(&[1], 1, 2);
     test.send(V2, 0, 1);
     assert_eq!(test.shard.appended(), [(1, STALE, -1)]);

@@ -1,16 +1,18 @@
 //! A Fetch that lists all its partitions. It may create a session.
 
-use base::{ShardId, SortedMap};
+use acl::{Operation, Resource};
+use base::{PartitionIndex, ShardId};
 use broker_core::fetch_cache::Priority;
-use flatwire::{Fetch, FetchKey, FetchPosition, TOPIC_ID_FIRST_VERSION};
-use intercom::{FetchDelay, FetchMode, FetchParams, FetchPartition, Fetched};
+use flatwire::{FetchKey, FetchPosition, TOPIC_ID_FIRST_VERSION, TopicKey};
+use intercom::{FetchDelay, FetchMode, FetchParams, Fetched};
 use network::Sender;
 use protocol::ErrorCode;
 
-use super::locate;
 use super::response::{self, apply_max_bytes};
+use super::{locate, repetition};
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::fetch_sessions::{FetchContext, NO_SESSION, Route};
+use crate::handlers::routes::TopicRoute;
 use crate::handlers::spares::Wait;
 use crate::handlers::stages::next_stage;
 
@@ -33,6 +35,8 @@ impl Entry {
 struct FullFetch {
     context: FetchContext,
     entries: Vec<Entry>,
+    /// The owner and index of each entry that has a route, sorted.
+    by_owner: Vec<(ShardId, usize)>,
     mode: FetchMode,
     wait: Wait,
     is_reread: bool,
@@ -48,18 +52,25 @@ struct FullFetch {
 pub(super) fn start(
     exchange: &mut Exchange<'_>,
     context: FetchContext,
-    request: &Fetch,
+    partitions: &[(FetchKey, FetchPosition)],
     mode: FetchMode,
     wait: Wait,
 ) {
-    let mut entries = Vec::with_capacity(request.partitions.len());
-    for (key, position) in request.partitions.iter().cloned() {
-        let route = locate(exchange, &mode, &key);
-        entries.push(Entry { key, position, route, fetched: None });
+    let mut entries = Vec::with_capacity(partitions.len());
+    for run in partitions.chunk_by(|(left, _), (right, _)| left.topic == right.topic) {
+        let topic = find_topic(exchange, &mode, &run[0].0.topic);
+        let routes = exchange.caches.routes.get_mut();
+        for (key, position) in run.iter().cloned() {
+            let route =
+                topic.and_then(|it| routes.locate(&exchange.cx, it, PartitionIndex(key.partition)));
+            let fetched = route.err().map(Fetched::rejected);
+            entries.push(Entry { key, position, route, fetched });
+        }
     }
     let (awaited, updated) = (Vec::new(), Vec::new());
     let fetch = FullFetch {
         context,
+        by_owner: group_by_owner(&entries),
         entries,
         mode,
         wait,
@@ -69,6 +80,35 @@ pub(super) fn start(
         updated,
     };
     Box::new(fetch).send(exchange, |_| true);
+}
+
+/// Authorizes a consumer first, as [`locate`] does.
+fn find_topic(
+    exchange: &Exchange<'_>,
+    mode: &FetchMode,
+    topic: &TopicKey,
+) -> Result<TopicRoute, ErrorCode> {
+    let cx = &exchange.cx;
+    if mode.follower.is_none() && exchange.has_authorizer() {
+        let name = match topic {
+            TopicKey::Name(name) => name,
+            TopicKey::Id(id) => cx.topic_name(*id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?,
+        };
+        exchange.access().check(Operation::Read, Resource::Topic, name)?;
+    }
+    let mut routes = exchange.caches.routes.borrow_mut();
+    match topic {
+        TopicKey::Name(name) => routes.by_name(cx, name),
+        TopicKey::Id(id) => routes.by_id(cx, *id),
+    }
+}
+
+fn group_by_owner(entries: &[Entry]) -> Vec<(ShardId, usize)> {
+    let mut by_owner = Vec::with_capacity(entries.len());
+    by_owner
+        .extend(entries.iter().enumerate().filter_map(|(index, it)| Some((it.owner()?, index))));
+    by_owner.sort_by_key(|(owner, _)| *owner);
+    by_owner
 }
 
 impl Continuation for FullFetch {
@@ -120,18 +160,8 @@ impl FullFetch {
         exchange: &mut Exchange<'_>,
         is_selected: impl Fn(ShardId) -> bool,
     ) {
-        let mut by_owner: SortedMap<ShardId, Vec<FetchPartition>> = SortedMap::new();
-        let mut is_shared = false;
-        for entry in &mut self.entries {
-            match entry.route {
-                Ok((key, owner)) if is_selected(owner) => {
-                    by_owner.entry(owner).or_default().push(entry.position.of(key));
-                }
-                Ok(_) => is_shared = true,
-                Err(code) => entry.fetched = Some(Fetched::rejected(code)),
-            }
-        }
-        is_shared |= by_owner.len() > 1;
+        let owner = |part: Option<&(ShardId, usize)>| part.map(|(owner, _)| *owner);
+        let is_shared = owner(self.by_owner.first()) != owner(self.by_owner.last());
         let Wait { bytes_min, until } = self.wait;
         let is_reread = std::mem::replace(&mut self.is_reread, true);
         let connection = (bytes_min > 0).then(|| exchange.request().socket);
@@ -142,8 +172,13 @@ impl FullFetch {
             is_shared,
             until,
         });
-        self.updated.retain(|owner| !by_owner.contains_key(owner));
-        for (owner, partitions) in by_owner {
+        self.updated.retain(|owner| !is_selected(*owner));
+        for run in self.by_owner.chunk_by(|left, right| left.0 == right.0) {
+            let Some(owner) = Some(run[0].0).filter(|it| is_selected(*it)) else { continue };
+            let partitions = Vec::from_iter(run.iter().map(|(_, index)| {
+                let Entry { position, route, .. } = &self.entries[*index];
+                position.of(route.expect("it has an owner").0)
+            }));
             self.awaited.push(owner);
             let params = FetchParams { partitions, mode: self.mode.clone(), is_reread, delay };
             exchange.send::<Self>(owner, params);
@@ -155,9 +190,10 @@ impl FullFetch {
     }
 
     fn take(&mut self, from: ShardId, fetched: Vec<Fetched>) {
-        let entries = self.entries.iter_mut().filter(|entry| entry.owner() == Some(from));
-        for (entry, fetched) in entries.zip(fetched) {
-            entry.fetched = Some(fetched);
+        let first = self.by_owner.partition_point(|(owner, _)| *owner < from);
+        let own = self.by_owner[first..].iter().take_while(|(owner, _)| *owner == from);
+        for ((_, index), fetched) in own.zip(fetched) {
+            self.entries[*index].fetched = Some(fetched);
         }
     }
 
@@ -201,12 +237,23 @@ impl FullFetch {
                 (self.is_rerouted, self.is_reread, self.wait.bytes_min) = (true, false, 0);
             }
         }
+        if !owners.is_empty() {
+            self.by_owner = group_by_owner(&self.entries);
+        }
         owners
     }
 
     fn finish(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
         if self.mode.follower.is_none() && !exchange.admit_fetch() {
             return response::send_empty(exchange, NO_SESSION);
+        }
+        let results = self.entries.iter().filter_map(|entry| entry.fetched.as_ref());
+        if self.context == FetchContext::Sessionless
+            && repetition::applies(exchange, &self.mode, self.entries.len())
+            && repetition::is_plain(results, self.mode.bytes_max)
+        {
+            let connection = exchange.request().socket;
+            exchange.caches.sessions.implicit.expect_repetition(connection, self.entries.len());
         }
         let results = self.entries.iter_mut().filter_map(|entry| entry.fetched.as_mut());
         apply_max_bytes(results, self.mode.bytes_max);

@@ -17,10 +17,10 @@ const NOTIFICATIONS_PER_LAG_TIME: u64 = 100;
 
 pub(super) type Results = Vec<(SessionSlot, Fetched)>;
 
-/// `received` is set in a stream.
+/// `listed` is empty unless the session is implicit. `received` is set in a stream.
 pub(super) fn start(
     exchange: &mut Exchange<'_>,
-    id: i32,
+    (id, listed): (i32, Vec<(FetchKey, Fetched)>),
     mode: FetchMode,
     wait: Wait,
     received: Option<u32>,
@@ -47,7 +47,7 @@ pub(super) fn start(
     }
     fetch.rejected = session.route(|key| locate_as(cx, access, &mode, key));
     session.owners_due(cx.now.mono, interval).for_each(|owner| fetch.awaited.push(owner));
-    (fetch.session, fetch.mode, fetch.wait) = (id, mode, wait);
+    (fetch.session, fetch.listed, fetch.mode, fetch.wait) = (id, listed, mode, wait);
     if received.is_some() {
         exchange.set_open_ended();
     }
@@ -81,7 +81,7 @@ impl Continuation for IncrementalFetch {
     ) {
         let session = match self.session(exchange) {
             Ok(session) => session,
-            Err(error) => return fail(exchange, error),
+            Err(error) => return self.fail(exchange, error),
         };
         let report = match reply {
             SessionReply::Report(report) => {
@@ -91,7 +91,7 @@ impl Continuation for IncrementalFetch {
                 session.set_quiet(from, report.is_quiet);
                 report
             }
-            SessionReply::Expired => return fail(exchange, SessionError::NotFound),
+            SessionReply::Expired => return self.fail(exchange, SessionError::NotFound),
             // It was read at earlier positions.
             SessionReply::Update(_) if self.awaited.contains(&from) => return exchange.wait(self),
             SessionReply::Update(report)
@@ -120,6 +120,10 @@ impl Continuation for IncrementalFetch {
             return self.reread_stream(exchange);
         }
         self.wait.bytes_min = 0;
+        if let Some(stream) = &mut self.stream {
+            // A follower that has ignored a response for a whole wait gets only one more.
+            stream.stays_open &= !stream.has_responded;
+        }
         if !self.awaited.is_empty() {
             return exchange.wait(self);
         }
@@ -130,23 +134,28 @@ impl Continuation for IncrementalFetch {
         self.awaited = match self.session(exchange) {
             Ok(session) if self.mode.follower.is_some() => session.owners().collect(),
             Ok(session) => session.busy_owners(),
-            Err(error) => return fail(exchange, error),
+            Err(error) => return self.fail(exchange, error),
         };
         self.send(exchange, true);
     }
 
     fn on_superseded(mut self: Box<Self>, caches: &mut Caches) {
         self.awaited.clear();
-        self.reports.clear();
         self.recycle(caches);
     }
 }
 
 impl IncrementalFetch {
     fn recycle(mut self: Box<Self>, caches: &mut Caches) {
+        self.reports.clear();
         self.updated.clear();
         self.outdated.clear();
         caches.spare_fetches.states.recycle(self);
+    }
+
+    #[cold]
+    fn fail(&mut self, exchange: &mut Exchange<'_>, error: SessionError) {
+        if self.is_implicit() { self.fail_implicit(exchange) } else { fail(exchange, error) }
     }
 
     /// While the request waits, the session can be closed, or continued on another connection.
@@ -242,6 +251,11 @@ impl IncrementalFetch {
 
     #[inline(never)]
     fn finish(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+        if self.is_implicit() {
+            self.finish_implicit(exchange);
+            self.rejected = Vec::new();
+            return self.recycle(exchange.caches);
+        }
         if self.mode.follower.is_none() && !exchange.admit_fetch() {
             return response::send_empty(exchange, self.session);
         }
@@ -285,6 +299,7 @@ impl IncrementalFetch {
         let mut results = self.reports.pop().map(|(_, results)| results).unwrap_or_default();
         // One report is in order already.
         let sorted = results.len();
+        results.reserve(self.reports.iter().map(|(_, report)| report.len()).sum());
         while let Some((_, mut report)) = self.reports.pop() {
             results.append(&mut report);
             exchange.cx.mail.spares.session_results.recycle(report);

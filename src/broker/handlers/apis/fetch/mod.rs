@@ -2,7 +2,9 @@
 //! to the whole request.
 
 mod full;
+mod implicit;
 mod incremental;
+mod repetition;
 mod response;
 mod streaming;
 mod takeover;
@@ -79,7 +81,7 @@ fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &Fetch) {
         .map(|_| streaming::split_forgotten(request));
     let (restarted, forgotten) =
         split.as_ref().map_or((&[][..], &request.forgotten), |it| (&it.0, &it.1));
-    let changed = request.partitions.iter().cloned();
+    let changed = &request.partitions;
     let (id, epoch) = (request.session_id, request.session_epoch);
     let now = exchange.cx.now.mono;
     let opened = exchange.caches.sessions.open(id, epoch, by_id, changed, forgotten, now);
@@ -102,12 +104,32 @@ fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &Fetch) {
         Ok(FetchContext::Incremental { id }) => {
             let session = exchange.caches.sessions.get(id).expect("the session was just opened");
             restarted.iter().for_each(|key| session.restart(key));
-            incremental::start(exchange, id, mode, wait, received);
+            incremental::start(exchange, (id, Vec::new()), mode, wait, received);
         }
-        Ok(context) => full::start(exchange, context, request, mode, wait),
+        Ok(FetchContext::Sessionless)
+            if let Some(session) = open_implicit(exchange, &mode, request) =>
+        {
+            incremental::start(exchange, session, mode, wait, None);
+        }
+        Ok(context) => full::start(exchange, context, changed, mode, wait),
         Err(SessionError::NotFound) => takeover::start(exchange, frame, id, epoch),
         Err(error) => exchange.fail(frame, error.code(), None),
     }
+}
+
+/// The id of the connection's implicit session, and its response if all partitions are idle.
+fn open_implicit(
+    exchange: &mut Exchange<'_>,
+    mode: &FetchMode,
+    request: &Fetch,
+) -> Option<(i32, Vec<(FetchKey, Fetched)>)> {
+    if !repetition::applies(exchange, mode, request.partitions.len()) {
+        return None;
+    }
+    let (connection, mut listed) = (exchange.request().socket, Vec::new());
+    let id = exchange.caches.sessions.open_implicit(connection, &request.partitions, &mut listed);
+    exchange.caches.sessions.close_subscriptions(&mut exchange.cx);
+    Some((id?, listed))
 }
 
 /// Authorizes a consumer and finds the owner. A follower is authorized for the whole request.

@@ -34,8 +34,8 @@ pub(super) fn send_empty(exchange: &mut Exchange<'_>, session_id: i32) {
 
 pub(super) fn send(exchange: &mut Exchange<'_>, results: FetchResults, is_replica: bool) {
     // A session keeps the epochs of requests that had a newer version.
-    if results.partitions.iter().any(|(_, fetched)| fetched.diverging.is_some())
-        && exchange.request().version < DIVERGING_EPOCH_FIRST_VERSION
+    if exchange.request().version < DIVERGING_EPOCH_FIRST_VERSION
+        && results.partitions.iter().any(|(_, fetched)| fetched.diverging().is_some())
     {
         let (session_id, error_code) = (results.session_id, ErrorCode::UNSUPPORTED_VERSION);
         let response = FetchResponse { session_id, error_code, ..Default::default() };

@@ -24,7 +24,14 @@ pub(super) fn split_forgotten(request: &Fetch) -> (Vec<FetchKey>, Vec<FetchKey>)
 impl StreamedFetch {
     pub(super) fn new(now: Instant, Wait { bytes_min, until }: Wait, sends_ahead: bool) -> Self {
         let (wait, stays_open) = (until.since(now), sends_ahead && bytes_min > 0);
-        Self { bytes_min, wait, stays_open, has_changes: false, pause: Pause::None }
+        Self {
+            bytes_min,
+            wait,
+            stays_open,
+            has_responded: false,
+            has_changes: false,
+            pause: Pause::None,
+        }
     }
 }
 
@@ -126,7 +133,7 @@ impl IncrementalFetch {
             return;
         }
         let stream = *self.stream();
-        self.stream().pause = Pause::None;
+        (self.stream().pause, self.stream().has_responded) = (Pause::None, true);
         self.wait = Wait { bytes_min: stream.bytes_min, until: exchange.cx.now.mono + stream.wait };
         exchange.set_timer(self.wait.until);
         self.updated.clear();
