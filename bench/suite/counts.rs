@@ -36,11 +36,16 @@ pub(super) const COUNTED: Setup = Setup {
     simulates_caches: false,
     is_old_release: false,
 };
-const WIDE: Setup = Setup { name: "corelane-counted-wide", simulates_caches: true, ..COUNTED };
+const WIDE: Setup = Setup {
+    name: "corelane-counted-wide",
+    settings: &[SETTINGS[0], SETTINGS[1], SETTINGS[3], SETTINGS[4], NO_CHECKPOINTS],
+    simulates_caches: true,
+    ..COUNTED
+};
 const SHARDED: Setup = Setup {
     name: "corelane-counted-sharded",
     nodes: &[Combined],
-    settings: &[SETTINGS[0], ("corelane.shards", "64"), SETTINGS[3], SETTINGS[4]],
+    settings: &[SETTINGS[0], ("corelane.shards", "64"), SETTINGS[3], SETTINGS[4], NO_CHECKPOINTS],
     counted_nodes: 1,
     ..WIDE
 };
@@ -53,6 +58,8 @@ const SETTINGS: &[(&str, &str)] = &[
     // Callgrind slows a node down many times over.
     ("broker.session.timeout.ms", "120000"),
 ];
+/// A checkpoint lists every partition, so it would add a cost that grows with the run's duration.
+const NO_CHECKPOINTS: (&str, &str) = ("replica.high.watermark.checkpoint.interval.ms", "600000");
 /// The roles of the first nodes, which run under Callgrind.
 const ROLES: [&str; 2] = ["leader", "follower"];
 pub(super) const HEADING: &str =
@@ -64,8 +71,6 @@ const MEASURES: [&str; 4] = ["instructions", "allocations", "syscalls", "wakeups
 const WIDE_MEASURES: [&str; 4] = [MEASURES[0], MEASURES[1], MEASURES[2], "misses"];
 const REQUESTS: u64 = 1_000;
 const WARMUP_REQUESTS: u64 = 100;
-/// A wide request stands for this many others.
-const WIDE_WEIGHT: u64 = 15;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_micros(100);
 
@@ -81,7 +86,7 @@ pub struct Options {
     /// Count only these requests.
     #[arg(long, value_delimiter = ',', value_name = "REQUEST")]
     only: Vec<Request>,
-    /// How many of each to count. Of the wide requests it counts a fifteenth.
+    /// How many of each to count. It counts fewer of the wide ones.
     #[arg(long, default_value_t = REQUESTS, value_parser = clap::value_parser!(u64).range(1..))]
     requests: u64,
     /// Keep the profiles here, for `callgrind_annotate`.
@@ -157,7 +162,7 @@ fn count(
 ) -> Result<Counts, String> {
     let mut send = request.prepare(testbed)?;
     let (weight, partitions) =
-        if request.is_wide() { (WIDE_WEIGHT, wide::PARTITIONS) } else { (1, 1) };
+        (request.weight(), if request.is_wide() { wide::PARTITIONS } else { 1 });
     let requests = requests.div_ceil(weight);
     (0..WARMUP_REQUESTS.div_ceil(weight)).try_for_each(|_| send())?;
     let nodes = &testbed.nodes[..request.roles().len()];

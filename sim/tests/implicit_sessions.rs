@@ -77,9 +77,11 @@ fn request(positions: &[Position]) -> FetchRequest {
 
 #[track_caller]
 fn compare(cluster: &mut Cluster, connection: Connection, request: &FetchRequest) -> FetchResponse {
-    let pending = cluster.send(connection, VERSION, request);
+    // Old versions have other encoders.
+    let version = VERSION - (request.topics.len() % 3) as i16;
+    let pending = cluster.send(connection, version, request);
     let response = cluster.receive(pending).expect("the connection stays open");
-    assert_eq!(response, cluster.call_version(0, VERSION, request), "{request:?}");
+    assert_eq!(response, cluster.call_version(0, version, request), "{request:?}");
     response
 }
 

@@ -100,10 +100,7 @@ impl Tail {
         bytes_max: usize,
         at_least_one: bool,
     ) -> Option<Vec<Part>> {
-        let first = match self.entries.back()? {
-            newest if newest.base == offset => self.entries.len() - 1,
-            _ => self.entries.binary_search_by_key(&offset, |entry| entry.base).ok()?,
-        };
+        let first = self.index_of(offset)?;
         let mut room = bytes_max;
         let mut parts = Vec::with_capacity((self.entries.len() - first).min(8));
         while let Some(entry) = self.entries.get(first + parts.len()) {
@@ -115,6 +112,20 @@ impl Tail {
             parts.push(Part::Bytes(entry.bytes.clone()));
         }
         Some(parts)
+    }
+
+    /// The cached batch that covers exactly `offset..up_to`.
+    #[inline(always)]
+    pub(crate) fn only_batch(&self, offset: Offset, up_to: Offset) -> Option<&Bytes> {
+        let entry = match self.entries.back()? {
+            newest if newest.base == offset => newest,
+            _ => &self.entries[self.index_of(offset)?],
+        };
+        (entry.next == up_to).then_some(&entry.bytes)
+    }
+
+    fn index_of(&self, base: Offset) -> Option<usize> {
+        self.entries.binary_search_by_key(&base, |entry| entry.base).ok()
     }
 
     /// Drops the batches that start below `start`, after compaction has changed them.

@@ -120,7 +120,7 @@ impl Encoder {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn records(&mut self, part: &Part) {
         let may_copy = self.buffer.len() < COPYING_FRAME_BYTES_MAX;
         match part {

@@ -1,5 +1,6 @@
 //! A Fetch request, as a broker receives it.
 
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use base::{LeaderEpoch, Offset, Uuid};
@@ -34,7 +35,7 @@ pub enum TopicKey {
 }
 
 /// One partition as the request names it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FetchKey {
     /// The partition's index. It is compared first, which usually decides.
     pub partition: i32,
@@ -86,6 +87,18 @@ pub struct Fetch {
     pub rack_id: Option<Str>,
     /// In a stream, the number of responses that the follower has received.
     pub received: Option<u32>,
+}
+
+/// The partition comes last, so that [`base::Hints`] spreads those of a topic evenly.
+impl Hash for FetchKey {
+    #[inline(always)]
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        match &self.topic {
+            TopicKey::Name(name) => state.write(name.as_bytes()),
+            TopicKey::Id(id) => id.hash(state),
+        }
+        state.write_i32(self.partition);
+    }
 }
 
 impl TopicKey {

@@ -8,6 +8,9 @@ use protocol::{DecodeError, ErrorCode, FetchResponse, Message, Reader, Records};
 use crate::TOPIC_ID_FIRST_VERSION;
 use crate::cursor::Cursor;
 
+/// The size of a partition without records.
+const PARTITION_BYTES_MIN: usize = 37;
+
 /// The fields that a follower uses.
 #[derive(Debug, Default, PartialEq)]
 pub struct ReplicaResponse {
@@ -61,7 +64,9 @@ impl ReplicaResponse {
         (self.error, self.session_id) = (ErrorCode(fields.i16()?), fields.i32()?);
         for _ in 0..fields.array()? {
             let topic = fields.uuid()?;
-            for _ in 0..fields.array()? {
+            let count = fields.array()?;
+            self.partitions.reserve(fields.room_for(count, PARTITION_BYTES_MIN));
+            for _ in 0..count {
                 let key = PartitionKey { topic, partition: PartitionIndex(fields.i32()?) };
                 let (error, high_watermark) = (ErrorCode(fields.i16()?), Offset(fields.i64()?));
                 let (_last_stable_offset, log_start) = (fields.i64()?, Offset(fields.i64()?));

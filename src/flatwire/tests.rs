@@ -103,7 +103,7 @@ impl Values {
                 last_stable_offset: it.offset(),
                 log_start_offset: it.offset(),
                 bytes: parts.iter().map(|part| part.len() as u32).sum(),
-                parts,
+                parts: parts.into(),
                 details: it.0.chance(50).then(|| {
                     Box::new(FetchedDetails {
                         aborted: it.list(|it| (ProducerId(it.offset().0), it.offset())),

@@ -8,6 +8,7 @@ mod connections;
 mod listener;
 mod message;
 mod partition;
+mod parts;
 mod placement;
 mod quorum;
 mod registration;
@@ -26,6 +27,7 @@ pub use message::{
 };
 pub use metadata::Endpoint;
 pub use partition::*;
+pub use parts::Parts;
 pub use placement::{PartitionKey, Placement, ShardMove};
 pub use quorum::{ProducerIdBlock, QuorumReply, QuorumRequest};
 pub use registration::Registration;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{Part, SocketId};
+use api::SocketId;
 use base::{
     Instant, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, ShardId, Token, TopicPartition,
 };
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use protocol::{ErrorCode, Str};
 use telemetry::AppendTimes;
 
-use crate::PartitionKey;
+use crate::{PartitionKey, Parts};
 
 /// One owner's part of a Produce request.
 #[derive(Debug)]
@@ -200,7 +200,7 @@ pub struct Fetched {
     /// The log start offset; −1 with an error.
     pub log_start_offset: Offset,
     /// The batches. The last one may be incomplete.
-    pub parts: Vec<Part>,
+    pub parts: Parts,
     /// The size of `parts`.
     pub bytes: u32,
     /// The offset after the records of a local read, or −1 if it is not known.
@@ -242,7 +242,7 @@ impl Fetched {
             high_watermark: Offset(-1),
             last_stable_offset: Offset(-1),
             log_start_offset: Offset(-1),
-            parts: Vec::new(),
+            parts: Parts::None,
             bytes: 0,
             next_offset: Offset(-1),
             bytes_available: Self::ENOUGH,
@@ -292,11 +292,13 @@ impl Fetched {
             self.details = None;
         }
         let mut left = self.bytes as usize;
-        self.parts.retain_mut(|part| {
+        let mut parts = Vec::from(std::mem::take(&mut self.parts));
+        parts.retain_mut(|part| {
             part.truncate(left);
             left -= part.len();
             !part.is_empty()
         });
+        self.parts = parts.into();
     }
 }
 
@@ -495,6 +497,7 @@ pub struct RemotePartition {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use api::Part;
     use api::{FileRef, FileSlice};
 
     fn fetched(first_batch_bytes: u32) -> Fetched {
@@ -504,7 +507,12 @@ mod tests {
             Part::File(FileSlice { file, position: 7, length: 20 }),
             Part::Bytes(Bytes::from_static(&[2; 5])),
         ];
-        Fetched { parts, bytes: 35, first_batch_bytes, ..Fetched::rejected(ErrorCode::NONE) }
+        Fetched {
+            parts: parts.into(),
+            bytes: 35,
+            first_batch_bytes,
+            ..Fetched::rejected(ErrorCode::NONE)
+        }
     }
 
     #[test]

@@ -63,6 +63,15 @@ impl Request {
         !matches!(self, Self::Produce | Self::Fetch | Self::Commit | Self::Heartbeat)
     }
 
+    /// How many narrow requests it replaces, so that all take a similar time.
+    pub(super) fn weight(self) -> u64 {
+        match self {
+            Self::WideProduce | Self::ShardedProduce => 15,
+            _ if self.is_wide() => 2,
+            _ => 1,
+        }
+    }
+
     /// Creates what the request needs.
     pub(super) fn prepare(self, testbed: &mut Testbed) -> Result<Sender, String> {
         let topic = match self.is_wide() {

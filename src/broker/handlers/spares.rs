@@ -1,7 +1,7 @@
 //! The state of pending Produce and Fetch requests, which is reused with its allocations.
 
 use base::{Duration, Instant, ShardId, Spares};
-use flatwire::{FetchKey, FetchPosition, Produce};
+use flatwire::{FetchKey, FetchPosition, ListedResults, Produce};
 use intercom::{AppendPartition, Appended, FetchMode, Fetched, SessionSlot};
 
 use super::gather::Gather;
@@ -42,7 +42,7 @@ pub(super) struct IncrementalFetch {
     /// Owners that have sent an update. They send no other until they get a request.
     pub(super) updated: Vec<ShardId>,
     /// In an implicit session: the response as it is if all partitions are idle.
-    pub(super) listed: Vec<(FetchKey, Fetched)>,
+    pub(super) listed: Option<Box<ListedResults>>,
     /// Set if the follower streams.
     pub(super) stream: Option<StreamedFetch>,
     /// Owners that do not know yet which of their records this request has sent.

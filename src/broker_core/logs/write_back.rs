@@ -262,8 +262,11 @@ impl WriteBack {
     pub(super) fn update(&mut self, directory: u16, log: Token, bytes: u64, is_in_flight: bool) {
         let account = self.accounts.get_or_default(log);
         let disk = &mut self.disks[usize::from(directory)];
-        disk.count(std::mem::replace(&mut account.dirty_bytes, bytes), bytes);
-        if bytes == 0 || !is_in_flight {
+        let before = std::mem::replace(&mut account.dirty_bytes, bytes);
+        if before != bytes || disk.is_full() {
+            disk.count(before, bytes);
+        }
+        if (bytes == 0 || !is_in_flight) && !disk.in_flight.is_empty() {
             disk.in_flight.remove(&log);
         }
         if bytes > 0 && !std::mem::replace(&mut account.is_listed, true) {

@@ -5,6 +5,7 @@ use base::{Instant, LeaderEpoch, Offset, Token};
 use commitlog::{Log, LogState, Read, ReadError, ReadPlan, ReadRequest};
 use intercom::{
     ClientLocation, FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, FetchedDetails,
+    Parts,
 };
 use protocol::ErrorCode;
 use tiering::read::{FailureKind, Read as RemoteRead};
@@ -65,6 +66,7 @@ impl Reader {
 
     /// Fills `fetched`, which is new and has no error. `budget` is what earlier partitions have
     /// left of the byte limit.
+    #[inline(always)]
     pub(super) fn read_partition(
         &mut self,
         cx: &mut Context<'_>,
@@ -140,7 +142,7 @@ impl Reader {
         match self.remote.read(cx, (token, log), request, committed) {
             // They count as enough, because the cache may have no room for more.
             RemoteRead::Records(records) => {
-                fetched.parts = records.parts.into_iter().map(Part::Bytes).collect();
+                fetched.parts = Vec::from_iter(records.parts.into_iter().map(Part::Bytes)).into();
                 (fetched.bytes, fetched.first_batch_bytes) = (records.bytes, records.first_bytes);
                 fetched.exceeds_limit = records.bytes > request.bytes_max;
                 fetched.set_aborted(records.aborted.iter().map(|it| (it.producer, it.first)));
@@ -209,6 +211,7 @@ pub(super) fn diverging_epoch(
 }
 
 /// Checks that this replica may serve the partition, and if so fills in all but the records.
+#[inline(always)]
 fn validate(
     cx: &Context<'_>,
     logs: &LogSet,
@@ -269,11 +272,34 @@ fn read_records(
     read_committed: bool,
     fetched: &mut Fetched,
 ) -> Result<Result<(), ErrorCode>, (Token, Blocker)> {
+    match logs[token].read_at_end(&request, read_committed) {
+        None => return plan_read(cx, logs, token, request, read_committed, fetched),
+        Some(None) => fetched.bytes_available = 0,
+        Some(Some(batch)) => {
+            let bytes = batch.len() as u32;
+            (fetched.bytes, fetched.first_batch_bytes, fetched.bytes_available) =
+                (bytes, bytes, bytes);
+            (fetched.parts, fetched.next_offset) = (Parts::One(Part::Bytes(batch)), request.up_to);
+        }
+    }
+    Ok(Ok(()))
+}
+
+/// [`read_records`] for any request.
+#[inline(never)]
+fn plan_read(
+    cx: &mut Context<'_>,
+    logs: &mut LogSet,
+    token: Token,
+    request: ReadRequest,
+    read_committed: bool,
+    fetched: &mut Fetched,
+) -> Result<Result<(), ErrorCode>, (Token, Blocker)> {
     let read = if read_committed { Log::read_committed } else { Log::read };
     match logs.run(cx, token, |log, _, effects, _| read(log, request, effects)) {
         Ok(Read::Plan(plan)) => {
             fetched.bytes_available = bytes_available(&plan, request.bytes_max);
-            fetched.parts = plan.parts;
+            fetched.parts = plan.parts.into();
             fetched.bytes = plan.bytes;
             fetched.first_batch_bytes = plan.first_bytes;
             if plan.is_below_exact {

@@ -325,8 +325,7 @@ impl Subscriptions {
         }
         cx.mail.charge_work(id.home, it.active.len());
         if it.active.len() > 1 {
-            it.active.sort_by_cached_key(|slot| it.entries.get(slot).map(|it| it.partition.rank));
-            it.active.dedup();
+            it.sort_active();
         }
         let mut results = cx.mail.spares.session_results.take();
         results.reserve(it.active.len());
@@ -381,6 +380,15 @@ impl Subscription {
             is_woken: false,
             stays_open: false,
             fetched_at: Instant::ZERO,
+        }
+    }
+
+    /// Most requests leave them in order.
+    fn sort_active(&mut self) {
+        let rank = |slot: &SessionSlot| self.entries.get(slot).map(|it| it.partition.rank);
+        if !self.active.iter().map(rank).is_sorted_by(|left, right| left < right) {
+            self.active.sort_by_cached_key(rank);
+            self.active.dedup();
         }
     }
 

@@ -209,7 +209,9 @@ impl MetadataTopic {
         for (read, fetched) in batch.iter().zip(FetchParams::unpack(reply)) {
             match refusal(fetched.error, fetched.diverging().is_some()) {
                 Some(answer) => self.answer(read.asker, answer),
-                None => self.completions.extend(self.files.read(cx, read.asker, fetched.parts)),
+                None => {
+                    self.completions.extend(self.files.read(cx, read.asker, fetched.parts.into()))
+                }
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use api::FileRef;
 use base::{LeaderEpoch, Offset, ProducerId};
+use bytes::Bytes;
 use records::BatchHeader;
 
 use super::Log;
@@ -26,22 +27,50 @@ impl Log {
     /// See [`ReadError`].
     #[inline(always)]
     pub fn read(&mut self, request: ReadRequest, out: &mut LogEffects) -> Result<Read, ReadError> {
+        let up_to = self.start_read(&request)?;
+        if request.offset >= up_to || (request.bytes_max == 0 && !request.at_least_one) {
+            return Ok(Read::Plan(ReadPlan::default()));
+        }
+        self.read_records(ReadRequest { up_to, ..request }, out)
+    }
+
+    /// The usual results of a reader that keeps up: no bytes, or one cached batch within the limit
+    /// that ends at `up_to`. `None` if it takes [`Self::read`] or [`Self::read_committed`].
+    #[inline(always)]
+    pub fn read_at_end(
+        &mut self,
+        request: &ReadRequest,
+        is_committed: bool,
+    ) -> Option<Option<Bytes>> {
+        let up_to = self.start_read(request).ok()?;
+        if request.offset >= up_to {
+            return Some(None);
+        }
+        let batch = self.tail.only_batch(request.offset, up_to)?;
+        let is_whole = up_to == request.up_to && batch.len() <= request.bytes_max as usize;
+        if !is_whole
+            || (is_committed && self.aborted.overlapping(request.offset, up_to).next().is_some())
+        {
+            return None;
+        }
+        self.cache_allowance.on_read();
+        Some(Some(batch.clone()))
+    }
+
+    /// Checks the offset, and notes that the log has a reader. Returns where the read must end.
+    #[inline(always)]
+    fn start_read(&mut self, request: &ReadRequest) -> Result<Offset, ReadError> {
         if !matches!(self.state(), LogState::Open | LogState::Closing) {
             return Err(ReadError::NotOpen);
         }
         let (log_start_offset, end_offset) =
             (self.local_log_start_offset(), self.written_end_offset());
-        let request = ReadRequest { up_to: request.up_to.min(end_offset), ..request };
-        let ReadRequest { offset, up_to, bytes_max, at_least_one } = request;
-        if offset < log_start_offset || offset > end_offset {
+        if request.offset < log_start_offset || request.offset > end_offset {
             return Err(ReadError::OutOfRange { log_start_offset, end_offset });
         }
         self.eviction.keep_cached(&self.segments);
         self.tail.on_read();
-        if offset >= up_to || (bytes_max == 0 && !at_least_one) {
-            return Ok(Read::Plan(ReadPlan::default()));
-        }
-        self.read_records(request, out)
+        Ok(request.up_to.min(end_offset))
     }
 
     #[inline(never)]

@@ -3,8 +3,7 @@
 
 use api::SocketId;
 use base::{Loan, Map, RecentMap, SharedMemory};
-use flatwire::{FetchKey, FetchPosition};
-use intercom::Fetched;
+use flatwire::{FetchKey, FetchPosition, ListedState};
 
 use super::session::Session;
 
@@ -21,7 +20,7 @@ pub(crate) struct ImplicitSessions {
 struct Implicit {
     session: Session,
     partitions: Loan,
-    /// Whether the connection's latest Fetch has had a response that the session could have given.
+    /// Whether the connection's latest Fetch has had a response for which a session pays off.
     is_ready: bool,
 }
 
@@ -48,13 +47,12 @@ impl ImplicitSessions {
         &mut self,
         connection: SocketId,
         partitions: &[(FetchKey, FetchPosition)],
-        results: &mut Vec<(FetchKey, Fetched)>,
+        states: &mut Vec<ListedState>,
     ) -> Option<Result<i32, (i32, Session)>> {
         let id = *self.ids.get(&connection)?;
         let it = self.sessions.get_mut(&id).filter(|it| it.is_ready)?;
         it.is_ready = false;
-        results.reserve(partitions.len());
-        let is_listed = it.session.list(partitions, results);
+        let is_listed = it.session.list(partitions, states);
         let (weight, borrowed) = (it.session.weight(), it.partitions.amount());
         if weight < borrowed {
             it.partitions.resize(weight);

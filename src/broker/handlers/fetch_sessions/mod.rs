@@ -12,8 +12,8 @@ use api::SocketId;
 use base::{Instant, Map, Random, RecentMap, ShardId, SharedMemory, Token};
 use broker_core::context::Context;
 use broker_core::fetch_cache::{FetchCache, Place, Priority};
-use flatwire::{FetchKey, FetchPosition};
-use intercom::{Fetched, Request, SentOffsets};
+use flatwire::{FetchKey, FetchPosition, ListedState};
+use intercom::{Request, SentOffsets};
 use metadata::{Image, TopicChange};
 use protocol::ErrorCode;
 use telemetry::FollowerConnection;
@@ -162,9 +162,9 @@ impl Sessions {
         &mut self,
         connection: SocketId,
         partitions: &[(FetchKey, FetchPosition)],
-        results: &mut Vec<(FetchKey, Fetched)>,
+        states: &mut Vec<ListedState>,
     ) -> Option<i32> {
-        let opened = self.implicit.open(connection, partitions, results)?;
+        let opened = self.implicit.open(connection, partitions, states)?;
         opened.map_err(|(id, session)| self.on_removed(id, &session)).ok()
     }
 
@@ -358,7 +358,7 @@ mod tests {
     use base::Offset;
     use broker_core::fetch_cache::{EVICTION_TIME, PARTITIONS_PER_SHARD_MIN as PARTITIONS_MIN};
     use flatwire::TopicKey;
-    use intercom::SessionSlot;
+    use intercom::{Fetched, SessionSlot};
 
     use super::Priority::{Broker, Consumer, Follower};
     use super::*;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use acl::Caller;
 use base::{Duration, Hints, Instant, Map, Offset, RecentMap, ShardId, SortedMap, Token, Uuid};
-use flatwire::{FetchKey, FetchPosition, TopicKey};
+use flatwire::{FetchKey, FetchPosition, ListedResults, ListedState, TopicKey};
 use intercom::{FetchMode, Fetched, PartitionKey, SentOffsets, SessionPartition, SessionSlot};
 use protocol::ErrorCode;
 use telemetry::FollowerConnection;
@@ -258,14 +258,15 @@ impl Session {
 
 /// An implicit session, whose requests list all its partitions.
 impl Session {
-    /// Makes these the session's partitions, and gives each the result that it has if it is idle.
+    /// Makes these the session's partitions, and gives each the state that it has if it is idle.
     /// Returns false if one is listed twice.
     pub(super) fn list(
         &mut self,
         partitions: &[(FetchKey, FetchPosition)],
-        results: &mut Vec<(FetchKey, Fetched)>,
+        states: &mut Vec<ListedState>,
     ) -> bool {
         let earlier = self.listed;
+        states.reserve(partitions.len());
         for (key, position) in partitions {
             // These describe a follower, and some consumers send 0.
             let position =
@@ -280,7 +281,10 @@ impl Session {
                 entry.position = position;
                 entry.mark_changed(slot, &mut self.changed);
             }
-            results.push((key.clone(), entry.idle_result()));
+            // Without earlier offsets the owner reports the partition, which replaces its state.
+            let unknown = SentOffsets { high_watermark: Offset(-1), log_start: Offset(-1) };
+            let SentOffsets { high_watermark, log_start } = entry.sent.unwrap_or(unknown);
+            states.push(ListedState::Idle([high_watermark, entry.sent_stable_offset, log_start]));
         }
         if self.entries.len() > partitions.len() {
             let omitted = self.entries.values().filter(|entry| entry.listed_as <= earlier);
@@ -291,23 +295,20 @@ impl Session {
         true
     }
 
-    /// As [`Self::include`], but replaces the partition's result among those of [`Self::list`].
+    /// As [`Self::include`], but replaces the state that [`Self::list`] has given the partition.
     #[inline(always)]
     pub(crate) fn include_listed(
         &mut self,
         slot: SessionSlot,
         fetched: Fetched,
-        results: &mut [(FetchKey, Fetched)],
+        results: &mut ListedResults,
     ) {
-        let listed = self.listed;
+        let (listed, ListedResults { states, changed, .. }) = (self.listed, results);
         if let Some(entry) = self.record_sent(slot, &fetched) {
-            results[results.len() - 1 - (listed - entry.listed_as) as usize].1 = fetched;
+            let index = states.len() - 1 - (listed - entry.listed_as) as usize;
+            states[index] = ListedState::Changed(changed.len());
+            changed.push(fetched);
         }
-    }
-
-    /// The position in the latest request.
-    pub(crate) fn position(&self, key: &FetchKey) -> Option<FetchPosition> {
-        Some(self.entries.get(self.slots.get(key)?)?.position)
     }
 
     /// The latest request is served without the session, so it must get no update.
@@ -446,20 +447,6 @@ impl Session {
 }
 
 impl Entry {
-    /// Without offsets the owner reports the partition, so the error is never sent.
-    #[inline(always)]
-    fn idle_result(&self) -> Fetched {
-        let Some(SentOffsets { high_watermark, log_start }) = self.sent else {
-            return Fetched::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        };
-        Fetched {
-            high_watermark,
-            last_stable_offset: self.sent_stable_offset,
-            log_start_offset: log_start,
-            ..Fetched::rejected(ErrorCode::NONE)
-        }
-    }
-
     #[inline]
     fn for_owner(&self, key: PartitionKey) -> SessionPartition {
         let (mut part, known) = (self.position.of(key), self.known());

@@ -91,8 +91,9 @@ fn leaders_and_followers_wake_a_fetch_and_list_the_aborts_of_both_tiers() {
             test.request(request(fetch(1)));
             let Fetched { parts, details, .. } = fetched(test.run()).remove(0);
             let aborted = details.unwrap_or_default().aborted;
-            let parts =
-                parts.into_iter().map(|it| if let Part::Bytes(it) = it { it } else { panic!() });
+            let parts = Vec::from(parts)
+                .into_iter()
+                .map(|it| if let Part::Bytes(it) = it { it } else { panic!() });
             assert_eq!(Vec::from_iter(parts), test.batches[..local_start as usize]);
             assert_eq!(aborted, [1, 2].map(|it| (ProducerId(it), Offset(it))));
         }

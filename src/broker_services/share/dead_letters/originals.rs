@@ -128,7 +128,7 @@ impl Originals {
         let Fetched { parts, is_remote, error, .. } = fetched.into_iter().next()?;
         if !parts.is_empty() {
             self.waiting_since = None;
-            self.parts.extend(parts);
+            self.parts.extend(Vec::from(parts));
         } else if is_remote
             && error != ErrorCode::CORRUPT_MESSAGE
             && now < *self.waiting_since.get_or_insert(now) + REMOTE_TIMEOUT

@@ -104,8 +104,9 @@ impl Harness {
                         let batches = log.iter().cloned().flat_map(Batches::new).flatten();
                         let from = params.partitions[0].offset;
                         let first = batches.filter(|it| it.header().next_offset() > from).take(1);
-                        let parts = first.map(|it| Part::Bytes(it.bytes().clone())).collect();
-                        let fetched = Fetched { parts, ..Fetched::rejected(ErrorCode::NONE) };
+                        let parts = Vec::from_iter(first.map(|it| Part::Bytes(it.bytes().clone())));
+                        let fetched =
+                            Fetched { parts: parts.into(), ..Fetched::rejected(ErrorCode::NONE) };
                         self.writer.on_fetched(self.fixture.cx().now.mono, id, vec![fetched]);
                     }
                     other => panic!("unexpected {other:?}"),

@@ -250,6 +250,7 @@ impl FullFetch {
         let results = self.entries.iter().filter_map(|entry| entry.fetched.as_ref());
         if self.context == FetchContext::Sessionless
             && repetition::applies(exchange, &self.mode, self.entries.len())
+            && repetition::is_mostly_idle(results.clone(), self.entries.len())
             && repetition::is_plain(results, self.mode.bytes_max)
         {
             let connection = exchange.request().socket;

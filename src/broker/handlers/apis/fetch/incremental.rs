@@ -1,13 +1,13 @@
 //! A Fetch within a session. It involves only the partitions that changed, and their owners.
 
 use base::{Duration, ShardId};
-use flatwire::FetchKey;
+use flatwire::{FetchKey, ListedResults};
 use intercom::typed::SessionReply;
 use intercom::{FetchMode, Fetched, SessionFetch, SessionSlot};
 use protocol::{ErrorCode, FetchRequest, FetchResponse};
 
 use super::response::{self, apply_max_bytes};
-use super::{locate, locate_as};
+use super::{implicit, locate, locate_as};
 use crate::handlers::exchange::{Caches, Continuation, Exchange};
 use crate::handlers::fetch_sessions::{Session, SessionError};
 use crate::handlers::spares::{IncrementalFetch, StreamedFetch, Wait};
@@ -17,10 +17,10 @@ const NOTIFICATIONS_PER_LAG_TIME: u64 = 100;
 
 pub(super) type Results = Vec<(SessionSlot, Fetched)>;
 
-/// `listed` is empty unless the session is implicit. `received` is set in a stream.
+/// `listed` is set in an implicit session. `received` is set in a stream.
 pub(super) fn start(
     exchange: &mut Exchange<'_>,
-    (id, listed): (i32, Vec<(FetchKey, Fetched)>),
+    (id, listed): (i32, Option<Box<ListedResults>>),
     mode: FetchMode,
     wait: Wait,
     received: Option<u32>,
@@ -155,7 +155,10 @@ impl IncrementalFetch {
 
     #[cold]
     fn fail(&mut self, exchange: &mut Exchange<'_>, error: SessionError) {
-        if self.is_implicit() { self.fail_implicit(exchange) } else { fail(exchange, error) }
+        match self.listed.take() {
+            Some(response) => implicit::fail(exchange, *response),
+            None => fail(exchange, error),
+        }
     }
 
     /// While the request waits, the session can be closed, or continued on another connection.
@@ -251,9 +254,8 @@ impl IncrementalFetch {
 
     #[inline(never)]
     fn finish(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
-        if self.is_implicit() {
-            self.finish_implicit(exchange);
-            self.rejected = Vec::new();
+        if let Some(response) = self.listed.take() {
+            self.finish_implicit(exchange, *response);
             return self.recycle(exchange.caches);
         }
         if self.mode.follower.is_none() && !exchange.admit_fetch() {

@@ -15,7 +15,7 @@ use acl::{Access, Operation, Resource};
 use base::{Duration, NodeId, PartitionIndex};
 use broker_core::context::Context;
 use broker_core::mail::LARGE_STEP_ITEMS;
-use flatwire::{Fetch, FetchKey, FetchResults, TOPIC_ID_FIRST_VERSION, TopicKey};
+use flatwire::{Fetch, FetchKey, FetchResults, ListedResults, TOPIC_ID_FIRST_VERSION, TopicKey};
 use intercom::{ClientLocation, FetchMode, FetchSource, Fetched, Follower};
 use network::{RequestError, descriptor};
 use protocol::{DecodeError, ErrorCode, FetchRequest, FetchResponse, RequestFrame};
@@ -53,17 +53,17 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         let frame = frame.detached();
         let stage = move |exchange: &mut Exchange<'_>| {
             exchange.cx.mail.charge_work(exchange.cx.setup.shard, elements);
-            route(exchange, &frame, &request);
+            route(exchange, &frame, &mut request);
         };
         next_stage(exchange, elements, stage);
     } else {
-        route(exchange, frame, &request);
+        route(exchange, frame, &mut request);
         exchange.caches.spare_fetches.positions.recycle(request.partitions);
     }
     Ok(())
 }
 
-fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &Fetch) {
+fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch) {
     let by_id = frame.version >= TOPIC_ID_FIRST_VERSION;
     let follower = follower_of(exchange, request);
     let is_replica = follower.is_some()
@@ -104,14 +104,14 @@ fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &Fetch) {
         Ok(FetchContext::Incremental { id }) => {
             let session = exchange.caches.sessions.get(id).expect("the session was just opened");
             restarted.iter().for_each(|key| session.restart(key));
-            incremental::start(exchange, (id, Vec::new()), mode, wait, received);
+            incremental::start(exchange, (id, None), mode, wait, received);
         }
         Ok(FetchContext::Sessionless)
-            if let Some(session) = open_implicit(exchange, &mode, request) =>
+            if let Some((id, listed)) = open_implicit(exchange, &mode, request) =>
         {
-            incremental::start(exchange, session, mode, wait, None);
+            incremental::start(exchange, (id, Some(listed)), mode, wait, None);
         }
-        Ok(context) => full::start(exchange, context, changed, mode, wait),
+        Ok(context) => full::start(exchange, context, &request.partitions, mode, wait),
         Err(SessionError::NotFound) => takeover::start(exchange, frame, id, epoch),
         Err(error) => exchange.fail(frame, error.code(), None),
     }
@@ -121,15 +121,17 @@ fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &Fetch) {
 fn open_implicit(
     exchange: &mut Exchange<'_>,
     mode: &FetchMode,
-    request: &Fetch,
-) -> Option<(i32, Vec<(FetchKey, Fetched)>)> {
+    request: &mut Fetch,
+) -> Option<(i32, Box<ListedResults>)> {
     if !repetition::applies(exchange, mode, request.partitions.len()) {
         return None;
     }
-    let (connection, mut listed) = (exchange.request().socket, Vec::new());
-    let id = exchange.caches.sessions.open_implicit(connection, &request.partitions, &mut listed);
+    let (connection, mut states) = (exchange.request().socket, Vec::new());
+    let id = exchange.caches.sessions.open_implicit(connection, &request.partitions, &mut states);
     exchange.caches.sessions.close_subscriptions(&mut exchange.cx);
-    Some((id?, listed))
+    let (id, listed) = (id?, std::mem::take(&mut request.partitions));
+    let read_committed = mode.read_committed;
+    Some((id, Box::new(ListedResults { read_committed, listed, states, changed: Vec::new() })))
 }
 
 /// Authorizes a consumer and finds the owner. A follower is authorized for the whole request.

@@ -27,6 +27,14 @@ pub(super) fn is_plain<'a>(mut results: impl Iterator<Item = &'a Fetched>, bytes
     })
 }
 
+/// Whether a session pays off. It makes a partition with records dearer, and an idle one cheaper.
+pub(super) fn is_mostly_idle<'a>(
+    results: impl Iterator<Item = &'a Fetched>,
+    partitions: usize,
+) -> bool {
+    results.filter(|it| it.bytes > 0).count() <= partitions.div_ceil(2)
+}
+
 #[cfg(test)]
 mod tests {
     use protocol::ErrorCode;

@@ -1,6 +1,6 @@
 //! Sends a Fetch response with the owners' results.
 
-use flatwire::{FetchKey, FetchResults};
+use flatwire::{FetchKey, FetchResults, ListedResults, ListedState};
 use intercom::Fetched;
 use protocol::{ErrorCode, FetchRequest, FetchResponse};
 use telemetry::TopicCounters;
@@ -54,6 +54,30 @@ pub(super) fn send(exchange: &mut Exchange<'_>, results: FetchResults, is_replic
     let (mut response, gaps) = results.into_response();
     leader_hints::add_to_fetch(exchange, &mut response);
     exchange.respond_with_gaps::<FetchRequest>(&response, gaps);
+}
+
+/// [`send`] for the response of an implicit session, which has no errors.
+pub(super) fn send_listed(exchange: &mut Exchange<'_>, results: ListedResults) {
+    let error_codes = 1 + results.listed.len();
+    if !exchange.try_respond(error_codes, |header, it, parts| results.encode(header, it, parts)) {
+        return send(exchange, results.into(), false);
+    }
+    if exchange.cx.setup.report_interval.is_some() {
+        let mut states = results.states.iter();
+        for run in results.listed.chunk_by(|(left, _), (right, _)| left.topic == right.topic) {
+            let bytes = states.by_ref().take(run.len()).map(|state| match state {
+                ListedState::Idle(_) => 0,
+                ListedState::Changed(index) => u64::from(results.changed[*index].bytes),
+            });
+            let (fetch_requests, bytes_out) = (run.len() as u64, bytes.sum());
+            let (name, id) = run[0].0.topic.name_and_id();
+            exchange.count_traffic(
+                name,
+                id,
+                TopicCounters { fetch_requests, bytes_out, ..Default::default() },
+            );
+        }
+    }
 }
 
 /// Applies the limit in the given order. The first partition with records keeps its first batch
