@@ -212,3 +212,38 @@ fn a_new_leader_ends_the_wait_at_once() {
     let response = cluster.receive(pending).unwrap();
     assert_eq!(errors(&response), [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::NONE]);
 }
+
+#[test]
+fn a_session_finds_a_topic_that_was_recreated_under_its_name() {
+    let broker = NodeSpec { data_shards: 2, cores: 4, ..NodeSpec::new(true, false) };
+    let specs = [broker, NodeSpec::new(false, true)];
+    let node = |index| RealNode::new(&specs, index, &[FIRST_DIRECTORY], []);
+    let cluster = &mut Cluster::of((0..2).map(node));
+    cluster.start_all(1);
+    let create = |cluster: &mut Cluster, topic| {
+        cluster.create_partitions(topic, &[&[0][..]; PARTITIONS as usize], &[]);
+        cluster.run_ms(1_000);
+    };
+    TOPICS.iter().for_each(|topic| create(cluster, topic));
+    // The responses are also right if the session fails and each request is read again.
+    let events = |cluster: &mut Cluster, connection| {
+        let before = cluster.world().trace().count();
+        for _ in 0..50 {
+            let pending = cluster.send(connection, VERSION, &request(&positions()));
+            let response = cluster.receive(pending).expect("the connection stays open");
+            assert_eq!(errors(&response), [ErrorCode::NONE; 2]);
+        }
+        cluster.world().trace().count() - before
+    };
+    let connection = cluster.connect(0);
+    let first = events(cluster, connection);
+    let topic_names = vec!["b".into()];
+    let deletion = DeleteTopicsRequest { topic_names, timeout_ms: 5_000, ..Default::default() };
+    // The topic's id decides whether its partitions get the same owners as before.
+    for _ in 0..6 {
+        cluster.call_version(0, 5, &deletion);
+        create(cluster, "b");
+        let later = events(cluster, connection);
+        assert!(later < first + first / 4, "{later} events after {first}");
+    }
+}

@@ -27,6 +27,11 @@ impl IncrementalFetch {
         let session = session.expect("the session was found earlier in this step");
         session.end_request();
         if !is_plain {
+            // The next request locates these again. A new topic may have taken the name.
+            let results = self.reports.iter().flat_map(|(_, results)| results);
+            for (slot, fetched) in results.filter(|(_, it)| it.error.is_error()) {
+                session.include(*slot, fetched);
+            }
             let (context, mode) = (FetchContext::Sessionless, self.mode.clone());
             return full::start(exchange, context, &response.listed, mode, self.wait);
         }
