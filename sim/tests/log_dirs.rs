@@ -1,6 +1,6 @@
 //! Slow, failed and full log directories, in fixed scenarios.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base::{Duration, Offset};
 use protocol::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
@@ -14,7 +14,7 @@ use protocol::{
 use records::{BatchBuilder, Compression, NewRecord};
 use sim::node::{FIRST_DIRECTORY, NodeSpec, RealNode, SECOND_DIRECTORY};
 use sim::runner::Runner;
-use sim::scripted::{Cluster, Connections};
+use sim::scripted::{Cluster, Connections, Entity, batches};
 use sim_driver::{Delay, DirectoryFault, FaultPlan};
 
 /// Sends one request for partition 0 of `old` and for a partition of `new`. Returns both errors.
@@ -181,4 +181,45 @@ fn a_leader_whose_directory_fails_at_the_end_of_a_move_hands_its_partition_over(
     set_second_directory(&mut cluster, Some(DirectoryFault::Failed));
     assert!(cluster.time_until(5_000, 10, |it| it.leader("t", 0) == 1).is_some());
     assert_eq!(cluster.write("t", ("key", None)), 1);
+}
+
+#[test]
+fn a_move_does_not_restore_records_that_compaction_removed_while_its_target_was_offline() {
+    const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+    let stored_bytes = |cluster: &mut Cluster, directory: &str| {
+        let disk = cluster.world().disk(0);
+        let is_segment = |path: &&PathBuf| {
+            path.to_string_lossy().starts_with(&format!("{directory}/t-0"))
+                && path.extension() == Some("log".as_ref())
+        };
+        disk.files()
+            .iter()
+            .filter(is_segment)
+            .filter_map(|it| disk.peek(it))
+            .map(<[u8]>::len)
+            .sum::<usize>()
+    };
+    let mut cluster = brokers_with_two_directories();
+    cluster.start_all(2);
+    cluster.create_topic(
+        "t",
+        &[0],
+        &[("segment.bytes", "1048576"), ("min.cleanable.dirty.ratio", "0")],
+    );
+    (0..6).for_each(|_| _ = cluster.write("t", ("key", Some(&[0; 600_000]))));
+    move_log(&mut cluster, FIRST_DIRECTORY);
+    cluster.run_ms(2_000);
+    cluster.alter(Entity::AllBrokers, &[(RATE, "600000")]);
+    move_log(&mut cluster, SECOND_DIRECTORY);
+    cluster.wait_until("half is copied", |it| stored_bytes(it, SECOND_DIRECTORY) > 1_800_000);
+    cluster.stop(0);
+    set_second_directory(&mut cluster, Some(DirectoryFault::Failed));
+    cluster.start_all(2);
+    cluster.alter(Entity::Topic("t"), &[("cleanup.policy", "compact")]);
+    cluster.wait_until("it is compacted", |it| stored_bytes(it, FIRST_DIRECTORY) < 1_300_000);
+    cluster.stop(0);
+    set_second_directory(&mut cluster, None);
+    cluster.start_all(2);
+    cluster.wait_until("it has moved", |it| stored_bytes(it, FIRST_DIRECTORY) == 0);
+    assert_eq!(batches(&cluster.fetch("t", 0))[0].header().base_offset, Offset(4));
 }

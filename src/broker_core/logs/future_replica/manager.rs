@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::{FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult};
-use base::{Duration, Instant, Map, Random, SortedSet, Timers, Token, Uuid};
+use base::{Duration, Instant, Map, Offset, Random, SortedSet, Timers, Token, Uuid};
 use commitlog::{
     Checkpoints, FUTURE_MARKER, Log, LogEvent, LogParams, LogState, deleted_directory_name,
     future_directory_name,
@@ -75,6 +75,8 @@ struct Move {
     is_assigned: bool,
     /// The target of a move that starts when this one has ended.
     next_target: Option<u16>,
+    /// For a future from an earlier process: how far the source was compacted when it was copied.
+    compacted_end: Option<Offset>,
 }
 
 /// Queries.
@@ -200,9 +202,11 @@ impl FutureReplicas {
             return;
         }
         tracing::info!(%partition, %future, "resuming replica move");
+        let compacted_end = Some(checkpoints.first_dirty.unwrap_or_default());
         let checkpoints = Checkpoints { first_dirty: None, ..checkpoints };
         let stored = StoredLog::Existing(checkpoints, checkpoints.recovery_point);
         self.open_future(cx, logs, source, target, future, stored);
+        self.state(source).compacted_end = compacted_end;
     }
 
     /// Discards the future of a moving log and copies from the start.
@@ -281,6 +285,7 @@ impl FutureReplicas {
             pause_deadline: Instant::ZERO,
             is_assigned: false,
             next_target: None,
+            compacted_end: None,
         };
         self.moves.insert(source, state);
         self.sources.insert(future, source);
@@ -422,7 +427,7 @@ impl FutureReplicas {
         logs: &mut LogSet,
         pair: LogPair,
     ) -> Option<Stage> {
-        match pair.prepare(cx, logs)? {
+        match pair.prepare(cx, logs, self.state(pair.source).compacted_end)? {
             Reusable::All => {
                 self.copier.start(pair, cx.setup.tuning);
                 Some(Stage::Copying)

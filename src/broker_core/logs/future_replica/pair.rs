@@ -31,7 +31,13 @@ impl LogPair {
     }
 
     /// Prepares both logs for copying. `None` while either is loading or the source is compacted.
-    pub(super) fn prepare(self, cx: &mut Context<'_>, logs: &mut LogSet) -> Option<Reusable> {
+    /// `compacted_end` is the source's first dirty offset at the time of an earlier copy.
+    pub(super) fn prepare(
+        self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        compacted_end: Option<Offset>,
+    ) -> Option<Reusable> {
         let source = &logs[self.source];
         if !source.is_open() || source.is_truncating() || !logs[self.future].is_open() {
             return None;
@@ -42,6 +48,10 @@ impl LogPair {
             return None;
         }
         let first_dirty = logs[self.source].first_dirty_offset();
+        if compacted_end.is_some() && first_dirty > compacted_end {
+            // The copy would keep removed records for ever, and perhaps lack their tombstones.
+            return Some(Reusable::Nothing);
+        }
         logs[self.future].set_first_dirty_offset(first_dirty);
 
         let (source, future) = (&logs[self.source], &logs[self.future]);
