@@ -20,6 +20,7 @@ use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, Testbed};
 use crate::callgrind::{self, Totals};
+use crate::cluster::MEMORY;
 use crate::cluster::Roles::{Broker, Combined, Controller};
 use crate::servers::{Node, Target};
 
@@ -110,7 +111,9 @@ pub fn run(options: &Options, print: &dyn Fn(&str)) -> Result<(), String> {
     let mut exceeded = Vec::new();
     for requests in chosen.chunk_by(|left, right| setup(*left).name == setup(*right).name) {
         let binary = options.binary.as_deref();
-        let mut testbed = Testbed::start(setup(requests[0]), &env::temp_dir(), binary)?;
+        // Hundreds of new logs can make a disk slow too.
+        let directory = if requests[0].is_wide() { MEMORY.into() } else { env::temp_dir() };
+        let mut testbed = Testbed::start(setup(requests[0]), &directory, binary)?;
         let started = testbed.await_brokers();
         started.map_err(|error| format!("{error}\n{}", testbed.nodes[0].log_tail()))?;
         let heading = if requests[0].is_wide() { WIDE_HEADING } else { HEADING };

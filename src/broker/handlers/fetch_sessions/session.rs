@@ -60,7 +60,7 @@ struct Entry {
     sent: Option<SentOffsets>,
     /// The last stable offset in that response.
     sent_stable_offset: Offset,
-    /// The value of [`Session::listed`] after it was last listed.
+    /// Its number among [`Session::listed`] when it was last listed, counted from 1.
     listed_as: u64,
     rank: u64,
     route: Option<(PartitionKey, ShardId)>,
@@ -266,15 +266,17 @@ impl Session {
         states: &mut Vec<ListedState>,
     ) -> bool {
         let earlier = self.listed;
-        states.reserve(partitions.len());
-        for (key, position) in partitions {
+        self.listed += partitions.len() as u64;
+        states.resize(partitions.len(), ListedState::Idle([Offset(-1); 3]));
+        for ((key, position), (state, number)) in
+            partitions.iter().zip(states.iter_mut().zip(earlier + 1..))
+        {
             // These describe a follower, and some consumers send 0.
             let position =
                 FetchPosition { log_start_offset: -1, high_watermark: i64::MAX, ..*position };
             let index = self.find_or_add(key, position, None);
             let (slot, entry) = self.entries.at(index).expect("it was just found");
-            self.listed += 1;
-            if std::mem::replace(&mut entry.listed_as, self.listed) > earlier {
+            if std::mem::replace(&mut entry.listed_as, number) > earlier {
                 return false;
             }
             if entry.position != position {
@@ -282,9 +284,9 @@ impl Session {
                 entry.mark_changed(slot, &mut self.changed);
             }
             // Without earlier offsets the owner reports the partition, which replaces its state.
-            let unknown = SentOffsets { high_watermark: Offset(-1), log_start: Offset(-1) };
-            let SentOffsets { high_watermark, log_start } = entry.sent.unwrap_or(unknown);
-            states.push(ListedState::Idle([high_watermark, entry.sent_stable_offset, log_start]));
+            if let Some(SentOffsets { high_watermark, log_start }) = entry.sent {
+                *state = ListedState::Idle([high_watermark, entry.sent_stable_offset, log_start]);
+            }
         }
         if self.entries.len() > partitions.len() {
             let omitted = self.entries.values().filter(|entry| entry.listed_as <= earlier);

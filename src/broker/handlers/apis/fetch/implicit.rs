@@ -32,6 +32,11 @@ impl IncrementalFetch {
             for (slot, fetched) in results.filter(|(_, it)| it.error.is_error()) {
                 session.include(*slot, fetched);
             }
+            // An owner reports a failed remote read as news only once.
+            let mut results = self.reports.iter().flat_map(|(_, results)| results);
+            if results.any(|(_, it)| it.is_remote && it.bytes_available == Fetched::ENOUGH) {
+                self.wait.bytes_min = 0;
+            }
             let (context, mode) = (FetchContext::Sessionless, self.mode.clone());
             return full::start(exchange, context, &response.listed, mode, self.wait);
         }
