@@ -1,5 +1,5 @@
-//! A consumer without a fetch session cannot tell that the broker keeps one for it. The oracle is
-//! the same request on a new connection, which has none.
+//! A consumer without a fetch session gets the same responses when the broker keeps one for it. The
+//! oracle is the same request on a new connection, which has none.
 
 use base::{Offset, Random};
 use protocol::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};

@@ -281,11 +281,11 @@ impl Fetched {
     #[inline]
     pub fn truncate(&mut self, bytes_max: u32) {
         if self.bytes > bytes_max {
-            self.cut(bytes_max);
+            self.truncate_parts(bytes_max);
         }
     }
 
-    fn cut(&mut self, bytes_max: u32) {
+    fn truncate_parts(&mut self, bytes_max: u32) {
         self.bytes = if self.first_batch_bytes <= bytes_max { bytes_max } else { 0 };
         self.next_offset = Offset(-1);
         if self.bytes == 0 {

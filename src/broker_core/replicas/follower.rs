@@ -19,6 +19,8 @@ pub(super) struct Followers {
     leader_starts: LogTable<Offset>,
     /// The leader epoch in which the log was last truncated to where it diverges.
     reconciled: LogTable<Option<LeaderEpoch>>,
+    /// The divergence that caused that truncation, and the leader epoch at the time.
+    divergences: LogTable<Option<(LeaderEpoch, (LeaderEpoch, Offset))>>,
     /// Records to append after a full truncation, with the epoch in which they were fetched.
     first_batches: Map<Token, (LeaderEpoch, Bytes)>,
     spare_batches: Spares<AppendBatch>,
@@ -36,6 +38,15 @@ impl Followers {
     ) -> Result<Option<OutOfRangeAction>, InvalidBatches> {
         let (start, log_end) = (logs[token].log_start_offset(), logs[token].end_offset());
         if let Some((epoch, end)) = data.diverging {
+            let (last, this) =
+                (self.divergences.get_or_default(token), (partition.leader_epoch(), (epoch, end)));
+            if last.take_if(|last| *last == this).is_some() {
+                // Without the backoff of an error, the follower would truncate and copy in a loop.
+                let error =
+                    format!("the leader reports again that the logs diverge after epoch {epoch}");
+                return Err(InvalidBatches::Corrupt(error));
+            }
+            *last = Some(this);
             let leader = EpochEnd { epoch, end };
             let (epoch, end) = logs[token].end_offset_for_epoch(epoch);
             let offset = replica::truncation_offset(leader, EpochEnd { epoch, end }, log_end);
@@ -108,6 +119,7 @@ impl Followers {
     pub(super) fn forget(&mut self, token: Token) {
         self.leader_starts.remove(token);
         self.reconciled.remove(token);
+        self.divergences.remove(token);
         self.first_batches.remove(&token);
     }
 }

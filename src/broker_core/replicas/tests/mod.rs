@@ -221,6 +221,26 @@ fn a_rollback_of_fetched_batches_lowers_the_high_watermark_and_the_epoch_start()
 }
 
 #[test]
+fn a_follower_backs_off_when_a_leader_repeats_a_divergence() {
+    let mut test = Fixture::new(1);
+    for (leader_epoch, truncates) in [(1, true), (1, false), (1, true), (2, true)] {
+        test.set_leader(&[1, 2], 2, leader_epoch);
+        let mut respond = |records, diverging| {
+            let data =
+                LeaderData { records, high_watermark: Offset(0), log_start: Offset(0), diverging };
+            let position = test.replicas.position(key(0)).unwrap();
+            let result = test.replicas.on_fetched(&mut test.shard.cx(), key(0), position, &data);
+            test.run();
+            (result.is_ok(), test.replicas.position(key(0)).unwrap().offset)
+        };
+        let (_, end) = respond(Bytes::new(), None);
+        respond(stamped(&batch(b"fetched"), end.0, 1), None);
+        let expected = (truncates, Offset(i64::from(!truncates)));
+        assert_eq!(respond(Bytes::new(), Some((LeaderEpoch(0), Offset(0)))), expected);
+    }
+}
+
+#[test]
 fn a_full_directory_still_acknowledges_the_retry_of_a_stored_batch() {
     let mut test = Fixture::new(1);
     test.produce(0, 1, idempotent(0));

@@ -1,6 +1,5 @@
 //! A Fetch that lists all its partitions. It may create a session.
 
-use acl::{Operation, Resource};
 use base::{PartitionIndex, ShardId};
 use broker_core::fetch_cache::Priority;
 use flatwire::{FetchKey, FetchPosition, TOPIC_ID_FIRST_VERSION, TopicKey};
@@ -9,7 +8,7 @@ use network::Sender;
 use protocol::ErrorCode;
 
 use super::response::{self, apply_max_bytes};
-use super::{locate, repetition};
+use super::{authorize, locate, repetition};
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::fetch_sessions::{FetchContext, NO_SESSION, Route};
 use crate::handlers::routes::TopicRoute;
@@ -89,13 +88,7 @@ fn find_topic(
     topic: &TopicKey,
 ) -> Result<TopicRoute, ErrorCode> {
     let cx = &exchange.cx;
-    if mode.follower.is_none() && exchange.has_authorizer() {
-        let name = match topic {
-            TopicKey::Name(name) => name,
-            TopicKey::Id(id) => cx.topic_name(*id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?,
-        };
-        exchange.access().check(Operation::Read, Resource::Topic, name)?;
-    }
+    authorize(cx, exchange.has_authorizer().then(|| exchange.access()), mode, topic)?;
     let mut routes = exchange.caches.routes.borrow_mut();
     match topic {
         TopicKey::Name(name) => routes.by_name(cx, name),

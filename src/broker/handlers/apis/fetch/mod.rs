@@ -147,17 +147,26 @@ fn locate_as(
     key: &FetchKey,
 ) -> Route {
     let index = PartitionIndex(key.partition);
-    if let Some(access) = access.filter(|_| mode.follower.is_none()) {
-        let name = match &key.topic {
-            TopicKey::Name(name) => name,
-            TopicKey::Id(id) => cx.topic_name(*id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?,
-        };
-        access.check(Operation::Read, Resource::Topic, name)?;
-    }
+    authorize(cx, access, mode, &key.topic)?;
     match &key.topic {
         TopicKey::Name(name) => cx.locate(name, index),
         TopicKey::Id(id) => cx.locate_by_id(*id, index),
     }
+}
+
+#[inline]
+fn authorize(
+    cx: &Context<'_>,
+    access: Option<Access<'_>>,
+    mode: &FetchMode,
+    topic: &TopicKey,
+) -> Result<(), ErrorCode> {
+    let Some(access) = access.filter(|_| mode.follower.is_none()) else { return Ok(()) };
+    let name = match topic {
+        TopicKey::Name(name) => name,
+        TopicKey::Id(id) => cx.topic_name(*id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?,
+    };
+    access.check(Operation::Read, Resource::Topic, name)
 }
 
 /// The replica that sent the request, if any. Version 15 moved its id to `replica_state`.
