@@ -44,7 +44,7 @@ pub struct FetchKey {
 }
 
 /// The request's fields for one partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FetchPosition {
     /// The fetch offset.
     pub offset: i64,
@@ -213,12 +213,16 @@ impl Fetch {
         for _ in 0..fields.array()? {
             let topic = read_topic(fields, version)?;
             let count = fields.array()?;
-            self.partitions.reserve(fields.room_for(count, PARTITION_BYTES_MIN));
-            for _ in 0..count {
+            let start = self.partitions.len();
+            fields.has(count * PARTITION_BYTES_MIN)?;
+            self.partitions.resize(
+                start + count,
+                (FetchKey { topic, partition: 0 }, FetchPosition::default()),
+            );
+            for (key, position) in self.partitions.get_mut(start..)? {
                 // At least five more bytes follow any partition.
                 fields.has(PARTITION_BYTES_MIN + 5)?;
-                let (partition, position) = (fields.i32()?, read_position(fields, version)?);
-                self.partitions.push((FetchKey { topic: topic.clone(), partition }, position));
+                (key.partition, *position) = (fields.i32()?, read_position(fields, version)?);
             }
             fields.no_tags()?;
         }

@@ -245,8 +245,16 @@ impl Catalog for Tiers<'_, '_> {
     fn span(&self, log: Token, offset: Offset) -> Result<Span, Failure> {
         let log = &self.logs[log];
         let lineage = Lineage::new(log.leader_epochs(), log.written_end_offset());
-        let span = Span::find((self.indexes)(log.key()).map(|it| it.0), lineage, offset)?;
-        Ok(span.with_message_bytes_max(log.config().batch_bytes_max))
+        let span = Span::find((self.indexes)(log.key()).map(|it| it.0), lineage, offset);
+        span.map(|it| it.with_message_bytes_max(log.config().batch_bytes_max)).map_err(
+            |mut failure| {
+                // The epochs go with the log start, before the metadata shows the deletion.
+                if offset < log.log_start_offset() {
+                    failure.kind = FailureKind::Deleted;
+                }
+                failure
+            },
+        )
     }
 
     fn confirms(&self, log: Token, segment: Uuid, since: Instant) -> bool {

@@ -216,3 +216,15 @@ fn a_search_ends_with_its_request_its_log_or_its_store() {
         assert_eq!((reads.waiting, reads.downloaded_bytes), (0, 0));
     }
 }
+
+#[test]
+fn a_search_whose_segment_falls_below_the_log_start_reports_no_storage_error() {
+    let mut test = TieredShard::new();
+    list_offset(&mut test, 0, 5000);
+    assert!(test.run_without_store().is_empty());
+    let deletion = intercom::DeleteRecords { before: Offset(5) };
+    test.request(Request::Partitions(vec![(key(0), deletion.into())]));
+    assert_eq!(test.run_without_store().len(), 1);
+    assert_eq!(listed(test.run()), Err(ErrorCode::REPLICA_NOT_AVAILABLE));
+    assert!(report(&test).topics.iter().all(|(_, it)| it.fetch_errors == 0));
+}
