@@ -19,11 +19,21 @@ pub(super) struct Followers {
     leader_starts: LogTable<Offset>,
     /// The leader epoch in which the log was last truncated to where it diverges.
     reconciled: LogTable<Option<LeaderEpoch>>,
-    /// The divergence that caused that truncation, and the leader epoch at the time.
-    divergences: LogTable<Option<(LeaderEpoch, (LeaderEpoch, Offset))>>,
+    /// The latest that a leader has reported.
+    divergences: LogTable<Option<Divergence>>,
     /// Records to append after a full truncation, with the epoch in which they were fetched.
     first_batches: Map<Token, (LeaderEpoch, Bytes)>,
     spare_batches: Spares<AppendBatch>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Divergence {
+    leader_epoch: LeaderEpoch,
+    /// The last common epoch, and its end offset on the leader.
+    common: (LeaderEpoch, Offset),
+    /// Where the log is to be truncated.
+    offset: Offset,
+    is_truncated: bool,
 }
 
 impl Followers {
@@ -37,19 +47,23 @@ impl Followers {
         data: &LeaderData,
     ) -> Result<Option<OutOfRangeAction>, InvalidBatches> {
         let (start, log_end) = (logs[token].log_start_offset(), logs[token].end_offset());
-        if let Some((epoch, end)) = data.diverging {
-            let (last, this) =
-                (self.divergences.get_or_default(token), (partition.leader_epoch(), (epoch, end)));
-            if last.take_if(|last| *last == this).is_some() {
-                // Without the backoff of an error, the follower would truncate and copy in a loop.
-                let error =
-                    format!("the leader reports again that the logs diverge after epoch {epoch}");
-                return Err(InvalidBatches::Corrupt(error));
-            }
-            *last = Some(this);
+        if let Some(common @ (epoch, end)) = data.diverging {
             let leader = EpochEnd { epoch, end };
             let (epoch, end) = logs[token].end_offset_for_epoch(epoch);
             let offset = replica::truncation_offset(leader, EpochEnd { epoch, end }, log_end);
+            let this = Divergence {
+                leader_epoch: partition.leader_epoch(),
+                common,
+                offset,
+                is_truncated: false,
+            };
+            let last = self.divergences.get_or_default(token).replace(this);
+            if last == Some(Divergence { is_truncated: true, ..this }) && offset < log_end {
+                // Everything above the offset was copied from this leader, and would be again.
+                partition.skip_epoch_checks();
+                let error = "the leader's epochs contradict the batches that it has sent";
+                return Err(InvalidBatches::Corrupt(error.to_owned()));
+            }
             *self.reconciled.get_or_default(token) = Some(partition.leader_epoch());
             return Ok(Some(OutOfRangeAction::Truncate(offset)));
         }
@@ -101,6 +115,9 @@ impl Followers {
         partition: &Partition,
         token: Token,
     ) {
+        if let Some(Some(divergence)) = self.divergences.get_mut(token) {
+            divergence.is_truncated = true;
+        }
         let first = self.first_batches.remove(&token);
         if first.is_none() {
             // It may be that of a previous leader, and above the offsets that are now reused.
@@ -147,7 +164,10 @@ pub(super) fn position_at(
     FollowerPosition {
         leader_epoch: partition.leader_epoch(),
         offset,
-        last_epoch: log.latest_leader_epoch().unwrap_or(LeaderEpoch::NONE),
+        last_epoch: log
+            .latest_leader_epoch()
+            .filter(|_| !partition.skips_epoch_checks())
+            .unwrap_or(LeaderEpoch::NONE),
         log_start: log.log_start_offset(),
         high_watermark: log.high_watermark(),
     }

@@ -33,6 +33,8 @@ pub(super) struct Partition {
     followers: Option<Box<Leader>>,
     /// As a follower: the latest high watermark from the current leader.
     leader_high_watermark: Option<Offset>,
+    /// As a follower: whether its fetches name no epoch, because the current leader's are wrong.
+    skips_epoch_checks: bool,
     acks: Acks,
     activity: Activity,
     /// The estimated work since the last [`Self::take_work`].
@@ -60,6 +62,7 @@ impl Default for Partition {
             is_needed_in_isr: false,
             followers: None,
             leader_high_watermark: None,
+            skips_epoch_checks: false,
             acks: Acks::default(),
             activity: Activity::default(),
             work: Cell::new(0),
@@ -87,7 +90,7 @@ impl Partition {
         self.replication_factor = self.replica_count.saturating_sub(state.adding_replicas.len());
         let isr_before = self.isr_len();
         if std::mem::replace(&mut self.leader_epoch, state.leader_epoch) != state.leader_epoch {
-            self.leader_high_watermark = None;
+            (self.leader_high_watermark, self.skips_epoch_checks) = (None, false);
         }
         let is_replicated = self.is_replicated();
         match &mut self.followers {
@@ -267,6 +270,14 @@ impl Partition {
 
     pub(super) fn leader_high_watermark(&self) -> Option<Offset> {
         self.leader_high_watermark
+    }
+
+    pub(super) fn skips_epoch_checks(&self) -> bool {
+        self.skips_epoch_checks
+    }
+
+    pub(super) fn skip_epoch_checks(&mut self) {
+        self.skips_epoch_checks = true;
     }
 
     pub(super) fn follow_high_watermark(&mut self, log: &mut ManagedLog, high_watermark: Offset) {

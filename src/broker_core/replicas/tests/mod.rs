@@ -221,21 +221,27 @@ fn a_rollback_of_fetched_batches_lowers_the_high_watermark_and_the_epoch_start()
 }
 
 #[test]
-fn a_follower_backs_off_when_a_leader_repeats_a_divergence() {
+fn a_follower_truncates_once_for_a_leader_whose_epochs_contradict_its_batches() {
     let mut test = Fixture::new(1);
-    for (leader_epoch, truncates) in [(1, true), (1, false), (1, true), (2, true)] {
+    // Whether a batch is copied before the divergence, and the next fetch's offset and last epoch.
+    for (leader_epoch, copies, expected) in
+        [(1, true, (0, -1)), (1, false, (0, -1)), (1, true, (1, -1)), (2, true, (0, -1))]
+    {
         test.set_leader(&[1, 2], 2, leader_epoch);
         let mut respond = |records, diverging| {
-            let data =
-                LeaderData { records, high_watermark: Offset(0), log_start: Offset(0), diverging };
+            let (high_watermark, log_start) = (Offset(0), Offset(0));
+            let data = LeaderData { records, high_watermark, log_start, diverging };
             let position = test.replicas.position(key(0)).unwrap();
             let result = test.replicas.on_fetched(&mut test.shard.cx(), key(0), position, &data);
             test.run();
-            (result.is_ok(), test.replicas.position(key(0)).unwrap().offset)
+            let position = test.replicas.position(key(0)).unwrap();
+            assert_eq!(result.is_err(), diverging.is_some() && position.offset > Offset(0));
+            (position.offset.0, position.last_epoch.0)
         };
-        let (_, end) = respond(Bytes::new(), None);
-        respond(stamped(&batch(b"fetched"), end.0, 1), None);
-        let expected = (truncates, Offset(i64::from(!truncates)));
+        let (end, _) = respond(Bytes::new(), None);
+        if copies {
+            assert_eq!(respond(stamped(&batch(b"fetched"), end, 1), None), (end + 1, 1));
+        }
         assert_eq!(respond(Bytes::new(), Some((LeaderEpoch(0), Offset(0)))), expected);
     }
 }
