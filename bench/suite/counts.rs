@@ -72,6 +72,8 @@ const MEASURES: [&str; 4] = ["instructions", "allocations", "syscalls", "wakeups
 const WIDE_MEASURES: [&str; 4] = [MEASURES[0], MEASURES[1], MEASURES[2], "misses"];
 const REQUESTS: u64 = 1_000;
 const WARMUP_REQUESTS: u64 = 100;
+/// Periodic work on every partition would disturb one round, so the lowest count is used.
+const WIDE_ROUNDS: u64 = 3;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_micros(100);
 
@@ -164,9 +166,8 @@ fn count(
     keep: Option<&Path>,
 ) -> Result<Counts, String> {
     let mut send = request.prepare(testbed)?;
-    let (weight, partitions) =
-        (request.weight(), if request.is_wide() { wide::PARTITIONS } else { 1 });
-    let requests = requests.div_ceil(weight);
+    let (weight, rounds) = (request.weight(), if request.is_wide() { WIDE_ROUNDS } else { 1 });
+    let requests = requests.div_ceil(weight * rounds);
     (0..WARMUP_REQUESTS.div_ceil(weight)).try_for_each(|_| send())?;
     let nodes = &testbed.nodes[..request.roles().len()];
     // These include the creation of a topic, so a count of zero means that it cannot be seen.
@@ -175,6 +176,20 @@ fn count(
             return Err("found no calls into mimalloc: is the binary stripped?".to_owned());
         }
     }
+    let rounds = (0..rounds).map(|_| count_round(nodes, (request, &mut send), requests, keep));
+    let lower = |left: Counts, right: Counts| {
+        left.into_iter().map(|(name, count)| (name.clone(), count.min(right[&name]))).collect()
+    };
+    Ok(rounds.collect::<Result<Vec<_>, _>>()?.into_iter().reduce(lower).expect("there is a round"))
+}
+
+fn count_round(
+    nodes: &[Node],
+    (request, send): (Request, &mut impl FnMut() -> Result<(), String>),
+    requests: u64,
+    keep: Option<&Path>,
+) -> Result<Counts, String> {
+    let partitions = if request.is_wide() { wide::PARTITIONS } else { 1 };
     let before = wakeups(nodes);
     (0..requests).try_for_each(|_| send().and_then(|()| await_idle(nodes)))?;
     let (after, mut counts) = (wakeups(nodes), Counts::new());

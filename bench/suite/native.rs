@@ -40,13 +40,14 @@ pub(super) fn replicated(
     })
 }
 
-/// The produce p50 in milliseconds at 1,000 records/s without a linger, and the p99 as a column.
+/// The produce p50 in milliseconds at 400 records/s without a linger, and the p99 as a column.
+/// Kafka serves one request of a connection at a time, so fewer producers would queue there.
 pub(super) fn paced(session: &mut Session<'_>) -> Result<Measurement, String> {
     let (duration, warmup) = (session.seconds(4.0), 0.3);
     let load = Workload {
         duration,
         warmup,
-        producers: 4,
+        producers: 16,
         linger_ms: 0,
         consumers: 0,
         ..Default::default()
@@ -54,7 +55,7 @@ pub(super) fn paced(session: &mut Session<'_>) -> Result<Measurement, String> {
     let mut p99s = Vec::new();
     let measured = session.rounds(|Session { testbed, .. }| {
         let (topic, before) = (testbed.topic(12)?.name, testbed.cpu_seconds()?);
-        let step = testbed.step(&topic, &load, Rate(Some(1_000)))?;
+        let step = testbed.step(&topic, &load, Rate(Some(400)))?;
         let latency = step.produce.ok_or("nothing was acknowledged")?;
         p99s.push(latency.p99_ms);
         let (cost, note) =
