@@ -57,7 +57,6 @@ pub(super) struct StreamedFetch {
     pub(super) wait: Duration,
     /// Whether it stays pending after a response.
     pub(super) stays_open: bool,
-    pub(super) has_responded: bool,
     /// Whether an owner has changes that no report describes.
     pub(super) has_changes: bool,
     pub(super) pause: Pause,

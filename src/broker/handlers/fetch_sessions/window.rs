@@ -101,6 +101,12 @@ impl Window {
         self.in_flight.len() > 2 * RESPONSES_MAX.default_count()
     }
 
+    /// Whether a response has been unconfirmed for `wait`, and for two round trips.
+    pub(crate) fn is_ignored(&self, now: Instant, wait: Duration) -> bool {
+        let round_trip = self.round_trips.map_or(Duration::ZERO, |it| it.smoothed);
+        self.in_flight.front().is_some_and(|(at, _)| now.since(*at) >= wait.max(2 * round_trip))
+    }
+
     /// The bytes in flight, unless no response is.
     pub(crate) fn bytes(&self) -> Option<u32> {
         (!self.in_flight.is_empty()).then_some(self.bytes)

@@ -120,10 +120,7 @@ impl Continuation for IncrementalFetch {
             return self.reread_stream(exchange);
         }
         self.wait.bytes_min = 0;
-        if let Some(stream) = &mut self.stream {
-            // A follower that has ignored a response for a whole wait gets only one more.
-            stream.stays_open &= !stream.has_responded;
-        }
+        self.end_if_ignored(exchange);
         if !self.awaited.is_empty() {
             return exchange.wait(self);
         }

@@ -24,14 +24,7 @@ pub(super) fn split_forgotten(request: &Fetch) -> (Vec<FetchKey>, Vec<FetchKey>)
 impl StreamedFetch {
     pub(super) fn new(now: Instant, Wait { bytes_min, until }: Wait, sends_ahead: bool) -> Self {
         let (wait, stays_open) = (until.since(now), sends_ahead && bytes_min > 0);
-        Self {
-            bytes_min,
-            wait,
-            stays_open,
-            has_responded: false,
-            has_changes: false,
-            pause: Pause::None,
-        }
+        Self { bytes_min, wait, stays_open, has_changes: false, pause: Pause::None }
     }
 }
 
@@ -70,6 +63,16 @@ impl IncrementalFetch {
         let Some(stream) = &mut self.stream else { return false };
         let pause = std::mem::replace(&mut stream.pause, Pause::None);
         pause == Pause::Coalescing && exchange.cx.now.mono < self.wait.until
+    }
+
+    /// At a timeout: a follower that has stopped confirming responses gets only one more.
+    pub(super) fn end_if_ignored(&mut self, exchange: &mut Exchange<'_>) {
+        let now = exchange.cx.now.mono;
+        if let Some(stream) = self.stream
+            && self.session(exchange).is_ok_and(|it| it.window.is_ignored(now, stream.wait))
+        {
+            self.stream().stays_open = false;
+        }
     }
 
     /// Tells the owners what has been sent, and has them read on from there.
@@ -133,7 +136,7 @@ impl IncrementalFetch {
             return;
         }
         let stream = *self.stream();
-        (self.stream().pause, self.stream().has_responded) = (Pause::None, true);
+        self.stream().pause = Pause::None;
         self.wait = Wait { bytes_min: stream.bytes_min, until: exchange.cx.now.mono + stream.wait };
         exchange.set_timer(self.wait.until);
         self.updated.clear();
