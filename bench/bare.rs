@@ -34,8 +34,9 @@ use protocol::{
 };
 use uring::{OpenCount, OpenFile, Socket};
 
-use crate::cold_reader::{OLD_BYTES, OLD_TOPIC};
-
+/// A topic that is larger than a reader can fetch in one measurement.
+const OLD_TOPIC: &str = "old-log";
+const OLD_BYTES: u64 = 4 << 30;
 const REQUEST_BYTES_MAX: usize = 16 << 20;
 /// Like a broker, the server limits each `sendfile` for fairness between connections.
 const SEND_FILE_BYTES: usize = 256 << 10;

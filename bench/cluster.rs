@@ -4,9 +4,7 @@ use std::time::Duration;
 
 pub(crate) use harness::Roles;
 use harness::{Layout, Link, Member, Properties, Proxy, reserve_ports};
-use tempfile::TempDir;
 
-use crate::scenario::OWN_DISK;
 use crate::servers::{LaunchOptions, Node, Target};
 
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -58,12 +56,8 @@ pub(crate) fn format(
     }
     let prepare = |member: &Member| {
         let mut node = Node::create(target, launch, *member)?;
-        let own_disk = TempDir::with_prefix_in("bench-", MEMORY);
-        let own_disk = own_disk.map_err(|error| format!("creating a directory: {error}"))?;
-        let properties = layout.properties(member, &node.data()).with(settings);
-        let mut properties = properties.substitute(OWN_DISK, own_disk.path().display());
+        let mut properties = layout.properties(member, &node.data()).with(settings);
         node.peers = layout.members.iter().filter(|it| *it != member).map(|it| it.port).collect();
-        node.own_disk = Some(own_disk);
         if let Some(Secured { protocol, server, .. }) = secured {
             let protocols = format!("CONTROLLER:PLAINTEXT,{protocol}:{protocol}");
             properties.set("listener.security.protocol.map", protocols);

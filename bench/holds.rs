@@ -15,7 +15,7 @@ use records::{BatchBuilder, Compression, NewRecord};
 
 use self::probe::Probe;
 use crate::cluster::retry;
-use crate::servers::{LaunchOptions, Server, Target};
+use crate::servers::{LaunchOptions, Server};
 
 /// Per topic.
 const PARTITIONS: i32 = 10;
@@ -138,7 +138,7 @@ pub fn run_at_limit(print: &mut dyn FnMut(&str)) -> Result<(), String> {
 
 fn start_node() -> Result<Server, String> {
     let launch = LaunchOptions { directory: std::env::temp_dir(), pinned: false, binary: None };
-    Server::start(Target::Corelane, &launch, SETTINGS)
+    Server::start(&launch, SETTINGS)
 }
 
 /// Commits an offset for the group `g`.

@@ -1,18 +1,14 @@
 //! The command line of `cargo xtask bench`.
-#![allow(clippy::disallowed_methods, reason = "a command writes files and ends with its code")]
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "command-line output")]
 
-use std::env;
-use std::fs;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use bench::compare::{self, Report};
 use bench::{
     BatchShape, Client, Fetch, FetchFrom, FetchShape, Load, OffsetUnit, Outcome, Pace, Plan,
-    Produce, Target, Topic, bare, disk, footprint, holds, suite,
+    Produce, Topic, bare, disk, footprint, holds, suite,
 };
 use clap::{Args, Parser, Subcommand};
 
@@ -45,8 +41,6 @@ enum Command {
     },
     /// Write like a replicated load, without a broker: what the disk allows.
     Disk(disk::Options),
-    /// Compare Corelane with the minimal server and Apache Kafka.
-    Compare(CompareOptions),
     /// Measure the memory and threads of a node with many shards and terabytes of sparse segments.
     Footprint(footprint::Options),
     /// Measure how long large requests hold a shard.
@@ -104,31 +98,6 @@ struct LoadOptions {
     keep: bool,
 }
 
-#[derive(Args)]
-struct CompareOptions {
-    /// Only this scenario; may be given several times.
-    #[arg(long = "scenario", value_name = "NAME")]
-    scenarios: Vec<String>,
-    /// Servers to measure.
-    #[arg(long, value_delimiter = ',', default_value = "bare,corelane,kafka")]
-    targets: Vec<String>,
-    /// Rounds per server.
-    #[arg(long, default_value_t = 3)]
-    rounds: usize,
-    /// Loads of 3 seconds instead of 15.
-    #[arg(long)]
-    quick: bool,
-    /// Parent of the data directories, on the disk to measure.
-    #[arg(long = "folder")]
-    directory: Option<PathBuf>,
-    /// Let server and client share all cores.
-    #[arg(long)]
-    not_pinned: bool,
-    /// Write docs/benchmarks/scenarios.md and its charts instead of printing.
-    #[arg(long)]
-    write: bool,
-}
-
 fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
         Command::Suite(options) => suite::run(&options, &|line| println!("{line}")),
@@ -136,7 +105,6 @@ fn main() -> ExitCode {
         Command::Load(options) => load(&options),
         Command::Bare { port, data, peers } => bare::serve(&data, port, &peers),
         Command::Disk(options) => write_to_disk(&options),
-        Command::Compare(options) => compare(&options),
         Command::Footprint(options) => footprint::run(&options, &mut |line| println!("{line}")),
         Command::Holds { limit: true, .. } => holds::run_at_limit(&mut |line| println!("{line}")),
         Command::Holds { size, .. } => holds::run(size.into(), &mut |line| println!("{line}")),
@@ -219,37 +187,4 @@ fn print(what: &str, outcome: &Outcome) {
         percentile(100.0),
         outcome.unsent
     );
-}
-
-fn compare(options: &CompareOptions) -> Result<(), String> {
-    let target = |name: &String| {
-        let named = |target: &Target| target.name().eq_ignore_ascii_case(name);
-        Target::ALL.into_iter().find(named).ok_or_else(|| format!("unknown target {name}"))
-    };
-    let arguments: Vec<String> = env::args().skip(1).collect();
-    let options_of_run = compare::Options {
-        scenarios: options.scenarios.clone(),
-        targets: options.targets.iter().map(target).collect::<Result<_, _>>()?,
-        rounds: options.rounds,
-        quick: options.quick,
-        directory: options.directory.clone().unwrap_or_else(env::temp_dir),
-        pinned: !options.not_pinned,
-        command: format!("cargo xtask bench {}", arguments.join(" ")),
-    };
-    let report = compare::run(&options_of_run, &mut |line| eprintln!("{line}"))?;
-    if options.write {
-        return write(&harness::workspace_root().join("docs"), &report);
-    }
-    println!("{}", report.text);
-    Ok(())
-}
-
-fn write(docs: &Path, report: &Report) -> Result<(), String> {
-    let charts = docs.join("benchmarks");
-    let fail = |error| format!("writing to docs: {error}");
-    fs::create_dir_all(&charts).map_err(fail)?;
-    for (name, chart) in &report.charts {
-        fs::write(charts.join(name), chart).map_err(fail)?;
-    }
-    fs::write(charts.join("scenarios.md"), &report.text).map_err(fail)
 }

@@ -9,29 +9,17 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use client::Client;
-use harness::{Jvm, Layout, Member, Process, Program, Properties, Proxy, Roles, kafka};
-use tempfile::TempDir;
+use harness::{Jvm, Member, Process, Program, Properties, Proxy, Roles, kafka};
 
 use crate::machine::on_server_core;
-use crate::work::OffsetUnit;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Short, because the time to the first response is measured.
-const CONNECT_INTERVAL: Duration = Duration::from_micros(500);
+const CONNECT_INTERVAL: Duration = Duration::from_millis(5);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// What a single Kafka node needs, and prompt removal of deleted topics' files.
-const SINGLE_KAFKA: &[(&str, &str)] = &[
-    ("offsets.topic.replication.factor", "1"),
-    ("transaction.state.log.replication.factor", "1"),
-    ("transaction.state.log.min.isr", "1"),
-    ("group.initial.rebalance.delay.ms", "0"),
-    ("log.segment.delete.delay.ms", "500"),
-];
 
 /// A server implementation to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Target {
+pub(crate) enum Target {
     /// The minimal server, [`crate::bare`].
     Bare,
     /// Corelane.
@@ -41,23 +29,12 @@ pub enum Target {
 }
 
 impl Target {
-    /// All three, in the order of a round.
-    pub const ALL: [Target; 3] = [Target::Bare, Target::Corelane, Target::Kafka];
-
     /// Its name in tables.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Target::Bare => "bare",
             Target::Corelane => "Corelane",
             Target::Kafka => "Kafka",
-        }
-    }
-
-    /// The unit of its offsets.
-    pub fn offset_unit(self) -> OffsetUnit {
-        match self {
-            Target::Bare => OffsetUnit::Bytes,
-            Target::Corelane | Target::Kafka => OffsetUnit::Records,
         }
     }
 }
@@ -79,8 +56,6 @@ pub(crate) struct Node {
     pub(crate) id: i32,
     pub(crate) address: SocketAddr,
     inner: harness::Node,
-    /// A directory in memory that the node's settings may refer to.
-    pub(crate) own_disk: Option<TempDir>,
     /// The ports of the other nodes, for the bare program.
     pub(crate) peers: Vec<u16>,
     /// It delays the traffic of the other brokers.
@@ -105,16 +80,7 @@ impl Node {
         };
         let inner = harness::Node::create(&launch.directory, member, program, Jvm::Standard)?;
         let (id, address, pinned) = (member.id, member.address(), launch.pinned);
-        Ok(Self {
-            id,
-            address,
-            inner,
-            own_disk: None,
-            peers: Vec::new(),
-            proxy: None,
-            target,
-            pinned,
-        })
+        Ok(Self { id, address, inner, peers: Vec::new(), proxy: None, target, pinned })
     }
 
     /// Starts it without waiting: a controller does not respond until it has a quorum.
@@ -160,56 +126,21 @@ impl DerefMut for Node {
     }
 }
 
-/// A single combined node. Corelane runs as `corelane dev`.
+/// A single node that runs `corelane dev`.
 #[derive(Debug)]
 pub(crate) struct Server {
-    pub(crate) target: Target,
-    /// From the latest launch to the first ApiVersions response.
-    pub(crate) start_time: Duration,
     node: Node,
-    settings: &'static [(&'static str, &'static str)],
 }
 
 impl Server {
-    /// Starts a server on a new directory, with its defaults except for these settings.
-    pub(crate) fn start(
-        target: Target,
-        launch: &LaunchOptions,
-        settings: &'static [(&'static str, &'static str)],
-    ) -> Result<Self, String> {
+    /// Starts it on a new directory with these settings, and waits until it responds.
+    pub(crate) fn start(launch: &LaunchOptions, settings: &[(&str, &str)]) -> Result<Self, String> {
         let member = Member::reserve(1, Roles::Combined)?;
-        let node = Node::create(target, launch, member)?;
-        if target == Target::Kafka {
-            let properties = Layout::new(vec![member]).properties(&member, &node.data());
-            node.write_properties(properties.with(SINGLE_KAFKA).with(settings))?;
-            node.format(&[])?;
-        }
-        let mut server = Self { target, start_time: Duration::ZERO, node, settings };
-        server.launch()?;
-        Ok(server)
-    }
-
-    /// Starts it on its existing directory and waits until it responds.
-    pub(crate) fn launch(&mut self) -> Result<(), String> {
-        let (address, settings) = (self.address(), Properties::default().with(self.settings));
-        match self.target {
-            Target::Corelane => self.node.with_affinity(|node| node.launch_dev(&settings))?,
-            Target::Bare | Target::Kafka => self.node.spawn()?,
-        }
-        let ready =
-            self.node.await_ready(START_TIMEOUT, CONNECT_INTERVAL, || Client::connect(address));
-        self.start_time = ready.map_err(|error| format!("{}: {error}", self.target.name()))?;
-        Ok(())
-    }
-
-    /// Shuts it down and keeps its directory.
-    pub(crate) fn stop(&mut self) {
-        self.node.stop();
-    }
-
-    /// Kills it and keeps its directory.
-    pub(crate) fn kill(&mut self) {
-        self.node.process = None;
+        let mut node = Node::create(Target::Corelane, launch, member)?;
+        let (address, settings) = (node.address, Properties::default().with(settings));
+        node.with_affinity(|node| node.launch_dev(&settings))?;
+        node.await_ready(START_TIMEOUT, CONNECT_INTERVAL, || Client::connect(address))?;
+        Ok(Self { node })
     }
 
     pub(crate) fn address(&self) -> SocketAddr {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use loadgen::{Latencies, significant};
 
-use crate::table::median;
+use crate::statistics::median;
 
 pub(crate) const REPLICAS: u64 = 3;
 /// Kafka's smallest `segment.bytes`.

@@ -28,8 +28,6 @@ pub struct Produce {
 pub enum FetchFrom {
     /// Offset 0, and again from there after reaching the high watermark.
     StartLooping,
-    /// The log end, waiting for new records.
-    End,
     /// One place, for all connections.
     At {
         /// The partition's index.
@@ -136,7 +134,6 @@ impl Fetch {
         let version = client.version::<FetchRequest>()?;
         let begin: Vec<_> = match shape.from {
             FetchFrom::StartLooping => (0..topic.partitions).map(|it| (it, 0)).collect(),
-            FetchFrom::End => (0..).zip(client.end_offsets(topic)?).collect(),
             FetchFrom::At { partition, offset } => vec![(partition, offset)],
         };
         let positions = begin.into_iter().cycle().take(connections).collect();

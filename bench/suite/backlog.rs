@@ -19,7 +19,7 @@ use super::store::Measurement;
 use super::sustained;
 use crate::cluster::retry;
 use crate::load::{Load, Pace, Plan};
-use crate::measure::{self, FETCH_WAIT_MAX, PREFILL_SHAPE};
+use crate::prebuilt::{self, FETCH_WAIT_MAX, PREFILL_SHAPE};
 use crate::servers::Target;
 use crate::work::{Fetch, FetchFrom, FetchShape, OffsetUnit};
 
@@ -63,7 +63,7 @@ pub(super) fn p99_beside(
     let mut client = Client::connect(leader)?;
     client.create_topic_on(id, TOPIC, 1)?;
     let backlog = Backlog { leader, topic: client.await_leaders(TOPIC, 1)?, bytes };
-    measure::prefill(leader, &client, &backlog.topic, bytes, &PREFILL_SHAPE)?;
+    prebuilt::prefill(leader, &client, &backlog.topic, bytes, &PREFILL_SHAPE)?;
     let measured = measure_beside(session, rate, (&directory, bytes), || match reader {
         Reader::Consumer => replay(&backlog),
         Reader::NewReplica => catch_up(&backlog),

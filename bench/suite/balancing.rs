@@ -15,7 +15,7 @@ use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Testbed, log_bytes};
 use crate::servers::corelane_binary;
-use crate::table::median;
+use crate::statistics::median;
 
 pub(super) const SLICE: &str = "longest slice, ms";
 pub(super) const COUNT_SPREAD: &str = "spread of counts";

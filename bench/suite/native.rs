@@ -10,10 +10,8 @@ use super::session::{MEASURED_ROUNDS, Round, Session};
 use super::store::Measurement;
 use super::testbed::Testbed;
 use crate::load::{Load, Outcome};
-use crate::measure::ProduceLoad;
-use crate::quorum;
-use crate::scenario::{KEYED, SATURATING};
-use crate::table::median;
+use crate::prebuilt::{KEYED, ProduceLoad, SATURATING};
+use crate::statistics::median;
 use crate::work::Produce;
 
 const ROUND_SECONDS: f64 = 2.0;
@@ -114,34 +112,6 @@ pub(super) fn keyed(session: &mut Session<'_>) -> Result<Measurement, String> {
         let note = format!("{} requests/s", significant(outcome.requests_per_second()));
         Ok(Round { value: 1.0 / cost, cost, note })
     })
-}
-
-/// Milliseconds to create 10,000 topics, after 1,000 as a warm-up.
-pub(super) fn create_topics(session: &mut Session<'_>) -> Result<Measurement, String> {
-    session.testbed.delete_loaded_topic()?;
-    let mut client = Client::connect(session.testbed.nodes[0].address)?;
-    quorum::create_many(&mut client, "warm", session.count(1_000) as usize)?;
-    // The broker has opened the earlier logs once it serves this one.
-    session.testbed.create_topic("warmed", 1, &[])?;
-    let elapsed = quorum::create_many(&mut client, "created", session.count(10_000) as usize)?;
-    Ok(Measurement::of(elapsed.as_secs_f64() * 1e3))
-}
-
-/// The longest time in milliseconds from killing the active controller to a created topic.
-pub(super) fn election(session: &mut Session<'_>) -> Result<Measurement, String> {
-    let (mut rounds, mut note) = (Vec::new(), String::new());
-    let kills = session.count(3) as usize;
-    for _ in 0..session.count(2) {
-        let testbed = &mut *session.testbed;
-        let found = quorum::kill_leaders(&mut testbed.nodes, Some(&SATURATING), kills)?;
-        rounds.extend(found.latencies.map(|times| times.percentile_ms(100.0)));
-        note = format!("beside {} MB/s", loadgen::number(found.megabytes_per_second));
-        testbed.await_brokers()?;
-        let topics: Vec<_> = testbed.nodes.iter().take(3).map(quorum::own_topic).collect();
-        topics.iter().try_for_each(|topic| testbed.delete_topic(topic))?;
-    }
-    let value = rounds.iter().copied().reduce(f64::max);
-    Ok(Measurement { value, rounds, note, ..Measurement::default() })
 }
 
 /// Loads the first node. Also returns the server's CPU seconds per request.

@@ -8,13 +8,12 @@ use harness::workspace_root;
 use loadgen::number;
 
 use super::rows::{
-    COUNTS, HEADLINES, Job, ROWS, Row, SOAK, backend_jobs, id, shard_jobs, sustained_jobs,
+    Bound, COUNTS, HEADLINES, Job, ROWS, Row, SOAK, backend_jobs, id, shard_jobs, sustained_jobs,
 };
 use super::store::{Measurement, Store};
 use super::{counts, shards};
-use crate::scenario::Bound;
+use crate::statistics::ratio;
 use crate::sustained::Figures;
-use crate::table::ratio;
 
 const MISSED: &str = "**missed**";
 const NOT_MEASURED: &str = "not measured";

@@ -9,7 +9,7 @@ use loadgen::significant;
 use super::session::{Round, Session};
 use super::store::Measurement;
 use crate::servers::Target;
-use crate::table::median;
+use crate::statistics::median;
 use crate::tools::{ProducerSummary, read_producer};
 
 const IDLE_PARTITIONS: u64 = 3_000;

@@ -8,8 +8,8 @@ use super::session::Session;
 use super::store::Measurement;
 use crate::cluster::retry;
 use crate::frames::BatchShape;
-use crate::measure;
-use crate::table::median;
+use crate::prebuilt;
+use crate::statistics::median;
 
 const TOPICS: u64 = 100;
 /// Of each topic.
@@ -28,7 +28,7 @@ pub(super) fn run(session: &mut Session<'_>) -> Result<Measurement, String> {
     let mut rounds = Vec::new();
     for topic in &topics {
         let bytes = RECORD_BYTES as u64 * PARTITIONS as u64;
-        measure::prefill(node.address, &client, topic, bytes, &shape)?;
+        prebuilt::prefill(node.address, &client, topic, bytes, &shape)?;
     }
     let ends: Vec<_> = topics.iter().map(|it| client.end_offsets(it)).collect::<Result<_, _>>()?;
     for _ in 0..kills {

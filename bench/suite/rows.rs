@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use harness::Link;
 
+use self::Bound::{AtLeast, AtMost};
 use super::backlog::Reader;
 use super::commands::{self, Tool};
 use super::counts::{self, COUNTED, Request};
@@ -12,10 +13,9 @@ use super::perf::{self, Perf};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
-use super::{acls, backlog, balancing, fleet, groups, monitoring, native, restart};
-use super::{security, shards, share, soak, sustained, tiered, transactions};
+use super::{acls, backlog, balancing, compaction, election, fleet, groups, metadata, monitoring};
+use super::{native, restart, security, shards, share, soak, sustained, tiered, transactions};
 use crate::cluster::Roles::{Broker, Combined};
-use crate::scenario::Bound::{self, AtLeast, AtMost};
 use crate::servers::Target;
 use crate::sustained::Figures;
 
@@ -67,6 +67,12 @@ pub(super) struct Row {
     pub(super) needs_one_run: bool,
     /// A result that its loads read from the store.
     pub(super) needs: Option<Job>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Bound {
+    AtMost(f64),
+    AtLeast(f64),
 }
 
 pub(super) const ROWS: &[Row] = &[
@@ -164,6 +170,14 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtMost(1.0 / 3.0)),
     alone("One node: restart after `kill -9` with 10,000 partitions", RESTART, CORELANE_1)
         .goal(AtMost(2_000.0)),
+    versus("One node: compaction CPU", COMPACTION, CORELANE_CLEANER, KAFKA_CLEANER),
+    large_metadata("metadata", "The metadata of 100,000 partitions: restart", METADATA),
+    large_metadata(
+        "metadata-creation",
+        "The same: creating a topic",
+        METADATA.column(metadata::CREATION, "ms"),
+    ),
+    large_metadata("metadata-memory", "The same: memory", METADATA.column(metadata::MEMORY, "MB")),
     alone("Longest controller election beside a saturating load", ELECTION, CORELANE_4)
         .goal(AtMost(1_000.0)),
     versus("TLS produce, 1 KB records: CPU", TLS_PRODUCE, CORELANE_TLS, KAFKA_TLS)
@@ -320,6 +334,14 @@ const CORELANE_RETENTION: Setup = Setup {
 };
 const KAFKA_RETENTION: Setup =
     Setup { name: "kafka-retention", target: Target::Kafka, ..CORELANE_RETENTION };
+const CORELANE_CLEANER: Setup =
+    Setup { name: "corelane-cleaner", settings: compaction::SETTINGS, ..CORELANE_1 };
+const KAFKA_CLEANER: Setup =
+    Setup { name: "kafka-cleaner", target: Target::Kafka, ..CORELANE_CLEANER };
+const CORELANE_METADATA: Setup =
+    Setup { name: "corelane-metadata", settings: metadata::SETTINGS, ..CORELANE_1 };
+const KAFKA_METADATA: Setup =
+    Setup { name: "kafka-metadata", target: Target::Kafka, ..CORELANE_METADATA };
 const CORELANE_4: Setup =
     Setup { name: "corelane-4", nodes: &[Combined, Combined, Combined, Broker], ..CORELANE_1 };
 const CORELANE_GROWN: Setup = Setup { name: "corelane-grown", ..CORELANE_4 };
@@ -427,6 +449,8 @@ const KCAT_PRODUCE: Load = load("kcat-produce", "ms", |it| commands::produce(it,
 const CLI_CONSUME: Load = load("cli-consume", "ms", |it| commands::consume(it, Tool::Corelane));
 const KCAT_CONSUME: Load = load("kcat-consume", "ms", |it| commands::consume(it, Tool::Kcat));
 const RESTART: Load = last("restart", "ms", restart::run);
+const COMPACTION: Load = load("compaction", "s/GB", compaction::cpu);
+const METADATA: Load = last("metadata", "ms", metadata::restart);
 const RF3_BULK: Load = load("rf3-bulk", "s/GB", |it| perf::cpu(it, LARGE));
 const RF3_PACED: Load = load("rf3-paced", "µs/record", |it| perf::cpu(it, PACED));
 const RF3_SMALL: Load = load("rf3-small", "µs/record", |it| perf::cpu(it, UNBATCHED));
@@ -462,7 +486,7 @@ const PEAK: Load = load("peak", "MB/s", |it| native::single(it, None));
 const LATENCY: Load =
     load("latency", "ms", |it| native::single(it, Some(half(it, (PEAK, KAFKA_PINNED))?)));
 const KEYED: Load = load("keyed", "requests/CPU s", native::keyed);
-const TOPICS: Load = last("create-topics", "ms", native::create_topics);
+const TOPICS: Load = last("create-topics", "ms", metadata::create_topics);
 const TLS_PRODUCE: Load =
     load("tls-produce", "s/GB", |it| security::produce_cpu(it, Perf { partitions: 6, ..LARGE }));
 const TLS_FETCH: Load =
@@ -478,7 +502,7 @@ const BACKEND_PACED: Load = Load { name: "backend-paced", ..RF3_PACED };
 const METRICS: Load = Load { name: "metrics", ..KEYED };
 const SCRAPES: Load = load("scrapes", "ms", |it| monitoring::p99_beside_scrapes(it, 2));
 const NO_SCRAPES: Load = load("no-scrapes", "ms", |it| monitoring::p99_beside_scrapes(it, 0));
-const ELECTION: Load = last("election", "ms", native::election);
+const ELECTION: Load = last("election", "ms", election::run);
 const HEARTBEATS: Load = load("heartbeats", "requests/CPU s", groups::heartbeats);
 const COMMITS: Load = load("commits", "requests/CPU s", groups::commits);
 const SHARE: Load = last("share", "records/CPU s", share::consume);
@@ -600,6 +624,10 @@ pub(super) const fn versus(title: &'static str, load: Load, setup: Setup, other:
 
 const fn replicated(title: &'static str, load: Load) -> Row {
     versus(title, load, CORELANE_3, KAFKA_3)
+}
+
+const fn large_metadata(name: &'static str, title: &'static str, load: Load) -> Row {
+    versus(title, load, CORELANE_METADATA, KAFKA_METADATA).named(name)
 }
 
 const fn on_glommio(name: &'static str, title: &'static str, load: Load) -> Row {

@@ -9,7 +9,7 @@ use super::java::Java;
 use super::store::{Measurement, Store};
 use super::testbed::Testbed;
 use crate::servers::Target;
-use crate::table::median;
+use crate::statistics::median;
 use crate::warmup::CpuUsage;
 
 /// The value is the median of this many final rounds.

@@ -6,8 +6,7 @@ use super::native;
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Testbed, resident_megabytes};
-use crate::measure::ProduceLoad;
-use crate::scenario::KEYED;
+use crate::prebuilt::{KEYED, ProduceLoad};
 
 pub(super) const COLUMNS: [&str; 7] =
     ["Requests", "Messages", "Wakeups", "Lane bytes", "CPU, µs", "Connections", "Memory, MB"];

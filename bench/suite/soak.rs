@@ -8,7 +8,7 @@ use loadgen::{Interval, Rate, Workload, number, significant};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Testbed, log_bytes, resident_megabytes};
-use crate::table::median;
+use crate::statistics::median;
 
 const COLUMNS: [&str; 7] =
     ["Minute", "Records/s", "Produce p99, ms", END_TO_END, MEMORY, "Logs, MB", "Retried errors"];

@@ -15,8 +15,8 @@ use super::session::{MEASURED_ROUNDS, Round, Session};
 use super::store::Measurement;
 use super::testbed::Testbed;
 use crate::load::RequestSource;
-use crate::measure::{self, FETCH_WAIT_MAX, PREFILL_SHAPE};
-use crate::table::median;
+use crate::prebuilt::{self, FETCH_WAIT_MAX, PREFILL_SHAPE};
+use crate::statistics::median;
 use crate::work::{Fetch, FetchFrom, FetchShape, OffsetUnit};
 
 pub(super) const SETTINGS: &[(&str, &str)] = &[
@@ -161,7 +161,7 @@ fn fill(session: &mut Session<'_>, name: &str, partitions: i32) -> Result<Topic,
     let topic = session.testbed.create_topic(name, partitions, &configs)?;
     let (node, bytes) = (&session.testbed.nodes[0], session.count(PARTITION_BYTES));
     let client = Client::connect(node.address)?;
-    measure::prefill(node.address, &client, &topic, bytes * partitions as u64, &PREFILL_SHAPE)?;
+    prebuilt::prefill(node.address, &client, &topic, bytes * partitions as u64, &PREFILL_SHAPE)?;
     let synced = fs::File::open(node.data()).and_then(|it| Ok(rustix::fs::syncfs(it)?));
     synced.map(|()| topic).map_err(|error| format!("syncing the logs: {error}"))
 }
