@@ -2,9 +2,11 @@
 
 mod assignor;
 mod fetcher;
+mod indent;
 mod keepalive;
 mod membership;
 mod printer;
+mod search;
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
@@ -18,12 +20,13 @@ use protocol::Str;
 use self::fetcher::Fetcher;
 use self::membership::Membership;
 use self::printer::{Fields, Printer};
+use self::search::Search;
 use crate::error::fatal;
 use crate::offsets::{self, Isolation, Position};
 use crate::parse;
-use crate::report::Report;
+use crate::report::{Report, counted};
 use crate::session::{Partition, Session};
-use crate::terminal::{self, Progress};
+use crate::terminal;
 
 /// Offsets by partition index.
 type Offsets = SortedMap<i32, i64>;
@@ -35,7 +38,7 @@ pub(crate) struct Options {
     /// Only these partitions, separated by commas.
     #[arg(short, long, value_name = "INDEX", value_delimiter = ',', conflicts_with = "group")]
     partition: Vec<i32>,
-    /// Start at the oldest record [default: at the end, unless --until-end is given].
+    /// Start at the oldest record [default: at the end, without --until-end or --until-time].
     #[arg(long, group = "start")]
     from_beginning: bool,
     /// Start at this offset in each partition. -N starts N offsets before the end.
@@ -60,10 +63,15 @@ pub(crate) struct Options {
     isolation_level: Isolation,
     #[command(flatten)]
     fields: Fields,
+    #[command(flatten)]
+    search: search::Options,
 }
 
 impl Options {
     pub(crate) fn run(&self, session: &mut Session, is_json: bool) -> Result<Report> {
+        // A group resumes at its commits, whatever their time.
+        let search = self.search.start(self.from_time.filter(|_| self.group.is_none()))?;
+        session.timeout = session.timeout.min(self.search.max_time.unwrap_or(session.timeout));
         // A member must commit and leave. Any other consumer can simply be killed.
         let stop = match self.group {
             Some(_) => client::stop_on_signal(|| {
@@ -92,9 +100,10 @@ impl Options {
         let topic = Str::from(&*self.topic);
         let mut consumer = Consumer {
             starts: indexed().map(|(index, it)| (index, it.offset)).collect(),
-            ends: self.until_end.then(|| indexed().map(|(index, it)| (index, it.end)).collect()),
-            follows_new_partitions: self.partition.is_empty() && !self.until_end,
+            ends: self.is_bounded().then(|| indexed().map(|(index, it)| (index, it.end)).collect()),
+            follows_new_partitions: self.partition.is_empty() && !self.is_bounded(),
             printed: Offsets::new(),
+            search,
             printer: Printer::new(&topic, &self.fields, is_json, self.max_messages),
             member: self.group.as_ref().map(|id| Membership::new(session.fork(), id, &topic)),
             fetcher: Fetcher::new(session, topic, self.isolation_level),
@@ -110,7 +119,7 @@ impl Options {
         if self.group.is_some() && has_start && io::stderr().is_terminal() {
             terminal::note("The group resumes at any committed offsets; `group reset` moves them.");
         }
-        if self.until_end && self.isolation_level == Isolation::ReadCommitted {
+        if self.is_bounded() && self.isolation_level == Isolation::ReadCommitted {
             let mut logs = offsets::logs(session, partitions).into_values().flatten();
             if logs.any(|log| log.unstable_records() > 0) {
                 terminal::note("Warning: an open transaction holds records back; see `txn list`");
@@ -118,11 +127,16 @@ impl Options {
         }
     }
 
+    /// Whether it ends at the records that exist now.
+    fn is_bounded(&self) -> bool {
+        self.until_end || self.search.until_time.is_some()
+    }
+
     fn start(&self) -> Position {
         match (self.offset, self.from_time) {
             (Some(offset), _) => Position::Offset(offset),
             (_, Some(ms)) => Position::Time(ms),
-            _ if self.from_beginning || self.until_end => Position::Start,
+            _ if self.from_beginning || self.is_bounded() => Position::Start,
             _ => Position::End,
         }
     }
@@ -133,8 +147,9 @@ struct Consumer<'a> {
     starts: Offsets,
     ends: Option<Offsets>,
     follows_new_partitions: bool,
-    /// The offset after the last record that reached standard output.
+    /// The offset after the last record that reached standard output, or that did not match.
     printed: Offsets,
+    search: Search,
     printer: Printer<'a>,
     member: Option<Membership>,
     fetcher: Fetcher<'a>,
@@ -142,14 +157,15 @@ struct Consumer<'a> {
 
 impl Consumer<'_> {
     fn run(&mut self, stop: &AtomicBool) -> Result<()> {
-        let mut progress = Progress::new(terminal::is_output_a_file());
         if self.member.is_none() {
             self.starts.clone().into_iter().for_each(|(index, start)| self.assign(index, start));
         }
         while !stop.load(Ordering::Relaxed) && !self.printer.is_done() {
             self.update_assignment()?;
-            if self.ends.is_some() && self.fetcher.is_done() {
-                break;
+            if self.ends.is_some() && self.fetcher.is_done()
+                || self.search.reached_limit().is_some()
+            {
+                return self.conclude();
             }
             let mut written = Vec::new();
             // The rest of the fetch can be dropped, since a new assignment restarts at the commits.
@@ -157,14 +173,37 @@ impl Consumer<'_> {
                 stop.load(Ordering::Relaxed)
                     || self.member.as_ref().is_some_and(Membership::is_revoked)
             };
-            for fetched in self.fetcher.poll()?.iter().take_while(|_| !is_interrupted()) {
-                written.push((fetched.partition, self.printer.write(fetched, &is_interrupted)?));
+            for mut fetched in self.fetcher.poll()?.into_iter().take_while(|_| !is_interrupted()) {
+                self.search.admit(&mut fetched);
+                let next = self.printer.write(&fetched, &mut self.search, &is_interrupted)?;
+                written.push((fetched.partition, next));
+                if self.search.is_past_end(fetched.partition) {
+                    self.fetcher.remove(fetched.partition);
+                }
             }
             if !self.printer.flush()? {
                 break;
             }
             self.printed.extend(written);
-            progress.update(format_args!("Consumed {} records", self.printer.count()));
+            self.printer.show_progress(&self.search);
+        }
+        Ok(())
+    }
+
+    /// Fails if a limit has ended a search early, so that no output cannot pass for no match.
+    fn conclude(&self) -> Result<()> {
+        let Some(ends) = &self.ends else { return Ok(()) };
+        let open = self.printed.iter().filter(|(index, _)| !self.search.is_past_end(**index));
+        let unread = open.map(|(index, next)| ends.get(index).map_or(0, |end| (end - next).max(0)));
+        let unread = unread.sum::<i64>() as usize;
+        if let Some(option) = self.search.reached_limit().filter(|_| unread > 0) {
+            return Err(fatal(format!(
+                "stopped at {option} with {} unread",
+                counted(unread, "offset")
+            )));
+        }
+        if self.search.has_filter() && self.printer.count() == 0 && io::stderr().is_terminal() {
+            terminal::note("No record matches.");
         }
         Ok(())
     }

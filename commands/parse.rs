@@ -1,6 +1,6 @@
 //! Parsers of argument values.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Smaller numbers are more likely seconds, years or dates than milliseconds before March 1973.
 const EPOCH_MS_MIN: i64 = 100_000_000_000;
@@ -29,6 +29,12 @@ pub(crate) fn bytes(text: &str) -> Result<u64, &'static str> {
     };
     let bytes = digits.parse().ok().and_then(|count| factor.checked_mul(count));
     bytes.filter(|it| *it > 0).ok_or("expected a positive number of bytes, such as 200MB or 1GiB")
+}
+
+/// A positive duration with its unit.
+pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
+    let duration = humantime::parse_duration(text).ok().filter(|it| !it.is_zero());
+    duration.ok_or("expected a positive duration, such as 30s or 5m")
 }
 
 /// A separator, in which `\t` is a tab.

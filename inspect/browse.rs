@@ -1,24 +1,26 @@
 //! A page of records for the console. This runs inside a node, so records are decompressed one at
 //! a time and only their first bytes are kept.
 
+use std::fmt::Display;
+
 use bytes::{Buf, Bytes};
 use client::{AbortFilter, Client, Error, ErrorKind, Result, requests, succeeded};
-use cluster_state::{Excerpt, PartitionId, RecordPage, RecordPreview};
+use cluster_state::{Excerpt, LogOffsets, PartitionId, RecordPage, RecordPreview};
 use protocol::Records;
 use protocol::fetch_response::AbortedTransaction;
-use records::{Batch, BatchError};
+use records::{Batch, BatchError, BatchHeader, Record};
 
 use crate::logs::{READ_COMMITTED, READ_UNCOMMITTED, log_offsets};
 
-const PAGE_RECORDS: usize = 50;
+pub(crate) const PAGE_RECORDS: usize = 50;
 const FETCHES_MAX: usize = 8;
 const FETCH_BYTES_MAX: i32 = 1 << 20;
 /// Remote records must be downloaded first.
-const FETCH_WAIT_MS: i32 = 500;
+pub(crate) const FETCH_WAIT_MS: i32 = 500;
 /// The last version of Fetch that identifies topics by name.
-const FETCH_VERSION_MAX: i16 = 12;
+pub(crate) const FETCH_VERSION_MAX: i16 = 12;
 /// A larger record, after decompression, is shown as a placeholder.
-const RECORD_BYTES_MAX: usize = 16 << 20;
+pub(crate) const RECORD_BYTES_MAX: usize = 16 << 20;
 const VALUE_BYTES_MAX: usize = 16 << 10;
 /// Also applies to the keys and values of headers.
 const KEY_BYTES_MAX: usize = 512;
@@ -70,12 +72,7 @@ fn append(
         if !header.is_control()
             && let Err(error) = append_batch(page, &batch, is_aborted)
         {
-            page.records.push(RecordPreview {
-                offset: page.next_offset.max(header.base_offset.0),
-                is_aborted,
-                unreadable: Some((header.last_offset().0, error.to_string())),
-                ..RecordPreview::default()
-            });
+            page.records.push(placeholder(header, page.next_offset, is_aborted, &error));
             page.next_offset = page.next_offset.max(header.next_offset().0);
         }
         if page.records.len() == PAGE_RECORDS {
@@ -91,35 +88,56 @@ fn append_batch(
     batch: &Batch,
     is_aborted: bool,
 ) -> std::result::Result<(), BatchError> {
-    let short = |bytes: &[u8]| excerpt(bytes, KEY_BYTES_MAX);
-    let header = batch.header();
-    let open = page.log.open.iter().find(|it| {
-        it.producer_id == header.producer_id.0 && it.first_offset <= header.last_offset().0
-    });
-    let open_producer_id = open.map(|it| it.producer_id);
     let mut reader = batch.records(RECORD_BYTES_MAX)?;
     while page.records.len() < PAGE_RECORDS
-        && let Some(mut record) = reader.next_record()?
+        && let Some(record) = reader.next_record()?
     {
-        if record.offset.0 < page.next_offset {
-            continue;
+        if record.offset.0 >= page.next_offset {
+            page.next_offset = record.offset.0.saturating_add(1);
+            page.records.push(preview(record, batch.header(), &page.log, is_aborted));
         }
-        let headers = record.headers.by_ref().take(HEADERS_MAX);
-        let headers: Vec<_> = headers.map(|it| (short(it.key), it.value.map(short))).collect();
-        page.next_offset = record.offset.0.saturating_add(1);
-        page.records.push(RecordPreview {
-            offset: record.offset.0,
-            timestamp_ms: record.timestamp,
-            key: record.key.map(short),
-            value: record.value.map(|value| excerpt(value, VALUE_BYTES_MAX)),
-            header_count: headers.len() + record.headers.count(),
-            headers,
-            is_aborted,
-            open_producer_id,
-            unreadable: None,
-        });
     }
     Ok(())
+}
+
+pub(crate) fn preview(
+    mut record: Record<'_>,
+    batch: &BatchHeader,
+    log: &LogOffsets,
+    is_aborted: bool,
+) -> RecordPreview {
+    let short = |bytes: &[u8]| excerpt(bytes, KEY_BYTES_MAX);
+    let open = log.open.iter().find(|it| {
+        it.producer_id == batch.producer_id.0 && it.first_offset <= batch.last_offset().0
+    });
+    let headers = record.headers.by_ref().take(HEADERS_MAX);
+    let headers: Vec<_> = headers.map(|it| (short(it.key), it.value.map(short))).collect();
+    RecordPreview {
+        offset: record.offset.0,
+        timestamp_ms: record.timestamp,
+        key: record.key.map(short),
+        value: record.value.map(|value| excerpt(value, VALUE_BYTES_MAX)),
+        header_count: headers.len() + record.headers.count(),
+        headers,
+        is_aborted,
+        open_producer_id: open.map(|it| it.producer_id),
+        unreadable: None,
+    }
+}
+
+/// Stands for the records of a batch from `offset` on.
+pub(crate) fn placeholder(
+    batch: &BatchHeader,
+    offset: i64,
+    is_aborted: bool,
+    reason: &dyn Display,
+) -> RecordPreview {
+    RecordPreview {
+        offset: offset.max(batch.base_offset.0),
+        is_aborted,
+        unreadable: Some((batch.last_offset().0, reason.to_string())),
+        ..RecordPreview::default()
+    }
 }
 
 fn excerpt(bytes: &[u8], bytes_max: usize) -> Excerpt {

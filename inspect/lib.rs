@@ -19,6 +19,7 @@ mod logs;
 mod members;
 mod positions;
 mod round;
+mod search;
 mod transactions;
 
 pub use browse::browse;
@@ -27,4 +28,5 @@ pub use configs::topic_configs;
 pub use groups::{describe_group, describe_groups, list_groups};
 pub use logs::{log_offsets, tiers};
 pub use round::{Endpoint, Target};
+pub use search::Searches;
 pub use transactions::{describe_transaction, list_transactions};

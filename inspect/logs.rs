@@ -135,7 +135,7 @@ pub(crate) fn partition_ids<'a>(
     ids.into_iter().collect()
 }
 
-fn list_offsets(
+pub(crate) fn list_offsets(
     client: &mut Client,
     sorted: &[&PartitionId],
     timestamp: i64,
@@ -160,7 +160,7 @@ fn list_offsets(
     Ok(offsets)
 }
 
-fn offset_of(offsets: &ByPartition<i64>, id: &PartitionId) -> Result<i64> {
+pub(crate) fn offset_of(offsets: &ByPartition<i64>, id: &PartitionId) -> Result<i64> {
     let omitted = || Err(Error::new(ErrorKind::Decode, "ListOffsets omits the partition"));
     offsets.get(id).cloned().unwrap_or_else(omitted)
 }

@@ -83,6 +83,11 @@ impl<'a> Fetcher<'a> {
         }
     }
 
+    /// Stops reading a partition. A response that is in flight is ignored for it.
+    pub(super) fn remove(&mut self, partition: i32) {
+        self.cursors.remove(&partition);
+    }
+
     /// Forgets all partitions and their outstanding responses.
     pub(super) fn clear(&mut self) {
         self.cursors.clear();

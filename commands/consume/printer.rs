@@ -8,8 +8,11 @@ use client::{AbortFilter, Result};
 use records::{Batch, Record};
 
 use super::fetcher::{Fetched, corrupt};
+use super::indent::{indent, is_document};
+use super::search::Search;
 use crate::escape::{printable, printable_json};
-use crate::{parse, terminal};
+use crate::parse;
+use crate::terminal::{self, Progress};
 
 const BUFFER_BYTES: usize = 64 << 10;
 /// The largest accepted record after decompression.
@@ -27,6 +30,9 @@ pub(super) struct Fields {
     /// The text for a null key or value [default: empty].
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     null_marker: String,
+    /// Indent keys and values that are JSON. With --json, indent each record.
+    #[arg(long)]
+    pretty: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -49,6 +55,7 @@ pub(super) struct Printer<'a> {
     buffer: Vec<u8>,
     count: u64,
     count_max: u64,
+    progress: Progress,
 }
 
 impl<'a> Printer<'a> {
@@ -62,11 +69,22 @@ impl<'a> Printer<'a> {
             buffer: Vec::with_capacity(2 * BUFFER_BYTES),
             count: 0,
             count_max: limit.unwrap_or(u64::MAX),
+            progress: Progress::new(io::stdout().is_terminal() || terminal::is_output_a_file()),
         }
     }
 
     pub(super) fn count(&self) -> u64 {
         self.count
+    }
+
+    /// On a terminal, the printed records show the progress unless there is a filter.
+    pub(super) fn show_progress(&mut self, search: &Search) {
+        let (count, megabytes) = (self.count, search.read_bytes() / 1_000_000);
+        if search.has_filter() {
+            self.progress.update(format_args!("Found {count} records in {megabytes} MB"));
+        } else if !self.is_terminal {
+            self.progress.update(format_args!("Consumed {count} records"));
+        }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -78,12 +96,16 @@ impl<'a> Printer<'a> {
     pub(super) fn write(
         &mut self,
         fetched: &Fetched,
+        search: &mut Search,
         is_interrupted: &dyn Fn() -> bool,
     ) -> Result<i64> {
         let (partition, topic) = (fetched.partition, self.topic.clone());
         for batch in visible_batches(fetched) {
             let corrupt = |error| corrupt(&topic, partition, batch.header().base_offset.0, &error);
             batch.check_crc().map_err(corrupt)?;
+            if search.skips(partition, batch.header()) {
+                continue;
+            }
             let mut reader = batch.records(RECORD_BYTES_MAX).map_err(corrupt)?;
             while let Some(record) = reader.next_record().map_err(corrupt)? {
                 let offset = record.offset.0;
@@ -94,6 +116,9 @@ impl<'a> Printer<'a> {
                     || self.buffer.len() >= BUFFER_BYTES && (!self.flush()? || is_interrupted())
                 {
                     return Ok(offset);
+                }
+                if !search.matches(partition, &record) {
+                    continue;
                 }
                 match self.is_json {
                     true => self.json_line(partition, &record),
@@ -107,6 +132,10 @@ impl<'a> Printer<'a> {
 
     /// Returns false once the reader has closed the pipe.
     pub(super) fn flush(&mut self) -> Result<bool> {
+        if self.is_terminal && !self.buffer.is_empty() {
+            // Dropping the old one erases its line.
+            self.progress = Progress::new(true);
+        }
         self.is_open &= match self.is_json {
             true => terminal::print(&printable_json(&self.buffer))?,
             false => terminal::print(&self.buffer)?,
@@ -124,8 +153,8 @@ impl<'a> Printer<'a> {
                 Field::Partition => self.number("", partition.into()),
                 Field::Offset => self.number("", record.offset.0),
                 Field::Timestamp => self.number("", record.timestamp),
-                Field::Key => self.raw_bytes(record.key),
-                Field::Value => self.raw_bytes(record.value),
+                Field::Key => self.content(record.key),
+                Field::Value => self.content(record.value),
                 Field::Headers => {
                     for (index, header) in record.headers.enumerate() {
                         self.text(if index > 0 { "," } else { "" });
@@ -139,6 +168,19 @@ impl<'a> Printer<'a> {
         self.buffer.push(b'\n');
     }
 
+    fn content(&mut self, bytes: Option<&[u8]>) {
+        match self.document(bytes).map(indent) {
+            Some(json) if self.is_terminal => self.buffer.extend(&*printable_json(&json)),
+            Some(json) => self.buffer.extend(json),
+            None => self.raw_bytes(bytes),
+        }
+    }
+
+    /// The bytes, if they are to be formatted as JSON.
+    fn document<'b>(&self, bytes: Option<&'b [u8]>) -> Option<&'b [u8]> {
+        bytes.filter(|it| self.fields.pretty && is_document(it))
+    }
+
     fn raw_bytes(&mut self, bytes: Option<&[u8]>) {
         match bytes {
             None => self.text(&self.fields.null_marker),
@@ -148,6 +190,7 @@ impl<'a> Printer<'a> {
     }
 
     fn json_line(&mut self, partition: i32, record: &Record<'_>) {
+        let start = self.buffer.len();
         self.text("{\"topic\":");
         serde_json::to_writer(&mut self.buffer, &self.topic).expect(INTO_MEMORY);
         self.number(",\"partition\":", partition.into());
@@ -161,13 +204,22 @@ impl<'a> Printer<'a> {
             self.json_bytes(",\"value", header.value);
             self.text("}");
         }
-        self.text("]}\n");
+        self.text("]}");
+        if self.fields.pretty {
+            let line = self.buffer.split_off(start);
+            self.buffer.extend(indent(&line));
+        }
+        self.text("\n");
     }
 
-    /// `name` lacks its closing quote, because it gains `_base64` if the bytes are not UTF-8.
+    /// `name` lacks its closing quote, because it gains `_base64` if the bytes are not UTF-8, and
+    /// `_json` if they are embedded.
     fn json_bytes(&mut self, name: &str, bytes: Option<&[u8]>) {
         self.text(name);
-        if let Ok(text) = bytes.map(str::from_utf8).transpose() {
+        if let Some(json) = self.document(bytes) {
+            self.text("_json\":");
+            self.buffer.extend_from_slice(json);
+        } else if let Ok(text) = bytes.map(str::from_utf8).transpose() {
             self.text("\":");
             serde_json::to_writer(&mut self.buffer, &text).expect(INTO_MEMORY);
         } else {

@@ -85,8 +85,9 @@ impl Route {
     fn of_cluster(resource: &str, params: Params, settings: &Settings) -> Result<Self, String> {
         Ok(match resource {
             "configs" => Self::Lookup(Lookup::configs(&params)),
-            "records" => match settings.records_denial() {
+            "records" | "search" => match settings.records_denial() {
                 Some(reason) => Self::Fixed(response::text(StatusCode::FORBIDDEN, reason)),
+                None if resource == "search" => Self::Lookup(Lookup::search(&params)?),
                 None => Self::Lookup(Lookup::records(&params)?),
             },
             _ => match ClusterView::parse(resource, params)? {

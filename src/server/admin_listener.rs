@@ -25,8 +25,8 @@ use crate::{build_info, listeners};
 /// Shorter than the interval of the shards' reports, so that the history misses none.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(400);
 const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(60);
-/// Cluster pages are costly and lookups wait for a broker. Each kind has its own queue, so that
-/// neither can delay a scrape.
+/// Cluster pages are costly and lookups and searches wait for brokers. Each kind has its own queue,
+/// so that none can delay a scrape.
 const CONSOLE_LIMITS: ThrottleLimits =
     ThrottleLimits { requests: 8, timeout: Duration::from_secs(5), unsent_bytes: 32 << 20 };
 
@@ -82,7 +82,7 @@ fn handler(
     brokers: BrokerClient,
 ) -> httpd::Handler {
     let views = Throttle::new(ThrottleLimits::default());
-    let [pages, lookups] = [CONSOLE_LIMITS; 2].map(Throttle::new);
+    let [pages, lookups, searches] = [CONSOLE_LIMITS; 3].map(Throttle::new);
     let queried = brokers.clone();
     let collector = Collector::new(move || queried.targets());
     Box::new(move |request| {
@@ -100,7 +100,10 @@ fn handler(
                 }),
                 None => Some(ClusterView::pending()),
             },
-            Route::Lookup(lookup) => lookups.run(|| lookup.respond(&observer.sample(), &brokers)),
+            Route::Lookup(lookup) => {
+                let queue = if lookup.is_search() { &searches } else { &lookups };
+                queue.run(|| lookup.respond(&observer.sample(), &brokers))
+            }
         };
         response.unwrap_or_else(View::overloaded)
     })

@@ -1,15 +1,16 @@
-//! The resources that need a request to one broker: a topic's configs, and its records.
-
-use std::fmt::Write;
+//! The resources that need requests of their own: a topic's configs, its records, and searches.
 
 use base::{CompactSort, NodeId, PartitionIndex};
 use bytes::Bytes;
-use cluster_state::{Excerpt, PartitionId, RecordPage, RecordPreview, TopicConfig};
+use cluster_state::{PartitionId, RecordPage, TopicConfig};
 use http::{Response, StatusCode};
-use metadata::Image;
+use metadata::{Image, Topic};
+use record_search::{SearchPage, SearchRequest, SearchedTopic};
 use serde_json::{Value, json};
 
 use super::params::Params;
+use super::record::record;
+use super::search;
 use crate::{Sample, response};
 
 /// A request for a topic's configs or records.
@@ -23,6 +24,7 @@ pub struct Lookup {
 enum Resource {
     Configs,
     Records { partition: i32, offset: Option<i64> },
+    Search(SearchRequest),
 }
 
 /// Sends the requests of a [`Lookup`]. An error is a message for the operator.
@@ -37,6 +39,9 @@ pub trait Brokers {
         id: &PartitionId,
         offset: Option<i64>,
     ) -> Result<RecordPage, String>;
+
+    /// One step of a search. None if its cursor has expired.
+    fn search(&self, topic: &SearchedTopic, request: &SearchRequest) -> Option<SearchPage>;
 }
 
 type Failure = (StatusCode, String);
@@ -51,6 +56,17 @@ impl Lookup {
         let partition = params.number("partition")?.unwrap_or(0);
         let resource = Resource::Records { partition, offset: params.number("offset")? };
         Ok(Self { topic: params.text("id").to_owned(), resource })
+    }
+
+    /// An error names an invalid parameter.
+    pub(crate) fn search(params: &Params) -> Result<Self, String> {
+        let resource = Resource::Search(search::request(params)?);
+        Ok(Self { topic: params.text("id").to_owned(), resource })
+    }
+
+    /// Whether it is a step of a search, which can take seconds.
+    pub fn is_search(&self) -> bool {
+        matches!(self.resource, Resource::Search(_))
     }
 
     /// Chooses the broker, and renders its response.
@@ -82,9 +98,10 @@ impl Lookup {
                     brokers.configs(broker, &topic.name).map_err(|it| failed(broker, it))?;
                 Ok(json!({ "broker": broker.0, "items": configs(found) }))
             }
-            Resource::Records { .. } if super::INTERNAL_TOPICS.contains(&&*topic.name) => {
+            _ if super::INTERNAL_TOPICS.contains(&&*topic.name) => {
                 Err((StatusCode::FORBIDDEN, "internal topics cannot be browsed".to_owned()))
             }
+            Resource::Search(ref request) => search_step(topic, request, brokers),
             Resource::Records { partition, offset } => {
                 let found = topic.partition(PartitionIndex(partition));
                 let leader = found.ok_or_else(|| missing("partition"))?.leader;
@@ -111,23 +128,25 @@ fn configs(mut configs: Vec<TopicConfig>) -> Value {
     }))
 }
 
+fn search_step(
+    topic: &Topic,
+    request: &SearchRequest,
+    brokers: &dyn Brokers,
+) -> Result<Value, Failure> {
+    let leader = |id: NodeId| (id != NodeId::NONE).then_some(id.0);
+    let leaders = topic.partitions.iter().map(|(index, it)| (index.0, leader(it.leader)));
+    let topic =
+        SearchedTopic { name: topic.name.clone(), id: topic.id, leaders: leaders.collect() };
+    if let SearchRequest::Start(query) = request
+        && let Some(index) = query.partitions.iter().find(|it| !topic.leaders.contains_key(*it))
+    {
+        return Err((StatusCode::NOT_FOUND, format!("partition {index} does not exist")));
+    }
+    let expired = || (StatusCode::GONE, "this search has expired; start it again".to_owned());
+    Ok(search::page(&brokers.search(&topic, request).ok_or_else(expired)?))
+}
+
 fn records(page: &RecordPage, partitions: usize) -> Value {
-    let record = |record: &RecordPreview| {
-        let headers = record.headers.iter().map(
-            |(key, value)| json!({ "key": payload(key), "value": value.as_ref().map(payload) }),
-        );
-        let unreadable = record.unreadable.as_ref();
-        json!({
-            "offset": record.offset,
-            "timestamp_ms": record.timestamp_ms,
-            "key": record.key.as_ref().map(payload),
-            "value": record.value.as_ref().map(payload),
-            "headers": { "total": record.header_count, "items": Value::from_iter(headers) },
-            "aborted": record.is_aborted,
-            "open_producer_id": record.open_producer_id,
-            "unreadable": unreadable.map(|it| json!({ "last_offset": it.0, "reason": it.1 })),
-        })
-    };
     json!({
         "partitions": partitions,
         "start_offset": page.log.start,
@@ -137,28 +156,4 @@ fn records(page: &RecordPage, partitions: usize) -> Value {
         "next_offset": page.next_offset,
         "items": Value::from_iter(page.records.iter().map(record)),
     })
-}
-
-/// Printable UTF-8 as text, and anything else in hexadecimal.
-fn payload(Excerpt { prefix, size_bytes }: &Excerpt) -> Value {
-    let truncated = prefix.len() < *size_bytes;
-    let text = match str::from_utf8(prefix) {
-        // The truncation has split a character.
-        Err(error) if truncated && error.error_len().is_none() => {
-            str::from_utf8(&prefix[..error.valid_up_to()])
-        }
-        text => text,
-    };
-    let is_binary = |it: char| it.is_control() && !it.is_ascii_whitespace();
-    let (encoding, text) = match text {
-        Ok(text) if !text.contains(is_binary) => ("utf8", text.to_owned()),
-        _ => ("hex", hex(prefix)),
-    };
-    json!({ "encoding": encoding, "text": text, "size_bytes": size_bytes, "truncated": truncated })
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    bytes.iter().for_each(|byte| write!(text, "{byte:02x}").expect("a string accepts any text"));
-    text
 }

@@ -5,7 +5,9 @@ pub(crate) mod cluster_view;
 mod coordinators;
 pub(crate) mod lookup;
 pub(crate) mod params;
+mod record;
 mod requests;
+mod search;
 mod topics;
 
 use base::Duration;

@@ -52,9 +52,11 @@ fn records_need_the_setting_and_a_password_or_loopback() {
         ("~listener=:1", false),
         (secured, false),
     ] {
-        let is_served = |lines: &str| matches!(route(lines, "records?id=t"), Route::Lookup(_));
-        assert!(!is_served(lines), "{lines}");
-        assert_eq!(is_served(&format!("{lines}~records.enable=true")), is_served_if_enabled);
+        for resource in ["records?id=t", "search?id=t", "search?id=t&cursor=1"] {
+            let is_served = |lines: &str| matches!(route(lines, resource), Route::Lookup(_));
+            assert!(!is_served(lines), "{lines}");
+            assert_eq!(is_served(&format!("{lines}~records.enable=true")), is_served_if_enabled);
+        }
     }
 }
 

@@ -8,9 +8,10 @@ use base::{Map, NodeId};
 use client::{Client, ClientSettings, join_address};
 use cluster_state::{PartitionId, RecordPage, TopicConfig};
 use config::BrokerConfig;
-use inspect::{Endpoint, Target};
+use inspect::{Endpoint, Searches, Target};
 use metadata::{Broker, Image, SecurityProtocol};
 use node::NodePlan;
+use record_search::{SearchPage, SearchRequest, SearchedTopic};
 use runtime::Monitor;
 use sasl::ClientMechanism;
 use telemetry::NodeReport;
@@ -25,6 +26,7 @@ pub(crate) struct BrokerClient {
     sasl: Option<Arc<dyn ClientMechanism>>,
     tls: Arc<tls::Registry>,
     monitor: Monitor,
+    searches: Arc<Searches>,
 }
 
 impl BrokerClient {
@@ -34,6 +36,7 @@ impl BrokerClient {
             sasl: plan.sasl.inter_broker.clone(),
             tls,
             monitor,
+            searches: Arc::default(),
         }
     }
 
@@ -118,5 +121,9 @@ impl admin::Brokers for BrokerClient {
         offset: Option<i64>,
     ) -> Result<RecordPage, String> {
         Ok(inspect::browse(&mut self.connect(leader)?, id, offset)?)
+    }
+
+    fn search(&self, topic: &SearchedTopic, request: &SearchRequest) -> Option<SearchPage> {
+        self.searches.step(topic, request, &|leader| self.connect(NodeId(leader)))
     }
 }

@@ -67,6 +67,7 @@ fn run_scenarios(fixture: &Fixture) {
     topics::lifecycle(fixture);
     records::round_trips(fixture);
     records::positions(fixture);
+    records::searches(fixture);
     records::rejections(fixture);
     groups::resume_and_reset(fixture);
     groups::rebalance(fixture);

@@ -1,6 +1,7 @@
 //! `corelane produce` and `corelane consume`.
 
 use blackbox::{Running, kcat};
+use serde_json::json;
 
 use super::fixture::Fixture;
 
@@ -50,6 +51,44 @@ pub(super) fn positions(it: &Fixture) {
     it.fails("consume days -p 1", "has no partition 1");
     it.ok("topic trim days --before-time 1970-01-04T12:00:00Z --yes");
     it.ok("consume days -e").prints("4");
+}
+
+pub(super) fn searches(it: &Fixture) {
+    it.ok("topic create events -p 3 -c retention.ms=-1");
+    let record = |(index, day): (usize, i64)| {
+        let (key, value) = (format!("User-{index}"), format!(r#"{{"day":{day},"tags":[]}}"#));
+        let headers = [json!({ "key": "parity", "value": (["even", "odd"][index % 2]) })];
+        let timestamp = day * 86_400_000;
+        format!(
+            "{}\n",
+            json!({ "key": key, "value": value, "headers": headers, "timestamp": timestamp })
+        )
+    };
+    // A record from the future and a very late one share their partitions with the others.
+    let days = [900, 1, 2, 3, 4, 5, 6, 7, 8, 9, 2, 0];
+    it.run("produce events --from-json", &String::from_iter((0..).zip(days).map(record))).ok();
+    for (options, keys) in [
+        ("--from-time 1970-01-03 --until-time 1970-01-05", &["User-2", "User-3", "User-10"][..]),
+        ("--until-time 1970-01-02 --unordered", &["User-11"]),
+        ("-e --key User-1", &["User-1", "User-10", "User-11"]),
+        ("-e -k user-1 --exact -i", &["User-1"]),
+        ("-e --value :9 -H parity=odd", &["User-9"]),
+        ("-e -H missing", &[]),
+    ] {
+        it.ok(&format!("consume events -f key {options}")).prints_in_any_order(keys);
+    }
+    it.ok("consume events -e -k User-5 --pretty").prints("{\n  \"day\": 5,\n  \"tags\": []\n}");
+    let pretty = "consume events -e -k User-5 --pretty";
+    assert_eq!(it.rows(pretty, "", "{key} {value_json}"), [r#"User-5 {"day":5,"tags":[]}"#]);
+    it.fails("consume events -e -k none --max-bytes 1", "stopped at --max-bytes with ");
+    it.fails("consume events --from-time 1h --until-time 2h", "must be later than the start");
+    it.fails("consume events -H =text", "NAME or NAME=TEXT");
+    it.ok("consume events --max-time 1ms").prints("");
+
+    let mut tail = Running::start(&mut it.command("consume events -o -1 -k User-11 -n 2 -f key"));
+    tail.wait_for("User-11");
+    it.run("produce events -K :", "other:1\nUser-111:2\n").ok();
+    tail.finish().ok().prints("User-11\nUser-111");
 }
 
 pub(super) fn rejections(it: &Fixture) {
