@@ -113,7 +113,7 @@ impl Client {
     ) -> Result<()> {
         const API: &str = "IncrementalAlterConfigs";
         let request = requests::alter_configs(resource, changes);
-        let result = single(API, self.call(&request)?.responses)?;
+        let result = single(self.call(&request)?.responses)?;
         match result.error_code {
             ErrorCode::NONE => Ok(()),
             code => Err(Error::kafka(code, result.error_message.as_ref()).context(API)),
@@ -136,7 +136,7 @@ impl Client {
         const API: &str = "DescribeQuorum";
         let response = self.call(&requests::describe_quorum())?;
         succeeded(API, response.error_code)?;
-        let partition = single(API, single(API, response.topics)?.partitions)?;
+        let partition = single(single(response.topics)?.partitions)?;
         succeeded(API, partition.error_code).map(|()| partition)
     }
 

@@ -22,6 +22,8 @@ use crate::transport::{ClientSettings, Stream, host};
 /// Earlier versions omit features whose lowest level is 0.
 const API_VERSIONS_VERSION: i16 = 4;
 const LOGIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const MISREAD_LOGIN: &str = "as in Java, the properties are read as ISO-8859-1; save them as UTF-8 \
+    with a byte order mark, or use \\u escapes";
 
 /// A connection to one node. Each read and write is bounded by the request timeout.
 #[derive(Debug)]
@@ -65,7 +67,10 @@ impl Client {
         if let Some(mechanism) = settings.sasl() {
             let login = ClientLogin::new(mechanism, host(address), client.client_id.clone());
             let result = client.authenticate(login, Instant::now() + settings.timeout());
-            result.map_err(|error| error.context("SASL authentication failed"))?;
+            result.map_err(|error| match error.context("SASL authentication failed") {
+                error if settings.may_be_misread => error.hint(MISREAD_LOGIN),
+                error => error,
+            })?;
         }
         Ok(client)
     }

@@ -39,6 +39,9 @@ pub enum ErrorKind {
     Authentication,
     /// No node can serve the operation at present.
     Unavailable,
+    /// No bootstrap server has ever served a request. The address is probably wrong, so this is
+    /// not retriable.
+    Unreachable,
     /// The response has this error code.
     Kafka(ErrorCode),
 }
@@ -133,7 +136,61 @@ pub fn succeeded(what: &str, code: ErrorCode) -> Result<()> {
     if code.is_error() { Err(Error::kafka(code, None).context(what)) } else { Ok(()) }
 }
 
-/// The entry of a response to a request about one topic, partition or resource.
-pub(crate) fn single<T>(api: &str, entries: Vec<T>) -> Result<T> {
-    entries.into_iter().next().ok_or_else(|| Error::decode(format!("{api} has an empty response")))
+/// An error that no retry can resolve.
+pub fn fatal(message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::Settings, message)
+}
+
+/// An error that a retry may resolve.
+pub fn unavailable(message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::Unavailable, message)
+}
+
+/// Turns a response's error code and message into a result.
+pub fn check(code: ErrorCode, message: &Option<Str>) -> Result<()> {
+    let cause = match (code, message.as_deref()) {
+        (ErrorCode::NONE, _) => return Ok(()),
+        // Kafka's message can be a dump of the whole request.
+        _ if is_denial(code) => "permission denied",
+        (_, Some(message)) if !message.is_empty() => message,
+        _ => code.message(),
+    };
+    Err(Error::new(ErrorKind::Kafka(code), format!("{} ({code})", cause.trim_end_matches('.'))))
+}
+
+/// Whether the principal lacks a permission.
+pub fn is_denied(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Kafka(code) if is_denial(code))
+}
+
+/// Gives a denial from any source the message of [`check`].
+pub fn explain_denial(error: Error) -> Error {
+    match error.kind() {
+        ErrorKind::Kafka(code) if is_denial(code) => check(code, &None).err().unwrap_or(error),
+        _ => error,
+    }
+}
+
+/// Whether a response had this error code.
+pub fn has_code(error: &Error, code: ErrorCode) -> bool {
+    error.kind() == ErrorKind::Kafka(code)
+}
+
+/// Whether the cluster lacks the API or has it disabled.
+pub fn is_unsupported(error: &Error) -> bool {
+    error.kind() == ErrorKind::UnsupportedApi || has_code(error, ErrorCode::UNSUPPORTED_VERSION)
+}
+
+/// The entry of a response to a request about one resource.
+pub fn single<T>(entries: Vec<T>) -> Result<T> {
+    entries.into_iter().next().ok_or_else(omitted)
+}
+
+/// The error for an entry that a response lacks.
+pub fn omitted() -> Error {
+    Error::new(ErrorKind::Decode, "the broker's response omits a requested entry")
+}
+
+fn is_denial(code: ErrorCode) -> bool {
+    code.name().ends_with("_AUTHORIZATION_FAILED")
 }

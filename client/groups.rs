@@ -34,7 +34,7 @@ impl Client {
         const API: &str = "OffsetCommit";
         let request = requests::offset_commit(group, topic, partition, offset);
         let response = self.call_up_to(OFFSET_COMMIT_VERSION_MAX, &request)?;
-        succeeded(API, single(API, single(API, response.topics)?.partitions)?.error_code)
+        succeeded(API, single(single(response.topics)?.partitions)?.error_code)
     }
 
     /// The committed offset, if any, of a group that this broker coordinates.
@@ -48,7 +48,7 @@ impl Client {
         let request = requests::offset_fetch(group, topic, partition);
         let response = self.call_up_to(OFFSET_FETCH_VERSION_MAX, &request)?;
         succeeded(API, response.error_code)?;
-        let result = single(API, single(API, response.topics)?.partitions)?;
+        let result = single(single(response.topics)?.partitions)?;
         succeeded(API, result.error_code)?;
         Ok(Some(result.committed_offset).filter(|offset| *offset >= 0))
     }

@@ -83,7 +83,7 @@ impl Client {
         const API: &str = "Produce";
         let request = requests::produce(topic, partition, -1, batch);
         let response = self.call_up_to(NAMED_TOPICS_VERSION_MAX, &request)?;
-        let result = single(API, single(API, response.responses)?.partition_responses)?;
+        let result = single(single(response.responses)?.partition_responses)?;
         match result.error_code {
             ErrorCode::NONE => Ok(result.base_offset),
             code => Err(Error::kafka(code, result.error_message.as_ref()).context(API)),
@@ -96,14 +96,14 @@ impl Client {
         let request = requests::fetch(topic, partition, offset, FETCH_BYTES_MAX);
         let response = self.call_up_to(NAMED_TOPICS_VERSION_MAX, &request)?;
         succeeded(API, response.error_code)?;
-        let result = single(API, single(API, response.responses)?.partitions)?;
+        let result = single(single(response.responses)?.partitions)?;
         succeeded(API, result.error_code)?;
         Fetched::decode(result.records.as_ref(), offset)
     }
 
     /// The offset for a timestamp, [`LATEST`] or [`requests::EARLIEST`].
     pub fn list_offset(&mut self, topic: &str, partition: i32, timestamp: i64) -> Result<i64> {
-        single("ListOffsets", self.list_offsets(topic, &[partition], timestamp)?)
+        single(self.list_offsets(topic, &[partition], timestamp)?)
     }
 
     /// The same for several partitions, in ascending partition order.

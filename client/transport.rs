@@ -23,6 +23,8 @@ pub struct ClientSettings {
     client_id: Option<String>,
     timeout: Option<Duration>,
     pub(crate) is_strict: bool,
+    /// Whether the login looks like UTF-8 that was read as ISO-8859-1.
+    pub(crate) may_be_misread: bool,
 }
 
 impl ClientSettings {

@@ -3,25 +3,8 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// Escapes control characters, bidirectional overrides and invalid UTF-8.
-pub(crate) fn printable(bytes: &[u8]) -> Cow<'_, str> {
-    if let Ok(text) = str::from_utf8(bytes)
-        && !text.contains(is_unsafe)
-    {
-        return Cow::Borrowed(text);
-    }
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            match is_unsafe(character) {
-                true => text.extend(character.escape_default()),
-                false => text.push(character),
-            }
-        }
-        let _ = write!(text, "{}", chunk.invalid().escape_ascii());
-    }
-    Cow::Owned(text)
-}
+use client::terminal::is_unsafe;
+pub(crate) use client::terminal::printable;
 
 /// Escapes the unsafe characters that JSON allows in strings. The decoded value is unchanged.
 pub(crate) fn printable_json(json: &[u8]) -> Cow<'_, [u8]> {
@@ -40,20 +23,9 @@ pub(crate) fn printable_json(json: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(text.into_bytes())
 }
 
-fn is_unsafe(character: char) -> bool {
-    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn controls_and_invalid_bytes_are_escaped() {
-        assert_eq!(printable("größe 日本".as_bytes()), "größe 日本");
-        assert_eq!(printable(b"\x1b[2J\r\n\xff"), r"\u{1b}[2J\r\n\xff");
-        assert_eq!(printable("\u{9b}\u{202e}".as_bytes()), r"\u{9b}\u{202e}");
-    }
 
     #[test]
     fn escaped_json_decodes_to_the_same_value() {

@@ -1,12 +1,14 @@
 //! `corelane group`.
 
+mod delete_offsets;
 mod describe;
+mod list;
 mod reset;
 
-use base::{SortedMap, SortedSet};
+use base::SortedSet;
 use clap::{Args, Subcommand};
 use client::Result;
-use cluster_state::{Group, GroupType};
+use cluster_state::Group;
 use protocol::{DeleteGroupsRequest, ErrorCode};
 
 use crate::error::{check, fatal, has_code, single};
@@ -16,8 +18,8 @@ use crate::session::{Route, Session};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {
-    /// Lists groups.
-    List(List),
+    /// Lists groups, optionally with their lag.
+    List(list::List),
     /// Shows a group's members, its lag in each partition, and why it is stuck.
     Describe {
         /// The group id.
@@ -27,19 +29,8 @@ pub(crate) enum Action {
     Reset(reset::Reset),
     /// Deletes groups that have no members, with their offsets.
     Delete(Delete),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct List {
-    /// Only groups of this type.
-    #[arg(long = "type", value_name = "TYPE", value_parser = GroupType::ALL.map(GroupType::name))]
-    kind: Option<String>,
-    /// Only groups in this state.
-    #[arg(long, ignore_case = true, value_parser = [
-        "Stable", "Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling",
-        "NotReady", "Dead",
-    ])]
-    state: Option<String>,
+    /// Deletes a group's offsets of a topic that it no longer reads.
+    DeleteOffsets(delete_offsets::DeleteOffsets),
 }
 
 #[derive(Debug, Args)]
@@ -58,29 +49,8 @@ impl Action {
             Self::Describe { group } => describe::run(session, group),
             Self::Reset(action) => action.run(session),
             Self::Delete(action) => action.run(session),
+            Self::DeleteOffsets(action) => action.run(session),
         }
-    }
-}
-
-impl List {
-    fn run(&self, session: &mut Session) -> Result<Report> {
-        session.accept_partial_results();
-        let (mut report, mut rows) = (Report::default(), SortedMap::new());
-        for (broker, listed) in
-            session.on_coordinators("__consumer_offsets", &inspect::list_groups)?
-        {
-            for it in report.partial(listed).unwrap_or_default() {
-                if self.kind.as_ref().is_none_or(|kind| kind == it.kind.name())
-                    && self.state.as_ref().is_none_or(|state| state.eq_ignore_ascii_case(&it.state))
-                {
-                    let row = row![&*it.id, it.kind.name(), it.state, it.protocol_type, broker];
-                    rows.insert(it.id, row);
-                }
-            }
-        }
-        let mut table = Table::new("groups", "group type state protocol coordinator");
-        rows.into_values().for_each(|row| table.push(row));
-        Ok(report.with(table))
     }
 }
 

@@ -1,10 +1,10 @@
 //! The commands that operate a cluster: `topic`, `produce`, `consume`, `group`, `txn`, `cluster`,
-//! `acl`, `user` and `quota`.
+//! `acl`, `user`, `quota` and `profile`.
 //!
-//! Each command has a module with its arguments. `session` routes and retries requests, `report`
-//! renders one result as tables or JSON, and `plan` confirms changes. Depends on `client` for
-//! connections, and on `inspect` and `cluster_state` for the queries and the lag rule that the
-//! console shares. It uses only the Kafka protocol, never a node's files or admin listener. Only
+//! Each command has a module with its arguments. `report` renders one result as tables or JSON, and
+//! `plan` confirms changes. Depends on `client` for connections, routing and retries, and on
+//! `inspect` and `cluster_state` for the queries and the rules of health and lag that the console
+//! shares. It uses only the Kafka protocol, never a node's files or admin listener. Only
 //! `topic restore` also reads a properties file and uses the object store.
 #![allow(clippy::disallowed_methods, reason = "commands read clocks and files, and wait")]
 
@@ -13,7 +13,6 @@ mod cluster;
 mod commits;
 mod configs;
 mod consume;
-mod error;
 mod escape;
 mod group;
 mod log_dirs;
@@ -22,25 +21,28 @@ mod offsets;
 mod parse;
 mod plan;
 mod produce;
+mod profile;
 mod quota;
 mod report;
-mod session;
 mod terminal;
 mod topic;
 mod transactions;
 mod txn;
 mod user;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use base::SortedMap;
 use clap::{Args, Subcommand};
-use client::{ClientSettings, Result};
+use client::{ConnectionOptions, Result, error, session};
 
 use crate::report::{Format, Report};
 use crate::session::Session;
+
+/// A request gets a sixth of `--timeout`, but at least this long.
+const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 /// Reads a `server.properties` as a node would, with its config providers. Reports warnings.
 pub type ReadProperties =
@@ -68,6 +70,8 @@ pub enum Command {
     User(WithActions<user::Action>),
     /// Creates, lists and deletes client quotas.
     Quota(WithActions<quota::Action>),
+    /// Saves, lists, selects and deletes the connection settings of clusters.
+    Profile(profile::Options),
 }
 
 impl Command {
@@ -83,6 +87,7 @@ impl Command {
             Self::Acl(it) => it.common.run(&|session| it.action.run(session)),
             Self::User(it) => it.common.run(&|session| it.action.run(session)),
             Self::Quota(it) => it.common.run(&|session| it.action.run(session)),
+            Self::Profile(it) => print(it.run(), it.json),
         }
     }
 }
@@ -106,15 +111,8 @@ struct WithOptions<O: Args> {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Common options")]
 struct CommonOptions {
-    /// Brokers to connect to, separated by commas.
-    #[arg(short, long, global = true, value_name = "HOST:PORT", value_delimiter = ',')]
-    #[arg(env = "CORELANE_BOOTSTRAP_SERVER", hide_env_values = true)]
-    #[arg(default_value = "127.0.0.1:9092", value_parser = client::parse_address)]
-    bootstrap_server: Vec<String>,
-    /// Kafka client properties: security.protocol, ssl.*, sasl.* and client.id.
-    #[arg(long, global = true, value_name = "FILE")]
-    #[arg(env = "CORELANE_COMMAND_CONFIG", hide_env_values = true)]
-    command_config: Option<PathBuf>,
+    #[command(flatten)]
+    connection: ConnectionOptions,
     /// How long to retry while a leader or coordinator is unavailable.
     #[arg(long, global = true, default_value_t = 30, value_name = "SECONDS")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=86_400))]
@@ -126,21 +124,23 @@ struct CommonOptions {
 
 impl CommonOptions {
     fn run(&self, command: &dyn Fn(&mut Session) -> Result<Report>) -> ExitCode {
-        let format = if self.json { Format::Json } else { Format::Text };
-        let report = self.session().and_then(|mut session| command(&mut session));
-        report.and_then(|report| report.print(format)).unwrap_or_else(|error| {
-            terminal::note(&format!("corelane: {error}"));
-            ExitCode::FAILURE
-        })
+        print(self.session().and_then(|mut session| command(&mut session)), self.json)
     }
 
     fn session(&self) -> Result<Session> {
-        let settings = match &self.command_config {
-            Some(path) => ClientSettings::from_file(path, terminal::note)?,
-            None => ClientSettings::default(),
-        };
-        Ok(Session::new(self.bootstrap_server.clone(), settings, Duration::from_secs(self.timeout)))
+        let (target, timeout) =
+            (self.connection.resolve(terminal::note)?, Duration::from_secs(self.timeout));
+        let settings = target.settings.with_timeout(REQUEST_TIMEOUT_MIN.max(timeout / 6));
+        Ok(Session::new(target.bootstrap, settings).with_retry_timeout(timeout).with_progress())
     }
+}
+
+fn print(report: Result<Report>, as_json: bool) -> ExitCode {
+    let format = if as_json { Format::Json } else { Format::Text };
+    report.and_then(|report| report.print(format)).unwrap_or_else(|error| {
+        terminal::note(&format!("corelane: {error}"));
+        ExitCode::FAILURE
+    })
 }
 
 #[cfg(test)]

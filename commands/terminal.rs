@@ -1,20 +1,16 @@
 //! Standard output, and the notes, progress and questions on standard error.
 
 use std::io::{self, IsTerminal, Write};
-use std::time::{Duration, Instant};
 
 use client::Result;
+use client::terminal::ERASE_LINE;
+pub(crate) use client::terminal::Progress;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
 use rustix::io::Errno;
 
 use crate::error::fatal;
 use crate::escape::printable;
-
-const ERASE_LINE: &str = "\r\x1b[K";
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
-/// Fits a standard terminal, because a wrapped line cannot be erased.
-const PROGRESS_CHARACTERS_MAX: usize = 79;
 
 /// Writes to standard output. Returns false if the reader has closed the pipe.
 pub(crate) fn print(mut bytes: &[u8]) -> Result<bool> {
@@ -59,39 +55,4 @@ pub(crate) fn confirm(details: &str, question: &str) -> bool {
     let mut reply = String::new();
     io::stdin().read_line(&mut reply).is_ok()
         && matches!(reply.trim().to_ascii_lowercase().as_str(), "y" | "yes")
-}
-
-/// A status line that appears on a terminal once work takes long, and disappears with it.
-pub(crate) struct Progress {
-    /// `None` if disabled.
-    next_update: Option<Instant>,
-    is_shown: bool,
-}
-
-impl Progress {
-    pub(crate) fn new(is_enabled: bool) -> Self {
-        let is_enabled = is_enabled && io::stderr().is_terminal();
-        Self {
-            next_update: is_enabled.then(|| Instant::now() + PROGRESS_INTERVAL),
-            is_shown: false,
-        }
-    }
-
-    pub(crate) fn update(&mut self, status: std::fmt::Arguments<'_>) {
-        if self.next_update.is_some_and(|due| Instant::now() >= due) {
-            let status = status.to_string();
-            let status = printable(status.as_bytes());
-            let _ = write!(io::stderr(), "{ERASE_LINE}{status:.PROGRESS_CHARACTERS_MAX$}");
-            self.next_update = Some(Instant::now() + PROGRESS_INTERVAL);
-            self.is_shown = true;
-        }
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        if self.is_shown {
-            let _ = write!(io::stderr(), "{ERASE_LINE}");
-        }
-    }
 }

@@ -1,5 +1,7 @@
 //! `corelane user`.
 
+mod listeners;
+
 use std::io::{self, BufRead, IsTerminal, Read};
 
 use base::SortedMap;
@@ -107,6 +109,7 @@ impl Create {
         if self.replace && existing.keys().any(|it| it.0 == key.0 && it.1 != key.1) {
             terminal::note("Warning: the user's other SCRAM mechanism keeps its password");
         }
+        listeners::warn_unless_enabled(session, self.mechanism);
         let status = if existing.contains_key(&key) { "replaced" } else { "created" };
         Ok(plan::all_applied(table(&[(key, self.iterations)].into()), status))
     }
@@ -168,8 +171,8 @@ fn read_password() -> Result<String> {
             return Err(fatal("the passwords differ"));
         }
     } else {
-        let mut input = io::stdin().lock().take(PASSWORD_BYTES_MAX as u64 + 2);
-        input.read_line(&mut password).map_err(failed)?;
+        let input = text_file::decode_stream(io::stdin().lock()).map_err(failed)?;
+        input.take(PASSWORD_BYTES_MAX as u64 + 2).read_line(&mut password).map_err(failed)?;
         password.truncate(password.trim_end_matches(['\r', '\n']).len());
     }
     match password.len() {

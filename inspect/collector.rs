@@ -43,6 +43,11 @@ impl Collector {
     /// The latest snapshot, or none if the first one is not ready within seconds. If the collector
     /// is idle this starts its thread, which inherits the caller's priority and signal mask.
     pub fn snapshot(self: &Arc<Self>) -> Option<Arc<Snapshot>> {
+        self.snapshot_within(FIRST_SNAPSHOT_TIMEOUT)
+    }
+
+    /// The same with another limit on the wait.
+    pub fn snapshot_within(self: &Arc<Self>, timeout: Duration) -> Option<Arc<Snapshot>> {
         let mut state = self.lock();
         if state.last_read.is_none() {
             let collector = Arc::clone(self);
@@ -55,7 +60,7 @@ impl Collector {
         if state.waiting_readers < WAITING_READERS_MAX {
             state.waiting_readers += 1;
             let is_empty = |state: &mut State| state.snapshot.is_none();
-            let waited = self.published.wait_timeout_while(state, FIRST_SNAPSHOT_TIMEOUT, is_empty);
+            let waited = self.published.wait_timeout_while(state, timeout, is_empty);
             state = waited.expect("no holder panics").0;
             state.waiting_readers -= 1;
         }

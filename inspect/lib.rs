@@ -1,10 +1,11 @@
-//! Reads groups, transactions, offsets, configs and records over the Kafka protocol, for the
-//! console and the commands.
+//! Reads a cluster's nodes, partitions, groups, transactions, offsets, configs and records over the
+//! Kafka protocol, for the console, `check` and the commands.
 //!
-//! Each function queries one broker. [`Collector`] queries all of them in the background.
+//! [`Survey`] collects the input of the health model. A function that takes a connection queries
+//! one broker. [`Collector`] queries all of them in the background.
 //!
-//! Depends on: `client`, `cluster_state`, `protocol`, `records`. Deliberately absent: retries, and
-//! any request that changes the cluster.
+//! Depends on: `client`, `cluster_state`, `protocol`, `records`. Deliberately absent: any request
+//! that changes the cluster.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -17,9 +18,12 @@ mod configs;
 mod groups;
 mod logs;
 mod members;
+mod node;
 mod positions;
+mod quorum;
 mod round;
 mod search;
+mod survey;
 mod transactions;
 
 pub use browse::browse;
@@ -27,6 +31,9 @@ pub use collector::Collector;
 pub use configs::topic_configs;
 pub use groups::{describe_group, describe_groups, list_groups};
 pub use logs::{log_offsets, tiers};
+pub use node::{MIN_ISR, NodeState, is_full, log_dir, log_dirs, node_configs};
+pub use quorum::Quorum;
 pub use round::{Endpoint, Target};
 pub use search::Searches;
+pub use survey::{Scope, Survey, ongoing, read_topic_configs, registered_brokers, replication};
 pub use transactions::{describe_transaction, list_transactions};

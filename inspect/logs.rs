@@ -6,12 +6,12 @@ use base::{CompactSort, SortedMap, SortedSet};
 use client::requests::{EARLIEST, LATEST};
 use client::{Client, Error, ErrorKind, Result, succeeded};
 use cluster_state::{CopyStatus, LogOffsets, OpenProducer, PartitionId, Tiers};
-use protocol::describe_log_dirs_request::DescribableLogDirTopic;
+use protocol::describe_log_dirs_response::DescribeLogDirsResult;
 use protocol::describe_producers_request::TopicRequest;
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use protocol::{
-    DescribeLogDirsRequest, DescribeProducersRequest, ErrorCode, ListOffsetsRequest, Str,
-};
+use protocol::{DescribeProducersRequest, ErrorCode, ListOffsetsRequest, Str};
+
+use crate::node::{log_dirs, refusal};
 
 pub(crate) const READ_UNCOMMITTED: i8 = 0;
 pub(crate) const READ_COMMITTED: i8 = 1;
@@ -57,11 +57,10 @@ pub fn log_offsets(
 /// The tiers of partitions that the broker leads. They have no status without Describe on the
 /// cluster.
 pub fn tiers(client: &mut Client, partitions: &[PartitionId]) -> Result<ByPartition<Tiers>> {
-    let replicas = match replicas(client, Some(partitions)) {
-        Err(error) if matches!(error.kind(), ErrorKind::Kafka(_)) => SortedMap::new(),
-        result => result?,
-    };
-    tiers_of(client, partitions, &replicas)
+    let sorted = SortedSet::from_iter(partitions).into_iter();
+    let sorted = Vec::from_iter(sorted.map(|(topic, index)| (Str::from(&**topic), *index)));
+    let directories = refusal(log_dirs(client, Some(&sorted)))?.unwrap_or_default();
+    tiers_of(client, partitions, &replicas(&directories))
 }
 
 /// A replica in DescribeLogDirs.
@@ -72,18 +71,10 @@ pub(crate) struct Replica {
     status: Option<CopyStatus>,
 }
 
-/// These replicas of the broker, or all. Omits offline directories and future replicas.
-pub(crate) fn replicas(
-    client: &mut Client,
-    partitions: Option<&[PartitionId]>,
-) -> Result<SortedMap<PartitionId, Replica>> {
-    let topic =
-        |topic, partitions| DescribableLogDirTopic { topic, partitions, ..Default::default() };
-    let topics = partitions.map(|it| by_topic(&Vec::from_iter(SortedSet::from_iter(it)), topic));
-    let response = client.call(&DescribeLogDirsRequest { topics, ..Default::default() })?;
-    succeeded("DescribeLogDirs", response.error_code)?;
+/// The replicas in a broker's directories. Omits future replicas.
+pub(crate) fn replicas(directories: &[DescribeLogDirsResult]) -> SortedMap<PartitionId, Replica> {
     let mut replicas = SortedMap::new();
-    for directory in &response.results {
+    for directory in directories {
         for topic in &directory.topics {
             let name = Arc::<str>::from(&*topic.name);
             for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
@@ -97,7 +88,7 @@ pub(crate) fn replicas(
             }
         }
     }
-    Ok(replicas)
+    replicas
 }
 
 pub(crate) fn tiers_of(

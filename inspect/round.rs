@@ -6,6 +6,9 @@
 //! | groups | Commits are read before offsets, so that no commit is beyond the end of its log. |
 //! | partitions | |
 //! | transactions | A transaction that a leader has reported is known to its coordinator by now. |
+//!
+//! The inputs of the health model come from the queries of a [`Survey`](crate::Survey), except for
+//! the metadata, which the node has itself. The quorum is described beside the steps.
 
 use std::net::Shutdown;
 use std::sync::mpsc;
@@ -13,19 +16,23 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use base::SortedMap;
-use client::{Client, ClientSettings, Error, ErrorKind, Result};
+use client::{Client, ClientSettings, Error, ErrorKind, Result, Session};
 use cluster_state::{
-    BrokerStatus, Coordinated, Group, GroupType, IncomingReplica, PartitionId, PartitionState,
-    Snapshot, Transaction,
+    BrokerStatus, Coordinated, Group, GroupType, IncomingReplica, LogDir, PartitionId,
+    PartitionState, Snapshot, Transaction,
 };
 use protocol::ErrorCode;
 
 use crate::groups::{GROUPS_PER_REQUEST, describe_groups, list_groups};
 use crate::logs::{log_offsets, replicas, tiers_of};
+use crate::node::{MIN_ISR, log_dir, log_dirs, min_isr, node_configs, refusal};
+use crate::quorum::Quorum;
 use crate::transactions::list_transactions;
 
 /// For all requests of one step. The client's timeout bounds only each read.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Enough to replace a connection that the broker has closed.
+const QUORUM_RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 /// Per broker, like the next limit.
 const GROUPS_MAX: usize = 10_000;
 /// Members, assigned partitions and offsets. Further groups are listed but not described.
@@ -47,6 +54,8 @@ pub struct Target {
     pub tiered: Vec<PartitionId>,
     /// The partitions that are being reassigned, and of which it has an out-of-sync replica.
     pub incoming: Vec<PartitionId>,
+    /// Whether its default of `min.insync.replicas` is needed, because the metadata has none.
+    pub needs_min_isr: bool,
 }
 
 /// A listener of a broker.
@@ -58,9 +67,14 @@ pub struct Endpoint {
     pub settings: ClientSettings,
 }
 
-/// The connections that the last round left open, by node id and address.
+/// The connections that the last round left open.
 #[derive(Default)]
-pub(crate) struct Connections(SortedMap<(i32, String), Client>);
+pub(crate) struct Connections {
+    /// By node id and address.
+    brokers: SortedMap<(i32, String), Client>,
+    /// Separate, because a request to the controller can time out on a healthy broker.
+    quorum: Option<Session>,
+}
 
 pub(crate) struct Round {
     pub(crate) snapshot: Snapshot,
@@ -78,6 +92,8 @@ struct Query {
     error: Option<String>,
     /// Whether a request of the current step has timed out.
     timed_out: bool,
+    directories: Vec<LogDir>,
+    min_isr: Option<usize>,
     groups: Vec<Group>,
     partitions: Vec<(PartitionId, PartitionState)>,
     incoming: Vec<((PartitionId, i32), IncomingReplica)>,
@@ -86,31 +102,59 @@ struct Query {
 
 impl Connections {
     pub(crate) fn query(&mut self, targets: Vec<Target>) -> Round {
-        let mut open = std::mem::take(&mut self.0);
+        let mut open = std::mem::take(&mut self.brokers);
         let mut queries = Vec::from_iter(targets.into_iter().map(|target| Query {
             client: target.key().and_then(|key| open.remove(&key)),
             error: target.endpoint.as_ref().err().cloned(),
             target,
             timed_out: false,
+            directories: Vec::new(),
+            min_isr: None,
             groups: Vec::new(),
             partitions: Vec::new(),
             incoming: Vec::new(),
             transactions: Vec::new(),
         }));
         in_parallel(&mut queries, Query::connect);
-        let mut duration = in_parallel(&mut queries, Query::read_groups);
-        let read_at = Instant::now();
-        let time_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64);
-        duration += in_parallel(&mut queries, Query::read_partitions);
-        duration += in_parallel(&mut queries, Query::read_transactions);
-        let mut snapshot = Snapshot { time_ms, ..Snapshot::default() };
+        let connected = queries.iter().filter(|query| query.client.is_some());
+        let endpoints = Vec::from_iter(connected.filter_map(|it| it.target.endpoint.clone().ok()));
+        let mut round = thread::scope(|scope| {
+            let quorum =
+                thread::Builder::new().spawn_scoped(scope, || self.describe_quorum(&endpoints));
+            let mut round = read(&mut queries);
+            let quorum = quorum.ok().and_then(|it| it.join().expect("a panic aborts"));
+            round.snapshot.lagging_voters = quorum.map(|it| it.lagging);
+            round
+        });
         for query in queries {
-            self.0.extend(query.target.key().zip(query.finish(&mut snapshot)));
+            self.brokers.extend(query.target.key().zip(query.finish(&mut round.snapshot)));
         }
-        snapshot.rank_groups();
-        snapshot.measure_backlogs();
-        Round { snapshot, read_at, duration }
+        round.snapshot.rank_groups();
+        round.snapshot.measure_backlogs();
+        round
     }
+
+    /// After a failure, the next round starts with the current brokers and credentials.
+    fn describe_quorum(&mut self, endpoints: &[Endpoint]) -> Option<Quorum> {
+        let (kept, settings) = (self.quorum.take(), &endpoints.first()?.settings);
+        let mut session = kept.unwrap_or_else(|| {
+            let addresses = endpoints.iter().map(|it| it.address.clone()).collect();
+            Session::new(addresses, settings.clone()).with_retry_timeout(QUORUM_RETRY_TIMEOUT)
+        });
+        let quorum = Quorum::describe(&mut session).ok()?;
+        self.quorum = Some(session);
+        Some(quorum)
+    }
+}
+
+/// Runs the steps after the first. Their results stay in the queries.
+fn read(queries: &mut [Query]) -> Round {
+    let mut duration = in_parallel(queries, Query::read_groups);
+    let read_at = Instant::now();
+    let time_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64);
+    duration += in_parallel(queries, Query::read_partitions);
+    duration += in_parallel(queries, Query::read_transactions);
+    Round { snapshot: Snapshot { time_ms, ..Snapshot::default() }, read_at, duration }
 }
 
 impl Target {
@@ -187,8 +231,18 @@ impl Query {
 
     fn read_partitions(&mut self) -> Result<()> {
         let Some(client) = &mut self.client else { return Ok(()) };
+        if self.target.needs_min_isr {
+            let configs = refusal(node_configs(client, self.target.id, Some(&[MIN_ISR])))?;
+            self.min_isr = configs.ok().and_then(|it| Some(min_isr(&it)?.0));
+        }
         let logs = log_offsets(client, &self.target.led)?;
-        let replicas = replicas(client, None).inspect_err(|it| self.fail(it)).unwrap_or_default();
+        let directories = log_dirs(client, None).map_err(|error| match error.kind() {
+            ErrorKind::Kafka(code) => Error::kafka(code, None).context("DescribeLogDirs"),
+            _ => error,
+        });
+        let directories = directories.inspect_err(|it| self.fail(it)).unwrap_or_default();
+        self.directories = directories.iter().map(log_dir).collect();
+        let replicas = replicas(&directories);
         let tiers = self.client.as_mut().map(|it| tiers_of(it, &self.target.tiered, &replicas));
         let mut tiers =
             tiers.and_then(|it| it.inspect_err(|it| self.fail(it)).ok()).unwrap_or_default();
@@ -232,7 +286,15 @@ impl Query {
     fn finish(self, snapshot: &mut Snapshot) -> Option<Client> {
         let (coordinator, responded) = (self.target.id, self.client.is_some());
         let (was_queried, error) = (self.target.endpoint.is_ok(), self.error);
-        snapshot.brokers.push(BrokerStatus { id: coordinator, was_queried, responded, error });
+        let (directories, min_isr) = (self.directories, self.min_isr);
+        snapshot.brokers.push(BrokerStatus {
+            id: coordinator,
+            was_queried,
+            responded,
+            error,
+            directories,
+            min_isr,
+        });
         snapshot.partitions.extend(self.partitions);
         snapshot.incoming.extend(self.incoming);
         for state in self.groups {

@@ -53,7 +53,7 @@ impl Pool {
     pub(crate) fn new(cluster: &Cluster, topic: &str, clients: usize) -> io::Result<Self> {
         let updates = sync_channel(EVENTS_MAX);
         let (refresh, requests) = sync_channel(1);
-        let (mut source, topic) = (cluster.fork(METADATA_TIMEOUT), topic.to_owned());
+        let (mut source, topic) = (cluster.fork_with_timeout(METADATA_TIMEOUT), topic.to_owned());
         let results = updates.0.clone();
         thread::Builder::new().spawn(move || {
             while requests.recv_timeout(METADATA_MAX_AGE) != Err(RecvTimeoutError::Disconnected)

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use client::requests::{self, EARLIEST, LATEST};
-use client::{Client, Fetched, Partition};
+use client::{Client, Fetched, PartitionInfo};
 use protocol::{
     DeleteTopicsRequest, ErrorCode, FindCoordinatorRequest, InitProducerIdRequest, Records, Request,
 };
@@ -172,13 +172,13 @@ impl NodeClient {
 
     /// The partitions of a topic by index, once this broker knows the topic.
     #[track_caller]
-    pub fn partitions(&mut self, topic: &str) -> Vec<Partition> {
+    pub fn partitions(&mut self, topic: &str) -> Vec<PartitionInfo> {
         let mut partitions = self.retry("know the topic", |client| {
             let topic = client.call(4, &requests::metadata(topic))?.topics.remove(0);
             (!topic.error_code.is_error()).then_some(topic.partitions)
         });
         partitions.sort_by_key(|partition| partition.partition_index);
-        partitions.iter().map(Partition::from).collect()
+        partitions.iter().map(PartitionInfo::from).collect()
     }
 
     /// Looks up a group's coordinator, which creates the offsets topic if it is missing.

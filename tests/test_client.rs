@@ -4,13 +4,14 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use base::Offset;
+use client::error::unavailable;
 use client::requests::{EARLIEST, LATEST, assigned_topic, new_topic};
 use client::{
-    Client, ClientSettings, ConfigResource, Error, ErrorKind, Partition, Record, Result, Topic,
-    connect_broker,
+    Client, ClientSettings, ConfigResource, Error, ErrorKind, PartitionInfo, Record, Result,
+    Session, Topic,
 };
 use protocol::create_topics_request::CreatableTopic;
-use protocol::{ErrorCode, MetadataRequest, Request, describe_quorum_response};
+use protocol::{ErrorCode, Request, describe_quorum_response};
 use records::{BatchBuilder, Compression, NewRecord};
 
 use crate::connection::CLIENT_ID;
@@ -94,8 +95,7 @@ impl TestClient {
     /// Deletes a topic, and waits until the metadata no longer has it.
     #[track_caller]
     pub fn delete_topic(&self, name: &str) {
-        let done = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-        self.mutate("delete a topic", done, |cluster| cluster.delete_topic(name));
+        self.mutate("delete a topic", |session| session.delete_topic(name));
         self.retry("await a deletion", |cluster| match cluster.layout(name)?.partitions[..] {
             [] => Ok(()),
             _ => Err(unavailable(format!("{name} still exists"))),
@@ -104,7 +104,7 @@ impl TestClient {
 
     /// The partitions of a topic by index, once the metadata has the topic.
     #[track_caller]
-    pub fn partitions(&self, topic: &str) -> Vec<Partition> {
+    pub fn partitions(&self, topic: &str) -> Vec<PartitionInfo> {
         self.await_partitions(topic, |_| true)
     }
 
@@ -113,8 +113,8 @@ impl TestClient {
     pub fn await_partitions(
         &self,
         topic: &str,
-        condition: impl Fn(&Partition) -> bool,
-    ) -> Vec<Partition> {
+        condition: impl Fn(&PartitionInfo) -> bool,
+    ) -> Vec<PartitionInfo> {
         self.retry("await partitions", |cluster| {
             let partitions = cluster.layout(topic)?.partitions;
             if partitions.is_empty() || !partitions.iter().all(&condition) {
@@ -244,17 +244,12 @@ impl TestClient {
     /// Sets configs, and deletes those whose value is `None`. Brokers apply them asynchronously.
     #[track_caller]
     pub fn alter_configs(&self, resource: ConfigResource<'_>, changes: &[(&str, Option<&str>)]) {
-        self.on_any(|client| {
-            let ConfigResource::Broker(id) = resource else {
-                return client.alter_configs(resource, changes);
-            };
-            let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-            let brokers = client.call(&request)?.brokers;
-            let broker = brokers.iter().find(|broker| broker.node_id == id);
-            let broker = broker.ok_or_else(|| unavailable(format!("broker {id} is offline")))?;
-            let address = client::join_address(&broker.host, broker.port);
-            connect_broker(id, &address, &self.settings)?.alter_configs(resource, changes)
-        });
+        match resource {
+            ConfigResource::Broker(id) => {
+                self.retry("alter configs", |it| it.connect(id)?.alter_configs(resource, changes));
+            }
+            _ => self.on_any(|client| client.alter_configs(resource, changes)),
+        }
     }
 
     /// The state of the metadata quorum, once it has a leader.
@@ -303,17 +298,13 @@ impl TestClient {
 
     /// Repeats an attempt while its error is retriable. `what` is a verb phrase for the panic.
     #[track_caller]
-    pub fn retry<T>(
-        &self,
-        what: &str,
-        mut attempt: impl FnMut(&mut client::Cluster) -> Result<T>,
-    ) -> T {
+    pub fn retry<T>(&self, what: &str, mut attempt: impl FnMut(&mut Session) -> Result<T>) -> T {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            match attempt(&mut client::Cluster::new(self.bootstrap.clone(), self.settings.clone()))
-            {
+            let session = Session::new(self.bootstrap.clone(), self.settings.clone());
+            match attempt(&mut session.with_retry_timeout(Duration::ZERO)) {
                 Ok(result) => return result,
-                Err(error) if error.is_retriable() && Instant::now() < deadline => {}
+                Err(error) if may_pass(&error) && Instant::now() < deadline => {}
                 Err(error) => panic!("cannot {what}: {error}"),
             }
             thread::sleep(RETRY_BACKOFF);
@@ -322,25 +313,24 @@ impl TestClient {
 
     #[track_caller]
     fn create(&self, topic: &CreatableTopic) -> Topic {
-        let done = ErrorCode::TOPIC_ALREADY_EXISTS;
-        self.mutate("create a topic", done, |cluster| cluster.create_topic(topic.clone()));
+        self.mutate("create a topic", |session| session.create_topic(topic.clone()));
         self.retry("await leaders", |cluster| cluster.await_leaders(&topic.name)).0.topic
     }
 
-    /// Retries a change. The error `done` means success if an earlier attempt may have caused it.
+    /// Leaves the retries of a change to one session, which knows what its earlier attempts may
+    /// have done.
     #[track_caller]
-    fn mutate(
-        &self,
-        what: &str,
-        done: ErrorCode,
-        change: impl Fn(&mut client::Cluster) -> Result<()>,
-    ) {
-        let mut is_uncertain = false;
-        self.retry(what, |cluster| match change(cluster) {
-            Err(error) if is_uncertain && error.kind() == ErrorKind::Kafka(done) => Ok(()),
-            result => result.inspect_err(|error| is_uncertain |= may_have_taken_effect(error)),
+    fn mutate(&self, what: &str, change: impl Fn(&mut Session) -> Result<()>) {
+        self.retry(what, |session| {
+            session.timeout = WAIT_TIMEOUT;
+            change(session)
         });
     }
+}
+
+/// A test may use its client before the nodes listen.
+fn may_pass(error: &Error) -> bool {
+    error.is_retriable() || error.kind() == ErrorKind::Unreachable
 }
 
 fn may_have_taken_effect(error: &Error) -> bool {
@@ -355,8 +345,4 @@ fn may_have_taken_effect(error: &Error) -> bool {
                     | ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND
             )
     )
-}
-
-fn unavailable(message: String) -> Error {
-    Error::new(ErrorKind::Unavailable, message)
 }

@@ -40,7 +40,7 @@ pub(super) fn cpu(session: &mut Session<'_>) -> Result<Measurement, String> {
         idempotence: true,
         ..Workload::default()
     };
-    let mut cluster = session.testbed.cluster.fork(session.testbed.cluster.settings().timeout());
+    let mut cluster = session.testbed.cluster.fork();
     let (stop, (sender, intervals)) = (&AtomicBool::new(false), channel());
     let (measured, step) = thread::scope(|scope| {
         let client = scope.spawn(move || {

@@ -2,7 +2,7 @@
 
 use base::SortedMap;
 use client::Result;
-use cluster_state::{Cause, Group, GroupLag};
+use cluster_state::{Cause, Group, GroupLag, LogOffsets, PartitionId};
 
 use crate::offsets;
 use crate::parse::now_ms;
@@ -12,12 +12,8 @@ use crate::transactions::{self, Transactions};
 
 pub(super) fn run(session: &mut Session, id: &str) -> Result<Report> {
     let (coordinator, group) = super::find(session, id)?;
-    let partitions = session.load(&group.partitions())?;
-    session.accept_partial_results();
-    let (mut report, mut logs) = (Report::default(), SortedMap::new());
-    for (partition, log) in offsets::logs(session, &partitions) {
-        logs.extend(report.partial(log).map(|log| (partition_id(&partition), log)));
-    }
+    let mut report = Report::default();
+    let logs = logs(session, &group.partitions(), &mut report)?;
     let lag = group.lag(|id| logs.get(id));
     let open = match lag.partitions.iter().any(|it| it.causes().any(Cause::is_transaction)) {
         true => transactions::list(session, true, &mut report)?,
@@ -48,6 +44,18 @@ pub(super) fn run(session: &mut Session, id: &str) -> Result<Report> {
     );
     // The diagnosis is last, where it stays visible below thousands of partitions.
     Ok(report.with(members(&group)).with(partition_lags(&lag)).with(findings))
+}
+
+/// The offsets of these sorted partitions. An unavailable one makes the report incomplete.
+pub(super) fn logs(
+    session: &mut Session,
+    partitions: &[PartitionId],
+    report: &mut Report,
+) -> Result<SortedMap<PartitionId, LogOffsets>> {
+    let partitions = session.load(partitions)?;
+    session.accept_partial_results();
+    let logs = offsets::logs(session, &partitions).into_iter();
+    Ok(logs.filter_map(|(it, log)| Some((partition_id(&it), report.partial(log)?))).collect())
 }
 
 fn members(group: &Group) -> Table {

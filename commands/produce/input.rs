@@ -1,7 +1,7 @@
 //! Lines of standard input as records.
 
 use std::borrow::Cow;
-use std::io;
+use std::io::{self, BufRead, Read};
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -10,7 +10,9 @@ use client::Result;
 use memchr::memmem::Finder;
 use records::{NewRecord, RecordHeader};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{FileType, fstat};
 use serde_json::Value;
+use text_file::UTF8_MARK;
 
 use super::batcher::Batcher;
 use crate::error::fatal;
@@ -42,11 +44,15 @@ pub(super) struct LineFormat {
     from_json: bool,
 }
 
-/// Appends every line of standard input, up to the first invalid one.
+/// Appends every line of standard input, up to the first invalid one. A file or JSON may start with
+/// a byte order mark. Other input from a pipe is taken as exact bytes.
 pub(super) fn read(format: &LineFormat, batcher: &mut Batcher) -> Result<()> {
     let (stdin, parser) = (io::stdin(), Parser::new(format));
     let (mut buffer, mut filled, mut number) = (vec![0; READ_BYTES], 0, 0_u64);
     let mut pauses = Duration::ZERO;
+    let mut may_have_mark = format.from_json
+        || fstat(&stdin)
+            .is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::RegularFile);
     loop {
         let mut readable = [PollFd::new(&stdin, PollFlags::IN)];
         let started = Instant::now();
@@ -59,7 +65,7 @@ pub(super) fn read(format: &LineFormat, batcher: &mut Batcher) -> Result<()> {
             pauses = Duration::ZERO;
         }
         let count = rustix::io::retry_on_intr(|| rustix::io::read(&stdin, &mut buffer[filled..]))
-            .map_err(|error| fatal(format!("cannot read standard input: {error}")))?;
+            .map_err(unreadable)?;
         let now_ms = parse::now_ms();
         let mut append = |line: &[u8]| {
             number += 1;
@@ -69,7 +75,12 @@ pub(super) fn read(format: &LineFormat, batcher: &mut Batcher) -> Result<()> {
         if count == 0 {
             return if filled == 0 { Ok(()) } else { append(&buffer[..filled]) };
         }
-        let mut start = 0;
+        let first = if std::mem::take(&mut may_have_mark) { &buffer[..count] } else { &[] };
+        if text_file::has_utf16_mark(first) {
+            let text = text_file::decode_stream(first.chain(stdin.lock())).map_err(unreadable)?;
+            return text.split(b'\n').try_for_each(|line| append(&line.map_err(unreadable)?));
+        }
+        let mut start = if first.starts_with(UTF8_MARK) { UTF8_MARK.len() } else { 0 };
         for newline in memchr::memchr_iter(b'\n', &buffer[filled..filled + count]) {
             append(&buffer[start..filled + newline])?;
             start = filled + newline + 1;
@@ -82,6 +93,10 @@ pub(super) fn read(format: &LineFormat, batcher: &mut Batcher) -> Result<()> {
             buffer.resize(filled * 2, 0);
         }
     }
+}
+
+fn unreadable(error: impl std::fmt::Display) -> client::Error {
+    fatal(format!("cannot read standard input: {error}"))
 }
 
 type Emit<'a> = &'a mut dyn FnMut(&NewRecord<'_>);
@@ -127,7 +142,7 @@ impl<'a> Parser<'a> {
     }
 
     fn parse_json(&self, line: &[u8], now_ms: i64, emit: Emit<'_>) -> Result<()> {
-        let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii();
+        let line = line.strip_prefix(UTF8_MARK).unwrap_or(line).trim_ascii();
         if line.is_empty() {
             return Ok(());
         }

@@ -1,13 +1,19 @@
 //! `topic list` and `topic describe`.
 
+use std::time::Duration;
+
 use base::SortedSet;
 use clap::Args;
 use client::{ConfigResource, Result};
+use cluster_state::Nodes;
 use protocol::metadata_response::MetadataResponseTopic;
 
 use crate::report::{Report, Table, row};
 use crate::session::{Partition, Session, label, partition_id};
 use crate::{configs, log_dirs, offsets, terminal};
+
+/// A list does not wait long for the controller, which only refines one column.
+const REASSIGNMENTS_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
@@ -31,19 +37,29 @@ pub(crate) struct Describe {
 impl List {
     pub(super) fn run(&self, session: &mut Session) -> Result<Report> {
         session.refresh(None)?;
+        let is_any_behind = session
+            .metadata
+            .partitions()
+            .any(|(_, it)| it.isr_nodes.len() < it.replica_nodes.len());
+        let ongoing = || inspect::ongoing(&mut session.fork_with_timeout(REASSIGNMENTS_TIMEOUT));
+        let moving = is_any_behind.then(ongoing).and_then(Result::ok).unwrap_or_default();
+        let nodes = Nodes::of_unfenced(session.broker_ids());
         let columns = "topic partitions replication_factor under_replicated offline | id internal";
         let mut table = Table::new("topics", columns);
         for (name, topic) in &session.metadata.topics {
             if topic.is_internal && !self.internal {
                 continue;
             }
-            let partitions = || topic.partitions.iter();
+            let partitions = || {
+                let all = topic.partitions.iter();
+                all.map(|it| inspect::replication(&nodes, Some(&moving), name, it, 1))
+            };
             table.push(row![
                 &**name,
                 topic.partitions.len(),
                 replication_factor(topic),
-                partitions().filter(|it| it.isr_nodes.len() < it.replica_nodes.len()).count(),
-                partitions().filter(|it| it.leader_id < 0).count(),
+                partitions().filter(|it| it.is_under_replicated()).count(),
+                partitions().filter(|it| !it.has_leader).count(),
                 topic.topic_id.to_string(),
                 topic.is_internal,
             ]);

@@ -12,7 +12,7 @@ pub(crate) fn section(
 ) -> Result<Option<Vec<Module>>, String> {
     let Some(path) = java.path(JAAS_FILE) else { return Ok(None) };
     let read = || {
-        let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+        let text = text_file::read(path).map_err(|error| error.to_string())?;
         let mut sections = jaas::parse_file(&text)?;
         let modules = names.iter().find_map(|name| sections.remove(*name));
         let mut modules = modules.ok_or(format!("no section {}", names.join(" or ")))?;

@@ -1,7 +1,9 @@
 //! Builds SASL mechanisms from Kafka's configuration, and runs their blocking parts (files, HTTP,
-//! Kerberos) at startup or on threads of their own.
+//! Kerberos) at startup or on threads of their own. [`providers`] supply secrets to that
+//! configuration.
 //!
-//! Depends on: `sasl`, `config`, `tls`. Deliberately absent: connections and Kafka's requests.
+//! Depends on: `sasl`, `config`, `text_file`, `tls`. Deliberately absent: connections and Kafka's
+//! requests.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this crate does the I/O")]
 
 mod error;
@@ -10,6 +12,7 @@ mod jaas_file;
 mod kerberos;
 mod mechanisms;
 mod oauth;
+pub mod providers;
 mod settings;
 mod threads;
 

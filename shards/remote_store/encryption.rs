@@ -103,7 +103,10 @@ impl DataKey {
 fn load_pair(options: &Options, id: &str) -> Result<PKey<Private>, String> {
     let [public_key, private_key] =
         ["public", "private"].map(|half| format!("{PAIRS}.{id}.{half}.key.file"));
-    let read = |key| std::fs::read(options.require(key)?).map_err(|it| options.error(key, it));
+    let read = |key| {
+        let bytes = std::fs::read(options.require(key)?).map_err(|it| options.error(key, it));
+        bytes.map(|it| text_file::decode_lossy(&it).into_bytes())
+    };
     let public = PKey::public_key_from_pem_passphrase(&read(&public_key)?, b"")
         .map_err(|_| options.error(&public_key, "not a public key in PEM"))?;
     let private = PKey::private_key_from_pem_passphrase(&read(&private_key)?, b"")

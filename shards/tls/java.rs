@@ -169,7 +169,7 @@ impl SystemProperties {
                 if depth == FILE_DEPTH_MAX {
                     return Err(format!("{path:?}: files of options are nested too deeply"));
                 }
-                let text = String::from_utf8_lossy(&read(path)?).into_owned();
+                let text = text_file::decode_lossy(&read(path)?);
                 self.add(words(&text, option.starts_with('@')), depth + 1)?;
             } else if let Some(pair) = option.trim_start_matches(['"', '\'']).strip_prefix("-D")
                 && is_among(pair, &SECURITY_PREFIXES)

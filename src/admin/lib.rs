@@ -25,6 +25,7 @@ mod tests;
 
 pub use access::Access;
 pub use api::cluster_view::ClusterView;
+pub use api::health::cluster_health;
 pub use api::lookup::{Brokers, Lookup};
 pub use health::Probe;
 pub use history::{History, TopicRates};

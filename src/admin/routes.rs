@@ -44,6 +44,8 @@ pub enum Route {
     View(View),
     /// The same, from a snapshot of all brokers.
     Cluster(ClusterView),
+    /// The health of the cluster, from the metadata and from a snapshot if one is ready.
+    Health,
     /// A resource that waits for one broker.
     Lookup(Lookup),
 }
@@ -84,6 +86,7 @@ impl Route {
 
     fn of_cluster(resource: &str, params: Params, settings: &Settings) -> Result<Self, String> {
         Ok(match resource {
+            "health" => Self::Health,
             "configs" => Self::Lookup(Lookup::configs(&params)),
             "records" | "search" => match settings.records_denial() {
                 Some(reason) => Self::Fixed(response::text(StatusCode::FORBIDDEN, reason)),

@@ -32,6 +32,8 @@ pub struct Identity {
     pub features: &'static str,
     /// When the node started, in milliseconds since 1970.
     pub started_ms: i64,
+    /// `min.insync.replicas` in its properties file.
+    pub min_isr: usize,
 }
 
 /// The latest reports of a node's shards, and the counters of its threads.

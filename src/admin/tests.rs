@@ -1,5 +1,6 @@
 mod cluster_view;
 mod followers;
+mod health;
 mod moves;
 mod shard_loads;
 mod tiering;
@@ -69,6 +70,7 @@ fn sample(seconds: u32, change: impl FnOnce(&mut DataReport)) -> Sample {
         commit: "0123456789ab",
         features: "azure,gcs",
         started_ms: 0,
+        min_isr: 1,
     };
     Sample {
         identity: Arc::new(identity),

@@ -6,7 +6,7 @@ use broker::handlers::apis::Api;
 use broker::handlers::exchange::{Continuation, Exchange};
 use broker::handlers::stages::next_stage;
 use bytes::Bytes;
-use cluster_state::CopyStatus;
+use cluster_state::{CopyStatus, LogDir};
 use intercom::LogSize;
 use intercom::typed::LogSizes;
 use network::descriptor;
@@ -145,12 +145,16 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
     let can_be_cordoned = version.is_some_and(|version| version.has_cordoned_directories());
     let space = u16::try_from(index).ok().and_then(|index| state.spaces.get(&index));
     let bytes = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+    // Only the broker knows its reserve, and whether a write has failed despite free space.
+    let is_full = exchange.node.directories.get(index).is_some_and(|it| it.space.is_full());
+    let full_tag = (is_full && state.has_tags).then(|| (LogDir::FULL_TAG, Bytes::new()));
     DescribeLogDirsResult {
         log_dir,
         topics: topics.collect(),
         total_bytes: space.map_or(-1, |space| bytes(space.total_bytes)),
         usable_bytes: space.map_or(-1, |space| bytes(space.usable_bytes)),
         is_cordoned: exchange.is_cordoned(index) && can_be_cordoned,
+        unknown_tags: UnknownTags(Vec::from_iter(full_tag)),
         ..Default::default()
     }
 }

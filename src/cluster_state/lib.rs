@@ -1,9 +1,11 @@
-//! A cluster's groups, transactions and offsets as a client sees them, and the rule that computes
-//! and explains a group's lag. The console and the commands share it, so their diagnoses agree.
+//! A cluster's nodes, groups, transactions and offsets as a client sees them, and the rules that
+//! judge its health and explain a group's lag. The console, the commands and the balancer share
+//! them, so their diagnoses agree.
 //!
 //! Depends on: `base`. Deliberately absent: requests, which are in `inspect`, and presentation.
 
 mod findings;
+mod health;
 mod lag;
 mod model;
 mod snapshot;
@@ -12,6 +14,10 @@ mod tests;
 mod tiers;
 
 pub use findings::Finding;
+pub use health::{
+    Assessment, BrokerHealth, Condition, Health, LogDir, Nodes, Problem, QuorumHealth, Replication,
+    VOTER_LAG_MS_MAX,
+};
 pub use lag::{Cause, GroupLag, PartitionLag};
 pub use model::{
     Excerpt, Group, GroupType, LogOffsets, Member, OpenProducer, PartitionId, Position, RecordPage,

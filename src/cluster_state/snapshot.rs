@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use base::{CompactSort, Duration, SortedMap};
 
 use crate::findings::Finding;
+use crate::health::LogDir;
 use crate::lag::{Cause, GroupLag};
 use crate::model::{Group, LogOffsets, PartitionId, Transaction};
 use crate::tiers::{CopyStatus, Tiers};
@@ -18,6 +19,8 @@ pub struct Snapshot {
     pub rate_window: Option<Duration>,
     /// Every registered broker.
     pub brokers: Vec<BrokerStatus>,
+    /// The voters that are down or behind. None if the quorum was not described.
+    pub lagging_voters: Option<Vec<i32>>,
     /// By group id.
     pub groups: SortedMap<String, Coordinated<Group>>,
     /// Their ids in the order of [`Snapshot::rank_groups`].
@@ -63,6 +66,10 @@ pub struct BrokerStatus {
     pub responded: bool,
     /// The first reason why some of its state is missing.
     pub error: Option<String>,
+    /// Empty if it has not reported them.
+    pub directories: Vec<LogDir>,
+    /// Its default of `min.insync.replicas`, if it was asked.
+    pub min_isr: Option<usize>,
 }
 
 /// A group or transaction, and the broker that reported it.

@@ -25,6 +25,8 @@ use crate::{build_info, listeners};
 /// Shorter than the interval of the shards' reports, so that the history misses none.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(400);
 const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(60);
+/// Every page shows the health, so it does not wait for a hung broker.
+const HEALTH_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Cluster pages are costly and lookups and searches wait for brokers. Each kind has its own queue,
 /// so that none can delay a scrape.
 const CONSOLE_LIMITS: ThrottleLimits =
@@ -35,6 +37,7 @@ const CONSOLE_LIMITS: ThrottleLimits =
 pub(crate) fn start(plan: &NodePlan, tls: Arc<tls::Registry>) -> Result<Option<Monitor>, String> {
     let config = &plan.config;
     let Some(settings) = admin::Settings::read(config)? else { return Ok(None) };
+    let min_isr = config.settings().get(inspect::MIN_ISR).and_then(config::Value::to_text);
     let identity = Identity {
         node_id: config.node_id,
         cluster_id: plan.cluster_id.to_string(),
@@ -43,6 +46,7 @@ pub(crate) fn start(plan: &NodePlan, tls: Arc<tls::Registry>) -> Result<Option<M
         commit: build_info::COMMIT,
         features: build_info::FEATURES,
         started_ms: wall_ms(),
+        min_isr: min_isr.and_then(|it| it.parse().ok()).unwrap_or(1),
     };
     let observer = Arc::new(Observer {
         identity: Arc::new(identity),
@@ -100,6 +104,10 @@ fn handler(
                 }),
                 None => Some(ClusterView::pending()),
             },
+            Route::Health => {
+                let snapshot = collector.snapshot_within(HEALTH_SNAPSHOT_TIMEOUT);
+                pages.run(|| admin::cluster_health(snapshot.as_deref(), &observer.sample()))
+            }
             Route::Lookup(lookup) => {
                 let queue = if lookup.is_search() { &searches } else { &lookups };
                 queue.run(|| lookup.respond(&observer.sample(), &brokers))

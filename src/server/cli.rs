@@ -8,6 +8,16 @@ use crate::build_info;
 
 /// The default client port of `corelane dev`.
 pub(crate) const DEV_PORT: u16 = 9092;
+/// The arguments with which `corelane check` examines a live cluster instead of a file.
+const CLUSTER_ARGUMENTS: [&str; 7] = [
+    "bootstrap_server",
+    "command_config",
+    "profile",
+    "node",
+    "controller_config",
+    "wait",
+    "timeout",
+];
 
 /// A thread-per-core broker compatible with Apache Kafka.
 #[derive(Debug, Parser)]
@@ -80,19 +90,20 @@ pub(crate) struct StartOptions {
 #[derive(Debug, Args)]
 #[command(override_usage = "corelane check <server.properties> [--override <KEY=VALUE>] \
     [--client-certificate <FILE>]\n       \
-    corelane check --bootstrap-server <HOST:PORT> [--node <ID>] [OPTIONS]")]
+    corelane check --bootstrap-server <HOST:PORT> [--node <ID>] [OPTIONS]\n       \
+    corelane check --profile <NAME> [--node <ID>] [OPTIONS]")]
 #[command(after_help = "Exit status: 0 if the check passed, 3 if a live cluster may pass later, \
     otherwise 1.")]
 pub(crate) struct CheckOptions {
     /// Configuration file in Kafka's format.
-    #[arg(value_name = "server.properties", required_unless_present = "bootstrap_server")]
-    #[arg(conflicts_with = "ClusterCheckOptions")]
+    #[arg(value_name = "server.properties", required_unless_present_any = CLUSTER_ARGUMENTS)]
+    #[arg(conflicts_with_all = CLUSTER_ARGUMENTS)]
     pub(crate) file: Option<PathBuf>,
     /// Override a config from the file (repeatable).
-    #[arg(long = "override", value_name = "KEY=VALUE", conflicts_with = "bootstrap_server")]
+    #[arg(long = "override", value_name = "KEY=VALUE", conflicts_with_all = CLUSTER_ARGUMENTS)]
     pub(crate) settings: Vec<String>,
     /// Check which listeners admit a client with this PEM certificate chain (repeatable).
-    #[arg(long, value_name = "FILE", conflicts_with = "bootstrap_server")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = CLUSTER_ARGUMENTS)]
     pub(crate) client_certificate: Vec<PathBuf>,
     #[command(flatten, next_help_heading = "Live cluster")]
     pub(crate) cluster: ClusterCheckOptions,
@@ -100,18 +111,13 @@ pub(crate) struct CheckOptions {
 
 #[derive(Debug, Args)]
 pub(crate) struct ClusterCheckOptions {
-    /// Check the health of the cluster of these brokers, separated by commas. If it has Kafka
-    /// nodes, also report whether it can migrate.
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
-    #[arg(value_parser = client::parse_address)]
-    pub(crate) bootstrap_server: Vec<String>,
-    /// Check instead whether this node can be stopped now.
+    #[command(flatten)]
+    pub(crate) connection: client::ConnectionOptions,
+    /// Check whether this node can be stopped now. The default is to check the cluster's health,
+    /// and whether its Kafka nodes can migrate.
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
     #[arg(allow_negative_numbers = true)]
     pub(crate) node: Option<i32>,
-    /// Kafka client properties: security.protocol, ssl.*, sasl.* and client.id.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) command_config: Option<PathBuf>,
     /// Client properties for dedicated controllers [default: those of --command-config].
     #[arg(long, value_name = "FILE")]
     pub(crate) controller_config: Option<PathBuf>,

@@ -30,7 +30,12 @@ pub(crate) fn run(options: &ShellOptions) -> Result<(), String> {
     let mut out = io::BufWriter::new(io::stdout().lock());
     if options.command.is_empty() {
         let is_interactive = io::stdin().is_terminal() && io::stdout().is_terminal();
-        return run_repl(&mut shell, &mut io::stdin().lock(), &mut out, is_interactive);
+        let mut input: Box<dyn BufRead> = match is_interactive {
+            true => Box::new(io::stdin().lock()),
+            false => text_file::decode_stream(io::stdin().lock())
+                .map_err(|error| format!("cannot read standard input: {error}"))?,
+        };
+        return run_repl(&mut shell, &mut input, &mut out, is_interactive);
     }
     match shell.run_one(&options.command, &mut out) {
         Ok(Ok(())) => ignore_broken_pipe(out.flush()),

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use base::Random;
 use blackbox::{Cluster, NodeClient, Running, await_that, free_port};
-use client::Partition;
+use client::PartitionInfo;
 use protocol::{ElectLeadersRequest, ErrorCode};
 
 use crate::load::ReplicatedLoad;
@@ -144,7 +144,7 @@ impl Nodes {
     fn fill(&mut self, node: i32, free_bytes: u64) -> Duration {
         let since = Instant::now();
         self.cluster.node(node).faultfs().set_free(free_bytes);
-        let is_absent = |it: &Partition| it.leader != node && !it.isr.contains(&node);
+        let is_absent = |it: &PartitionInfo| it.leader != node && !it.isr.contains(&node);
         let others = Vec::from_iter(NODES.into_iter().filter(|other| *other != node));
         await_that("the full broker has left every ISR", || {
             self.partitions(&others).iter().all(is_absent)
@@ -214,7 +214,7 @@ impl Nodes {
     }
 
     /// The partitions of both topics, as each of these nodes describes them.
-    fn partitions(&mut self, nodes: &[i32]) -> Vec<Partition> {
+    fn partitions(&mut self, nodes: &[i32]) -> Vec<PartitionInfo> {
         let described =
             |node: &i32| TOPICS.map(|it| self.clients[*node as usize - 1].partitions(it));
         nodes.iter().flat_map(described).flatten().collect()

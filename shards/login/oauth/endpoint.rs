@@ -99,7 +99,10 @@ fn tls_config(settings: &Settings<'_>, jaas: &Module) -> Result<Arc<ClientConfig
 }
 
 fn text(source: impl Read) -> Result<String, String> {
-    let mut source = source.take(BODY_BYTES_MAX);
-    let text = std::io::read_to_string(&mut source).map_err(|error| error.to_string())?;
-    if source.limit() == 0 { Err("the document exceeds 1 MiB".to_owned()) } else { Ok(text) }
+    let (mut source, mut bytes) = (source.take(BODY_BYTES_MAX), Vec::new());
+    source.read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    if source.limit() == 0 {
+        return Err("the document exceeds 1 MiB".to_owned());
+    }
+    text_file::decode(&bytes).map_err(|error| error.to_string())
 }

@@ -1,7 +1,7 @@
 //! Credentials in a file that another process renews.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
@@ -19,7 +19,7 @@ pub(super) struct CredentialFile<T> {
 impl<T> CredentialFile<T> {
     pub(super) fn open(path: impl Into<PathBuf>, parse: Parse<T>) -> Result<Arc<Self>, String> {
         let path = path.into();
-        let bytes = std::fs::read(&path).map_err(|error| error.to_string())?;
+        let bytes = read(&path).map_err(|error| error.to_string())?;
         let first = parse(&bytes).ok_or("the file has no complete credentials")?;
         Ok(Arc::new(Self { path, parse, last: Mutex::new(Arc::new(first)) }))
     }
@@ -30,13 +30,18 @@ impl<T: Send + Sync> CredentialProvider for CredentialFile<T> {
     type Credential = T;
 
     async fn get_credential(&self) -> object_store::Result<Arc<T>> {
-        let current = std::fs::read(&self.path).ok().and_then(|bytes| (self.parse)(&bytes));
+        let current = read(&self.path).ok().and_then(|bytes| (self.parse)(&bytes));
         let mut last = self.last.lock().expect("not poisoned");
         if let Some(current) = current {
             *last = Arc::new(current);
         }
         Ok(Arc::clone(&last))
     }
+}
+
+/// The content as UTF-8.
+fn read(path: &Path) -> std::io::Result<Vec<u8>> {
+    Ok(text_file::decode_lossy(&std::fs::read(path)?).into_bytes())
 }
 
 impl<T> fmt::Debug for CredentialFile<T> {

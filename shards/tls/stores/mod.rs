@@ -109,7 +109,7 @@ pub(crate) fn key_store(properties: &Properties) -> Result<Option<Identity>, Str
             let file = read(path, (TYPE, get(properties, TYPE)));
             let entries = file.and_then(|(format, bytes)| match format {
                 Format::Pem => {
-                    let text = String::from_utf8_lossy(&bytes);
+                    let text = text_file::decode_lossy(&bytes);
                     pem::keys(&text, &text, key_password)
                 }
                 Format::Jks => jks::keys(&bytes, password, key_password.unwrap_or(password)),
@@ -172,7 +172,7 @@ fn read_trusted(
     (password_key, password): Setting<'_>,
 ) -> Result<Vec<Certificate>, String> {
     parse_all(match read(path, kind)? {
-        (Format::Pem, bytes) => pem::certificates(&String::from_utf8_lossy(&bytes))?,
+        (Format::Pem, bytes) => pem::certificates(&text_file::decode_lossy(&bytes))?,
         (Format::Jks, bytes) => jks::trusted(&bytes, password, password_key)?,
         (Format::Pkcs12, bytes) => pkcs12::trusted(&bytes, password, password_key)?,
     })

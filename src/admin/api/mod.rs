@@ -3,6 +3,7 @@
 mod cluster;
 pub(crate) mod cluster_view;
 mod coordinators;
+pub(crate) mod health;
 pub(crate) mod lookup;
 pub(crate) mod params;
 mod record;

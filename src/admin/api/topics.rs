@@ -3,9 +3,11 @@
 use std::cmp::Reverse;
 
 use base::{CompactSort, Map, NodeId, PartitionIndex};
-use metadata::{Image, Partition, Topic, ids_of};
+use cluster_state::{Condition, Replication};
+use metadata::{Partition, Topic, ids_of};
 use serde_json::{Value, json};
 
+use super::health::Judge;
 use super::list;
 use crate::{History, Sample};
 
@@ -17,7 +19,8 @@ pub(super) fn topics(sample: &Sample, history: &History, filter: &str) -> Value 
     for replica in sample.node.partitions() {
         *sizes.entry(&*replica.name.topic).or_default() += replica.size_bytes;
     }
-    list(TopicHealth::sorted(sample.node.image(), filter), 0, |health| {
+    let judge = Judge::new(sample, None);
+    list(TopicHealth::sorted(judge.as_ref(), filter), 0, |health| {
         let (mut value, rates) = (health.to_json(), rates(health.topic));
         value["size_bytes"] = json!(sizes.get(&*health.topic.name).unwrap_or(&0));
         value["messages_in_per_second"] = json!(rates.map(|it| it.messages_in));
@@ -44,28 +47,38 @@ pub(super) fn partitions(sample: &Sample, name: &str) -> Option<Value> {
 pub(super) struct TopicHealth<'a> {
     pub(super) topic: &'a Topic,
     offline: usize,
+    under_min_isr: usize,
     under_replicated: usize,
 }
 
 impl<'a> TopicHealth<'a> {
-    pub(super) fn of(topic: &'a Topic) -> Self {
+    pub(super) fn of(judge: &Judge<'_>, topic: &'a Topic) -> Self {
         let count =
             |is: fn(&Partition) -> bool| topic.partitions.values().filter(|it| is(it)).count();
-        Self { topic, offline: count(is_offline), under_replicated: count(is_under_replicated) }
+        let replication = judge.replication(topic);
+        let conditions = topic.partitions.values().map(|it| replication(it).condition());
+        let under_min_isr = conditions.filter(|it| *it == Some(Condition::UnderMinIsr)).count();
+        let (offline, under_replicated) = (count(is_offline), count(is_under_replicated));
+        Self { topic, offline, under_min_isr, under_replicated }
     }
 
     /// The topics whose name contains `filter`, by rank and name.
-    pub(super) fn sorted(image: Option<&'a Image>, filter: &str) -> Vec<Self> {
-        let all = image.into_iter().flat_map(|image| image.topics().values());
-        let mut topics: Vec<_> =
-            all.filter(|it| it.name.contains(filter)).map(|it| Self::of(it)).collect();
+    pub(super) fn sorted(judge: Option<&Judge<'a>>, filter: &str) -> Vec<Self> {
+        let Some(judge) = judge else { return Vec::new() };
+        let all = judge.image.topics().values().filter(|it| it.name.contains(filter));
+        let mut topics = Vec::from_iter(all.map(|it| Self::of(judge, it)));
         topics.compact_sort_by_key(|it| (it.rank(), &it.topic.name));
         topics
     }
 
     /// Sorts unhealthy topics first, and internal ones last.
-    pub(super) fn rank(&self) -> [bool; 3] {
-        [self.offline == 0, self.under_replicated == 0, self.topic.name.starts_with("__")]
+    pub(super) fn rank(&self) -> [bool; 4] {
+        [
+            self.offline == 0,
+            self.under_min_isr == 0,
+            self.under_replicated == 0,
+            self.topic.name.starts_with("__"),
+        ]
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -74,6 +87,7 @@ impl<'a> TopicHealth<'a> {
             "partitions": self.topic.partitions.len(),
             "replication_factor": self.topic.replication_factor(),
             "offline_partitions": self.offline,
+            "under_min_isr_partitions": self.under_min_isr,
             "under_replicated_partitions": self.under_replicated,
         })
     }
@@ -95,9 +109,11 @@ pub(super) fn assignment(index: PartitionIndex, partition: &Partition) -> Value 
     })
 }
 
-/// Replicas that a reassignment is still adding do not count.
-pub(super) fn is_under_replicated(partition: &Partition) -> bool {
-    partition.isr.len() + partition.adding_replicas.len() < partition.replicas.len()
+/// By the metadata alone, and whether or not it is also in a worse condition.
+pub(super) fn is_under_replicated(it: &Partition) -> bool {
+    let (replicas, adding, in_sync) = (it.replicas.len(), it.adding_replicas.len(), it.isr.len());
+    let has_leader = !is_offline(it);
+    Replication { has_leader, replicas, adding, in_sync, min_isr: 1 }.is_under_replicated()
 }
 
 fn is_offline(partition: &Partition) -> bool {

@@ -8,8 +8,8 @@ use base::{Map, NodeId};
 use client::{Client, ClientSettings, join_address};
 use cluster_state::{PartitionId, RecordPage, TopicConfig};
 use config::BrokerConfig;
-use inspect::{Endpoint, Searches, Target};
-use metadata::{Broker, Image, SecurityProtocol};
+use inspect::{Endpoint, MIN_ISR, Searches, Target};
+use metadata::{Broker, Image, Resource, SecurityProtocol};
 use node::NodePlan;
 use record_search::{SearchPage, SearchRequest, SearchedTopic};
 use runtime::Monitor;
@@ -64,6 +64,7 @@ impl BrokerClient {
             led: led.remove(&broker.id).unwrap_or_default(),
             tiered: tiered.remove(&broker.id).unwrap_or_default(),
             incoming: incoming.remove(&broker.id).unwrap_or_default(),
+            needs_min_isr: image.config(&Resource::all_brokers(), MIN_ISR).is_none(),
         });
         targets.collect()
     }

@@ -13,11 +13,12 @@ mod stopping;
 #[cfg(test)]
 mod tests;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
+
+use client::{ClientSettings, Target};
 
 use self::collect::Collector;
 use self::facts::{Facts, QueryError, QueryResult};
@@ -71,18 +72,13 @@ fn decide(facts: &QueryResult<Facts>, node: Option<i32>) -> Findings {
 }
 
 fn collector(options: &ClusterCheckOptions, timeout: Duration) -> Result<Collector, String> {
-    let read = |path: &Option<PathBuf>| {
-        path.as_deref().map(|path| client::ClientSettings::from_file(path, output::progress))
-    };
-    let brokers = read(&options.command_config).transpose()?.unwrap_or_default();
-    let controllers = read(&options.controller_config).transpose()?.unwrap_or(brokers.clone());
-    let [brokers, controllers] =
-        [brokers, controllers].map(|it| it.with_timeout(timeout).with_default_client_id(CLIENT_ID));
-    Ok(Collector {
-        bootstrap: options.bootstrap_server.clone(),
-        brokers,
-        controllers: options.node.is_none().then_some(controllers),
-    })
+    let Target { bootstrap, settings } = options.connection.resolve_required(output::progress)?;
+    let read = |path| ClientSettings::from_file(path, output::progress);
+    let controllers = options.controller_config.as_deref().map(read).transpose()?;
+    let [controllers, settings] = [controllers.unwrap_or(settings.clone()), settings]
+        .map(|it| it.with_timeout(timeout).with_default_client_id(CLIENT_ID));
+    let controllers = options.node.is_none().then_some(controllers);
+    Ok(Collector { brokers: Target { bootstrap, settings }, controllers })
 }
 
 /// Socket timeouts bound neither a name lookup nor a response that trickles in.

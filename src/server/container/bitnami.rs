@@ -183,9 +183,7 @@ fn is_java_options_file(variable: &str) -> bool {
 
 /// The text of a file. The error has `name` in place of the path, which could be a password.
 fn read(file: &Path, name: &str) -> Result<String, String> {
-    let text = std::fs::read_to_string(file);
-    let text = text.map_err(|error| format!("cannot read the file of {name}: {error}"))?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    text_file::read_secret(file).map_err(|error| format!("cannot read the file of {name}: {error}"))
 }
 
 #[cfg(test)]

@@ -127,7 +127,7 @@ fn secret(key: &str, file: &Path) -> std::io::Result<String> {
     if key.ends_with(".location") {
         return file.metadata().map(|_| file.display().to_string());
     }
-    Ok(std::fs::read_to_string(file)?.trim_end_matches(['\r', '\n']).to_owned())
+    text_file::read_secret(file)
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use metadata::Image;
 use serde_json::{Value, json};
 use telemetry::BalancerReport;
 
+use super::health::Judge;
 use super::millis;
 use super::params::Params;
 use crate::{Sample, TopicRates, response};
@@ -34,6 +35,7 @@ pub struct ClusterView {
 struct Context<'a> {
     snapshot: &'a Snapshot,
     image: &'a Image,
+    judge: &'a Judge<'a>,
     rates: &'a TopicRates,
     /// Set only on the active controller.
     balancer: Option<&'a BalancerReport>,
@@ -71,12 +73,19 @@ impl ClusterView {
         sample: &Sample,
         rates: &TopicRates,
     ) -> Response<Bytes> {
-        let Some(image) = sample.node.image() else {
+        let Some(judge) = &Judge::new(sample, Some(snapshot)) else {
             return response::unavailable("the metadata is not loaded yet");
         };
         let balancer = sample.node.quorum.as_ref().and_then(|it| it.balancer.as_ref());
-        let context =
-            Context { snapshot, image, rates, balancer, params: &self.params, skip: self.skip };
+        let context = Context {
+            snapshot,
+            image: judge.image,
+            judge,
+            rates,
+            balancer,
+            params: &self.params,
+            skip: self.skip,
+        };
         let (status, mut value) = match (self.render)(&context) {
             Ok(value) => (StatusCode::OK, value),
             Err(value) => (StatusCode::NOT_FOUND, value),

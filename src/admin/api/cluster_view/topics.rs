@@ -14,7 +14,7 @@ use crate::history::Rates;
 use crate::sample::shown;
 
 pub(super) fn list(context: &Context<'_>) -> Value {
-    let topics = TopicHealth::sorted(Some(context.image), context.params.text("filter"));
+    let topics = TopicHealth::sorted(Some(context.judge), context.params.text("filter"));
     let mut topics = Vec::from_iter(topics.into_iter().map(|it| (0, it)));
     if context.params.text("sort") == "size" {
         for (size, health) in &mut topics {
@@ -32,7 +32,7 @@ pub(super) fn detail(context: &Context<'_>) -> Option<Value> {
     let partitions = context
         .page(partitions_by_health(topic), |(index, it)| partition(context, topic, index, it));
     Some(json!({
-        "topic": summary(context, &TopicHealth::of(topic), local.as_ref()),
+        "topic": summary(context, &TopicHealth::of(context.judge, topic), local.as_ref()),
         "partitions": partitions,
         "groups": groups::restricted(context, &|id| id.0 == topic.name, false),
     }))

@@ -1,344 +1,183 @@
-//! Collects a cluster's [`Facts`] with read-only requests.
+//! Turns a survey of the cluster into [`Facts`], and adds what only a check needs: the dedicated
+//! controllers, and the topics that the client may not describe.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base::{SortedMap, SortedSet};
-use client::{Client, ClientSettings, ErrorKind, join_address, requests};
+use client::session::{Route, metadata_request};
+use client::{Client, ClientSettings, Error, ErrorKind, Session, Target, join_address};
+use cluster_state::BrokerHealth;
 use config::Source;
+use inspect::{MIN_ISR, NodeState, Scope, Survey};
 use loadgen::Software;
-use protocol::describe_configs_request::DescribeConfigsResource;
 use protocol::describe_configs_response::DescribeConfigsResult;
-use protocol::metadata_request::MetadataRequestTopic;
+use protocol::describe_log_dirs_response::DescribeLogDirsResult;
 use protocol::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
-use protocol::{
-    ApiKey, DescribeClusterRequest, DescribeConfigsRequest, DescribeLogDirsRequest, ErrorCode,
-    ListPartitionReassignmentsRequest, MetadataRequest, MetadataResponse, Request,
-    describe_quorum_response,
-};
+use protocol::{ApiKey, ErrorCode, Str};
 
 use super::facts::{
-    Configs, Facts, LogDirs, MIN_ISR, Node, Partition, Process, QueryError, QueryResult, Quorum,
-    Topic, TopicConfigs, Voter,
+    Configs, Facts, LogDirs, Node, Partition, Process, QueryError, QueryResult, Quorum, Topic,
+    TopicConfigs, Voter,
 };
 
-/// `ConfigResource.Type`.
-const TOPIC_RESOURCE: i8 = 2;
-const BROKER_RESOURCE: i8 = 4;
-/// From this version on, a Metadata request can forbid the creation of topics.
-const METADATA_NO_CREATION_VERSION: i16 = 4;
-/// From this version on, DescribeCluster can list fenced brokers (KIP-1073).
-const FENCED_BROKERS_VERSION: i16 = 2;
 const TOPICS_PER_REQUEST: usize = 500;
-const CONNECTIONS_MAX: usize = 64;
-/// How long a voter may take to catch up. An idle one fetches twice a second.
-const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
-const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-type Addresses = SortedMap<i32, String>;
+/// Enough to try the other bootstrap servers. `--wait` repeats the whole check.
+const RETRY_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug)]
 pub(super) struct Collector {
-    pub(super) bootstrap: Vec<String>,
-    pub(super) brokers: ClientSettings,
+    pub(super) brokers: Target,
     /// `None` if dedicated controllers are not to be contacted.
     pub(super) controllers: Option<ClientSettings>,
 }
 
-/// A connection that is not used again after a failure, which may have left a response unread.
-struct Connection(QueryResult<Client>);
-
 impl Collector {
     pub(super) fn collect(&self) -> QueryResult<Facts> {
-        let mut bootstrap = self.bootstrap()?;
-        let versions = bootstrap.client()?.api_versions().map_err(transient)?;
-        let features = versions.finalized_features.iter();
+        let Target { bootstrap, settings } = self.brokers.clone();
+        let session = &mut Session::new(bootstrap, settings).with_retry_timeout(RETRY_TIMEOUT);
+        let failed = |error: Error| query_error(ApiKey::Metadata, &error);
+        let contact = session.refresh(Some(&[]));
+        contact.map_err(|error| failed(error.context("no bootstrap server can be used")))?;
+        let features = session.on_any_broker(Client::api_versions).map_err(failed)?;
+        let features = features.finalized_features.iter();
         let features = features.map(|it| (it.name.to_string(), it.max_version_level)).collect();
-        // These requests go to the controller and can time out, so each has its own connection.
-        let (reassignments, quorum) = thread::scope(|scope| {
-            let reassignments = scope.spawn(|| self.bootstrap()?.reassignments());
-            let quorum = self.bootstrap().and_then(|mut it| it.quorum());
-            (reassignments.join().expect("a query panicked"), quorum)
-        });
-        let (fenced, cluster) = (bootstrap.fenced_brokers()?, bootstrap.brokers()?);
-        let mut nodes = self.nodes(&cluster, quorum.as_ref().ok());
+        let quorum = Some(inspect::Quorum::confirm as fn(&mut Session) -> _);
+        let scope = Scope { quorum, logs: None, config_keys: None, topics: &|_| true };
+        let mut survey = Survey::take(session, &scope).map_err(failed)?;
+        let mut nodes = self.voters(&survey);
+        let hidden_topics = hidden_topics(session, &survey).map_err(failed)?;
         // The ISRs are read last, so that they are as recent as possible.
-        let (topics, hidden_topics) = bootstrap.topics(&nodes)?;
-        let ids =
-            |it: &MetadataResponse| SortedSet::from_iter(it.brokers.iter().map(|it| it.node_id));
-        if ids(&bootstrap.brokers()?) != ids(&cluster) {
-            return Err(QueryError::transient(
-                "a broker joined or left during the check".to_owned(),
-            ));
+        survey.refresh(session).map_err(failed)?;
+        if !survey.metadata.brokers.keys().eq(survey.brokers.keys()) {
+            let cause = "a broker joined or left during the check";
+            return Err(QueryError::transient(cause.to_owned()));
         }
-        let partitions = topics.values().flat_map(|topic| &topic.partitions);
-        for id in partitions.flat_map(|it| &it.replicas).chain(&fenced) {
-            if !matches!(nodes.get(id), Some(Node::Broker(_))) {
-                nodes.insert(*id, Node::Fenced);
-            }
-        }
-        let cluster_id = cluster.cluster_id.as_deref().unwrap_or("without an id").to_owned();
-        let quorum = quorum.map(|(quorum, _)| quorum);
-        Ok(Facts { cluster_id, features, nodes, topics, hidden_topics, quorum, reassignments })
+        nodes.extend(brokers(&survey));
+        let topics = survey.metadata.topics.iter();
+        let moving = part(ApiKey::ListPartitionReassignments, &survey.moving);
+        let quorum = survey.quorum.as_ref().expect("the scope has the quorum");
+        Ok(Facts {
+            cluster_id: survey.metadata.cluster_id.as_deref().unwrap_or("without an id").to_owned(),
+            features,
+            nodes,
+            topics: topics.map(|(name, it)| (name.to_string(), topic(&survey, name, it))).collect(),
+            hidden_topics,
+            quorum: part(ApiKey::DescribeQuorum, quorum).map(self::quorum),
+            reassignments: moving.map(|it| it.keys().map(client::session::label).collect()),
+        })
     }
 
-    /// The first bootstrap server that responds.
-    fn bootstrap(&self) -> QueryResult<Connection> {
-        let mut errors = Vec::new();
-        for address in &self.bootstrap {
-            let mut connection = Connection::open(address, &self.brokers);
-            match connection.brokers() {
-                Ok(_) => return Ok(connection),
-                Err(error) => {
-                    errors.push((format!("{address}: {}", error.cause), error.is_transient))
-                }
-            }
-        }
-        let is_transient = errors.iter().any(|(_, is_transient)| *is_transient);
-        let causes: Vec<_> = errors.into_iter().map(|(cause, _)| cause).collect();
-        let cause = format!("no bootstrap server can be used: {}", causes.join("; "));
-        Err(QueryError { cause, is_transient })
-    }
-
-    fn nodes(
-        &self,
-        cluster: &MetadataResponse,
-        quorum: Option<&(Quorum, Addresses)>,
-    ) -> SortedMap<i32, Node> {
-        let brokers = cluster.brokers.iter();
-        let brokers: Addresses =
-            brokers.map(|it| (it.node_id, join_address(&it.host, it.port))).collect();
-        let voters = quorum.iter().flat_map(|(quorum, _)| &quorum.voters).map(|it| it.id);
-        let ids: SortedSet<i32> = brokers.keys().copied().chain(voters).collect();
-        let node = |id: i32| match (brokers.get(&id), &self.controllers) {
-            (Some(address), _) => Node::Broker(describe(id, address, &self.brokers)),
-            (None, None) => Node::Voter,
-            (None, Some(settings)) => Node::Controller(match quorum.and_then(|it| it.1.get(&id)) {
-                Some(address) => describe(id, address, settings),
-                None => Err(QueryError::permanent(
-                    "the quorum reports no address for this node".to_owned(),
-                )),
-            }),
+    /// The voters that are not unfenced brokers.
+    fn voters(&self, survey: &Survey) -> SortedMap<i32, Node> {
+        let Some(Ok(quorum)) = &survey.quorum else { return SortedMap::new() };
+        let voters = quorum.state.current_voters.iter().map(|it| it.replica_id);
+        let voters = voters.filter(|id| !survey.brokers.contains_key(id));
+        let Some(settings) = &self.controllers else {
+            return voters.map(|id| (id, Node::Voter)).collect();
         };
-        let (node, mut nodes) = (&node, SortedMap::new());
-        for ids in Vec::from_iter(ids).chunks(CONNECTIONS_MAX) {
-            thread::scope(|scope| {
-                let threads: Vec<_> =
-                    ids.iter().map(|&id| scope.spawn(move || (id, node(id)))).collect();
-                nodes.extend(threads.into_iter().map(|it| it.join().expect("a query panicked")));
-            });
-        }
-        nodes
+        let describe = |id: i32| {
+            let node = quorum.nodes.iter().find(|it| it.node_id == id);
+            let listener = node.and_then(|it| it.listeners.first()).ok_or_else(|| {
+                QueryError::permanent("the quorum reports no address for this node".to_owned())
+            })?;
+            let address = join_address(&listener.host, listener.port.into());
+            let client = Client::open(&address, settings);
+            process(&address, &client.and_then(|mut it| NodeState::read(&mut it, id, None, None)))
+        };
+        thread::scope(|scope| {
+            let threads = Vec::from_iter(voters.map(|id| (id, scope.spawn(move || describe(id)))));
+            let results = threads.into_iter().map(|(id, it)| (id, it.join()));
+            results.map(|(id, it)| (id, Node::Controller(it.expect("a query panicked")))).collect()
+        })
     }
 }
 
-fn describe(id: i32, address: &str, settings: &ClientSettings) -> QueryResult<Process> {
-    let mut connection = Connection::open(address, settings);
-    let versions = connection.client().and_then(|it| it.api_versions().map_err(transient));
-    let versions = versions.map_err(|error| QueryError {
-        cause: format!("cannot reach {address}: {}", error.cause),
-        ..error
+fn brokers(survey: &Survey) -> impl Iterator<Item = (i32, Node)> {
+    let down = survey.nodes.brokers.iter().filter(|(_, it)| **it == BrokerHealth::Down);
+    let unfenced = survey.brokers.iter().map(|(id, state)| {
+        let address = survey.registered.get(id).map_or("", |(address, _)| address);
+        (*id, Node::Broker(process(address, state)))
+    });
+    down.map(|(id, _)| (*id, Node::Fenced)).chain(unfenced)
+}
+
+fn process(address: &str, state: &client::Result<NodeState>) -> QueryResult<Process> {
+    let state = part(ApiKey::ApiVersions, state).map_err(|error| {
+        let named = error.cause.rsplit_once(&format!("{address}: "));
+        let cause = format!("cannot reach {address}: {}", named.map_or(&*error.cause, |it| it.1));
+        QueryError { cause, is_transient: error.is_transient }
     })?;
-    let is_broker = versions.api_keys.iter().any(|it| it.api_key == ApiKey::Metadata.code());
     Ok(Process {
-        software: Software::detect(&versions),
-        is_migrating_from_zookeeper: versions.zk_migration_ready,
-        configs: connection.node_configs(id),
-        log_dirs: if is_broker { connection.log_dirs() } else { Ok(LogDirs::default()) },
+        software: Software::detect(&state.versions),
+        is_migrating_from_zookeeper: state.versions.zk_migration_ready,
+        configs: part(ApiKey::DescribeConfigs, &state.configs).map(node_configs),
+        log_dirs: part(ApiKey::DescribeLogDirs, &state.log_dirs).map(|it| log_dirs(it)),
     })
 }
 
-impl Connection {
-    fn open(address: &str, settings: &ClientSettings) -> Self {
-        let classify = |error: client::Error| QueryError {
-            is_transient: error.kind() != ErrorKind::Authentication,
-            cause: error.into(),
-        };
-        Self(Client::open(address, settings).map_err(classify))
-    }
-
-    fn client(&mut self) -> QueryResult<&mut Client> {
-        self.0.as_mut().map_err(|error| error.clone())
-    }
-
-    fn version<R: Request>(&mut self) -> QueryResult<i16> {
-        self.client()?.version::<R>().map_err(|error| QueryError::permanent(error.into()))
-    }
-
-    fn send<R: Request>(&mut self, request: &R) -> QueryResult<R::Response> {
-        self.version::<R>()?;
-        let response = self.client()?.call(request).map_err(transient);
-        response.inspect_err(|error| self.0 = Err(error.clone()))
-    }
-
-    fn brokers(&mut self) -> QueryResult<MetadataResponse> {
-        if self.client()?.version::<MetadataRequest>().is_err() {
-            return Err(QueryError::permanent(
-                "this is a controller's listener; name a broker's".into(),
-            ));
-        }
-        self.metadata(Some(&[])).map_err(|error| QueryError {
-            cause: format!("{} (does the listener require SASL?)", error.cause),
-            ..error
-        })
-    }
-
-    /// `None` lists all topics. A broker that would create a missing topic is asked for none.
-    fn metadata(&mut self, names: Option<&[&str]>) -> QueryResult<MetadataResponse> {
-        let can_forbid = self.version::<MetadataRequest>()? >= METADATA_NO_CREATION_VERSION;
-        let topic =
-            |name: &&str| MetadataRequestTopic { name: Some((*name).into()), ..Default::default() };
-        let response = self.send(&MetadataRequest {
-            topics: names.map(|it| it.iter().filter(|_| can_forbid).map(topic).collect()),
-            allow_auto_topic_creation: !can_forbid,
-            ..Default::default()
-        })?;
-        check_error_code(ApiKey::Metadata, response.error_code).map(|()| response)
-    }
-
-    fn fenced_brokers(&mut self) -> QueryResult<Vec<i32>> {
-        if !self.version::<DescribeClusterRequest>().is_ok_and(|it| it >= FENCED_BROKERS_VERSION) {
-            return Ok(Vec::new());
-        }
-        let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-        let response = self.send(&request)?;
-        check_error_code(ApiKey::DescribeCluster, response.error_code)?;
-        Ok(response.brokers.iter().filter(|it| it.is_fenced).map(|it| it.broker_id).collect())
-    }
-
-    /// The topics, and the names of those that Metadata omits for lack of permission.
-    fn topics(
-        &mut self,
-        nodes: &SortedMap<i32, Node>,
-    ) -> QueryResult<(SortedMap<String, Topic>, SortedSet<String>)> {
-        let name = |topic: &MetadataResponseTopic| topic.name.as_deref().unwrap_or("").to_owned();
-        let listed: SortedSet<String> = self.metadata(None)?.topics.iter().map(name).collect();
-        let stored = nodes.values().filter_map(|it| it.process()?.log_dirs.as_ref().ok());
-        let stored: SortedSet<&String> = stored.flat_map(|it| &it.topics).collect();
-        let unlisted: Vec<&str> =
-            stored.into_iter().filter(|it| !listed.contains(*it)).map(String::as_str).collect();
-        let mut hidden = SortedSet::new();
-        for names in unlisted.chunks(TOPICS_PER_REQUEST) {
-            // The others are being deleted.
-            let mut topics = self.metadata(Some(names))?.topics;
-            topics.retain(|it| it.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-            hidden.extend(topics.iter().map(name));
-        }
-        let mut configs = SortedMap::new();
-        for names in Vec::from_iter(listed).chunks(TOPICS_PER_REQUEST) {
-            match self.configs(TOPIC_RESOURCE, names) {
-                Ok(results) => configs.extend(
-                    results.iter().map(|it| (it.resource_name.to_string(), topic_configs(it))),
-                ),
-                Err(error) => {
-                    configs.extend(names.iter().map(|it| (it.clone(), Err(error.clone()))))
-                }
-            }
-        }
-        let topic = |topic: &MetadataResponseTopic| {
-            let configs = check_error_code(ApiKey::Metadata, topic.error_code).and_then(|()| {
-                let is_new = || Err(QueryError::transient("created during the check".to_owned()));
-                configs.remove(&name(topic)).unwrap_or_else(is_new)
-            });
-            let partitions = topic.partitions.iter().map(partition).collect();
-            (name(topic), Topic { partitions, configs })
-        };
-        Ok((self.metadata(None)?.topics.iter().map(topic).collect(), hidden))
-    }
-
-    fn configs(&mut self, kind: i8, names: &[String]) -> QueryResult<Vec<DescribeConfigsResult>> {
-        let resource = |name: &String| DescribeConfigsResource {
-            resource_type: kind,
-            resource_name: name.as_str().into(),
-            configuration_keys: None,
-            ..Default::default()
-        };
-        let resources = names.iter().map(resource).collect();
-        Ok(self.send(&DescribeConfigsRequest { resources, ..Default::default() })?.results)
-    }
-
-    fn node_configs(&mut self, id: i32) -> QueryResult<Configs> {
-        let result = self.configs(BROKER_RESOURCE, &[id.to_string()])?.pop();
-        let result = result.ok_or_else(|| empty(ApiKey::DescribeConfigs))?;
-        check_error_code(ApiKey::DescribeConfigs, result.error_code)?;
-        let mut configs = Configs::default();
-        let default = Source::Default.protocol_number();
-        for entry in result.configs.iter().filter(|it| it.config_source != default) {
-            let name = entry.name.to_string();
-            match &entry.value {
-                Some(value) => drop(configs.visible.insert(name, value.to_string())),
-                None => configs.hidden.extend(entry.is_sensitive.then_some(name)),
-            }
-        }
-        Ok(configs)
-    }
-
-    fn log_dirs(&mut self) -> QueryResult<LogDirs> {
-        let response = self.send(&DescribeLogDirsRequest { topics: None, ..Default::default() })?;
-        check_error_code(ApiKey::DescribeLogDirs, response.error_code)?;
-        // Before version 3, this is how a broker denies the request.
-        if response.results.is_empty() {
-            check_error_code(ApiKey::DescribeLogDirs, ErrorCode::CLUSTER_AUTHORIZATION_FAILED)?;
-        }
-        let offline = response.results.iter().filter(|it| it.error_code.is_error());
-        let topics = response.results.iter().flat_map(|it| &it.topics);
-        Ok(LogDirs {
-            offline: offline.map(|it| it.log_dir.to_string()).collect(),
-            topics: topics.map(|it| it.name.to_string()).collect(),
-        })
-    }
-
-    fn reassignments(&mut self) -> QueryResult<SortedSet<String>> {
-        let response = self.send(&ListPartitionReassignmentsRequest::default())?;
-        check_error_code(ApiKey::ListPartitionReassignments, response.error_code)?;
-        let partitions = response.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|it| format!("{}-{}", topic.name, it.partition_index))
-        });
-        Ok(partitions.collect())
-    }
-
-    /// Waits for a new fetch from each voter, because one that just crashed looks caught up.
-    fn quorum(&mut self) -> QueryResult<(Quorum, Addresses)> {
-        let deadline = Instant::now() + CATCH_UP_TIME_MAX;
-        let (first, _) = self.describe_quorum()?;
-        // The leader reports its own clock as its caught-up time.
-        let leader = first.current_voters.iter().find(|it| it.replica_id == first.leader_id);
-        let since_ms = leader.map_or(i64::MAX, |it| it.last_caught_up_timestamp);
-        loop {
-            let (state, addresses) = self.describe_quorum()?;
-            if state.leader_epoch != first.leader_epoch {
-                return Err(QueryError::transient(
-                    "the leader changed during the check".to_owned(),
-                ));
-            }
-            let voters = state.current_voters.iter().map(|it| Voter {
-                id: it.replica_id,
-                is_caught_up: it.replica_id == state.leader_id
-                    || it.last_caught_up_timestamp > since_ms,
-            });
-            let voters: Vec<Voter> = voters.collect();
-            if voters.iter().all(|it| it.is_caught_up) || Instant::now() >= deadline {
-                let observers = state.observers.iter().map(|it| it.replica_id).collect();
-                return Ok((Quorum { leader: state.leader_id, voters, observers }, addresses));
-            }
-            thread::sleep(CATCH_UP_POLL_INTERVAL);
+fn node_configs(result: &DescribeConfigsResult) -> Configs {
+    let mut configs = Configs::default();
+    let default = Source::Default.protocol_number();
+    for entry in result.configs.iter().filter(|it| it.config_source != default) {
+        let name = entry.name.to_string();
+        match &entry.value {
+            Some(value) => drop(configs.visible.insert(name, value.to_string())),
+            None => configs.hidden.extend(entry.is_sensitive.then_some(name)),
         }
     }
+    configs
+}
 
-    fn describe_quorum(
-        &mut self,
-    ) -> QueryResult<(describe_quorum_response::PartitionData, Addresses)> {
-        let mut response = self.send(&requests::describe_quorum())?;
-        check_error_code(ApiKey::DescribeQuorum, response.error_code)?;
-        let state = response.topics.pop().and_then(|mut it| it.partitions.pop());
-        let state = state.ok_or_else(|| empty(ApiKey::DescribeQuorum))?;
-        check_error_code(ApiKey::DescribeQuorum, state.error_code)?;
-        let addresses = response.nodes.iter().filter_map(|node| {
-            let listener = node.listeners.first()?;
-            Some((node.node_id, join_address(&listener.host, listener.port.into())))
-        });
-        Ok((state, addresses.collect()))
+fn log_dirs(directories: &[DescribeLogDirsResult]) -> LogDirs {
+    let paths = |condition: fn(&DescribeLogDirsResult) -> bool| {
+        directories.iter().filter(|it| condition(it)).map(|it| it.log_dir.to_string()).collect()
+    };
+    let topics = directories.iter().flat_map(|it| &it.topics);
+    LogDirs {
+        offline: paths(|it| it.error_code.is_error()),
+        full: paths(inspect::is_full),
+        topics: topics.map(|it| it.name.to_string()).collect(),
     }
+}
+
+/// The topics in log directories that Metadata omits for lack of permission.
+fn hidden_topics(session: &mut Session, survey: &Survey) -> client::Result<SortedSet<String>> {
+    let directories = survey.brokers.values().flatten().flat_map(|it| &it.log_dirs).flatten();
+    let stored = directories.flat_map(|it| &it.topics).map(|it| &it.name);
+    let unlisted = stored.filter(|name| !survey.metadata.topics.contains_key(*name));
+    let unlisted = Vec::from_iter(SortedSet::from_iter(unlisted.cloned()));
+    let mut hidden = SortedSet::new();
+    for names in unlisted.chunks(TOPICS_PER_REQUEST) {
+        // The others are being deleted.
+        let mut topics =
+            session.query(Route::Any, &metadata_request(Some(names)), &|it| Ok(it.topics))?;
+        topics.retain(|it| it.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        hidden.extend(topics.iter().filter_map(|it| Some(it.name.as_ref()?.to_string())));
+    }
+    Ok(hidden)
+}
+
+fn quorum(quorum: &inspect::Quorum) -> Quorum {
+    let voters = quorum.state.current_voters.iter().map(|it| it.replica_id);
+    Quorum {
+        leader: quorum.state.leader_id,
+        voters: voters
+            .map(|id| Voter { id, is_caught_up: !quorum.lagging.contains(&id) })
+            .collect(),
+        observers: quorum.state.observers.iter().map(|it| it.replica_id).collect(),
+    }
+}
+
+fn topic(survey: &Survey, name: &Str, topic: &MetadataResponseTopic) -> Topic {
+    let configs = match (topic.error_code, survey.topic_configs.get(name)) {
+        (ErrorCode::NONE, Some(it)) => part(ApiKey::DescribeConfigs, it).and_then(topic_configs),
+        (ErrorCode::NONE, None) => {
+            Err(QueryError::transient("created during the check".to_owned()))
+        }
+        (code, _) => Err(query_error(ApiKey::Metadata, &Error::kafka(code, None))),
+    };
+    Topic { partitions: topic.partitions.iter().map(partition).collect(), configs }
 }
 
 fn partition(partition: &MetadataResponsePartition) -> Partition {
@@ -352,7 +191,6 @@ fn partition(partition: &MetadataResponsePartition) -> Partition {
 }
 
 fn topic_configs(result: &DescribeConfigsResult) -> QueryResult<TopicConfigs> {
-    check_error_code(ApiKey::DescribeConfigs, result.error_code)?;
     let min_isr = result.configs.iter().find(|it| *it.name == *MIN_ISR);
     let min_isr = min_isr.and_then(|it| it.value.as_ref()?.parse().ok());
     let own = Source::Topic.protocol_number();
@@ -366,23 +204,26 @@ fn topic_configs(result: &DescribeConfigsResult) -> QueryResult<TopicConfigs> {
     })
 }
 
-fn check_error_code(api: ApiKey, code: ErrorCode) -> QueryResult<()> {
+/// The result of a request to this API.
+fn part<T>(api: ApiKey, result: &client::Result<T>) -> QueryResult<&T> {
+    result.as_ref().map_err(|error| query_error(api, error))
+}
+
+fn query_error(api: ApiKey, error: &Error) -> QueryError {
+    use ErrorKind::{Authentication, Encode, Kafka, Settings, UnsupportedApi};
     let operation = if api == ApiKey::DescribeConfigs { "DescribeConfigs" } else { "Describe" };
     let denied = |on| QueryError::permanent(format!("{api} was denied. Grant {operation} on {on}"));
-    match code {
-        ErrorCode::NONE => Ok(()),
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(denied("the cluster")),
-        ErrorCode::TOPIC_AUTHORIZATION_FAILED => Err(denied("all topics")),
-        _ => Err(QueryError { cause: format!("{api}: {code}"), is_transient: code.is_retriable() }),
+    match error.kind() {
+        Kafka(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => denied("the cluster"),
+        Kafka(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => denied("all topics"),
+        Kafka(code) => {
+            QueryError { cause: format!("{api}: {code}"), is_transient: code.is_retriable() }
+        }
+        Authentication | Encode | Settings | UnsupportedApi => {
+            QueryError::permanent(error.to_string())
+        }
+        _ => QueryError::transient(error.to_string()),
     }
-}
-
-fn transient(error: client::Error) -> QueryError {
-    QueryError::transient(error.into())
-}
-
-fn empty(api: ApiKey) -> QueryError {
-    QueryError::permanent(format!("{api}: the response is empty"))
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! The cluster state that a check collected, and the queries that failed.
 
 use base::{SortedMap, SortedSet};
+use cluster_state::Replication;
 use config::Pairs;
+use inspect::MIN_ISR;
 use loadgen::Software;
-
-pub(super) const MIN_ISR: &str = "min.insync.replicas";
 
 pub(super) type QueryResult<T> = Result<T, QueryError>;
 
@@ -65,6 +65,7 @@ pub(super) struct Configs {
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogDirs {
     pub(super) offline: Vec<String>,
+    pub(super) full: Vec<String>,
     pub(super) topics: SortedSet<String>,
 }
 
@@ -128,18 +129,26 @@ impl Facts {
         self.processes().any(|(_, it)| it.software == Software::KafkaWithZooKeeper)
     }
 
-    /// The ISR size that `acks=all` needs, whichever replica leads. Brokers may have different
-    /// defaults, and they never demand more than all replicas.
-    pub(super) fn min_isr(&self, configs: &TopicConfigs, partition: &Partition) -> usize {
+    /// The replicas of a partition by its metadata, whichever of them leads. Brokers may have
+    /// different defaults of `min.insync.replicas`, so the highest applies.
+    pub(super) fn replication(&self, topic: &Topic, partition: &Partition) -> Replication {
         let default_of = |id: &i32| -> Option<usize> {
             self.nodes.get(id)?.process()?.configs.as_ref().ok()?.visible.get(MIN_ISR)?.parse().ok()
         };
         let defaults = partition.replicas.iter().filter_map(default_of);
-        let wanted = match configs.overrides.contains_key(MIN_ISR) {
-            true => configs.min_isr,
-            false => defaults.fold(configs.min_isr, usize::max),
+        let min_isr = match &topic.configs {
+            Ok(configs) if configs.overrides.contains_key(MIN_ISR) => configs.min_isr,
+            Ok(configs) => defaults.fold(configs.min_isr, usize::max),
+            // The topic is reported as unchecked.
+            Err(_) => 1,
         };
-        wanted.min(partition.replicas.len()).max(1)
+        Replication {
+            has_leader: partition.has_leader,
+            replicas: partition.replicas.len(),
+            adding: 0,
+            in_sync: partition.isr.len(),
+            min_isr,
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Decides whether a cluster's nodes can be replaced with Corelane, one at a time.
 
 use base::SortedMap;
+use cluster_state::Condition;
 use loadgen::{KAFKA_3_9_LEVEL, Software};
 use metadata::{METADATA_VERSION, MetadataVersion, supported_features};
 
@@ -108,10 +109,13 @@ fn check_process(id: i32, process: &Process, findings: &mut Findings) {
     if let Some(configs) = findings.require(id, &process.configs) {
         settings::check_node(id, configs, is_kraft, findings);
     }
-    if let Some(dirs) = findings.require(id, &process.log_dirs).filter(|it| !it.offline.is_empty())
-    {
+    let Some(dirs) = findings.require(id, &process.log_dirs) else { return };
+    if !dirs.offline.is_empty() {
         let text = format!("offline log directories: {}. Replace the disks", all(&dirs.offline));
         findings.blocker(id, text);
+    }
+    if !dirs.full.is_empty() {
+        findings.not_yet(id, format!("full log directories: {}. Free space", all(&dirs.full)));
     }
 }
 
@@ -174,16 +178,14 @@ fn check_partitions(facts: &Facts, findings: &mut Findings) {
     for (topic_name, topic) in &facts.topics {
         for partition in &topic.partitions {
             let name = format!("{topic_name}-{}", partition.index);
-            let replicas = partition.replicas.len();
-            if topic.configs.as_ref().is_ok_and(|it| replicas <= facts.min_isr(it, partition)) {
+            let replication = facts.replication(topic, partition);
+            if topic.configs.is_ok() && replication.replicas <= replication.required() {
                 fragile.push(name.clone());
             }
-            if !partition.has_leader {
-                offline.push(name);
-            } else if partition.isr.len() < replicas
-                && !reassigning.is_some_and(|it| it.contains(&name))
-            {
-                lagging.push(name);
+            match replication.condition() {
+                Some(Condition::Offline) => offline.push(name),
+                Some(_) if !reassigning.is_some_and(|it| it.contains(&name)) => lagging.push(name),
+                _ => {}
             }
         }
     }

@@ -1,6 +1,8 @@
 //! Decides whether a node can be stopped now without making anything unavailable.
 
-use super::facts::{Facts, Node, Partition, QueryError, Quorum, Voter};
+use cluster_state::{Condition, Replication};
+
+use super::facts::{Facts, Node, Partition, Process, QueryError, Quorum, Voter};
 use super::findings::{Findings, all, counted, plural};
 use super::migration::{ZOOKEEPER, report_topic_errors};
 
@@ -31,6 +33,9 @@ pub(super) fn check(facts: &Facts, id: i32, findings: &mut Findings) {
         match node {
             Node::Broker(Err(error)) => {
                 findings.warning(other, format!("counted as stopped: {}", error.cause));
+            }
+            Node::Broker(Ok(Process { log_dirs: Ok(dirs), .. })) if !dirs.full.is_empty() => {
+                findings.warning(other, format!("full log directories: {}", all(&dirs.full)));
             }
             Node::Fenced => findings.warning(other, "stopped or fenced"),
             _ => {}
@@ -91,10 +96,9 @@ fn topic_errors(facts: &Facts, id: i32) -> impl Iterator<Item = (&String, &Query
 
 fn check_partitions(facts: &Facts, id: i32, findings: &mut Findings) {
     let mut impacts = Vec::new();
-    for (name, topic) in &facts.topics {
-        let Ok(configs) = &topic.configs else { continue };
+    for (name, topic) in facts.topics.iter().filter(|(_, topic)| topic.configs.is_ok()) {
         for partition in topic.partitions.iter().filter(|it| it.replicas.contains(&id)) {
-            let impact = impact(facts, partition, facts.min_isr(configs, partition), id);
+            let impact = impact(facts, partition, facts.replication(topic, partition), id);
             impacts.push((impact, name, partition.index));
         }
     }
@@ -125,19 +129,16 @@ fn check_partitions(facts: &Facts, id: i32, findings: &mut Findings) {
 
 /// A broker that has just died stays in the ISR until it is fenced, so only those that responded
 /// count. The node need not be in the ISR: a partition may be waiting for it to catch up.
-fn impact(facts: &Facts, partition: &Partition, min_isr: usize, id: i32) -> Impact {
+fn impact(facts: &Facts, partition: &Partition, now: Replication, id: i32) -> Impact {
     let responded = |it: &i32| matches!(facts.nodes.get(it), Some(Node::Broker(Ok(_))));
-    let remaining = partition.isr.iter().filter(|it| **it != id && responded(it)).count();
-    let others = partition.replicas.len() - 1;
-    if others < min_isr {
-        Impact::TooFewReplicas
-    } else if remaining == 0 {
-        Impact::Offline
-    } else if remaining < min_isr {
-        Impact::UnderMinIsr
-    } else if remaining < others {
-        Impact::Degraded
-    } else {
-        Impact::None
+    let in_sync = partition.isr.iter().filter(|it| **it != id && responded(it)).count();
+    // Like a replica that is being added, the stopped one is not expected in the ISR.
+    let after = Replication { has_leader: in_sync > 0, adding: 1, in_sync, ..now };
+    match after.condition() {
+        _ if now.replicas <= now.required() => Impact::TooFewReplicas,
+        Some(Condition::Offline) => Impact::Offline,
+        Some(Condition::UnderMinIsr) => Impact::UnderMinIsr,
+        Some(Condition::UnderReplicated) => Impact::Degraded,
+        None => Impact::None,
     }
 }

@@ -141,6 +141,7 @@ fn health_decides_a_migration() {
         (|it| it.voters(&[1, 2], &[3]), NotYet, "1 voter (3) not caught up"),
         (|it| it.voters(&[1, 2], &[]), Yes, "warning   quorum: with 2 voters"),
         (|it| it.process(3).log_dirs.as_mut().unwrap().offline.push("/d".into()), No, ": /d."),
+        (|it| it.process(3).log_dirs.as_mut().unwrap().full.push("/d".into()), NotYet, "full log"),
         (|it| it.configs().overrides = pairs("remote.storage.enable=true"), Yes, "ok        part"),
     ];
     for (change, verdict, text) in cases {

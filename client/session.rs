@@ -2,30 +2,40 @@
 
 mod connections;
 mod metadata;
+mod topics;
 
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use base::SortedMap;
-use client::{Client, ClientSettings, Error, ErrorKind, Result, join_address};
-use cluster_state::PartitionId;
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::{ErrorCode, FindCoordinatorRequest, MetadataRequest, Request, Str};
 
-pub(crate) use self::connections::{ANY_BROKER, Connections, Sent};
-pub(crate) use self::metadata::{ByPartition, Metadata, Partition, by_topic, label, partition_id};
-use crate::error::{check, explain_denial, has_code, omitted, single, unavailable};
+pub use self::connections::{ANY_BROKER, Connections, Sent};
+pub use self::metadata::{ByPartition, Metadata, Partition, by_topic, label, partition_id};
+pub use self::topics::{Layout, PartitionInfo};
+use crate::connection::Client;
+use crate::error::{
+    Error, ErrorKind, Result, check, explain_denial, has_code, omitted, single, unavailable,
+};
 use crate::terminal::Progress;
+use crate::transport::{ClientSettings, join_address};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
-const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
-pub(crate) struct Session {
-    pub(crate) connections: Connections,
-    pub(crate) metadata: Metadata,
+/// A client of a whole cluster.
+#[derive(Debug)]
+pub struct Session {
+    /// For requests that need no routing.
+    pub connections: Connections,
+    /// The results of [`Self::refresh`].
+    pub metadata: Metadata,
     /// How long one operation is retried.
-    pub(crate) timeout: Duration,
+    pub timeout: Duration,
+    /// Whether a long wait shows its cause on a terminal.
+    shows_progress: bool,
     /// When a command that can show a partial result stops retrying its parts.
     partial_deadline: Option<Instant>,
     /// The key type, key and broker of the last coordinator lookup.
@@ -33,12 +43,17 @@ pub(crate) struct Session {
 }
 
 /// The broker that serves a request.
-#[derive(Clone, Copy)]
-pub(crate) enum Route<'a> {
+#[derive(Clone, Copy, Debug)]
+pub enum Route<'a> {
+    /// Whichever broker responds.
     Any,
+    /// The broker with this id.
     Broker(i32),
+    /// The active controller.
     Controller,
+    /// A group's coordinator.
     Group(&'a str),
+    /// The coordinator of a transactional id.
     Transaction(&'a str),
 }
 
@@ -49,23 +64,27 @@ type LeaderQuery<'a, T> =
     &'a (dyn Fn(&mut Client, &[Partition]) -> Result<Vec<(Partition, Result<T>)>> + Sync);
 
 /// Exponential backoff until a deadline.
-pub(crate) struct Backoff {
+#[derive(Debug)]
+pub struct Backoff {
     deadline: Instant,
     pause: Duration,
     progress: Progress,
 }
 
 impl Backoff {
-    pub(crate) fn new(timeout: Duration) -> Self {
-        Self {
-            deadline: Instant::now() + timeout,
-            pause: BACKOFF_MIN,
-            progress: Progress::new(true),
-        }
+    /// Shows the cause of a long wait on a terminal.
+    pub fn new(timeout: Duration) -> Self {
+        Self { progress: Progress::new(true), ..Self::quiet(timeout) }
+    }
+
+    /// Shows nothing.
+    pub fn quiet(timeout: Duration) -> Self {
+        let deadline = Instant::now() + timeout;
+        Self { deadline, pause: BACKOFF_MIN, progress: Progress::new(false) }
     }
 
     /// Waits for the next attempt, or returns the error if there is none.
-    pub(crate) fn after(&mut self, error: Error) -> Result<()> {
+    pub fn after(&mut self, error: Error) -> Result<()> {
         if !error.is_retriable() || Instant::now() >= self.deadline {
             return Err(error);
         }
@@ -77,34 +96,57 @@ impl Backoff {
 }
 
 impl Session {
-    /// Connects on first use.
-    pub(crate) fn new(bootstrap: Vec<String>, settings: ClientSettings, timeout: Duration) -> Self {
-        let settings = settings.with_timeout(query_timeout(timeout));
+    /// Connects on first use. Retries each operation for the request timeout of `settings`.
+    pub fn new(bootstrap: Vec<String>, settings: ClientSettings) -> Self {
+        let timeout = settings.timeout();
         Self::with_connections(Connections::new(bootstrap, settings), timeout)
     }
 
+    /// Sets how long one operation is retried. With zero, it has one attempt.
+    pub fn with_retry_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Shows the cause of a long wait on a terminal.
+    pub fn with_progress(self) -> Self {
+        Self { shows_progress: true, ..self }
+    }
+
     /// A session whose requests do not queue behind those of this one.
-    pub(crate) fn fork(&self) -> Self {
-        Self::with_connections(self.connections.fork(), self.timeout)
+    pub fn fork(&self) -> Self {
+        let fork = Self::with_connections(self.connections.fork(), self.timeout);
+        Self { shows_progress: self.shows_progress, ..fork }
+    }
+
+    /// The same with another timeout for requests and retries.
+    pub fn fork_with_timeout(&self, timeout: Duration) -> Self {
+        let mut fork = self.fork().with_retry_timeout(timeout);
+        fork.connections.settings = self.settings().clone().with_timeout(timeout);
+        fork
+    }
+
+    /// The settings of its connections.
+    pub fn settings(&self) -> &ClientSettings {
+        &self.connections.settings
     }
 
     /// How long a broker may take for a request that waits for nothing.
-    pub(crate) fn query_timeout(&self) -> Duration {
-        query_timeout(self.timeout)
+    pub fn query_timeout(&self) -> Duration {
+        self.settings().timeout()
     }
 
     /// The timeout field of a request that waits for replication.
-    pub(crate) fn write_timeout_ms(&self) -> i32 {
+    pub fn write_timeout_ms(&self) -> i32 {
         self.query_timeout().as_millis() as i32 * 2
     }
 
     /// Limits all further retries to one short period, since an outage is worth showing at once.
-    pub(crate) fn accept_partial_results(&mut self) {
+    pub fn accept_partial_results(&mut self) {
         self.partial_deadline = Some(Instant::now() + self.timeout / 10);
     }
 
     /// Loads the brokers and these topics, or all topics.
-    pub(crate) fn refresh(&mut self, topics: Option<&[Str]>) -> Result<()> {
+    pub fn refresh(&mut self, topics: Option<&[Str]>) -> Result<()> {
         let response =
             self.query(Route::Any, &metadata_request(topics), &|response| match response
                 .brokers
@@ -121,11 +163,7 @@ impl Session {
     }
 
     /// Loads a topic, or all, and returns the given partitions, or all if `indexes` is empty.
-    pub(crate) fn select(
-        &mut self,
-        topic: Option<&str>,
-        indexes: &[i32],
-    ) -> Result<Vec<Partition>> {
+    pub fn select(&mut self, topic: Option<&str>, indexes: &[i32]) -> Result<Vec<Partition>> {
         if let Some(topic) = topic {
             self.refresh(Some(&[topic.into()]))?;
             return self.metadata.select(topic, indexes);
@@ -139,7 +177,7 @@ impl Session {
     }
 
     /// Loads the topics of these sorted partitions.
-    pub(crate) fn load(&mut self, ids: &[PartitionId]) -> Result<Vec<Partition>> {
+    pub fn load(&mut self, ids: &[(Arc<str>, i32)]) -> Result<Vec<Partition>> {
         let partitions =
             Vec::from_iter(ids.iter().map(|(topic, index)| (Str::from(&**topic), *index)));
         self.refresh(Some(&Vec::from_iter(by_topic(&partitions).map(|(topic, _)| topic))))?;
@@ -147,7 +185,7 @@ impl Session {
     }
 
     /// Sends a request until `read` accepts the response or an error is final.
-    pub(crate) fn query<R: Request, T>(
+    pub fn query<R: Request, T>(
         &mut self,
         route: Route<'_>,
         request: &R,
@@ -158,7 +196,7 @@ impl Session {
 
     /// Like [`Self::query`] for a request that changes state. `read` also learns whether an earlier
     /// attempt may have taken effect.
-    pub(crate) fn write<R: Request, T>(
+    pub fn write<R: Request, T>(
         &mut self,
         route: Route<'_>,
         request: &R,
@@ -168,7 +206,7 @@ impl Session {
     }
 
     /// Like [`Self::write`], with the time that each response may take.
-    pub(crate) fn call<R: Request, T>(
+    pub fn call<R: Request, T>(
         &mut self,
         route: Route<'_>,
         request: &R,
@@ -186,7 +224,7 @@ impl Session {
     }
 
     /// Runs a query on a coordinator with retries. Also returns the coordinator's id.
-    pub(crate) fn inspect<T: Send + 'static>(
+    pub fn inspect<T: Send + 'static>(
         &mut self,
         route: Route<'_>,
         query: Query<'_, T>,
@@ -199,9 +237,41 @@ impl Session {
         Ok(result.expect("a successful attempt has a result"))
     }
 
+    /// Runs an idempotent operation on whichever broker responds, with retries.
+    pub fn on_any_broker<T>(
+        &mut self,
+        mut operation: impl FnMut(&mut Client) -> Result<T>,
+    ) -> Result<T> {
+        let mut result = None;
+        self.retry(Route::Any, &mut |connections, broker| {
+            result = Some(connections.on(broker, &mut operation)?);
+            Ok(())
+        })?;
+        Ok(result.expect("a successful attempt has a result"))
+    }
+
+    /// Opens a connection of the caller's own to a broker.
+    pub fn connect(&mut self, broker: i32) -> Result<Client> {
+        if self.connections.address(broker).is_err() {
+            self.refresh(Some(&[]))?;
+        }
+        connect_broker(broker, self.connections.address(broker)?, self.settings())
+    }
+
+    /// The same to the coordinator of a group.
+    pub fn coordinator(&mut self, group: &str) -> Result<Client> {
+        let mut coordinator = ANY_BROKER;
+        self.coordinator = None;
+        self.retry(Route::Group(group), &mut |_, broker| {
+            coordinator = broker;
+            Ok(())
+        })?;
+        self.connect(coordinator)
+    }
+
     /// Queries every broker about the state in an internal topic. A retry repeats all, since a
     /// failed broker's state moves to others. Adds an error if some state has no coordinator.
-    pub(crate) fn on_coordinators<T: Send + 'static>(
+    pub fn on_coordinators<T: Send + 'static>(
         &mut self,
         topic: &str,
         query: Query<'_, T>,
@@ -226,7 +296,7 @@ impl Session {
 
     /// Queries the leaders of these partitions, whose topics must be loaded. Returns a result for
     /// every partition.
-    pub(crate) fn on_leaders<T: Send + 'static>(
+    pub fn on_leaders<T: Send + 'static>(
         &mut self,
         partitions: &[Partition],
         query: LeaderQuery<'_, T>,
@@ -271,7 +341,7 @@ impl Session {
 
     /// Waits briefly until every reachable broker has applied a committed change, so that the next
     /// command sees it.
-    pub(crate) fn await_propagation<R: Request + Sync>(
+    pub fn await_propagation<R: Request + Sync>(
         &mut self,
         request: &R,
         is_applied: &(dyn Fn(R::Response) -> bool + Sync),
@@ -280,8 +350,8 @@ impl Session {
     }
 
     /// Like [`Self::await_propagation`], for some brokers.
-    pub(crate) fn await_brokers(&mut self, mut brokers: Vec<i32>, is_applied: Query<'_, bool>) {
-        let mut backoff = Backoff::new(self.query_timeout());
+    pub fn await_brokers(&mut self, mut brokers: Vec<i32>, is_applied: Query<'_, bool>) {
+        let mut backoff = self.backoff_for(self.query_timeout());
         loop {
             let results = self.connections.on_each(&brokers, &|_, client| is_applied(client));
             brokers = results.iter().filter(|it| it.1 == Ok(false)).map(|it| it.0).collect();
@@ -291,7 +361,8 @@ impl Session {
         }
     }
 
-    pub(crate) fn broker_ids(&self) -> Vec<i32> {
+    /// The unfenced brokers.
+    pub fn broker_ids(&self) -> Vec<i32> {
         self.metadata.brokers.keys().copied().collect()
     }
 
@@ -310,7 +381,7 @@ impl Session {
         }
         let request = FindCoordinatorRequest { key, key_type, ..Default::default() };
         let sent = self.connections.send(ANY_BROKER, &request)?;
-        let found = self.connections.receive(sent, query_timeout(self.timeout))?;
+        let found = self.connections.receive(sent, self.query_timeout())?;
         check(found.error_code, &found.error_message)?;
         self.connections.set_address(found.node_id, join_address(&found.host, found.port));
         self.coordinator = Some((key_type, request.key, found.node_id));
@@ -319,12 +390,17 @@ impl Session {
 
     fn with_connections(connections: Connections, timeout: Duration) -> Self {
         let metadata = Metadata::default();
-        Self { connections, metadata, timeout, partial_deadline: None, coordinator: None }
+        let (shows_progress, partial_deadline, coordinator) = (false, None, None);
+        Self { connections, metadata, timeout, shows_progress, partial_deadline, coordinator }
     }
 
     fn backoff(&self) -> Backoff {
         let remaining = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
-        Backoff::new(self.partial_deadline.map_or(self.timeout, remaining))
+        self.backoff_for(self.partial_deadline.map_or(self.timeout, remaining))
+    }
+
+    fn backoff_for(&self, timeout: Duration) -> Backoff {
+        if self.shows_progress { Backoff::new(timeout) } else { Backoff::quiet(timeout) }
     }
 
     fn retry(
@@ -360,15 +436,18 @@ impl Session {
 }
 
 /// Describes these topics, or all, without creating any.
-pub(crate) fn metadata_request(topics: Option<&[Str]>) -> MetadataRequest {
+pub fn metadata_request(topics: Option<&[Str]>) -> MetadataRequest {
     let topic =
         |name: &Str| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
     let topics = topics.map(|names| names.iter().map(topic).collect());
     MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() }
 }
 
-fn query_timeout(timeout: Duration) -> Duration {
-    QUERY_TIMEOUT_MIN.max(timeout / 6)
+/// Connects to a broker at the address that the metadata advertises.
+pub fn connect_broker(id: i32, address: &str, settings: &ClientSettings) -> Result<Client> {
+    Client::open(address, settings).map_err(|error| {
+        error.context(format!("cannot connect to broker {id} at its advertised address {address}"))
+    })
 }
 
 fn retriable_error<T>(result: &Result<T>) -> Option<Error> {

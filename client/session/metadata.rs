@@ -1,26 +1,29 @@
 //! The brokers and topics of the Metadata responses so far.
 
+use std::sync::Arc;
+
 use base::{CompactSort, SortedMap, SortedSet};
-use client::Result;
 use protocol::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use protocol::{ErrorCode, MetadataResponse, Str};
 
-use crate::error::{check, fatal, omitted, unavailable};
-use crate::report::counted;
+use crate::error::{Result, check, fatal, omitted, unavailable};
 
 /// A topic name and a partition index.
-pub(crate) type Partition = (Str, i32);
-pub(crate) type ByPartition<T> = SortedMap<Partition, T>;
+pub type Partition = (Str, i32);
+/// A value for each of some partitions.
+pub type ByPartition<T> = SortedMap<Partition, T>;
 
-#[derive(Clone, Default)]
-pub(crate) struct Metadata {
-    pub(crate) cluster_id: Option<Str>,
+/// The cluster as the Metadata responses so far describe it.
+#[derive(Clone, Debug, Default)]
+pub struct Metadata {
+    /// `None` before the first response.
+    pub cluster_id: Option<Str>,
     /// The unfenced brokers.
-    pub(crate) brokers: SortedMap<i32, MetadataResponseBroker>,
+    pub brokers: SortedMap<i32, MetadataResponseBroker>,
     /// Includes requested topics that have an error. Partitions are in index order.
-    pub(crate) topics: SortedMap<Str, MetadataResponseTopic>,
+    pub topics: SortedMap<Str, MetadataResponseTopic>,
     pub(super) controller: i32,
 }
 
@@ -37,7 +40,8 @@ impl Metadata {
         }
     }
 
-    pub(crate) fn topic(&self, name: &str) -> Result<&MetadataResponseTopic> {
+    /// A loaded topic, unless it has an error.
+    pub fn topic(&self, name: &str) -> Result<&MetadataResponseTopic> {
         let topic = self.topics.get(name).ok_or_else(omitted)?;
         if topic.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
             return Err(fatal(format!("topic {name:?} does not exist")));
@@ -46,15 +50,18 @@ impl Metadata {
         Ok(topic)
     }
 
-    pub(crate) fn partition(&self, topic: &str, index: i32) -> Result<&MetadataResponsePartition> {
+    /// A partition of a loaded topic.
+    pub fn partition(&self, topic: &str, index: i32) -> Result<&MetadataResponsePartition> {
         let partitions = &self.topic(topic)?.partitions;
         partitions.get(index as usize).ok_or_else(|| {
-            let count = counted(partitions.len(), "partition");
+            let plural = if partitions.len() == 1 { "" } else { "s" };
+            let count = format!("{} partition{plural}", partitions.len());
             fatal(format!("topic {topic:?} has no partition {index}; it has {count}"))
         })
     }
 
-    pub(crate) fn leader(&self, topic: &str, index: i32) -> Result<i32> {
+    /// The id of its leader.
+    pub fn leader(&self, topic: &str, index: i32) -> Result<i32> {
         match self.partition(topic, index)?.leader_id {
             ..0 => Err(unavailable("the partition has no leader")),
             leader => Ok(leader),
@@ -62,7 +69,7 @@ impl Metadata {
     }
 
     /// The given partitions of a topic in index order, or all if `indexes` is empty.
-    pub(crate) fn select(&self, topic: &str, indexes: &[i32]) -> Result<Vec<Partition>> {
+    pub fn select(&self, topic: &str, indexes: &[i32]) -> Result<Vec<Partition>> {
         let (name, count) = (Str::from(topic), self.topic(topic)?.partitions.len() as i32);
         indexes.iter().try_for_each(|index| self.partition(topic, *index).map(drop))?;
         let indexes = SortedSet::from_iter(indexes.iter().copied());
@@ -71,23 +78,23 @@ impl Metadata {
     }
 
     /// Every partition with its topic name, in order.
-    pub(crate) fn partitions(&self) -> impl Iterator<Item = (&Str, &MetadataResponsePartition)> {
+    pub fn partitions(&self) -> impl Iterator<Item = (&Str, &MetadataResponsePartition)> {
         self.topics.iter().flat_map(|(name, it)| it.partitions.iter().map(move |it| (name, it)))
     }
 }
 
 /// Groups adjacent partitions of the same topic, as requests do.
-pub(crate) fn by_topic(partitions: &[Partition]) -> impl Iterator<Item = (Str, Vec<i32>)> {
+pub fn by_topic(partitions: &[Partition]) -> impl Iterator<Item = (Str, Vec<i32>)> {
     let topics = partitions.chunk_by(|a, b| a.0 == b.0);
     topics.map(|topic| (topic[0].0.clone(), topic.iter().map(|(_, index)| *index).collect()))
 }
 
 /// The same partition in the form of `cluster_state`.
-pub(crate) fn partition_id((topic, index): &Partition) -> cluster_state::PartitionId {
+pub fn partition_id((topic, index): &Partition) -> (Arc<str>, i32) {
     ((**topic).into(), *index)
 }
 
 /// `TOPIC-INDEX`.
-pub(crate) fn label((topic, index): &Partition) -> String {
+pub fn label((topic, index): &Partition) -> String {
     format!("{topic}-{index}")
 }

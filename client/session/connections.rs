@@ -7,13 +7,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use base::SortedMap;
-use client::{Client, ClientSettings, Error, ErrorKind, InFlight, Result};
 use protocol::{ApiKey, MetadataRequest, Request};
 
-use crate::error::{explain_denial, fatal, unavailable};
+use crate::connection::{Client, InFlight};
+use crate::error::{Error, ErrorKind, Result, explain_denial, fatal, unavailable};
+use crate::transport::ClientSettings;
 
 /// Addresses the connection for requests that any broker serves.
-pub(crate) const ANY_BROKER: i32 = -1;
+pub const ANY_BROKER: i32 = -1;
 /// How long one address may take before the next is tried alongside it.
 const CONNECT_STAGGER: Duration = Duration::from_millis(250);
 
@@ -21,9 +22,11 @@ const CONNECT_STAGGER: Duration = Duration::from_millis(250);
 type Operation<'a, T> = &'a (dyn Fn(i32, &mut Client) -> Result<T> + Sync);
 type Erased = Box<dyn Any + Send>;
 
-pub(crate) struct Connections {
+/// At most one connection to each broker, and one for [`ANY_BROKER`].
+#[derive(Debug)]
+pub struct Connections {
     bootstrap: Vec<String>,
-    settings: ClientSettings,
+    pub(super) settings: ClientSettings,
     addresses: SortedMap<i32, String>,
     /// Each connection with its serial number.
     open: SortedMap<i32, (u64, Client)>,
@@ -33,7 +36,8 @@ pub(crate) struct Connections {
 }
 
 /// A request whose response is unread.
-pub(crate) struct Sent<R> {
+#[derive(Debug)]
+pub struct Sent<R> {
     broker: i32,
     serial: u64,
     request: InFlight<R>,
@@ -55,7 +59,8 @@ impl Connections {
         self.addresses.insert(broker, address);
     }
 
-    pub(crate) fn send<R: Request>(&mut self, broker: i32, request: &R) -> Result<Sent<R>> {
+    /// Sends a request without waiting for its response.
+    pub fn send<R: Request>(&mut self, broker: i32, request: &R) -> Result<Sent<R>> {
         let (serial, client) = self.connect(broker)?;
         let version = client.version::<R>()?.min(version_max(R::API_KEY));
         match client.send(version, request) {
@@ -65,29 +70,41 @@ impl Connections {
     }
 
     /// Each broker's responses must be received in the order of the requests.
-    pub(crate) fn receive<R: Request>(
-        &mut self,
-        sent: Sent<R>,
-        timeout: Duration,
-    ) -> Result<R::Response> {
+    pub fn receive<R: Request>(&mut self, sent: Sent<R>, timeout: Duration) -> Result<R::Response> {
         let response = self.reader(sent.broker, sent.serial, timeout)?.receive(sent.request);
         response.map_err(|error| self.fail(sent.broker, error))
     }
 
-    pub(crate) fn socket(&self, broker: i32) -> Option<&TcpStream> {
+    /// The socket of an open connection, to poll it.
+    pub fn socket(&self, broker: i32) -> Option<&TcpStream> {
         self.open.get(&broker).map(|(_, client)| client.socket())
     }
 
-    pub(crate) fn close(&mut self, broker: i32) {
+    /// Drops the connection with its unread responses.
+    pub fn close(&mut self, broker: i32) {
         self.open.remove(&broker);
     }
 
-    pub(crate) fn is_reachable(&mut self, broker: i32) -> bool {
+    /// Whether a connection is open or can be opened.
+    pub fn is_reachable(&mut self, broker: i32) -> bool {
         self.connect(broker).is_ok()
     }
 
+    /// Runs an operation on one broker, without retries.
+    pub(super) fn on<T>(
+        &mut self,
+        broker: i32,
+        operation: impl FnOnce(&mut Client) -> Result<T>,
+    ) -> Result<T> {
+        let (serial, timeout) = (self.connect(broker)?.0, self.settings.timeout());
+        operation(self.reader(broker, serial, timeout)?).map_err(|error| match error.kind() {
+            ErrorKind::Kafka(_) => error,
+            _ => self.fail(broker, error),
+        })
+    }
+
     /// Runs an operation on each of these brokers in parallel, without retries.
-    pub(crate) fn on_each<T: Send + 'static>(
+    pub fn on_each<T: Send + 'static>(
         &mut self,
         brokers: &[i32],
         operation: Operation<'_, T>,
@@ -159,7 +176,7 @@ impl Connections {
         Ok(client)
     }
 
-    fn address(&self, broker: i32) -> Result<&str> {
+    pub(super) fn address(&self, broker: i32) -> Result<&str> {
         match (self.timed_out.get(&broker), self.addresses.get(&broker)) {
             (Some((until, error)), _) if Instant::now() < *until => Err(error.clone()),
             (_, Some(address)) => Ok(address),
@@ -183,7 +200,10 @@ impl Connections {
                 && error.kind() == ErrorKind::Closed
                 && !self.settings.protocol().starts_with("SASL");
             return match lacks_login {
-                true => fatal(format!("{error}; if it requires SASL, pass --command-config")),
+                true => {
+                    let advice = "does the listener require SASL? Then pass --command-config";
+                    Error::new(ErrorKind::Unreachable, format!("{error}; {advice}"))
+                }
                 false => error,
             };
         }
@@ -200,14 +220,14 @@ impl Connections {
         let known = self.addresses.values().filter(|address| !self.bootstrap.contains(address));
         let mut addresses = Vec::from_iter(self.bootstrap.iter().chain(known));
         // A reconnection starts elsewhere, in case the last broker had stale metadata.
-        let first = self.opened as usize % addresses.len();
+        let first = (self.opened as usize).checked_rem(addresses.len()).unwrap_or(0);
         addresses.rotate_left(first);
         let (sender, results) = mpsc::channel();
         let mut errors = Vec::new();
         for address in addresses {
             let (address, settings, sender) =
                 (address.clone(), self.settings.clone(), sender.clone());
-            thread::spawn(move || drop(sender.send(open(&address, &settings))));
+            thread::Builder::new().spawn(move || drop(sender.send(open(&address, &settings))))?;
             match results.recv_timeout(CONNECT_STAGGER) {
                 Ok(Ok(client)) => return Ok(client),
                 Ok(Err(error)) => errors.push(error),
@@ -226,7 +246,7 @@ impl Connections {
         }
         let message = Vec::from_iter(errors.iter().map(Error::to_string)).join("; ");
         Err(if self.opened == 0 {
-            fatal(format!("{message}; -b sets the address"))
+            Error::new(ErrorKind::Unreachable, format!("{message}; -b sets the address"))
         } else {
             unavailable(message)
         })
@@ -239,7 +259,7 @@ fn open(address: &str, settings: &ClientSettings) -> Result<Client> {
     match client.version::<MetadataRequest>() {
         Ok(_) => Ok(client),
         Err(_) => {
-            Err(fatal(format!("{address} is a controller listener; pass a broker's address")))
+            Err(fatal(format!("{address} is a controller's listener; pass a broker's address")))
         }
     }
 }

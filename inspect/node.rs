@@ -1,0 +1,128 @@
+//! What one node reports about itself: its APIs, configs and log directories.
+
+use std::sync::Arc;
+
+use client::error::{check, single};
+use client::session::{Partition, by_topic};
+use client::{Client, ConfigResource, ErrorKind, Result, requests};
+use cluster_state::LogDir;
+use protocol::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
+use protocol::describe_log_dirs_request::DescribableLogDirTopic;
+use protocol::describe_log_dirs_response::DescribeLogDirsResult;
+use protocol::{
+    ApiVersionsResponse, DescribeConfigsRequest, DescribeLogDirsRequest, ErrorCode, MetadataRequest,
+};
+
+/// The config that sets the ISR size for `acks=all`.
+pub const MIN_ISR: &str = "min.insync.replicas";
+
+/// A node that has responded. A part has an error if the node has refused it.
+#[derive(Clone, Debug)]
+pub struct NodeState {
+    /// Its APIs and features.
+    pub versions: ApiVersionsResponse,
+    /// Its effective configs.
+    pub configs: Result<DescribeConfigsResult>,
+    /// Includes offline directories. A controller has none.
+    pub log_dirs: Result<Vec<DescribeLogDirsResult>>,
+}
+
+impl NodeState {
+    /// Reads the configs with these keys and the logs of these partitions. `None` selects all.
+    pub fn read(
+        client: &mut Client,
+        id: i32,
+        keys: Option<&[&str]>,
+        logs: Option<&[Partition]>,
+    ) -> Result<Self> {
+        let versions = client.api_versions()?;
+        let configs = refusal(node_configs(client, id, keys))?;
+        let is_broker = client.version::<MetadataRequest>().is_ok();
+        let log_dirs = if is_broker { refusal(log_dirs(client, logs))? } else { Ok(Vec::new()) };
+        Ok(Self { versions, configs, log_dirs })
+    }
+}
+
+/// A node's own configs with these keys, or all.
+pub fn node_configs(
+    client: &mut Client,
+    id: i32,
+    keys: Option<&[&str]>,
+) -> Result<DescribeConfigsResult> {
+    let request = configs_request([ConfigResource::Broker(id)].into_iter(), keys);
+    let result = single(client.call(&request)?.results)?;
+    check(result.error_code, &result.error_message).map(|()| result)
+}
+
+/// A broker's directories with the logs of these sorted partitions, or of all.
+pub fn log_dirs(
+    client: &mut Client,
+    partitions: Option<&[Partition]>,
+) -> Result<Vec<DescribeLogDirsResult>> {
+    let topic =
+        |(topic, partitions)| DescribableLogDirTopic { topic, partitions, ..Default::default() };
+    let topics = partitions.map(|partitions| by_topic(partitions).map(topic).collect());
+    let response = client.call(&DescribeLogDirsRequest { topics, ..Default::default() })?;
+    check(response.error_code, &None)?;
+    // Before version 3, this is how a broker denies the request.
+    if response.results.is_empty() {
+        check(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, &None)?;
+    }
+    Ok(response.results)
+}
+
+/// Whether a directory takes no records for lack of space. Kafka has no such state, and takes the
+/// directory offline at its next write.
+pub fn is_full(directory: &DescribeLogDirsResult) -> bool {
+    directory.unknown_tags.0.iter().any(|(tag, _)| *tag == LogDir::FULL_TAG)
+        || (directory.usable_bytes == 0 && directory.total_bytes > 0)
+}
+
+/// A directory in the form of the health model.
+pub fn log_dir(directory: &DescribeLogDirsResult) -> LogDir {
+    let logs = || {
+        let topics = directory.topics.iter();
+        topics.flat_map(|topic| topic.partitions.iter().map(|log| (&topic.name, log)))
+    };
+    let is_full = is_full(directory);
+    let blocked = logs().filter(|(_, log)| is_full && !log.is_future_key);
+    LogDir {
+        path: directory.log_dir.to_string(),
+        is_online: !directory.error_code.is_error(),
+        is_full,
+        is_cordoned: directory.is_cordoned,
+        total_bytes: directory.total_bytes.try_into().ok(),
+        usable_bytes: directory.usable_bytes.try_into().ok(),
+        size_bytes: logs().map(|(_, log)| log.partition_size.max(0).unsigned_abs()).sum(),
+        replicas: logs().count(),
+        blocked: blocked.map(|(topic, log)| (Arc::from(&**topic), log.partition_index)).collect(),
+    }
+}
+
+/// Selected keys come with their synonyms, which have the values as they are stored.
+pub(crate) fn configs_request<'a>(
+    resources: impl Iterator<Item = ConfigResource<'a>>,
+    keys: Option<&[&str]>,
+) -> DescribeConfigsRequest {
+    let resources = resources.flat_map(|it| requests::describe_configs(it, keys).resources);
+    let (resources, include_synonyms) = (resources.collect(), keys.is_some());
+    DescribeConfigsRequest { resources, include_synonyms, ..Default::default() }
+}
+
+/// The value of [`MIN_ISR`] among the configs of a broker or topic, with its entry.
+pub(crate) fn min_isr(
+    configs: &DescribeConfigsResult,
+) -> Option<(usize, &DescribeConfigsResourceResult)> {
+    let entry = configs.configs.iter().find(|it| *it.name == *MIN_ISR)?;
+    Some((entry.value.as_ref()?.trim().parse().ok()?, entry))
+}
+
+/// Separates a refusal, after which the connection is usable, from a failure of the connection.
+pub(crate) fn refusal<T>(result: Result<T>) -> Result<Result<T>> {
+    match result {
+        Err(error) if !matches!(error.kind(), ErrorKind::Kafka(_) | ErrorKind::UnsupportedApi) => {
+            Err(error)
+        }
+        result => Ok(result),
+    }
+}
