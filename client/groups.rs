@@ -1,9 +1,10 @@
-//! A group's coordinator and its committed offsets.
+//! A group's committed offsets, and the messages that its classic protocol embeds.
 
-use protocol::FindCoordinatorRequest;
+use bytes::Bytes;
+use protocol::{FindCoordinatorRequest, Message, Reader};
 
 use crate::connection::Client;
-use crate::error::{Result, single, succeeded};
+use crate::error::{Result, fatal, single, succeeded};
 use crate::requests;
 use crate::transport::join_address;
 
@@ -52,4 +53,19 @@ impl Client {
         succeeded(API, result.error_code)?;
         Ok(Some(result.committed_offset).filter(|offset| *offset >= 0))
     }
+}
+
+/// Encodes a subscription or an assignment of the classic consumer protocol, in version 0.
+pub fn encode_embedded(message: &impl Message) -> Result<Bytes> {
+    let body = message.to_bytes(0).map_err(|error| fatal(error.to_string()))?;
+    Ok([&[0, 0], &body[..]].concat().into())
+}
+
+/// Reads any version of such a message as version 0, since later ones only append fields.
+pub fn decode_embedded<M: Message>(bytes: &Bytes) -> Result<M> {
+    if bytes.len() < 2 {
+        return Ok(M::default());
+    }
+    let message = M::decode(&mut Reader::new(bytes.slice(2..)), 0);
+    message.map_err(|error| fatal(format!("a member sent an invalid {}: {error}", M::NAME)))
 }

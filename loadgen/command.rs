@@ -1,28 +1,20 @@
-//! The `corelane bench` command: options, the sweep, progress and output files.
+//! The `corelane bench` command: options, the result table and output files.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::SortedSet;
-use clap::{Args, Subcommand, value_parser};
-use client::requests::new_topic;
-use client::{ClientSettings, Cluster, Layout, connect_broker};
+use clap::{Args, Subcommand};
+use client::{ConnectionOptions, Session};
 
 use crate::link::CLIENT_ID;
-use crate::payload::unix_time;
+use crate::payload::{read_payload_file, unix_time};
+use crate::provision::TopicOptions;
 use crate::report;
-use crate::results::{Interval, Run, Target, number, significant};
-use crate::software::broker_version;
-use crate::step::run_step;
-use crate::workload::{Acks, Rate, Workload, positive_seconds};
-
-const DEFAULT_PARTITIONS: i32 = 12;
-const DEFAULT_REPLICAS_MAX: usize = 3;
-/// A longer step gets longer intervals.
-const INTERVALS_MAX: f64 = 3_600.0;
+use crate::results::{Run, Step, Sustainable, number};
+use crate::sweep::Sweep;
+use crate::workload::{NAME_PREFIX, Rate, Workload, positive_seconds};
 
 /// Options of `corelane bench`.
 #[derive(Debug, Args)]
@@ -31,28 +23,13 @@ const INTERVALS_MAX: f64 = 3_600.0;
 pub struct Options {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Brokers of the cluster, separated by commas.
-    #[arg(long, required = true, value_name = "HOST:PORT", value_delimiter = ',')]
-    #[arg(value_parser = client::parse_address)]
-    bootstrap_server: Vec<String>,
-    /// Kafka client properties: security.protocol, ssl.*, sasl.* and client.id.
-    #[arg(long, value_name = "FILE")]
-    command_config: Option<PathBuf>,
+    #[command(flatten)]
+    connection: ConnectionOptions,
     /// Records per second, or `max`. Several rates, separated by commas, make a sweep.
     #[arg(long, default_value = "1000", value_delimiter = ',')]
     rate: Vec<Rate>,
-    /// Topic to write to; created if missing, and kept [default: a temporary topic].
-    #[arg(long, value_name = "NAME")]
-    topic: Option<String>,
-    /// Partitions of a new topic [default: 12].
-    #[arg(long, value_name = "COUNT", value_parser = value_parser!(i32).range(1..=10_000))]
-    partitions: Option<i32>,
-    /// Replicas of a new topic [default: 3, or all brokers if fewer].
-    #[arg(long, value_name = "COUNT", value_parser = value_parser!(i16).range(1..))]
-    replication_factor: Option<i16>,
-    /// A config of a new topic (repeatable).
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
-    topic_config: Vec<(String, String)>,
+    #[command(flatten)]
+    topics: TopicOptions,
     /// Longest wait for a response, and for outstanding records at the end of a rate.
     #[arg(long, default_value_t = 30.0, value_name = "SECONDS", value_parser = positive_seconds)]
     timeout: f64,
@@ -116,107 +93,37 @@ fn benchmark(options: &Options) -> Result<(), String> {
     if let Some(index) = (0..rates.len()).find(|index| rates[..*index].contains(&rates[*index])) {
         return Err(format!("--rate lists {} twice", rates[index]));
     }
-    if options.workload.idempotence && !matches!(options.workload.acks, Acks::All) {
-        return Err("--idempotence needs --acks all".to_owned());
+    let workload = &options.workload;
+    workload.check(rates)?;
+    if workload.is_share() && options.topics.topic.is_none() {
+        return Err("--client-count needs --topic".to_owned());
     }
+    read_payload_file(workload)?;
     options.output.check_writable()?;
     let announce = || notify("Stopping. Interrupt again to quit without saving or cleaning up.");
     let stop =
         client::stop_on_signal(announce).map_err(|error| format!("handling signals: {error}"))?;
     // If this fails, the connection that exceeds the limit reports it.
     let _ = uring::raise_open_files_limit();
-    let read_settings = |path| ClientSettings::from_file(path, notify);
-    let settings = options.command_config.as_deref().map(read_settings).transpose()?;
-    let settings =
-        settings.unwrap_or_default().with_timeout(Duration::from_secs_f64(options.timeout));
-    let mut cluster =
-        Cluster::new(options.bootstrap_server.clone(), settings.with_default_client_id(CLIENT_ID));
-    let temporary = || format!("corelane-bench-{}", unix_time().as_micros());
-    let topic = options.topic.clone().unwrap_or_else(temporary);
-    prepare_topic(options, &mut cluster, &topic)?;
-    let result = sweep(options, &mut cluster, &topic, &stop).and_then(|run| {
-        if !run.steps.is_empty() {
-            print_table(&run);
-            options.output.save(&run)?;
-        }
-        run.error.map_or(Ok(()), Err)
+    let target = options.connection.resolve_required(notify)?;
+    let settings = target.settings.with_timeout(Duration::from_secs_f64(options.timeout));
+    let session =
+        &mut Session::new(target.bootstrap.clone(), settings.with_default_client_id(CLIENT_ID));
+    let temporary = || format!("{NAME_PREFIX}{}", unix_time().as_micros());
+    let topic = &options.topics.topic.clone().unwrap_or_else(temporary);
+    let missing =
+        options.topics.missing(session, &workload.topic_names(topic), workload.is_share())?;
+    let result = options.topics.create(session, &missing).map_err(String::from).and_then(|()| {
+        let progress = &|line: &str| options.output.progress(line);
+        let sweep = Sweep { session, topic, workload, stop: &stop, progress };
+        options.output.present(sweep.run(&target.bootstrap, rates)?)
     });
-    if options.topic.is_none()
-        && let Err(error) = cluster.delete_topic(&topic)
+    if options.topics.topic.is_none()
+        && let Err(error) = options.topics.delete(session, &missing)
     {
         notify(&format!("Warning: topic {topic} was not deleted: {error}"));
     }
     result
-}
-
-fn prepare_topic(options: &Options, cluster: &mut Cluster, topic: &str) -> Result<(), String> {
-    let layout = cluster.layout(topic)?;
-    let (partitions, replicas) = (layout.topic.partitions, layout.replication_factor as i16);
-    if partitions == 0 {
-        let partitions = options.partitions.unwrap_or(DEFAULT_PARTITIONS);
-        let default = layout.brokers.len().clamp(1, DEFAULT_REPLICAS_MAX) as i16;
-        let replicas = options.replication_factor.unwrap_or(default);
-        let configs: Vec<_> = options.topic_config.iter().map(|it| (&*it.0, &*it.1)).collect();
-        return Ok(cluster.create_topic(new_topic(topic, partitions, replicas, &configs))?);
-    }
-    if options.partitions.is_some_and(|wanted| wanted != partitions)
-        || options.replication_factor.is_some_and(|wanted| wanted != replicas)
-        || !options.topic_config.is_empty()
-    {
-        return Err(format!(
-            "topic {topic:?} exists with {partitions} partitions and replication factor \
-             {replicas}; --partitions, --replication-factor and --topic-config cannot change it"
-        ));
-    }
-    Ok(())
-}
-
-fn sweep(
-    options: &Options,
-    cluster: &mut Cluster,
-    topic: &str,
-    stop: &AtomicBool,
-) -> Result<Run, String> {
-    let (layout, _) = cluster.await_leaders(topic)?;
-    let (workload, output) = (&options.workload, &options.output);
-    let versions = leader_versions(cluster, &layout)?;
-    output.progress(&format!("Brokers: {versions}"));
-    let target = Target {
-        bootstrap_server: options.bootstrap_server.join(","),
-        security_protocol: cluster.settings().protocol().to_owned(),
-        brokers: layout.brokers.len(),
-        broker_version: Some(versions),
-        topic: topic.to_owned(),
-        partitions: layout.topic.partitions,
-        replication_factor: layout.replication_factor,
-    };
-    output.progress(&format!(
-        "Topic {topic}: {} partitions, replication factor {}",
-        target.partitions, target.replication_factor
-    ));
-    let interval = Duration::from_secs_f64((workload.duration / INTERVALS_MAX).ceil());
-    let (started_unix_ms, mut steps) = (unix_time().as_millis() as u64, Vec::new());
-    let result = options.rate.iter().try_for_each(|&rate| {
-        let Workload { warmup, duration, .. } = workload;
-        output.progress(&format!("Rate {rate}: {warmup} s of warm-up, then {duration} s"));
-        let mut progress = |point: &Interval| output.progress(&progress_line(point));
-        let step = run_step(cluster, topic, workload, rate, interval, stop, &mut progress)?;
-        let complete = step.check_complete().map_err(|error| format!("at rate {rate}, {error}"));
-        steps.push(step);
-        if stop.load(Ordering::SeqCst) { Err("interrupted".to_owned()) } else { complete }
-    });
-    let label = output.label.as_ref().unwrap_or(&target.bootstrap_server).clone();
-    let (workload, error) = (workload.clone(), result.err());
-    Ok(Run { format: Run::FORMAT, label, started_unix_ms, target, workload, error, steps })
-}
-
-fn leader_versions(cluster: &Cluster, layout: &Layout) -> client::Result<String> {
-    let mut versions = SortedSet::new();
-    for (id, address) in layout.leading_brokers() {
-        let mut connection = connect_broker(id, address, cluster.settings())?;
-        versions.insert(broker_version(&connection.api_versions()?));
-    }
-    Ok(Vec::from_iter(versions).join("; "))
 }
 
 impl Output {
@@ -237,6 +144,16 @@ impl Output {
             probe.map_err(|error| cannot("write", path, error))?;
         }
         Ok(())
+    }
+
+    /// Prints and saves the results. Fails if the run ended early.
+    fn present(&self, mut run: Run) -> Result<(), String> {
+        run.label = self.label.clone().unwrap_or(run.label);
+        if !run.steps.is_empty() {
+            print_table(&run);
+            self.save(&run)?;
+        }
+        run.error.map_or(Ok(()), Err)
     }
 
     fn save(&self, run: &Run) -> Result<(), String> {
@@ -264,17 +181,6 @@ impl Output {
     }
 }
 
-fn progress_line(point: &Interval) -> String {
-    format!(
-        "{:>5} s {:>10} records/s   p99: produce {:>6} ms, end-to-end {:>6} ms   {} errors",
-        point.seconds,
-        significant(point.records_per_second),
-        number(point.produce_p99_ms),
-        number(point.end_to_end_p99_ms),
-        point.errors
-    )
-}
-
 fn print_table(run: &Run) {
     let percentiles = "     p50     p99   p99.9     max";
     let mut text = format!(
@@ -289,10 +195,34 @@ fn print_table(run: &Run) {
     for step in &run.steps {
         let line =
             |warning: String| format!("Rate {}: {}\n", step.target_rate, printable(&warning));
-        text.extend(step.warnings().into_iter().map(line));
+        text.extend(step.notes().into_iter().chain(step.warnings()).map(line));
     }
+    text.extend(
+        idle_consumers(run).into_iter().chain(sustainable_rate(run)).map(|line| line + "\n"),
+    );
     // A closed pipe must not lose the output files.
     let _ = io::stdout().write_all(text.as_bytes());
+}
+
+fn idle_consumers(run: &Run) -> Option<String> {
+    let (ran, all) = (run.steps.last()?.details.consumers?, run.workload.all_consumers());
+    (ran < all && !run.workload.is_share())
+        .then(|| format!("Only {ran} of {all} consumers had a partition to read."))
+}
+
+fn sustainable_rate(run: &Run) -> Option<String> {
+    let Sustainable { p99_ms, records_per_second } = run.sustainable?;
+    let rate = records_per_second?;
+    let bound = p99_ms.map_or(String::new(), |ms| format!(" with a p99 of at most {ms} ms"));
+    let failed = run.steps.iter().filter(|step| step.target_rate.0 > Some(rate));
+    let caveat = match failed.min_by_key(|step| step.target_rate.0) {
+        _ if run.error.is_some() => " The search ended early.",
+        limit if limit.is_some_and(Step::client_was_bottleneck) => {
+            " The client may have limited it."
+        }
+        _ => "",
+    };
+    Some(format!("The sustainable rate{bound} is {rate} records/s.{caveat}"))
 }
 
 fn notify(line: &str) {
@@ -320,9 +250,4 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
 
 fn cannot(verb: &str, path: &Path, error: impl std::fmt::Display) -> String {
     format!("cannot {verb} {}: {error}", path.display())
-}
-
-fn pair(text: &str) -> Result<(String, String), &'static str> {
-    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
-    Ok((key.to_owned(), value.to_owned()))
 }

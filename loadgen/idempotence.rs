@@ -6,7 +6,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use base::{ProducerEpoch, ProducerId, SortedMap};
+use base::{Map, ProducerEpoch, ProducerId, SortedMap};
+
+use crate::queues::Record;
 
 /// A broker remembers this many batches per producer and partition.
 const WINDOW_BATCHES: usize = 5;
@@ -23,13 +25,13 @@ pub(crate) struct Sequence {
 
 pub(crate) struct Sequencer {
     producer: (ProducerId, ProducerEpoch),
-    windows: SortedMap<i32, Window>,
+    windows: Map<i32, Window>,
     /// By partition and base sequence.
     failed: SortedMap<(i32, i32), FailedBatch>,
 }
 
 pub(crate) struct FailedBatch {
-    pub(crate) scheduled: Vec<Duration>,
+    pub(crate) records: Vec<Record>,
     pub(crate) retry_at: Duration,
 }
 
@@ -51,7 +53,7 @@ enum State {
 
 impl Sequencer {
     pub(crate) fn new(producer: (ProducerId, ProducerEpoch)) -> Self {
-        Self { producer, windows: SortedMap::new(), failed: SortedMap::new() }
+        Self { producer, windows: Map::default(), failed: SortedMap::new() }
     }
 
     /// Whether a new batch may be sent. The first goes alone: a leader accepts any sequence from
@@ -89,16 +91,16 @@ impl Sequencer {
     }
 
     /// Puts a partition's entry of [`Self::retries`] in flight again.
-    pub(crate) fn take_retry(&mut self, partition: i32) -> Option<(Sequence, Vec<Duration>)> {
+    pub(crate) fn take_retry(&mut self, partition: i32) -> Option<(Sequence, Vec<Record>)> {
         let base = self.windows.get(&partition)?.next_retry()?;
         let batch = self.failed.remove(&(partition, base))?;
         self.set_state(partition, base, State::InFlight);
-        Some((Sequence { producer: self.producer, base, is_pipelined: false }, batch.scheduled))
+        Some((Sequence { producer: self.producer, base, is_pipelined: false }, batch.records))
     }
 
-    /// The scheduled times of all records that await a retry.
-    pub(crate) fn failed_records(&self) -> impl Iterator<Item = &Duration> {
-        self.failed.values().flat_map(|batch| &batch.scheduled)
+    /// All records that await a retry, with their partitions.
+    pub(crate) fn failed_records(&self) -> impl Iterator<Item = (i32, &Record)> {
+        self.failed.iter().flat_map(|(key, batch)| batch.records.iter().map(|it| (key.0, it)))
     }
 
     fn set_state(&mut self, partition: i32, base: i32, state: State) -> &mut Window {

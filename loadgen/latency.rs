@@ -16,6 +16,42 @@ const SIGNIFICANT_DIGITS: u8 = 3;
 #[serde(into = "Vec<(u64, u64)>", try_from = "Vec<(u64, u64)>")]
 pub struct Latencies(Histogram<u64>);
 
+/// A latency distribution.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Distribution {
+    /// The median.
+    pub p50_ms: f64,
+    /// The 99th percentile.
+    pub p99_ms: f64,
+    /// The 99.9th percentile.
+    pub p999_ms: f64,
+    /// The 99.99th percentile. Older files lack it.
+    pub p9999_ms: Option<f64>,
+    /// The maximum.
+    pub max_ms: f64,
+    /// All values.
+    pub histogram: Latencies,
+}
+
+impl Distribution {
+    /// `None` without samples.
+    pub(crate) fn of(histogram: Latencies) -> Option<Self> {
+        (histogram.count() > 0).then(|| Self::new(histogram))
+    }
+
+    /// The distribution of the samples of both.
+    pub(crate) fn plus(mut self, other: &Self) -> Self {
+        self.histogram.merge(&other.histogram);
+        Self::new(self.histogram)
+    }
+
+    fn new(histogram: Latencies) -> Self {
+        let [p50_ms, p99_ms, p999_ms, p9999_ms, max_ms] =
+            [50.0, 99.0, 99.9, 99.99, 100.0].map(|percent| histogram.percentile_ms(percent));
+        Self { p50_ms, p99_ms, p999_ms, p9999_ms: Some(p9999_ms), max_ms, histogram }
+    }
+}
+
 impl Default for Latencies {
     fn default() -> Self {
         let max = LATENCY_MAX.as_nanos() as u64;

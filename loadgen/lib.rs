@@ -1,11 +1,11 @@
 //! `corelane bench`: open-loop produce and end-to-end latency of any Kafka-protocol cluster.
 //!
-//! [`run_step`] loads a topic at one rate. `bench/` uses it, and shares the schedule and the
+//! [`run_step`] loads the topics at one rate. `bench/` uses it, and shares the schedule and the
 //! histograms.
 //!
 //! Depends on `client` for connections and metadata, and on `protocol` and `records` for requests.
-//! It polls with epoll, so that it also runs where io_uring is disabled. It omits groups and
-//! transactions.
+//! It polls with epoll, so that it also runs where io_uring is disabled. It omits share
+//! groups, and never aborts a transaction.
 #![allow(
     clippy::disallowed_methods,
     reason = "a benchmark client reads clocks and files, starts threads and waits"
@@ -13,27 +13,42 @@
 
 mod chart;
 pub mod command;
+mod conductor;
 mod consumer;
+mod cursor;
+mod details;
 mod idempotence;
 mod input;
+mod keys;
 mod latency;
+mod leaders;
 mod link;
+mod member;
 mod payload;
 mod pool;
 mod producer;
+mod provision;
+mod queues;
 mod report;
 mod results;
 mod schedule;
+mod search;
+mod shared;
 mod software;
 mod step;
+mod sweep;
+mod topics;
+mod transaction;
+mod verify;
 mod worker;
 mod workload;
 
-pub use latency::Latencies;
+pub use details::{Backlog, Details, Pause, Verification};
+pub use latency::{Distribution, Latencies};
 pub use link::request_frame;
 pub use payload::json_lines;
-pub use results::{Distribution, Interval, Step, number, significant};
+pub use results::{Interval, Step, number, significant};
 pub use schedule::Schedule;
 pub use software::{KAFKA_3_9_LEVEL, Software};
 pub use step::run_step;
-pub use workload::{Acks, Compression, Partitioner, Rate, Workload};
+pub use workload::{Acks, Compression, GroupProtocol, Keys, Partitioner, Rate, Workload};

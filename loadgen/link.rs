@@ -5,15 +5,16 @@ use std::io::{self, ErrorKind, IoSlice, Write};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use client::frame::check_correlation;
+use client::frame::{check_correlation, read_response};
 use client::{Client, Error};
-use protocol::{Encoded, Part, Request, encode_request, static_str};
+use protocol::{ApiKey, Encoded, Part, Request, encode_request, static_str};
 
 use crate::input::Input;
-use crate::producer::Batch;
+use crate::payload::Batch;
 
 /// The default client id of benchmarks. Its length is part of every frame's size.
 pub(crate) const CLIENT_ID: &str = "bench";
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(25);
 /// The kernel's limit, `IOV_MAX`.
 const PARTS_PER_WRITE: usize = 1_024;
 
@@ -30,10 +31,17 @@ pub fn request_frame<R: Request>(
 /// A request that awaits its response.
 pub(crate) struct Pending {
     correlation_id: i32,
-    sent_at: Duration,
-    pub(crate) version: i16,
-    /// Empty for a fetch.
+    version: i16,
+    pub(crate) api: ApiKey,
+    pub(crate) sent_at: Duration,
+    /// Empty unless it is a Produce request.
     pub(crate) batches: Vec<Batch>,
+}
+
+impl Pending {
+    pub(crate) fn decode<R: Request>(&self, frame: Bytes) -> Result<R::Response, String> {
+        Ok(read_response::<R>(frame, self.version)?.1)
+    }
 }
 
 pub(crate) struct Link {
@@ -57,20 +65,32 @@ impl Link {
         self.pending.front().map(|pending| pending.sent_at)
     }
 
+    /// Queues a request without batches.
+    pub(crate) fn call<R: Request>(
+        &mut self,
+        now: Duration,
+        version_max: i16,
+        request: &R,
+    ) -> Result<(), String> {
+        self.enqueue(now, version_max, request, Vec::new())
+    }
+
     pub(crate) fn enqueue<R: Request>(
         &mut self,
         now: Duration,
+        version_max: i16,
         request: &R,
         batches: Vec<Batch>,
     ) -> Result<(), String> {
-        let version = self.client.version::<R>()?;
+        let version = self.client.version::<R>()?.min(version_max);
         let (in_flight, frame) = self.client.encode_parts(version, request)?;
         let correlation_id = in_flight.correlation_id();
         self.output.extend(frame.parts.into_iter().map(|part| match part {
             Part::Bytes(bytes) => bytes,
             Part::Gap { .. } => unreachable!("a request has no file slices"),
         }));
-        self.pending.push_back(Pending { correlation_id, sent_at: now, version, batches });
+        let (api, sent_at) = (R::API_KEY, now);
+        self.pending.push_back(Pending { correlation_id, version, api, sent_at, batches });
         Ok(())
     }
 

@@ -1,6 +1,8 @@
-//! Record values: the step's id, the scheduled send time, then filler. The filler is JSON if the
-//! producer compresses, and random bytes otherwise.
+//! Records. A value starts with a stamp: the step's id, the scheduled send time and, for
+//! verification, the producer and its count. The rest is filler.
 
+use std::fs::File;
+use std::io::Read;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base::{Offset, Random};
@@ -8,59 +10,160 @@ use bytes::Bytes;
 use records::{BatchBuilder, Codec, NewRecord};
 
 use crate::idempotence::Sequence;
+use crate::keys::key_text;
+use crate::queues::Record;
+use crate::workload::{Keys, VERIFIED_STAMP_BYTES, Workload};
 
-/// The filler is sliced from this much data, so that it does not repeat within a batch.
+/// Generated filler is sliced from this much data, so that it does not repeat within a batch.
 const POOL_BYTES: usize = 1 << 20;
+/// Limits a payload file and the values of `--random-ratio`. Each thread has a copy.
+const POOL_BYTES_MAX: usize = 64 << 20;
 const STAMP_BYTES: usize = 16;
+
+/// Records for one partition, before they are encoded.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Batch {
+    pub(crate) partition: i32,
+    pub(crate) records: Vec<Record>,
+    /// `None` without idempotence.
+    pub(crate) sequence: Option<Sequence>,
+}
 
 pub(crate) struct Payload {
     step_id: [u8; 8],
     codec: Codec,
+    has_keys: bool,
+    is_transactional: bool,
+    is_verified: bool,
+    /// One value longer than `period`, so that a value can start anywhere in that.
     pool: Vec<u8>,
+    period: usize,
+    /// From the start of one value to that of the next.
+    stride: usize,
     position: usize,
     record_size: usize,
 }
 
+/// The start of a value.
+pub(crate) struct Stamp<'a> {
+    /// Counted from the first record of the step.
+    pub(crate) scheduled: Duration,
+    rest: &'a [u8],
+}
+
 impl Payload {
-    pub(crate) fn new(step_id: u64, record_size: usize, codec: Codec) -> Self {
-        let mut pool = vec![0; POOL_BYTES + record_size];
-        if codec == Codec::None {
-            Random::new(step_id).fill(&mut pool);
-        } else {
-            let text = json_lines().flat_map(String::into_bytes);
-            pool.iter_mut().zip(text).for_each(|(byte, text)| *byte = text);
+    /// `file` is the result of [`read_payload_file`].
+    pub(crate) fn new(step_id: u64, workload: &Workload, file: Option<&[u8]>) -> Self {
+        let (record_size, codec) = (workload.record_size as usize, workload.codec());
+        let (mut pool, stride) = match (file, workload.random_ratio) {
+            (Some(file), _) => (file.to_vec(), record_size),
+            (None, Some(ratio)) => {
+                let count = (workload.payload_pool as usize).min(POOL_BYTES_MAX / record_size);
+                let (mut pool, mut random) = (vec![0; count * record_size], Random::new(step_id));
+                for value in pool.chunks_mut(record_size) {
+                    random.fill(&mut value[..(record_size as f64 * ratio) as usize]);
+                }
+                (pool, record_size)
+            }
+            (None, None) => {
+                (filler(step_id, codec, POOL_BYTES + record_size), record_size - STAMP_BYTES)
+            }
+        };
+        let period = pool.len();
+        pool.extend_from_within(..record_size);
+        Self {
+            step_id: step_id.to_be_bytes(),
+            codec,
+            has_keys: workload.keys != Keys::None,
+            is_transactional: workload.transaction_ms.is_some(),
+            is_verified: workload.verify,
+            pool,
+            period,
+            stride,
+            position: 0,
+            record_size,
         }
-        Self { step_id: step_id.to_be_bytes(), codec, pool, position: 0, record_size }
     }
 
-    /// A batch with one record for each scheduled time.
-    pub(crate) fn batch(&mut self, scheduled: &[Duration], sequence: Option<Sequence>) -> Bytes {
+    /// `begin` is the time of the step's first record.
+    pub(crate) fn encode(&mut self, batch: &Batch, producer: u32, begin: Duration) -> Bytes {
         let timestamp = unix_time().as_millis() as i64;
         let mut builder = BatchBuilder::new(Offset(0), self.codec.into());
-        if let Some(Sequence { producer: (id, epoch), base, .. }) = sequence {
+        if let Some(Sequence { producer: (id, epoch), base, .. }) = batch.sequence {
             builder = builder.producer(id, epoch, base);
         }
-        let record =
-            NewRecord { value: Some(&self.pool[..self.record_size]), ..Default::default() };
-        builder.reserve(scheduled.len() * builder.record_bytes(&record));
-        for time in scheduled {
+        if self.is_transactional {
+            builder = builder.transactional();
+        }
+        let (key, value) = (self.has_keys.then(|| key_text(0)), &self.pool[..self.record_size]);
+        let key = key.as_ref().map(|key| &key[..]);
+        let sample = NewRecord { key, value: Some(value), ..Default::default() };
+        builder.reserve(batch.records.len() * (builder.record_bytes(&sample) + 2));
+        for record in &batch.records {
             // The stamp overwrites the pool only for the append, which saves a copy of the filler.
             let value = &mut self.pool[self.position..][..self.record_size];
             let original: [u8; STAMP_BYTES] = *value.first_chunk().expect("room for the stamp");
+            let nanoseconds = (record.scheduled - begin).as_nanos() as u64;
             value[..8].copy_from_slice(&self.step_id);
-            value[8..STAMP_BYTES].copy_from_slice(&(time.as_nanos() as u64).to_be_bytes());
-            builder.append(&NewRecord { timestamp, value: Some(value), ..Default::default() });
+            value[8..STAMP_BYTES].copy_from_slice(&nanoseconds.to_be_bytes());
+            let mut identity = (u64::from(producer) << 32 | u64::from(record.number)).to_be_bytes();
+            if self.is_verified {
+                value[STAMP_BYTES..VERIFIED_STAMP_BYTES].swap_with_slice(&mut identity);
+            }
+            let key = self.has_keys.then(|| key_text(record.key));
+            let key = key.as_ref().map(|key| &key[..]);
+            builder.append(&NewRecord { timestamp, key, value: Some(value), headers: &[] });
             value[..STAMP_BYTES].copy_from_slice(&original);
-            self.position = (self.position + self.record_size - STAMP_BYTES) % POOL_BYTES;
+            if self.is_verified {
+                value[STAMP_BYTES..VERIFIED_STAMP_BYTES].copy_from_slice(&identity);
+            }
+            self.position += self.stride;
+            if self.position >= self.period {
+                self.position -= self.period;
+            }
         }
         builder.build().bytes().clone()
     }
+}
 
-    /// The scheduled time in a value, unless another step or program wrote it.
-    pub(crate) fn scheduled(&self, value: &[u8]) -> Option<Duration> {
-        let nanos = value.strip_prefix(&self.step_id)?.first_chunk()?;
-        Some(Duration::from_nanos(u64::from_be_bytes(*nanos)))
+impl<'a> Stamp<'a> {
+    /// `None` if another step or program wrote the value.
+    pub(crate) fn read(step_id: u64, value: &'a [u8]) -> Option<Self> {
+        let (nanoseconds, rest) =
+            value.strip_prefix(&step_id.to_be_bytes())?.split_first_chunk()?;
+        Some(Self { scheduled: Duration::from_nanos(u64::from_be_bytes(*nanoseconds)), rest })
     }
+
+    /// The producer and its count for the partition. Only a verified step has them.
+    pub(crate) fn identity(&self) -> Option<(u32, u32)> {
+        let both = u64::from_be_bytes(*self.rest.first_chunk()?);
+        Some(((both >> 32) as u32, both as u32))
+    }
+}
+
+/// The start of the workload's payload file, if it has one.
+pub(crate) fn read_payload_file(workload: &Workload) -> Result<Option<Vec<u8>>, String> {
+    let Some(path) = &workload.payload_file else { return Ok(None) };
+    let (mut bytes, name) = (Vec::new(), path.display());
+    File::open(path)
+        .and_then(|file| file.take(POOL_BYTES_MAX as u64).read_to_end(&mut bytes))
+        .map_err(|error| format!("cannot read {name}: {error}"))?;
+    match (bytes.len(), workload.record_size as usize) {
+        (length, size) if length < size => {
+            Err(format!("{name} has {length} bytes, fewer than the --record-size of {size}"))
+        }
+        _ => Ok(Some(bytes)),
+    }
+}
+
+/// JSON text if the producer compresses, and random bytes otherwise.
+fn filler(seed: u64, codec: Codec, length: usize) -> Vec<u8> {
+    if codec != Codec::None {
+        return json_lines().flat_map(String::into_bytes).take(length).collect();
+    }
+    let mut bytes = vec![0; length];
+    Random::new(seed).fill(&mut bytes);
+    bytes
 }
 
 /// Endless lines of about 1 KB: orders of 15 items, named from a vocabulary of 500 words.
@@ -86,16 +189,60 @@ pub(crate) fn unix_time() -> Duration {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
+    use crate::workload::Compression;
+
+    /// A batch of step 7 whose records are a millisecond apart.
+    pub(crate) fn encode(workload: &Workload, file: Option<&[u8]>, count: usize) -> Bytes {
+        let record = |ms| Record { scheduled: Duration::from_millis(ms), ..Record::default() };
+        let records = (0..count as u64).map(record).collect();
+        let batch = Batch { partition: 0, records, sequence: None };
+        Payload::new(7, workload, file).encode(&batch, 0, Duration::ZERO)
+    }
+
+    /// The values without their stamps.
+    fn fillers(batch: &Bytes) -> Vec<Vec<u8>> {
+        let records = protocol::Records::Bytes(batch.clone());
+        let records = client::Fetched::decode(Some(&records), 0).unwrap().records;
+        records.into_iter().map(|record| record.value.unwrap().split_off(STAMP_BYTES)).collect()
+    }
 
     #[test]
     fn a_full_batch_compresses_moderately_with_every_codec() {
-        let times = Vec::from_iter((0..16).map(Duration::from_millis));
-        let bytes = |codec| Payload::new(7, 1_000, codec).batch(&times, None).len() as f64;
-        for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-            let ratio = bytes(Codec::None) / bytes(codec);
-            assert!((1.5..4.0).contains(&ratio), "{codec}: {ratio}");
+        use Compression::{Gzip, Lz4, Snappy, Zstd};
+        let bytes =
+            |compression| encode(&Workload { compression, ..Workload::default() }, None, 16);
+        for codec in [Gzip, Snappy, Lz4, Zstd] {
+            let ratio = bytes(Compression::None).len() as f64 / bytes(codec).len() as f64;
+            assert!((1.5..4.0).contains(&ratio), "{codec:?}: {ratio}");
+        }
+    }
+
+    #[test]
+    fn values_are_consecutive_slices_of_a_file() {
+        let (workload, file) =
+            (Workload { record_size: 18, ..Workload::default() }, Vec::from_iter(0..35));
+        assert_eq!(fillers(&encode(&workload, Some(&file), 3)), [[16, 17], [34, 0], [17, 18]]);
+    }
+
+    #[test]
+    fn values_are_partly_random_and_repeat_after_the_pool() {
+        let workload = Workload { random_ratio: Some(0.5), payload_pool: 2, ..Workload::default() };
+        let values = fillers(&encode(&workload, None, 3));
+        assert!(values[0] != values[1] && values[0] == values[2]);
+        let (random, zeros) = values[1].split_at(500 - STAMP_BYTES);
+        assert!(zeros == [0; 500] && !random.ends_with(&[0; 4]));
+    }
+
+    #[test]
+    fn a_full_batch_fits_its_size() {
+        for (record_size, keys) in
+            [(100, Keys::None), (100, Keys::Zipf), (16, Keys::None), (65_522, Keys::None)]
+        {
+            let workload = Workload { record_size, keys, ..Workload::default() };
+            let bytes = encode(&workload, None, workload.records_in(1 << 20)).len();
+            assert!((900_000..=1 << 20).contains(&bytes), "{record_size}: {bytes}");
         }
     }
 }

@@ -1,25 +1,26 @@
-//! A worker's connections and metadata. Whatever blocks runs on background threads, so that an
-//! unreachable broker does not delay the records of the others.
+//! A worker's connections. Whatever blocks runs on background threads, so that an unreachable
+//! broker does not delay the records of the others.
 
-use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::thread;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
+use std::{io, thread};
 
 use base::SortedMap;
-use client::{Client, ClientSettings, Cluster, Layout, connect_broker};
+use client::session::Route;
+use client::{Client, ClientSettings, Session, connect_broker, join_address, succeeded};
+use protocol::{FindCoordinatorRequest, Str};
 use rustix::buffer::spare_capacity;
-use rustix::event::epoll::{self, EventData, EventFlags};
+use rustix::event::epoll::{self, Event, EventData, EventFlags};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
+use crate::leaders::METADATA_TIMEOUT;
 use crate::link::{CLIENT_ID, Link};
-use crate::producer::{Batch, RETRY_BACKOFF};
+use crate::payload::Batch;
 
-const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
-/// Short, so that a hung broker is soon replaced as the source of metadata.
-const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
+/// In place of a broker id, a client's connection to its group or transaction coordinator.
+pub(crate) const COORDINATOR: i32 = -1;
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 const EVENTS_MAX: usize = 256;
 
@@ -30,47 +31,49 @@ pub(crate) struct Key {
     pub(crate) broker: i32,
 }
 
-/// A result from a background thread.
-pub(crate) enum Update {
-    Connection(Key, client::Result<Client>),
-    Metadata(client::Result<Layout>),
+/// The key type of FindCoordinator.
+#[derive(Clone, Copy)]
+pub(crate) enum CoordinatorType {
+    Group = 0,
+    Transaction = 1,
 }
+
+enum Destination {
+    Address(String),
+    Coordinator(CoordinatorType, Str),
+}
+
+/// The result of an attempt to connect.
+pub(crate) type Attempt = (Key, client::Result<Client>);
 
 pub(crate) struct Pool {
     settings: ClientSettings,
+    /// Finds coordinators.
+    session: Session,
     clients: usize,
     epoll: OwnedFd,
+    events: Vec<Event>,
     links: SortedMap<Key, Link>,
     /// The earliest next attempt; `Duration::MAX` while one is in progress.
     reconnect_at: SortedMap<Key, Duration>,
-    /// One thread per broker. Each client has at most one entry in its queue.
-    connectors: SortedMap<i32, SyncSender<(Key, String)>>,
-    refresh: SyncSender<()>,
-    updates: (SyncSender<Update>, Receiver<Update>),
+    /// One thread per broker, and one for coordinators. Each client has at most one entry in a
+    /// thread's queue.
+    connectors: SortedMap<i32, SyncSender<(Key, Destination)>>,
+    attempts: (SyncSender<Attempt>, Receiver<Attempt>),
 }
 
 impl Pool {
-    pub(crate) fn new(cluster: &Cluster, topic: &str, clients: usize) -> io::Result<Self> {
-        let updates = sync_channel(EVENTS_MAX);
-        let (refresh, requests) = sync_channel(1);
-        let (mut source, topic) = (cluster.fork_with_timeout(METADATA_TIMEOUT), topic.to_owned());
-        let results = updates.0.clone();
-        thread::Builder::new().spawn(move || {
-            while requests.recv_timeout(METADATA_MAX_AGE) != Err(RecvTimeoutError::Disconnected)
-                && results.send(Update::Metadata(source.layout(&topic))).is_ok()
-            {
-                thread::sleep(RETRY_BACKOFF);
-            }
-        })?;
+    pub(crate) fn new(session: &Session, clients: usize) -> io::Result<Self> {
         Ok(Self {
-            settings: cluster.settings().clone().with_default_client_id(CLIENT_ID),
+            settings: session.settings().clone().with_default_client_id(CLIENT_ID),
+            session: session.fork_with_timeout(METADATA_TIMEOUT),
             clients,
             epoll: epoll::create(epoll::CreateFlags::CLOEXEC)?,
+            events: Vec::with_capacity(EVENTS_MAX),
             links: SortedMap::new(),
             reconnect_at: SortedMap::new(),
             connectors: SortedMap::new(),
-            refresh,
-            updates,
+            attempts: sync_channel(EVENTS_MAX),
         })
     }
 
@@ -95,25 +98,18 @@ impl Pool {
 
     /// Starts to connect, unless an attempt is in progress or has just failed.
     pub(crate) fn connect(&mut self, now: Duration, key: Key, address: &str) {
-        self.refresh_metadata();
-        let next_attempt = self.reconnect_at.entry(key).or_default();
-        if now < *next_attempt {
-            return;
-        }
-        let connector = self.connectors.entry(key.broker).or_insert_with(|| {
-            let (connector, requests) = sync_channel::<(Key, String)>(self.clients);
-            let (settings, results) = (self.settings.clone(), self.updates.0.clone());
-            thread::spawn(move || {
-                requests.iter().all(|(key, address)| {
-                    let client = connect_broker(key.broker, &address, &settings);
-                    results.send(Update::Connection(key, client)).is_ok()
-                })
-            });
-            connector
-        });
-        if connector.try_send((key, address.to_owned())).is_ok() {
-            *next_attempt = Duration::MAX;
-        }
+        self.start_attempt(now, key, || Destination::Address(address.to_owned()));
+    }
+
+    /// The same for the coordinator of a group or a transactional id.
+    pub(crate) fn connect_coordinator(
+        &mut self,
+        now: Duration,
+        key: Key,
+        kind: CoordinatorType,
+        name: &Str,
+    ) {
+        self.start_attempt(now, key, || Destination::Coordinator(kind, name.clone()));
     }
 
     /// Closes a connection or ends a failed attempt. Returns the unacknowledged batches.
@@ -128,23 +124,17 @@ impl Pool {
         self.links.iter().filter(|(_, link)| waits(link)).map(|(key, _)| *key).collect()
     }
 
-    pub(crate) fn refresh_metadata(&self) {
-        // If the queue is full, a refresh is pending already.
-        let _ = self.refresh.try_send(());
-    }
-
-    pub(crate) fn next_update(&self) -> Option<Update> {
-        self.updates.1.try_recv().ok()
+    pub(crate) fn next_connection(&self) -> Option<Attempt> {
+        self.attempts.1.try_recv().ok()
     }
 
     /// Waits for connections to become readable or writable.
     pub(crate) fn wait(&mut self, timeout: Duration) -> Result<Vec<Key>, String> {
         // epoll's own timeout has a resolution of one millisecond.
         let timeout = Timespec::try_from(timeout).unwrap_or_default();
-        let mut events = Vec::with_capacity(EVENTS_MAX);
         let ready = match poll(&mut [PollFd::new(&self.epoll, PollFlags::IN)], Some(&timeout)) {
             Ok(1..) => {
-                let events = spare_capacity(&mut events);
+                let events = spare_capacity(&mut self.events);
                 epoll::wait(&self.epoll, events, Some(&Timespec::default()))
             }
             other => other,
@@ -152,7 +142,43 @@ impl Pool {
         if let Some(error) = ready.err().filter(|error| *error != Errno::INTR) {
             return Err(format!("epoll: {error}"));
         }
-        let data = events.into_iter().map(|event| event.data.u64());
+        let data = self.events.drain(..).map(|event| event.data.u64());
         Ok(data.map(|data| Key { client: (data >> 32) as usize, broker: data as i32 }).collect())
     }
+
+    fn start_attempt(&mut self, now: Duration, key: Key, destination: impl Fn() -> Destination) {
+        let next_attempt = self.reconnect_at.entry(key).or_default();
+        if now < *next_attempt {
+            return;
+        }
+        let connector = self.connectors.entry(key.broker).or_insert_with(|| {
+            let (connector, requests) = sync_channel::<(Key, Destination)>(self.clients);
+            let (settings, results) = (self.settings.clone(), self.attempts.0.clone());
+            let mut session = self.session.fork();
+            thread::spawn(move || {
+                requests.iter().all(|(key, destination)| {
+                    let found = match destination {
+                        Destination::Address(address) => Ok((key.broker, address)),
+                        Destination::Coordinator(kind, name) => find(&mut session, kind, name),
+                    };
+                    let client =
+                        found.and_then(|(id, address)| connect_broker(id, &address, &settings));
+                    results.send((key, client)).is_ok()
+                })
+            });
+            connector
+        });
+        if connector.try_send((key, destination())).is_ok() {
+            *next_attempt = Duration::MAX;
+        }
+    }
+}
+
+/// The id and address of a coordinator.
+fn find(session: &mut Session, kind: CoordinatorType, key: Str) -> client::Result<(i32, String)> {
+    let request = FindCoordinatorRequest { key, key_type: kind as i8, ..Default::default() };
+    session.query(Route::Any, &request, &|found| {
+        succeeded("FindCoordinator", found.error_code)?;
+        Ok((found.node_id, join_address(&found.host, found.port)))
+    })
 }

@@ -1,132 +1,157 @@
 //! One producer's schedule, batching and retries, without I/O.
 //!
-//! A queued record is only its scheduled time. When the queues are full, the backlog is only a
-//! position in the schedule, so a stall costs no memory and no record loses its time.
+//! A queued record has no value yet. When the queues are full, the backlog is only a position in
+//! the schedule, so a stall costs no memory and no record loses its time.
 
 use std::collections::VecDeque;
+use std::mem;
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
-use base::{CompactSort, ProducerEpoch, ProducerId, SortedMap};
+use base::{CompactSort, Map, ProducerEpoch, ProducerId, Random};
 
-use crate::idempotence::{FailedBatch, Sequence, Sequencer};
+use crate::idempotence::{FailedBatch, Sequencer};
+use crate::keys::{KeyChooser, key_text};
+use crate::link::RETRY_BACKOFF;
+use crate::payload::Batch;
+use crate::queues::{Queues, Record};
 use crate::schedule::Schedule;
+use crate::transaction::Transactions;
 use crate::workload::{Partitioner, Rate, Workload};
 
-/// Records queued or in flight, over all producers. Each may hold one batch regardless.
+/// Records queued or in flight in a process. Each producer may hold one batch regardless.
 const BUFFERED_RECORDS_MAX: usize = 1 << 20;
 /// The same limit in encoded bytes.
 const BUFFERED_BYTES_MAX: u32 = 256 << 20;
-/// Kafka's default `max.request.size`.
-const REQUEST_BYTES_MAX: u32 = 1 << 20;
-pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(25);
 /// An abandoned backlog is reported in at most this many groups.
 const BACKLOG_GROUPS: u64 = 2_000;
 
-#[derive(Debug, PartialEq)]
-pub(crate) struct Batch {
-    pub(crate) partition: i32,
-    pub(crate) scheduled: Vec<Duration>,
-    /// `None` without idempotence.
-    pub(crate) sequence: Option<Sequence>,
-}
-
-#[derive(Default)]
-struct Queue {
-    scheduled: VecDeque<Duration>,
-    retry_at: Duration,
-}
-
-pub(crate) struct Producer {
+pub(crate) struct Producer<'a> {
     index: u64,
     producers: u64,
-    partitions: u64,
+    /// The sets of topics that have their own producers.
+    scopes: u64,
+    partitions: Range<i32>,
     schedule: Option<Schedule>,
-    end: Duration,
+    /// The times of all records. It is empty until the step begins.
+    period: Range<Duration>,
     linger: Duration,
-    batch_records: usize,
     request_records: usize,
-    /// Consecutive records for one partition.
+    /// Consecutive records without keys for one partition.
     run_length: u64,
+    keys: Option<&'a KeyChooser>,
+    random: Random,
+    /// For verification, the records so far by partition.
+    counts: Option<Map<i32, u32>>,
     generated: u64,
     buffered: usize,
     buffered_max: usize,
-    /// Only partitions that have records.
-    queues: SortedMap<i32, Queue>,
+    queues: Queues,
+    /// When failed batches may be sent again, in ascending order.
+    retry_times: VecDeque<Duration>,
     sequencer: Option<Sequencer>,
+    pub(crate) transactions: Option<Transactions>,
 }
 
-impl Producer {
-    pub(crate) fn new(index: u32, workload: &Workload, rate: Rate, partitions: i32) -> Self {
+impl<'a> Producer<'a> {
+    /// `index` counts the producers of all topics and processes.
+    pub(crate) fn new(
+        index: u32,
+        workload: &Workload,
+        rate: Rate,
+        partitions: Range<i32>,
+        leaders: Arc<[i32]>,
+        keys: Option<&'a KeyChooser>,
+    ) -> Self {
         let batch_records = workload.records_in(workload.batch_size);
         let total = workload.records_in(BUFFERED_BYTES_MAX).min(BUFFERED_RECORDS_MAX);
-        let mut buffered_max = (total / workload.producers as usize).max(batch_records);
+        let in_process = workload.all_producers().div_ceil(workload.client_count);
+        let mut buffered_max = (total / in_process as usize).max(batch_records);
         if rate.0.is_none() {
-            let window = batch_records * partitions as usize * workload.max_in_flight as usize;
+            let window = batch_records * partitions.len() * workload.max_in_flight as usize;
             buffered_max = buffered_max.min(window);
         }
         Self {
             index: index.into(),
-            producers: workload.producers.into(),
-            partitions: partitions as u64,
+            producers: workload.all_producers().into(),
+            scopes: workload.scopes().into(),
+            partitions,
             schedule: rate.0.map(|rate| Schedule::new(rate as f64)),
-            end: workload.end(),
+            period: Range::default(),
             linger: Duration::from_millis(workload.linger_ms.into()),
-            batch_records,
-            request_records: workload.records_in(REQUEST_BYTES_MAX),
+            request_records: workload.records_in(workload.request_size),
             run_length: match workload.partitioner {
                 Partitioner::Sticky => batch_records as u64,
                 Partitioner::RoundRobin => 1,
             },
+            keys,
+            random: Random::new(index.into()),
+            counts: workload.verify.then(Map::default),
             generated: 0,
             buffered: 0,
             buffered_max,
-            queues: SortedMap::new(),
+            queues: Queues::new(batch_records, leaders),
+            retry_times: VecDeque::new(),
             sequencer: None,
+            transactions: None,
         }
     }
 
+    /// Numbers the following batches from 0.
     pub(crate) fn enable_idempotence(&mut self, producer: (ProducerId, ProducerEpoch)) {
         self.sequencer = Some(Sequencer::new(producer));
+    }
+
+    /// Sets the time of the step's first record, and the end of the schedule.
+    pub(crate) fn set_schedule(&mut self, period: Range<Duration>) {
+        self.period = period;
+    }
+
+    pub(crate) fn set_leaders(&mut self, leaders: Arc<[i32]>) {
+        self.queues.set_leaders(leaders);
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.transactions.as_ref().is_none_or(Transactions::is_initialized)
     }
 
     /// Queues the records that are due, as far as there is room.
     pub(crate) fn generate(&mut self, now: Duration) {
         while self.buffered < self.buffered_max
-            && let Some(time) = self.next_record(now).filter(|time| *time <= now)
+            && self.transactions.as_ref().is_none_or(Transactions::accepts_records)
+            && let Some(scheduled) = self.next_record(now).filter(|time| *time <= now)
         {
-            let partition = (self.generated / self.run_length + self.index) % self.partitions;
-            self.queues.entry(partition as i32).or_default().scheduled.push_back(time);
+            let (partition, key) = self.choose_partition();
+            let count = self.counts.as_mut().map(|counts| counts.entry(partition).or_default());
+            let number = count.map_or(0, |count| mem::replace(count, count.wrapping_add(1)));
+            self.queues.push(partition, Record { scheduled, key, number });
+            self.transactions.iter_mut().for_each(|it| it.include(now, partition));
             self.generated += 1;
             self.buffered += 1;
         }
+        let is_last = self.transactions.is_some() && self.next_record(now).is_none();
+        self.transactions.iter_mut().for_each(|it| it.close_if_due(now, is_last));
     }
 
-    /// Takes the batches of one request to the broker that `leads` their partitions, oldest first.
-    pub(crate) fn take(&mut self, now: Duration, leads: impl Fn(i32) -> bool) -> Vec<Batch> {
-        let has_room = |id| self.sequencer.as_ref().is_none_or(|it| it.has_room(id));
-        let new = self
-            .queues
-            .iter()
-            .filter(|(id, it)| self.ready_at(it) <= now && leads(**id) && has_room(**id));
-        let new =
-            new.map(|(id, it)| (it.scheduled[0], *id, it.scheduled.len().min(self.batch_records)));
-        let retries = self.retries().filter(|(id, it)| it.retry_at <= now && leads(*id));
-        let retries = retries.map(|(id, it)| (it.scheduled[0], id, it.scheduled.len()));
-        let mut ready: Vec<_> = new.chain(retries).collect();
-        ready.compact_sort();
-        let (mut batches, mut records) = (Vec::new(), 0);
-        for (_, partition, count) in ready {
-            records += count;
-            if records > self.request_records && !batches.is_empty() {
-                break;
-            }
-            batches.push(self.take_batch(partition, count));
+    /// Takes the oldest batches that are ready for one request to a broker, in partition order.
+    pub(crate) fn take(&mut self, now: Duration, broker: i32) -> Vec<Batch> {
+        let is_flushing = self.transactions.as_ref().is_some_and(|it| !it.accepts_records());
+        let linger = if is_flushing { Duration::ZERO } else { self.linger };
+        let mut chosen = self.choose_batches(now, broker, linger);
+        // Keys spread the records over all partitions. As in Kafka's producer, the batches that
+        // still linger join a request that leaves anyway.
+        if self.keys.is_some() && !chosen.is_empty() && !linger.is_zero() {
+            chosen = self.choose_batches(now, broker, Duration::ZERO);
         }
-        batches
+        if chosen.len() > 1 {
+            chosen.compact_sort();
+        }
+        chosen.into_iter().map(|partition| self.take_batch(partition)).collect()
     }
 
     pub(crate) fn acknowledge(&mut self, batch: &Batch) {
-        self.buffered -= batch.scheduled.len();
+        self.buffered -= batch.records.len();
         if let Some((sequencer, sequence)) = self.sequencer.as_mut().zip(batch.sequence) {
             sequencer.acknowledge(batch.partition, sequence);
         }
@@ -134,88 +159,119 @@ impl Producer {
 
     /// Queues a failed batch again, with its original times.
     pub(crate) fn retry(&mut self, now: Duration, batch: Batch) {
-        let (Batch { partition, scheduled, sequence }, retry_at) = (batch, now + RETRY_BACKOFF);
-        if let Some((sequencer, sequence)) = self.sequencer.as_mut().zip(sequence) {
-            return sequencer.fail(partition, sequence, FailedBatch { scheduled, retry_at });
+        let (Batch { partition, records, sequence }, retry_at) = (batch, now + RETRY_BACKOFF);
+        self.retry_times.push_back(retry_at);
+        match self.sequencer.as_mut().zip(sequence) {
+            Some((it, sequence)) => it.fail(partition, sequence, FailedBatch { records, retry_at }),
+            None => self.queues.put_back(partition, records, retry_at),
         }
-        let queue = self.queues.entry(partition).or_default();
-        queue.retry_at = retry_at;
-        scheduled.into_iter().rev().for_each(|time| queue.scheduled.push_front(time));
     }
 
     /// The next time after `now` at which a batch can become ready. Records have their times from
     /// the schedule, so one that only joins a batch needs no wakeup.
-    pub(crate) fn next_wakeup(&self, now: Duration) -> Option<Duration> {
-        let batches = self.queues.values().map(|queue| self.ready_at(queue));
-        let retries = self.retries().map(|(_, batch)| batch.retry_at);
-        batches.chain(retries).chain(self.new_batch_at(now)).filter(|time| *time > now).min()
+    pub(crate) fn next_wakeup(&mut self, now: Duration) -> Option<Duration> {
+        while self.retry_times.pop_front_if(|time| *time <= now).is_some() {}
+        let lingered =
+            (!self.linger.is_zero()).then(|| self.queues.next_lingered(now, self.linger));
+        let times = [self.new_batch_at(now), lingered.flatten(), self.retry_times.front().copied()];
+        let transactions = self.transactions.iter().flat_map(Transactions::wakeups);
+        times.into_iter().flatten().chain(transactions).filter(|time| *time > now).min()
     }
 
-    /// The earliest time at which records that are not due yet can fill a batch or have lingered.
-    fn new_batch_at(&self, now: Duration) -> Option<Duration> {
-        let (schedule, next) = (self.schedule?, self.next_record(now).filter(|it| *it > now)?);
-        let queued = self.queues.values().map(|queue| queue.scheduled.len());
-        let fullest = queued.filter(|count| *count < self.batch_records).max().unwrap_or(0);
-        let filling = self.generated + (self.batch_records - fullest - 1) as u64;
-        Some(schedule.intended(filling * self.producers + self.index).min(next + self.linger))
-    }
-
-    /// Ends the schedule early.
-    pub(crate) fn stop(&mut self, now: Duration) {
-        self.end = self.end.min(now);
+    /// Whether every record that it took from the schedule is acknowledged.
+    pub(crate) fn is_flushed(&self) -> bool {
+        self.buffered == 0
     }
 
     pub(crate) fn is_done(&self, now: Duration) -> bool {
-        self.buffered == 0 && self.next_record(now).is_none()
+        self.is_flushed()
+            && self.next_record(now).is_none()
+            && self.transactions.as_ref().is_none_or(Transactions::is_idle)
+    }
+
+    /// The queued and the failed records, with their partitions.
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = (i32, &Record)> {
+        self.queues.records().chain(self.sequencer.iter().flat_map(Sequencer::failed_records))
     }
 
     /// Reports the unsent records scheduled at `start` or later, as times and counts.
     pub(crate) fn unsent(&self, start: Duration, mut report: impl FnMut(Duration, u64)) {
-        let queued = self.queues.values().flat_map(|queue| &queue.scheduled);
-        let failed = self.sequencer.iter().flat_map(Sequencer::failed_records);
-        queued.chain(failed).filter(|time| **time >= start).for_each(|time| report(*time, 1));
-        let Some(schedule) = self.schedule else { return };
+        let waiting = self.waiting().map(|(_, record)| record.scheduled);
+        waiting.filter(|time| *time >= start).for_each(|time| report(time, 1));
+        let Some(schedule) = self.schedule.filter(|_| start < self.period.end) else { return };
         let own_before = |time: Duration| {
-            let all = time.checked_sub(Duration::from_nanos(1)).map_or(0, |it| schedule.due(it));
+            let elapsed = time.checked_sub(self.period.start + Duration::from_nanos(1));
+            let all = elapsed.map_or(0, |it| schedule.due(it));
             all.saturating_sub(self.index).div_ceil(self.producers)
         };
-        let (first, end) = (self.generated.max(own_before(start)), own_before(self.end));
+        let (first, end) = (self.generated.max(own_before(start)), own_before(self.period.end));
         let group = end.saturating_sub(first).div_ceil(BACKLOG_GROUPS).max(1);
         for number in (first..end).step_by(group as usize) {
-            let time = schedule.intended(number * self.producers + self.index);
-            report(time, group.min(end - number));
+            report(self.time_of(schedule, number), group.min(end - number));
         }
     }
 
-    fn retries(&self) -> impl Iterator<Item = (i32, &FailedBatch)> {
-        self.sequencer.iter().flat_map(Sequencer::retries)
+    /// The partition and the key of the next record.
+    fn choose_partition(&mut self) -> (i32, u32) {
+        let (first, count) = (self.partitions.start, self.partitions.len());
+        let Some(keys) = self.keys else {
+            let run = self.generated / self.run_length + self.index / self.scopes;
+            return (first + (run % count as u64) as i32, 0);
+        };
+        let record = (self.generated * self.producers + self.index) / self.scopes;
+        let key = keys.choose(record, &mut self.random);
+        (first + client::partition_for_key(&key_text(key), count) as i32, key)
     }
 
-    fn take_batch(&mut self, partition: i32, count: usize) -> Batch {
+    /// The partitions of one request: retries first, and then by age.
+    fn choose_batches(&self, now: Duration, broker: i32, linger: Duration) -> Vec<i32> {
+        let retries = self.sequencer.iter().flat_map(Sequencer::retries);
+        let retries =
+            retries.filter(|(id, it)| it.retry_at <= now && self.queues.leader(*id) == broker);
+        let new = self.queues.ready(now, broker, linger).filter(|(id, _)| {
+            self.sequencer.as_ref().is_none_or(|it| it.has_room(*id))
+                && self.transactions.as_ref().is_none_or(|it| it.may_send(*id))
+        });
+        let (mut partitions, mut records) = (Vec::new(), 0);
+        for (partition, count) in retries.map(|(id, it)| (id, it.records.len())).chain(new) {
+            records += count;
+            if records > self.request_records && !partitions.is_empty() {
+                break;
+            }
+            partitions.push(partition);
+        }
+        partitions
+    }
+
+    fn take_batch(&mut self, partition: i32) -> Batch {
         let retry = self.sequencer.as_mut().and_then(|it| it.take_retry(partition));
-        if let Some((sequence, scheduled)) = retry {
-            return Batch { partition, scheduled, sequence: Some(sequence) };
+        if let Some((sequence, records)) = retry {
+            return Batch { partition, records, sequence: Some(sequence) };
         }
-        let queue = &mut self.queues.get_mut(&partition).expect("a ready queue").scheduled;
-        let scheduled = queue.drain(..count).collect();
-        if queue.is_empty() {
-            self.queues.remove(&partition);
+        let records = self.queues.pop(partition);
+        let sequence = self.sequencer.as_mut().map(|it| it.assign(partition, records.len()));
+        Batch { partition, records, sequence }
+    }
+
+    /// The earliest time at which records that are not due yet can fill a batch or have lingered.
+    fn new_batch_at(&mut self, now: Duration) -> Option<Duration> {
+        let (schedule, next) = (self.schedule?, self.next_record(now).filter(|it| *it > now)?);
+        // The first record of a transaction starts its clock.
+        if self.linger.is_zero() || self.transactions.as_ref().is_some_and(Transactions::is_idle) {
+            return Some(next);
         }
-        let sequence = self.sequencer.as_mut().map(|it| it.assign(partition, count));
-        Batch { partition, scheduled, sequence }
+        let filling = self.generated + self.queues.records_until_full() as u64 - 1;
+        Some(self.time_of(schedule, filling).min(next + self.linger))
     }
 
     fn next_record(&self, now: Duration) -> Option<Duration> {
-        let number = self.generated * self.producers + self.index;
-        let time = self.schedule.map_or(now, |schedule| schedule.intended(number));
-        (time < self.end).then_some(time)
+        let time = self.schedule.map_or(now, |schedule| self.time_of(schedule, self.generated));
+        self.period.contains(&time).then_some(time)
     }
 
-    fn ready_at(&self, queue: &Queue) -> Duration {
-        match queue.scheduled.len() < self.batch_records {
-            true => queue.retry_at.max(queue.scheduled[0] + self.linger),
-            false => queue.retry_at,
-        }
+    /// When its own record with this number is due.
+    fn time_of(&self, schedule: Schedule, number: u64) -> Duration {
+        self.period.start + schedule.intended(number * self.producers + self.index)
     }
 }
 
@@ -226,32 +282,43 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     fn batch(partition: i32, times: impl IntoIterator<Item = u32>) -> Batch {
-        let scheduled = times.into_iter().map(|time| time * MS).collect();
-        Batch { partition, scheduled, sequence: None }
+        let record = |time| Record { scheduled: time * MS, ..Record::default() };
+        Batch { partition, records: times.into_iter().map(record).collect(), sequence: None }
+    }
+
+    /// Its schedule lasts 12 s, and broker 0 leads all partitions.
+    fn producer(index: u32, workload: &Workload, rate: u64, partitions: i32) -> Producer<'static> {
+        let leaders = vec![0; partitions as usize].into();
+        let mut producer =
+            Producer::new(index, workload, Rate(Some(rate)), 0..partitions, leaders, None);
+        producer.set_schedule(Duration::ZERO..12_000 * MS);
+        producer
     }
 
     #[test]
     fn a_batch_leaves_when_it_is_full_or_has_lingered() {
         let workload = Workload { linger_ms: 100, ..Workload::default() };
-        let mut producer = Producer::new(0, &workload, Rate(Some(1_000)), 3);
-        producer.stop(18 * MS);
+        let mut producer = producer(0, &workload, 1_000, 3);
+        producer.set_schedule(Duration::ZERO..18 * MS);
         producer.generate(20 * MS);
-        assert_eq!(producer.take(20 * MS, |_| true), [batch(0, 0..16)]);
+        assert_eq!(producer.take(20 * MS, 0), [batch(0, 0..16)]);
         assert_eq!(producer.next_wakeup(20 * MS), Some(116 * MS));
-        assert_eq!(producer.take(116 * MS, |partition| partition != 1), []);
-        assert_eq!(producer.take(116 * MS, |_| true), [batch(1, 16..18)]);
+        producer.set_leaders([0, 5, 0].into());
+        assert_eq!(producer.next_wakeup(20 * MS), Some(116 * MS));
+        assert_eq!(producer.take(116 * MS, 0), []);
+        assert_eq!(producer.take(116 * MS, 5), [batch(1, 16..18)]);
     }
 
     #[test]
     fn waking_only_on_request_sends_each_batch_as_early_as_polling() {
         // The times at which batches leave, and the number of wakeups.
         let run = |workload: &Workload, rate, is_polling: bool| {
-            let mut producer = Producer::new(1, workload, Rate(Some(rate)), 3);
-            producer.stop(200 * MS);
+            let mut producer = producer(1, workload, rate, 3);
+            producer.set_schedule(Duration::ZERO..200 * MS);
             let (mut sent, mut wakeups, mut wakeup) = (Vec::new(), 0, Some(Duration::ZERO));
             while let Some(now) = wakeup.filter(|now| !producer.is_done(*now)) {
                 producer.generate(now);
-                for batch in producer.take(now, |_| true) {
+                for batch in producer.take(now, 0) {
                     producer.acknowledge(&batch);
                     sent.push((now, batch));
                 }
@@ -276,36 +343,55 @@ mod tests {
     #[test]
     fn a_retry_backs_off_and_keeps_the_scheduled_times() {
         let workload = Workload { producers: 2, ..Workload::default() };
-        let mut producer = Producer::new(1, &workload, Rate(Some(1_000)), 1);
+        let mut producer = producer(1, &workload, 1_000, 1);
         producer.generate(3 * MS);
-        let failed = producer.take(3 * MS, |_| true).remove(0);
+        let failed = producer.take(3 * MS, 0).remove(0);
         producer.generate(5 * MS);
         producer.retry(5 * MS, failed);
-        assert_eq!(producer.take(6 * MS, |_| true), []);
-        assert_eq!(producer.take(5 * MS + RETRY_BACKOFF, |_| true), [batch(0, [1, 3, 5])]);
+        assert_eq!(producer.take(6 * MS, 0), []);
+        assert_eq!(producer.take(5 * MS + RETRY_BACKOFF, 0), [batch(0, [1, 3, 5])]);
     }
 
     #[test]
     fn a_stall_is_bounded_in_memory_and_omits_no_record() {
         let workload = Workload { producers: 100, ..Workload::default() };
-        let mut producer = Producer::new(7, &workload, Rate(Some(100_000_000)), 500);
-        producer.generate(workload.end());
-        assert_eq!(producer.buffered, 2_657);
+        let mut producer = producer(7, &workload, 100_000_000, 500);
+        producer.generate(12_000 * MS);
+        assert_eq!(producer.buffered, 2_655);
         let mut unsent = 0;
-        producer.unsent(workload.start(), |_, count| unsent += count);
+        producer.unsent(2_000 * MS, |_, count| unsent += count);
         assert_eq!(unsent, 10_000_000);
-        assert_eq!(producer.take(workload.end(), |_| true).len(), 64, "1 MiB of full batches");
+        assert_eq!(producer.take(12_000 * MS, 0).len(), 64, "1 MiB of full batches");
+    }
+
+    #[test]
+    fn keys_choose_the_partition_and_lingering_batches_share_a_request() {
+        let (workload, keys) =
+            (Workload { linger_ms: 20, ..Workload::default() }, KeyChooser::RoundRobin(50));
+        let mut producer = Producer { keys: Some(&keys), ..producer(0, &workload, 1_000, 4) };
+        producer.generate(19 * MS);
+        assert_eq!(producer.take(19 * MS, 0), []);
+        let batches = producer.take(20 * MS, 0);
+        assert_eq!(batches.iter().map(|it| it.records.len()).sum::<usize>(), 20);
+        for (batch, record) in batches.iter().flat_map(|it| it.records.iter().map(move |r| (it, r)))
+        {
+            assert_eq!(record.scheduled, record.key * MS);
+            assert_eq!(
+                client::partition_for_key(&key_text(record.key), 4),
+                batch.partition as usize
+            );
+        }
     }
 
     /// Generates the records up to `ms`, and takes a batch of the only partition.
-    fn take_at(producer: &mut Producer, ms: u32) -> Option<Batch> {
+    fn take_at(producer: &mut Producer<'_>, ms: u32) -> Option<Batch> {
         producer.generate(ms * MS);
-        producer.take(ms * MS, |_| true).pop()
+        producer.take(ms * MS, 0).pop()
     }
 
     /// An idempotent producer whose record 0 is acknowledged.
-    fn idempotent_producer() -> Producer {
-        let mut producer = Producer::new(0, &Workload::default(), Rate(Some(1_000)), 1);
+    fn idempotent_producer() -> Producer<'static> {
+        let mut producer = producer(0, &Workload::default(), 1_000, 1);
         producer.enable_idempotence((ProducerId(7), ProducerEpoch(0)));
         let first = take_at(&mut producer, 0).unwrap();
         assert_eq!(take_at(&mut producer, 1), None, "the first batch goes alone");
@@ -324,7 +410,7 @@ mod tests {
         for (base, records) in [(1, 2), (3, 3)] {
             let retry = take_at(&mut producer, 100).unwrap();
             let sequence = retry.sequence.unwrap();
-            assert_eq!((sequence.base, retry.scheduled.len()), (base, records));
+            assert_eq!((sequence.base, retry.records.len()), (base, records));
             assert!(!sequence.is_pipelined);
             producer.acknowledge(&retry);
         }
@@ -344,7 +430,7 @@ mod tests {
     #[test]
     fn a_failed_idempotent_batch_backs_off_and_counts_as_unsent() {
         let mut producer = idempotent_producer();
-        producer.stop(4 * MS);
+        producer.set_schedule(Duration::ZERO..4 * MS);
         let failed = take_at(&mut producer, 3).unwrap();
         producer.retry(4 * MS, failed);
         assert_eq!(take_at(&mut producer, 5), None);

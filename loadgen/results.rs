@@ -1,10 +1,13 @@
 //! Measured results. The serialized types are the JSON output.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::details::{Backlog, Details, Pause};
+pub(crate) use crate::latency::Distribution;
 use crate::latency::Latencies;
 use crate::workload::{Rate, Workload};
 
@@ -12,6 +15,10 @@ use crate::workload::{Rate, Workload};
 const ERROR_KINDS_MAX: usize = 32;
 /// The part of the target rate below which a step counts as overloaded.
 const SUSTAINED: f64 = 0.95;
+/// A backlog has grown if the last record is late by this part of the measured time.
+const OVERRUN_MAX: f64 = 0.02;
+/// The part of its time from which a thread of the client counts as saturated.
+const BUSY_MAX: f64 = 0.9;
 
 /// The workers' counters and histograms for one period.
 #[derive(Default)]
@@ -23,8 +30,10 @@ pub(crate) struct Tally {
     pub(crate) requests: u64,
     /// Records acknowledged after the warm-up, whenever they were scheduled.
     pub(crate) delivered: u64,
+    /// The same for consumed records.
+    pub(crate) fetched: u64,
     pub(crate) last_acknowledged: Duration,
-    errors: BTreeMap<String, u64>,
+    pub(crate) errors: BTreeMap<String, u64>,
 }
 
 impl Tally {
@@ -41,6 +50,7 @@ impl Tally {
         self.client_lag.merge(&other.client_lag);
         self.requests += other.requests;
         self.delivered += other.delivered;
+        self.fetched += other.fetched;
         self.last_acknowledged = self.last_acknowledged.max(other.last_acknowledged);
         other.errors.iter().for_each(|(error, count)| self.count_error(error, *count));
         self
@@ -60,10 +70,16 @@ pub struct Interval {
     pub end_to_end_p99_ms: Option<f64>,
     /// Retriable errors and lost connections.
     pub errors: u64,
+    /// Consumed records, over all groups.
+    #[serde(default)]
+    pub consumed_per_second: f64,
+    /// Acknowledged records that a group has yet to consume, on average. `None` without
+    /// consumers, and for one of several processes.
+    pub backlog: Option<u64>,
 }
 
 impl Interval {
-    pub(crate) fn new(tally: &Tally, index: usize, length: Duration) -> Self {
+    pub(crate) fn new(tally: &Tally, index: usize, length: Duration, backlog: Option<u64>) -> Self {
         let p99 = |all: &Latencies| (all.count() > 0).then(|| all.percentile_ms(99.0));
         Self {
             seconds: (index + 1) as f64 * length.as_secs_f64(),
@@ -71,31 +87,9 @@ impl Interval {
             produce_p99_ms: p99(&tally.produce),
             end_to_end_p99_ms: p99(&tally.end_to_end),
             errors: tally.errors.values().sum(),
+            consumed_per_second: tally.fetched as f64 / length.as_secs_f64(),
+            backlog,
         }
-    }
-}
-
-/// A latency distribution.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Distribution {
-    /// The median.
-    pub p50_ms: f64,
-    /// The 99th percentile.
-    pub p99_ms: f64,
-    /// The 99.9th percentile.
-    pub p999_ms: f64,
-    /// The maximum.
-    pub max_ms: f64,
-    /// All values.
-    pub histogram: Latencies,
-}
-
-impl Distribution {
-    fn new(mut histogram: Latencies, abandoned: &Latencies) -> Option<Self> {
-        histogram.merge(abandoned);
-        let [p50_ms, p99_ms, p999_ms, max_ms] =
-            [50.0, 99.0, 99.9, 100.0].map(|percent| histogram.percentile_ms(percent));
-        (histogram.count() > 0).then_some(Self { p50_ms, p99_ms, p999_ms, max_ms, histogram })
     }
 }
 
@@ -114,7 +108,7 @@ pub struct Step {
     pub acknowledged: u64,
     /// Records without an acknowledgement at the timeout. The latencies include their wait so far.
     pub unacknowledged: u64,
-    /// Consumed records, including duplicates from retries. `None` without consumers.
+    /// Consumed records over all groups, with duplicates from retries. `None` without consumers.
     pub consumed: Option<u64>,
     /// Retriable errors and lost connections, by message.
     pub errors: BTreeMap<String, u64>,
@@ -126,6 +120,9 @@ pub struct Step {
     pub end_to_end: Option<Distribution>,
     /// Each full interval.
     pub timeline: Vec<Interval>,
+    /// The rest.
+    #[serde(flatten)]
+    pub details: Details,
 }
 
 impl Step {
@@ -133,12 +130,17 @@ impl Step {
         workload: &Workload,
         target_rate: Rate,
         tally: Tally,
-        end: Duration,
+        measured: Range<Duration>,
         timeline: Vec<Interval>,
+        details: Details,
     ) -> Self {
-        let elapsed = end.max(tally.last_acknowledged).saturating_sub(workload.start());
+        let elapsed = measured.end.max(tally.last_acknowledged).saturating_sub(measured.start);
         let records_per_second = tally.delivered as f64 / elapsed.as_secs_f64().max(1e-3);
         let consumed = (workload.consumers > 0).then(|| tally.end_to_end.count());
+        let with_abandoned = |mut latencies: Latencies| {
+            latencies.merge(&tally.abandoned);
+            Distribution::of(latencies)
+        };
         Self {
             target_rate,
             records_per_second,
@@ -149,21 +151,34 @@ impl Step {
             consumed,
             errors: tally.errors,
             client_lag_p99_ms: tally.client_lag.percentile_ms(99.0),
-            produce: Distribution::new(tally.produce, &tally.abandoned),
-            end_to_end: consumed.and(Distribution::new(tally.end_to_end, &tally.abandoned)),
+            produce: with_abandoned(tally.produce),
+            end_to_end: consumed.and(with_abandoned(tally.end_to_end)),
             timeline,
+            details,
         }
     }
 
-    /// Fails unless every record was acknowledged and consumed.
+    /// Fails unless every record was acknowledged and consumed, and passed any verification.
     pub fn check_complete(&self) -> Result<(), String> {
-        let unread = self.consumed.map_or(0, |count| self.acknowledged.saturating_sub(count));
-        match (self.unacknowledged, unread) {
-            (0, 0) if self.acknowledged == 0 => Err("no record was measured".to_owned()),
-            (0, 0) => Ok(()),
-            (0, count) => Err(format!("{count} acknowledged records were not consumed in time")),
-            (count, _) => Err(format!("{count} records were not acknowledged in time")),
-        }
+        self.check_acknowledged().and(self.check_verified()).and(self.check_consumed())
+    }
+
+    /// Whether the client, and not the cluster, may have limited the rate or caused the latency.
+    pub fn client_was_bottleneck(&self) -> bool {
+        self.client_ran_late() || self.details.client_busy > BUSY_MAX
+    }
+
+    /// Whether the cluster kept up with the rate, within the workload's bound on the p99.
+    pub(crate) fn is_sustained(&self, workload: &Workload) -> bool {
+        let latencies = || self.produce.iter().chain(&self.end_to_end);
+        // Even without a backlog, the last record completes after the end of the schedule.
+        let fastest = latencies().map(|it| it.histogram.percentile_ms(1.0)).fold(0.0, f64::max);
+        let waits_ms = f64::from(workload.linger_ms + workload.transaction_ms.unwrap_or(0));
+        let overrun_max_ms = 2.0 * fastest + waits_ms + OVERRUN_MAX * workload.duration * 1e3;
+        self.check_complete().is_ok()
+            && !self.missed_its_rate()
+            && self.details.overrun_ms <= overrun_max_ms
+            && workload.p99_ms.is_none_or(|bound| latencies().all(|it| it.p99_ms <= bound))
     }
 
     /// Records/s, MB/s, then p50, p99, p99.9 and maximum of produce and of end-to-end latency.
@@ -179,29 +194,127 @@ impl Step {
     /// What a reader must know to interpret the latencies.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        if let Err(error) = self.check_complete() {
+        if let Err(error) = self.check_acknowledged().and(self.check_consumed()) {
             warnings.push(format!("{error}: the latencies are lower bounds"));
         }
-        match self.target_rate.0 {
-            None => warnings.push("closed loop: the latencies understate stalls".to_owned()),
-            Some(rate) if self.records_per_second < rate as f64 * SUSTAINED => {
-                warnings.push("the target rate was not sustained".to_owned());
-            }
-            Some(_) => {}
+        warnings.extend(self.check_verified().err());
+        if self.target_rate.0.is_none() {
+            warnings.push("closed loop: the latencies understate stalls".to_owned());
+        } else if self.missed_its_rate() {
+            warnings.push("the target rate was not sustained".to_owned());
         }
-        let lag = self.client_lag_p99_ms;
-        if self.produce.as_ref().is_some_and(|produce| lag > (produce.p99_ms / 2.0).max(0.5)) {
-            let lag = significant(lag);
+        if self.client_ran_late() {
+            let lag = significant(self.client_lag_p99_ms);
             warnings.push(format!("the client ran {lag} ms late at p99: it needs more CPU"));
+        } else if self.client_was_bottleneck() {
+            let percent = self.details.client_busy * 100.0;
+            warnings
+                .push(format!("a thread of the client was {percent:.0}% busy: it needs more CPU"));
+        }
+        if self.details.is_steady == Some(false) {
+            warnings.push("the latency was not steady at the end of the warm-up".to_owned());
+        }
+        if self.details.backlog.as_ref().is_some_and(|it| it.drain_seconds.is_none()) {
+            warnings.push("the backlog was not drained while the producers ran".to_owned());
+        }
+        if self.details.rebalances > 0 {
+            warnings
+                .push(format!("members of groups rebalanced {} times", self.details.rebalances));
         }
         let errors = self.errors.iter();
         warnings.extend(errors.map(|(error, count)| format!("retried {count} times: {error}")));
         warnings
     }
+
+    /// The results of the optional parts of the workload, as text.
+    pub fn notes(&self) -> Vec<String> {
+        let (details, mut notes) = (&self.details, Vec::new());
+        if let (Some(true), Some(seconds)) = (details.is_steady, details.warmup_seconds) {
+            notes.push(format!(
+                "the latency was steady after {} s of warm-up",
+                significant(seconds)
+            ));
+        }
+        notes.extend(details.backlog.as_ref().and_then(drain_note));
+        if let Some(commit) = &details.commit {
+            let [p50, p99] = [commit.p50_ms, commit.p99_ms].map(significant);
+            let count = commit.histogram.count();
+            notes.push(format!(
+                "{count} transactions; a commit took {p50} ms at p50 and {p99} ms at p99"
+            ));
+        }
+        if let Some(verification) = details.verification {
+            if details.is_share {
+                notes.push("only the merged results show whether a record was lost".to_owned());
+            } else if self.check_verified().is_ok() {
+                let count = verification.expected / u64::from(details.fan_out.max(1));
+                notes.push(format!("all {count} acknowledged records arrived once and in order"));
+            }
+            for (what, pause) in [
+                ("acknowledgements", &details.produce_pause),
+                ("deliveries", &details.consume_pause),
+            ] {
+                notes.extend(pause.iter().map(|Pause { ms, at_seconds, partition }| {
+                    let ms = significant(*ms);
+                    let place = format!("in {partition} at {at_seconds:.1} s");
+                    format!("the longest pause of {what} was {ms} ms, {place}")
+                }));
+            }
+        }
+        notes
+    }
+
+    fn check_acknowledged(&self) -> Result<(), String> {
+        match (self.unacknowledged, self.acknowledged) {
+            (0, 0) => Err("no record was measured".to_owned()),
+            (0, _) => Ok(()),
+            (count, _) => Err(format!("{count} records were not acknowledged in time")),
+        }
+    }
+
+    fn check_consumed(&self) -> Result<(), String> {
+        let expected = self.acknowledged.saturating_mul(self.details.fan_out.max(1).into());
+        match self.consumed.filter(|_| !self.details.is_share).map(|it| expected.saturating_sub(it))
+        {
+            None | Some(0) => Ok(()),
+            Some(count) => Err(format!("{count} acknowledged records were not consumed in time")),
+        }
+    }
+
+    fn check_verified(&self) -> Result<(), String> {
+        let Some(it) = self.details.verification else { return Ok(()) };
+        match (if self.details.is_share { 0 } else { it.lost() }, it.duplicated, it.reordered) {
+            (0, 0, 0) => Ok(()),
+            (lost, duplicated, reordered) => Err(format!(
+                "verification failed: {lost} lost, {duplicated} duplicated, {reordered} reordered"
+            )),
+        }
+    }
+
+    fn missed_its_rate(&self) -> bool {
+        let rate = self.target_rate.0.filter(|_| !self.details.is_share);
+        rate.is_some_and(|rate| self.records_per_second < rate as f64 * SUSTAINED)
+    }
+
+    fn client_ran_late(&self) -> bool {
+        let lag = self.client_lag_p99_ms;
+        self.produce.as_ref().is_some_and(|produce| lag > (produce.p99_ms / 2.0).max(0.5))
+    }
+}
+
+fn drain_note(backlog: &Backlog) -> Option<String> {
+    let figures =
+        [backlog.build_seconds, backlog.drain_seconds?, backlog.drain_records_per_second?];
+    let ([build, drain, rate], records) = (figures.map(significant), backlog.records);
+    let p99 = number(backlog.produce_while_draining.as_ref().map(|it| it.p99_ms));
+    Some(format!(
+        "a backlog of {records} records was built in {build} s and drained in {drain} s, at {rate} \
+         records/s and a produce p99 of {p99} ms"
+    ))
 }
 
 /// One invocation of the command.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Run {
     /// [`Run::FORMAT`].
     pub(crate) format: u32,
@@ -211,7 +324,18 @@ pub(crate) struct Run {
     pub(crate) workload: Workload,
     /// Why the sweep ended early.
     pub(crate) error: Option<String>,
+    /// With `--find-rate`, the trials in the order in which they ran.
     pub(crate) steps: Vec<Step>,
+    pub(crate) sustainable: Option<Sustainable>,
+}
+
+/// The result of `--find-rate`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Sustainable {
+    /// The bound on the p99, if there was one.
+    pub(crate) p99_ms: Option<f64>,
+    /// The highest rate that was sustained, if any was.
+    pub(crate) records_per_second: Option<u64>,
 }
 
 impl Run {
@@ -220,16 +344,24 @@ impl Run {
 }
 
 /// The measured cluster and topic.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Target {
     pub(crate) bootstrap_server: String,
     pub(crate) security_protocol: String,
     pub(crate) brokers: usize,
     /// The distinct versions of the partitions' leaders. Older files lack it.
     pub(crate) broker_version: Option<String>,
+    /// With several topics, the start of their names.
     pub(crate) topic: String,
+    #[serde(default = "one")]
+    pub(crate) topics: u32,
+    /// Of the first topic.
     pub(crate) partitions: i32,
     pub(crate) replication_factor: usize,
+}
+
+fn one() -> u32 {
+    1
 }
 
 /// At least three significant digits down to 0.1, with thousands separators.
@@ -260,6 +392,29 @@ mod tests {
     fn numbers_are_rounded_and_grouped() {
         let texts = [0.0, 0.1234, 9.996, 999.6, 123_456.0, 1_234_567.0].map(significant);
         assert_eq!(texts, ["0", "0.123", "10.0", "1,000", "123,456", "1,234,567"]);
+    }
+
+    #[test]
+    fn a_rate_is_sustained_if_no_backlog_grows_and_the_p99_holds() {
+        // 10 s at 100 records/s, of which 2% take 50 ms and the rest 1 ms.
+        let is_sustained = |p99_ms, overrun_ms, consumed: u64| {
+            let (workload, mut tally) =
+                (Workload { p99_ms, ..Workload::default() }, Tally::default());
+            tally.delivered = 1_000;
+            tally.produce.record_many(Duration::from_millis(1), 1_000);
+            tally.end_to_end.record_many(Duration::from_millis(1), consumed - 20);
+            tally.end_to_end.record_many(Duration::from_millis(50), 20);
+            let (measured, details) = (
+                Duration::ZERO..Duration::from_secs(10),
+                Details { overrun_ms, ..Details::default() },
+            );
+            Step::new(&workload, Rate(Some(100)), tally, measured, Vec::new(), details)
+                .is_sustained(&workload)
+        };
+        assert!(is_sustained(None, 50.0, 1_000) && is_sustained(Some(51.0), 50.0, 1_000));
+        assert!(!is_sustained(Some(49.0), 50.0, 1_000), "the end-to-end p99 is too high");
+        assert!(!is_sustained(None, 300.0, 1_000), "the consumers have fallen behind");
+        assert!(!is_sustained(None, 50.0, 999), "a record is missing");
     }
 
     #[test]

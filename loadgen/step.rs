@@ -1,27 +1,33 @@
 //! One rate of a sweep: starts the workers and merges what they measure.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::sync_channel;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use client::Cluster;
+use client::Session;
 
-use crate::payload::unix_time;
+use crate::conductor::{Observed, conduct};
+use crate::details::{Backlog, Details};
+use crate::latency::Distribution;
+use crate::leaders::Survey;
 use crate::results::{Interval, Step, Tally};
-use crate::worker::{Shared, Worker};
+use crate::shared::{NEVER, Shared};
+use crate::worker::{Totals, Worker};
 use crate::workload::{Rate, Workload};
 
 /// Intervals that a worker may be ahead of the progress output.
 const QUEUED_INTERVALS_MAX: usize = 64;
 
-/// Loads an existing topic and calls `progress` after every `interval` of the measurement.
-/// Setting `stop` ends the step early; a failing worker sets it too.
+/// Loads the existing [topics](Workload::topic_names) and calls `progress` after every `interval`
+/// of the measurement. Setting `stop` ends the step early; a failing worker sets it too.
 ///
 /// # Errors
-/// A leader is unreachable at the start, or a broker returns an error that is not retriable.
+/// The workload is inconsistent, a leader is unreachable at the start, a topic is deleted, or a
+/// broker returns an error that is not retriable.
 pub fn run_step(
-    cluster: &mut Cluster,
+    session: &mut Session,
     topic: &str,
     workload: &Workload,
     rate: Rate,
@@ -29,42 +35,53 @@ pub fn run_step(
     stop: &AtomicBool,
     progress: &mut dyn FnMut(&Interval),
 ) -> Result<Step, String> {
-    let (layout, offsets) = cluster.await_leaders(topic)?;
-    let shared = Shared {
-        id: unix_time().as_nanos() as u64,
-        workload,
-        rate,
-        interval,
-        timeout: cluster.settings().timeout(),
-        stop,
-        end_offsets: offsets.into_iter().map(AtomicI64::new).collect(),
-        producing: workload.threads.into(),
-    };
-    let connect = |index| Worker::connect(index, &shared, cluster, &layout);
-    let workers = (0..workload.threads).map(connect).collect::<Result<Vec<_>, _>>()?;
-    let started = Instant::now();
+    workload.check(&[rate])?;
+    let survey = Survey::take(session, &workload.topic_names(topic), workload.clients_per_topic)?;
+    let shared = &Shared::new(session, survey, workload, rate, interval, stop)?;
     thread::scope(|scope| {
         let (mut threads, mut queues) = (Vec::new(), Vec::new());
-        for worker in workers {
+        for index in 0..workload.threads {
             let (sender, queue) = sync_channel(QUEUED_INTERVALS_MAX);
             queues.push(queue);
+            let session = session.fork();
             threads.push(scope.spawn(move || {
-                let result = worker.run(started, |tally| drop(sender.send(tally)));
-                result.inspect_err(|_| stop.store(true, Ordering::SeqCst))
+                let result = Worker::connect(index, shared, &session)
+                    .and_then(|worker| worker.run(|tally| drop(sender.send(tally))));
+                shared.running.fetch_sub(1, SeqCst);
+                result.inspect_err(|_| stop.store(true, SeqCst))
             }));
         }
-        let (mut total, mut timeline) = (Tally::default(), Vec::new());
-        while let Some(tally) = queues.iter().flat_map(|queue| queue.recv()).reduce(Tally::merge) {
-            let point = Interval::new(&tally, timeline.len(), interval);
+        let conductor = scope.spawn(|| conduct(shared));
+        let (mut tally, mut timeline) = (Tally::default(), Vec::new());
+        while let Some(part) = queues.iter().flat_map(|queue| queue.recv()).reduce(Tally::merge) {
+            let point = Interval::new(&part, timeline.len(), interval, shared.backlog());
             progress(&point);
             timeline.push(point);
-            total = total.merge(tally);
+            tally = tally.merge(part);
         }
-        let mut end = Duration::ZERO;
+        let mut totals = Totals::default();
         for thread in threads {
-            let (rest, ended) = thread.join().map_err(|_| "a worker panicked")??;
-            (total, end) = (total.merge(rest), end.max(ended));
+            let (rest, part) = thread.join().map_err(|_| "a worker panicked")??;
+            tally = tally.merge(rest);
+            totals.merge(&part);
         }
-        Ok(Step::new(workload, rate, total, end, timeline))
+        let observed = conductor.join().map_err(|_| "the conductor panicked")?;
+        let measured = shared.phases.start.get()..shared.phases.end.get();
+        Ok(Step::new(workload, rate, tally, measured, timeline, details(shared, totals, observed)))
     })
+}
+
+fn details(shared: &Shared<'_>, totals: Totals, observed: Observed) -> Details {
+    let (workload, phases) = (shared.workload, &shared.phases);
+    let warmup = Some(phases.start.get()).filter(|start| *start < NEVER);
+    let produce_while_draining = Distribution::of(totals.produce_while_draining);
+    Details {
+        is_share: workload.is_share(),
+        fan_out: workload.fan_out(),
+        warmup_seconds: warmup.map(|start| (start - phases.begin.get()).as_secs_f64()),
+        is_steady: observed.is_steady,
+        backlog: observed.backlog.map(|backlog| Backlog { produce_while_draining, ..backlog }),
+        commit: Distribution::of(totals.commits),
+        ..totals.details
+    }
 }

@@ -1,166 +1,238 @@
 //! The event loop of one thread, with its share of the producers and consumers.
 
+mod consuming;
+mod producing;
+mod setup;
+
+use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32};
-use std::time::{Duration, Instant};
-use std::{mem, thread};
+use std::time::Duration;
 
-use base::{ProducerEpoch, ProducerId, SortedMap, SortedSet};
+use base::SortedSet;
 use bytes::Bytes;
-use client::frame::read_response;
-use client::{Client, Cluster, Error, Layout, Topic, succeeded};
-use protocol::produce_request::{PartitionProduceData, TopicProduceData};
-use protocol::{ErrorCode, FetchRequest, InitProducerIdRequest, ProduceRequest, Records, Str};
+use client::Error;
+use protocol::{ApiKey, ErrorCode, Str};
 
-use crate::consumer::{Consumer, FETCH_WAIT};
+use self::consuming::Reader;
+use self::producing::Writer;
+use crate::details::{Details, Pause, Verification};
+use crate::latency::Latencies;
+use crate::leaders::Leaders;
 use crate::link::Pending;
 use crate::payload::Payload;
-use crate::pool::{Key, Pool, Update};
-use crate::producer::{Batch, Producer, RETRY_BACKOFF};
+use crate::pool::{COORDINATOR, Key, Pool};
 use crate::results::Tally;
-use crate::workload::{Rate, Workload};
+use crate::shared::{NEVER, Shared, TICK};
 
-/// How often background results, timeouts and the end of the step are checked.
-const TICK: Duration = Duration::from_millis(10);
 /// How long outstanding records may take after an interruption.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
+/// How long closing the fetch sessions and leaving the groups may take.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Added to the timeout for forming groups. Kafka delays a group's first rebalance by 3 s.
+const FORMING_GRACE: Duration = Duration::from_secs(10);
 
-/// What the workers of a step share.
-pub(crate) struct Shared<'a> {
-    pub(crate) id: u64,
-    pub(crate) workload: &'a Workload,
-    pub(crate) rate: Rate,
-    pub(crate) interval: Duration,
-    pub(crate) timeout: Duration,
-    pub(crate) stop: &'a AtomicBool,
-    /// By partition, the offset after the last acknowledged record.
-    pub(crate) end_offsets: Vec<AtomicI64>,
-    /// Workers whose producers have not finished.
-    pub(crate) producing: AtomicU32,
+/// What a worker measures over the whole step.
+#[derive(Default)]
+pub(crate) struct Totals {
+    pub(crate) details: Details,
+    pub(crate) commits: Latencies,
+    pub(crate) produce_while_draining: Latencies,
 }
 
 /// Clients are numbered with the producers first.
 pub(crate) struct Worker<'a> {
     shared: &'a Shared<'a>,
-    started: Instant,
-    layout: Layout,
-    leading_brokers: Vec<i32>,
+    leaders: Arc<Leaders>,
+    metadata_refreshes: u64,
     pool: Pool,
     payload: Payload,
-    producers: Vec<Producer>,
-    consumers: Vec<Consumer>,
-    /// Consumer connections that got an error and wait for new metadata.
-    paused: SortedSet<Key>,
+    writers: Vec<Writer<'a>>,
+    readers: Vec<Reader<'a>>,
     timers: SortedSet<(Duration, usize)>,
-    /// The latest entry of each producer in `timers`.
-    wakeups: Vec<Option<Duration>>,
+    stage: Stage,
+    /// Whether the consumers have resumed after the building of a backlog.
+    has_resumed: bool,
     tally: Tally,
+    totals: Totals,
+    meter: Meter,
 }
 
-impl<'a> Worker<'a> {
-    /// Opens all connections, so that the measurement includes no handshakes.
-    pub(crate) fn connect(
-        index: u32,
-        shared: &'a Shared<'a>,
-        cluster: &Cluster,
-        layout: &Layout,
-    ) -> Result<Self, String> {
-        let (workload, partitions) = (shared.workload, layout.topic.partitions);
-        let own = (index..workload.producers + workload.consumers.min(partitions as u32))
-            .step_by(workload.threads as usize);
-        let (mut producers, mut consumers) = (Vec::new(), Vec::new());
-        for client in own {
-            match client.checked_sub(workload.producers) {
-                None => producers.push(Producer::new(client, workload, shared.rate, partitions)),
-                Some(first) => {
-                    let all = (0..).zip(shared.end_offsets.iter().map(|end| end.load(SeqCst)));
-                    let assigned = all.skip(first as usize).step_by(workload.consumers as usize);
-                    consumers.push(Consumer::new(assigned.collect()));
-                }
-            }
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    /// Groups form and transactions are initialized. Errors do not count yet.
+    Preparing {
+        is_ready: bool,
+    },
+    Producing,
+    /// Its own producers have finished. Once those of all workers have, `since` is set.
+    Consuming {
+        since: Option<Duration>,
+    },
+    Closing,
+}
+
+/// Raw measurements, which become shared counters or [`Details`].
+#[derive(Default)]
+struct Meter {
+    /// Records since the last tick.
+    acknowledged: u64,
+    consumed: u64,
+    /// Produce latencies since the last tick, during a warm-up of variable length.
+    warmup: Vec<Duration>,
+    verification: Verification,
+    /// The measured time that the thread spent waiting for events.
+    idle: Duration,
+    /// When a record was last acknowledged or consumed.
+    last_completed: Duration,
+    produce_pause: LongestPause,
+    consume_pause: LongestPause,
+}
+
+#[derive(Default)]
+struct LongestPause {
+    length: Duration,
+    since: Duration,
+    partition: i32,
+}
+
+impl Totals {
+    pub(crate) fn merge(&mut self, other: &Self) {
+        self.details.merge(&other.details);
+        self.commits.merge(&other.commits);
+        self.produce_while_draining.merge(&other.produce_while_draining);
+    }
+}
+
+impl LongestPause {
+    fn observe(&mut self, partition: i32, since: Duration, now: Duration) {
+        if now > since + self.length {
+            *self = Self { length: now - since, since, partition };
         }
-        let clients = producers.len() + consumers.len();
-        let mut pool = Pool::new(cluster, &layout.topic.name, clients)
-            .map_err(|error| format!("starting a worker: {error}"))?;
-        if workload.idempotence {
-            let (broker, address) = layout.leading_brokers().next().ok_or("no broker leads")?;
-            let mut connection = pool.connect_now(broker, address)?;
-            for producer in &mut producers {
-                producer.enable_idempotence(init_producer_id(&mut connection, shared)?);
-            }
-        }
-        for (broker, address) in layout.leading_brokers() {
-            for client in (0..clients).take_while(|_| !shared.stop.load(SeqCst)) {
-                let connection = pool.connect_now(broker, address)?;
-                pool.insert(Key { client, broker }, connection)?;
-            }
-        }
-        Ok(Self {
-            shared,
-            started: Instant::now(),
-            layout: layout.clone(),
-            leading_brokers: layout.leading_brokers().map(|(id, _)| id).collect(),
-            pool,
-            payload: Payload::new(shared.id, workload.record_size as usize, workload.codec()),
-            wakeups: vec![None; producers.len()],
-            producers,
-            consumers,
-            paused: SortedSet::new(),
-            timers: SortedSet::new(),
-            tally: Tally::default(),
-        })
     }
 
-    /// Reports a tally for each full interval. Returns the rest, and when the schedule ended.
-    pub(crate) fn run(
-        mut self,
-        started: Instant,
-        report: impl Fn(Tally),
-    ) -> Result<(Tally, Duration), String> {
-        self.started = started;
-        let shared = self.shared;
-        let mut end = shared.workload.end();
-        let mut deadline = end + shared.timeout;
-        let mut next_report = shared.workload.start() + shared.interval;
-        let mut is_producing = true;
+    fn result(&self, shared: &Shared<'_>) -> Option<Pause> {
+        (!self.length.is_zero()).then(|| Pause {
+            ms: self.length.as_secs_f64() * 1e3,
+            at_seconds: self.since.saturating_sub(shared.phases.start.get()).as_secs_f64(),
+            partition: shared.topics.label(self.partition),
+        })
+    }
+}
+
+impl Worker<'_> {
+    /// Reports a tally for each full interval. Returns the rest.
+    pub(crate) fn run(mut self, report: impl Fn(Tally)) -> Result<(Tally, Totals), String> {
+        let (shared, phases) = (self.shared, &self.shared.phases);
+        let connected_at = shared.now();
+        let (mut reported, mut deadline) = (Duration::ZERO, NEVER);
+        self.send_all()?;
         loop {
-            self.serve_until(next_report.min(started.elapsed() + TICK))?;
-            let now = started.elapsed();
+            let next_report = phases.start.get() + reported + shared.interval;
+            let mut until = next_report.min(shared.now() + TICK);
+            if matches!(self.stage, Stage::Preparing { .. }) {
+                until = until.min(phases.begin.get());
+            }
+            self.serve_until(until)?;
+            let now = shared.now();
             self.maintain(now)?;
-            while now >= next_report {
+            while now >= phases.start.get() + reported + shared.interval {
                 report(mem::take(&mut self.tally));
-                next_report += shared.interval;
+                reported += shared.interval;
             }
-            if shared.stop.load(SeqCst) {
-                (end, deadline) = (end.min(now), deadline.min(now + INTERRUPT_GRACE));
-                self.producers.iter_mut().for_each(|producer| producer.stop(now));
+            if shared.is_stopped() {
+                phases.end.set(now);
+                phases.resume.set(now);
+                deadline = deadline.min(now + INTERRUPT_GRACE);
             }
-            if is_producing && now >= end && self.producers.iter().all(|it| it.is_done(now)) {
-                is_producing = false;
-                shared.producing.fetch_sub(1, SeqCst);
-            }
-            let end_offset = |partition: i32| shared.end_offsets[partition as usize].load(SeqCst);
-            let is_done = shared.producing.load(SeqCst) == 0
-                && self.consumers.iter().all(|consumer| consumer.has_reached(end_offset));
-            if is_done || now >= deadline {
-                return Ok((self.finish(now), end));
+            deadline = deadline.min(phases.end.get() + shared.timeout);
+            if self.advance(now, connected_at)? || now >= deadline {
+                let results = self.finish(now);
+                // The results are complete, and the brokers expire whatever is left open.
+                let _ = self.close(now);
+                return Ok(results);
             }
         }
+    }
+
+    /// Moves through the stages. Returns whether every record has arrived.
+    fn advance(&mut self, now: Duration, connected_at: Duration) -> Result<bool, String> {
+        let shared = self.shared;
+        let (begin, end) = (shared.phases.begin.get(), shared.phases.end.get());
+        match self.stage {
+            Stage::Preparing { .. } if shared.is_stopped() => self.stage = Stage::Producing,
+            Stage::Preparing { is_ready: was_ready } if now < begin => {
+                let is_ready = self.is_ready();
+                if is_ready != was_ready {
+                    shared.ready.fetch_add(if is_ready { 1 } else { u32::MAX }, SeqCst);
+                }
+                self.stage = Stage::Preparing { is_ready };
+                if begin == NEVER && now > connected_at + shared.timeout + FORMING_GRACE {
+                    // Another worker may still be connecting, and has its own deadline.
+                    if !is_ready || shared.ready.load(SeqCst) == shared.workload.threads {
+                        return Err(self.not_ready("within the timeout"));
+                    }
+                }
+            }
+            Stage::Preparing { is_ready: false } if shared.workload.start_at.is_some() => {
+                return Err(self.not_ready("at the start time"));
+            }
+            Stage::Preparing { .. } => {
+                self.stage = Stage::Producing;
+                self.tally.errors.clear();
+                self.send_all()?;
+            }
+            Stage::Producing if now >= end => {
+                (0..self.writers.len()).try_for_each(|client| self.send(client))?;
+                if self.writers.iter().all(|it| it.producer.is_done(now)) {
+                    self.stage = Stage::Consuming { since: None };
+                    shared.producing.fetch_sub(1, SeqCst);
+                    return self.advance(now, connected_at);
+                }
+            }
+            Stage::Consuming { since } if shared.producing.load(SeqCst) == 0 => {
+                let since = since.unwrap_or(now);
+                self.stage = Stage::Consuming { since: Some(since) };
+                return Ok(self.has_consumed_all(since));
+            }
+            Stage::Producing | Stage::Consuming { .. } | Stage::Closing => {}
+        }
+        Ok(false)
+    }
+
+    fn is_ready(&self) -> bool {
+        self.writers.iter().all(|it| it.producer.is_ready())
+            && self.readers.iter().all(Reader::is_ready)
+    }
+
+    fn not_ready(&self, when: &str) -> String {
+        let cause = match self.tally.errors.iter().max_by_key(|(_, count)| **count) {
+            Some((error, _)) => error,
+            None if self.shared.workload.is_share() => "start every process earlier",
+            None => "they need more time to connect and to form their groups",
+        };
+        format!("the clients were not ready {when}: {cause}")
     }
 
     /// A new connection is reported as writable, which starts its client.
     fn serve_until(&mut self, until: Duration) -> Result<(), String> {
+        let shared = self.shared;
+        let (start, end) = (shared.phases.start.get(), shared.phases.end.get());
         loop {
             let wakeup = self.timers.first().map_or(until, |(time, _)| until.min(*time));
-            for key in self.pool.wait(wakeup.saturating_sub(self.started.elapsed()))? {
+            let before = shared.now();
+            let keys = self.pool.wait(wakeup.saturating_sub(before))?;
+            let mut now = shared.now();
+            self.meter.idle += now.min(end).saturating_sub(before.max(start));
+            for key in keys {
                 self.receive(key)?;
                 self.send(key.client)?;
+                now = shared.now();
             }
-            let now = self.started.elapsed();
             while let Some(&(time, client)) = self.timers.first().filter(|it| it.0 <= now) {
                 self.timers.pop_first();
-                if time >= self.shared.workload.start() {
-                    self.tally.client_lag.record(self.started.elapsed() - time);
+                if time >= start {
+                    self.tally.client_lag.record(shared.now() - time);
                 }
                 self.send(client)?;
             }
@@ -171,91 +243,78 @@ impl<'a> Worker<'a> {
     }
 
     fn maintain(&mut self, now: Duration) -> Result<(), String> {
-        if let Some(expired) = now.checked_sub(self.shared.timeout + FETCH_WAIT) {
+        let shared = self.shared;
+        self.publish();
+        let fetch_wait = Duration::from_millis(shared.workload.fetch_wait_ms.into());
+        if let Some(expired) = now.checked_sub(shared.timeout + fetch_wait) {
             for key in self.pool.waiting_since(expired) {
                 self.disconnect(key, "a request timed out");
             }
         }
-        while let Some(update) = self.pool.next_update() {
-            match update {
-                Update::Connection(key, Ok(client)) => self.pool.insert(key, client)?,
-                Update::Connection(key, Err(error)) => self.disconnect(key, &error.to_string()),
-                Update::Metadata(layout) => {
-                    if let Some(layout) = layout.ok().filter(|it| it.topic.partitions > 0) {
-                        self.leading_brokers = layout.leading_brokers().map(|it| it.0).collect();
-                        self.layout = layout;
-                    }
-                    if self.layout.lacks_a_leader() {
-                        self.pool.refresh_metadata();
-                    }
-                    self.paused.clear();
-                    let clients = self.producers.len() + self.consumers.len();
-                    (0..clients).try_for_each(|client| self.send(client))?;
+        while let Some((key, result)) = self.pool.next_connection() {
+            match result {
+                Ok(client) => self.pool.insert(key, client)?,
+                Err(error) if key.broker == COORDINATOR && !error.is_retriable() => {
+                    return Err(error.into());
                 }
+                Err(error) => self.disconnect(key, &error.to_string()),
             }
         }
-        Ok(())
+        if let Some((refreshes, leaders)) = shared.watcher.update_after(self.metadata_refreshes) {
+            let leaders = leaders?;
+            if !Arc::ptr_eq(&leaders, &self.leaders) {
+                let producers = self.writers.iter_mut().map(|it| &mut it.producer);
+                producers.for_each(|it| it.set_leaders(Arc::clone(&leaders.of_partition)));
+            }
+            self.readers.iter_mut().for_each(|it| it.consumer.set_leaders(&leaders.of_partition));
+            (self.metadata_refreshes, self.leaders) = (refreshes, leaders);
+            self.send_all()?;
+        }
+        self.maintain_readers(now)
+    }
+
+    /// Adds the counts since the last tick to those of the step.
+    fn publish(&mut self) {
+        let (shared, meter) = (self.shared, &mut self.meter);
+        meter.verification.expected += meter.acknowledged * u64::from(shared.workload.fan_out());
+        shared.acknowledged.fetch_add(mem::take(&mut meter.acknowledged), SeqCst);
+        shared.consumed.fetch_add(mem::take(&mut meter.consumed), SeqCst);
+        if !meter.warmup.is_empty() {
+            shared.warmup.with(|all| meter.warmup.drain(..).for_each(|it| all.record(it)));
+        }
+    }
+
+    fn send_all(&mut self) -> Result<(), String> {
+        (0..self.writers.len() + self.readers.len()).try_for_each(|client| self.send(client))
     }
 
     fn send(&mut self, client: usize) -> Result<(), String> {
-        let now = self.started.elapsed();
-        if let Some(producer) = self.producers.get_mut(client) {
-            producer.generate(now);
+        let now = self.shared.now();
+        match client < self.writers.len() {
+            true if self.stage == Stage::Closing => Ok(()),
+            true => self.send_for_producer(now, client),
+            false => self.send_for_consumer(now, client),
         }
-        for index in 0..self.leading_brokers.len() {
-            self.send_on(now, Key { client, broker: self.leading_brokers[index] })?;
-        }
-        if let Some(producer) = self.producers.get(client) {
-            let wakeup = producer.next_wakeup(now);
-            // A timer that is due stays, because it measures the client's lag.
-            if let Some(old) =
-                mem::replace(&mut self.wakeups[client], wakeup).filter(|it| *it > now)
-            {
-                self.timers.remove(&(old, client));
-            }
-            self.timers.extend(wakeup.map(|time| (time, client)));
-        }
-        Ok(())
     }
 
-    fn send_on(&mut self, now: Duration, key: Key) -> Result<(), String> {
-        let Some(link) = self.pool.link(key) else {
-            self.pool.connect(now, key, &self.layout.brokers[&key.broker]);
-            return Ok(());
-        };
-        let (topic, in_flight) = (&self.layout.topic, link.in_flight());
-        let leads = |partition| self.layout.leads(key.broker, partition);
-        if let Some(producer) = self.producers.get_mut(key.client) {
-            while link.in_flight() < self.shared.workload.max_in_flight as usize {
-                let batches = producer.take(now, leads);
-                if batches.is_empty() {
-                    break;
-                }
-                let request = produce_request(self.shared, topic, &mut self.payload, &batches);
-                link.enqueue(now, &request, batches)?;
-                self.tally.requests += u64::from(now >= self.shared.workload.start());
-            }
-        } else if in_flight == 0 && !self.paused.contains(&key) {
-            let consumer = &self.consumers[key.client - self.producers.len()];
-            if let Some(request) = consumer.request(topic, leads) {
-                link.enqueue(now, &request, Vec::new())?;
-            }
+    /// Starts to connect to a leader.
+    fn connect_leader(&mut self, now: Duration, key: Key) {
+        if self.stage != Stage::Closing {
+            self.shared.watcher.refresh();
+            self.pool.connect(now, key, &self.leaders.brokers[&key.broker]);
         }
-        if link.in_flight() > in_flight
-            && let Err(error) = link.flush()
-        {
+    }
+
+    fn flush(&mut self, key: Key) {
+        if let Some(Err(error)) = self.pool.link(key).map(|link| link.flush()) {
             self.disconnect(key, &error);
         }
-        Ok(())
     }
 
     fn receive(&mut self, key: Key) -> Result<(), String> {
         while let Some(link) = self.pool.link(key) {
             match link.flush().and_then(|()| link.receive()) {
-                Ok(Some((pending, frame))) if key.client < self.producers.len() => {
-                    self.on_produce_response(key, pending, frame)?;
-                }
-                Ok(Some((pending, frame))) => self.on_fetch_response(key, &pending, frame)?,
+                Ok(Some((sent, frame))) => self.on_response(key, sent, frame)?,
                 Ok(None) => break,
                 Err(error) => self.disconnect(key, &error),
             }
@@ -263,125 +322,90 @@ impl<'a> Worker<'a> {
         Ok(())
     }
 
-    fn on_produce_response(&mut self, key: Key, sent: Pending, frame: Bytes) -> Result<(), String> {
-        let (now, start) = (self.started.elapsed(), self.shared.workload.start());
-        let (_, response) = read_response::<ProduceRequest>(frame, sent.version)?;
-        let results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        let results: SortedMap<_, _> = results.map(|result| (result.index, result)).collect();
-        for batch in sent.batches {
-            let result = results.get(&batch.partition).ok_or("a response omits a partition")?;
-            if result.error_code != ErrorCode::NONE {
-                // The failure of the earlier batch is the error to count.
-                let follows_gap = result.error_code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
-                    && batch.sequence.is_some_and(|it| it.is_pipelined);
-                if !follows_gap {
-                    self.on_error("Produce", result.error_code, result.error_message.as_ref())?;
-                }
-                self.producers[key.client].retry(now, batch);
-                continue;
+    fn on_response(&mut self, key: Key, sent: Pending, frame: Bytes) -> Result<(), String> {
+        let error = match sent.api {
+            ApiKey::Produce => return self.on_produce_response(key, sent, frame),
+            ApiKey::Fetch => return self.on_fetch_response(key, &sent, frame),
+            _ if key.client < self.writers.len() => {
+                self.on_transaction_response(key, &sent, frame)?
             }
-            let end = result.base_offset.saturating_add(batch.scheduled.len() as i64);
-            self.shared.end_offsets[batch.partition as usize].fetch_max(end, SeqCst);
-            self.producers[key.client].acknowledge(&batch);
-            self.tally.delivered += if now >= start { batch.scheduled.len() as u64 } else { 0 };
-            self.tally.last_acknowledged = now;
-            for time in batch.scheduled.into_iter().filter(|time| *time >= start) {
-                self.tally.produce.record(now - time);
+            _ => self.on_group_response(key, &sent, frame)?,
+        };
+        if let Some(code) = error {
+            self.on_error(sent.api, code, None)?;
+            if [ErrorCode::NOT_COORDINATOR, ErrorCode::COORDINATOR_NOT_AVAILABLE].contains(&code) {
+                self.requeue(key);
             }
-        }
-        Ok(())
-    }
-
-    fn on_fetch_response(&mut self, key: Key, sent: &Pending, frame: Bytes) -> Result<(), String> {
-        let (now, start) = (self.started.elapsed(), self.shared.workload.start());
-        let (_, response) = read_response::<FetchRequest>(frame, sent.version)?;
-        let consumer = &mut self.consumers[key.client - self.producers.len()];
-        let errors = consumer.receive(response, |value| {
-            if let Some(time) = self.payload.scheduled(value).filter(|time| *time >= start) {
-                self.tally.end_to_end.record(now.saturating_sub(time));
-            }
-        })?;
-        for code in errors {
-            self.on_error("Fetch", code, None)?;
-            self.paused.insert(key);
         }
         Ok(())
     }
 
     /// Ends the run unless the error is retriable.
-    fn on_error(&mut self, api: &str, code: ErrorCode, text: Option<&Str>) -> Result<(), String> {
+    fn on_error(&mut self, api: ApiKey, code: ErrorCode, text: Option<&Str>) -> Result<(), String> {
         if !code.is_retriable() {
-            return Err(format!("{api} failed: {}", Error::kafka(code, text)));
+            let error = Error::kafka(code, text);
+            let error = match code {
+                ErrorCode::OFFSET_OUT_OF_RANGE => {
+                    error.hint("retention deleted unread records, or the log was truncated")
+                }
+                ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {
+                    error.hint("the leader has lost acknowledged records")
+                }
+                _ => error,
+            };
+            return Err(format!("{api} failed: {error}"));
         }
         self.tally.count_error(&format!("{api}: {}", code.name()), 1);
-        self.pool.refresh_metadata();
+        self.shared.watcher.refresh();
         Ok(())
     }
 
     fn disconnect(&mut self, key: Key, error: &str) {
         self.tally.count_error(error, 1);
-        self.pool.refresh_metadata();
+        self.shared.watcher.refresh();
         self.requeue(key);
     }
 
+    /// Closes a connection, and prepares its client to repeat what was in flight.
     fn requeue(&mut self, key: Key) {
-        let now = self.started.elapsed();
+        let now = self.shared.now();
         for batch in self.pool.close(now, key) {
-            self.producers[key.client].retry(now, batch);
+            self.writers[key.client].producer.retry(now, batch);
+        }
+        if let Some(reader) = key.client.checked_sub(self.writers.len()) {
+            self.readers[reader].consumer.restart(Some(key.broker));
         }
     }
 
-    /// Counts each unacknowledged record with the time that it has waited so far.
-    fn finish(mut self, now: Duration) -> Tally {
-        self.pool.waiting_since(Duration::MAX).into_iter().for_each(|key| self.requeue(key));
-        for producer in &self.producers {
-            producer.unsent(self.shared.workload.start(), |time, count| {
-                self.tally.abandoned.record_many(now.saturating_sub(time), count);
-            });
+    fn finish(&mut self, now: Duration) -> (Tally, Totals) {
+        let shared = self.shared;
+        self.abandon_records(now);
+        self.publish();
+        let (start, end) = (shared.phases.start.get(), shared.phases.end.get());
+        let (meter, details) = (&self.meter, &mut self.totals.details);
+        details.producers = self.writers.len() as u32;
+        details.consumers = Some(self.readers.iter().filter(|it| it.has_fetched).count() as u32);
+        if end > start {
+            details.client_busy = (1.0 - meter.idle.div_duration_f64(end - start)).max(0.0);
         }
-        self.tally
+        let last = meter.last_completed;
+        details.overrun_ms = last.saturating_sub(end).as_secs_f64() * 1e3;
+        details.produce_pause = meter.produce_pause.result(shared);
+        details.consume_pause = meter.consume_pause.result(shared);
+        details.verification = shared.workload.verify.then_some(meter.verification);
+        (mem::take(&mut self.tally), mem::take(&mut self.totals))
     }
-}
 
-fn produce_request(
-    shared: &Shared<'_>,
-    topic: &Topic,
-    payload: &mut Payload,
-    batches: &[Batch],
-) -> ProduceRequest {
-    let partitions = batches.iter().map(|batch| PartitionProduceData {
-        index: batch.partition,
-        records: Some(Records::Bytes(payload.batch(&batch.scheduled, batch.sequence))),
-        ..Default::default()
-    });
-    let topic = TopicProduceData {
-        name: topic.name.as_str().into(),
-        topic_id: topic.id,
-        partition_data: partitions.collect(),
-        ..Default::default()
-    };
-    ProduceRequest {
-        acks: shared.workload.acks as i16,
-        timeout_ms: shared.timeout.as_millis() as i32,
-        topic_data: vec![topic],
-        ..Default::default()
-    }
-}
-
-/// Retries, because a broker may not have a block of producer ids yet.
-fn init_producer_id(
-    connection: &mut Client,
-    shared: &Shared<'_>,
-) -> client::Result<(ProducerId, ProducerEpoch)> {
-    let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-    let deadline = Instant::now() + shared.timeout;
-    loop {
-        let response = connection.call(&request)?;
-        let may_wait = Instant::now() < deadline && !shared.stop.load(SeqCst);
-        if !(may_wait && response.error_code.is_retriable()) {
-            succeeded("InitProducerId", response.error_code)?;
-            return Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)));
+    /// Leaves the groups and closes the fetch sessions, which would occupy the brokers' caches.
+    fn close(&mut self, now: Duration) -> Result<(), String> {
+        self.stage = Stage::Closing;
+        self.timers.clear();
+        self.readers.iter_mut().for_each(Reader::close);
+        self.send_all()?;
+        while !self.pool.waiting_since(NEVER).is_empty() && self.shared.now() < now + CLOSE_TIMEOUT
+        {
+            self.serve_until(self.shared.now() + TICK)?;
         }
-        thread::sleep(RETRY_BACKOFF);
+        Ok(())
     }
 }

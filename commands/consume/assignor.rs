@@ -1,12 +1,8 @@
-//! The `range` assignor and the messages that the classic consumer protocol embeds.
+//! The `range` assignor.
 
 use base::SortedMap;
-use bytes::Bytes;
-use client::Result;
 use protocol::consumer_protocol_assignment::TopicPartition;
-use protocol::{ConsumerProtocolAssignment, Message, Reader, Str};
-
-use crate::error::fatal;
+use protocol::{ConsumerProtocolAssignment, Str};
 
 /// Gives each topic's subscribers consecutive ranges, in member id order.
 pub(super) fn assign(
@@ -28,21 +24,6 @@ pub(super) fn assign(
     assignments.collect()
 }
 
-/// Version 0 with its version prefix.
-pub(super) fn encode(message: &impl Message) -> Result<Bytes> {
-    let body = message.to_bytes(0).map_err(|error| fatal(error.to_string()))?;
-    Ok([&[0, 0], &body[..]].concat().into())
-}
-
-/// Reads any version as version 0, since later ones only append fields.
-pub(super) fn decode<M: Message>(bytes: &Bytes) -> Result<M> {
-    if bytes.len() < 2 {
-        return Ok(M::default());
-    }
-    let message = M::decode(&mut Reader::new(bytes.slice(2..)), 0);
-    message.map_err(|error| fatal(format!("a member sent an invalid {}: {error}", M::NAME)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -56,6 +37,9 @@ mod tests {
         let shares = assigned.iter().flat_map(|(_, it)| &it.assigned_partitions);
         let shares = Vec::from_iter(shares.map(|it| format!("{}{:?}", it.topic, it.partitions)));
         assert_eq!(shares, ["x[0, 1]", "y[0]", "x[2, 3]", "x[4]", "y[]"]);
-        assert_eq!(decode(&encode(&assigned[0].1).unwrap()), Ok(assigned[0].1.clone()));
+        assert_eq!(
+            client::decode_embedded(&client::encode_embedded(&assigned[0].1).unwrap()),
+            Ok(assigned[0].1.clone())
+        );
     }
 }

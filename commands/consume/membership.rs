@@ -112,8 +112,10 @@ impl Membership {
 
     fn join(&mut self) -> Result<Assignment> {
         let topics = vec![self.topic.clone()];
-        let metadata =
-            assignor::encode(&ConsumerProtocolSubscription { topics, ..Default::default() })?;
+        let metadata = client::encode_embedded(&ConsumerProtocolSubscription {
+            topics,
+            ..Default::default()
+        })?;
         let name = static_str("range");
         let request = JoinGroupRequest {
             group_id: self.group.clone(),
@@ -143,7 +145,7 @@ impl Membership {
         };
         let assigned = self.session.call(route, &sync, JOIN_TIMEOUT, &|it, _| {
             check(it.error_code, &None)?;
-            assignor::decode::<ConsumerProtocolAssignment>(&it.assignment)
+            client::decode_embedded::<ConsumerProtocolAssignment>(&it.assignment)
         })?;
         let own = assigned.assigned_partitions.into_iter().filter(|it| it.topic == self.topic);
         let partitions = Vec::from_iter(own.flat_map(|it| it.partitions));
@@ -157,7 +159,8 @@ impl Membership {
     fn assign(&mut self, joined: &JoinGroupResponse) -> Result<Vec<SyncGroupRequestAssignment>> {
         let mut subscriptions = SortedMap::new();
         for member in &joined.members {
-            let subscription: ConsumerProtocolSubscription = assignor::decode(&member.metadata)?;
+            let subscription: ConsumerProtocolSubscription =
+                client::decode_embedded(&member.metadata)?;
             subscriptions.insert(member.member_id.clone(), subscription.topics);
         }
         let topics = base::SortedSet::from_iter(subscriptions.values().flatten().cloned());
@@ -166,7 +169,7 @@ impl Membership {
             |name: &Str| self.session.metadata.topic(name).map_or(0, |it| it.partitions.len());
         let assignments =
             assignor::assign(&subscriptions, &count).into_iter().map(|(member_id, it)| {
-                let assignment = assignor::encode(&it)?;
+                let assignment = client::encode_embedded(&it)?;
                 Ok(SyncGroupRequestAssignment { member_id, assignment, ..Default::default() })
             });
         assignments.collect()

@@ -42,7 +42,7 @@ impl Partitioner {
     fn partition(&self, key: Option<&[u8]>) -> usize {
         match (self.fixed, key) {
             (Some(partition), _) => partition,
-            (None, Some(key)) => (murmur2(key) & 0x7fff_ffff) as usize % self.online.len(),
+            (None, Some(key)) => client::partition_for_key(key, self.online.len()),
             (None, None) => self.sticky,
         }
     }
@@ -115,22 +115,6 @@ impl Batcher {
         // The queue closes only when the command has failed.
         let _ = self.queue.send(round);
     }
-}
-
-/// MurmurHash2 with the seed of Kafka's default partitioner.
-fn murmur2(key: &[u8]) -> u32 {
-    let mix = |value: u32| value.wrapping_mul(0x5bd1_e995);
-    let (words, tail) = key.as_chunks();
-    let mut hash = 0x9747_b28c ^ key.len() as u32;
-    for word in words {
-        let word = mix(u32::from_le_bytes(*word));
-        hash = mix(hash) ^ mix(word ^ (word >> 24));
-    }
-    if !tail.is_empty() {
-        hash = mix(hash ^ tail.iter().rfold(0, |word, byte| (word << 8) | u32::from(*byte)));
-    }
-    hash = mix(hash ^ (hash >> 13));
-    hash ^ (hash >> 15)
 }
 
 #[cfg(test)]

@@ -1,0 +1,145 @@
+//! What a step measures besides rates and latencies, and how the parts of a step add up.
+
+use serde::{Deserialize, Serialize};
+
+use crate::latency::Distribution;
+
+/// Further results of a step. Older files have none of them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Details {
+    /// These are the results of one of several processes. Its consumers read the records of all,
+    /// so only the merged results show whether every record arrived.
+    pub is_share: bool,
+    /// The producers that ran.
+    pub producers: u32,
+    /// The consumers that had a partition to fetch.
+    pub consumers: Option<u32>,
+    /// How often each record is consumed.
+    pub fan_out: u32,
+    /// The length of the warm-up.
+    pub warmup_seconds: Option<f64>,
+    /// Whether a warm-up of variable length ended with a steady latency.
+    pub is_steady: Option<bool>,
+    /// The part of the measured time in which the busiest thread did not wait, from 0 to 1.
+    pub client_busy: f64,
+    /// From the end of the schedule until the last record was acknowledged and consumed.
+    pub overrun_ms: f64,
+    /// Fetch requests.
+    pub fetches: u64,
+    /// Those of them that continued a fetch session.
+    pub incremental_fetches: u64,
+    /// OffsetCommit requests.
+    pub offset_commits: u64,
+    /// How often a member of a group had to change its assignment or join again.
+    pub rebalances: u64,
+    /// The longest time in which a partition had records to acknowledge and acknowledged none.
+    pub produce_pause: Option<Pause>,
+    /// The same for delivering records to a group.
+    pub consume_pause: Option<Pause>,
+    /// With `--verify`.
+    pub verification: Option<Verification>,
+    /// With `--backlog`.
+    pub backlog: Option<Backlog>,
+    /// From a transaction's first EndTxn request to its successful response.
+    pub commit: Option<Distribution>,
+}
+
+/// A time without progress in one partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Pause {
+    /// Its length.
+    pub ms: f64,
+    /// Its start, counted from the end of the warm-up.
+    pub at_seconds: f64,
+    /// `TOPIC-INDEX`.
+    pub partition: String,
+}
+
+/// Counts of records over all groups, with those of the warm-up.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Verification {
+    /// Acknowledged records, once for each group.
+    pub expected: u64,
+    /// Records that arrived, without duplicates.
+    pub received: u64,
+    /// Further arrivals of a record.
+    pub duplicated: u64,
+    /// Records that arrived after a later one of their producer and partition.
+    pub reordered: u64,
+}
+
+/// The building and draining of a backlog.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Backlog {
+    /// How far each group was behind when the consumers resumed.
+    pub records: u64,
+    /// How long the consumers paused.
+    pub build_seconds: f64,
+    /// Until every partition was read to its end. `None` if the schedule ended first.
+    pub drain_seconds: Option<f64>,
+    /// The records that all groups consumed in that time, new ones included.
+    pub drain_records_per_second: Option<f64>,
+    /// The produce latency of the records that were scheduled in that time.
+    pub produce_while_draining: Option<Distribution>,
+}
+
+impl Details {
+    /// Adds another thread's or process's part of the same step.
+    pub fn merge(&mut self, other: &Self) {
+        let longer = |a: Pause, b: &Pause| if b.ms > a.ms { b.clone() } else { a };
+        self.producers = self.producers.saturating_add(other.producers);
+        combine(&mut self.consumers, &other.consumers, |a, b| a.saturating_add(*b));
+        self.client_busy = self.client_busy.max(other.client_busy);
+        self.overrun_ms = self.overrun_ms.max(other.overrun_ms);
+        self.fetches = self.fetches.saturating_add(other.fetches);
+        self.incremental_fetches =
+            self.incremental_fetches.saturating_add(other.incremental_fetches);
+        self.offset_commits = self.offset_commits.saturating_add(other.offset_commits);
+        self.rebalances = self.rebalances.saturating_add(other.rebalances);
+        combine(&mut self.produce_pause, &other.produce_pause, longer);
+        combine(&mut self.consume_pause, &other.consume_pause, longer);
+        combine(&mut self.verification, &other.verification, Verification::plus);
+        combine(&mut self.backlog, &other.backlog, Backlog::plus);
+        combine(&mut self.commit, &other.commit, Distribution::plus);
+    }
+}
+
+impl Verification {
+    /// Acknowledged records that did not arrive. It is a lower bound if some records were not
+    /// acknowledged, because those may have arrived.
+    pub fn lost(&self) -> u64 {
+        self.expected.saturating_sub(self.received)
+    }
+
+    fn plus(self, other: &Self) -> Self {
+        Self {
+            expected: self.expected.saturating_add(other.expected),
+            received: self.received.saturating_add(other.received),
+            duplicated: self.duplicated.saturating_add(other.duplicated),
+            reordered: self.reordered.saturating_add(other.reordered),
+        }
+    }
+}
+
+impl Backlog {
+    fn plus(mut self, other: &Self) -> Self {
+        let consumed = |it: &Self| Some(it.drain_records_per_second? * it.drain_seconds?);
+        let total = consumed(&self).zip(consumed(other)).map(|(a, b)| a + b);
+        self.drain_seconds = self.drain_seconds.zip(other.drain_seconds).map(|(a, b)| a.max(b));
+        self.drain_records_per_second = total.zip(self.drain_seconds).map(|(a, b)| a / b);
+        combine(
+            &mut self.produce_while_draining,
+            &other.produce_while_draining,
+            Distribution::plus,
+        );
+        self
+    }
+}
+
+fn combine<T: Clone>(own: &mut Option<T>, other: &Option<T>, both: impl Fn(T, &T) -> T) {
+    *own = match (own.take(), other) {
+        (Some(own), Some(other)) => Some(both(own, other)),
+        (own, other) => own.or_else(|| other.clone()),
+    };
+}
