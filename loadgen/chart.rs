@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use crate::results::significant;
+use crate::spread::Spread;
 
 const LEFT: f64 = 52.0;
 const RIGHT: f64 = 488.0;
@@ -10,6 +11,8 @@ const TOP: f64 = 12.0;
 const BOTTOM: f64 = 232.0;
 /// Longer lines get no markers.
 const MARKERS_MAX: usize = 30;
+/// The style sheet has this many colours and dash patterns.
+const STYLES: usize = 8;
 
 /// The horizontal axis. The vertical one is milliseconds on a logarithmic scale.
 #[derive(Clone, Copy)]
@@ -20,15 +23,23 @@ pub(crate) enum Axis {
     Linear(&'static str),
 }
 
-/// A figure with one line per run, or nothing if there are no points.
-pub(crate) fn chart(title: &'static str, axis: Axis, lines: &[Vec<(f64, f64)>]) -> String {
+pub(crate) struct Point {
+    pub(crate) x: f64,
+    /// The line follows the median, and a band covers the range.
+    pub(crate) ms: Spread,
+    /// It gets a hollow marker.
+    pub(crate) is_overloaded: bool,
+}
+
+/// A figure with one line per series, or nothing if there are no points.
+pub(crate) fn chart(title: &str, axis: Axis, lines: &[Vec<Point>]) -> String {
     let points = || lines.iter().flatten();
     let decades = |ms: f64| ms.clamp(1e-3, 1e7).log10();
-    let Some(low) = points().map(|(_, ms)| decades(*ms).floor()).reduce(f64::min) else {
+    let Some(low) = points().map(|it| decades(it.range().0).floor()).reduce(f64::min) else {
         return String::new();
     };
-    let high = points().map(|(_, ms)| decades(*ms).ceil()).fold(low + 1.0, f64::max);
-    let (x_title, ticks) = ticks(axis, points().map(|(x, _)| *x).fold(1.0, f64::max).min(1e12));
+    let high = points().map(|it| decades(it.range().1).ceil()).fold(low + 1.0, f64::max);
+    let (x_title, ticks) = ticks(axis, points().map(|it| it.x).fold(1.0, f64::max).min(1e12));
     let x_max = ticks.last().map_or(1.0, |(value, _)| *value);
     let x = |value: f64| LEFT + (RIGHT - LEFT) * value / x_max;
     let y = |ms: f64| BOTTOM - (BOTTOM - TOP) * (decades(ms) - low) / (high - low);
@@ -48,12 +59,20 @@ pub(crate) fn chart(title: &'static str, axis: Axis, lines: &[Vec<(f64, f64)>]) 
             let _ = write!(svg, "<text class='y' x='45' y='{y:.1}'>{ms:.digits$}</text>");
         }
     }
-    for (run, line) in lines.iter().enumerate() {
-        let path: String =
-            line.iter().map(|it| format!("{:.1},{:.1} ", x(it.0), y(it.1))).collect();
-        let _ = write!(svg, "<g class='run{run}'><polyline points='{path}'/>");
-        for &(value, ms) in line.iter().filter(|_| line.len() <= MARKERS_MAX) {
-            let _ = write!(svg, "<circle cx='{:.1}' cy='{:.1}' r='3'>", x(value), y(ms));
+    for (series, line) in lines.iter().enumerate() {
+        let position = |point: &Point, ms| format!("{:.1},{:.1} ", x(point.x), y(ms));
+        let _ = write!(svg, "<g class='{}'>", style(series));
+        if line.iter().any(|it| it.ms.range().is_some()) {
+            let upper = line.iter().map(|it| position(it, it.range().1));
+            let lower = line.iter().rev().map(|it| position(it, it.range().0));
+            let _ = write!(svg, "<polygon points='{}'/>", String::from_iter(upper.chain(lower)));
+        }
+        let path: String = line.iter().map(|it| position(it, it.ms.median())).collect();
+        let _ = write!(svg, "<polyline points='{path}'/>");
+        for point in line.iter().filter(|_| line.len() <= MARKERS_MAX) {
+            let class = if point.is_overloaded { " class='overloaded'" } else { "" };
+            let ms = point.ms.median();
+            let _ = write!(svg, "<circle{class} cx='{:.1}' cy='{:.1}' r='3'>", x(point.x), y(ms));
             let _ = write!(svg, "<title>{} ms</title></circle>", significant(ms));
         }
         svg += "</g>";
@@ -62,6 +81,17 @@ pub(crate) fn chart(title: &'static str, axis: Axis, lines: &[Vec<(f64, f64)>]) 
         "<figure><figcaption>{title}, ms</figcaption>\
          <svg viewBox='0 0 520 280' role='img' aria-label='{title}'>{svg}</svg></figure>\n"
     )
+}
+
+/// The class that gives a series its colour and dash pattern.
+pub(crate) fn style(series: usize) -> String {
+    format!("run{}", series % STYLES)
+}
+
+impl Point {
+    fn range(&self) -> (f64, f64) {
+        self.ms.range().unwrap_or((self.ms.median(), self.ms.median()))
+    }
 }
 
 pub(crate) fn percent(nines: f64) -> f64 {

@@ -1,26 +1,30 @@
 //! The `corelane bench` command: options, the result table and output files.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, Write};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use client::{ConnectionOptions, Session};
 
+use crate::comparison::ended_at_client_limit;
 use crate::link::CLIENT_ID;
+use crate::output::{cannot, printable, save_histograms, save_json, write};
 use crate::payload::{read_payload_file, unix_time};
 use crate::provision::TopicOptions;
-use crate::report;
-use crate::results::{Run, Step, Sustainable, number};
+use crate::results::{Run, Sustainable, number};
 use crate::sweep::Sweep;
 use crate::workload::{NAME_PREFIX, Rate, Workload, positive_seconds};
+use crate::{html, omb, report};
 
 /// Options of `corelane bench`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 #[command(allow_negative_numbers = true)]
 pub struct Options {
+    #[command(flatten)]
+    typed: omb::CommandLine,
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
@@ -35,6 +39,8 @@ pub struct Options {
     timeout: f64,
     #[command(flatten)]
     workload: Workload,
+    #[command(flatten)]
+    omb: omb::Options,
     #[command(flatten)]
     output: Output,
 }
@@ -61,16 +67,8 @@ struct Output {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Writes the HTML report of one saved run, or compares two.
-    Report {
-        /// Files written by --json. The first is the baseline.
-        #[arg(required = true, num_args = 1..=2, action = clap::ArgAction::Set)]
-        #[arg(value_name = "JSON")]
-        runs: Vec<PathBuf>,
-        /// The report to write.
-        #[arg(long, value_name = "FILE")]
-        html: PathBuf,
-    },
+    /// Merges and compares saved runs, in the terminal and as an HTML report.
+    Report(report::Options),
 }
 
 /// Runs the command. Results go to standard output and progress to standard error.
@@ -79,16 +77,27 @@ enum Command {
 /// A one-line message for the user. The rates that finished have been printed and saved.
 pub fn run(options: &Options) -> Result<(), String> {
     let result = match &options.command {
-        Some(Command::Report { runs, html }) => {
-            let runs: Result<Vec<_>, _> = runs.iter().map(|path| read_run(path)).collect();
-            runs.and_then(|runs| write(html, &report::html(&runs)))
-        }
-        None => benchmark(options),
+        Some(Command::Report(options)) => report::run(options),
+        None => options.with_omb_files().and_then(|extended| match extended {
+            Some((options, files)) => {
+                options.output.progress(&format!("From {}: {files}", files.source));
+                benchmark(&options, &files)
+            }
+            None => benchmark(options, &omb::Translation::default()),
+        }),
     };
     result.map_err(|error| printable(&error))
 }
 
-fn benchmark(options: &Options) -> Result<(), String> {
+impl Options {
+    /// These options together with those of OMB's files, if there are any.
+    pub(crate) fn with_omb_files(&self) -> Result<Option<(Self, omb::Translation)>, String> {
+        let Some(mut files) = self.omb.translate()? else { return Ok(None) };
+        Ok(Some((self.typed.extended(&mut files.flags)?, files)))
+    }
+}
+
+fn benchmark(options: &Options, omb_files: &omb::Translation) -> Result<(), String> {
     let rates = &options.rate;
     if let Some(index) = (0..rates.len()).find(|index| rates[..*index].contains(&rates[*index])) {
         return Err(format!("--rate lists {} twice", rates[index]));
@@ -105,7 +114,7 @@ fn benchmark(options: &Options) -> Result<(), String> {
         client::stop_on_signal(announce).map_err(|error| format!("handling signals: {error}"))?;
     // If this fails, the connection that exceeds the limit reports it.
     let _ = uring::raise_open_files_limit();
-    let target = options.connection.resolve_required(notify)?;
+    let target = omb_files.target(&options.connection, notify)?;
     let settings = target.settings.with_timeout(Duration::from_secs_f64(options.timeout));
     let session =
         &mut Session::new(target.bootstrap.clone(), settings.with_default_client_id(CLIENT_ID));
@@ -116,7 +125,10 @@ fn benchmark(options: &Options) -> Result<(), String> {
     let result = options.topics.create(session, &missing).map_err(String::from).and_then(|()| {
         let progress = &|line: &str| options.output.progress(line);
         let sweep = Sweep { session, topic, workload, stop: &stop, progress };
-        options.output.present(sweep.run(&target.bootstrap, rates)?)
+        let mut run = sweep.run(&target.bootstrap, rates)?;
+        run.target.topic_config = options.topics.configs_as_text();
+        run.target.omb_files = Some(omb_files.source.clone()).filter(|it| !it.is_empty());
+        options.output.present(run)
     });
     if options.topics.topic.is_none()
         && let Err(error) = options.topics.delete(session, &missing)
@@ -158,20 +170,12 @@ impl Output {
 
     fn save(&self, run: &Run) -> Result<(), String> {
         if let Some(path) = &self.json {
-            write(path, &(serde_json::to_string(run).map_err(|error| error.to_string())? + "\n"))?;
+            save_json(path, run)?;
         }
         if let Some(path) = &self.html {
-            write(path, &report::html(std::slice::from_ref(run)))?;
+            write(path, &html::render(std::slice::from_ref(run)))?;
         }
-        for step in &run.steps {
-            for (name, latency) in [("produce", &step.produce), ("end-to-end", &step.end_to_end)] {
-                if let (Some(directory), Some(latency)) = (&self.hdr, latency) {
-                    let path = directory.join(format!("{name}-{}.hgrm", step.target_rate));
-                    write(&path, &latency.histogram.to_hgrm())?;
-                }
-            }
-        }
-        Ok(())
+        self.hdr.as_ref().map_or(Ok(()), |directory| save_histograms(directory, run))
     }
 
     fn progress(&self, line: &str) {
@@ -214,40 +218,14 @@ fn sustainable_rate(run: &Run) -> Option<String> {
     let Sustainable { p99_ms, records_per_second } = run.sustainable?;
     let rate = records_per_second?;
     let bound = p99_ms.map_or(String::new(), |ms| format!(" with a p99 of at most {ms} ms"));
-    let failed = run.steps.iter().filter(|step| step.target_rate.0 > Some(rate));
-    let caveat = match failed.min_by_key(|step| step.target_rate.0) {
-        _ if run.error.is_some() => " The search ended early.",
-        limit if limit.is_some_and(Step::client_was_bottleneck) => {
-            " The client may have limited it."
-        }
-        _ => "",
+    let caveat = match run.error {
+        Some(_) => " The search ended early.",
+        None if ended_at_client_limit(run) => " The client may have limited it.",
+        None => "",
     };
     Some(format!("The sustainable rate{bound} is {rate} records/s.{caveat}"))
 }
 
 fn notify(line: &str) {
     let _ = writeln!(io::stderr(), "{}", printable(line));
-}
-
-/// Escapes control characters, which a broker's error message may contain.
-fn printable(text: &str) -> String {
-    let escape = |c: char| if c.is_control() { c.escape_debug().to_string() } else { c.into() };
-    text.chars().map(escape).collect()
-}
-
-fn read_run(path: &Path) -> Result<Run, String> {
-    let file = File::open(path).map_err(|error| cannot("read", path, error))?;
-    match serde_json::from_reader(BufReader::new(file)) {
-        Ok(run @ Run { format: Run::FORMAT, .. }) => Ok(run),
-        Ok(Run { format, .. }) => Err(cannot("read", path, format!("unknown format {format}"))),
-        Err(error) => Err(cannot("read", path, format!("not the output of --json: {error}"))),
-    }
-}
-
-fn write(path: &Path, text: &str) -> Result<(), String> {
-    fs::write(path, text).map_err(|error| cannot("write", path, error))
-}
-
-fn cannot(verb: &str, path: &Path, error: impl std::fmt::Display) -> String {
-    format!("cannot {verb} {}: {error}", path.display())
 }

@@ -96,6 +96,11 @@ impl TopicOptions {
         Ok(())
     }
 
+    pub(crate) fn configs_as_text(&self) -> Option<String> {
+        let configs = self.topic_config.iter().map(|(key, value)| format!("{key}={value}"));
+        configs.reduce(|text, config| text + ", " + &config)
+    }
+
     fn chunks<'a>(&self, names: &'a [Str]) -> std::slice::Chunks<'a, Str> {
         let partitions = self.partitions.unwrap_or(DEFAULT_PARTITIONS) as usize;
         names.chunks((PARTITIONS_PER_REQUEST / partitions).max(1))

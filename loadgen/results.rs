@@ -358,6 +358,10 @@ pub(crate) struct Target {
     /// Of the first topic.
     pub(crate) partitions: i32,
     pub(crate) replication_factor: usize,
+    /// The values of `--topic-config`.
+    pub(crate) topic_config: Option<String>,
+    /// The names of the workload and driver files.
+    pub(crate) omb_files: Option<String>,
 }
 
 fn one() -> u32 {

@@ -78,6 +78,8 @@ impl Sweep<'_> {
             topics: self.workload.topics,
             partitions,
             replication_factor,
+            topic_config: None,
+            omb_files: None,
         })
     }
 

@@ -1,5 +1,7 @@
 //! `corelane bench`, as its user runs it.
 
+mod reports;
+
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
@@ -31,6 +33,7 @@ fn a_sweep_measures_every_record_and_writes_all_outputs() {
     await_deleted(broker, &run);
 
     let mut other = run.clone();
+    other["label"] = "Other".into();
     other["target"]["topic"] = "<script>".into();
     other["steps"][0]["errors"]["<script>"] = 1.into();
     other["steps"][0]["produce"]["p99_ms"] = (latency(&run, "produce", "p99_ms") * 3.0).into();

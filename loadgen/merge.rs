@@ -1,0 +1,207 @@
+//! Merges the results of the processes that shared one load.
+
+use base::CompactSort;
+
+use crate::comparison::differing_setting;
+use crate::results::{Distribution, Interval, Run, Step};
+
+/// The settings in which the machines of one run may differ.
+const LOCAL_SETTINGS: [&str; 6] =
+    ["client_index", "threads", "bootstrap_server", "payload_file", "brokers", "broker_version"];
+const MISSING_LISTED_MAX: usize = 10;
+
+/// Replaces the shares of each load by one run, at the position of the first.
+///
+/// # Errors
+/// A share is missing, is given twice, or has other settings.
+pub(crate) fn merge_shares(runs: Vec<Run>) -> Result<Vec<Run>, String> {
+    let mut loads: Vec<Vec<Run>> = Vec::new();
+    for run in runs {
+        match loads.iter_mut().find(|shares| is_same_load(&shares[0], &run)) {
+            Some(shares) => shares.push(run),
+            None => loads.push(vec![run]),
+        }
+    }
+    loads.into_iter().map(merge).collect()
+}
+
+fn is_share(run: &Run) -> bool {
+    run.steps.iter().any(|step| step.details.is_share)
+}
+
+/// A default label is the machine's own list of brokers, so it does not identify a load.
+fn is_same_load(left: &Run, right: &Run) -> bool {
+    let identity = |run: &Run| {
+        let label = Some(run.label.clone()).filter(|it| *it != run.target.bootstrap_server);
+        (label, run.workload.start_at.map(f64::to_bits), run.target.topic.clone())
+    };
+    is_share(left) && is_share(right) && identity(left) == identity(right)
+}
+
+fn merge(mut shares: Vec<Run>) -> Result<Run, String> {
+    if !is_share(&shares[0]) {
+        return Ok(shares.remove(0));
+    }
+    shares.compact_sort_by_key(|share| u64::from(share.workload.client_index));
+    check(&shares)
+        .map_err(|it| format!("cannot merge the results of {}: {it}", shares[0].label))?;
+    let own_error = |share: &Run| {
+        share.error.as_ref().map(|it| format!("client {}: {it}", share.workload.client_index))
+    };
+    let errors = Vec::from_iter(shares.iter().filter_map(own_error));
+    let mut run = shares.remove(0);
+    run.error = (!errors.is_empty()).then(|| errors.join("; "));
+    for share in shares {
+        // A rate that one process did not reach had less than its whole load.
+        run.steps.truncate(share.steps.len());
+        for (total, step) in run.steps.iter_mut().zip(share.steps) {
+            add_step(total, step);
+        }
+    }
+    run.steps.iter_mut().for_each(|step| step.details.is_share = false);
+    Ok(run)
+}
+
+/// Takes the shares in the order of their indexes.
+fn check(shares: &[Run]) -> Result<(), String> {
+    let (first, index) = (&shares[0], |share: &Run| share.workload.client_index);
+    for pair in shares.windows(2) {
+        if index(&pair[0]) == index(&pair[1]) {
+            return Err(format!("client {} is given twice", index(&pair[0])));
+        }
+    }
+    for share in shares {
+        let mut steps = first.steps.iter().zip(&share.steps);
+        let rate = steps.any(|(a, b)| a.target_rate != b.target_rate).then(|| "rate".to_owned());
+        if let Some(name) = differing_setting(first, share, &LOCAL_SETTINGS).or(rate) {
+            return Err(format!("clients {} and {} differ in {name}", index(first), index(share)));
+        }
+    }
+    let count = first.workload.client_count;
+    let missing = (0..count).filter(|it| shares.binary_search_by_key(it, index).is_err());
+    match Vec::from_iter(missing.take(MISSING_LISTED_MAX).map(|it| it.to_string())).join(", ") {
+        missing if missing.is_empty() => Ok(()),
+        missing => Err(format!("of {count} clients, these are missing: {missing}")),
+    }
+}
+
+fn add_step(total: &mut Step, share: Step) {
+    total.records_per_second += share.records_per_second;
+    total.megabytes_per_second += share.megabytes_per_second;
+    total.requests = total.requests.saturating_add(share.requests);
+    total.acknowledged = total.acknowledged.saturating_add(share.acknowledged);
+    total.unacknowledged = total.unacknowledged.saturating_add(share.unacknowledged);
+    total.consumed = combine(total.consumed, share.consumed, u64::saturating_add);
+    for (error, count) in share.errors {
+        let sum = total.errors.entry(error).or_default();
+        *sum = sum.saturating_add(count);
+    }
+    total.client_lag_p99_ms = total.client_lag_p99_ms.max(share.client_lag_p99_ms);
+    total.produce = add_distribution(total.produce.take(), share.produce);
+    total.end_to_end = add_distribution(total.end_to_end.take(), share.end_to_end);
+    total.details.merge(&share.details);
+    let mut intervals = share.timeline.into_iter();
+    total.timeline.iter_mut().zip(&mut intervals).for_each(|(sum, it)| add_interval(sum, &it));
+    total.timeline.extend(intervals);
+}
+
+fn add_distribution(
+    left: Option<Distribution>,
+    right: Option<Distribution>,
+) -> Option<Distribution> {
+    combine(left, right, |sum, other| sum.plus(&other))
+}
+
+/// An interval has no histogram. The highest p99 of the shares is an upper bound on that of all.
+fn add_interval(total: &mut Interval, share: &Interval) {
+    total.records_per_second += share.records_per_second;
+    total.consumed_per_second += share.consumed_per_second;
+    total.errors = total.errors.saturating_add(share.errors);
+    total.produce_p99_ms = combine(total.produce_p99_ms, share.produce_p99_ms, f64::max);
+    total.end_to_end_p99_ms = combine(total.end_to_end_p99_ms, share.end_to_end_p99_ms, f64::max);
+}
+
+fn combine<T>(left: Option<T>, right: Option<T>, add: impl FnMut(T, T) -> T) -> Option<T> {
+    left.into_iter().chain(right).reduce(add)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use base::Random;
+    use serde_json::json;
+
+    use super::*;
+    use crate::details::Details;
+    use crate::html;
+    use crate::results::Tally;
+    use crate::workload::{Rate, Workload};
+
+    /// The saved results of one of two processes, or for `None` those of the whole load.
+    fn run(index: Option<u32>, micros: &[u64]) -> Run {
+        let (client_index, mut tally) = (index.unwrap_or(0), Tally::default());
+        let workload =
+            Workload { client_index, client_count: 2, start_at: Some(9.0), ..Workload::default() };
+        for &latency in micros {
+            tally.produce.record(Duration::from_micros(latency));
+            tally.end_to_end.record(Duration::from_micros(latency * 3 / 2));
+        }
+        (tally.delivered, tally.requests) = (micros.len() as u64, micros.len() as u64);
+        tally.count_error("NOT_LEADER_OR_FOLLOWER", micros.len() as u64 / 10_000);
+        let producers = if index.is_some() { 1 } else { 2 };
+        let details = Details { is_share: index.is_some(), producers, ..Details::default() };
+        let measured = Duration::ZERO..Duration::from_secs(10);
+        let step = Step::new(&workload, Rate(Some(4_000)), tally, measured, Vec::new(), details);
+        let target = json!({"bootstrap_server": "a:1", "security_protocol": "SSL", "brokers": 3,
+            "topic": "load", "partitions": 6, "replication_factor": 3});
+        let run = json!({"format": 1, "label": "A", "started_unix_ms": 0, "target": target,
+            "workload": workload, "steps": [step]});
+        serde_json::from_str(&run.to_string()).unwrap()
+    }
+
+    #[test]
+    fn the_merged_report_equals_that_of_the_combined_samples() {
+        // The shares differ in size and speed, so no average of their percentiles would do.
+        let mut random = Random::new(1);
+        let fast = Vec::from_iter((0..30_000).map(|_| 200 + random.below(2_000)));
+        let slow =
+            Vec::from_iter((0..10_000).map(|_| 1_000 << random.below(9) | random.below(999)));
+        let merged = merge_shares(vec![run(Some(1), &slow), run(Some(0), &fast)]).unwrap();
+        let whole = [run(None, &[fast, slow].concat())];
+        assert_eq!(json!(merged), json!(whole));
+        assert_eq!(html::render(&merged), html::render(&whole));
+    }
+
+    #[test]
+    fn only_a_complete_set_of_matching_shares_is_merged() {
+        let outcome = |change: fn(&mut Run)| {
+            let mut second = run(Some(1), &[5]);
+            change(&mut second);
+            match merge_shares(vec![run(Some(0), &[5]), second]) {
+                Ok(runs) => format!("{} steps, {:?}", runs[0].steps.len(), runs[0].error),
+                Err(error) => error,
+            }
+        };
+        let cases: [(fn(&mut Run), _); 6] = [
+            (|it| it.workload.threads = 8, "1 steps, None"),
+            (|it| it.error = Some("interrupted".into()), "client 1: interrupted"),
+            (|it| it.workload.client_index = 0, "client 0 is given twice"),
+            (|it| it.workload.start_at = Some(10.0), "these are missing: 1"),
+            (|it| it.workload.linger_ms = 1, "clients 0 and 1 differ in linger-ms"),
+            (|it| it.steps[0].target_rate = Rate(None), "differ in rate"),
+        ];
+        for (change, expected) in cases {
+            assert!(outcome(change).contains(expected), "{}", outcome(change));
+        }
+    }
+
+    #[test]
+    fn a_record_that_no_process_consumed_is_missing_only_after_the_merge() {
+        let mut shares = vec![run(Some(0), &[5, 6]), run(Some(1), &[5, 6])];
+        shares[1].steps[0].consumed = Some(1);
+        assert_eq!(shares[1].steps[0].check_complete(), Ok(()));
+        let error = merge_shares(shares).unwrap()[0].steps[0].check_complete().unwrap_err();
+        assert!(error.starts_with("1 acknowledged records were not consumed"), "{error}");
+    }
+}
