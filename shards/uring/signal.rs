@@ -10,8 +10,8 @@ use crate::error::{checked, retry};
 use crate::eventfd::EventFd;
 
 /// Blocks SIGTERM, SIGINT and SIGHUP in the creating thread, and in the threads that it then
-/// starts. SIGXFSZ is ignored, so that a write beyond `ulimit -f` fails like one to a full disk
-/// instead of killing the process.
+/// starts. An ignored SIGHUP, as under `nohup`, stays ignored. SIGXFSZ is ignored, so that a write
+/// beyond `ulimit -f` fails like one to a full disk instead of killing the process.
 #[derive(Debug)]
 pub struct Signals {
     descriptor: OwnedFd,
@@ -33,14 +33,19 @@ impl Signals {
     /// # Errors
     /// The open file limit is reached.
     pub fn block() -> io::Result<Self> {
-        // SAFETY: a zeroed `sigset_t` is valid, both sets outlive the calls, and `fd` is new.
+        // SAFETY: zeroed sets and actions are valid, they outlive the calls, and `fd` is new.
         unsafe {
             let mut blocked: libc::sigset_t = mem::zeroed();
             let mut previous_mask: libc::sigset_t = mem::zeroed();
             libc::sigemptyset(&mut blocked);
             libc::sigaddset(&mut blocked, libc::SIGTERM);
             libc::sigaddset(&mut blocked, libc::SIGINT);
-            libc::sigaddset(&mut blocked, libc::SIGHUP);
+            // The kernel queues a blocked signal even if it is ignored.
+            let mut on_hangup: libc::sigaction = mem::zeroed();
+            checked(libc::sigaction(libc::SIGHUP, std::ptr::null(), &mut on_hangup) as isize)?;
+            if on_hangup.sa_sigaction != libc::SIG_IGN {
+                libc::sigaddset(&mut blocked, libc::SIGHUP);
+            }
             let code = libc::pthread_sigmask(libc::SIG_BLOCK, &blocked, &mut previous_mask);
             if code != 0 {
                 return Err(io::Error::from_raw_os_error(code));
@@ -69,6 +74,12 @@ impl Signals {
         retry(|| rustix::io::read(&self.descriptor, &mut info))?;
         Ok(WakeReason::Signal)
     }
+}
+
+/// Lets the process continue when its terminal hangs up. Must precede [`Signals::block`].
+pub fn ignore_hangups() {
+    // SAFETY: no handler is installed. The call fails only for an invalid signal.
+    unsafe { libc::signal(libc::SIGHUP, libc::SIG_IGN) };
 }
 
 impl Drop for Signals {

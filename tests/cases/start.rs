@@ -136,3 +136,20 @@ fn unwritable_stderr_does_not_stop_the_broker() {
     connection::assert_closed(&mut client);
     broker.client().create_topic("still-there", 1, &[]);
 }
+
+#[test]
+fn a_hangup_under_nohup_is_ignored() {
+    let mut broker = Broker::prepare(&[]);
+    broker.wrap(&["nohup"]);
+    broker.format(&format!("--cluster-id {}", blackbox::CLUSTER_ID)).ok();
+    broker.start_and_wait();
+    broker.signal("HUP");
+    broker.client().create_topic("still-works", 1, &[]);
+    // The kernel has discarded the signal if it is ignored and not blocked.
+    let status = fs::read_to_string(format!("/proc/{}/status", broker.pid())).unwrap();
+    let has_hangup = |field| {
+        let mask = status.lines().find_map(|it| it.strip_prefix(field)).unwrap();
+        u64::from_str_radix(mask.trim(), 16).unwrap() & 1 == 1
+    };
+    assert_eq!(["SigIgn:", "SigBlk:"].map(has_hangup), [true, false]);
+}

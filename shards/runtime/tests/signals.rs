@@ -59,7 +59,9 @@ fn node(role: &str) -> ExitCode {
 }
 
 fn child(backend: Backend, role: &str) -> (std::process::Child, impl Iterator<Item = String>) {
-    let mut command = Command::new(std::env::current_exe().expect("a path"));
+    // The tests themselves may run under `nohup`.
+    let mut command = Command::new("env");
+    command.arg("--default-signal=HUP").arg(std::env::current_exe().expect("a path"));
     command.env(fixture::BACKEND_VARIABLE, backend.name());
     let mut child = command.arg(role).stdout(Stdio::piped()).spawn().expect("starts");
     let stdout = child.stdout.take().expect("piped");
