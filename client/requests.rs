@@ -39,6 +39,8 @@ pub enum ConfigResource<'a> {
     BrokerDefaults,
     /// A group.
     Group(&'a str),
+    /// A subscription to client metrics.
+    ClientMetrics(&'a str),
 }
 
 impl ConfigResource<'_> {
@@ -49,6 +51,7 @@ impl ConfigResource<'_> {
             Self::Broker(id) => (4, id.to_string().into()),
             Self::BrokerDefaults => (4, Str::default()),
             Self::Group(name) => (32, name.into()),
+            Self::ClientMetrics(name) => (16, name.into()),
         }
     }
 }

@@ -3,10 +3,12 @@
 mod config;
 mod decommission;
 mod elect;
+mod maintenance;
 mod quorum;
 mod reassign;
 mod rebalance;
 mod status;
+mod voters;
 
 use clap::{Args, Subcommand};
 use client::Result;
@@ -14,8 +16,8 @@ use client::Result;
 use crate::report::Report;
 use crate::session::{Partition, Session};
 
-const INTERRUPTIONS: &str = "Ctrl-C reverts the running moves and removes the throttles. After any \
-    interruption, repeat the command to continue.";
+const INTERRUPTIONS: &str = "Ctrl-C reverts the running moves and removes the throttles. If the \
+    terminal hangs up, the command continues. After any interruption, repeat it to resume.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {
@@ -36,8 +38,14 @@ pub(crate) enum Action {
     /// Moves all replicas off brokers, and unregisters them.
     #[command(after_help = INTERRUPTIONS)]
     Decommission(decommission::Decommission),
-    /// Shows the leader, voters and observers of the metadata quorum.
-    Quorum,
+    /// Moves leadership off a broker for its maintenance, and back.
+    #[command(subcommand)]
+    Maintenance(maintenance::Action),
+    /// Shows the leader, voters and observers of the metadata quorum, or changes its voters.
+    Quorum {
+        #[command(subcommand)]
+        change: Option<voters::Action>,
+    },
 }
 
 impl Action {
@@ -49,7 +57,18 @@ impl Action {
             Self::Reassign(action) => action.run(session),
             Self::Rebalance(action) => action.run(session),
             Self::Decommission(action) => action.run(session),
-            Self::Quorum => quorum::run(session),
+            Self::Maintenance(action) => action.run(session),
+            Self::Quorum { change: None } => quorum::run(session),
+            Self::Quorum { change: Some(action) } => action.run(session),
+        }
+    }
+
+    pub(crate) fn detaches(&self) -> bool {
+        match self {
+            Self::Reassign(reassign::Action::Start(action)) => action.options.detach,
+            Self::Rebalance(action) => action.pace.run.detach,
+            Self::Decommission(action) => action.pace.run.detach,
+            _ => false,
         }
     }
 }

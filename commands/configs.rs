@@ -207,6 +207,7 @@ fn own_source(resource: ConfigResource<'_>) -> &'static str {
         ConfigResource::BrokerDefaults => "cluster",
         ConfigResource::Topic(_) => "topic",
         ConfigResource::Group(_) => "group",
+        ConfigResource::ClientMetrics(_) => "subscription",
     }
 }
 

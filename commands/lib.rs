@@ -77,6 +77,16 @@ pub enum Command {
 impl Command {
     /// Runs the command and prints its result or error.
     pub fn run(&self, read: ReadProperties) -> ExitCode {
+        let detaching = match self {
+            Self::Topic(it) if it.action.detaches() => Some(&it.common),
+            Self::Cluster(it) if it.action.detaches() => Some(&it.common),
+            _ => None,
+        };
+        if let Some(common) = detaching
+            && let Some(report) = moves::run_detached()
+        {
+            return print(report, common.json);
+        }
         match self {
             Self::Topic(it) => it.common.run(&|session| it.action.run(session, read)),
             Self::Produce(it) => it.common.run(&|session| it.options.run(session)),

@@ -35,6 +35,10 @@ pub(crate) enum Action {
 }
 
 impl Action {
+    pub(crate) fn detaches(&self) -> bool {
+        matches!(self, Self::Alter(action) if action.pace.run.detach)
+    }
+
     pub(crate) fn run(&self, session: &mut Session, read: crate::ReadProperties) -> Result<Report> {
         match self {
             Self::Create(action) => action.run(session),

@@ -142,11 +142,11 @@ fn grown_cluster(mut partitions: u64) -> Cluster {
         let (start, scale) = (random.below(OLD_BROKERS), 10_000_000 << random.below(8));
         let partition = |index: u64| {
             let broker = |at: u64| (start + 3 * index + at) % OLD_BROKERS;
-            let replica = |at| Replica { broker: NodeId(broker(at) as i32), directory: None };
+            let replica = |at| Replica { broker: NodeId(broker(at) as i32), ..Replica::default() };
             let mut replicas = Vec::from_iter((0..3).map(replica));
             replicas.rotate_left(random.below(3) as usize);
             let (index, size_bytes) = (PartitionIndex(index as i32), scale + random.below(scale));
-            Partition { index, replicas, size_bytes, is_pinned: false }
+            Partition { index, replicas, size_bytes, ..Partition::default() }
         };
         let name = format!("{:06}", topics.len()).into();
         topics.push(Topic {
@@ -168,7 +168,7 @@ fn applied(mut cluster: Cluster, plan: &Plan) -> Cluster {
     for Move { partition, to, .. } in &plan.moves {
         let topic = cluster.topics.partition_point(|it| it.name < partition.topic);
         cluster.topics[topic].partitions[partition.partition.0 as usize].replicas =
-            to.iter().map(|&broker| Replica { broker, directory: None }).collect();
+            to.iter().map(|&broker| Replica { broker, ..Replica::default() }).collect();
     }
     cluster
 }

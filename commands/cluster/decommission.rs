@@ -2,13 +2,16 @@
 //! cluster's state, so repeating the command resumes it.
 
 use balancer::Goals;
+use base::SortedSet;
 use clap::{Args, value_parser};
 use client::{ConfigResource, Error, Result};
+use inspect::Quorum;
 use protocol::{ErrorCode, UnregisterBrokerRequest};
 
-use super::quorum::Quorum;
 use crate::error::{check, fatal, has_code, unavailable};
-use crate::moves::{self, Exclusions, Mover, POLL_INTERVAL_MAX, Pace, Proposal, Snapshot};
+use crate::moves::{
+    self, Exclusions, Mover, POLL_INTERVAL_MAX, Pace, Proposal, Snapshot, Watch, records,
+};
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, size};
 use crate::session::{Backoff, Partition, Route, Session, label, metadata_request};
@@ -28,23 +31,32 @@ pub(crate) struct Decommission {
     #[arg(long, conflicts_with = "exclude")]
     cancel: bool,
     #[command(flatten)]
-    pace: Pace,
+    pub(super) pace: Pace,
     #[command(flatten)]
     confirmation: Confirmation,
 }
 
 impl Decommission {
     pub(super) fn run(&self, session: &mut Session) -> Result<Report> {
-        let (mut mover, snapshot) = Mover::recover(session, self.pace.limits())?;
+        let sorted = SortedSet::from_iter(self.brokers.iter().copied());
+        let mut words = Vec::from_iter(sorted.iter().map(i32::to_string));
+        words.extend(self.cancel.then(|| "--cancel".to_owned()));
+        let command = format!("cluster decommission {}", words.join(" "));
+        let (mut mover, snapshot) = Mover::recover(session, self.pace, command)?;
         if self.cancel {
-            return self.cancel(session, mover);
+            return self.cancel(session, &snapshot, mover);
         }
-        self.exclusions.check(&snapshot)?;
-        let Proposal { tasks, brokers, copy_bytes } = self.plan(session, &snapshot, true)?;
+        self.exclusions.check(&snapshot.metadata)?;
+        let Proposal { tasks, brokers, copy_bytes, warnings, .. } =
+            self.plan(session, &snapshot, true)?;
         if snapshot.metadata.brokers.keys().all(|id| self.brokers.contains(id)) {
             return Err(fatal("no running broker would remain"));
         }
+        mover.exclude(&self.exclusions);
+        mover.remove_brokers(&snapshot, &self.brokers);
         mover.submit(tasks);
+        mover.prepare(&snapshot, self.confirmation.dry_run)?;
+        mover.warn(warnings);
         let ids = Vec::from_iter(self.brokers.iter().map(i32::to_string)).join(" and ");
         let excluded =
             self.remaining(&snapshot).into_iter().find(|it| self.exclusions.contains(&it.0));
@@ -57,7 +69,9 @@ impl Decommission {
         }
         let (mut report, mut unregistered) = (Report::default(), &[][..]);
         if self.confirmation.approves(&brokers, &action)? {
+            mover.begin(session)?;
             let result = self.execute(session, &mut mover);
+            mover.finish(session, &result);
             unregistered = if result.is_ok() { &self.brokers } else { unregistered };
             report = mover.report(result);
         } else if mover.tasks().next().is_some() {
@@ -74,13 +88,18 @@ impl Decommission {
     }
 
     fn plan(&self, session: &mut Session, snapshot: &Snapshot, is_first: bool) -> Result<Proposal> {
+        let is_maintained =
+            records::maintenance(session)?.keys().any(|it| !self.brokers.contains(it));
         let goals = Goals {
             drain: moves::nodes(&self.brokers),
-            balance_leaders: is_first || snapshot.moving.is_empty(),
+            balance_leaders: (is_first || snapshot.moving.is_empty()) && !is_maintained,
             disk_percent_max: self.pace.max_disk_percent,
             ..Goals::default()
         };
-        snapshot.plan(self.exclusions.model(session, snapshot), goals)
+        let cluster = snapshot.model(self.pace.run, &self.exclusions);
+        let mut proposal = snapshot.plan(cluster, goals)?;
+        proposal.warnings.extend(proposal.describe_lost());
+        Ok(proposal)
     }
 
     fn execute(&self, session: &mut Session, mover: &mut Mover) -> Result<()> {
@@ -92,6 +111,7 @@ impl Decommission {
         for &id in &self.brokers {
             // The config would outlive the registration, and cordon the next broker with this id.
             set_cordon(session, id, None)?;
+            records::end_maintenance(session, id)?;
             unregister(session, id)?;
         }
         session.await_propagation(&metadata_request(Some(&[])), &|response| {
@@ -117,17 +137,20 @@ impl Decommission {
 
     /// Plans again until nothing is left, because topics and reassignments appear meanwhile.
     fn drain(&self, session: &mut Session, mover: &mut Mover) -> Result<()> {
-        let (mut awaited, mut verification) = (None, None);
+        let (mut others, mut verification) = (Watch::new(self.pace.run.stall_timeout), None);
         loop {
             mover.run(session)?;
             mover.check_rejections()?;
             let snapshot = Snapshot::take(session)?;
             let remaining = self.remaining(&snapshot);
-            if let Some(next) = remaining.iter().find(|it| !self.exclusions.contains(&it.0)) {
-                let tasks = self.plan(session, &snapshot, false)?.tasks;
-                if tasks.is_empty() && awaited.replace(next.clone()).as_ref() != Some(next) {
-                    terminal::note(&format!("Waiting for another reassignment of {}", label(next)));
+            let included = || remaining.iter().filter(|it| !self.exclusions.contains(&it.0));
+            if included().next().is_some() {
+                let Proposal { tasks, warnings, .. } = self.plan(session, &snapshot, false)?;
+                if tasks.is_empty() {
+                    await_others(&mut others, &snapshot, included())?;
+                    moves::leave_terminal()?;
                 }
+                mover.warn(warnings);
                 mover.submit(tasks);
                 std::thread::sleep(POLL_INTERVAL_MAX);
                 continue;
@@ -150,11 +173,11 @@ impl Decommission {
         held.map(|(topic, it)| (topic.clone(), it.partition_index)).collect()
     }
 
-    fn cancel(&self, session: &mut Session, mover: Mover) -> Result<Report> {
+    fn cancel(&self, session: &mut Session, snapshot: &Snapshot, mover: Mover) -> Result<Report> {
         if let Some(id) = self.brokers.iter().find(|id| !session.broker_ids().contains(id)) {
             return Err(fatal(format!("broker {id} is not running; see `rebalance --cancel`")));
         }
-        let mut report = mover.cancel(session, self.confirmation)?;
+        let mut report = mover.cancel(session, snapshot, self.confirmation)?;
         let mut uncordoned = Vec::new();
         for &id in &self.brokers {
             if cordoned(session, id)? == "*" {
@@ -168,6 +191,19 @@ impl Decommission {
         report.is_json_only = false;
         Ok(report)
     }
+}
+
+/// Checks once on the moves by others that keep these partitions from leaving.
+fn await_others<'a>(
+    watch: &mut Watch,
+    snapshot: &Snapshot,
+    partitions: impl Iterator<Item = &'a Partition>,
+) -> Result<()> {
+    let new = partitions.filter(|it| snapshot.move_of(it).is_some_and(|task| watch.follow(task)));
+    if let Some(first) = Vec::from_iter(new).first() {
+        terminal::note(&format!("Waiting for another reassignment of {}", label(first)));
+    }
+    watch.check(snapshot).map(drop)
 }
 
 fn is_excluded(topic: &str) -> Error {

@@ -1,41 +1,10 @@
 //! `cluster quorum`.
 
-use base::CompactSort;
-use client::{Result, join_address, requests};
-use protocol::describe_quorum_response::{Node, PartitionData, ReplicaState};
+use client::{Result, join_address};
+use inspect::Quorum;
 
-use crate::error::{check, single};
 use crate::report::{Report, Table, row};
-use crate::session::{Route, Session};
-
-pub(super) struct Quorum {
-    pub(super) state: PartitionData,
-    nodes: Vec<Node>,
-}
-
-impl Quorum {
-    pub(super) fn describe(session: &mut Session) -> Result<Self> {
-        session.query(Route::Any, &requests::describe_quorum(), &|response| {
-            check(response.error_code, &response.error_message)?;
-            let mut state = single(single(response.topics)?.partitions)?;
-            check(state.error_code, &state.error_message)?;
-            for replicas in [&mut state.current_voters, &mut state.observers] {
-                replicas.compact_sort_by_key(|it| it.replica_id);
-            }
-            Ok(Self { state, nodes: response.nodes })
-        })
-    }
-
-    /// The age of a replica's timestamp by the leader's clock, or `None` if it has none.
-    pub(super) fn age_ms(&self, timestamp: i64) -> Option<i64> {
-        let now = self.replicas().map(|it| it.last_fetch_timestamp).max()?;
-        (timestamp >= 0).then(|| (now - timestamp).max(0))
-    }
-
-    fn replicas(&self) -> impl Iterator<Item = &ReplicaState> {
-        self.state.current_voters.iter().chain(&self.state.observers)
-    }
-}
+use crate::session::Session;
 
 pub(super) fn run(session: &mut Session) -> Result<Report> {
     session.refresh(Some(&[]))?;

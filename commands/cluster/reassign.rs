@@ -1,23 +1,27 @@
 //! `cluster reassign`.
 
-use std::path::{Path, PathBuf};
+mod file;
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::PathBuf;
 
 use balancer::Goals;
-use balancer::execution::{Limits, Task};
-use base::SortedSet;
+use balancer::execution::{ClusterView, Task};
+use base::{NodeId, SortedSet};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use client::Result;
 use protocol::list_partition_reassignments_response::OngoingPartitionReassignment as Ongoing;
-use serde_json::Value;
 
+use self::file::{Entries, Entry};
 use super::Scope;
 use crate::error::fatal;
-use crate::moves::{self, Mover, POLL_INTERVAL_MAX, Snapshot, Targets, ongoing, reassign};
+use crate::moves::{
+    self, Exclusions, Mover, Pace, RunOptions, Snapshot, Targets, ongoing, reassign,
+};
 use crate::plan::{self, Confirmation};
-use crate::report::{Report, Table, counted, row, size};
+use crate::report::{Report, Table, counted, row};
 use crate::session::{ByPartition, Partition, Session, label};
-use crate::terminal::{self, Progress};
-use crate::{log_dirs, parse};
+use crate::{log_dirs, parse, terminal};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {
@@ -25,12 +29,16 @@ pub(crate) enum Action {
     Start(Start),
     /// Lists the reassignments in progress.
     List,
+    /// Shows the progress of the whole plan of a command that paces its moves.
+    Status,
     /// Returns moving partitions to their previous replicas.
     Cancel(Cancel),
 }
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("target").required(true).multiple(true))]
+#[command(mut_arg("detach", |it| it.requires("throttle")))]
+#[command(mut_arg("max_moves", |it| it.requires("throttle")))]
 pub(crate) struct Start {
     #[command(flatten)]
     scope: Scope,
@@ -56,9 +64,12 @@ pub(crate) struct Start {
     #[arg(short, long)]
     wait: bool,
     /// Move a few partitions at a time, at this many bytes per second and broker, such as 50MiB.
-    /// Waits, and removes the throttle. Ctrl-C cancels the moves.
+    /// Waits, and removes the throttle. Ctrl-C cancels the moves. Repeat a plan with this option
+    /// to throttle its moves in progress.
     #[arg(long, value_name = "RATE", value_parser = parse::bytes)]
     throttle: Option<u64>,
+    #[command(flatten)]
+    pub(super) options: RunOptions,
     #[command(flatten)]
     confirmation: Confirmation,
 }
@@ -76,6 +87,7 @@ impl Action {
         match self {
             Self::Start(action) => action.run(session),
             Self::List => ongoing(session).map(|moving| table(session, &moving).into()),
+            Self::Status => status(session),
             Self::Cancel(action) => action.run(session),
         }
     }
@@ -83,63 +95,129 @@ impl Action {
 
 impl Start {
     fn run(&self, session: &mut Session) -> Result<Report> {
-        let (selected, moving) = (self.scope.select(session)?, ongoing(session)?);
-        let planned = match &self.file {
-            Some(path) => read_plan(path)?,
-            None => self.plan(session, selected)?,
+        let selected = self.scope.select(session)?;
+        let listed = self.file.as_deref().map(file::read).transpose()?;
+        let (mut mover, snapshot) = if self.throttle.is_some() {
+            let pace = Pace { throttle: self.throttle, max_disk_percent: 100, run: self.options };
+            let (mover, snapshot) = Mover::recover(session, pace, self.describe(listed.as_ref()))?;
+            (Some(mover), snapshot)
+        } else {
+            (None, Snapshot::take(session)?)
         };
-        let mut table = Table::new("partitions", "topic partition previous_replicas replicas");
-        let (mut targets, mut reduced) = (Targets::new(), 0);
-        for (partition, replicas) in planned {
-            let previous = &session.metadata.partition(&partition.0, partition.1)?.replica_nodes;
-            if moving.contains_key(&partition) {
-                return Err(fatal(format!("{} is already being reassigned", label(&partition))));
-            } else if SortedSet::from_iter(replicas.iter().copied()).len() < replicas.len() {
-                return Err(fatal(format!(
-                    "the replicas of {} repeat a broker",
-                    label(&partition)
-                )));
-            } else if *previous != replicas {
-                // Nothing could be copied, and the controller would also reject a cancellation.
-                let leader = session.metadata.leader(&partition.0, partition.1);
-                leader
-                    .map_err(|it| it.context(format!("cannot reassign {}", label(&partition))))?;
-                reduced += usize::from(replicas.len() < previous.len());
-                table.push(row![&*partition.0, partition.1, &previous[..], &replicas[..]]);
-                targets.insert(partition, replicas);
-            }
-        }
+        let entries = match listed {
+            Some(entries) => entries,
+            None => self.plan(&snapshot, selected, mover.as_ref())?,
+        };
+        let tasks = entries.into_iter().map(|(key, entry)| self.task(&snapshot, &key, entry));
+        let tasks = tasks.filter_map(Result::transpose).collect::<Result<Vec<_>>>()?;
+        let mut warnings = snapshot.validate(&tasks)?;
+        let reduced = tasks.iter().filter(|it| it.to.len() < it.from.len()).count();
         if reduced > 0 {
             let count = counted(reduced, "partition");
-            terminal::note(&format!(
-                "Warning: {count} will have fewer replicas, and so survive fewer failures"
-            ));
+            warnings
+                .push(format!("{count} will have fewer replicas, and so survive fewer failures"));
         }
+        if let Some(mover) = mover.as_mut().filter(|_| !tasks.is_empty()) {
+            let is_moving = |it: &Task| snapshot.moving.contains_key(&moves::key(&it.partition));
+            let (begun, others): (Vec<_>, _) = tasks.iter().cloned().partition(is_moving);
+            begun.into_iter().for_each(|it| mover.adopt(it));
+            mover.submit(others);
+            mover.prepare(&snapshot, self.confirmation.dry_run)?;
+        }
+        warnings.iter().for_each(|it| terminal::note(&format!("Warning: {it}")));
+        let table = changes(&tasks);
         let action = format!("reassign {}", counted(table.len(), "partition"));
         if !self.confirmation.approves(&table, &action)? {
             return Ok(plan::unapplied(table));
         }
-        if let Some(rate) = self.throttle {
-            return Ok(plan::applied(
-                table,
-                "completed",
-                &move_throttled(session, &targets, rate)?,
-            ));
-        }
-        let partitions = Vec::from_iter(targets.keys().cloned());
-        let outcomes =
-            plan::in_chunks(&partitions, &mut |chunk| reassign(session, chunk, &targets, true));
-        if self.wait && outcomes.iter().all(Result::is_ok) {
-            return Ok(plan::applied(table, "completed", &await_completion(session, &targets)?));
-        }
-        Ok(plan::applied(table, "started", &outcomes))
+        let (status, outcomes) = self.apply(session, &tasks, mover)?;
+        Ok(plan::applied(table, status, &outcomes))
     }
 
-    fn plan(&self, session: &mut Session, selected: Vec<Partition>) -> Result<Targets> {
-        if !self.replicas.is_empty() {
-            return Ok(selected.into_iter().map(|it| (it, self.replicas.clone())).collect());
+    /// Returns the status of the successful tasks, and an outcome for each.
+    fn apply(
+        &self,
+        session: &mut Session,
+        tasks: &[Task],
+        mover: Option<Mover>,
+    ) -> Result<(&'static str, Vec<Result<()>>)> {
+        if let Some(mut mover) = mover {
+            let result = mover.run(session);
+            mover.finish(session, &result);
+            result?;
+            return Ok((
+                "completed",
+                tasks.iter().map(|it| mover.outcome(&it.partition)).collect(),
+            ));
         }
-        let (metadata, mut replicas) = (&session.metadata, Vec::new());
+        let outcomes = moves::start(session, tasks);
+        if self.wait && outcomes.iter().all(Result::is_ok) {
+            return Ok((
+                "completed",
+                moves::await_completion(session, tasks, self.options.stall_timeout)?,
+            ));
+        }
+        Ok(("started", outcomes))
+    }
+
+    /// The command with the arguments that determine its plan. A file may change under its name.
+    fn describe(&self, listed: Option<&Entries>) -> String {
+        let list = |option: &str, values: &[i32]| {
+            let values = Vec::from_iter(values.iter().map(i32::to_string)).join(",");
+            (!values.is_empty()).then(|| format!(" --{option} {values}"))
+        };
+        let file = listed.map(|entries| {
+            let mut hasher = DefaultHasher::new();
+            entries.iter().for_each(|it| it.hash(&mut hasher));
+            format!(" --file <plan {:08x}>", hasher.finish() >> 32)
+        });
+        let options = [
+            self.scope.topic.as_ref().map(|it| format!(" --topic {it}")),
+            list("partition", &self.scope.partition),
+            list("replicas", &self.replicas),
+            list("drain", &self.drain),
+            self.balance.then(|| " --balance".to_owned()),
+            self.replication_factor.map(|it| format!(" --replication-factor {it}")),
+            file,
+        ];
+        format!("cluster reassign start{}", String::from_iter(options.into_iter().flatten()))
+    }
+
+    /// The change that an entry asks for, if any.
+    fn task(&self, snapshot: &Snapshot, key: &Partition, entry: Entry) -> Result<Option<Task>> {
+        let (partition, to) = (moves::name(key), moves::nodes(&entry.replicas));
+        let Some(state) = snapshot.partition(&partition) else {
+            return Err(fatal(format!("partition {partition} does not exist")));
+        };
+        if state.is_reassigning() && (self.throttle.is_none() || state.target() != to) {
+            return Err(fatal(format!("{partition} is already being reassigned")));
+        } else if SortedSet::from_iter(&to).len() < to.len() {
+            return Err(fatal(format!("the replicas of {partition} repeat a broker")));
+        }
+        // A broker with a single directory has no choice.
+        let directories = entry.directories.into_iter().filter(|(id, path)| {
+            let log = snapshot.log(&partition, NodeId(*id));
+            let all = snapshot.directories.get(id).map_or(&[][..], Vec::as_slice);
+            !matches!(all, [only] if *only.log_dir == **path)
+                && log.is_none_or(|it| *it.directory != **path)
+        });
+        let directories = Vec::from_iter(directories.map(|(id, path)| (NodeId(id), path.into())));
+        let (from, bytes) = (state.origin(), snapshot.size(key));
+        let is_change = from != to || !directories.is_empty();
+        Ok(is_change.then_some(Task { partition, from, to, directories, bytes }))
+    }
+
+    fn plan(
+        &self,
+        snapshot: &Snapshot,
+        selected: Vec<Partition>,
+        mover: Option<&Mover>,
+    ) -> Result<Entries> {
+        let entry = |replicas| Entry { replicas, directories: Vec::new() };
+        if !self.replicas.is_empty() {
+            return Ok(selected.into_iter().map(|it| (it, entry(self.replicas.clone()))).collect());
+        }
+        let (metadata, mut replicas) = (&snapshot.metadata, Vec::new());
         for (topic, index) in &selected {
             replicas.push(metadata.partition(topic, *index)?.replica_nodes.clone());
         }
@@ -152,8 +230,16 @@ impl Start {
                 "broker {id} is not running and has none of these replicas"
             )));
         }
-        let snapshot = Snapshot::take(session)?;
-        let mut cluster = snapshot.model(session);
+        let resumed =
+            mover.into_iter().flat_map(Mover::tasks).map(|it| (moves::key(&it.partition), it));
+        let mut resumed = ByPartition::from_iter(resumed);
+        resumed.retain(|it, _| selected.binary_search(it).is_ok());
+        if let Some(it) =
+            selected.iter().find(|it| snapshot.moving.contains_key(it) && !resumed.contains_key(it))
+        {
+            return Err(fatal(format!("{} is already being reassigned", label(it))));
+        }
+        let mut cluster = snapshot.model(self.options, &Exclusions::default());
         for topic in &mut cluster.topics {
             let name = protocol::Str::from(&*topic.name);
             topic
@@ -172,34 +258,46 @@ impl Start {
             let proposal = snapshot.plan(cluster, Goals { may_merge_racks: true, ..goals });
             proposal.inspect(|_| terminal::note(&format!("Warning: {refusal}")))
         })?;
-        let changed =
-            proposal.tasks.iter().map(|it| (moves::key(&it.partition), moves::ids(&it.to)));
-        let mut targets = Targets::from_iter(selected.into_iter().zip(replicas));
-        targets.retain(|partition, _| snapshot.moving.contains_key(partition));
-        targets.extend(changed);
-        Ok(targets)
+        proposal.describe_lost().inspect(|it| terminal::note(&format!("Warning: {it}")));
+        let tasks = resumed.into_values().chain(&proposal.tasks);
+        Ok(tasks.map(|it| (moves::key(&it.partition), entry(moves::ids(&it.to)))).collect())
     }
 }
 
-/// Returns an outcome for each target.
-fn move_throttled(session: &mut Session, targets: &Targets, rate: u64) -> Result<Vec<Result<()>>> {
-    let mut tasks = Vec::new();
-    for (it, to) in targets.iter() {
-        let from = moves::nodes(&session.metadata.partition(&it.0, it.1)?.replica_nodes);
-        let (partition, to) = (moves::name(it), moves::nodes(to));
-        tasks.push(Task { partition, from, to, directories: Vec::new(), bytes: 0 });
+/// A row for each task. Directories are shown only if the plan names one.
+fn changes(tasks: &[Task]) -> Table {
+    let mut table = Table::new("partitions", "topic partition previous_replicas replicas");
+    for Task { partition: it, from, to, .. } in tasks {
+        table.push(row![&*it.topic, it.partition.0, moves::ids(from), moves::ids(to)]);
     }
-    let limits = Limits { bytes_per_second: rate, ..Limits::default() };
-    let (mut mover, snapshot) = Mover::recover(session, limits)?;
-    // A move would wait for such a broker without end.
-    let is_down = |id: &base::NodeId| !snapshot.metadata.brokers.contains_key(&id.0);
-    if let Some(id) = tasks.iter().flat_map(Task::added).find(is_down) {
-        return Err(fatal(format!("broker {id} is not running")));
+    if tasks.iter().any(|it| !it.directories.is_empty()) {
+        table.extend("directories", &|index| row![moves::describe_directories(&tasks[index])]);
     }
-    tasks.iter_mut().for_each(|it| it.bytes = snapshot.size(&moves::key(&it.partition)));
-    mover.submit(tasks);
-    mover.run(session)?;
-    Ok(targets.keys().map(|it| mover.outcome(&moves::name(it))).collect())
+    table
+}
+
+fn status(session: &mut Session) -> Result<Report> {
+    // Unlike the record, this fails if the principal may not look.
+    let moving = ongoing(session)?.len();
+    let (plan, mut report) = (moves::latest_plan(session)?, Report::default());
+    report.field("state", plan.as_ref().map_or("none", |it| it.state.name()));
+    report.field("reassigning", moving);
+    let Some(plan) = plan else { return Ok(report) };
+    report.field("reason", plan.reason);
+    report.field("command", plan.command);
+    report.field("host", plan.host);
+    report.field("pid", plan.pid);
+    report.field("start_time_ms", plan.started_ms);
+    report.field("update_time_ms", plan.updated_ms);
+    report.field("moves", plan.moves);
+    report.field("completed", plan.completed);
+    report.field("skipped", plan.skipped);
+    report.field("running", plan.running);
+    report.field("copied_bytes", plan.copied_bytes);
+    report.field("remaining_bytes", plan.remaining_bytes);
+    report.field("remaining_ms", plan.estimate_ms.filter(|_| plan.state.is_active()));
+    report.field("throttle_bytes", plan.bytes_per_second);
+    Ok(report)
 }
 
 impl Cancel {
@@ -241,81 +339,4 @@ fn remaining_bytes(session: &mut Session, moving: &ByPartition<Ongoing>) -> Vec<
         Some(it.adding_replicas.iter().map(|id| (full - copied(id)).max(0)).sum())
     });
     remaining.collect()
-}
-
-/// Has no deadline, because copying can take days.
-fn await_completion(session: &mut Session, targets: &Targets) -> Result<Vec<Result<()>>> {
-    let mut progress = Progress::new(true);
-    loop {
-        let mut moving = ongoing(session)?;
-        moving.retain(|partition, _| targets.contains_key(partition));
-        if moving.is_empty() {
-            break;
-        }
-        let bytes = size(remaining_bytes(session, &moving).iter().flatten().sum::<i64>() as u64);
-        let (done, all) = (targets.len() - moving.len(), targets.len());
-        progress.update(format_args!("Moved {done} of {all} partitions, {bytes} left to copy"));
-        std::thread::sleep(POLL_INTERVAL_MAX);
-    }
-    moves::await_replicas(session, targets);
-    session.refresh(None)?;
-    let outcomes = targets.iter().map(|(it, target)| {
-        match session.metadata.partition(&it.0, it.1)?.replica_nodes == *target {
-            true => Ok(()),
-            false => Err(fatal(format!("the reassignment of {} was cancelled", label(it)))),
-        }
-    });
-    Ok(outcomes.collect())
-}
-
-fn read_plan(path: &Path) -> Result<Targets> {
-    let text = std::fs::read_to_string(path).map_err(|error| fatal(error.to_string()));
-    let plan = text.and_then(|text| parse_plan(&text));
-    plan.map_err(|error| error.context(format!("cannot read {}", path.display())))
-}
-
-fn parse_plan(text: &str) -> Result<Targets> {
-    let plan = serde_json::from_slice::<Value>(text.trim_start_matches('\u{feff}').as_bytes());
-    let plan = plan.map_err(|error| fatal(error.to_string()))?;
-    let entries =
-        plan["partitions"].as_array().ok_or_else(|| fatal("\"partitions\" is missing"))?;
-    let id = |value: &Value| i32::try_from(value.as_u64()?).ok();
-    let target = |entry: &Value| -> Option<(Partition, Vec<i32>)> {
-        let replicas = entry["replicas"].as_array().filter(|it| !it.is_empty())?;
-        let partition = (entry["topic"].as_str()?.into(), id(&entry["partition"])?);
-        Some((partition, replicas.iter().map(id).collect::<Option<_>>()?))
-    };
-    let mut targets = Targets::new();
-    for (number, entry) in (1..).zip(entries) {
-        let invalid = |cause: &str| Err(fatal(format!("entry {number} {cause}")));
-        let Some((partition, replicas)) = target(entry) else {
-            return invalid("needs a \"topic\", a \"partition\" and a list of \"replicas\"");
-        };
-        if entry["log_dirs"].as_array().is_some_and(|all| all.iter().any(|it| it != "any")) {
-            return invalid("names a log directory, which is not supported");
-        } else if targets.insert(partition, replicas).is_some() {
-            return invalid("repeats a partition");
-        }
-    }
-    Ok(targets)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_plan_is_read_completely_or_rejected() {
-        let entry = r#"{"topic":"a","partition":1,"replicas":[2,3],"log_dirs":["any","any"]}"#;
-        let parse = |entries: &str| parse_plan(&format!("\u{feff}{{\"partitions\":[{entries}]}}"));
-        assert_eq!(parse(entry), Ok([(("a".into(), 1), vec![2, 3])].into()));
-        for (entries, cause) in [
-            (format!("{entry},{entry}"), "entry 2 repeats"),
-            (entry.replace("any", "/data"), "entry 1 names a log directory"),
-            (entry.replace("2,3", ""), "entry 1 needs"),
-            (entry.replace("2,3", "2,-3"), "entry 1 needs"),
-        ] {
-            assert!(parse(&entries).unwrap_err().to_string().starts_with(cause), "{entries}");
-        }
-    }
 }

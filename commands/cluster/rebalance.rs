@@ -24,22 +24,28 @@ pub(crate) struct Rebalance {
     #[arg(long, conflicts_with_all = ["exclude", "drain_cordoned"])]
     cancel: bool,
     #[command(flatten)]
-    pace: Pace,
+    pub(super) pace: Pace,
     #[command(flatten)]
     confirmation: Confirmation,
 }
 
 impl Rebalance {
     pub(super) fn run(&self, session: &mut Session) -> Result<Report> {
-        let (mut mover, snapshot) = Mover::recover(session, self.pace.limits())?;
+        let command = format!("cluster rebalance{}", if self.cancel { " --cancel" } else { "" });
+        let (mut mover, snapshot) = Mover::recover(session, self.pace, command)?;
         if self.cancel {
-            return mover.cancel(session, self.confirmation);
+            return mover.cancel(session, &snapshot, self.confirmation);
         }
-        self.exclusions.check(&snapshot)?;
-        let Proposal { tasks, brokers, copy_bytes } = self.plan(session, &snapshot)?;
-        self.warn_of_closed_brokers(&snapshot);
+        self.exclusions.check(&snapshot.metadata)?;
+        let proposal = self.plan(session, &snapshot)?;
+        let mut verdict = Self::verdict(&proposal);
+        let Proposal { tasks, brokers, copy_bytes, warnings, .. } = proposal;
         let is_resumed = mover.tasks().next().is_some();
+        mover.exclude(&self.exclusions);
         mover.submit(tasks);
+        mover.prepare(&snapshot, self.confirmation.dry_run)?;
+        mover.warn(warnings);
+        self.warn_of_closed_brokers(&snapshot);
         let count = mover.tasks().count();
         let mut report = if self.confirmation.dry_run {
             plan::unapplied(moves::table(mover.tasks()))
@@ -47,12 +53,22 @@ impl Rebalance {
             let action =
                 format!("change {} and copy {}", counted(count, "partition"), size(copy_bytes));
             match count {
+                0 if verdict.is_err() => {}
                 0 => terminal::note("Nothing to change."),
                 _ => _ = self.confirmation.approves(&brokers, &action)?,
             }
-            let result = self.execute(session, &mut mover, is_resumed);
+            mover.begin(session)?;
+            let mut result = mover.run(session);
+            // The plan could not change the partitions that were already moving.
+            if is_resumed && result.is_ok() {
+                verdict = Ok(());
+                result = self.plan_again(session, &mut mover);
+            }
+            let result = result.and(verdict.clone());
+            mover.finish(session, &result);
             mover.report(result)
         };
+        verdict.unwrap_or_else(|error| report.fail(error));
         report.field("copy_bytes", copy_bytes);
         report.is_json_only = false;
         Ok(report.with(brokers))
@@ -75,15 +91,19 @@ impl Rebalance {
         }
     }
 
-    fn execute(&self, session: &mut Session, mover: &mut Mover, is_resumed: bool) -> Result<()> {
-        mover.run(session)?;
-        // The plan could not change the partitions that were already moving.
-        if is_resumed {
-            let snapshot = Snapshot::take(session)?;
-            mover.submit(self.plan(session, &snapshot)?.tasks);
-            mover.run(session)?;
-        }
-        Ok(())
+    fn plan_again(&self, session: &mut Session, mover: &mut Mover) -> Result<()> {
+        let snapshot = Snapshot::take(session)?;
+        let proposal = self.plan(session, &snapshot)?;
+        let verdict = Self::verdict(&proposal);
+        mover.warn(proposal.warnings);
+        mover.submit(proposal.tasks);
+        mover.run(session).and(verdict)
+    }
+
+    /// A cluster with lost replicas is not balanced.
+    fn verdict(proposal: &Proposal) -> Result<()> {
+        let hint = "replace the disk, or add a broker in that rack";
+        proposal.describe_lost().map_or(Ok(()), |it| Err(fatal(it).hint(hint)))
     }
 
     fn plan(&self, session: &mut Session, snapshot: &Snapshot) -> Result<Proposal> {
@@ -93,7 +113,12 @@ impl Rebalance {
         if let Some(id) = used.find(|id| !snapshot.metadata.brokers.contains_key(*id)) {
             return Err(fatal(format!("broker {id} is down; start it, or decommission it")));
         }
+        if let Some(id) = moves::records::maintenance(session)?.keys().next() {
+            let cause = format!("broker {id} is in maintenance; see `cluster maintenance end`");
+            return Err(fatal(cause));
+        }
         let goals = Goals {
+            repair: moves::nodes(&session.broker_ids()),
             balance: true,
             move_directories: true,
             drain_cordoned: self.drain_cordoned,
@@ -101,7 +126,12 @@ impl Rebalance {
             relieve_above_percent: Some(self.pace.max_disk_percent),
             ..Goals::default()
         };
-        let mut proposal = snapshot.plan(self.exclusions.model(session, snapshot), goals)?;
+        let cluster = snapshot.model(self.pace.run, &self.exclusions);
+        let mut proposal = snapshot.plan(cluster, goals)?;
+        if proposal.lost.iter().all(|it| self.exclusions.contains(&it.0.topic)) {
+            proposal.warnings.extend(proposal.describe_lost());
+            proposal.lost.clear();
+        }
         let planned =
             SortedSet::from_iter(proposal.tasks.iter().map(|it| moves::key(&it.partition)));
         // The plan counts preferred leaders, so those that do not lead are elected.

@@ -1,6 +1,6 @@
 //! The requests that change replicas, leaders and throttles.
 
-use balancer::execution::{Action, ClusterView, ConfigChange, ConfigResource as Resource};
+use balancer::execution::{Action, ClusterView, ConfigChange, ConfigResource as Resource, Task};
 use base::{SortedMap, SortedSet, TopicPartition};
 use client::{Client, ConfigResource, Error, Result, requests};
 use protocol::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
@@ -15,6 +15,7 @@ use super::Targets;
 use super::planning::ids;
 use super::snapshot::{Snapshot, key, name};
 use crate::error::{check, fatal, has_code, single};
+use crate::plan;
 use crate::session::{Backoff, ByPartition, Partition, Route, Session, by_topic, label};
 
 /// Performs the actions of a step, throttles first. Returns the moves that the cluster rejected.
@@ -31,7 +32,6 @@ pub(super) fn perform(
             Action::Configure(..) => {}
             Action::MoveToDirectory(it, broker, path) => {
                 if let Err(error) = move_to_directory(session, it, broker.0, path) {
-                    let error = error.context(format!("cannot move {it} to {broker}:{path}"));
                     // A reassignment that has begun must keep its throttle.
                     rejected.extend(
                         (!snapshot.moving.contains_key(&key(it))).then(|| (it.clone(), error)),
@@ -59,6 +59,24 @@ pub(super) fn perform(
         elect(session, &Vec::from_iter(elected), false)?;
     }
     Ok(rejected)
+}
+
+/// Begins all tasks at once and unthrottled. Returns an outcome for each.
+pub(crate) fn start(session: &mut Session, tasks: &[Task]) -> Vec<Result<()>> {
+    // The directories come first, so that new replicas are created in them.
+    let mut outcomes = Vec::from_iter(tasks.iter().map(|task| {
+        let mut directories = task.directories.iter();
+        directories
+            .try_for_each(|(id, path)| move_to_directory(session, &task.partition, id.0, path))
+    }));
+    let pending =
+        tasks.iter().zip(&mut outcomes).filter(|(it, outcome)| it.from != it.to && outcome.is_ok());
+    let (partitions, slots): (Vec<_>, Vec<_>) =
+        pending.map(|(it, outcome)| (key(&it.partition), outcome)).unzip();
+    let targets = Targets::from_iter(tasks.iter().map(|it| (key(&it.partition), ids(&it.to))));
+    let results = plan::in_chunks(&partitions, &mut |it| reassign(session, it, &targets, true));
+    slots.into_iter().zip(results).for_each(|(slot, result)| *slot = result);
+    outcomes
 }
 
 /// Cancels the reassignment of a partition without a target. Without `may_resize`, the controller
@@ -193,6 +211,7 @@ fn move_to_directory(
             result => result.map_err(|error| fatal(error.to_string())),
         }
     })
+    .map_err(|error| error.context(format!("cannot move {partition} to {broker}:{path}")))
 }
 
 /// Retries a request to one broker until it succeeds or the broker is fenced.

@@ -3,56 +3,18 @@
 use std::sync::Arc;
 
 use balancer::execution::{ClusterView, Task};
-use balancer::{Broker, Cluster, Directory, Goals, Move, Replica, Space, Topic};
-use base::{NodeId, PartitionIndex, SortedMap, SortedSet};
-use clap::Args;
+use balancer::{Broker, Cluster, Directory, Goals, Move, Refusal, Replica, Space, Topic};
+use base::{NodeId, PartitionIndex, SortedMap, SortedSet, TopicPartition};
 use client::Result;
-use protocol::Str;
 use protocol::describe_log_dirs_response::DescribeLogDirsResult;
 use protocol::metadata_response::MetadataResponsePartition;
+use protocol::{ErrorCode, Str};
 
-use super::snapshot::{Snapshot, registered_brokers, space};
-use crate::error::fatal;
-use crate::report::{Table, row};
-use crate::session::{Partition, Session};
-use crate::terminal;
-
-#[derive(Debug, Args)]
-pub(crate) struct Exclusions {
-    /// Leave these topics where they are, separated by commas. A final * matches any suffix.
-    #[arg(long, value_name = "TOPIC", value_delimiter = ',')]
-    exclude: Vec<String>,
-}
-
-impl Exclusions {
-    /// A misspelt name would let its topic move.
-    pub(crate) fn check(&self, snapshot: &Snapshot) -> Result<()> {
-        let is_used = |it: &&String| snapshot.metadata.topics.keys().any(|name| matches(it, name));
-        let unused = self.exclude.iter().find(|it| !is_used(it));
-        unused.map_or(Ok(()), |it| Err(fatal(format!("--exclude {it:?} matches no topic"))))
-    }
-
-    pub(crate) fn contains(&self, topic: &str) -> bool {
-        self.exclude.iter().any(|pattern| matches(pattern, topic))
-    }
-
-    /// The planner's input. It also pins the partitions that are moving between directories.
-    pub(crate) fn model(&self, session: &mut Session, snapshot: &Snapshot) -> Cluster {
-        let mut cluster = snapshot.model(session);
-        for topic in &mut cluster.topics {
-            let (name, is_excluded) = (Str::from(&*topic.name), self.contains(&topic.name));
-            for it in &mut topic.partitions {
-                it.is_pinned |=
-                    is_excluded || snapshot.futures.contains_key(&(name.clone(), it.index.0));
-            }
-        }
-        cluster
-    }
-}
-
-fn matches(pattern: &str, topic: &str) -> bool {
-    pattern.strip_suffix('*').map_or(pattern == topic, |prefix| topic.starts_with(prefix))
-}
+use super::snapshot::{Snapshot, space};
+use super::{Exclusions, RunOptions};
+use crate::error::{check, fatal};
+use crate::report::{Table, counted, row};
+use crate::session::Partition;
 
 /// A plan in the terms of the commands.
 pub(crate) struct Proposal {
@@ -60,11 +22,24 @@ pub(crate) struct Proposal {
     /// Each broker's load before and after.
     pub(crate) brokers: Table,
     pub(crate) copy_bytes: u64,
+    pub(crate) warnings: Vec<String>,
+    /// The replicas that the plan leaves on failed directories.
+    pub(crate) lost: Vec<(TopicPartition, NodeId)>,
+}
+
+impl Proposal {
+    /// Names the replicas on failed directories, if there are any.
+    pub(crate) fn describe_lost(&self) -> Option<String> {
+        let ((name, broker), count) = (self.lost.first()?, counted(self.lost.len(), "replica"));
+        Some(format!(
+            "the plan leaves {count} on offline log directories, such as {name} on broker {broker}"
+        ))
+    }
 }
 
 impl Snapshot {
-    /// The planner's input. Partitions that are being reassigned are pinned at their targets.
-    pub(crate) fn model(&self, session: &mut Session) -> Cluster {
+    /// The planner's input. It pins the excluded partitions, and the moving ones at their targets.
+    pub(crate) fn model(&self, options: RunOptions, excluded: &Exclusions) -> Cluster {
         let mut incoming = SortedMap::<i32, u64>::new();
         for (partition, it) in self.moving.iter() {
             for id in &it.adding_replicas {
@@ -74,34 +49,35 @@ impl Snapshot {
                 *sum = sum.saturating_add(rest);
             }
         }
-        let brokers = registered_brokers(session).into_iter().map(|(id, (_, rack))| {
+        let brokers = self.registered.iter().map(|(&id, (_, rack))| {
             let directories = self.directories.get(&id).map_or(&[][..], Vec::as_slice);
             let incoming = incoming.get(&id).copied().unwrap_or(0);
             Broker {
                 id: NodeId(id),
-                rack: rack.map(|it| Arc::from(&*it)),
+                rack: rack.as_deref().filter(|_| !options.ignore_racks).map(Arc::from),
                 is_down: directories.is_empty(),
                 directories: directories.iter().map(|it| directory(it, incoming)).collect(),
             }
         });
-        let topics = self.metadata.topics.iter().map(|(name, topic)| Topic {
-            name: Arc::from(&**name),
-            replication_factor: None,
-            partitions: topic.partitions.iter().map(|it| self.model_partition(name, it)).collect(),
+        let topics = self.metadata.topics.iter().map(|(name, topic)| {
+            let is_excluded = excluded.contains(name);
+            let partitions =
+                topic.partitions.iter().map(|it| self.model_partition(name, it, is_excluded));
+            Topic {
+                name: Arc::from(&**name),
+                replication_factor: None,
+                partitions: partitions.collect(),
+            }
         });
         Cluster { brokers: brokers.collect(), topics: topics.collect() }
     }
 
-    /// Refuses to move a partition without a leader: nothing could be copied, and the controller
-    /// would also reject a cancellation.
     pub(crate) fn plan(&self, cluster: Cluster, goals: Goals) -> Result<Proposal> {
-        let plan = balancer::plan(cluster, goals).map_err(|it| fatal(it.to_string()))?;
-        for Move { partition, .. } in &plan.moves {
-            let leader = self.metadata.leader(&partition.topic, partition.partition.0);
-            leader.map_err(|it| it.context(format!("cannot reassign {partition}")))?;
-        }
-        plan.shortfall.iter().for_each(|it| terminal::note(&format!("Warning: {it}")));
-        self.warn_of_unwritable(&plan.moves);
+        let explain = |it: &Refusal| match it {
+            Refusal::MissingRack(_) => format!("{it}; set it, or pass --ignore-racks"),
+            _ => it.to_string(),
+        };
+        let plan = balancer::plan(cluster, goals).map_err(|it| fatal(explain(&it)))?;
         let columns = "broker previous_leaders leaders previous_replicas replicas \
                        previous_size_bytes size_bytes";
         let mut brokers = Table::new("brokers", columns);
@@ -120,22 +96,65 @@ impl Snapshot {
             directories: it.directories.into_iter().map(path).collect(),
             bytes: it.size_bytes,
         });
-        Ok(Proposal { tasks: tasks.collect(), brokers, copy_bytes })
+        let tasks = Vec::from_iter(tasks);
+        let mut warnings = self.validate(&tasks)?;
+        warnings.extend(plan.shortfall.as_ref().map(explain));
+        Ok(Proposal { tasks, brokers, copy_bytes, warnings, lost: plan.lost })
     }
 
-    /// A leader caps `min.insync.replicas` at the number of replicas, which includes new ones.
-    fn warn_of_unwritable(&self, moves: &[Move]) {
-        let topics = moves.iter().filter(|it| {
-            let is_copied = it.to.iter().any(|id| !it.from.contains(id));
-            is_copied
-                && self.partition(&it.partition).is_some_and(|now| now.min_isr > it.from.len())
-        });
-        for topic in SortedSet::from_iter(topics.map(|it| &it.partition.topic)) {
-            terminal::note(&format!(
-                "Warning: topic {topic:?} has fewer replicas than min.insync.replicas; its \
-                 partitions refuse acks=all while they move"
-            ));
+    /// Refuses all tasks if the cluster would reject one, or if one could not complete. Returns
+    /// the warnings.
+    pub(crate) fn validate(&self, tasks: &[Task]) -> Result<Vec<String>> {
+        for task in tasks {
+            let result = self.validate_task(task);
+            result.map_err(|it| it.context(format!("cannot reassign {}", task.partition)))?;
         }
+        let harmed = tasks.iter().filter(|task| {
+            task.added().next().is_some()
+                && self.partition(&task.partition).is_some_and(|it| it.is_harmed_by_a_copy())
+        });
+        let warnings =
+            SortedSet::from_iter(harmed.map(|it| &it.partition.topic)).into_iter().map(|topic| {
+                format!(
+                    "topic {topic:?} has fewer replicas than min.insync.replicas; its partitions \
+                     refuse acks=all while they move"
+                )
+            });
+        Ok(warnings.collect())
+    }
+
+    fn validate_task(&self, task: &Task) -> Result<()> {
+        let invalid =
+            |cause: String| check(ErrorCode::INVALID_REPLICA_ASSIGNMENT, &Some(cause.into()));
+        let (topic, index) = (&*task.partition.topic, task.partition.partition.0);
+        let directories = |id: NodeId| self.directories.get(&id.0).map_or(&[][..], Vec::as_slice);
+        // Nothing could be copied, and the controller would also reject a cancellation.
+        self.metadata.leader(topic, index).map_err(|it| fatal(it.to_string()))?;
+        for &id in task.to.iter().filter(|_| task.from != task.to) {
+            if !self.registered.contains_key(&id.0) {
+                return invalid(format!("broker {id} does not exist"));
+            } else if !directories(id).is_empty() && directories(id).iter().all(|it| it.is_cordoned)
+            {
+                return invalid(format!("broker {id} is cordoned"));
+            }
+        }
+        let offline = &self.metadata.partition(topic, index)?.offline_replicas;
+        for id in task.needed_brokers() {
+            if !self.is_alive(id) {
+                return Err(fatal(format!("broker {id} is not running")));
+            } else if offline.contains(&id.0) {
+                return Err(fatal(format!("its log directory on broker {id} is offline")));
+            }
+        }
+        for (id, path) in &task.directories {
+            let cause = match directories(*id).iter().find(|it| *it.log_dir == **path) {
+                None => format!("broker {id} has no online log directory {path:?}"),
+                Some(it) if it.is_cordoned => format!("{path:?} of broker {id} is cordoned"),
+                Some(_) => continue,
+            };
+            return Err(fatal(cause));
+        }
+        Ok(())
     }
 
     /// The largest local log. DescribeLogDirs does not count remote segments.
@@ -143,7 +162,12 @@ impl Snapshot {
         self.logs.get(partition).into_iter().flatten().map(|it| it.1.bytes).max().unwrap_or(0)
     }
 
-    fn model_partition(&self, topic: &Str, it: &MetadataResponsePartition) -> balancer::Partition {
+    fn model_partition(
+        &self,
+        topic: &Str,
+        it: &MetadataResponsePartition,
+        is_excluded: bool,
+    ) -> balancer::Partition {
         let partition = (topic.clone(), it.partition_index);
         let (moving, logs) = (self.moving.get(&partition), self.logs.get(&partition));
         let directory = |id: &i32| {
@@ -152,12 +176,19 @@ impl Snapshot {
         };
         let all = moving.map_or(&it.replica_nodes, |it| &it.replicas).iter();
         let staying = all.filter(|id| moving.is_none_or(|it| !it.removing_replicas.contains(id)));
-        let replicas = staying.map(|id| Replica { broker: NodeId(*id), directory: directory(id) });
+        let replicas = staying.map(|id| Replica {
+            broker: NodeId(*id),
+            directory: directory(id),
+            is_lost: it.offline_replicas.contains(id) && self.is_alive(NodeId(*id)),
+        });
         balancer::Partition {
             index: PartitionIndex(it.partition_index),
             replicas: replicas.collect(),
             size_bytes: self.size(&partition),
-            is_pinned: moving.is_some(),
+            is_pinned: is_excluded || moving.is_some() || self.futures.contains_key(&partition),
+            is_offline: it.leader_id < 0,
+            // The operator has asked for the moves, and is warned instead.
+            is_confined: false,
         }
     }
 }
@@ -172,11 +203,16 @@ fn directory(it: &DescribeLogDirsResult, incoming_bytes: u64) -> Directory {
 pub(crate) fn table<'a>(tasks: impl Iterator<Item = &'a Task>) -> Table {
     let columns = "topic partition previous_replicas replicas size_bytes directories";
     let mut table = Table::new("partitions", columns);
-    for Task { partition: it, from, to, directories, bytes } in tasks {
-        let paths = Vec::from_iter(directories.iter().map(|(id, path)| format!("{id}:{path}")));
+    for task @ Task { partition: it, from, to, bytes, .. } in tasks {
+        let paths = describe_directories(task);
         table.push(row![&*it.topic, it.partition.0, ids(from), ids(to), *bytes, paths]);
     }
     table
+}
+
+/// Each as `BROKER:PATH`.
+pub(crate) fn describe_directories(task: &Task) -> Vec<String> {
+    task.directories.iter().map(|(id, path)| format!("{id}:{path}")).collect()
 }
 
 pub(crate) fn ids(nodes: &[NodeId]) -> Vec<i32> {

@@ -1,4 +1,4 @@
-//! The brokers, partitions, logs and throttles at one moment.
+//! A survey of the cluster, indexed for the planner and the execution.
 
 use std::sync::Arc;
 
@@ -8,22 +8,18 @@ use balancer::execution::{
     REPLICA_KEYS, ReplicaLog, Task,
 };
 use base::{NodeId, PartitionIndex, SortedMap, SortedSet, TopicPartition};
-use client::{ConfigResource, Result, join_address, requests};
+use client::Result;
+use inspect::{MIN_ISR, Scope, Survey};
 use protocol::describe_configs_response::DescribeConfigsResult;
 use protocol::describe_log_dirs_response::DescribeLogDirsResult;
 use protocol::list_partition_reassignments_response::OngoingPartitionReassignment as Ongoing;
 use protocol::metadata_response::MetadataResponsePartition;
-use protocol::{
-    DescribeClusterRequest, DescribeConfigsRequest, ErrorCode, ListPartitionReassignmentsRequest,
-    Str,
-};
+use protocol::{ErrorCode, Str};
 
-use crate::error::{check, single};
-use crate::log_dirs;
-use crate::session::{Backoff, ByPartition, Metadata, Partition, Route, Session};
+use super::Exclusions;
+use crate::error::has_code;
+use crate::session::{Backoff, ByPartition, Metadata, Partition, Session};
 
-const MIN_ISR: &str = "min.insync.replicas";
-const TOPICS_PER_REQUEST: usize = 1_000;
 /// `ConfigSource` ids.
 const TOPIC_SOURCE: i8 = 1;
 const BROKER_SOURCE: i8 = 2;
@@ -32,38 +28,39 @@ const CLUSTER_SOURCE: i8 = 3;
 #[derive(Default)]
 pub(crate) struct Snapshot {
     pub(crate) metadata: Metadata,
+    /// The address and rack of each broker, including the fenced ones.
+    pub(super) registered: SortedMap<i32, (String, Option<Str>)>,
     pub(crate) moving: ByPartition<Ongoing>,
     /// The online directories of each unfenced broker, without their replicas.
     pub(crate) directories: SortedMap<i32, Vec<DescribeLogDirsResult>>,
     pub(crate) logs: ByPartition<Vec<(i32, ReplicaLog)>>,
     /// The replicas that are moving within their broker, with the new directory.
     pub(crate) futures: ByPartition<Vec<(NodeId, Arc<str>)>>,
+    /// The topics whose replicas on dead brokers and failed disks do not pause an execution.
+    pub(super) excluded: Exclusions,
     throttles: SortedMap<Resource, SortedMap<Str, Str>>,
-    min_isrs: SortedMap<Str, usize>,
+    /// For each topic whose configs were read, by leader.
+    min_isrs: SortedMap<Str, SortedMap<i32, usize>>,
 }
 
 impl Snapshot {
-    /// What a plan needs. Waits until every broker responds or is fenced.
+    /// What a plan needs. The configs are missing if the principal may not read them.
     pub(crate) fn take(session: &mut Session) -> Result<Self> {
-        Self::retry(session, &|session| Self::read(session, None))
+        Self::read(session, &Scope { topics: &|_| true, ..Scope::default() })
+    }
+
+    /// Has only the logs of the running tasks, and no throttles.
+    pub(super) fn of_tasks(session: &mut Session, execution: &Execution) -> Result<Self> {
+        Self::read(session, &Scope { logs: Some(&running(execution)), ..Scope::default() })
     }
 
     /// What the next step of an execution needs, or everything.
     pub(super) fn with_configs(session: &mut Session, of: Option<&Execution>) -> Result<Self> {
-        let running = of.map(|it| Vec::from_iter(it.running().map(|it| key(&it.partition))));
-        let running = running.map(|it| Vec::from_iter(SortedSet::from_iter(it)));
-        let watched = of.map(Execution::topics);
-        Self::retry(session, &|session| {
-            let mut snapshot = Self::read(session, running.as_deref())?;
-            let topics = snapshot.metadata.topics.iter().filter(|(name, topic)| {
-                watched.as_ref().is_none_or(|it| it.contains(&***name))
-                    || topic.partitions.iter().any(is_degraded)
-            });
-            let topics = Vec::from_iter(topics.map(|it| it.0.clone()));
-            snapshot.read_broker_configs(session)?;
-            snapshot.read_topic_configs(session, &topics)?;
-            Ok(snapshot)
-        })
+        let (running, watched) = (of.map(running), of.map(Execution::topics));
+        let topics = &|name: &str| watched.as_ref().is_none_or(|it| it.contains(name));
+        let keys = [&RATE_KEYS[..], &REPLICA_KEYS[..]].concat();
+        let (logs, config_keys) = (running.as_deref(), Some(&keys[..]));
+        Self::read(session, &Scope { logs, config_keys, topics, ..Scope::default() })
     }
 
     /// Updates the brokers that had a command's rate when they were last seen.
@@ -79,10 +76,22 @@ impl Snapshot {
     /// The moves between directories on brokers that a command has throttled.
     pub(super) fn directory_tasks(&self) -> impl Iterator<Item = Task> {
         let own = self.futures.iter().filter(|it| it.1.iter().all(|it| self.is_throttled(it.0)));
-        own.filter_map(|(key, directories)| {
-            let (partition, directories, bytes) = (name(key), directories.clone(), self.size(key));
-            let to = self.partition(&partition).filter(|it| !it.is_reassigning())?.replicas;
-            Some(Task { partition, from: to.clone(), to, directories, bytes })
+        own.filter(|it| !self.moving.contains_key(it.0)).filter_map(|it| self.move_of(it.0))
+    }
+
+    /// The move that a partition is undergoing, between brokers or between directories.
+    pub(crate) fn move_of(&self, partition: &Partition) -> Option<Task> {
+        let (name, directories) = (name(partition), self.futures.get(partition));
+        let state =
+            self.partition(&name).filter(|it| it.is_reassigning() || directories.is_some())?;
+        let directories = directories.cloned().unwrap_or_default();
+        Some(Task { directories, ..Task::in_progress(self, name, &state) })
+    }
+
+    /// Whether a task's replicas are in the directories that it names.
+    pub(super) fn is_placed(&self, task: &Task) -> bool {
+        task.directories.iter().all(|(broker, path)| {
+            self.log(&task.partition, *broker).is_some_and(|it| it.directory == *path)
         })
     }
 
@@ -92,27 +101,48 @@ impl Snapshot {
         rates.any(|it| Owner::Command.has_marked(it))
     }
 
-    fn retry(session: &mut Session, read: &dyn Fn(&mut Session) -> Result<Self>) -> Result<Self> {
+    /// Waits until every broker responds or is fenced.
+    fn read(session: &mut Session, scope: &Scope<'_>) -> Result<Self> {
         let mut backoff = Backoff::new(session.timeout);
+        let needs_configs = scope.config_keys.is_some_and(|it| !it.is_empty());
         loop {
-            match read(session) {
+            match Survey::take(session, scope).and_then(|it| Self::of(it, needs_configs)) {
                 Ok(snapshot) => return Ok(snapshot),
                 Err(error) => backoff.after(error)?,
             }
         }
     }
 
-    fn read(session: &mut Session, logs: Option<&[Partition]>) -> Result<Self> {
-        let mut snapshot = Self { moving: ongoing(session)?, ..Self::default() };
-        session.metadata.topics.clear();
-        session.refresh(None)?;
-        snapshot.metadata = session.metadata.clone();
-        for (broker, directories) in log_dirs::describe(session, logs) {
-            let mut directories = directories?;
+    fn of(survey: Survey, needs_configs: bool) -> Result<Self> {
+        let mut snapshot = Self::default();
+        for (name, topic) in survey.metadata.topics.iter() {
+            let leaders = SortedSet::from_iter(topic.partitions.iter().map(|it| it.leader_id));
+            let known = leaders.into_iter().filter_map(|id| Some((id, survey.min_isr(name, id)?)));
+            snapshot.min_isrs.insert(name.clone(), known.collect());
+        }
+        (snapshot.metadata, snapshot.registered) = (survey.metadata, survey.registered);
+        snapshot.moving = survey.moving?;
+        for (id, node) in survey.brokers {
+            let node = node?;
+            let mut directories = node.log_dirs?;
             directories.retain(|it| !it.error_code.is_error());
-            snapshot.add_logs(broker, &directories);
+            snapshot.add_logs(id, &directories);
             directories.iter_mut().for_each(|it| it.topics = Vec::new());
-            snapshot.directories.insert(broker, directories);
+            snapshot.directories.insert(id, directories);
+            if needs_configs {
+                let configs = node.configs?;
+                snapshot.add_throttles(Resource::Broker(NodeId(id)), BROKER_SOURCE, &configs);
+                snapshot.add_throttles(Resource::AllBrokers, CLUSTER_SOURCE, &configs);
+            }
+        }
+        for (topic, configs) in survey.topic_configs.into_iter().filter(|_| needs_configs) {
+            match configs {
+                Ok(it) => {
+                    snapshot.add_throttles(Resource::Topic(Arc::from(&*topic)), TOPIC_SOURCE, &it)
+                }
+                Err(error) if has_code(&error, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
+                Err(error) => return Err(error.context(format!("the configs of topic {topic:?}"))),
+            }
         }
         Ok(snapshot)
     }
@@ -140,39 +170,6 @@ impl Snapshot {
         }
     }
 
-    fn read_broker_configs(&mut self, session: &mut Session) -> Result<()> {
-        let results = session.connections.on_each(&session.broker_ids(), &|id, client| {
-            let request = describe(&[ConfigResource::Broker(id)], &RATE_KEYS);
-            let result = single(client.call(&request)?.results)?;
-            check(result.error_code, &result.error_message).map(|()| result)
-        });
-        for (id, result) in results {
-            let result = result?;
-            self.add_throttles(Resource::Broker(NodeId(id)), BROKER_SOURCE, &result);
-            self.add_throttles(Resource::AllBrokers, CLUSTER_SOURCE, &result);
-        }
-        Ok(())
-    }
-
-    fn read_topic_configs(&mut self, session: &mut Session, topics: &[Str]) -> Result<()> {
-        for chunk in topics.chunks(TOPICS_PER_REQUEST) {
-            let resources = Vec::from_iter(chunk.iter().map(|it| ConfigResource::Topic(it)));
-            let request = describe(&resources, &[REPLICA_KEYS[0], REPLICA_KEYS[1], MIN_ISR]);
-            for result in session.query(Route::Any, &request, &|it| Ok(it.results))? {
-                let topic = &result.resource_name;
-                if result.error_code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
-                    check(result.error_code, &result.error_message)
-                        .map_err(|it| it.context(format!("the configs of topic {topic:?}")))?;
-                }
-                let min_isr = result.configs.iter().find(|it| &*it.name == MIN_ISR);
-                let min_isr = min_isr.and_then(|it| it.value.as_ref()?.parse().ok());
-                self.min_isrs.extend(min_isr.map(|it| (topic.clone(), it)));
-                self.add_throttles(Resource::Topic(Arc::from(&**topic)), TOPIC_SOURCE, &result);
-            }
-        }
-        Ok(())
-    }
-
     /// Synonyms have the stored text, whose leading zeros mark the owner.
     fn add_throttles(&mut self, resource: Resource, source: i8, result: &DescribeConfigsResult) {
         let configs = result.configs.iter().filter(|it| &*it.name != MIN_ISR);
@@ -195,6 +192,7 @@ impl ClusterView for Snapshot {
     fn partition(&self, name: &TopicPartition) -> Option<PartitionState> {
         let it = self.metadata.partition(&name.topic, name.partition.0).ok()?;
         let moving = self.moving.get(&key(name));
+        let min_isr = self.min_isrs.get(&*name.topic).and_then(|all| all.get(&it.leader_id));
         let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect();
         Some(PartitionState {
             replicas: nodes(moving.map_or(&it.replica_nodes, |it| &it.replicas)),
@@ -202,12 +200,14 @@ impl ClusterView for Snapshot {
             removing: nodes(moving.map_or(&[], |it| &it.removing_replicas)),
             isr: nodes(&it.isr_nodes),
             leader: NodeId(it.leader_id),
-            min_isr: self.min_isrs.get(&*name.topic).copied().unwrap_or(1),
+            min_isr: min_isr.copied().unwrap_or(1),
         })
     }
 
     fn below_min_isr(&self) -> Option<TopicPartition> {
-        let degraded = self.metadata.partitions().filter(|it| is_degraded(it.1));
+        let degraded = self.metadata.partitions().filter(|(topic, it)| {
+            is_degraded(it) && (it.offline_replicas.is_empty() || !self.excluded.contains(topic))
+        });
         let mut names = degraded.map(|(topic, it)| name(&(topic.clone(), it.partition_index)));
         names.find(|it| self.partition(it).is_some_and(|it| it.is_below_min_isr()))
     }
@@ -229,14 +229,11 @@ impl ClusterView for Snapshot {
 
 /// Whether a loaded topic has throttles of a command, as far as the principal may see.
 pub(super) fn has_throttled_topics(session: &mut Session) -> bool {
-    let (mut found, topics) = (Snapshot::default(), session.metadata.topics.keys().cloned());
-    let topics = Vec::from_iter(topics);
-    found.read_topic_configs(session, &topics).is_ok()
-        && found
-            .throttles
-            .values()
-            .flat_map(|it| it.values())
-            .any(|it| Owner::Command.has_marked(it))
+    let topics = Vec::from_iter(session.metadata.topics.keys().cloned());
+    let results = inspect::read_topic_configs(session, &topics, Some(&REPLICA_KEYS));
+    let configs = results.values().flatten().flat_map(|it| &it.configs);
+    let mut values = configs.flat_map(|it| &it.synonyms).filter_map(|it| it.value.as_deref());
+    values.any(|it| Owner::Command.has_marked(it))
 }
 
 pub(crate) fn key(name: &TopicPartition) -> Partition {
@@ -247,47 +244,15 @@ pub(crate) fn name((topic, index): &Partition) -> TopicPartition {
     TopicPartition { topic: Arc::from(&**topic), partition: PartitionIndex(*index) }
 }
 
-pub(crate) fn ongoing(session: &mut Session) -> Result<ByPartition<Ongoing>> {
-    session.query(Route::Controller, &ListPartitionReassignmentsRequest::default(), &|response| {
-        check(response.error_code, &response.error_message)?;
-        let mut moving = ByPartition::new();
-        for topic in response.topics {
-            for it in topic.partitions {
-                moving.insert((topic.name.clone(), it.partition_index), it);
-            }
-        }
-        Ok(moving)
-    })
-}
-
-/// Addresses and racks. Clusters before Kafka 4.0 cannot list their fenced brokers.
-pub(crate) fn registered_brokers(session: &mut Session) -> SortedMap<i32, (String, Option<Str>)> {
-    let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-    let all =
-        session.query(Route::Any, &request, &|it| check(it.error_code, &None).map(|()| it.brokers));
-    let all = all.iter().flatten().map(|it| (it.broker_id, &it.host, it.port, &it.rack));
-    let live =
-        session.metadata.brokers.values().map(|it| (it.node_id, &it.host, it.port, &it.rack));
-    all.chain(live)
-        .map(|(id, host, port, rack)| (id, (join_address(host, port), rack.clone())))
-        .collect()
-}
-
 pub(super) fn space(directory: &DescribeLogDirsResult) -> Option<Space> {
     let total_bytes = directory.total_bytes.try_into().ok()?;
     Some(Space { total_bytes, usable_bytes: directory.usable_bytes.try_into().ok()? })
 }
 
-fn is_degraded(partition: &MetadataResponsePartition) -> bool {
-    partition.leader_id < 0 || partition.isr_nodes.len() < partition.replica_nodes.len()
+fn running(execution: &Execution) -> Vec<Partition> {
+    SortedSet::from_iter(execution.running().map(|it| key(&it.partition))).into_iter().collect()
 }
 
-fn describe(resources: &[ConfigResource<'_>], keys: &[&str]) -> DescribeConfigsRequest {
-    let resources =
-        resources.iter().flat_map(|it| requests::describe_configs(*it, Some(keys)).resources);
-    DescribeConfigsRequest {
-        resources: resources.collect(),
-        include_synonyms: true,
-        ..Default::default()
-    }
+fn is_degraded(partition: &MetadataResponsePartition) -> bool {
+    partition.leader_id < 0 || partition.isr_nodes.len() < partition.replica_nodes.len()
 }

@@ -54,7 +54,7 @@ pub(crate) struct Alter {
     #[command(flatten)]
     changes: Changes,
     #[command(flatten, next_help_heading = "Options of --replication-factor")]
-    pace: Pace,
+    pub(super) pace: Pace,
 }
 
 #[derive(Debug, Args)]

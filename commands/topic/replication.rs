@@ -4,7 +4,7 @@ use balancer::Goals;
 use client::Result;
 
 use crate::error::fatal;
-use crate::moves::{Mover, Pace, Proposal, Snapshot};
+use crate::moves::{Exclusions, Mover, Pace, Proposal, Snapshot};
 use crate::plan::Confirmation;
 use crate::report::{counted, size};
 use crate::session::{Session, label};
@@ -14,7 +14,8 @@ const MIN_ISR: &str = "min.insync.replicas";
 
 /// A change of the replication factor that is possible and confirmed.
 pub(super) struct Change {
-    mover: Mover,
+    /// None if it has nothing to do while another command is running.
+    mover: Option<Mover>,
     pub(super) previous: Option<usize>,
 }
 
@@ -27,7 +28,8 @@ impl Change {
         pace: Pace,
         confirmation: Confirmation,
     ) -> Result<Self> {
-        let (mut mover, snapshot) = Mover::recover(session, pace.limits())?;
+        let command = format!("topic alter {topic} --replication-factor {factor}");
+        let (mut mover, snapshot) = Mover::recover(session, pace, command)?;
         for (partition, it) in snapshot.moving.iter().filter(|it| &*it.0.0 == topic) {
             let is_resumed = it.replicas.len() == factor + it.removing_replicas.len()
                 && mover.tasks().any(|it| moves::key(&it.partition) == *partition);
@@ -35,8 +37,14 @@ impl Change {
                 return Err(fatal(format!("{} is already being reassigned", label(partition))));
             }
         }
-        let Proposal { tasks, copy_bytes, .. } = propose(session, &snapshot, topic, factor, pace)?;
+        let Proposal { tasks, copy_bytes, warnings, .. } = propose(&snapshot, topic, factor, pace)?;
+        let is_moving = snapshot.moving.keys().any(|it| &*it.0 == topic);
+        if tasks.is_empty() && !is_moving && mover.has_rival() {
+            return Ok(Self { mover: None, previous: None });
+        }
         mover.submit(tasks);
+        mover.prepare(&snapshot, confirmation.dry_run)?;
+        mover.warn(warnings);
         let own = || mover.tasks().filter(|it| &*it.partition.topic == topic);
         let previous = own().map(|it| it.from.len()).max();
         let is_lower = previous > Some(factor);
@@ -50,24 +58,23 @@ impl Change {
         if copy_bytes > 0 {
             terminal::note(&format!("The new replicas have {} to copy.", size(copy_bytes)));
         }
-        Ok(Self { mover, previous })
+        Ok(Self { mover: Some(mover), previous })
     }
 
-    pub(super) fn apply(mut self, session: &mut Session) -> Result<()> {
-        self.mover.run(session)?;
-        self.mover.tasks().try_for_each(|it| self.mover.outcome(&it.partition))
+    pub(super) fn apply(self, session: &mut Session) -> Result<()> {
+        let Some(mut mover) = self.mover else { return Ok(()) };
+        let result = mover.run(session);
+        let result =
+            result.and_then(|()| mover.tasks().try_for_each(|it| mover.outcome(&it.partition)));
+        mover.finish(session, &result);
+        result
     }
 }
 
-fn propose(
-    session: &mut Session,
-    snapshot: &Snapshot,
-    topic: &str,
-    factor: usize,
-    pace: Pace,
-) -> Result<Proposal> {
-    let mut cluster = snapshot.model(session);
+fn propose(snapshot: &Snapshot, topic: &str, factor: usize, pace: Pace) -> Result<Proposal> {
+    let mut cluster = snapshot.model(pace.run, &Exclusions::default());
     let named = cluster.topics.iter_mut().filter(|it| &*it.name == topic);
     named.for_each(|it| it.replication_factor = Some(factor));
-    snapshot.plan(cluster, Goals { disk_percent_max: pace.max_disk_percent, ..Goals::default() })
+    let goals = Goals { disk_percent_max: pace.max_disk_percent, ..Goals::default() };
+    snapshot.plan(cluster, goals)
 }

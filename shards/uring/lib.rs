@@ -25,7 +25,7 @@ mod thread;
 mod time;
 mod unlinked;
 
-pub use child::{spawn_dependent, terminate};
+pub use child::{leave_terminal, spawn_dependent, terminate};
 pub use chunk::ChunkPool;
 pub use directory::{FileLock, list, list_names, make_directory, remove, space};
 pub use error::{io_error, is_shortage};
@@ -35,7 +35,7 @@ pub use operation::{Completion, Operation, OperationId};
 pub use pool::{Job, JobQueue, ThreadPool, pause};
 pub use probe::{BackendUnavailable, Probe, open_files_limit, probe, raise_open_files_limit};
 pub use ring::{Backend, Ring, RingHandle, Wait};
-pub use signal::{Signals, WakeReason};
+pub use signal::{Signals, WakeReason, ignore_hangups};
 pub use socket::{Listener, Socket, SocketBuffers};
 pub use thread::voluntary_switches;
 pub use time::{monotonic_nanos, wall_nanos};

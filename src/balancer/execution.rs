@@ -1,8 +1,8 @@
 //! Carries out a plan with ordinary reassignments, for the commands and for the controller.
 //!
 //! The driver calls [`Execution::step`] with a fresh view of the cluster and performs the returned
-//! actions in order, until [`Execution::is_finished`]. A successor needs no saved state:
-//! [`Execution::recover`] finds the moves in progress by their throttles.
+//! actions in order, until [`Execution::is_finished`] or [`Execution::failure`]. A successor needs
+//! no saved state: [`Execution::recover`] finds the moves in progress by their throttles.
 
 mod running;
 mod stall;
@@ -46,6 +46,22 @@ pub struct Task {
 }
 
 impl Task {
+    /// The reassignment that a partition is undergoing.
+    pub fn in_progress(
+        view: &dyn ClusterView,
+        partition: TopicPartition,
+        state: &PartitionState,
+    ) -> Self {
+        let bytes = view.log(&partition, state.leader).map_or(0, |log| log.bytes);
+        Self { partition, from: state.origin(), to: state.target(), directories: Vec::new(), bytes }
+    }
+
+    /// The brokers that must run for it to complete: those that write a copy, and all that remain
+    /// if the replication factor decreases.
+    pub fn needed_brokers(&self) -> Vec<NodeId> {
+        if self.to.len() < self.from.len() { self.to.clone() } else { self.receivers().collect() }
+    }
+
     /// The brokers that get a new replica.
     pub fn added(&self) -> impl Iterator<Item = NodeId> {
         self.to.iter().copied().filter(|it| !self.from.contains(it))
@@ -166,6 +182,8 @@ pub struct Execution {
     completed_bytes: u64,
     /// The copied bytes, at most once a second within [`RATE_WINDOW`].
     samples: VecDeque<(Instant, u64)>,
+    /// Since when no task has begun, ended or advanced.
+    stuck_since: Option<Instant>,
 }
 
 impl Execution {
@@ -183,6 +201,7 @@ impl Execution {
             skipped: 0,
             completed_bytes: 0,
             samples: VecDeque::new(),
+            stuck_since: None,
         }
     }
 
@@ -198,6 +217,40 @@ impl Execution {
                 self.running.push(Running::new(now, task));
             }
         }
+    }
+
+    /// Takes over a move that has begun, in place of any other task of its partition.
+    pub fn adopt(&mut self, now: Instant, task: Task) {
+        self.running.retain(|it| it.task().partition != task.partition);
+        self.running.push(Running::new(now, task));
+    }
+
+    /// Reverts those of the `moving` partitions that wait for a broker that is `leaving`. A move by
+    /// someone else is reverted only if that broker is down, because it could never complete.
+    /// Returns the moves that were not cancelled before.
+    pub fn revert_moves_to(
+        &mut self,
+        now: Instant,
+        view: &dyn ClusterView,
+        leaving: &[NodeId],
+        moving: impl Iterator<Item = TopicPartition>,
+    ) -> Vec<Task> {
+        let mut reverted = Vec::new();
+        for name in moving {
+            let Some(state) = view.partition(&name) else { continue };
+            let own = self.running.iter().position(|it| it.task().partition == name);
+            let is_futile =
+                |id: &NodeId| leaving.contains(id) && (own.is_some() || !view.is_alive(*id));
+            if state.awaited().iter().any(is_futile) {
+                let position = own.unwrap_or_else(|| {
+                    self.running.push(Running::new(now, Task::in_progress(view, name, &state)));
+                    self.running.len() - 1
+                });
+                let running = &mut self.running[position];
+                reverted.extend(running.cancel().then(|| running.task().clone()));
+            }
+        }
+        reverted
     }
 
     /// Queues tasks, at most one for each partition.
@@ -247,7 +300,7 @@ impl Execution {
     /// Advances the running tasks and begins others. Config changes come first in the result. If
     /// one fails, the rest must not be performed, because it would be unthrottled.
     pub fn step(&mut self, now: Instant, view: &dyn ClusterView) -> Vec<Action> {
-        let mut moves = Vec::new();
+        let (mut moves, events) = (Vec::new(), self.started + self.completed + self.skipped);
         self.running.retain_mut(|running| {
             match running.advance(now, view, &mut moves) {
                 Outcome::Pending => return true,
@@ -262,6 +315,10 @@ impl Execution {
         });
         self.start_tasks(now, view, &mut moves);
         self.sample(now);
+        let advances = self.started + self.completed + self.skipped > events
+            || self.running.iter().any(|it| it.is_advancing(now))
+            || self.running.is_empty() && self.queue.is_empty();
+        self.stuck_since = (!advances).then(|| self.stuck_since.unwrap_or(now));
         let copying = self.running.iter().map(Running::task).filter(|it| it.copies());
         let copying: Vec<&Task> = copying.collect();
         let mut actions = self.throttles.reconcile(view, &copying, self.limits.bytes_per_second);
@@ -272,6 +329,24 @@ impl Execution {
     /// Whether no task is left, and the last step found no throttle to remove.
     pub fn is_finished(&self) -> bool {
         self.queue.is_empty() && self.running.is_empty() && self.throttles.are_removed()
+    }
+
+    /// Why nothing advances, if the last step found that.
+    pub fn obstruction(&self) -> Option<String> {
+        self.stuck_since?;
+        let stalled = self.running.iter().find_map(|it| Some((&it.task().partition, it.stall()?)));
+        match (stalled, &self.blocked) {
+            (Some((name, stall)), _) => Some(format!("the move of {name} is stalled: {stall}")),
+            (None, Some((name, stall))) => Some(format!("cannot move {name}: {stall}")),
+            (None, None) => {
+                Some(format!("the move of {} does not complete", self.running().next()?.partition))
+            }
+        }
+    }
+
+    /// The [obstruction](Self::obstruction), once nothing has advanced for `limit`.
+    pub fn failure(&self, now: Instant, limit: Duration) -> Option<String> {
+        self.obstruction().filter(|_| self.stuck_since.is_some_and(|it| now.since(it) >= limit))
     }
 
     /// The state after the last step.
@@ -309,6 +384,10 @@ impl Execution {
             }
             let state = view.partition(&task.partition);
             let state = state.filter(|it| !it.is_reassigning() && it.replicas == task.from);
+            // Only an operator may accept that, and the minimum ISR may have risen since the plan.
+            let is_unasked =
+                self.throttles.owner == Owner::Controller && task.added().next().is_some();
+            let state = state.filter(|it| !(is_unasked && it.is_harmed_by_a_copy()));
             if let Some(state) = &state
                 && let Some(stall) = self.obstacle(view, &task, state, below_min_isr.as_ref())
             {
@@ -354,13 +433,15 @@ impl Execution {
                 self.incoming(broker).filter(|it| it.task().directory(broker) == directory);
             let needed = others.map(Running::remaining_bytes).fold(task.bytes, u64::saturating_add);
             let spare_percent = u64::from(100_u8.saturating_sub(self.limits.disk_percent_max));
-            task.space(view, broker).is_some_and(|it| {
+            let space =
+                task.space(view, broker).filter(|_| task.receivers().any(|it| it == broker));
+            space.is_some_and(|it| {
                 it.usable_bytes.saturating_sub(it.total_bytes / 200 * spare_percent) <= needed
             })
         };
         Stall::of(&MoveFacts {
             leader: state.leader,
-            awaited: &task.receivers().collect::<Vec<_>>(),
+            awaited: &task.needed_brokers(),
             is_alive: &|broker| view.is_alive(broker),
             lacks_space: &lacks_space,
             without_progress: Duration::ZERO,

@@ -22,7 +22,8 @@ pub struct Cluster {
 pub struct Broker {
     /// Its `node.id`.
     pub id: NodeId,
-    /// Brokers without `broker.rack` count as one rack.
+    /// If no remaining broker has `broker.rack`, all count as one rack. Otherwise a broker without
+    /// it could be in any rack, so it receives nothing.
     pub rack: Option<Arc<str>>,
     /// A broker that is down receives nothing, and keeps its replicas unless it is drained.
     pub is_down: bool,
@@ -68,9 +69,14 @@ pub struct Partition {
     pub replicas: Vec<Replica>,
     /// What a new replica copies: the local log, without segments that are only in remote storage.
     pub size_bytes: u64,
-    /// Counts as load but never changes, even on a drained broker: it is excluded, offline or
-    /// already being reassigned.
+    /// Counts as load but never changes, even on a drained broker: it is excluded or already
+    /// being reassigned.
     pub is_pinned: bool,
+    /// It has no leader to copy from, so a plan that must change it is refused.
+    pub is_offline: bool,
+    /// It gets no new replica, because it would refuse writes meanwhile. Its order and its
+    /// directories may change.
+    pub is_confined: bool,
 }
 
 /// The location of a replica.
@@ -80,6 +86,8 @@ pub struct Replica {
     pub broker: NodeId,
     /// An index into [`Broker::directories`], or `None` if unknown.
     pub directory: Option<u16>,
+    /// Its broker runs, but its directory has failed. It stores nothing.
+    pub is_lost: bool,
 }
 
 /// What a plan must achieve, besides each [`Topic::replication_factor`].
@@ -87,6 +95,8 @@ pub struct Replica {
 pub struct Goals {
     /// Brokers that must end without replicas.
     pub drain: Vec<NodeId>,
+    /// Brokers whose lost replicas are recreated on other brokers, where possible.
+    pub repair: Vec<NodeId>,
     /// Also empty the cordoned directories.
     pub drain_cordoned: bool,
     /// Spread replicas over racks, and even out leaders and replicas. Otherwise only the replicas
@@ -116,6 +126,7 @@ impl Default for Goals {
     fn default() -> Self {
         Self {
             drain: Vec::new(),
+            repair: Vec::new(),
             drain_cordoned: false,
             balance: false,
             balance_bytes: true,
@@ -138,8 +149,10 @@ pub struct Plan {
     pub moves: Vec<Move>,
     /// Each broker's load before and after the moves.
     pub loads: Vec<(NodeId, Load, Load)>,
-    /// Why the first partition was skipped, or could not leave a full disk.
+    /// Why the first partition was skipped or could not leave a full disk, or a broker was omitted.
     pub shortfall: Option<Refusal>,
+    /// The replicas that remain on failed directories.
+    pub lost: Vec<(TopicPartition, NodeId)>,
 }
 
 /// What a broker holds.
@@ -147,7 +160,7 @@ pub struct Plan {
 pub struct Load {
     /// The partitions that prefer it as their leader.
     pub leaders: usize,
-    /// Its replicas.
+    /// Its replicas, without the lost ones.
     pub replicas: usize,
     /// Their size.
     pub bytes: u64,
@@ -184,6 +197,12 @@ impl Move {
 pub enum Refusal {
     /// A broker to drain is not registered and has no replicas.
     UnknownBroker(NodeId),
+    /// This broker has no rack, unlike others.
+    MissingRack(NodeId),
+    /// The partition must change, but has no leader.
+    Offline(TopicPartition),
+    /// The partition must move, but is [confined](Partition::is_confined).
+    Confined(TopicPartition),
     /// Fewer brokers can hold the partition than it needs.
     TooFewBrokers { partition: TopicPartition, replicas: usize, brokers: usize },
     /// The partition's replicas would be concentrated in fewer racks.
@@ -197,6 +216,19 @@ impl fmt::Display for Refusal {
         let plural = |count: &usize| if *count == 1 { "" } else { "s" };
         match self {
             Self::UnknownBroker(id) => write!(out, "broker {id} does not exist"),
+            Self::MissingRack(id) => write!(
+                out,
+                "broker {id} has no broker.rack although others have one, so it cannot receive \
+                 replicas"
+            ),
+            Self::Offline(name) => {
+                write!(out, "cannot reassign {name}: the partition has no leader")
+            }
+            Self::Confined(name) => write!(
+                out,
+                "{name} has fewer replicas than min.insync.replicas, so it would refuse acks=all \
+                 during a move"
+            ),
             Self::TooFewBrokers { partition, replicas, brokers } => write!(
                 out,
                 "topic {:?}: cannot place {replicas} replica{} on {brokers} broker{}",

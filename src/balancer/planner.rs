@@ -3,19 +3,20 @@
 //! | Pass | Changes |
 //! |---|---|
 //! | `Input` | nothing; it loads the cluster |
-//! | `Required` | drained replicas and new replication factors |
+//! | `Required` | drained and lost replicas, and new replication factors |
 //! | `Relief` | replicas on nearly full volumes |
 //! | `Racks` | replicas that share a rack needlessly |
 //! | `Counts` | the replicas per broker of each topic, and then of all |
 //! | `Exchanges` of bytes | swaps large replicas for small ones |
-//! | `Leaders` | the order of replicas |
+//! | `Leaders` | the order of replicas: for the leaders of each topic, and then of all |
 //! | `Exchanges` of leaders | swaps leaders for followers, where no order is even |
 //! | `Directories` | the bytes per directory of each broker |
 //!
 //! The passes from `Racks` on repeat until a round changes nothing, so a plan's result needs no
 //! further plan. After the first round each change improves one of rack spread, replicas per topic,
-//! replicas, leaders and bytes, and harms none before it in this list, so the rounds end. The plan
-//! is the difference to the input: moving a replica again is free, and moving it back is a gain.
+//! replicas, leaders per topic, leaders and bytes, and harms none before it in this list, so the
+//! rounds end. The plan is the difference to the input: moving a replica again is free, and moving
+//! it back is a gain.
 
 mod counts;
 mod directories;

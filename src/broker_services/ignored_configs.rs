@@ -10,6 +10,8 @@ pub(crate) fn warn(old: &Image, image: &Image, changed: &[Resource]) {
         let (kind, is_ignored): (_, fn(&str) -> bool) = match resource.resource_type {
             ResourceType::Topic => ("topic", config::is_ignored_for_topics),
             ResourceType::Group => ("group", config::is_ignored_for_groups),
+            // The commands keep their records in these (decision 0070).
+            ResourceType::ClientMetrics if resource.name.starts_with("__corelane_") => continue,
             ResourceType::ClientMetrics => ("client metrics", |_| true),
             ResourceType::Broker | ResourceType::BrokerLogger => continue,
         };

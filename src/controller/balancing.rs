@@ -20,6 +20,7 @@ mod usage;
 use std::sync::Arc;
 
 use balancer::execution::{Action, Execution, Owner, Progress, Stall, Task};
+pub use balancer::records::PLAN_RESOURCE;
 use base::{Duration, Instant, NodeId, Offset, SortedSet, Uuid};
 use metadata::{Image, VersionedRecord};
 use protocol::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, ErrorCode};
@@ -157,10 +158,12 @@ impl Balancer {
                     None => self.stage = Stage::Surveying(survey),
                 }
             }
-            Stage::Planning(mut planning) => match planning.advance(&self.settings, &self.usage) {
-                None => self.stage = Stage::Planning(planning),
-                Some(result) => self.on_planned(now, result),
-            },
+            Stage::Planning(mut planning) => {
+                match planning.advance(params, &self.settings, &self.usage) {
+                    None => self.stage = Stage::Planning(planning),
+                    Some(result) => self.on_planned(now, result),
+                }
+            }
             Stage::Queueing(mut moves) => {
                 self.execution.submit(moves.next_slice(self.settings.tuning));
                 self.step_at = now;
@@ -308,6 +311,7 @@ impl Balancer {
                     let trouble = Trouble {
                         has_full_disk: !self.nearly_full.is_empty(),
                         is_paused,
+                        failed_disks: self.stability.failed_disks(now, &self.settings),
                         is_relocation_stuck: self.is_relocation_stuck,
                     };
                     let planning = Planning::new(image.clone(), lost, trouble, running.collect());

@@ -68,8 +68,12 @@ pub(crate) struct TopicSettings<'a> {
 impl TopicSettings<'_> {
     /// `min.insync.replicas`, capped at the replication factor (`getTopicEffectiveMinIsr`).
     pub(crate) fn min_isr(&self) -> usize {
-        let configured = self.get("min.insync.replicas").and_then(|value| value.parse().ok());
-        configured.unwrap_or(1).min(self.topic.replication_factor())
+        self.configured_min_isr().min(self.topic.replication_factor())
+    }
+
+    /// Without the cap, which a leader raises while a reassignment adds replicas.
+    pub(crate) fn configured_min_isr(&self) -> usize {
+        self.get("min.insync.replicas").and_then(|value| value.parse().ok()).unwrap_or(1)
     }
 
     pub(crate) fn has_unclean_election(&self) -> bool {

@@ -10,7 +10,7 @@
 use base::{Duration, Instant, NodeId};
 
 use super::Task;
-use super::stall::{MoveFacts, Stall};
+use super::stall::{MoveFacts, STALL_TIMEOUT, Stall};
 use super::view::{Action, ClusterView, PartitionState};
 
 /// How long the view may take to show the result of an action.
@@ -79,6 +79,10 @@ impl Running {
         self.remaining_bytes
     }
 
+    pub(super) fn is_advancing(&self, now: Instant) -> bool {
+        self.stall.is_none() && now.since(self.best.1) < STALL_TIMEOUT
+    }
+
     /// Returns whether that is a change.
     pub(super) fn cancel(&mut self) -> bool {
         !std::mem::replace(&mut self.is_cancelled, true)
@@ -137,8 +141,7 @@ impl Running {
         misplaced: &[NodeId],
     ) {
         let task = &self.task;
-        let lagging =
-            MoveFacts::awaited(&state.replicas, &state.adding, &state.removing, &state.isr);
+        let lagging = state.awaited();
         let mut awaited = lagging.clone();
         awaited.extend(misplaced.iter().filter(|it| !lagging.contains(it)));
         let measured = view.log(&task.partition, state.leader).map(|log| log.bytes);

@@ -171,11 +171,14 @@ fn the_throttles_of_others_stay() {
         (ConfigResource::AllBrokers, FOLLOWER_RATE, "9", "000:3", None),
     ] {
         let (mut cluster, mut execution) = setup([task(0, &[1, 3])]);
-        cluster.configs.insert((resource, key.to_owned()), value.to_owned());
+        cluster.configs.insert((resource.clone(), key.to_owned()), value.to_owned());
         let before = cluster.configs.clone();
         cluster.step(&mut execution);
         assert_eq!(cluster.config(&topic(), FOLLOWERS), Some(list), "{value}");
         assert_eq!(cluster.config(&receiver, FOLLOWER_RATE), rate, "{value}");
+        let overriding = Owner::Command.overriding_rates(&cluster, execution.running());
+        let expected = (key == FOLLOWER_RATE).then(|| ((resource, key), value.parse().unwrap()));
+        assert_eq!(overriding, SortedMap::from_iter(expected), "{value}");
         cluster.finish(&mut execution);
         assert_eq!(cluster.configs, before, "{value}");
     }
@@ -345,4 +348,34 @@ fn a_move_between_directories_is_repeated_until_it_shows_and_can_be_reverted() {
         assert_eq!(execution.progress().completed, u64::from(!is_cancelled));
         assert!(cluster.configs.is_empty());
     }
+}
+
+#[test]
+fn moves_to_a_leaving_broker_are_reverted_if_they_are_its_own_or_impossible() {
+    for (down, moving) in [(&[][..], &[1, 2][..]), (&[3], &[2])] {
+        let (mut cluster, mut execution) = setup([task(0, &[1, 3])]);
+        cluster.step(&mut execution);
+        cluster.perform(Action::Reassign(name(1), ids(&[1, 3])));
+        cluster.perform(Action::Reassign(name(2), ids(&[1, 4])));
+        cluster.down = ids(down);
+        let reverted =
+            execution.revert_moves_to(Instant::ZERO, &cluster, &ids(&[3]), (0..8).map(name));
+        cluster.step(&mut execution);
+        assert_eq!((&cluster.moving()[..], reverted.len()), (moving, 3 - moving.len()));
+    }
+}
+
+#[test]
+fn an_execution_fails_once_nothing_has_advanced_for_the_limit() {
+    let (mut cluster, mut execution) = setup([task(0, &[1, 3]), task(1, &[1, 4])]);
+    let mut after = |seconds, down: &[i32]| {
+        (cluster.seconds, cluster.down) = (cluster.seconds + seconds - 1, ids(down));
+        cluster.step(&mut execution);
+        let now = Instant::ZERO + Duration::from_secs(cluster.seconds);
+        execution.failure(now, Duration::from_secs(30))
+    };
+    for (seconds, down) in [(1, &[][..]), (1, &[3]), (60, &[3]), (1, &[3, 4]), (29, &[3, 4])] {
+        assert_eq!(after(seconds, down), None);
+    }
+    assert_eq!(after(1, &[3, 4]).unwrap(), "the move of t-0 is stalled: broker 3 is down");
 }

@@ -36,6 +36,30 @@ impl Owner {
         self.number(config).is_some() || entries(config).any(|it| self.replica(it).is_some())
     }
 
+    /// The rates of others that apply to these tasks in place of this owner's.
+    pub fn overriding_rates<'a>(
+        self,
+        view: &dyn ClusterView,
+        tasks: impl Iterator<Item = &'a Task>,
+    ) -> SortedMap<(ConfigResource, &'static str), u64> {
+        let rates = needed_rates(tasks).into_iter().filter_map(|(broker, key)| {
+            [ConfigResource::Broker(broker), ConfigResource::AllBrokers].into_iter().find_map(
+                |it| {
+                    let rate = view.config(&it, key).filter(|rate| self.number(rate).is_none())?;
+                    Some(((it, key), rate.trim().parse().ok()?))
+                },
+            )
+        });
+        rates.collect()
+    }
+
+    /// The lowest rate that this owner has set on any broker.
+    pub fn rate(self, view: &dyn ClusterView) -> Option<u64> {
+        let brokers = view.brokers().into_iter().map(ConfigResource::Broker);
+        let rates = brokers.flat_map(|it| RATE_KEYS.map(|key| view.config(&it, key)));
+        rates.filter_map(|rate| self.number(rate?)).min()
+    }
+
     fn mark(self) -> &'static str {
         match self {
             Self::Command => "00",
@@ -59,7 +83,7 @@ type Replica = (PartitionIndex, NodeId);
 
 #[derive(Debug)]
 pub(super) struct Throttles {
-    owner: Owner,
+    pub(super) owner: Owner,
     /// The topics that may have its entries, with the partitions throttled in the last step.
     topics: SortedMap<Arc<str>, SortedSet<PartitionIndex>>,
     /// The rates that it has set, which a stale view may not show yet.
@@ -87,14 +111,8 @@ impl Throttles {
         }
         self.topics.entry(Arc::clone(topic)).or_default();
         self.are_removed = false;
-        let moves = self.marked_moves(view, topic).into_iter().map(|(partition, state)| Task {
-            bytes: view.log(&partition, state.leader).map_or(0, |log| log.bytes),
-            partition,
-            from: state.origin(),
-            to: state.target(),
-            directories: Vec::new(),
-        });
-        moves.collect()
+        let moves = self.marked_moves(view, topic).into_iter();
+        moves.map(|(partition, state)| Task::in_progress(view, partition, &state)).collect()
     }
 
     /// The changes after which exactly `tasks` are throttled.
@@ -173,14 +191,7 @@ impl Throttles {
         rate: u64,
         actions: &mut Vec<Action>,
     ) {
-        let mut wanted = SortedSet::new();
-        for task in tasks {
-            for broker in task.added() {
-                wanted.insert((broker, FOLLOWER_RATE));
-                wanted.extend(task.from.iter().map(|source| (*source, LEADER_RATE)));
-            }
-            wanted.extend(task.directories.iter().map(|(broker, _)| (*broker, DIRECTORY_RATE)));
-        }
+        let wanted = needed_rates(tasks.iter().copied());
         let rate = rate.clamp(1, i64::MAX.unsigned_abs());
         for (broker, key) in wanted.into_iter().filter(|it| view.is_alive(it.0)) {
             let resource = ConfigResource::Broker(broker);
@@ -238,6 +249,19 @@ impl Throttles {
         });
         moves.collect()
     }
+}
+
+/// The rates that limit these tasks.
+fn needed_rates<'a>(tasks: impl Iterator<Item = &'a Task>) -> SortedSet<(NodeId, &'static str)> {
+    let mut rates = SortedSet::new();
+    for task in tasks {
+        for broker in task.added() {
+            rates.insert((broker, FOLLOWER_RATE));
+            rates.extend(task.from.iter().map(|source| (*source, LEADER_RATE)));
+        }
+        rates.extend(task.directories.iter().map(|(broker, _)| (*broker, DIRECTORY_RATE)));
+    }
+    rates
 }
 
 fn entries(list: &str) -> impl Iterator<Item = &str> {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use base::{NodeId, TopicPartition};
+use cluster_state::Replication;
 
+use super::MoveFacts;
 use crate::Space;
 
 /// The cluster as the driver has last seen it. It may lag by a few seconds.
@@ -51,11 +53,23 @@ impl PartitionState {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
-    /// Whether it is offline or has too few in-sync replicas. The minimum is capped at the
-    /// replication factor.
+    /// Whether it refuses `acks=all`, because it is offline or has too few in-sync replicas.
     pub fn is_below_min_isr(&self) -> bool {
-        let factor = self.replicas.len().saturating_sub(self.adding.len());
-        self.leader == NodeId::NONE || self.isr.len() < self.min_isr.min(factor)
+        !self.replication().is_writable()
+    }
+
+    /// Whether it accepts `acks=all` now, but would not while it gets a new replica. A leader caps
+    /// the minimum ISR at the number of replicas, including those that are not in sync yet.
+    pub fn is_harmed_by_a_copy(&self) -> bool {
+        let now = self.replication();
+        now.is_writable()
+            && !Replication { replicas: now.replicas + 1, adding: now.adding + 1, ..now }
+                .is_writable()
+    }
+
+    /// The replicas that must join the ISR before its reassignment completes.
+    pub fn awaited(&self) -> Vec<NodeId> {
+        MoveFacts::awaited(&self.replicas, &self.adding, &self.removing, &self.isr)
     }
 
     /// The replicas once its reassignment has completed.
@@ -66,6 +80,16 @@ impl PartitionState {
     /// The replicas if its reassignment is cancelled.
     pub fn origin(&self) -> Vec<NodeId> {
         self.replicas.iter().copied().filter(|it| !self.adding.contains(it)).collect()
+    }
+
+    fn replication(&self) -> Replication {
+        Replication {
+            has_leader: self.leader != NodeId::NONE,
+            replicas: self.replicas.len(),
+            adding: self.adding.len(),
+            in_sync: self.isr.len(),
+            min_isr: self.min_isr,
+        }
     }
 }
 

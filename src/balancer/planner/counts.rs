@@ -119,7 +119,8 @@ impl Counts {
     ) -> Result<(usize, Slot), Reach> {
         let (source, target) = (&layout.nodes[from], &layout.nodes[to]);
         let wanted_size = self.wanted_size(layout, from, to);
-        let wants_leader = source.leaders * target.held.len() >= target.leaders * source.held.len();
+        let wants_leader =
+            source.led.len() * target.held.len() >= target.led.len() * source.held.len();
         let held = if layout.goals.balance || layout.has_shrunk { &source.held[..] } else { &[] };
         let mut reach = Reach::Nowhere;
         let misfit =

@@ -110,7 +110,7 @@ impl Pass for Exchanges {
         let tolerance = if measure == Measure::Bytes { layout.tolerance(mean) } else { 1 };
         let excess = |node: usize| match measure {
             Measure::Bytes => layout.nodes[node].bytes - mean,
-            Measure::Leaders => layout.nodes[node].leaders as i64,
+            Measure::Leaders => layout.nodes[node].led.len() as i64,
         };
         let subject = self.pairs.subject(layout, |node| excess(node).abs());
         let subject = subject.filter(|node| excess(*node).abs() > tolerance)?;
@@ -238,7 +238,7 @@ impl Trade {
     fn need(&self, layout: &Layout) -> Option<i64> {
         let (heavy, light) = (&layout.nodes[self.heavy], &layout.nodes[self.light]);
         if self.measure == Measure::Leaders {
-            return (heavy.leaders > light.leaders + 1).then_some(0);
+            return (heavy.led.len() > light.led.len() + 1).then_some(0);
         }
         let tolerance = layout.tolerance(self.mean_bytes);
         let (above, below) = (heavy.bytes - self.mean_bytes, self.mean_bytes - light.bytes);
@@ -255,18 +255,33 @@ impl Trade {
     fn efficiency(&self, layout: &Layout, need: i64, give: Offer, take: Offer) -> Option<f64> {
         let (heavy, light) = (&layout.nodes[self.heavy], &layout.nodes[self.light]);
         let leaders_shifted = i64::from(give.is_leader) - i64::from(take.is_leader);
-        let leaders_gap = heavy.leaders as i64 - light.leaders as i64;
+        let leaders_gap = heavy.led.len() as i64 - light.led.len() as i64;
         let cost = i64::from(give.copies) * give.size + i64::from(take.copies) * take.size;
         if self.measure == Measure::Leaders {
-            return (leaders_shifted == 1).then(|| 1.0 / cost.max(1) as f64);
+            let helps = leaders_shifted == 1 && !self.harms_topics(layout, give, take);
+            return helps.then(|| 1.0 / cost.max(1) as f64);
         }
         let (gap, shift) = (heavy.bytes - light.bytes, give.size - take.size);
         let gain = shift.min(gap - shift);
-        let harms_leaders = leaders_shifted != 0 && leaders_shifted * leaders_gap <= 0;
+        let harms_leaders = || {
+            leaders_shifted != 0 && leaders_shifted * leaders_gap <= 0
+                || self.harms_topics(layout, give, take)
+        };
         // Small replicas cannot make up for a huge one, so they stay.
         let is_worthwhile = gain > (give.size + take.size) / COPIES_PER_GAIN_MAX
             && gain.saturating_mul(8 * heavy.held.len() as i64) >= gap;
-        (is_worthwhile && !(self.keeps_leaders && harms_leaders))
+        (is_worthwhile && !(self.keeps_leaders && harms_leaders()))
             .then(|| gain.min(need) as f64 / cost.max(shift / 4).max(1) as f64)
+    }
+
+    /// Whether a swap makes the leaders of a topic less even.
+    fn harms_topics(&self, layout: &Layout, give: Offer, take: Offer) -> bool {
+        let topic = |it: Offer| it.is_leader.then(|| layout.parts[it.part].topic);
+        let harms = |topic: Option<usize>, from, to| {
+            topic.is_some_and(|it| layout.topic_leaders(it, from) <= layout.topic_leaders(it, to))
+        };
+        let (given, taken) = (topic(give), topic(take));
+        given != taken
+            && (harms(given, self.heavy, self.light) || harms(taken, self.light, self.heavy))
     }
 }

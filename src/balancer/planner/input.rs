@@ -24,10 +24,17 @@ pub(super) struct Input {
 impl Input {
     pub(super) fn new(cluster: Cluster, layout: &mut Layout) -> Self {
         let (mut nodes, mut racks) = (Map::default(), SortedMap::new());
+        let stays = |it: &&Broker| role(it, &layout.goals) != Role::Drained;
+        let uses_racks = cluster.brokers.iter().filter(stays).any(|it| rack_name(it).is_some());
         for broker in &cluster.brokers {
-            let next = racks.len();
-            let rack = *racks.entry(broker.rack.clone()).or_insert(next);
-            nodes.entry(broker.id).or_insert_with(|| add_node(layout, broker, Some(rack)));
+            let (name, next) = (rack_name(broker), racks.len());
+            let rack = (name.is_some() || !uses_racks).then(|| *racks.entry(name).or_insert(next));
+            let mut role = role(broker, &layout.goals);
+            if rack.is_none() && role == Role::Open {
+                role = Role::Idle;
+                layout.rackless.get_or_insert(broker.id);
+            }
+            nodes.entry(broker.id).or_insert_with(|| add_node(layout, broker, role, rack));
         }
         let open_racks = layout.open.iter().filter_map(|node| layout.nodes[*node].rack);
         layout.open_racks = SortedSet::from_iter(open_racks).into_iter().collect();
@@ -49,32 +56,42 @@ impl Input {
         let size_max = (CLUSTER_BYTES_MAX - self.bytes) / capacity as i64;
         let size = bounded(partition.size_bytes).min(size_max);
         self.bytes += size * capacity as i64;
-        let (mut must_change, mut is_fixed) = (false, partition.is_pinned);
+        let (mut must_change, mut is_fixed) = (false, partition.is_pinned || partition.is_offline);
         for replica in &partition.replicas {
-            let unregistered = || Broker { id: replica.broker, ..Broker::default() };
             let entry = self.nodes.entry(replica.broker);
-            let index = *entry.or_insert_with(|| add_node(layout, &unregistered(), None));
+            let index = *entry.or_insert_with(|| add_unregistered(layout, replica.broker));
             let node = &mut layout.nodes[index];
             if node.held.last() == Some(&number) {
                 continue;
             }
             let offset = replica.directory.or((node.disks.len() == 1).then_some(0));
             let disk = offset.and_then(|it| node.disks.clone().nth(it.into()));
-            let disk = disk.unwrap_or(node.disks.end);
+            let disk =
+                if replica.is_lost { node.lost_disk() } else { disk.unwrap_or(node.disks.end) };
             node.held.push(number);
-            node.leaders += usize::from(layout.slots.len() == first_slot);
+            node.led.extend((layout.slots.len() == first_slot).then_some(number));
             node.bytes += size;
             layout.disks[disk].bytes += size;
             layout.disks[disk].replicas += 1;
             layout.slots.push(Slot { node: index, disk });
             must_change |= node.role == Role::Drained || layout.disks[disk].is_drained;
-            is_fixed |= node.role != Role::Open;
+            is_fixed |= node.role != Role::Open || replica.is_lost;
         }
         let (width, topic) = (layout.slots.len() - first_slot, layout.topics.len() - 1);
         layout.slots.resize(first_slot + capacity, Slot::default());
         layout.origins.extend_from_slice(&layout.slots[first_slot..]);
-        let (index, original_width) = (partition.index, width);
-        layout.parts.push(Part { topic, index, size, first_slot, width, original_width, is_fixed });
+        let Partition { index, is_offline, is_confined, .. } = *partition;
+        layout.parts.push(Part {
+            topic,
+            index,
+            size,
+            first_slot,
+            width,
+            original_width: width,
+            is_fixed,
+            is_offline,
+            is_confined,
+        });
         layout.topics[topic].1.end = part + 1;
         if !partition.is_pinned && (must_change || wanted != width) {
             layout.required.entry(size.max(1).ilog2() / 2).or_default().push((part, wanted));
@@ -97,30 +114,47 @@ impl Pass for Input {
             self.partitions = topic.partitions.into_iter();
             self.replication_factor = topic.replication_factor;
         } else {
-            layout.nodes.iter_mut().for_each(|node| node.before = node.load());
+            layout.nodes.iter_mut().for_each(|node| node.before = node.load(&layout.disks));
             let unknown = layout.goals.drain.iter().find(|id| !self.nodes.contains_key(id));
-            layout.refusal = unknown.copied().map(Refusal::UnknownBroker);
+            layout.shortfall = layout.rackless.map(Refusal::MissingRack);
+            // A balanced cluster uses every broker.
+            let needs_all = layout.goals.balance && !layout.goals.is_best_effort;
+            let missing_rack = layout.shortfall.clone().filter(|_| needs_all);
+            layout.refusal = unknown.copied().map(Refusal::UnknownBroker).or(missing_rack);
             return None;
         }
         Some(())
     }
 }
 
-fn add_node(layout: &mut Layout, broker: &Broker, rack: Option<usize>) -> usize {
+fn rack_name(broker: &Broker) -> Option<&str> {
+    broker.rack.as_deref().filter(|it| !it.is_empty())
+}
+
+fn role(broker: &Broker, goals: &Goals) -> Role {
+    let directories = &broker.directories;
+    let is_cordoned = !directories.is_empty() && directories.iter().all(|it| it.is_cordoned);
+    if goals.drain.contains(&broker.id) || is_cordoned && goals.drain_cordoned {
+        Role::Drained
+    } else if is_cordoned {
+        Role::Closed
+    } else if broker.is_down {
+        Role::Idle
+    } else {
+        Role::Open
+    }
+}
+
+fn add_unregistered(layout: &mut Layout, id: NodeId) -> usize {
+    let role = if layout.goals.drain.contains(&id) { Role::Drained } else { Role::Closed };
+    add_node(layout, &Broker { id, ..Broker::default() }, role, None)
+}
+
+fn add_node(layout: &mut Layout, broker: &Broker, role: Role, rack: Option<usize>) -> usize {
     let (goals, index, first_disk) = (&layout.goals, layout.nodes.len(), layout.disks.len());
     let unknown = [Directory::default()];
     let directories = if broker.directories.is_empty() { &unknown } else { &*broker.directories };
-    let is_cordoned = directories.iter().all(|it| it.is_cordoned);
-    let role = if goals.drain.contains(&broker.id) || is_cordoned && goals.drain_cordoned {
-        Role::Drained
-    } else if is_cordoned || rack.is_none() {
-        Role::Closed
-    } else if broker.is_down {
-        Role::Down
-    } else {
-        layout.open.push(index);
-        Role::Open
-    };
+    layout.open.extend((role == Role::Open).then_some(index));
     layout.disks.extend(directories.iter().map(|it| disk(it, role, goals)));
     layout.nodes.push(Node {
         id: broker.id,
@@ -129,11 +163,12 @@ fn add_node(layout: &mut Layout, broker: &Broker, rack: Option<usize>) -> usize 
         disks: first_disk..layout.disks.len(),
         held: Vec::new(),
         arrived: Vec::new(),
-        leaders: 0,
+        led: Vec::new(),
         bytes: 0,
         before: Load::default(),
     });
-    layout.disks.push(Disk::default());
+    let is_drained = goals.repair.contains(&broker.id);
+    layout.disks.extend([Disk::default(), Disk { is_lost: true, is_drained, ..Disk::default() }]);
     index
 }
 
@@ -148,7 +183,7 @@ fn disk(directory: &Directory, role: Role, goals: &Goals) -> Disk {
     let relief_percent = goals.relieve_above_percent.map(|it| it.max(goals.disk_percent_max));
     Disk {
         is_open: role == Role::Open && !directory.is_cordoned,
-        is_drained: role != Role::Down && directory.is_cordoned && goals.drain_cordoned,
+        is_drained: role != Role::Idle && directory.is_cordoned && goals.drain_cordoned,
         needs_relief: role == Role::Open && relief_percent.is_some_and(|it| room_below(it) < 0),
         total_bytes: space.map(|it| bounded(it.total_bytes)),
         room_bytes: room_below(goals.disk_percent_max),

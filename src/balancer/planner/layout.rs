@@ -22,6 +22,8 @@ pub(super) struct Layout {
     /// The brokers that may receive replicas, and their racks.
     pub(super) open: Vec<usize>,
     pub(super) open_racks: Vec<usize>,
+    /// A broker that would be open if it had a rack.
+    pub(super) rackless: Option<NodeId>,
     pub(super) disks: Vec<Disk>,
     pub(super) topics: Vec<(Arc<str>, Range<usize>)>,
     pub(super) parts: Vec<Part>,
@@ -46,7 +48,8 @@ pub(super) struct Layout {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Open,
-    Down,
+    /// Receives nothing, because it is down or its rack is unknown.
+    Idle,
     /// Keeps its replicas, but no target may list it.
     Closed,
     Drained,
@@ -56,15 +59,17 @@ pub(super) enum Role {
 pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) role: Role,
-    /// `None` if it is not registered.
+    /// `None` if it is unknown.
     pub(super) rack: Option<usize>,
-    /// The disk at `disks.end` holds the replicas whose directory is unknown.
+    /// The disk at `disks.end` holds the replicas whose directory is unknown, and the next one
+    /// those that are lost.
     pub(super) disks: Range<usize>,
     /// Its partitions in order, and thus grouped by topic. Every move shifts half of the list.
     pub(super) held: Vec<u32>,
     /// Those of them that the plan adds.
     pub(super) arrived: Vec<u32>,
-    pub(super) leaders: usize,
+    /// Those of them that prefer it as their leader.
+    pub(super) led: Vec<u32>,
     pub(super) bytes: i64,
     pub(super) before: Load,
 }
@@ -73,6 +78,7 @@ pub(super) struct Node {
 pub(super) struct Disk {
     pub(super) is_open: bool,
     pub(super) is_drained: bool,
+    pub(super) is_lost: bool,
     pub(super) needs_relief: bool,
     pub(super) total_bytes: Option<i64>,
     /// What may still arrive. Departures add nothing, because they may happen last.
@@ -91,6 +97,8 @@ pub(super) struct Part {
     pub(super) width: usize,
     pub(super) original_width: usize,
     pub(super) is_fixed: bool,
+    pub(super) is_offline: bool,
+    pub(super) is_confined: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -100,8 +108,14 @@ pub(super) struct Slot {
 }
 
 impl Node {
-    pub(super) fn load(&self) -> Load {
-        Load { leaders: self.leaders, replicas: self.held.len(), bytes: self.bytes as u64 }
+    pub(super) fn lost_disk(&self) -> usize {
+        self.disks.end + 1
+    }
+
+    pub(super) fn load(&self, disks: &[Disk]) -> Load {
+        let lost = &disks[self.lost_disk()];
+        let (replicas, bytes) = (self.held.len() - lost.replicas, self.bytes - lost.bytes);
+        Load { leaders: self.led.len(), replicas, bytes: bytes as u64 }
     }
 }
 
@@ -112,6 +126,7 @@ impl Layout {
             nodes: Vec::new(),
             open: Vec::new(),
             open_racks: Vec::new(),
+            rackless: None,
             disks: Vec::new(),
             topics: Vec::new(),
             parts: Vec::new(),
@@ -139,7 +154,11 @@ impl Layout {
         TopicPartition { topic: self.topics[topic].0.clone(), partition: index }
     }
 
+    /// Why no disk admits a replica.
     pub(super) fn no_space(&self, part: usize) -> Refusal {
+        if self.parts[part].is_confined {
+            return Refusal::Confined(self.name(part));
+        }
         Refusal::NoSpace {
             partition: self.name(part),
             size_bytes: self.parts[part].size as u64,
@@ -185,6 +204,16 @@ impl Layout {
         let topic = self.parts[part].topic;
         let count = |node: usize| self.of_topic(&self.nodes[node].held, topic).len();
         self.topics[topic].1.len() == 1 || count(from) > count(to)
+    }
+
+    /// The partitions of a topic that prefer this broker as their leader.
+    pub(super) fn topic_leaders(&self, topic: usize, node: usize) -> usize {
+        self.of_topic(&self.nodes[node].led, topic).len()
+    }
+
+    /// Whether a replica is on an idle broker or is lost, which fixes its partition.
+    pub(super) fn is_unusable(&self, slot: Slot) -> bool {
+        self.nodes[slot.node].role == Role::Idle || self.disks[slot.disk].is_lost
     }
 
     /// Makes `topic_counts` follow this topic.
@@ -239,6 +268,7 @@ impl Layout {
         let it = &self.parts[part];
         self.charge(1);
         !it.is_fixed
+            && !it.is_confined
             && (self.goals.balance
                 || self.origin(part, node).is_none()
                 || it.width < it.original_width && self.leader(part) != node)
@@ -266,11 +296,16 @@ impl Layout {
     pub(super) fn admit(&self, part: usize, node: usize) -> Option<Slot> {
         if let Some(origin) = self.origin(part, node) {
             let disk = &self.disks[origin.disk];
-            if !disk.is_drained && !disk.needs_relief {
+            // A broker does not recreate a replica of a failed directory in another one.
+            if disk.is_lost {
+                return None;
+            } else if !disk.is_drained && !disk.needs_relief {
                 return Some(origin);
             } else if !self.goals.move_directories {
                 return None;
             }
+        } else if self.parts[part].is_confined {
+            return None;
         }
         let disks = self.nodes[node].disks.clone().filter(|disk| self.fits(part, *disk));
         let fill = |disk: usize| {
@@ -296,8 +331,12 @@ impl Layout {
         let old = self.replicas(part).to_vec();
         old.iter().filter(|it| !new.contains(it)).for_each(|it| self.account(part, *it, -1));
         new.iter().filter(|it| !old.contains(it)).for_each(|it| self.account(part, *it, 1));
-        self.nodes[old[0].node].leaders -= 1;
-        self.nodes[new[0].node].leaders += 1;
+        if old[0].node != new[0].node {
+            for node in [old[0].node, new[0].node] {
+                self.charge(2 + self.nodes[node].led.len() / 256);
+                toggle(&mut self.nodes[node].led, part);
+            }
+        }
         self.slots[self.parts[part].first_slot..][..new.len()].copy_from_slice(new);
         self.parts[part].width = new.len();
         self.has_shrunk |= new.len() < old.len();
@@ -308,13 +347,9 @@ impl Layout {
         self.charge(8 + self.nodes[slot.node].held.len() / 256);
         let (origin, bytes) = (self.origin(part, slot.node), self.parts[part].size * sign as i64);
         let (node, disk) = (&mut self.nodes[slot.node], &mut self.disks[slot.disk]);
-        let toggle = |parts: &mut Vec<u32>| match parts.binary_search(&(part as u32)) {
-            Ok(position) => _ = parts.remove(position),
-            Err(position) => parts.insert(position, part as u32),
-        };
-        toggle(&mut node.held);
+        toggle(&mut node.held, part);
         if origin.is_none() {
-            toggle(&mut node.arrived);
+            toggle(&mut node.arrived, part);
         }
         node.bytes += bytes;
         disk.bytes += bytes;
@@ -326,6 +361,14 @@ impl Layout {
         if self.focused == Some(self.parts[part].topic) {
             self.topic_counts[slot.node] = self.topic_counts[slot.node].strict_add_signed(sign);
         }
+    }
+}
+
+/// Adds a partition to a sorted list, or removes it.
+fn toggle(parts: &mut Vec<u32>, part: usize) {
+    match parts.binary_search(&(part as u32)) {
+        Ok(position) => _ = parts.remove(position),
+        Err(position) => parts.insert(position, part as u32),
     }
 }
 

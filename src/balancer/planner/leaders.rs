@@ -1,130 +1,192 @@
-//! Evens out the preferred leaders by reordering replicas, which copies nothing.
+//! Evens out the preferred leaders by reordering replicas, which copies nothing: first those of
+//! each topic, and then those of all topics as far as no topic becomes less even.
 //!
 //! A broker that shares no partition with an underloaded one passes leadership along a chain of
-//! brokers. These are the augmenting paths of a flow problem, so no order is more even.
+//! brokers. These are the augmenting paths of a flow problem, so no order is more even. A chain
+//! for the totals may change its topic only at a broker that can take one more leader of that
+//! topic without harm, which is one that has fewer than the broker at which the topic was entered.
+
+use std::collections::VecDeque;
+
+use base::Map;
 
 use super::Pass;
-use super::layout::{Layout, indexes, rotated};
+use super::layout::{Layout, rotated};
 
-/// A change is the best of this many possible ones.
-const SAMPLE_PARTITIONS: usize = 8;
-/// A search with a result ends after this many partitions.
+/// A search that has a result ends after this many partitions.
 const SEARCH_PARTITIONS: usize = 128;
 
 #[derive(Debug, Default)]
 pub(super) struct Leaders {
-    /// For each leader and follower, the number of their partitions that may be reordered.
-    shared: Vec<Vec<i32>>,
-    counted: usize,
+    /// A topic, or one past the last for all of them.
+    scope: usize,
+    /// Each broker's leaders in this scope. Empty until the scope begins.
+    counts: Vec<usize>,
     /// The brokers that may yet find a chain.
     pending: Vec<usize>,
-    /// The rest of the current chain, receiver first.
-    chain: Vec<usize>,
+    search: Option<Search>,
+}
+
+/// A breadth-first search for a broker with at least two leaders fewer than the first.
+#[derive(Debug)]
+struct Search {
+    /// The only topic whose leaders count, if any.
+    topic: Option<usize>,
+    /// The fewest leaders of any broker.
+    floor: usize,
+    links: Vec<Link>,
+    /// The links to extend. Those that may change the topic go first, since their chains are short.
+    queue: VecDeque<usize>,
+    /// The brokers at which a chain can end.
+    reached: Vec<bool>,
+    /// The highest level at which a chain has passed a broker within a topic.
+    passed: Map<(usize, usize), usize>,
+}
+
+/// A broker of a chain.
+#[derive(Clone, Copy, Debug)]
+struct Link {
+    node: usize,
+    /// The topic that the chain must stay in, and its level: the leaders of that topic on the
+    /// broker at which the chain entered it.
+    within: Option<(usize, usize)>,
+    /// The previous link, and the partition that it hands over.
+    previous: Option<(usize, usize)>,
 }
 
 impl Pass for Leaders {
     fn step(&mut self, layout: &mut Layout) -> Option<()> {
-        let leaders = |node: &usize| layout.nodes[*node].leaders;
-        if self.shared.is_empty() {
-            let counts = || layout.open.iter().map(leaders);
-            (counts().max()? > counts().min()? + 1).then_some(())?;
-            self.shared = vec![vec![0; layout.nodes.len()]; layout.nodes.len()];
-            self.pending.clone_from(&layout.open);
-        } else if self.counted < layout.parts.len() {
-            self.count(layout, self.counted, 1);
-            self.counted += 1;
-        } else if let [.., to, from] = self.chain[..] {
-            self.hand_over(layout, from, to);
-            self.chain.pop();
-        } else {
-            self.find_chain(layout, self.pending.iter().copied().max_by_key(leaders)?);
+        let topic = Some(self.scope).filter(|it| *it < layout.topics.len());
+        let is_trivial = topic.is_some_and(|it| layout.topics[it].1.len() < 2);
+        if is_trivial || self.level(layout, topic).is_none() {
+            self.counts.clear();
+            self.scope = topic? + 1;
         }
         Some(())
     }
 }
 
 impl Leaders {
-    fn count(&mut self, layout: &Layout, part: usize, sign: i32) {
-        if may_reorder(layout, part) {
-            let row = &mut self.shared[layout.leader(part)];
-            layout.replicas(part)[1..].iter().for_each(|it| row[it.node] += sign);
+    /// Extends the search by one broker. Returns `None` once the scope is as even as it gets.
+    fn level(&mut self, layout: &mut Layout, topic: Option<usize>) -> Option<()> {
+        if self.counts.is_empty() {
+            self.counts = counts(layout, topic);
+            self.pending = layout.open.iter().copied().filter(|it| self.counts[*it] > 1).collect();
         }
-    }
-
-    /// Searches breadth first for a broker with at least two leaders fewer.
-    fn find_chain(&mut self, layout: &Layout, start: usize) {
-        let leaders = |node: &usize| layout.nodes[*node].leaders;
-        let mut previous = vec![None; layout.nodes.len()];
-        let (mut queue, mut next) = (vec![start], 0);
-        while let Some(&from) = queue.get(next) {
-            layout.charge(layout.open.len() / 8);
-            let known = queue.len();
-            for &to in &layout.open {
-                if self.shared[from][to] > 0 && to != start && previous[to].is_none() {
-                    previous[to] = Some(from);
-                    queue.push(to);
-                }
-            }
-            let end = queue[known..].iter().copied().min_by_key(leaders);
-            if end.is_some_and(|end| leaders(&end) + 1 < leaders(&start)) {
-                self.chain = std::iter::successors(end, |node| previous[*node]).collect();
-                return;
-            }
-            next += 1;
-        }
-        // The brokers that it reaches have no more leaders, and reach no other broker.
-        self.pending.retain(|node| *node != start && previous[*node].is_none());
-    }
-
-    /// Prefers a partition that evens out its topic's leaders, and then one that changes anyway.
-    fn hand_over(&mut self, layout: &mut Layout, from: usize, to: usize) {
+        let mut search = self.search.take().or_else(|| self.begin_search(layout, topic))?;
+        let Some(link) = search.queue.pop_front() else {
+            // The brokers that it reaches have no more leaders, and reach no other broker.
+            self.pending.retain(|node| !search.reached[*node]);
+            return Some(());
+        };
         let seed = layout.random.next_u64();
-        let (ours, theirs) = (&layout.nodes[from].held, &layout.nodes[to].held);
-        let (mut sample, mut rest) = (Vec::new(), &theirs[..0]);
-        let mut last = usize::MAX;
-        for (visited, part) in rotated(ours, seed).enumerate() {
-            // Both lists are sorted, so merging them touches only the common partitions.
-            let skipped = match std::mem::replace(&mut last, part) > part {
-                true => {
-                    rest = theirs;
-                    rest.partition_point(|it| *it < part as u32)
-                }
-                false => rest.iter().take_while(|it| **it < part as u32).count(),
-            };
-            rest = &rest[skipped..];
-            layout.charge(usize::from(visited % 4 == 0));
-            let is_common = rest.first() == Some(&(part as u32));
-            if is_common && layout.leader(part) == from && may_reorder(layout, part) {
-                sample.push(part);
-            }
-            if sample.len() >= if visited < SEARCH_PARTITIONS { SAMPLE_PARTITIONS } else { 1 } {
+        let Some(mut end) = search.extend(layout, &self.counts, link, seed) else {
+            self.search = Some(search);
+            return Some(());
+        };
+        self.counts[search.links[0].node] -= 1;
+        self.counts[end.node] += 1;
+        while let Some((previous, part)) = end.previous {
+            let mut slots = layout.replicas(part).to_vec();
+            let position = slots.iter().position(|it| it.node == end.node);
+            slots.swap(0, position.expect("a chain leads to a follower"));
+            layout.assign(part, &slots);
+            end = search.links[previous];
+        }
+        Some(())
+    }
+
+    fn begin_search(&self, layout: &Layout, topic: Option<usize>) -> Option<Search> {
+        layout.charge(layout.open.len() / 8);
+        let node = self.pending.iter().copied().max_by_key(|it| key(layout, &self.counts, *it))?;
+        let floor = layout.open.iter().map(|it| self.counts[*it]).min()?;
+        (self.counts[node] > floor + 1).then_some(())?;
+        let mut reached = vec![false; layout.nodes.len()];
+        reached[node] = true;
+        let links = vec![Link { node, within: None, previous: None }];
+        Some(Search { topic, floor, links, queue: [0].into(), reached, passed: Map::default() })
+    }
+}
+
+impl Search {
+    /// Adds the brokers that can take a partition from a link. Returns the best end among them.
+    fn extend(&mut self, layout: &Layout, counts: &[usize], at: usize, seed: u64) -> Option<Link> {
+        let Link { node, within, .. } = self.links[at];
+        let (led, wanted) = (&layout.nodes[node].led, counts[self.links[0].node] - 2);
+        let scope = self.topic.or(within.map(|it| it.0));
+        let parts = scope.map_or(&led[..], |topic| layout.of_topic(led, topic));
+        let mut best: Option<Link> = None;
+        for (visited, part) in rotated(parts, seed).enumerate() {
+            if best.is_some_and(|it| counts[it.node] == self.floor || visited > SEARCH_PARTITIONS) {
                 break;
             }
+            layout.charge(1);
+            for slot in layout.replicas(part)[1..].iter().filter(|_| may_reorder(layout, part)) {
+                let link = Link { node: slot.node, within: None, previous: Some((at, part)) };
+                let is_better =
+                    |it: Link| key(layout, counts, link.node) < key(layout, counts, it.node);
+                if self.add(layout, link)
+                    && counts[link.node] <= wanted
+                    && best.is_none_or(is_better)
+                {
+                    best = Some(link);
+                }
+            }
         }
-        let best = sample.into_iter().max_by_key(|&part| {
-            let surplus = topic_leaders(layout, part, from) - topic_leaders(layout, part, to);
-            (surplus.min(2), layout.replicas(part) != layout.original(part))
-        });
-        let part = best.expect("the brokers of a chain share a partition");
-        let mut slots = layout.replicas(part).to_vec();
-        let position = slots.iter().position(|it| it.node == to).expect("it is a follower");
-        slots.swap(0, position);
-        self.count(layout, part, -1);
-        layout.assign(part, &slots);
-        self.count(layout, part, 1);
+        best
     }
+
+    /// Queues a link unless it adds nothing. Returns whether it is a new end of a chain.
+    fn add(&mut self, layout: &Layout, link: Link) -> bool {
+        let (previous, part) = link.previous.expect("only the first link has no predecessor");
+        if self.topic.is_none() {
+            let (topic, previous) = (layout.parts[part].topic, self.links[previous]);
+            let level = previous.within.map(|it| it.1);
+            let level = level.unwrap_or_else(|| layout.topic_leaders(topic, previous.node));
+            let passed = self.passed.entry((topic, link.node)).or_default();
+            if *passed >= level {
+                return false;
+            }
+            *passed = level;
+            let leaders = layout.topic_leaders(topic, link.node);
+            if leaders > 0 {
+                self.queue.push_back(self.links.len());
+                self.links.push(Link { within: Some((topic, level)), ..link });
+            }
+            if leaders >= level {
+                return false;
+            }
+        }
+        if std::mem::replace(&mut self.reached[link.node], true) {
+            return false;
+        }
+        let ends = self.queue.partition_point(|it| self.links[*it].within.is_none());
+        self.queue.insert(ends, self.links.len());
+        self.links.push(link);
+        true
+    }
+}
+
+fn counts(layout: &Layout, topic: Option<usize>) -> Vec<usize> {
+    layout.charge(layout.nodes.len() / 16);
+    let Some(topic) = topic else { return layout.nodes.iter().map(|it| it.led.len()).collect() };
+    let parts = layout.topics[topic].1.clone();
+    if parts.len() > 8 * layout.nodes.len() {
+        return (0..layout.nodes.len()).map(|node| layout.topic_leaders(topic, node)).collect();
+    }
+    layout.charge(parts.len());
+    let mut counts = vec![0; layout.nodes.len()];
+    parts.for_each(|part| counts[layout.leader(part)] += 1);
+    counts
+}
+
+/// Orders brokers by their leaders in the scope, and then by all their leaders.
+fn key(layout: &Layout, counts: &[usize], node: usize) -> (usize, usize) {
+    (counts[node], layout.nodes[node].led.len())
 }
 
 fn may_reorder(layout: &Layout, part: usize) -> bool {
     let lost_leader = || layout.slot(part, layout.original(part)[0].node).is_none();
     !layout.parts[part].is_fixed
         && (layout.goals.balance || layout.goals.balance_leaders || lost_leader())
-}
-
-/// A broker's leaders in the topic of this partition. A large topic is sampled.
-fn topic_leaders(layout: &Layout, part: usize, node: usize) -> isize {
-    let parts = layout.of_topic(&layout.nodes[node].held, layout.parts[part].topic);
-    let sample = &parts[..parts.len().min(SEARCH_PARTITIONS / 2)];
-    layout.charge(sample.len());
-    indexes(sample).filter(|it| layout.leader(*it) == node).count() as isize
 }

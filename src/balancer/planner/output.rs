@@ -1,5 +1,7 @@
 //! Turns the difference between the layout and the input into a plan.
 
+use base::{NodeId, TopicPartition};
+
 use super::layout::{Layout, Slot};
 use crate::model::{Move, Plan};
 
@@ -7,21 +9,26 @@ use crate::model::{Move, Plan};
 pub(super) struct Output {
     next: usize,
     moves: Vec<Move>,
+    lost: Vec<(TopicPartition, NodeId)>,
 }
 
 impl Output {
     /// Compares one partition. Returns the plan after the last.
     pub(super) fn step(&mut self, layout: &Layout) -> Option<Plan> {
         if self.next == layout.parts.len() {
+            let loads = layout.nodes.iter().map(|it| (it.id, it.before, it.load(&layout.disks)));
             return Some(Plan {
                 moves: std::mem::take(&mut self.moves),
-                loads: layout.nodes.iter().map(|it| (it.id, it.before, it.load())).collect(),
+                loads: loads.collect(),
+                lost: std::mem::take(&mut self.lost),
                 shortfall: layout.shortfall.clone(),
             });
         } else if self.next == 0 {
             self.moves.reserve(layout.changes.min(layout.parts.len()));
         }
         self.moves.extend(difference(layout, self.next));
+        let lost = layout.replicas(self.next).iter().filter(|it| layout.disks[it.disk].is_lost);
+        self.lost.extend(lost.map(|it| (layout.name(self.next), layout.nodes[it.node].id)));
         self.next += 1;
         None
     }

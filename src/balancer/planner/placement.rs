@@ -4,7 +4,7 @@ use super::Pass;
 use super::layout::{Layout, Role, Slot};
 use crate::model::Refusal;
 
-/// Applies drains and replication factors. Large partitions go first, while there is room.
+/// Applies drains, repairs and replication factors. Large partitions go first, while there is room.
 #[derive(Debug)]
 pub(super) struct Required;
 
@@ -22,25 +22,26 @@ impl Pass for Required {
             layout.required.insert(magnitude, queue);
         }
         layout.focus(layout.parts[part].topic);
-        match target(layout, part, width, &|node| layout.admit(part, node)) {
-            Ok(slots) => {
-                layout.assign(part, &slots);
-                let is_down = |it: &Slot| layout.nodes[it.node].role == Role::Down;
-                layout.parts[part].is_fixed = slots.iter().any(is_down);
-            }
-            Err(_) => {
-                let unlimited = |node| {
-                    let may_enter =
-                        layout.goals.move_directories || layout.origin(part, node).is_none();
-                    may_enter.then_some(Slot { node, disk: 0 })
-                };
-                let refusal = target(layout, part, width, &unlimited).err();
-                let refusal = refusal.unwrap_or_else(|| layout.no_space(part));
-                layout.parts[part].is_fixed = true;
-                match layout.goals.is_best_effort {
-                    true => _ = layout.shortfall.get_or_insert(refusal),
-                    false => layout.refusal = Some(refusal),
-                }
+        let old = || layout.original(part).iter().map(|it| (it, &layout.disks[it.disk]));
+        let needs_repair = old().any(|(_, disk)| disk.is_lost && disk.is_drained);
+        let must_change = width != old().count()
+            || old().any(|(slot, disk)| {
+                layout.nodes[slot.node].role == Role::Drained || disk.is_drained && !disk.is_lost
+            });
+        // A repair that is impossible does not prevent the other changes.
+        let attempts = [needs_repair.then_some(Lost::Replace), must_change.then_some(Lost::Keep)];
+        let mut attempts = attempts.into_iter().flatten();
+        let admit = |to| layout.admit(part, to);
+        let slots = attempts.find_map(|lost| target(layout, part, width, lost, &admit).ok());
+        if let Some(slots) = slots.filter(|_| !layout.parts[part].is_offline) {
+            layout.assign(part, &slots);
+            layout.parts[part].is_fixed = slots.iter().any(|it| layout.is_unusable(*it));
+        } else if must_change {
+            let refusal = refusal(layout, part, width);
+            layout.parts[part].is_fixed = true;
+            match layout.goals.is_best_effort {
+                true => _ = layout.shortfall.get_or_insert(refusal),
+                false => layout.refusal = Some(refusal),
             }
         }
         Some(())
@@ -68,6 +69,13 @@ impl Pass for Racks {
     }
 }
 
+/// What a target does with the lost replicas of a broker that is being repaired.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lost {
+    Keep,
+    Replace,
+}
+
 type Admit<'a> = &'a dyn Fn(usize) -> Option<Slot>;
 
 /// The least burdened broker to join `slots`. Their topic must be in focus.
@@ -88,15 +96,32 @@ fn burden(layout: &Layout, slots: &[Slot], node: usize) -> (usize, usize, usize,
     (layout.in_rack(slots, it.rack), layout.topic_counts[node], it.held.len(), it.bytes)
 }
 
+/// Why a partition that must change cannot.
+fn refusal(layout: &Layout, part: usize, width: usize) -> Refusal {
+    if layout.parts[part].is_offline {
+        return Refusal::Offline(layout.name(part));
+    } else if let Some(id) = layout.rackless {
+        return Refusal::MissingRack(id);
+    }
+    let unlimited = |node| {
+        let may_enter = layout.origin(part, node).is_none() || layout.goals.move_directories;
+        may_enter.then_some(Slot { node, disk: 0 })
+    };
+    let refusal = target(layout, part, width, Lost::Keep, &unlimited).err();
+    refusal.unwrap_or_else(|| layout.no_space(part))
+}
+
 fn target(
     layout: &Layout,
     part: usize,
     width: usize,
+    lost: Lost,
     admit: Admit<'_>,
 ) -> Result<Vec<Slot>, Refusal> {
     let old = layout.original(part);
     let mut new = Vec::from_iter(old.iter().filter_map(|it| match layout.nodes[it.node].role {
         Role::Drained | Role::Closed => None,
+        _ if layout.disks[it.disk].is_lost && lost == Lost::Keep => Some(*it),
         _ if layout.disks[it.disk].is_drained => admit(it.node),
         _ => Some(*it),
     }));
@@ -104,7 +129,7 @@ fn target(
     while new.len() > width {
         let surplus = new.iter().copied().max_by_key(|it| {
             let burden = burden(layout, &new, it.node);
-            (burden.0, layout.nodes[it.node].role == Role::Down, it.node != old[0].node, burden)
+            (burden.0, layout.is_unusable(*it), it.node != old[0].node, burden)
         });
         new.retain(|it| Some(*it) != surplus);
     }
@@ -116,7 +141,7 @@ fn target(
         new.insert(if keeps_leader { new.len() } else { 0 }, slot);
     }
     let racks = rack_count(layout, old).min(width);
-    // The rack of an unregistered broker is unknown, so its replacement counts as an addition.
+    // The replacement of a replica whose rack is unknown counts as an addition.
     let known = old.iter().filter(|it| layout.nodes[it.node].rack.is_some()).count();
     let crowd_max = largest_crowd(layout, old) + width.saturating_sub(known);
     let is_weaker = rack_count(layout, &new) < racks || largest_crowd(layout, &new) > crowd_max;

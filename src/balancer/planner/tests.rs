@@ -20,12 +20,13 @@ fn broker(id: usize, rack: impl ToString) -> Broker {
 }
 
 fn topic(number: usize, partitions: impl Iterator<Item = (Vec<usize>, u64)>) -> Topic {
-    let replica = |id: &usize| Replica { broker: NodeId(*id as i32), directory: Some(0) };
+    let replica =
+        |id: &usize| Replica { broker: NodeId(*id as i32), directory: Some(0), is_lost: false };
     let partitions = (0..).zip(partitions).map(|(index, (ids, size_bytes))| Partition {
         index: PartitionIndex(index),
         replicas: ids.iter().map(replica).collect(),
         size_bytes,
-        is_pinned: false,
+        ..Partition::default()
     });
     Topic {
         name: format!("t{number}").into(),
@@ -65,7 +66,7 @@ fn run(before: &Cluster, goals: &Goals) -> Result<(Plan, Cluster), Refusal> {
             assert!(directories.is_empty() || directories.iter().any(|it| !it.is_cordoned));
             let kept = old.iter().find(|it| it.broker == id && !chosen.contains_key(&id));
             let index = chosen.get(&id).copied().unwrap_or(0);
-            let placed = Replica { broker: id, directory: Some(index) };
+            let placed = Replica { broker: id, directory: Some(index), is_lost: false };
             partition.replicas.push(kept.copied().unwrap_or(placed));
             if kept.is_none() {
                 assert!(!broker.is_down && (goals.move_directories || !it.from.contains(&id)));
@@ -98,8 +99,10 @@ fn run(before: &Cluster, goals: &Goals) -> Result<(Plan, Cluster), Refusal> {
     for (id, _, load) in &plan.loads {
         let held = || partitions(&after).filter(|it| ids(it).contains(id));
         assert_eq!(load.leaders, held().filter(|it| it.replicas[0].broker == *id).count());
-        assert_eq!(load.replicas, held().count());
-        assert_eq!(load.bytes, held().map(|it| it.size_bytes).sum::<u64>());
+        let stored =
+            || held().filter(|it| !it.replicas.iter().any(|it| it.broker == *id && it.is_lost));
+        assert_eq!(load.replicas, stored().count());
+        assert_eq!(load.bytes, stored().map(|it| it.size_bytes).sum::<u64>());
     }
     Ok((plan, after))
 }

@@ -6,7 +6,7 @@ use balancer::execution::{
     Action, ClusterView, ConfigChange, ConfigResource, PartitionState, ReplicaLog,
 };
 use base::{NodeId, TopicPartition};
-use metadata::{Image, Resource, ResourceType, VersionedRecord, ids_of};
+use metadata::{Image, Partition, Resource, ResourceType, Topic, VersionedRecord, ids_of};
 use protocol::ErrorCode;
 use protocol::alter_partition_reassignments_request::ReassignablePartition;
 
@@ -29,6 +29,10 @@ impl<'a> Cluster<'a> {
     pub(super) fn paused_by(self, below_min_isr: Option<TopicPartition>) -> Self {
         Self { below_min_isr, ..self }
     }
+
+    pub(super) fn min_isr(&self, topic: &Topic) -> usize {
+        self.params.topic_settings(self.image, topic).configured_min_isr()
+    }
 }
 
 impl ClusterView for Cluster<'_> {
@@ -46,15 +50,7 @@ impl ClusterView for Cluster<'_> {
 
     fn partition(&self, name: &TopicPartition) -> Option<PartitionState> {
         let topic = self.image.topic_by_name(&name.topic)?;
-        let partition = topic.partition(name.partition)?;
-        Some(PartitionState {
-            replicas: partition.replicas.clone(),
-            adding: partition.adding_replicas.clone(),
-            removing: partition.removing_replicas.clone(),
-            isr: partition.isr.clone(),
-            leader: partition.leader,
-            min_isr: self.params.topic_settings(self.image, topic).min_isr(),
-        })
+        Some(state(topic.partition(name.partition)?, self.min_isr(topic)))
     }
 
     fn below_min_isr(&self) -> Option<TopicPartition> {
@@ -86,6 +82,17 @@ impl ClusterView for Cluster<'_> {
 
     fn may_have_future_replicas(&self, broker: NodeId) -> bool {
         self.is_alive(broker) && self.usage.of(broker).is_none_or(|it| !it.futures.is_empty())
+    }
+}
+
+pub(super) fn state(partition: &Partition, min_isr: usize) -> PartitionState {
+    PartitionState {
+        replicas: partition.replicas.clone(),
+        adding: partition.adding_replicas.clone(),
+        removing: partition.removing_replicas.clone(),
+        isr: partition.isr.clone(),
+        leader: partition.leader,
+        min_isr,
     }
 }
 

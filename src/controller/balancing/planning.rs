@@ -8,10 +8,12 @@ use balancer::{Goals, Move, Plan, Planner, SLICE_WORK, Space};
 use base::{NodeId, PartitionIndex, SortedMap, SortedSet, TopicPartition, Uuid};
 use metadata::{Broker, Image, Partition, Topic};
 
+use super::cluster::{Cluster, state};
 use super::messages::DirectoryUsage;
 use super::settings::Settings;
-use super::survey::{Cursor, PARTITIONS_PER_SLICE};
+use super::survey::{Cursor, PARTITIONS_PER_SLICE, is_lost};
 use super::usage::{Usage, is_cordoned};
+use crate::Params;
 use crate::placement::can_take_partitions;
 
 const PLANNING_SLICE: Tunable = Tunable::new("planning", 8, SLICE_WORK as u32);
@@ -27,8 +29,8 @@ type DirectoryIds = SortedMap<NodeId, Vec<Uuid>>;
 /// The goals of one run of the planner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Attempt {
-    /// Only replaces lost brokers and relieves disks. Such moves can begin during a pause. Its cure
-    /// may also be to leave a cordoned broker, so those are then drained too.
+    /// Only replaces lost brokers and replicas, and relieves disks. Such moves can begin during a
+    /// pause. Its cure may also be to leave a cordoned broker, so those are then drained too.
     Urgent,
     /// Drains cordoned directories and evens out counts. Sizes alone thus never cause a move.
     Counts,
@@ -37,8 +39,10 @@ enum Attempt {
 }
 
 /// What shapes [`Attempt::Urgent`], besides the lost brokers.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Trouble {
+    /// The brokers whose replicas on failed directories are due for replacement.
+    pub(super) failed_disks: Vec<NodeId>,
     pub(super) has_full_disk: bool,
     /// A partition is below its minimum ISR.
     pub(super) is_paused: bool,
@@ -95,7 +99,8 @@ impl Planning {
         trouble: Trouble,
         running: SortedSet<TopicPartition>,
     ) -> Self {
-        let is_urgent = trouble.has_full_disk || !lost.is_empty();
+        let is_urgent =
+            trouble.has_full_disk || !lost.is_empty() || !trouble.failed_disks.is_empty();
         let attempt = if is_urgent { Attempt::Urgent } else { Attempt::Counts };
         let (stage, directories) = (Stage::Start, DirectoryIds::new());
         Self { image, lost, running, trouble, attempt, stage, directories, obstacle: None }
@@ -104,6 +109,7 @@ impl Planning {
     /// Does one slice. It ends with moves, or without any and perhaps with an obstacle.
     pub(super) fn advance(
         &mut self,
+        params: &Params,
         settings: &Settings,
         usage: &Usage,
     ) -> Option<Result<Moves, Option<String>>> {
@@ -116,10 +122,19 @@ impl Planning {
                 Stage::Modelling(Cursor::default(), model)
             }
             Stage::Modelling(mut cursor, mut model) => {
+                let cluster = Cluster::new(params, &image, usage);
+                let mut min_isr = None;
                 let is_complete =
                     cursor.advance(&image, settings.tuning, |topic, index, partition| {
-                        let partition = self.partition(settings, usage, topic, index, partition);
-                        add_partition(&mut model, topic, partition);
+                        if min_isr.is_none_or(|(id, _)| id != topic.id) {
+                            min_isr = Some((topic.id, cluster.min_isr(topic)));
+                        }
+                        let mut modelled = self.partition(settings, usage, topic, index, partition);
+                        // This excludes most partitions without copying their lists.
+                        let min_isr = min_isr.map(|it| it.1).filter(|it| *it > partition.isr.len());
+                        modelled.is_confined =
+                            min_isr.is_some_and(|it| state(partition, it).is_harmed_by_a_copy());
+                        add_partition(&mut model, topic, modelled);
                     });
                 match is_complete {
                     true => Stage::Running(Box::new(Planner::new(model, self.goals(settings)))),
@@ -138,7 +153,10 @@ impl Planning {
     }
 
     fn on_plan(&mut self, plan: Plan) -> Option<Result<Moves, Option<String>>> {
-        self.obstacle = self.obstacle.take().or(plan.shortfall.map(|it| it.to_string()));
+        let lost = plan.lost.first().map(|(name, broker)| {
+            format!("a replica of {name} is on a failed log directory of broker {broker}")
+        });
+        self.obstacle = self.obstacle.take().or(plan.shortfall.map(|it| it.to_string())).or(lost);
         self.attempt = match self.attempt {
             Attempt::Counts if plan.moves.iter().any(copies_data) => Attempt::Bytes,
             _ if !plan.moves.is_empty() => {
@@ -155,6 +173,7 @@ impl Planning {
         let is_urgent = self.attempt == Attempt::Urgent;
         Goals {
             drain: self.lost.clone(),
+            repair: self.trouble.failed_disks.clone(),
             drain_cordoned: !is_urgent || self.trouble.is_paused,
             balance: !is_urgent,
             balance_bytes: self.attempt == Attempt::Bytes,
@@ -206,7 +225,8 @@ impl Planning {
             if !partition.removing_replicas.contains(&broker) {
                 let ids = self.directories.get(&broker).map_or(&[][..], Vec::as_slice);
                 let directory = ids.iter().position(|it| *it == id).map(|it| it as u16);
-                replicas.push(balancer::Replica { broker, directory });
+                let is_lost = is_lost(&self.image, broker, *assigned);
+                replicas.push(balancer::Replica { broker, directory, is_lost });
             }
         }
         let pinned = [
@@ -220,7 +240,8 @@ impl Planning {
         {
             self.obstacle = Some(format!("{name} cannot leave broker {broker}: {reason}"));
         }
-        balancer::Partition { index, replicas, size_bytes, is_pinned: reason.is_some() }
+        let is_pinned = reason.is_some();
+        balancer::Partition { index, replicas, size_bytes, is_pinned, ..Default::default() }
     }
 
     fn must_drain(&self, id: NodeId) -> bool {

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use balancer::records::{VALUE_KEY, maintenance_resource};
 use base::{Instant, NodeId, SortedMap, SortedSet};
-use metadata::{Broker, Controller, Image, SharedMap};
+use metadata::{Broker, Controller, Image, ResourceType, SharedMap};
 
 use super::settings::Settings;
 use super::survey::Findings;
@@ -16,6 +17,8 @@ pub(super) struct Stability {
     controllers: SharedMap<NodeId, Arc<Controller>>,
     /// The brokers that are down or unregistered and have replicas, and since when.
     down: SortedMap<NodeId, Instant>,
+    /// The brokers with replicas on a failed directory, and since when.
+    failed_disks: SortedMap<NodeId, Instant>,
     /// The brokers that have not been seen in all their ISRs since they started.
     restarted: SortedSet<NodeId>,
     last_change: (Instant, String),
@@ -27,6 +30,7 @@ impl Stability {
             registrations: image.brokers().iter().map(|(id, it)| (*id, Arc::clone(it))).collect(),
             controllers: image.controllers().clone(),
             down: SortedMap::new(),
+            failed_disks: SortedMap::new(),
             restarted: image.brokers().keys().copied().collect(),
             last_change: (now, "the active controller has changed".to_owned()),
         }
@@ -66,6 +70,8 @@ impl Stability {
         let is_up = |id: &NodeId| self.registrations.get(id).is_some_and(|it| it.is_active());
         let down = findings.out_of_sync.iter().filter(|id| !is_up(id));
         self.down = down.map(|id| (*id, self.down.get(id).copied().unwrap_or(now))).collect();
+        let since = |id: &NodeId| (*id, self.failed_disks.get(id).copied().unwrap_or(now));
+        self.failed_disks = findings.failed_disks.iter().map(since).collect();
         self.restarted.retain(|id| is_up(id) && findings.catching_up.contains(id));
         if let Some(id) = self.restarted.first() {
             self.last_change = (now, format!("broker {id} has been catching up"));
@@ -79,6 +85,9 @@ impl Stability {
         if !settings.is_enabled {
             return Some("it was switched off; its last moves are finishing".to_owned());
         }
+        if let Some(id) = image.brokers().keys().find(|id| is_in_maintenance(image, **id)) {
+            return Some(format!("broker {id} is in maintenance"));
+        }
         let lost = self.lost(now, settings);
         let is_cordoned = |id| image.broker(id).is_some_and(|it| !can_take_partitions(it));
         if let Some(id) = self.down.keys().find(|id| !lost.contains(id) && !is_cordoned(**id)) {
@@ -91,8 +100,22 @@ impl Stability {
 
     /// The brokers to replace.
     pub(super) fn lost(&self, now: Instant, settings: &Settings) -> Vec<NodeId> {
-        let Some(delay) = settings.replace_after else { return Vec::new() };
-        let delay = delay.max(settings.settle_time);
-        self.down.iter().filter(|(_, since)| now.since(**since) >= delay).map(|it| *it.0).collect()
+        due(&self.down, now, settings)
     }
+
+    /// The brokers whose replicas on failed directories are to be replaced.
+    pub(super) fn failed_disks(&self, now: Instant, settings: &Settings) -> Vec<NodeId> {
+        due(&self.failed_disks, now, settings)
+    }
+}
+
+fn due(failures: &SortedMap<NodeId, Instant>, now: Instant, settings: &Settings) -> Vec<NodeId> {
+    let Some(delay) = settings.replace_after else { return Vec::new() };
+    let delay = delay.max(settings.settle_time);
+    failures.iter().filter(|(_, since)| now.since(**since) >= delay).map(|it| *it.0).collect()
+}
+
+fn is_in_maintenance(image: &Image, broker: NodeId) -> bool {
+    let configs = image.configs_of(ResourceType::ClientMetrics, &maintenance_resource(broker, 0));
+    configs.is_some_and(|it| it.contains_key(VALUE_KEY))
 }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use api::{Tunable, Tuning};
 use balancer::execution::{ClusterView, Execution, MoveFacts, Stall};
-use base::{Duration, Instant, NodeId, PartitionIndex, Set, SortedSet, TopicId, TopicPartition};
+use base::{
+    Duration, Instant, NodeId, PartitionIndex, Set, SortedSet, TopicId, TopicPartition, Uuid,
+};
 use metadata::{Image, Partition, Topic};
 
 use super::cluster::Cluster;
@@ -50,6 +52,8 @@ pub(super) struct Findings {
     pub(super) out_of_sync: Set<NodeId>,
     /// Those of them that can be expected to catch up.
     pub(super) catching_up: Set<NodeId>,
+    /// Those of them with a replica on a failed directory.
+    pub(super) failed_disks: Set<NodeId>,
 }
 
 #[derive(Debug)]
@@ -101,6 +105,7 @@ impl Survey {
                 continue;
             }
             self.findings.out_of_sync.insert(*id);
+            self.findings.failed_disks.extend(is_lost(image, *id, *directory).then_some(*id));
             if has_leader
                 && !partition.adding_replicas.contains(id)
                 && !self.nearly_full.contains(id)
@@ -129,12 +134,7 @@ impl Survey {
         }
         let stall = Stall::of(&MoveFacts {
             leader: state.leader,
-            awaited: &MoveFacts::awaited(
-                &state.replicas,
-                &state.adding,
-                &state.removing,
-                &state.isr,
-            ),
+            awaited: &state.awaited(),
             is_alive: &|id| cluster.is_alive(id),
             lacks_space: &|id| self.nearly_full.contains(&id),
             without_progress: Duration::ZERO,
@@ -154,4 +154,9 @@ impl Survey {
         });
         names.find(|name| execution.running().all(|it| it.partition != *name))
     }
+}
+
+/// Whether a replica's broker runs, but its directory has failed.
+pub(super) fn is_lost(image: &Image, broker: NodeId, directory: Uuid) -> bool {
+    image.broker(broker).is_some_and(|it| it.is_active() && !it.has_online_directory(directory))
 }

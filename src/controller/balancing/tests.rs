@@ -135,6 +135,7 @@ impl World {
             }
             new.isr.clone_from(&new.replicas);
             new.isr.retain(|it| is_up(it) && !new.adding_replicas.contains(it));
+            new.isr.retain(|it| !survey::is_lost(&image, *it, directory(it.0)));
             if new != **old {
                 self.replay(PartitionChangeRecord {
                     topic_id: TOPIC,
@@ -250,9 +251,11 @@ fn a_log_that_cannot_leave_a_full_directory_leaves_its_broker() {
 #[test]
 fn what_cannot_be_drained_is_explained() {
     type Change = fn(&mut World);
-    let cases: [(Change, usize, &str); 5] = [
+    let cases: [(Change, usize, &str); 7] = [
         (|_| {}, 0, "balanced"),
         (|it| it.set("excluded.topics", "a,ord*"), 6, "blocked: orders-0 cannot leave broker 1"),
+        (|it| it.configure("min.insync.replicas", "3"), 6, "blocked: orders-"),
+        (|it| it.change_broker(2, |it| it.rack = Some("a".into())), 3, "blocked: broker 3 has no"),
         (|it| it.silent = Some(2), 6, "blocked: broker 2 reports no sizes"),
         (|it| it.other_bytes.extend([2, 3, 4].map(|id| (id, 76 * GIB))), 6, "blocked: no eligible"),
         (|it| it.change_broker(1, |it| it.rack = Some("a".into())), 6, "blocked: the remaining"),
@@ -265,6 +268,40 @@ fn what_cannot_be_drained_is_explained() {
         assert!(world.state().starts_with(state), "{}", world.state());
         assert_eq!(world.replicas()[0], replicas, "{state}");
     }
+}
+
+#[test]
+fn a_partition_that_would_refuse_writes_meanwhile_does_not_move() {
+    let mut world = World::new(12, 3);
+    world.configure("min.insync.replicas", "3");
+    world.run(A_WHILE);
+    assert_eq!((world.replicas(), world.state().as_str()), ([8, 8, 8, 0], "balanced"));
+}
+
+#[test]
+fn a_failed_disk_is_reported_and_replaced_after_the_delay() {
+    let mut world = World::new(12, 4);
+    world.change_broker(4, |it| it.directories = vec![directory(14)]);
+    world.run(A_WHILE);
+    assert!(world.state().ends_with("failed log directory of broker 4"), "{}", world.state());
+    assert_eq!(world.replicas(), [6; 4]);
+    world.set("replace.after.ms", "0");
+    world.run(A_WHILE);
+    assert_eq!(world.replicas(), [8, 8, 8, 0]);
+}
+
+#[test]
+fn nothing_moves_while_a_broker_is_in_maintenance() {
+    let mut world = World::new(12, 3);
+    let resource_name = balancer::records::maintenance_resource(NodeId(2), 0).into();
+    let name = balancer::records::VALUE_KEY.into();
+    let record = ConfigRecord { resource_type: 16, resource_name, name, ..Default::default() };
+    world.replay(ConfigRecord { value: Some("started".into()), ..record.clone() });
+    world.run(A_WHILE);
+    assert_eq!((world.replicas()[3], &*world.state()), (0, "waiting: broker 2 is in maintenance"));
+    world.replay(ConfigRecord { value: None, ..record });
+    world.run(A_WHILE);
+    assert_eq!(world.replicas(), [6; 4]);
 }
 
 #[test]

@@ -81,7 +81,13 @@ pub(super) fn between<'a>(
     // Deletions go first, because a name can be reused.
     events.compact_sort_by_key(|event| !matches!(event, Event::TopicDeleted(_)));
     for resource in new.configs_changed_since(old) {
-        if resource.resource_type != ResourceType::Topic || new.topic_id(&resource.name).is_some() {
+        let is_logged = match resource.resource_type {
+            ResourceType::Topic => new.topic_id(&resource.name).is_some(),
+            // A command updates its progress every few seconds.
+            ResourceType::ClientMetrics => &*resource.name != controller::balancing::PLAN_RESOURCE,
+            _ => true,
+        };
+        if is_logged {
             compare_configs(old, new, &resource, &mut events);
         }
     }

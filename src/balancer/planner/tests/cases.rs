@@ -3,8 +3,9 @@
 use super::*;
 use crate::{Directory, Space};
 
-/// Brokers count from 1. Each is its rack, `-` if it is down, and `/USED` for each directory of 100
-/// bytes, with `!` if it is cordoned. A partition is its replicas, `*` if it is pinned, and
+/// Brokers count from 1. Each is its rack or `?`, `-` if it is down, and `/USED` for each
+/// directory of 100 bytes, with `!` if it is cordoned. A partition is its replicas, `*` if it is
+/// pinned, `-` if it is offline, `=` if it is confined, `x` if its last replica is lost, and
 /// `:SIZE`. A `|` separates topics.
 fn cluster(brokers: &str, topics: &str) -> Cluster {
     let directory = |text: &str| {
@@ -15,7 +16,8 @@ fn cluster(brokers: &str, topics: &str) -> Cluster {
     let brokers = (1..).zip(brokers.split(' ')).map(|(id, text)| Broker {
         is_down: text.contains('-'),
         directories: text.split('/').skip(1).map(directory).collect(),
-        ..broker(id, &text[..1])
+        rack: Some(text[..1].into()).filter(|_| !text.starts_with('?')),
+        ..broker(id, "")
     });
     let partition = |text: &str| {
         let (ids, size) = text.split_once(':').unwrap_or((text, "0"));
@@ -25,7 +27,11 @@ fn cluster(brokers: &str, topics: &str) -> Cluster {
     let topics = topics.split(" | ").enumerate().map(|(number, text)| {
         let mut topic = topic(number, text.split(' ').map(partition));
         let texts = topic.partitions.iter_mut().zip(text.split(' '));
-        texts.for_each(|(it, text)| it.is_pinned = text.contains('*'));
+        for (it, text) in texts {
+            [it.is_pinned, it.is_offline, it.is_confined] =
+                ['*', '-', '='].map(|c| text.contains(c));
+            it.replicas.last_mut().unwrap().is_lost = text.contains('x');
+        }
         topic
     });
     Cluster { brokers: brokers.collect(), topics: topics.collect() }
@@ -37,7 +43,8 @@ fn outcome(cluster: &Cluster, goals: &Goals) -> String {
     match run(cluster, goals) {
         Ok((plan, after)) => {
             let all = partitions(&after).map(|it| it.replicas.iter().map(replica).collect());
-            Vec::from_iter(all.chain(plan.shortfall.map(|_| "short".to_owned()))).join(" ")
+            let all = all.chain(plan.shortfall.map(|_| "short".to_owned()));
+            Vec::from_iter(all.chain(plan.lost.iter().map(|it| format!("lost:{}", it.1)))).join(" ")
         }
         Err(refusal) => refusal.to_string(),
     }
@@ -128,6 +135,49 @@ fn cordoned_and_full_directories_are_emptied_and_not_refilled() {
         ("a/95 a/80", "1:20 2", "1 2 short"),
     ];
     check(&Goals { relieve_above_percent: Some(90), balance_bytes: false, ..balance() }, &cases);
+}
+
+#[test]
+fn a_broker_without_a_rack_receives_nothing_if_others_have_one() {
+    let refusal = Refusal::MissingRack(NodeId(3)).to_string();
+    check(&balance(), &[("a b ?", "12 12", &refusal), ("? ?", "1* | 1", "1 2")]);
+    let best_effort = Goals { is_best_effort: true, ..balance() };
+    check(&best_effort, &[("a b ?", "12* 12", "12 21 short")]);
+    let cases = [("a b ?", "12", &*refusal), ("a b ? a", "21", "24 short"), ("? a b", "21", "23")];
+    check(&drain(&[1]), &cases);
+}
+
+#[test]
+fn lost_replicas_are_recreated_or_named_and_never_count_as_stored() {
+    let repair = Goals { repair: vec![NodeId(2)], ..balance() };
+    let cases = [
+        ("a a a", "12x:5", "13"),
+        ("a a/0/0", "12x:5", "12 lost:2"),
+        ("a b a", "12x", "12 lost:2"),
+        ("a a a", "2x-", "2 lost:2"),
+        ("a a a", "12x*", "12 lost:2"),
+    ];
+    check(&repair, &cases);
+    check(&balance(), &[("a a a", "12x", "12 lost:2")]);
+    let both = Goals { repair: vec![NodeId(2)], ..drain(&[1]) };
+    check(&both, &[("a a a a", "312x", "324 lost:2")]);
+}
+
+#[test]
+fn offline_and_confined_partitions_are_not_copied() {
+    let name = base::TopicPartition { topic: "t0".into(), partition: PartitionIndex(0) };
+    let offline = Refusal::Offline(name.clone()).to_string();
+    let confined = Refusal::Confined(name).to_string();
+    check(&drain(&[1]), &[("a a", "1-", &offline), ("a a", "1=", &confined)]);
+    let cases = [("a a", "1- 1-", "1 1"), ("a a", "1= 1=", "1 1"), ("a a", "12* 12=", "12 21")];
+    check(&balance(), &cases);
+    check(&Goals { drain_cordoned: true, ..drain(&[]) }, &[("a/5!/0 a", "1=:5", "1'")]);
+}
+
+#[test]
+fn the_leaders_of_each_topic_come_before_the_totals() {
+    check(&balance(), &[("a a", "12* 12 | 21* 21", "12 21 21 12")]);
+    check(&balance(), &[("a a", "12* 21 | 21* | 21* | 21*", "12 21 21 21 21")]);
 }
 
 #[test]

@@ -93,6 +93,8 @@ fn assert_even_counts(plan: &Plan, after: &Cluster) {
     for topic in &after.topics {
         let count = |id| topic.partitions.iter().filter(|it| ids(it).contains(id)).count();
         assert!(spread(plan.loads.iter().map(|it| count(&it.0))) <= 1, "topic {}", topic.name);
+        let led = |id| topic.partitions.iter().filter(|it| it.replicas[0].broker == id).count();
+        assert!(spread(plan.loads.iter().map(|it| led(it.0))) <= 1, "leaders of {}", topic.name);
     }
 }
 
