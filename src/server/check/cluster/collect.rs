@@ -7,7 +7,7 @@ use std::time::Duration;
 use base::{SortedMap, SortedSet};
 use client::session::{Route, metadata_request};
 use client::{Client, ClientSettings, Error, ErrorKind, Session, Target, join_address};
-use cluster_state::BrokerHealth;
+use cluster_state::{BrokerHealth, Condition};
 use config::Source;
 use inspect::{MIN_ISR, NodeState, Scope, Survey};
 use loadgen::Software;
@@ -177,14 +177,16 @@ fn topic(survey: &Survey, name: &Str, topic: &MetadataResponseTopic) -> Topic {
         }
         (code, _) => Err(query_error(ApiKey::Metadata, &Error::kafka(code, None))),
     };
-    Topic { partitions: topic.partitions.iter().map(partition).collect(), configs }
+    let partitions = topic.partitions.iter();
+    let partitions = partitions.map(|it| partition(it, survey.replication(name, it).condition()));
+    Topic { partitions: partitions.collect(), configs }
 }
 
-fn partition(partition: &MetadataResponsePartition) -> Partition {
+fn partition(partition: &MetadataResponsePartition, condition: Option<Condition>) -> Partition {
     let is_online = |id: &i32| !partition.offline_replicas.contains(id);
     Partition {
         index: partition.partition_index,
-        has_leader: partition.leader_id >= 0,
+        condition,
         replicas: partition.replica_nodes.clone(),
         isr: partition.isr_nodes.iter().copied().filter(is_online).collect(),
     }
@@ -235,6 +237,6 @@ mod tests {
         let (isr_nodes, offline_replicas) = (vec![1, 2, 3], vec![2]);
         let described =
             MetadataResponsePartition { isr_nodes, offline_replicas, ..Default::default() };
-        assert_eq!(partition(&described).isr, [1, 3]);
+        assert_eq!(partition(&described, None).isr, [1, 3]);
     }
 }

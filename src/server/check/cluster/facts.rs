@@ -1,7 +1,7 @@
 //! The cluster state that a check collected, and the queries that failed.
 
 use base::{SortedMap, SortedSet};
-use cluster_state::Replication;
+use cluster_state::{Condition, Replication};
 use config::Pairs;
 use inspect::MIN_ISR;
 use loadgen::Software;
@@ -85,7 +85,8 @@ pub(super) struct TopicConfigs {
 #[derive(Clone, Debug)]
 pub(super) struct Partition {
     pub(super) index: i32,
-    pub(super) has_leader: bool,
+    /// By the rule of `cluster status`.
+    pub(super) condition: Option<Condition>,
     pub(super) replicas: Vec<i32>,
     /// Without the replicas whose broker or log directory is offline.
     pub(super) isr: Vec<i32>,
@@ -143,7 +144,7 @@ impl Facts {
             Err(_) => 1,
         };
         Replication {
-            has_leader: partition.has_leader,
+            has_leader: partition.condition != Some(Condition::Offline),
             replicas: partition.replicas.len(),
             adding: 0,
             in_sync: partition.isr.len(),

@@ -174,7 +174,8 @@ fn check_topics(facts: &Facts, findings: &mut Findings) {
 fn check_partitions(facts: &Facts, findings: &mut Findings) {
     let obstacles = findings.obstacles();
     let reassigning = findings.require("partitions", &facts.reassignments);
-    let (mut offline, mut lagging, mut fragile) = (Vec::new(), Vec::new(), Vec::new());
+    let [mut offline, mut unwritable, mut lagging, mut fragile]: [Vec<String>; 4] =
+        Default::default();
     for (topic_name, topic) in &facts.topics {
         for partition in &topic.partitions {
             let name = format!("{topic_name}-{}", partition.index);
@@ -182,16 +183,18 @@ fn check_partitions(facts: &Facts, findings: &mut Findings) {
             if topic.configs.is_ok() && replication.replicas <= replication.required() {
                 fragile.push(name.clone());
             }
-            match replication.condition() {
+            match partition.condition {
                 Some(Condition::Offline) => offline.push(name),
-                Some(_) if !reassigning.is_some_and(|it| it.contains(&name)) => lagging.push(name),
-                _ => {}
+                Some(Condition::UnderMinIsr) => unwritable.push(name),
+                Some(Condition::UnderReplicated) => lagging.push(name),
+                None => {}
             }
         }
     }
     let reassigning = reassigning.into_iter().flatten().cloned().collect();
     for (names, state) in [
         (offline, "offline. Start the brokers of their last ISR"),
+        (unwritable, "below min.insync.replicas. Writes with acks=all are refused"),
         (lagging, "under-replicated. Wait until every replica is in sync"),
         (reassigning, "being reassigned. Wait, or cancel the reassignment"),
     ] {

@@ -1,5 +1,6 @@
 //! Each case changes a healthy cluster of three combined nodes, and names the expected finding.
 
+use cluster_state::Replication;
 use config::Pairs;
 use loadgen::Software;
 
@@ -24,7 +25,7 @@ fn healthy() -> Facts {
         log_dirs: Ok(LogDirs::default()),
     };
     let all = vec![1, 2, 3];
-    let partition = Partition { index: 0, has_leader: true, replicas: all.clone(), isr: all };
+    let partition = Partition { index: 0, condition: None, replicas: all.clone(), isr: all };
     let configs = Ok(TopicConfigs { min_isr: 2, overrides: Pairs::new() });
     let voters = [1, 2, 3].map(|id| Voter { id, is_caught_up: true }).to_vec();
     Facts {
@@ -65,9 +66,11 @@ impl Facts {
     }
 
     fn assign(&mut self, replicas: &[i32], isr: &[i32]) {
-        let (replicas, isr) = (replicas.to_vec(), isr.to_vec());
-        self.topic().partitions[0] =
-            Partition { index: 0, has_leader: !isr.is_empty(), replicas, isr };
+        let (has_leader, in_sync) = (!isr.is_empty(), isr.len());
+        let counts =
+            Replication { has_leader, replicas: replicas.len(), adding: 0, in_sync, min_isr: 2 };
+        let (condition, replicas, isr) = (counts.condition(), replicas.to_vec(), isr.to_vec());
+        self.topic().partitions[0] = Partition { index: 0, condition, replicas, isr };
     }
 
     fn voters(&mut self, caught_up: &[i32], lagging: &[i32]) {
@@ -135,6 +138,7 @@ fn software_and_features_decide_a_migration() {
 fn health_decides_a_migration() {
     let cases: &[(Change, Verdict, &str)] = &[
         (|it| it.assign(&[1, 2, 3], &[1, 2]), NotYet, "1 partition (t-0) under-replicated"),
+        (|it| it.assign(&[1, 2, 3], &[1]), NotYet, "(t-0) below min.insync.replicas"),
         (|it| it.assign(&[1, 2, 3], &[]), NotYet, "(t-0) offline"),
         (|it| it.assign(&[1, 2], &[1, 2]), Yes, "warning   partitions: 1 partition (t-0)"),
         (|it| it.reassignments = Ok(["t-0".into()].into()), NotYet, "(t-0) being reassigned"),
