@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::marker::PhantomData;
 use std::net::{SocketAddr, TcpStream};
 use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use protocol::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, EncodeError, Encoded, ErrorCode, Message,
     Request, RequestHeader, SOFTWARE_NAME, Str, encode_request, static_str,
 };
-use sasl::{ClientLogin, LoginStep};
+use sasl::{ClientLogin, ClientMechanism, LoginStep};
 
 use crate::error::{Error, ErrorKind, Result, succeeded};
 use crate::frame::{check_correlation, read_body, read_header, read_response, response_length};
@@ -22,8 +23,6 @@ use crate::transport::{ClientSettings, Stream, host};
 /// Earlier versions omit features whose lowest level is 0.
 const API_VERSIONS_VERSION: i16 = 4;
 const LOGIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
-const MISREAD_LOGIN: &str = "as in Java, the properties are read as ISO-8859-1; save them as UTF-8 \
-    with a byte order mark, or use \\u escapes";
 
 /// A connection to one node. Each read and write is bounded by the request timeout.
 #[derive(Debug)]
@@ -60,17 +59,30 @@ impl Client {
 
     /// Connects to `HOST:PORT`, negotiates versions and authenticates.
     pub fn open(address: &str, settings: &ClientSettings) -> Result<Self> {
+        let open = |mechanism| Self::open_with(address, settings, mechanism);
+        let Some(utf8) = &settings.utf8_login else { return open(settings.sasl()) };
+        if !utf8.is_accepted.load(Ordering::Relaxed) {
+            match open(settings.sasl()) {
+                Err(error) if error.kind() == ErrorKind::Authentication => {}
+                result => return result,
+            }
+        }
+        open(Some(&*utf8.mechanism)).inspect(|_| utf8.is_accepted.store(true, Ordering::Relaxed))
+    }
+
+    fn open_with(
+        address: &str,
+        settings: &ClientSettings,
+        mechanism: Option<&dyn ClientMechanism>,
+    ) -> Result<Self> {
         let mut client = Self::open_transport(address, settings)?;
         client.negotiate().map_err(|error| {
             error.hint("is this a Kafka listener, and does security.protocol match it?")
         })?;
-        if let Some(mechanism) = settings.sasl() {
+        if let Some(mechanism) = mechanism {
             let login = ClientLogin::new(mechanism, host(address), client.client_id.clone());
             let result = client.authenticate(login, Instant::now() + settings.timeout());
-            result.map_err(|error| match error.context("SASL authentication failed") {
-                error if settings.may_be_misread => error.hint(MISREAD_LOGIN),
-                error => error,
-            })?;
+            result.map_err(|error| error.context("SASL authentication failed"))?;
         }
         Ok(client)
     }

@@ -12,6 +12,7 @@ use crate::transport::ClientSettings;
 /// The key of the brokers' addresses.
 pub const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 const PROVIDERS: &str = "config.providers";
+const JAAS_CONFIG: &str = "sasl.jaas.config";
 /// The prefixes of the keys that become [`ClientSettings`].
 const SETTINGS: [&str; 4] = ["security.protocol", "ssl.", "sasl.", "client.id"];
 
@@ -45,23 +46,31 @@ impl ClientSettings {
 
 impl PropertiesFile {
     /// As in Java, a file without a byte order mark is ISO-8859-1. It is read again as UTF-8 if a
-    /// path or a store's password then fails. A SASL password cannot be tried here.
+    /// path or a store's password then fails. Only a broker can reject a SASL password, so the
+    /// settings keep both readings of that.
     pub(crate) fn load(path: &Path, warn: fn(&str)) -> Result<Self> {
         let pairs = read_properties(path)?;
         let as_utf8 = |value: &String| misread_utf8(value).unwrap_or_else(|| value.clone());
         let reread = Pairs::from_iter(pairs.iter().map(|(key, it)| (key.clone(), as_utf8(it))));
         let file = match Self::new(&pairs, environment) {
-            Ok(mut file) => {
-                file.settings.may_be_misread =
-                    pairs.get("sasl.jaas.config") != reread.get("sasl.jaas.config");
-                Ok(file)
-            }
+            Ok(file) => Ok(file.with_utf8_login(&pairs)),
             Err(_) if reread != pairs => Self::new(&reread, environment),
             Err(error) => Err(error),
         };
         let file = file.map_err(|error| cannot("use", path, &error))?;
         file.warnings.iter().for_each(|warning| warn(warning));
         Ok(file)
+    }
+
+    fn with_utf8_login(self, pairs: &Pairs) -> Self {
+        let login = pairs.get(JAAS_CONFIG).filter(|it| !it.is_ascii());
+        let Some(login) = login.and_then(|it| misread_utf8(it)) else { return self };
+        let mut pairs = pairs.clone();
+        pairs.insert(JAAS_CONFIG.to_owned(), login);
+        match Self::new(&pairs, environment) {
+            Ok(utf8) => Self { settings: self.settings.with_utf8_login(utf8.settings), ..self },
+            Err(_) => self,
+        }
     }
 
     /// Kafka's clients would send a placeholder that their providers cannot resolve as a password.

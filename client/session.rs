@@ -260,13 +260,18 @@ impl Session {
 
     /// The same to the coordinator of a group.
     pub fn coordinator(&mut self, group: &str) -> Result<Client> {
-        let mut coordinator = ANY_BROKER;
+        self.connect_to(Route::Group(group))
+    }
+
+    /// The same to the current coordinator of a [`Route::Group`] or a [`Route::Transaction`].
+    pub fn connect_to(&mut self, route: Route<'_>) -> Result<Client> {
+        let mut found = ANY_BROKER;
         self.coordinator = None;
-        self.retry(Route::Group(group), &mut |_, broker| {
-            coordinator = broker;
+        self.retry(route, &mut |_, broker| {
+            found = broker;
             Ok(())
         })?;
-        self.connect(coordinator)
+        self.connect(found)
     }
 
     /// Queries every broker about the state in an internal topic. A retry repeats all, since a

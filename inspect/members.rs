@@ -2,13 +2,13 @@
 
 use base::{Map, SortedSet};
 use bytes::Bytes;
+use client::session::metadata_request;
 use client::{Client, Result, succeeded};
 use cluster_state::{Group, GroupType, Member, PartitionId};
-use protocol::metadata_request::MetadataRequestTopic;
 use protocol::streams_group_describe_response::{Subtopology, TaskIds, Topology};
 use protocol::{
     ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DescribeGroupsRequest, ErrorCode,
-    Message, MetadataRequest, Reader, ShareGroupDescribeRequest, Str, StreamsGroupDescribeRequest,
+    Message, Reader, ShareGroupDescribeRequest, Str, StreamsGroupDescribeRequest,
 };
 
 use crate::logs::partition_ids;
@@ -164,11 +164,7 @@ fn sources(subtopology: &Subtopology) -> impl Iterator<Item = &Str> {
 
 /// Omits the topics that the broker does not describe.
 fn partition_counts(client: &mut Client, names: SortedSet<&Str>) -> Result<Map<Str, usize>> {
-    let topic =
-        |name: &Str| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
-    let topics = Some(names.into_iter().map(topic).collect());
-    let request =
-        MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+    let request = metadata_request(Some(&Vec::from_iter(names.into_iter().cloned())));
     let topics = client.call(&request)?.topics.into_iter();
     let described = topics.filter(|it| it.error_code == ErrorCode::NONE);
     Ok(described.filter_map(|it| Some((it.name?, it.partitions.len()))).collect())
