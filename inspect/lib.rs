@@ -24,6 +24,7 @@ mod quorum;
 mod round;
 mod search;
 mod survey;
+mod traffic;
 mod transactions;
 
 pub use browse::browse;

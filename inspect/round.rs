@@ -19,7 +19,7 @@ use base::SortedMap;
 use client::{Client, ClientSettings, Error, ErrorKind, Result, Session};
 use cluster_state::{
     BrokerStatus, Coordinated, Group, GroupType, IncomingReplica, LogDir, PartitionId,
-    PartitionState, Snapshot, Transaction,
+    PartitionState, Snapshot, Traffic, Transaction,
 };
 use protocol::ErrorCode;
 
@@ -27,6 +27,7 @@ use crate::groups::{GROUPS_PER_REQUEST, describe_groups, list_groups};
 use crate::logs::{log_offsets, replicas, tiers_of};
 use crate::node::{MIN_ISR, log_dir, log_dirs, min_isr, node_configs, refusal};
 use crate::quorum::Quorum;
+use crate::traffic::traffic;
 use crate::transactions::list_transactions;
 
 /// For all requests of one step. The client's timeout bounds only each read.
@@ -98,6 +99,7 @@ struct Query {
     partitions: Vec<(PartitionId, PartitionState)>,
     incoming: Vec<((PartitionId, i32), IncomingReplica)>,
     transactions: Vec<Transaction>,
+    traffic: Option<Traffic>,
 }
 
 impl Connections {
@@ -114,6 +116,7 @@ impl Connections {
             partitions: Vec::new(),
             incoming: Vec::new(),
             transactions: Vec::new(),
+            traffic: None,
         }));
         in_parallel(&mut queries, Query::connect);
         let connected = queries.iter().filter(|query| query.client.is_some());
@@ -231,6 +234,7 @@ impl Query {
 
     fn read_partitions(&mut self) -> Result<()> {
         let Some(client) = &mut self.client else { return Ok(()) };
+        self.traffic = traffic(client)?;
         if self.target.needs_min_isr {
             let configs = refusal(node_configs(client, self.target.id, Some(&[MIN_ISR])))?;
             self.min_isr = configs.ok().and_then(|it| Some(min_isr(&it)?.0));
@@ -297,6 +301,7 @@ impl Query {
         });
         snapshot.partitions.extend(self.partitions);
         snapshot.incoming.extend(self.incoming);
+        snapshot.traffic.extend(self.traffic.map(|it| (coordinator, it)));
         for state in self.groups {
             // Two brokers can list a group while its coordinator moves.
             if state.error.is_none() || !snapshot.groups.contains_key(&state.id) {

@@ -34,13 +34,16 @@ impl<'a> Move<'a> {
     /// The arguments are what the metadata does not show.
     pub(crate) fn stall(
         &self,
+        is_unreachable: &dyn Fn(NodeId) -> bool,
         lacks_space: &dyn Fn(NodeId) -> bool,
         without_progress: Duration,
     ) -> Option<Stall> {
+        let leader = self.partition.leader;
+        let is_unfenced = |id| self.image.brokers().get(&id).is_some_and(|it| !it.fenced);
         Stall::of(&MoveFacts {
-            leader: self.partition.leader,
+            leader: if is_unreachable(leader) { NodeId::NONE } else { leader },
             awaited: &self.awaited,
-            is_alive: &|id| self.image.brokers().get(&id).is_some_and(|it| !it.fenced),
+            is_alive: &|id| is_unfenced(id) && !is_unreachable(id),
             lacks_space,
             without_progress,
         })

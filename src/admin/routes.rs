@@ -12,24 +12,30 @@ use crate::{
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The console's files: path, content type and content.
-const ASSETS: [(&str, &str, &str); 18] = [
+const ASSETS: [(&str, &str, &str); 24] = [
     ("/", "text/html; charset=utf-8", include_str!("console/index.html")),
     ("/console.css", "text/css; charset=utf-8", include_str!("console/console.css")),
     ("/icon.svg", "image/svg+xml", include_str!("console/icon.svg")),
     ("/api.js", SCRIPT, include_str!("console/api.js")),
+    ("/brokers.js", SCRIPT, include_str!("console/brokers.js")),
     ("/chart.js", SCRIPT, include_str!("console/chart.js")),
     ("/dom.js", SCRIPT, include_str!("console/dom.js")),
     ("/format.js", SCRIPT, include_str!("console/format.js")),
     ("/groups.js", SCRIPT, include_str!("console/groups.js")),
+    ("/health.js", SCRIPT, include_str!("console/health.js")),
     ("/main.js", SCRIPT, include_str!("console/main.js")),
     ("/moves.js", SCRIPT, include_str!("console/moves.js")),
     ("/overview.js", SCRIPT, include_str!("console/overview.js")),
+    ("/payload.js", SCRIPT, include_str!("console/payload.js")),
     ("/records.js", SCRIPT, include_str!("console/records.js")),
     ("/requests.js", SCRIPT, include_str!("console/requests.js")),
     ("/route.js", SCRIPT, include_str!("console/route.js")),
+    ("/search.js", SCRIPT, include_str!("console/search.js")),
+    ("/search_form.js", SCRIPT, include_str!("console/search_form.js")),
     ("/snapshot.js", SCRIPT, include_str!("console/snapshot.js")),
     ("/tiers.js", SCRIPT, include_str!("console/tiers.js")),
     ("/topics.js", SCRIPT, include_str!("console/topics.js")),
+    ("/traffic.js", SCRIPT, include_str!("console/traffic.js")),
     ("/transactions.js", SCRIPT, include_str!("console/transactions.js")),
 ];
 

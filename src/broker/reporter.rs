@@ -16,7 +16,7 @@ use broker_services::coordinators::{Coordinators, GroupCursor, ShareCursor};
 use broker_services::log_dirs::{LogDirManager, LogDirs};
 use broker_services::share::{DeadLetterWriter, SharePartitions};
 use broker_services::tiering::Tiering;
-use telemetry::{DataReport, LogDirReport, Schedule, ShardLoad};
+use telemetry::{DataReport, LogDirReport, Schedule, ShardLoad, TrafficHistory};
 
 use crate::handlers::Handlers;
 
@@ -51,11 +51,21 @@ pub(crate) struct Reporter {
     draft: Option<(Box<DataReport>, Stage)>,
     /// The length of the last list of replicas. Growing a list would copy it within one turn.
     listed_replicas: usize,
+    traffic: TrafficHistory,
 }
 
 impl Reporter {
     pub(crate) fn new(setup: &Setup) -> Self {
-        Self { schedule: Schedule::new(setup.report_interval), draft: None, listed_replicas: 0 }
+        Self {
+            schedule: Schedule::new(setup.report_interval),
+            draft: None,
+            listed_replicas: 0,
+            traffic: TrafficHistory::default(),
+        }
+    }
+
+    pub(crate) fn traffic(&self) -> &TrafficHistory {
+        &self.traffic
     }
 
     pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
@@ -98,6 +108,9 @@ impl Reporter {
             Stage::Tiering(_) | Stage::Rest => {
                 self.listed_replicas = report.partitions.len();
                 complete(cx, sources, &mut report);
+                let mut total = report.other_topics;
+                report.topics.iter().for_each(|topic| total += topic.counters);
+                self.traffic.record(report.wall_ms, total);
                 return cx.effects.push(Effect::Report(Arc::new(*report)));
             }
         };

@@ -1,12 +1,14 @@
 //! DescribeLogDirs: the sizes of the logs, by directory.
 
+mod traffic;
+
 use api::Space;
 use base::{CompactSort, PartitionIndex, ShardId, SortedMap, SortedSet};
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::{Continuation, Exchange};
 use broker::handlers::stages::next_stage;
 use bytes::Bytes;
-use cluster_state::{CopyStatus, LogDir};
+use cluster_state::{CopyStatus, LogDir, Traffic};
 use intercom::LogSize;
 use intercom::typed::LogSizes;
 use network::descriptor;
@@ -39,6 +41,10 @@ pub(crate) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeLogDirsRequest = frame.body()?;
+    if request.unknown_tags.0.iter().any(|(tag, _)| *tag == Traffic::TAG) {
+        traffic::handle(exchange);
+        return Ok(());
+    }
     let requested = request.topics.map(|topics| {
         let entry = |topic: protocol::describe_log_dirs_request::DescribableLogDirTopic| {
             (topic.topic, topic.partitions.into_iter().collect())

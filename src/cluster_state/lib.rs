@@ -12,6 +12,7 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 mod tiers;
+mod traffic;
 
 pub use findings::Finding;
 pub use health::{
@@ -25,3 +26,4 @@ pub use model::{
 };
 pub use snapshot::{BrokerStatus, Coordinated, IncomingReplica, PartitionState, Rate, Snapshot};
 pub use tiers::{CopyStatus, Tiers};
+pub use traffic::{Traffic, TrafficRates};

@@ -9,6 +9,7 @@ use crate::health::LogDir;
 use crate::lag::{Cause, GroupLag};
 use crate::model::{Group, LogOffsets, PartitionId, Transaction};
 use crate::tiers::{CopyStatus, Tiers};
+use crate::traffic::Traffic;
 
 /// The result of querying every broker once. State that no broker reported is absent.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +32,8 @@ pub struct Snapshot {
     pub partitions: SortedMap<PartitionId, PartitionState>,
     /// The out-of-sync replicas of partitions that are being reassigned, by partition and broker.
     pub incoming: SortedMap<(PartitionId, i32), IncomingReplica>,
+    /// By broker. Only Corelane brokers with an admin listener count it.
+    pub traffic: SortedMap<i32, Traffic>,
 }
 
 /// A replica that is catching up.
@@ -128,6 +131,7 @@ impl Snapshot {
     /// Derives the rates and the progress of moves from a snapshot that was taken `window` earlier.
     pub fn measure_rates(&mut self, earlier: &Self, window: Duration) {
         self.rate_window = Some(window);
+        Traffic::keep_past(&mut self.traffic, &earlier.traffic, self.time_ms);
         for (id, partition) in &mut self.partitions {
             let before = earlier.partitions.get(id);
             partition.rate = before.and_then(|it| partition.rate_since(it, window.as_secs_f64()));

@@ -124,6 +124,8 @@ pub enum Request {
     ShardMove(Box<MoveNotice>),
     /// Sizes of all logs of the shard.
     LogSizes,
+    /// The traffic of the shard during the last minutes.
+    RecentTraffic,
     /// Keep replicas in other log directories.
     MoveReplicas(Arc<[ReplicaMove]>),
     /// The earlier request with the same id has timed out, or its client has gone: reply to it now,
@@ -194,6 +196,8 @@ pub enum Reply {
     Progress(Progress),
     /// The sizes.
     LogSizes(Vec<LogSize>),
+    /// The samples, oldest first.
+    RecentTraffic(Vec<telemetry::TrafficSample>),
     /// The results for the replicas that the replying shard owns, by index in the request.
     MoveReplicas(Vec<(usize, ErrorCode)>),
     /// The checkpoints are written; the offset is that of the request.

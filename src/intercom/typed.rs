@@ -96,6 +96,8 @@ typed! {
     Vec<share_state::Request> => Vec<share_state::Response>,
         (it => Request::SharePersister(it), Reply::ShareState(it) => it);
     LogSizes => Vec<LogSize>, (_ => Request::LogSizes, Reply::LogSizes(it) => it);
+    RecentTraffic => Vec<telemetry::TrafficSample>,
+        (_ => Request::RecentTraffic, Reply::RecentTraffic(it) => it);
     TakeSession => Result<Box<dyn Any + Send>, ErrorCode>,
         (Self { id, epoch } => Request::TakeSession { id, epoch }, Reply::TakenSession(it) => it);
     SessionFetch => SessionReply, (
@@ -246,6 +248,10 @@ impl TypedRequest for NoRequest {
 /// See [`Request::LogSizes`].
 #[derive(Debug)]
 pub struct LogSizes;
+
+/// See [`Request::RecentTraffic`].
+#[derive(Debug)]
+pub struct RecentTraffic;
 
 /// See [`Request::TakeSession`].
 #[derive(Debug)]

@@ -18,6 +18,7 @@ mod summable;
 #[cfg(test)]
 mod tests;
 mod tiering;
+mod traffic;
 
 pub use balancer::{BalancerReport, MoveReport};
 pub use data::{
@@ -38,6 +39,7 @@ pub use tiering::{
     CopyDelay, RemoteCounters, RemoteReads, RemoteSizes, RemoteTimes, StoreFailure, StoreHealth,
     TieredPartition, TieringReport,
 };
+pub use traffic::{TRAFFIC_INTERVAL_MS, TrafficCounters, TrafficHistory, TrafficSample};
 
 use base::Duration;
 

@@ -1,57 +1,21 @@
 // Drives the console of the cluster that tests/cases/monitoring/console.rs has prepared.
 
 import assert from "node:assert/strict";
-import { execSync } from "node:child_process";
-import { chromium } from "playwright-core";
+import { launch, openPage } from "./browser.js";
 
 const facts = JSON.parse(process.argv[2]);
-const browser = await chromium.launch({
-  executablePath: execSync("command -v chromium", { encoding: "utf8" }).trim(),
-  // Chromium cannot sandbox itself as root.
-  chromiumSandbox: process.getuid() !== 0,
-  args: [
-    "--disable-gpu",
-    "--disable-quic",
-    "--no-first-run",
-    "--disable-background-networking",
-    "--disable-component-update",
-    "--disable-sync",
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-  ],
-});
+const browser = await launch();
 
 try {
-  const httpCredentials = { username: "admin", password: facts.password };
-  const context = await browser.newContext({ httpCredentials });
-  context.setDefaultTimeout(120_000);
-  const page = await context.newPage();
-  const problems = [];
-  page.on("pageerror", (error) => problems.push(error.message));
-  page.on("console", (message) => message.type() === "error" && problems.push(message.text()));
-  page.on("request", (request) => {
-    if (new URL(request.url()).hostname !== "127.0.0.1") {
-      problems.push(`requested ${request.url()}`);
-    }
-  });
-
-  /** Waits for a table row that has all of these texts, each as a whole cell or badge. */
-  const row = (...texts) =>
-    texts
-      .reduce(
-        (rows, text) => rows.filter({ has: page.getByText(text, { exact: true }) }),
-        page.locator("tbody tr"),
-      )
-      .first()
-      .waitFor();
-  const health = (text) => page.locator("#health", { hasText: text }).waitFor();
+  const { context, page, problems, row, health, click, notice } = await openPage(
+    browser,
+    facts.password,
+  );
   const showsHostileId = async (...others) => {
     await row(facts.hostile, ...others);
     assert.equal(await page.locator("main img").count(), 0);
     assert.match(await page.title(), /^Corelane node \d$/);
   };
-
-  const click = (name) => page.getByRole("link", { name, exact: true }).first().click();
-  const notice = (hasText) => page.locator(".notice", { hasText }).waitFor();
 
   for (const node of facts.nodes) {
     await page.goto(`${node}#groups`);
@@ -151,7 +115,12 @@ try {
   const metadataFetch = page.locator("tr", { hasText: "Fetch (metadata log)" }).locator("td");
   assert.equal((await metadataFetch.allTextContents())[2] ?? "0", "0");
   await page.getByRole("link", { name: "Overview" }).click();
-  await page.locator(".legend-entry", { hasText: /^In[1-9]/ }).waitFor();
+  for (const hasText of [`Node ${facts.leaderId} traffic`, "Cluster traffic"]) {
+    await page
+      .locator(".card", { hasText })
+      .locator(".legend-entry", { hasText: /^In[1-9]/ })
+      .waitFor();
+  }
   await page.locator("path.line.amber").first().waitFor({ state: "attached" });
   assert.deepEqual(problems, []);
 
@@ -177,7 +146,8 @@ try {
 
   await context.setOffline(true);
   await page.getByRole("link", { name: "Overview" }).click();
-  await health("Unreachable");
+  await page.getByRole("alert").getByText("Cannot read from this node").waitFor();
+  await health("Health unknown");
   await context.setOffline(false);
   await row("down (fenced)");
   assert.equal(await page.getByRole("alert").count(), 0);
@@ -188,10 +158,10 @@ try {
   await page.getByRole("alert").getByText("The metadata is frozen").waitFor();
   await row(`${facts.leaderId}`, "unreachable");
   await page.getByText("1 / 3").waitFor();
-  await page.getByText(/\d with an unreachable leader/).waitFor();
+  await page.getByText(/^[1-9]\d* offline, /).waitFor();
   await page.getByRole("link", { name: /^≥ \d+$/ }).waitFor();
   await click("Topics");
-  await row("wide", "120 not reported", "unknown");
+  await row("wide", "120 offline", "unknown");
 
   // The hash of a one-character id is its code, which selects the coordinator partition.
   const response = await context.request.get(`${facts.survivor}api/v1/topics/__consumer_offsets`);

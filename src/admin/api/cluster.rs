@@ -1,7 +1,8 @@
 //! This node, the brokers and the quorum.
 
+use balancer::records::{PLAN_RESOURCE, PlanStatus, VALUE_KEY, maintenance_resource};
 use base::{HostPort, Map, NodeId};
-use metadata::{Image, ids_of};
+use metadata::{Image, Resource, ResourceType, ids_of};
 use serde_json::{Value, json};
 use telemetry::{ClusterCounts, RaftReport};
 
@@ -68,6 +69,7 @@ pub(super) fn cluster(sample: &Sample) -> Value {
             (false, true) => "shutting down",
             (false, false) => "active",
         };
+        let cordoned = broker.cordoned_directories.iter().flatten();
         json!({
             "id": broker.id.0,
             "state": state,
@@ -75,6 +77,9 @@ pub(super) fn cluster(sample: &Sample) -> Value {
             "endpoints": Value::from_iter(endpoints),
             "leaders": leaders.get(&broker.id).unwrap_or(&0),
             "replicas": replicas.get(&broker.id).unwrap_or(&0),
+            "directories": broker.directories.len(),
+            "cordoned_directories": cordoned.filter(|it| broker.directories.contains(it)).count(),
+            "in_maintenance": record(image, &maintenance_resource(broker.id, 0)).is_some(),
         })
     });
     let counts = ClusterCounts::of(image);
@@ -88,6 +93,7 @@ pub(super) fn cluster(sample: &Sample) -> Value {
     });
     json!({
         "balancer": balancer,
+        "plan": plan(image, sample.wall_ms),
         "brokers": Value::from_iter(brokers),
         "quorum": sample.node.quorum.as_ref().and_then(|it| it.raft.as_ref()).map(quorum),
         "topics": counts.topics,
@@ -95,6 +101,34 @@ pub(super) fn cluster(sample: &Sample) -> Value {
         "under_replicated_partitions": under_replicated,
         "offline_partitions": counts.offline_partitions,
     })
+}
+
+fn plan(image: &Image, now_ms: i64) -> Option<Value> {
+    let plan = PlanStatus::parse(record(image, PLAN_RESOURCE)?)?;
+    let begun = plan.completed.saturating_add(plan.skipped).saturating_add(plan.running);
+    Some(json!({
+        "command": plan.command,
+        "host": plan.host,
+        "pid": plan.pid,
+        "state": plan.state_at(now_ms.max(0).unsigned_abs()).name(),
+        "reason": plan.reason,
+        "started_ms": plan.started_ms,
+        "updated_ms": plan.updated_ms,
+        "moves": plan.moves,
+        "completed": plan.completed,
+        "skipped": plan.skipped,
+        "running": plan.running,
+        "queued": plan.moves.saturating_sub(begun),
+        "copied_bytes": plan.copied_bytes,
+        "remaining_bytes": plan.remaining_bytes,
+        "estimate_ms": plan.estimate_ms,
+        "bytes_per_second": plan.bytes_per_second,
+    }))
+}
+
+/// A record that the commands keep in the metadata.
+fn record<'a>(image: &'a Image, name: &str) -> Option<&'a str> {
+    image.config(&Resource::new(ResourceType::ClientMetrics, name), VALUE_KEY).map(|it| &**it)
 }
 
 fn quorum(raft: &RaftReport) -> Value {

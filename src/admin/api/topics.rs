@@ -53,12 +53,13 @@ pub(super) struct TopicHealth<'a> {
 
 impl<'a> TopicHealth<'a> {
     pub(super) fn of(judge: &Judge<'_>, topic: &'a Topic) -> Self {
-        let count =
-            |is: fn(&Partition) -> bool| topic.partitions.values().filter(|it| is(it)).count();
         let replication = judge.replication(topic);
-        let conditions = topic.partitions.values().map(|it| replication(it).condition());
-        let under_min_isr = conditions.filter(|it| *it == Some(Condition::UnderMinIsr)).count();
-        let (offline, under_replicated) = (count(is_offline), count(is_under_replicated));
+        let (mut offline, mut under_min_isr, mut under_replicated) = (0, 0, 0);
+        for it in topic.partitions.values().map(|it| replication(it)) {
+            offline += usize::from(it.condition() == Some(Condition::Offline));
+            under_min_isr += usize::from(it.condition() == Some(Condition::UnderMinIsr));
+            under_replicated += usize::from(it.is_under_replicated());
+        }
         Self { topic, offline, under_min_isr, under_replicated }
     }
 
@@ -93,7 +94,7 @@ impl<'a> TopicHealth<'a> {
     }
 }
 
-pub(super) fn partitions_by_health(topic: &Topic) -> Vec<(PartitionIndex, &Partition)> {
+fn partitions_by_health(topic: &Topic) -> Vec<(PartitionIndex, &Partition)> {
     let mut partitions: Vec<_> = topic.partitions.iter().map(|(id, it)| (*id, &**it)).collect();
     partitions.compact_sort_by_key(|(_, it)| Reverse((is_offline(it), is_under_replicated(it))));
     partitions

@@ -43,6 +43,77 @@
  * @property {string[]} endpoints
  * @property {number} leaders
  * @property {number} replicas
+ * @property {number} directories The online log directories.
+ * @property {number} cordoned_directories Those of them that accept no new replicas.
+ * @property {boolean} in_maintenance
+ */
+
+/**
+ * @typedef {object} Directory
+ * @property {string} path
+ * @property {boolean} online
+ * @property {boolean} full
+ * @property {boolean} cordoned
+ * @property {number | null} total_bytes The size of its disk.
+ * @property {number | null} usable_bytes
+ * @property {number | null} size_bytes The size of its logs.
+ */
+
+/**
+ * @typedef {object} BrokerDetails
+ * @property {number} id
+ * @property {Directory[]} directories Empty if it has not reported them.
+ * @property {boolean} counts_traffic
+ * @property {number | null} traffic_from_ms The time of its first point.
+ * @property {number | null} traffic_until_ms
+ */
+
+/**
+ * @typedef {Pick<Point, "time_ms" | "messages_in_per_second" | "bytes_in_per_second"
+ *   | "bytes_out_per_second" | "replication_bytes_out_per_second">} Throughput
+ */
+
+/**
+ * The sums over `brokers`, which has the bytes per second in and out by node id.
+ * @typedef {Throughput & {
+ *   produce_errors_per_second: number,
+ *   brokers: Record<number, [number, number]>,
+ * }} ClusterPoint
+ */
+
+/** @typedef {{items: BrokerDetails[], points: ClusterPoint[], snapshot: Snapshot}} Brokers */
+
+/**
+ * @typedef {object} Health
+ * @property {"healthy" | "degraded" | "unavailable" | "unknown"} health
+ * @property {string} summary
+ * @property {{severity: Health["health"], summary: string, message: string}[]} problems Worst first.
+ * @property {string[]} unchecked
+ * @property {number[]} lagging_voters
+ * @property {number} offline_partitions
+ * @property {number} under_min_isr_partitions
+ * @property {number} under_replicated_partitions
+ */
+
+/**
+ * The progress that a command which moves replicas has last reported.
+ * @typedef {object} Plan
+ * @property {string} command
+ * @property {string} host
+ * @property {number} pid
+ * @property {"running" | "stalled" | "abandoned" | "completed" | "cancelled" | "failed"} state
+ * @property {string | null} reason Why it has stalled or failed.
+ * @property {number} started_ms
+ * @property {number} updated_ms
+ * @property {number} moves The sum of the next four.
+ * @property {number} completed
+ * @property {number} skipped
+ * @property {number} running
+ * @property {number} queued
+ * @property {number} copied_bytes
+ * @property {number} remaining_bytes
+ * @property {number | null} estimate_ms
+ * @property {number} bytes_per_second The throttle.
  */
 
 /**
@@ -68,6 +139,7 @@
 /**
  * @typedef {object} Cluster
  * @property {Balancer | null} balancer Null unless it is on and this is the active controller.
+ * @property {Plan | null} plan
  * @property {Broker[]} brokers
  * @property {Quorum | null} quorum
  * @property {number} topics
@@ -130,6 +202,7 @@
  * @property {number} partitions
  * @property {number} replication_factor
  * @property {number} offline_partitions
+ * @property {number} under_min_isr_partitions
  * @property {number} under_replicated_partitions
  * @property {number} size_bytes
  * @property {number | null} messages_in_per_second
@@ -203,6 +276,7 @@
 
 /**
  * @typedef {Partition & {
+ *   condition: "offline" | "under_min_isr" | "under_replicated" | null,
  *   last_stable_offset: number | null,
  *   messages_in_per_second: number | null,
  *   open_producer_id: number | null,
@@ -336,6 +410,25 @@
  */
 
 /**
+ * `unstable` means at or above the last stable offset.
+ * @typedef {TopicRecord & {partition: number, unstable: boolean}} FoundRecord
+ */
+
+/**
+ * @typedef {object} SearchPage
+ * @property {FoundRecord[]} items
+ * @property {string | null} cursor Continues the search. Null once it is complete.
+ * @property {number} searched_offsets In this step, like the next three.
+ * @property {number} fetched_bytes
+ * @property {number} omitted_records Left out in favour of newer ones.
+ * @property {number} deleted_offsets Deleted before the search reached them.
+ * @property {number} remaining_offsets
+ * @property {number} pending_partitions Unfinished, and not among the failures.
+ * @property {number} partitions_past_end Left after a long run of records beyond the end time.
+ * @property {{partitions: number[], reason: string}[]} failures
+ */
+
+/**
  * @template T
  * @typedef {List<T> & {snapshot: Snapshot}} ClusterList
  */
@@ -366,6 +459,8 @@
  *   groups: List<Group>,
  *   "share-partitions": List<SharePartition>,
  *   transactions: List<Transaction>,
+ *   "cluster/health": Health,
+ *   "cluster/brokers": Brokers,
  *   "cluster/topics": ClusterList<ClusterTopic>,
  *   "cluster/moves": ClusterList<Move>,
  *   "cluster/groups": ClusterList<ClusterGroup>,
@@ -383,6 +478,7 @@
  *   }>,
  *   "cluster/configs": {broker: number, items: Config[]},
  *   "cluster/records": RecordPage,
+ *   "cluster/search": SearchPage,
  *   [topic: `topics/${string}`]: List<Partition>,
  * }} Resources
  */
@@ -408,13 +504,14 @@ export class StatusError extends Error {
  * @template {keyof Resources} R
  * @param {R} resource
  * @param {Query} [query]
+ * @param {number} [timeoutMs]
  * @returns {Promise<Resources[R]>}
  */
-export async function get(resource, query = {}) {
+export async function get(resource, query = {}, timeoutMs = TIMEOUT_MS) {
   // Relative to the page, for reverse proxies. fetch rejects the credentials that `href` may have.
   const url = new URL(`api/v1/${resource}`, location.origin + location.pathname);
   url.search = `${new URLSearchParams(query)}`;
-  const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+  const response = await fetch(url, { signal: AbortSignal.timeout(timeoutMs) });
   const type = response.headers.get("content-type") ?? "";
   if (!response.ok && !(response.status === 404 && type === "application/json")) {
     const reason = type.startsWith("text/plain") ? await response.text() : "";

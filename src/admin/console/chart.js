@@ -1,11 +1,15 @@
-// A line chart of the node's history.
+// A line chart of the last minutes.
 
-import { element, legendEntry } from "./dom.js";
+import { card, element, legendEntry } from "./dom.js";
 import { clock } from "./format.js";
 
-/** @import { Point } from "./api.js" */
 /** @import { Format } from "./format.js" */
-/** @typedef {{label: string, color: string, value: (point: Point) => number | null}} Series */
+/** @typedef {{time_ms: number}} Timed */
+
+/**
+ * @template P
+ * @typedef {{label: string, color: string, value: (point: P) => number | null}} Series
+ */
 
 /** The drawing's coordinates on both axes. It is stretched to its box. */
 const SIZE = 1000;
@@ -14,23 +18,24 @@ const SPAN_MS_MIN = 30_000;
 /** Points further apart are not connected: the node did not report between them. */
 const GAP_MS = 3500;
 
-/** The pointer's place from 0 to 1 in each hovered chart. It outlives a redraw. */
-const hovered = /** @type {Map<Series[], number>} */ (new Map());
+/** The pointer's place from 0 to 1 by the title of its chart. It outlives a redraw. */
+const hovered = /** @type {Map<string, number>} */ (new Map());
 
 /**
- * @param {Point[]} points
- * @param {Series[]} series
+ * @template {Timed} P
+ * @param {[title: string, scope: string]} title
+ * @param {P[]} points
+ * @param {Series<P>[]} series
  * @param {Format} format
  * @param {number} [unitRatio] The ratio between the units of `format`.
- * @returns {{legend: HTMLElement, plot: HTMLElement}}
  */
-export function chart(points, series, format, unitRatio = 1000) {
+export function chartCard(title, points, series, format, unitRatio = 1000) {
   const end = points.at(-1)?.time_ms ?? Date.now();
   const start = Math.min(points[0]?.time_ms ?? end, end - SPAN_MS_MIN);
   const max = Math.max(0, ...series.flatMap((it) => points.map((p) => it.value(p) ?? 0)));
   const unit = unitRatio ** Math.floor(Math.log(Math.max(max, 1)) / Math.log(unitRatio));
   const top = axisTop(max / unit) * unit;
-  /** @param {Point} point */
+  /** @param {Timed} point */
   const place = (point) => (point.time_ms - start) / (end - start);
 
   const drawing = svg("svg", { viewBox: `0 0 ${SIZE} ${SIZE}`, preserveAspectRatio: "none" });
@@ -49,7 +54,7 @@ export function chart(points, series, format, unitRatio = 1000) {
   const legend = element("div", "legend");
   const cursor = element("div", "cursor");
   const showValues = () => {
-    const at = hovered.get(series);
+    const at = hovered.get(title[0]);
     const point = at === undefined ? points.at(-1) : points.find((point) => place(point) >= at);
     cursor.hidden = at === undefined || !point;
     cursor.style.left = `${(point ? place(point) : 0) * 100}%`;
@@ -64,16 +69,16 @@ export function chart(points, series, format, unitRatio = 1000) {
   const canvas = element("div", "canvas", drawing, cursor);
   canvas.addEventListener("pointermove", (event) => {
     const box = canvas.getBoundingClientRect();
-    hovered.set(series, (event.clientX - box.left) / box.width);
+    hovered.set(title[0], (event.clientX - box.left) / box.width);
     showValues();
   });
   canvas.addEventListener("pointerleave", () => {
-    hovered.delete(series);
+    hovered.delete(title[0]);
     showValues();
   });
   const values = axis("y-axis", (share) => (share < 1 ? format(top * (1 - share)) : "0"));
   const times = axis("x-axis", (share) => clock(start + share * (end - start)));
-  return { legend, plot: element("div", "plot", values, canvas, times) };
+  return card(title, legend, 6, element("div", "plot", values, canvas, times));
 }
 
 /**
@@ -98,11 +103,12 @@ function axis(className, label) {
 
 /**
  * The stretches of consecutive points that have a value.
- * @param {Point[]} points
- * @param {Series["value"]} value
+ * @template {Timed} P
+ * @param {P[]} points
+ * @param {Series<P>["value"]} value
  */
 function runs(points, value) {
-  const all = /** @type {Point[][]} */ ([]);
+  const all = /** @type {P[][]} */ ([]);
   for (const point of points.filter((point) => value(point) !== null)) {
     const run = all.at(-1);
     if (run && point.time_ms - (run.at(-1)?.time_ms ?? 0) <= GAP_MS) {

@@ -144,17 +144,31 @@ export function table({ items, total = items.length }, empty, columns) {
   if (items.length === 0) {
     return element("p", "empty", empty);
   }
-  const titles = columns.map(([title, , className = ""]) => element("th", className, title));
-  const rows = items.map((item) => {
-    const cells = columns.map(([, cell, className = ""]) => element("td", className, cell(item)));
-    return element("tr", "", ...cells);
-  });
-  const head = element("thead", "", element("tr", "", ...titles));
-  const result = element("table", "", head, element("tbody", "", ...rows));
+  const rows = items.map((item) => tableRow(item, columns));
+  const result = element("table", "", tableHead(columns), element("tbody", "", ...rows));
   if (total > items.length) {
     result.createCaption().append(`${items.length} of ${count(total)} shown`);
   }
   return element("div", "scroll", result);
+}
+
+/**
+ * @template T
+ * @param {Column<T>[]} columns
+ */
+export function tableHead(columns) {
+  const titles = columns.map(([title, , className = ""]) => element("th", className, title));
+  return element("thead", "", element("tr", "", ...titles));
+}
+
+/**
+ * @template T
+ * @param {T} item
+ * @param {Column<T>[]} columns
+ */
+export function tableRow(item, columns) {
+  const cells = columns.map(([, cell, className = ""]) => element("td", className, cell(item)));
+  return element("tr", "", ...cells);
 }
 
 /**

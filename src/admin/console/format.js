@@ -75,10 +75,20 @@ export function dateTime(epochMs) {
 }
 
 /**
+ * A record's time, with its milliseconds.
+ * @param {number} epochMs
+ */
+export function timestamp(epochMs) {
+  const isDate = new Date(epochMs).getTime() >= 0;
+  return isDate ? `${dateTime(epochMs)}.${`${epochMs % 1000}`.padStart(3, "0")}` : `${epochMs}`;
+}
+
+/**
  * @param {number} value
  * @param {string} noun
  */
 export const counted = (value, noun) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
 
 /** @param {string} message A message of the API. */
-export const sentence = (message) => `${message.charAt(0).toUpperCase()}${message.slice(1)}.`;
+export const sentence = (message) =>
+  `${message.charAt(0).toUpperCase()}${message.slice(1)}${message.endsWith(".") ? "" : "."}`;

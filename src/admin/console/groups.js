@@ -17,7 +17,7 @@ import {
 } from "./dom.js";
 import { clock, count, counted } from "./format.js";
 import { fragment } from "./route.js";
-import { asOf, notFound, warnings } from "./snapshot.js";
+import { absence, asOf, notFound, warnings } from "./snapshot.js";
 
 /** @import { Cause, ClusterGroup, Finding, Group, GroupPartition } from "./api.js" */
 /** @import { List, Member, Query } from "./api.js" */
@@ -38,7 +38,7 @@ const CAUSES = {
 /** @param {Query} query */
 export async function groupsPage(query) {
   const list = await get("cluster/groups", query);
-  const groups = pagedTable(list, "No groups.", groupColumns(list));
+  const groups = pagedTable(list, absence(list.snapshot, "No groups"), groupColumns(list));
   const cards = [card("Groups", `blocked first, then by lag; ${asOf(list.snapshot)}`, 12, groups)];
   // The shards' own reports need no connection and no permission.
   if (list.snapshot.brokers.every((it) => it.error !== null)) {

@@ -1,17 +1,19 @@
 // Chooses the page from the URL's fragment and keeps it up to date.
 
 import { get, StatusError } from "./api.js";
-import { badge, element, notice } from "./dom.js";
+import { brokersPage } from "./brokers.js";
+import { element, notice } from "./dom.js";
 import { roughDuration, sentence } from "./format.js";
 import { groupPage, groupsPage } from "./groups.js";
+import { healthBadge } from "./health.js";
 import { movesPage } from "./moves.js";
-import { health, overview } from "./overview.js";
+import { overview } from "./overview.js";
 import { requestsPage } from "./requests.js";
 import { currentRoute, fragment, withParams } from "./route.js";
 import { topicPage, topicsPage } from "./topics.js";
 import { transactionPage, transactionsPage } from "./transactions.js";
 
-/** @import { Cluster, NodeInfo, Query } from "./api.js" */
+/** @import { Cluster, Health, NodeInfo, Query } from "./api.js" */
 /** @import { Route } from "./route.js" */
 
 const REFRESH_MS = 2000;
@@ -68,12 +70,18 @@ async function refresh() {
   const { page, id, params } = route;
   view.ariaBusy = `${!isShown}`;
   try {
-    const [node, cluster] = await Promise.all([get("node"), get("cluster")]);
+    const [node, cluster, health] = await Promise.all([
+      get("node"),
+      get("cluster"),
+      get("cluster/health").catch(() => null),
+    ]);
+    if (current === generation) {
+      showHeader(node, cluster, health, LISTS.has(page) || page === "brokers" ? page : "overview");
+    }
     // Configs and records cost a connection to a broker, so they are loaded once.
     const cards =
-      isShown && params.tab ? null : await render(route, node, cluster).catch(statusNotice);
+      isShown && params.tab ? null : await render(route, node, cluster, health).catch(statusNotice);
     if (current === generation) {
-      showHeader(node, cluster, LISTS.has(page) ? page : "overview");
       filter.hidden = id === undefined ? !LISTS.has(page) : page !== "groups";
       filter.placeholder = id === undefined ? "Filter by name" : "Filter by topic or member";
       if (cards) {
@@ -87,7 +95,7 @@ async function refresh() {
     if (current === generation) {
       failure.textContent = `Cannot read from this node (${error}). The page may be out of date.`;
       failure.hidden = false;
-      byId("health").replaceChildren(badge("bad", "Unreachable"));
+      byId("health").replaceChildren(healthBadge(null));
     }
   }
   if (current === generation) {
@@ -99,11 +107,12 @@ async function refresh() {
  * @param {Route} route
  * @param {NodeInfo} node
  * @param {Cluster} cluster
+ * @param {Health | null} health
  */
-function render({ page, id, params }, node, cluster) {
+function render({ page, id, params }, node, cluster, health) {
   const query = { ...params, filter: filter.value };
   const cards = id === undefined ? LISTS.get(page)?.(query) : DETAILS.get(page)?.(id, query);
-  return cards ?? overview(node, cluster);
+  return cards ?? (page === "brokers" ? brokersPage : overview)(node, cluster, health);
 }
 
 /**
@@ -126,9 +135,10 @@ function schedule() {
 /**
  * @param {NodeInfo} node
  * @param {Cluster} cluster
+ * @param {Health | null} health
  * @param {string} page
  */
-function showHeader(node, cluster, page) {
+function showHeader(node, cluster, health, page) {
   document.title = `Corelane node ${node.node_id}`;
   const facts = [
     `cluster ${node.cluster_id}`,
@@ -139,7 +149,9 @@ function showHeader(node, cluster, page) {
     element("b", "", `Node ${node.node_id}`),
     ...facts.map((fact) => element("span", "", fact)),
   );
-  byId("health").replaceChildren(health(node, cluster));
+  byId("health").replaceChildren(healthBadge(health));
+  byId("unready").hidden = node.not_ready === null;
+  byId("unready").textContent = `This node is not ready: ${node.not_ready}.`;
   byId("frozen").hidden = cluster.quorum?.has_live_leader !== false;
   for (const tab of document.querySelectorAll("header nav a")) {
     tab.ariaCurrent = tab.getAttribute("href") === `#${page}` ? "page" : null;

@@ -2,16 +2,15 @@
 
 import { get, StatusError } from "./api.js";
 import { badge, card, element, link, table } from "./dom.js";
-import { bytes, clock, count, dateTime, sentence } from "./format.js";
-import { withParams } from "./route.js";
+import { bytes, clock, count, sentence, timestamp } from "./format.js";
+import { expandButton, headers, payload, transactionMark } from "./payload.js";
+import { load, withParams } from "./route.js";
 
-/** @import { Payload, Query, RecordPage, TopicRecord } from "./api.js" */
+/** @import { Query, RecordPage, TopicRecord } from "./api.js" */
 /** @import { Child } from "./dom.js" */
 /** @typedef {{offsets: string, reason: string}} Gap */
 
 const PAGE_RECORDS = 50;
-/** Longer text is collapsed. */
-const PREVIEW_LENGTH = 80;
 const GAP = "transaction marker, or removed by compaction";
 
 /**
@@ -40,12 +39,17 @@ function pageCard(page, query) {
   const offset = (row) =>
     "reason" in row
       ? element("span", "muted", row.offsets)
-      : element("span", "badges", count(row.offset), status(row, page));
+      : element(
+          "span",
+          "badges",
+          count(row.offset),
+          transactionMark(row, row.offset >= page.last_stable_offset),
+        );
   /** @type {(render: (it: TopicRecord) => Child) => (row: TopicRecord | Gap) => Child} */
   const cell = (render) => (row) => ("reason" in row ? "" : render(row));
   const records = table({ items: withGaps(page) }, "No records at this offset.", [
     ["Offset", offset],
-    ["Timestamp", cell((it) => dateTime(it.timestamp_ms)), "muted"],
+    ["Timestamp", cell((it) => timestamp(it.timestamp_ms)), "muted"],
     ["Key", cell((it) => payload(it.key)), "wrapped"],
     [
       "Value",
@@ -87,20 +91,6 @@ function withGaps({ items, offset, next_offset }) {
 }
 
 /**
- * @param {TopicRecord} record
- * @param {RecordPage} page
- */
-function status({ offset, aborted, open_producer_id: producer }, page) {
-  if (aborted) {
-    return badge("bad", "aborted");
-  }
-  if (producer !== null) {
-    return Object.assign(badge("warn", "in open transaction"), { title: `Producer ${producer}` });
-  }
-  return offset >= page.last_stable_offset ? badge("plain", "held back") : "";
-}
-
-/**
  * @param {RecordPage | null} page Null if it could not be loaded.
  * @param {Query} query
  */
@@ -132,51 +122,12 @@ function controls(page, query) {
     element("label", "", "Partition", partition),
     element("label", "", "From offset", offset),
     element("button", "", "Load"),
+    expandButton(),
     element("div", "pager", ...links),
   );
   form.addEventListener("submit", (event) => {
     event.preventDefault();
-    // Assigning an unchanged fragment would not reload the records.
-    history.pushState(
-      null,
-      "",
-      `#${withParams({ partition: partition.value, offset: offset.value })}`,
-    );
-    dispatchEvent(new HashChangeEvent("hashchange"));
+    load(withParams({ partition: partition.value, offset: offset.value }));
   });
   return form;
-}
-
-/** @param {TopicRecord} record */
-function headers({ headers: { items, total } }) {
-  const each = items.map((it) => element("div", "", payload(it.key), ": ", payload(it.value)));
-  return element(
-    "div",
-    "",
-    ...each,
-    total > items.length ? `and ${count(total - items.length)} more` : "",
-  );
-}
-
-/** @param {Payload | null} content */
-function payload(content) {
-  if (content === null) {
-    return element("span", "muted", "null");
-  }
-  const isHex = content.encoding === "hex";
-  const text = isHex ? content.text.replace(/..(?!$)/g, "$& ") : content.text;
-  const label = isHex ? [badge("plain", "hex"), " "] : [];
-  if (text.length <= PREVIEW_LENGTH) {
-    return element("span", "", ...label, element("code", "", text));
-  }
-  const summary = element(
-    "summary",
-    "",
-    ...label,
-    element("code", "", `${text.slice(0, PREVIEW_LENGTH)}…`),
-  );
-  const note = content.truncated
-    ? badge("warn", `truncated from ${bytes(content.size_bytes)}`)
-    : "";
-  return element("details", "", summary, element("pre", "", text), note);
 }

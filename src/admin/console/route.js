@@ -30,3 +30,12 @@ export function withParams(changes) {
   const { page, id, params } = currentRoute();
   return fragment(page, id, { ...params, ...changes });
 }
+
+/**
+ * Opens an address, even the current one. Assigning an unchanged fragment would load nothing.
+ * @param {string} target A fragment.
+ */
+export function load(target) {
+  history.pushState(null, "", `#${target}`);
+  dispatchEvent(new HashChangeEvent("hashchange"));
+}

@@ -30,6 +30,15 @@ export function asOf(snapshot) {
   return `${isComplete(snapshot) ? "whole cluster" : "incomplete"}, at ${clock(snapshot.time_ms)}`;
 }
 
+/**
+ * The text of an empty list. A broker that has not answered may have the missing items.
+ * @param {Snapshot} snapshot
+ * @param {string} claim
+ */
+export function absence(snapshot, claim) {
+  return isComplete(snapshot) ? `${claim}.` : `${claim}, as far as the brokers have answered.`;
+}
+
 /** @param {Snapshot} snapshot */
 export function rateWindow({ rate_window_ms: ms }) {
   return ms === null ? "no rate yet" : `last ${roughDuration(ms)}`;

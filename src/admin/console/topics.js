@@ -17,14 +17,15 @@ import { byteRate, bytes, clock, count, duration, rate, sentence } from "./forma
 import { groupColumns } from "./groups.js";
 import { recordsCard } from "./records.js";
 import { fragment } from "./route.js";
-import { asOf, notFound, rateWindow, warnings } from "./snapshot.js";
+import { searchCards } from "./search.js";
+import { absence, asOf, notFound, rateWindow, warnings } from "./snapshot.js";
 import { copyFailures, remoteSize, tierCards } from "./tiers.js";
 
 /** @import { ClusterPartition, ClusterTopic, Config, List, Query, Snapshot } from "./api.js" */
 /** @import { Column } from "./dom.js" */
 /** @import { Format } from "./format.js" */
 
-const TABS = { "": "Partitions", configs: "Configs", records: "Records" };
+const TABS = { "": "Partitions", configs: "Configs", records: "Records", search: "Search" };
 
 /** @param {Query} query */
 export async function topicsPage(query) {
@@ -45,6 +46,9 @@ export async function topicsPage(query) {
  * @param {Query} query
  */
 export async function topicPage(id, query) {
+  if (query.tab === "search") {
+    return [heading("topics", id, tabs(id, query.tab)), ...searchCards(id, query)];
+  }
   if (query.tab) {
     const content = query.tab === "records" ? recordsCard(id, query) : configsCard(id);
     return [heading("topics", id, tabs(id, query.tab)), await content.catch(errorNotice)];
@@ -56,7 +60,8 @@ export async function topicPage(id, query) {
   const { topic, partitions, groups, snapshot } = found;
   const at = `at ${clock(snapshot.time_ms)}`;
   const size = topic.tiers ? "Local size" : "Size";
-  const consumers = table(groups, "No group reads this topic.", groupColumns(groups));
+  const none = absence(snapshot, "No group reads this topic");
+  const consumers = table(groups, none, groupColumns(groups));
   return [
     heading("topics", id, health(topic), tabs(id, "")),
     ...warnings(snapshot),
@@ -119,6 +124,9 @@ function health(topic) {
   if (topic.offline_partitions > 0) {
     return badge("bad", `${count(topic.offline_partitions)} offline`);
   }
+  if (topic.under_min_isr_partitions > 0) {
+    return badge("bad", `${count(topic.under_min_isr_partitions)} below min ISR`);
+  }
   if (topic.under_replicated_partitions > 0) {
     return badge("warn", `${count(topic.under_replicated_partitions)} under-replicated`);
   }
@@ -164,7 +172,7 @@ function partitionTable(topic, list, snapshot) {
   };
   return pagedTable(list, "No partitions.", [
     ["Partition", (it) => `${it.partition}`],
-    ["Leader", (it) => (it.leader === null ? badge("bad", "none") : `${it.leader}`)],
+    ["Leader", (it) => element("span", "badges", `${it.leader ?? "none"}`, outage(it))],
     ["Replicas and ISR", (it) => element("span", "badges", ...replicas(it))],
     ["Leader epoch", (it) => count(it.leader_epoch), "number"],
     ["Start offset", (it) => count(it.start_offset), "number"],
@@ -180,6 +188,14 @@ function partitionTable(topic, list, snapshot) {
       "number",
     ],
   ]);
+}
+
+/** @param {ClusterPartition} partition */
+function outage({ condition }) {
+  if (condition === "under_min_isr") {
+    return badge("bad", "refuses acks=all");
+  }
+  return condition === "offline" ? badge("bad", "offline") : "";
 }
 
 /** @param {string} id */

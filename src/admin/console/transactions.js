@@ -4,12 +4,12 @@ import { get } from "./api.js";
 import { badge, bar, card, element, heading, nameLink, pagedTable, table, tile } from "./dom.js";
 import { clock, count, duration } from "./format.js";
 import { groupColumns } from "./groups.js";
-import { asOf, notFound, warnings } from "./snapshot.js";
+import { absence, asOf, notFound, warnings } from "./snapshot.js";
 
 /** @import { Query, Transaction } from "./api.js" */
 /** @import { Column } from "./dom.js" */
 
-const EMPTY = "No open transactions.";
+const EMPTY = "No open transactions";
 
 /** @type {Column<Transaction>[]} */
 const COLUMNS = [
@@ -26,10 +26,11 @@ const COLUMNS = [
 export async function transactionsPage(query) {
   const list = await get("cluster/transactions", query);
   const note = `oldest first; ${asOf(list.snapshot)}`;
-  const cards = [card("Open transactions", note, 12, pagedTable(list, EMPTY, COLUMNS))];
+  const all = pagedTable(list, absence(list.snapshot, EMPTY), COLUMNS);
+  const cards = [card("Open transactions", note, 12, all)];
   // The shards' own reports need no connection and no permission.
   if (list.snapshot.brokers.every((it) => it.error !== null)) {
-    const own = table(await get("transactions", query), EMPTY, COLUMNS);
+    const own = table(await get("transactions", query), `${EMPTY}.`, COLUMNS);
     cards.push(card("Coordinated by this node", "last second", 12, own));
   }
   return [...warnings(list.snapshot), ...cards];
@@ -55,7 +56,8 @@ export async function transactionPage(id, query) {
     ["End offset", (it) => count(it.high_watermark), "number"],
     ["Records held back", (it) => count(it.held_records), "number"],
   ]);
-  const waiting = table(groups, "No group waits for this transaction.", groupColumns(groups));
+  const none = absence(found.snapshot, "No group waits for this transaction");
+  const waiting = table(groups, none, groupColumns(groups));
   return [
     heading("transactions", transaction.id, state(transaction)),
     ...warnings(snapshot),

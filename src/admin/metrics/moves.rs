@@ -37,8 +37,9 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample) {
 
     // One node counts each move: a broker knows its own disks, and the controller the rest.
     let is_full = sample.node.data.iter().take(1).flat_map(|it| &it.log_dirs).any(|it| it.is_full);
-    let stalls =
-        moves.iter().filter_map(|it| it.stall(&|id| is_full && id == node, Duration::ZERO));
+    let stalls = moves
+        .iter()
+        .filter_map(|it| it.stall(&|_| false, &|id| is_full && id == node, Duration::ZERO));
     let reasons = [Stall::NoLeader, Stall::BrokerDown(node), Stall::DiskFull(node)];
     let mut counts = SortedMap::from(reasons.map(|it| (it.name(), 0.0)));
     for stall in stalls.filter(|it| is_active || *it == Stall::DiskFull(node)) {

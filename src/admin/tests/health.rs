@@ -130,3 +130,15 @@ fn nodes_and_disks_count_and_missing_knowledge_is_not_health() {
         assert_eq!(case.verdict(), expected, "case {index}");
     }
 }
+
+#[test]
+fn a_topic_and_its_partitions_agree_with_the_verdict_before_a_dead_broker_is_fenced() {
+    for (dead, condition, offline) in [(0, "under_replicated", 0), (1, "offline", 1)] {
+        let mut case = Case::new(&[1, 2], &[]);
+        case.snapshot().brokers[dead].responded = false;
+        let page = render_on(&case.sample, "topic?id=t", case.snapshot.as_ref().unwrap());
+        assert_eq!(page["partitions"]["items"][0]["condition"], condition);
+        assert_eq!(page["topic"]["offline_partitions"], offline);
+        assert_eq!(page["topic"]["under_replicated_partitions"], 1);
+    }
+}

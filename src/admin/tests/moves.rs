@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use base::Uuid;
-use cluster_state::{IncomingReplica, PartitionState, Snapshot};
-use protocol::PartitionRecord;
+use balancer::records::{PLAN_RESOURCE, PlanStatus, VALUE_KEY, maintenance_resource};
+use base::{NodeId, Uuid};
+use cluster_state::{BrokerStatus, IncomingReplica, PartitionState, Snapshot};
+use metadata::ResourceType;
+use protocol::{ConfigRecord, PartitionRecord};
 use serde_json::json;
 use telemetry::{BalancerReport, ControllerReport, LogDirReport, MoveReport, QuorumReport};
 
@@ -73,6 +75,16 @@ fn a_move_stalls_while_its_backlog_does_not_shrink_or_fit() {
 }
 
 #[test]
+fn a_move_stalls_while_a_broker_is_unreachable_but_not_fenced() {
+    for (id, reason) in [(1, "broker_down"), (2, "no_leader")] {
+        let brokers = vec![BrokerStatus { id, was_queried: true, ..BrokerStatus::default() }];
+        let snapshot = Snapshot { brokers, ..Snapshot::default() };
+        let moves = render_on(&moving(false, false), "moves", &snapshot);
+        assert_eq!(moves["items"][2]["stall"]["reason"], reason);
+    }
+}
+
+#[test]
 fn the_active_controller_shows_what_its_balancer_knows() {
     let (mut sample, history) = (moving(true, false), History::default());
     let moves = vec![MoveReport { name: replica(5).name, stall: Some("not_catching_up") }];
@@ -84,4 +96,31 @@ fn the_active_controller_shows_what_its_balancer_knows() {
     let lines =
         [r#"corelane_balancer_state{state="moving"} 1"#, "corelane_balancer_moves_running 1"];
     assert_lines(&body("/metrics", &sample, &history), &lines);
+}
+
+#[test]
+fn every_node_shows_the_plan_and_the_brokers_in_maintenance() {
+    let status =
+        PlanStatus { moves: 9, completed: 3, skipped: 1, running: 2, ..Default::default() };
+    let mut image = image(false);
+    let maintenance = maintenance_resource(NodeId(1), 0);
+    for (resource, value) in [(PLAN_RESOURCE, &*status.encode()), (&maintenance, "")] {
+        let record = ConfigRecord {
+            resource_type: ResourceType::ClientMetrics.code(),
+            resource_name: resource.into(),
+            name: VALUE_KEY.into(),
+            value: Some(value.into()),
+            ..Default::default()
+        };
+        image.replay(&record.into()).unwrap();
+    }
+    let quorum = Arc::new(QuorumReport { image: Some(Arc::new(image)), ..Default::default() });
+    for (seconds, state) in [(1, "running"), (600, "abandoned")] {
+        let mut sample = sample(seconds, |_| {});
+        sample.node.quorum = Some(Arc::clone(&quorum));
+        let cluster = api("cluster", &sample, &History::default());
+        let (plan, broker) = (&cluster["plan"], &cluster["brokers"][0]);
+        let found = json!([plan["state"], plan["queued"], broker["in_maintenance"]]);
+        assert_eq!(found, json!([state, 3, true]));
+    }
 }

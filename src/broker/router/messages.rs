@@ -154,6 +154,9 @@ impl Router {
             Request::Expire if self.shares.expire(cx, requester) => {}
             Request::LogSizes if self.tiering.is_some() => self.describe_logs(cx, requester),
             Request::ShardMove(notice) => self.on_move_notice(cx, requester.shard, *notice),
+            Request::RecentTraffic => {
+                cx.reply(requester, Reply::RecentTraffic(self.reporter.traffic().samples()));
+            }
             Request::CloseLogs => self.close_logs(cx),
             Request::MoveReplicas(moves) => self.move_replicas(cx, requester, &moves),
             request => self.replicas.handle_request(cx, requester, request),

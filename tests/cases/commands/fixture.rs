@@ -50,6 +50,11 @@ impl Fixture {
     }
 
     pub(super) fn secured(program: Target) -> Self {
+        Self::secured_with(program, &|_| String::new())
+    }
+
+    /// `own` returns further lines of a node's properties.
+    pub(super) fn secured_with(program: Target, own: &dyn Fn(i32) -> String) -> Self {
         let (mut cluster, files) =
             (Cluster::prepare_combined(3, SETTINGS), Certificates::generate());
         files.issue("node", "ca");
@@ -58,7 +63,9 @@ impl Fixture {
         for id in cluster.ids() {
             let node = cluster.node(id);
             node.set_program(program);
-            node.edit_properties(|before| before.replace("PLAINTEXT", "SASL_SSL") + &security);
+            node.edit_properties(|before| {
+                before.replace("PLAINTEXT", "SASL_SSL") + &security + &own(id)
+            });
             let user = "SCRAM-SHA-256=[name=admin,password=s3cret]";
             node.format(&format!("--cluster-id {CLUSTER_ID} --add-scram {user}")).ok();
             node.launch();

@@ -1,5 +1,6 @@
 //! The resources below `cluster/` that are rendered from a snapshot of all brokers.
 
+mod brokers;
 mod groups;
 mod moves;
 mod topics;
@@ -47,6 +48,7 @@ impl ClusterView {
     /// None if the resource does not exist. An error names an invalid parameter.
     pub(crate) fn parse(resource: &str, params: Params) -> Result<Option<Self>, String> {
         let render: Render = match resource {
+            "brokers" => |context| Ok(brokers::list(context)),
             "topics" => |context| Ok(topics::list(context)),
             "topic" => |context| topics::detail(context).ok_or_else(|| json!({})),
             "moves" => |context| Ok(moves::list(context)),

@@ -43,7 +43,11 @@ fn stall(context: &Context<'_>, moving: &Move<'_>) -> Option<Stall> {
             && it.stall == Some(Stall::NotCatchingUp(slowest).name())
     });
     let wait = if is_late { STALL_TIMEOUT } else { wait(slowest) };
-    match moving.stall(&|it| replica(it).is_some_and(IncomingReplica::lacks_space), wait)? {
+    let is_unreachable = |id: NodeId| {
+        context.snapshot.brokers.iter().any(|it| it.id == id.0 && it.was_queried && !it.responded)
+    };
+    let lacks_space = |id| replica(id).is_some_and(IncomingReplica::lacks_space);
+    match moving.stall(&is_unreachable, &lacks_space, wait)? {
         Stall::NotCatchingUp(_) => Some(Stall::NotCatchingUp(slowest)),
         other => Some(other),
     }

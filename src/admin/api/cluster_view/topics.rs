@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use base::{CompactSort, PartitionIndex, SortedMap};
-use cluster_state::{PartitionState, Tiers};
+use cluster_state::{Condition, PartitionState, Tiers};
 use metadata::{Partition, Topic};
 use serde_json::{Value, json};
 
 use super::{Context, groups};
-use crate::api::topics::{TopicHealth, assignment, partitions_by_health};
+use crate::api::topics::{TopicHealth, assignment};
 use crate::history::Rates;
 use crate::sample::shown;
 
@@ -29,8 +29,20 @@ pub(super) fn list(context: &Context<'_>) -> Value {
 pub(super) fn detail(context: &Context<'_>) -> Option<Value> {
     let topic = context.image.topic_by_name(context.params.text("id"))?;
     let local = &context.rates.0;
-    let partitions = context
-        .page(partitions_by_health(topic), |(index, it)| partition(context, topic, index, it));
+    let replication = context.judge.replication(topic);
+    let partitions = topic.partitions.iter().map(|(index, it)| (*index, &**it));
+    let mut partitions = Vec::from_iter(partitions.map(|it| (replication(it.1).condition(), it)));
+    partitions
+        .compact_sort_by_key(|(condition, (index, _))| (condition.is_none(), *condition, *index));
+    let partitions = context.page(partitions, |(condition, (index, it))| {
+        let mut value = partition(context, topic, index, it);
+        value["condition"] = json!(condition.map(|it| match it {
+            Condition::Offline => "offline",
+            Condition::UnderMinIsr => "under_min_isr",
+            Condition::UnderReplicated => "under_replicated",
+        }));
+        value
+    });
     Some(json!({
         "topic": summary(context, &TopicHealth::of(context.judge, topic), local.as_ref()),
         "partitions": partitions,
