@@ -40,6 +40,6 @@ pub use partitions::{Fetched, Record};
 pub use profiles::Profiles;
 pub use properties::{BOOTSTRAP_SERVERS, read_properties};
 pub use requests::ConfigResource;
-pub use session::{Layout, PartitionInfo, Session, Session as Cluster, connect_broker};
+pub use session::{Layout, PartitionInfo, Session, connect_broker};
 pub use text::{decode_text, read_text};
 pub use transport::{ClientSettings, Stream, join_address};

@@ -8,8 +8,8 @@ use std::{io, thread};
 
 use base::SortedMap;
 use client::session::Route;
-use client::{Client, ClientSettings, Session, connect_broker, join_address, succeeded};
-use protocol::{FindCoordinatorRequest, Str};
+use client::{Client, ClientSettings, Session, connect_broker};
+use protocol::Str;
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, Event, EventData, EventFlags};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -31,16 +31,14 @@ pub(crate) struct Key {
     pub(crate) broker: i32,
 }
 
-/// The key type of FindCoordinator.
-#[derive(Clone, Copy)]
-pub(crate) enum CoordinatorType {
-    Group = 0,
-    Transaction = 1,
-}
-
-enum Destination {
+/// Where a connection leads.
+pub(crate) enum Destination {
+    /// A leader's `HOST:PORT`.
     Address(String),
-    Coordinator(CoordinatorType, Str),
+    /// The coordinator of this group.
+    Group(Str),
+    /// The coordinator of this transactional id.
+    Transaction(Str),
 }
 
 /// The result of an attempt to connect.
@@ -97,19 +95,35 @@ impl Pool {
     }
 
     /// Starts to connect, unless an attempt is in progress or has just failed.
-    pub(crate) fn connect(&mut self, now: Duration, key: Key, address: &str) {
-        self.start_attempt(now, key, || Destination::Address(address.to_owned()));
-    }
-
-    /// The same for the coordinator of a group or a transactional id.
-    pub(crate) fn connect_coordinator(
+    pub(crate) fn connect(
         &mut self,
         now: Duration,
         key: Key,
-        kind: CoordinatorType,
-        name: &Str,
+        destination: impl Fn() -> Destination,
     ) {
-        self.start_attempt(now, key, || Destination::Coordinator(kind, name.clone()));
+        let next_attempt = self.reconnect_at.entry(key).or_default();
+        if now < *next_attempt {
+            return;
+        }
+        let connector = self.connectors.entry(key.broker).or_insert_with(|| {
+            let (connector, requests) = sync_channel::<(Key, Destination)>(self.clients);
+            let (settings, results) = (self.settings.clone(), self.attempts.0.clone());
+            let mut session = self.session.fork();
+            thread::spawn(move || {
+                requests.iter().all(|(key, destination)| {
+                    let client = match destination {
+                        Destination::Address(to) => connect_broker(key.broker, &to, &settings),
+                        Destination::Group(id) => session.connect_to(Route::Group(&id)),
+                        Destination::Transaction(id) => session.connect_to(Route::Transaction(&id)),
+                    };
+                    results.send((key, client)).is_ok()
+                })
+            });
+            connector
+        });
+        if connector.try_send((key, destination())).is_ok() {
+            *next_attempt = Duration::MAX;
+        }
     }
 
     /// Closes a connection or ends a failed attempt. Returns the unacknowledged batches.
@@ -145,40 +159,4 @@ impl Pool {
         let data = self.events.drain(..).map(|event| event.data.u64());
         Ok(data.map(|data| Key { client: (data >> 32) as usize, broker: data as i32 }).collect())
     }
-
-    fn start_attempt(&mut self, now: Duration, key: Key, destination: impl Fn() -> Destination) {
-        let next_attempt = self.reconnect_at.entry(key).or_default();
-        if now < *next_attempt {
-            return;
-        }
-        let connector = self.connectors.entry(key.broker).or_insert_with(|| {
-            let (connector, requests) = sync_channel::<(Key, Destination)>(self.clients);
-            let (settings, results) = (self.settings.clone(), self.attempts.0.clone());
-            let mut session = self.session.fork();
-            thread::spawn(move || {
-                requests.iter().all(|(key, destination)| {
-                    let found = match destination {
-                        Destination::Address(address) => Ok((key.broker, address)),
-                        Destination::Coordinator(kind, name) => find(&mut session, kind, name),
-                    };
-                    let client =
-                        found.and_then(|(id, address)| connect_broker(id, &address, &settings));
-                    results.send((key, client)).is_ok()
-                })
-            });
-            connector
-        });
-        if connector.try_send((key, destination())).is_ok() {
-            *next_attempt = Duration::MAX;
-        }
-    }
-}
-
-/// The id and address of a coordinator.
-fn find(session: &mut Session, kind: CoordinatorType, key: Str) -> client::Result<(i32, String)> {
-    let request = FindCoordinatorRequest { key, key_type: kind as i8, ..Default::default() };
-    session.query(Route::Any, &request, &|found| {
-        succeeded("FindCoordinator", found.error_code)?;
-        Ok((found.node_id, join_address(&found.host, found.port)))
-    })
 }

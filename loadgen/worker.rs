@@ -21,7 +21,7 @@ use crate::latency::Latencies;
 use crate::leaders::Leaders;
 use crate::link::Pending;
 use crate::payload::Payload;
-use crate::pool::{COORDINATOR, Key, Pool};
+use crate::pool::{COORDINATOR, Destination, Key, Pool};
 use crate::results::Tally;
 use crate::shared::{NEVER, Shared, TICK};
 
@@ -301,7 +301,8 @@ impl Worker<'_> {
     fn connect_leader(&mut self, now: Duration, key: Key) {
         if self.stage != Stage::Closing {
             self.shared.watcher.refresh();
-            self.pool.connect(now, key, &self.leaders.brokers[&key.broker]);
+            let address = &self.leaders.brokers[&key.broker];
+            self.pool.connect(now, key, || Destination::Address(address.clone()));
         }
     }
 

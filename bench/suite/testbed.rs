@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::SortedMap;
 use client::requests::new_topic;
 use client::{Client, Topic, succeeded};
-use client::{ClientSettings, Cluster};
+use client::{ClientSettings, Session};
 use harness::Process;
 use loadgen::{Partitioner, Rate, Step, Workload};
 use protocol::{FindCoordinatorRequest, Str};
@@ -57,7 +57,7 @@ pub(super) struct Testbed {
     pub(super) setup: Setup,
     pub(super) nodes: Vec<Node>,
     pub(super) object_store: Option<ObjectStore>,
-    pub(super) cluster: Cluster,
+    pub(super) cluster: Session,
     pub(super) client_properties: SortedMap<String, String>,
     /// A warm-up for all its loads ran out of time.
     pub(super) is_still_warming: bool,
@@ -103,7 +103,7 @@ impl Testbed {
             .for_each(|node| callgrind::wrap(node, setup.simulates_caches));
         nodes.iter_mut().try_for_each(Node::spawn)?;
         let addresses = brokers(&nodes).map(|node| node.address.to_string()).collect();
-        let cluster = Cluster::new(addresses, ClientSettings::from_properties(&client_properties)?);
+        let cluster = Session::new(addresses, ClientSettings::from_properties(&client_properties)?);
         let (topic, topics_created) = (None, 0);
         Ok(Self {
             setup,

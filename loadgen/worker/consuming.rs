@@ -15,7 +15,7 @@ use crate::cursor::Cursor;
 use crate::link::Pending;
 use crate::member::Member;
 use crate::payload::Stamp;
-use crate::pool::{COORDINATOR, CoordinatorType, Key};
+use crate::pool::{COORDINATOR, Destination, Key};
 use crate::results::Tally;
 use crate::shared::Shared;
 use crate::verify::Arrival;
@@ -158,7 +158,7 @@ impl Worker<'_> {
                 self.flush(key);
             }
             Some(_) => {}
-            None => self.pool.connect_coordinator(now, key, CoordinatorType::Group, &member.group),
+            None => self.pool.connect(now, key, || Destination::Group(member.group.clone())),
         }
         Ok(())
     }

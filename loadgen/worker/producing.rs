@@ -12,7 +12,7 @@ use protocol::{ApiKey, ErrorCode, ProduceRequest, Records};
 use super::{Stage, Worker};
 use crate::link::Pending;
 use crate::payload::{Batch, Payload};
-use crate::pool::{COORDINATOR, CoordinatorType, Key};
+use crate::pool::{COORDINATOR, Destination, Key};
 use crate::producer::Producer;
 use crate::shared::{NEVER, Shared};
 
@@ -162,12 +162,7 @@ impl Worker<'_> {
             Some(_) => {}
             None => {
                 self.shared.watcher.refresh();
-                self.pool.connect_coordinator(
-                    now,
-                    key,
-                    CoordinatorType::Transaction,
-                    &transactions.id,
-                );
+                self.pool.connect(now, key, || Destination::Transaction(transactions.id.clone()));
             }
         }
         Ok(())
