@@ -175,6 +175,9 @@ fn read_password() -> Result<String> {
         input.take(PASSWORD_BYTES_MAX as u64 + 2).read_line(&mut password).map_err(failed)?;
         password.truncate(password.trim_end_matches(['\r', '\n']).len());
     }
+    if password.trim() != password {
+        terminal::note("Warning: the password starts or ends with a space, which is part of it");
+    }
     match password.len() {
         1..=PASSWORD_BYTES_MAX => Ok(password),
         _ => Err(fatal(format!("expected a password of 1 to {PASSWORD_BYTES_MAX} bytes as input"))),

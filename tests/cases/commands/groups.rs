@@ -45,6 +45,34 @@ pub(super) fn resume_and_reset(it: &Fixture) {
     assert_eq!(it.rows("group list", "groups", "{group} {state}"), ["classic Empty"]);
 }
 
+pub(super) fn lag_and_deleted_offsets(it: &Fixture) {
+    it.ok("topic create old -p 2");
+    it.client.produce("old", 1, &["a", "b"]);
+    it.ok("group reset both -t old --to-earliest --create --yes");
+    it.ok("group reset both -t jobs --to-offset 1 --yes");
+    let lags = || it.rows("group list --lag", "groups", "{group} {members} {lag}");
+    assert_eq!(lags(), ["both 0 6", "classic 0 5"]);
+    it.fails("group delete-offsets both -t old", "pass --yes to delete 2 offsets");
+    it.fails("group delete-offsets both -t other --yes", "has no offsets for topic");
+    it.fails("group delete-offsets both -t old -p 0,7 --yes", "has no offset for old-7");
+    it.fails("group delete-offsets missing -t old --yes", "does not exist");
+    it.ok("group delete-offsets both -t old --dry-run");
+    it.ok("group delete-offsets both -t old -p 1 --yes");
+    let committed = || [0, 1].map(|index| it.client.committed_offset("both", "old", index));
+    assert_eq!(committed(), [Some(0), None]);
+
+    // The group may keep reading its other topics.
+    let mut member = Running::start(&mut it.command("consume jobs -g both"));
+    member.wait_for("e\n");
+    it.fails("group delete-offsets both -t jobs --dry-run", "has 1 member");
+    it.ok("group delete-offsets both -t old --yes");
+    assert_eq!(committed(), [None, None]);
+    it.await_rows("group list --lag --state stable", "groups", "{members} {lag}", &["1 0"]);
+    member.stop().ok();
+    it.ok("group delete both --yes");
+    it.ok("topic delete old --yes");
+}
+
 pub(super) fn rebalance(it: &Fixture) {
     it.ok("topic create shared -p 2");
     let start = || Running::start(&mut it.command("consume shared -g pair --from-beginning"));
@@ -89,6 +117,8 @@ pub(super) fn other_types(it: &Fixture) {
         heartbeat(it, group, -1);
         it.ok(&format!("group reset {group} -t jobs --to-offset 2 --yes"));
         assert_eq!(it.rows(&describe, "partitions", "{committed} {lag}"), ["2 3"]);
+        let list = format!("group list --type {group} --lag");
+        assert_eq!(it.rows(&list, "groups", "{lag}"), ["3"]);
         // Kafka's tool for streams groups shows only assigned partitions.
         join();
         it.compare(
@@ -98,6 +128,8 @@ pub(super) fn other_types(it: &Fixture) {
             template,
         );
         heartbeat(it, group, -1);
+        it.ok(&format!("group delete-offsets {group} -t jobs --yes"));
+        assert_eq!(it.rows(&describe, "partitions", "{committed}"), [""; 0]);
         it.ok(&format!("group delete {group} --yes"));
         it.fails(&describe, "does not exist");
     }

@@ -87,6 +87,7 @@ pub(super) fn permissions(it: &Fixture) {
         "consume jobs -g classic",
         "group describe classic",
         "group delete classic --yes",
+        "group delete-offsets classic -t jobs --yes",
         "txn abort billing --yes",
         "cluster status",
         "cluster quorum",

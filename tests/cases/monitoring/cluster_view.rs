@@ -136,6 +136,12 @@ fn a_secured_broker_queries_with_its_own_credentials_and_permissions() {
     await_view(limited, "groups", |it| has_error(it, 1, "CLUSTER_AUTHORIZATION_FAILED"));
     let view = await_view(controller, "groups", |it| has_error(it, 1, "open a broker's console"));
     assert_eq!(view["snapshot"]["unreachable"], json!([]));
+    await_view(super_user, "health", |it| it["health"] == "healthy");
+    for port in [limited, controller] {
+        await_view(port, "health", |it| {
+            it["health"] == "unknown" && it["unchecked"][0].is_string()
+        });
+    }
     assert_eq!(get(super_user, "/api/v1/cluster/groups").map(|it| it.0), Some(401));
 }
 
