@@ -77,7 +77,11 @@ impl Client {
     ) -> Result<Self> {
         let mut client = Self::open_transport(address, settings)?;
         client.negotiate().map_err(|error| {
-            error.hint("is this a Kafka listener, and does security.protocol match it?")
+            let hint = match error.kind() {
+                ErrorKind::Timeout => "is the broker hung, and does security.protocol match it?",
+                _ => "is this a Kafka listener, and does security.protocol match it?",
+            };
+            error.hint(hint)
         })?;
         if let Some(mechanism) = mechanism {
             let login = ClientLogin::new(mechanism, host(address), client.client_id.clone());
