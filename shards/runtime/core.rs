@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use api::FileOutcome;
 use api::{Effect, Effects, Event, Instant, Lane, Machine, Now, ShardId, SocketEffect};
+use api::{FileEffect, FileOutcome};
 use base::{Duration, LogLevels};
 use uring::{Completion, Operation, Ring, Wait};
 
@@ -347,6 +347,9 @@ impl<M: Send + 'static> Core<M> {
             let (effects, spares) = hosted.effects.drain_with_spares();
             for effect in effects {
                 match effect {
+                    Effect::File(FileEffect::Write { token, file, position, parts }) => {
+                        self.files.perform_write((owner, token), file, position, parts, &mut ctx);
+                    }
                     Effect::File(effect) => self.files.perform(owner, effect, &mut ctx),
                     // This only queues the data, so the turn's writes and messages still go first.
                     Effect::Socket(SocketEffect::Send { socket, parts })

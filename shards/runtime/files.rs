@@ -132,7 +132,27 @@ impl Files {
         self.is_contended = is_contended;
     }
 
+    /// [`Self::perform`] for a write, which usually finds its file open and idle.
+    #[inline(always)]
+    pub(crate) fn perform_write<M>(
+        &mut self,
+        (owner, token): (MachineId, Token),
+        file: FileRef,
+        position: u64,
+        parts: Vec<Bytes>,
+        ctx: &mut Context<'_, M>,
+    ) {
+        if (self.busy.is_empty() || !self.busy.contains_key(&file.identity()))
+            && let Some(open) = handle(&file, ctx.now)
+            && open.check_writable().is_ok()
+        {
+            return self.write((owner, token), (file, open), position, parts, ctx);
+        }
+        self.perform(owner, FileEffect::Write { token, file, position, parts }, ctx);
+    }
+
     /// Performs an effect, or queues it behind those on its file that it must not overtake.
+    #[inline(never)]
     pub(crate) fn perform<M>(
         &mut self,
         owner: MachineId,

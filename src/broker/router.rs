@@ -168,7 +168,7 @@ impl Router {
                 self.handlers.closed(cx, socket);
                 self.acceptor.report_load(cx, self.handlers.connection_count());
             }
-            Event::File { token, outcome } => self.on_file(cx, token, outcome),
+            Event::File { .. } => unreachable!("the shard passes it to `on_file`"),
             Event::Remote(event) => self.on_remote(cx.now.mono, *event),
             Event::Mesh { from, message } => self.on_message(cx, from, message),
             Event::WakeUp => self.on_time(cx),
@@ -328,7 +328,8 @@ impl Router {
         self.lifecycle.is_active() && self.alter_partition.is_idle()
     }
 
-    fn on_file(&mut self, cx: &mut Context<'_>, token: Token, outcome: FileOutcome) {
+    #[inline(always)]
+    pub(super) fn on_file(&mut self, cx: &mut Context<'_>, token: Token, outcome: FileOutcome) {
         let step = cx.files.done(token);
         if !matches!(step, FileStep::Replica(_)) {
             self.background.wake();

@@ -1,6 +1,6 @@
 //! A data shard as a machine: its steps, turns and wake-ups.
 
-use api::{Effect, Effects, Event, Machine, SocketId};
+use api::{Effect, Effects, Event, FileOutcome, Machine, SocketId, Token};
 use base::{Duration, Instant, Now, Random};
 use broker_core::context::Context;
 use broker_core::files::Files;
@@ -57,6 +57,21 @@ impl Shard {
         router.drain(cx);
     }
 
+    /// A wide request has one of these events for each partition.
+    #[inline(never)]
+    fn on_file(
+        &mut self,
+        now: Now,
+        token: Token,
+        outcome: FileOutcome,
+        effects: &mut Effects<Message>,
+    ) {
+        self.has_turn_work = true;
+        let (router, cx) = &mut self.split(now, effects);
+        router.on_file(cx, token, outcome);
+        router.drain(cx);
+    }
+
     #[inline(never)]
     fn finish_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
         let (router, cx) = &mut self.split(now, effects);
@@ -83,12 +98,12 @@ impl Machine for Shard {
     type Message = Message;
 
     fn step(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
-        if let Event::Sent { socket, bytes } = event
-            && !self.router.handlers.sent(now.mono, socket, bytes)
-        {
-            return;
+        match event {
+            Event::Sent { socket, bytes }
+                if !self.router.handlers.sent(now.mono, socket, bytes) => {}
+            Event::File { token, outcome } => self.on_file(now, token, outcome, effects),
+            event => self.on_event(now, event, effects),
         }
-        self.on_event(now, event, effects);
     }
 
     fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {

@@ -83,17 +83,20 @@ impl Default for Files {
 
 impl Files {
     /// Submits `effect`. Its outcome is routed by the step that `name` returns.
-    #[inline]
+    #[inline(always)]
     pub fn file<T>(
         &mut self,
         effects: &mut Effects<Message>,
         effect: FileEffect<T>,
         name: impl FnOnce(T) -> FileStep,
     ) {
-        let named = effect.map(|step| {
-            self.steps.must_insert(name(step), "file effects are bounded by logs and requests")
-        });
-        effects.file(named);
+        effects.file(effect.map(|step| self.register(name(step))));
+    }
+
+    /// The token for an effect that the caller submits.
+    #[inline(always)]
+    pub(crate) fn register(&mut self, step: FileStep) -> Token {
+        self.steps.must_insert(step, "file effects are bounded by logs and requests")
     }
 
     /// Whether a log waits for an outcome. It visits every effect in flight.

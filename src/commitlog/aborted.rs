@@ -50,6 +50,10 @@ pub(crate) struct Aborted {
 }
 
 impl Aborted {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     /// Adds an entry, or replaces the one with the same marker.
     pub(crate) fn insert(&mut self, entry: AbortedTransaction) {
         let position = self.entries.partition_point(|other| other.last_offset < entry.last_offset);

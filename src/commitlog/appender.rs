@@ -29,11 +29,10 @@ const WRITE_PARTS_MAX: Tunable = Tunable::new("parts of a write", 2, 1024);
 /// A batch in its stored form.
 #[derive(Clone, Debug)]
 pub struct AppendBatch {
-    pub(crate) header: [u8; HEADER_BYTES],
-    /// The bytes after the header.
-    pub(crate) records: Bytes,
-    /// Both in one buffer, if the batch is stored as it was received.
-    unchanged: Option<Bytes>,
+    header: [u8; HEADER_BYTES],
+    /// The batch as it was received. Its header may differ.
+    received: Bytes,
+    is_unchanged: bool,
 }
 
 impl AppendBatch {
@@ -41,14 +40,23 @@ impl AppendBatch {
     /// ([`Batch::stamp`]).
     #[inline]
     pub fn stamped(header: [u8; HEADER_BYTES], batch: &Batch) -> Self {
-        Self { header, records: batch.record_bytes(), unchanged: None }
+        Self { header, received: batch.bytes().clone(), is_unchanged: false }
     }
 
     /// A batch of another replica, which is stored as it is.
     #[inline]
     pub fn copied(batch: &Batch) -> Self {
         let header = *batch.bytes().first_chunk().expect("a batch has a header");
-        Self { header, records: batch.record_bytes(), unchanged: Some(batch.bytes().clone()) }
+        Self { header, received: batch.bytes().clone(), is_unchanged: true }
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        self.received.len()
+    }
+
+    /// The bytes after the header.
+    pub(crate) fn record_bytes(&self) -> Bytes {
+        self.received.slice(HEADER_BYTES..)
     }
 
     /// The header as it is stored.
@@ -130,6 +138,7 @@ impl Appender {
         (active.has_files && self.creating == 0).then_some(entries)
     }
 
+    #[inline]
     pub(crate) fn can_write(&self, segments: &Segments) -> bool {
         // A segment that starts beyond a gap gets its files once the previous one is sealed.
         let is_ready = |write: &Write| write.start.segment <= segments.written_end();
@@ -159,18 +168,18 @@ impl Appender {
         }
         let write = self.queued.back_mut().expect("a write is queued");
         if bytes as usize <= TAIL_BATCH_BYTES_MAX.count(segments.tuning())
-            && (batch.unchanged.is_none() || tail.has_reader())
+            && (!batch.is_unchanged || tail.has_reader())
         {
-            let whole = tail.join(&batch.header, &batch.records);
+            let whole = tail.join(&batch.header, &batch.received[HEADER_BYTES..]);
             tail.push(first_offset, next_offset, whole.clone(), segments.tuning());
             write.parts.push(whole);
-        } else if let Some(whole) = &batch.unchanged {
+        } else if batch.is_unchanged {
             tail.clear();
-            write.parts.push(whole.clone());
+            write.parts.push(batch.received.clone());
         } else {
             tail.clear();
             write.parts.push(Bytes::copy_from_slice(&batch.header));
-            write.parts.push(batch.records.clone());
+            write.parts.push(batch.record_bytes());
         }
         write.bytes += bytes;
         write.next_offset = next_offset;

@@ -50,6 +50,7 @@ impl BatchPositions {
         self.push_tuned(entry, Tuning::DEFAULT);
     }
 
+    #[inline(always)]
     pub(crate) fn push_tuned(&mut self, entry: BatchPosition, tuning: Tuning) {
         let dense_max = DENSE_MAX.count(tuning);
         if let Some(last) = self.positions.last() {

@@ -125,6 +125,7 @@ impl SegmentIndex {
     /// Accounts for a batch at `position` in the segment that begins at `base`.
     ///
     /// An entry is made before the batch that crosses the interval, as `LogSegment.append` does.
+    #[inline(always)]
     pub(crate) fn add(&mut self, base: Offset, header: &BatchHeader, position: u32, interval: u32) {
         let relative_offset = relative(base, header.last_offset());
         self.raise_largest(base, header);

@@ -222,6 +222,7 @@ impl Log {
     }
 
     /// When [`Log::on_timer`] is due.
+    #[inline(always)]
     pub fn next_timer(&self) -> Option<Instant> {
         let file = self.deleter.next_due().filter(|_| !self.defers_unlinks());
         let unlink = Instant::earliest([file, self.lifecycle.deletion().and_then(Deletion::due)]);
@@ -347,6 +348,7 @@ impl Log {
 
     /// No record below this offset needs a sync. It is above [`Log::flushed_end_offset`] if the
     /// log was recovered, or restarted at a later offset, and has not been synced since.
+    #[inline]
     pub fn durable_end_offset(&self) -> Offset {
         let unsealed = self.sealer.oldest().or_else(|| self.segments.last().map(|it| it.base));
         self.flushed_end_offset().max(unsealed.unwrap_or_default().min(self.written_end_offset()))

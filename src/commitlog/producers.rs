@@ -214,6 +214,7 @@ impl Producers {
     }
 
     /// The start of the first transaction that is open, or has its marker at or above `up_to`.
+    #[inline]
     pub(crate) fn first_unstable(&mut self, up_to: Offset) -> Option<Offset> {
         self.transactions.first_unstable(up_to)
     }

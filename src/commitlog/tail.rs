@@ -87,8 +87,11 @@ impl Tail {
     }
 
     /// Also frees the memory.
+    #[inline]
     pub(crate) fn clear(&mut self) {
-        *self = Self::default();
+        if self.entries.capacity() + self.block.capacity() + self.reader_bytes > 0 {
+            *self = Self::default();
+        }
     }
 
     /// The batches in `offset..up_to` that fit `bytes_max`; with `at_least_one`, at least the

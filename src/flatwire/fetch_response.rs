@@ -226,7 +226,9 @@ fn encode_partition(index: i32, fetched: &Fetched, read_committed: bool, encoder
     }
     encoder.length(fetched.bytes as usize);
     if fetched.bytes > 0 {
-        fetched.parts.iter().for_each(|part| encoder.records(part));
+        for part in fetched.parts.iter() {
+            encoder.records(part);
+        }
     }
     encoder.no_tags();
 }

@@ -11,6 +11,11 @@ use crate::fetch_request::{
     HIGH_WATERMARK_TAG, HIGH_WATERMARK_VERSION, RECEIVED_TAG, REPLICA_STATE_TAG,
 };
 
+/// Estimates of the encoded sizes, for the size of the buffer.
+const REQUEST_BYTES: usize = 80;
+const TOPIC_BYTES: usize = 24;
+const PARTITION_BYTES: usize = 43;
+
 /// What a follower sends for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerPosition {
@@ -73,12 +78,15 @@ impl ReplicaFetch<'_> {
         }
         let (SessionUpdate { id, epoch, forgotten, .. }, isolation_level) = (self.session, 0_i8);
         let client_id_bytes = i16::try_from(client_id.len()).ok()?;
+        let (topics, partitions) = (self.topics().count(), self.session.changed.len());
+        let listed_bytes = (topics + forgotten.len()) * TOPIC_BYTES + partitions * PARTITION_BYTES;
+        encoder.expect(REQUEST_BYTES + client_id.len() + listed_bytes, 0);
         encoder.start(true);
         put!(encoder, 0_i32, ApiKey::Fetch.code(), version, correlation_id, client_id_bytes);
         encoder.raw(client_id.as_bytes());
         encoder.no_tags();
         put!(encoder, self.max_wait_ms, self.min_bytes, self.max_bytes, isolation_level, id, epoch);
-        encoder.length(self.topics().count());
+        encoder.length(topics);
         for partitions in self.topics() {
             encoder.uuid(partitions.first()?.0.topic);
             encoder.length(partitions.len());

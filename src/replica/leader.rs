@@ -222,12 +222,6 @@ impl Leader {
         self.followers.get(&node).is_some()
     }
 
-    /// The fetch offset and log start offset of a follower's last Fetch.
-    #[inline]
-    pub fn position_of(&self, node: NodeId) -> Option<(Offset, Offset)> {
-        self.followers.get(&node).map(|follower| (follower.end, follower.log_start))
-    }
-
     pub(crate) fn node(&self) -> NodeId {
         self.node
     }
@@ -254,17 +248,32 @@ impl Leader {
     }
 
     /// `min.insync.replicas`, capped at the replica count (`effectiveMinIsr`).
+    #[inline]
     fn isr_min(&self, configured: usize) -> usize {
         configured.min(self.followers.0.len() + 1)
     }
 
     /// Whether the committed ISR is smaller than the effective `min.insync.replicas`.
+    #[inline]
     pub fn is_under_min_isr(&self, configured: usize) -> bool {
         self.isr.len() < self.isr_min(configured)
     }
 
+    /// Whether `node`, which is a follower, is in the committed ISR.
+    #[inline]
+    pub fn is_in_isr(&self, node: NodeId) -> bool {
+        self.is_isr_complete() || self.isr.contains(&node)
+    }
+
+    /// The usual state, in which no search of the ISR is needed.
+    #[inline]
+    fn is_isr_complete(&self) -> bool {
+        self.isr.len() > self.followers.0.len()
+    }
+
     /// Records a Fetch. The caller must have checked that its offset is within the leader's log,
-    /// which ends at `leader_end`, and that the logs do not diverge.
+    /// which ends at `leader_end`, and that the logs do not diverge. Returns whether one of its
+    /// offsets is below that of the previous Fetch.
     ///
     /// # Errors
     /// If the node is not a follower or its broker epoch is stale.
@@ -274,7 +283,7 @@ impl Leader {
         now: Instant,
         fetch: FollowerFetch,
         leader_end: Offset,
-    ) -> Result<(), InvalidFollower> {
+    ) -> Result<bool, InvalidFollower> {
         let follower = self.followers.get_mut(&fetch.node).ok_or(InvalidFollower::Unknown)?;
         if fetch.broker_epoch != NO_BROKER_EPOCH && fetch.broker_epoch < follower.broker_epoch {
             return Err(InvalidFollower::Stale);
@@ -293,6 +302,7 @@ impl Leader {
         } else {
             (now, leader_end)
         };
+        let has_regressed = fetch.offset < follower.end || fetch.log_start < follower.log_start;
         *follower = Follower {
             end: fetch.offset,
             log_start: fetch.log_start,
@@ -301,7 +311,7 @@ impl Leader {
             leader_end,
             caught_up_at: caught_up_at.max(follower.caught_up_at),
         };
-        Ok(())
+        Ok(has_regressed)
     }
 
     /// Whether repeating this Fetch at the log end can change nothing but the follower's times:
@@ -329,7 +339,28 @@ impl Leader {
     /// are caught up (`maybeIncrementLeaderHW`). `None` below the minimum ISR size. `leader_end` is
     /// the offset that the leader itself acknowledges. The result can decrease, so keep the
     /// maximum.
+    #[inline]
     pub fn high_watermark(
+        &self,
+        now: Instant,
+        leader_end: Offset,
+        isr_min: usize,
+        is_eligible: impl Fn(NodeId, i64) -> bool,
+    ) -> Option<Offset> {
+        if !self.is_isr_complete() {
+            return self.partial_high_watermark(now, leader_end, isr_min, is_eligible);
+        }
+        let mut lowest = leader_end;
+        for (_, follower) in &self.followers.0 {
+            if follower.end < lowest {
+                lowest = follower.end;
+            }
+        }
+        Some(lowest)
+    }
+
+    #[inline(never)]
+    fn partial_high_watermark(
         &self,
         now: Instant,
         leader_end: Offset,
@@ -399,7 +430,7 @@ impl Leader {
         high_watermark: Offset,
         is_eligible: impl Fn(NodeId, i64) -> bool,
     ) -> Option<IsrChange> {
-        if self.pending.is_some() || self.isr.contains(&node) {
+        if self.pending.is_some() || self.is_in_isr(node) {
             return None;
         }
         let follower = self.followers.get_mut(&node)?;
@@ -416,19 +447,22 @@ impl Leader {
     /// Proposes to remove the followers that have lagged for `replica.lag.time.max.ms`, or repeats
     /// a change whose outcome is unknown. A response or newer metadata must follow before there is
     /// another change.
+    #[inline(always)]
     pub fn propose(&mut self, now: Instant, leader_end: Offset) -> Option<IsrChange> {
+        if self.pending.is_none()
+            && self.followers.iter().all(|(_, it)| it.is_caught_up(now, leader_end, self.lag_max))
+        {
+            return None;
+        }
+        self.resend_or_shrink(now, leader_end)
+    }
+
+    #[inline(never)]
+    fn resend_or_shrink(&mut self, now: Instant, leader_end: Offset) -> Option<IsrChange> {
         if let Some(pending) = &mut self.pending {
             let was_sent = std::mem::replace(&mut pending.is_sent, true);
             return (!was_sent).then(|| pending.change.clone());
         }
-        if self.followers.iter().all(|(_, it)| it.is_caught_up(now, leader_end, self.lag_max)) {
-            return None;
-        }
-        self.propose_shrink(now, leader_end)
-    }
-
-    #[inline(never)]
-    fn propose_shrink(&mut self, now: Instant, leader_end: Offset) -> Option<IsrChange> {
         let stays = |node: &NodeId| {
             let follower = self.followers.get(node);
             follower.is_none_or(|it| it.is_caught_up(now, leader_end, self.lag_max))
@@ -628,7 +662,11 @@ mod tests {
         };
         assert_eq!(again(2, 99), Err(InvalidFollower::Stale));
         assert_eq!(again(4, 100), Err(InvalidFollower::Unknown));
-        assert_eq!(again(2, 101), Ok(()));
+        assert_eq!(again(2, 101), Ok(false));
+        let (offset, log_start) = (Offset(19), Offset(0));
+        let late =
+            FollowerFetch { node: NodeId(2), broker_epoch: -1, offset, sent: offset, log_start };
+        assert_eq!(leader.record_fetch(at(2), late, Offset(20)), Ok(true));
         assert_eq!(leader.low_watermark(at(2), Offset(5), |node| node == NodeId(2)), Offset(0));
     }
 

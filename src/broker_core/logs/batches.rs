@@ -3,7 +3,7 @@
 use base::Offset;
 use bytes::Bytes;
 use commitlog::AppendBatch;
-use records::{BatchError, StoredBatch};
+use records::{Batch, BatchError, StoredBatch};
 
 /// Why bytes cannot be appended.
 #[derive(Debug, thiserror::Error)]
@@ -46,11 +46,13 @@ impl Batches {
                 }
                 start => &bytes.slice(start..),
             };
-            let Some(stored) = StoredBatch::read(rest).map_err(corrupt)? else {
-                parsed.next_bytes = declared_size(rest);
-                return Ok(parsed);
+            let (size, batch) = match Batch::read(rest) {
+                Ok(Some(batch)) => (batch.size(), batch),
+                _ => match StoredBatch::read(rest).map_err(corrupt)? {
+                    Some(legacy) => (legacy.bytes.len(), legacy.batch),
+                    None => return Ok(Self { next_bytes: declared_size(rest), ..parsed }),
+                },
             };
-            let batch = stored.batch;
             batch.check_crc().map_err(corrupt)?;
             if batch.header().base_offset < next {
                 return Err(match parsed.batches.is_empty() {
@@ -60,7 +62,7 @@ impl Batches {
             }
             next = batch.header().next_offset();
             parsed.batches.push(AppendBatch::copied(&batch));
-            parsed.bytes += u32::try_from(stored.bytes.len()).expect("a segment is below 2 GB");
+            parsed.bytes += u32::try_from(size).expect("a segment is below 2 GB");
         }
     }
 }

@@ -5,12 +5,12 @@ use std::ops::{Index, IndexMut};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::{FileEffect, Tunable, Tuning};
+use api::{FileEffect, FileOutcome, Tunable, Tuning};
 use base::{
     Duration, Instant, Map, Now, RecentMap, SharedMemory, Slab, SortedMap, SortedSet, Timers,
     Token, TopicPartition,
 };
-use commitlog::{Log, LogConfig, LogEffects, LogEvent, LogParams, LogState};
+use commitlog::{Log, LogConfig, LogEffects, LogEvent, LogParams, LogState, LogStep};
 use intercom::{DiskSpace, PartitionKey};
 
 use super::cache_flush::CacheFlush;
@@ -288,6 +288,7 @@ impl LogSet {
         let mut log = open(&mut self.new_effects);
         log.set_space(self.space(log.directory()));
         log.pace_maintenance();
+        log.defer_first_epoch();
         log.share_cache_memory(&cx.setup.budgets.logs.caches);
         if log.is_opening_existing() {
             *self.opened_existing.entry(log.directory()).or_default() += 1;
@@ -376,6 +377,34 @@ impl LogSet {
             self.queue_events(token);
         }
         result
+    }
+
+    /// Passes an outcome to its log. Returns true if that has only completed a write and
+    /// `takes_written` is set. Its event is then not queued.
+    #[inline]
+    pub(super) fn on_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        (token, step): (Token, LogStep),
+        outcome: FileOutcome,
+        takes_written: bool,
+    ) -> bool {
+        let takes_written = takes_written && self.events.is_empty();
+        let (is_taken, is_settled) = self.run(cx, token, |log, now, effects, events| {
+            log.on_file(now, step, outcome, effects, events);
+            let is_taken = takes_written && matches!(events[..], [LogEvent::Written { .. }]);
+            if is_taken {
+                events.pop();
+            }
+            (is_taken, is_taken && effects.is_empty() && log.is_open() && !log.needs_flush())
+        });
+        if is_settled {
+            // Only written bytes can be written back.
+            self.count_dirty_bytes(token);
+        } else {
+            self.schedule_flush(token);
+        }
+        is_taken
     }
 
     #[inline(never)]
@@ -582,6 +611,7 @@ impl LogSet {
         true
     }
 
+    #[inline]
     pub(crate) fn count_dirty_bytes(&mut self, token: Token) {
         let Some(log) = self.logs.get(token) else { return };
         self.write_back.update(log.directory(), token, log.dirty_bytes(), log.is_writing_back());
@@ -630,7 +660,15 @@ fn submit(cx: &mut Context<'_>, token: Token, effects: &mut LogEffects) {
 
 #[inline(never)]
 fn submit_all(cx: &mut Context<'_>, token: Token, effects: &mut LogEffects) {
+    let name = |step| FileStep::Replica(ReplicaStep::Log(token, step));
+    // With the variant known, the usual effect is built in place.
+    if let [FileEffect::Write { .. }] = effects[..]
+        && let Some(FileEffect::Write { token, file, position, parts }) = effects.pop()
+    {
+        let token = cx.files.register(name(token));
+        return cx.effects.file(FileEffect::Write { token, file, position, parts });
+    }
     for effect in effects.drain(..) {
-        cx.files.file(cx.effects, effect, |step| FileStep::Replica(ReplicaStep::Log(token, step)));
+        cx.files.file(cx.effects, effect, name);
     }
 }

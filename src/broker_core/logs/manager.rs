@@ -424,16 +424,23 @@ impl LogManager {
 
 /// Events.
 impl LogManager {
-    pub(crate) fn on_file(&mut self, cx: &mut Context<'_>, step: ReplicaStep, done: FileOutcome) {
+    /// Returns the log of a [`LogUpdate::Flushed`] that needs no queue, because it is the only one.
+    #[inline]
+    pub(crate) fn on_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        step: ReplicaStep,
+        done: FileOutcome,
+    ) -> Option<Token> {
         match step {
             ReplicaStep::Log(token, step) if self.logs.get(token).is_some() => {
-                self.logs.run(cx, token, |log, now, effects, events| {
-                    log.on_file(now, step, done, effects, events);
-                });
+                let is_plain = self.updates.is_empty() && self.futures.is_idle();
+                if self.logs.on_file(cx, (token, step), done, is_plain) {
+                    return Some(token);
+                }
                 if self.logs[token].batches_to_search() > 0 && self.searching.insert(token) {
                     self.searches.push(token);
                 }
-                self.logs.schedule_flush(token);
                 self.futures.wake(token);
             }
             ReplicaStep::Log(..) => {}
@@ -448,6 +455,7 @@ impl LogManager {
                 self.futures.on_file(cx, &mut self.logs, (source, future), step, done);
             }
         }
+        None
     }
 
     pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {

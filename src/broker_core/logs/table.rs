@@ -26,16 +26,23 @@ impl<T> LogTable<T> {
     }
 
     /// `log` must exist: its entry replaces that of an earlier log with the same index.
+    #[inline(always)]
     pub(crate) fn get_or_default(&mut self, log: Token) -> &mut T
     where
         T: Default,
     {
+        if self.get(log).is_none() {
+            self.put(log, T::default());
+        }
+        self.get_mut(log).expect("the entry was just added")
+    }
+
+    #[inline(never)]
+    fn put(&mut self, log: Token, value: T) {
         if self.0.len() <= log.index() {
             self.0.resize_with(log.index() + 1, || None);
         }
-        let entry = &mut self.0[log.index()];
-        entry.take_if(|(token, _)| *token != log);
-        &mut entry.get_or_insert_with(|| (log, T::default())).1
+        self.0[log.index()] = Some((log, value));
     }
 
     pub(crate) fn remove(&mut self, log: Token) -> Option<T> {

@@ -253,7 +253,8 @@ impl TestLogs {
         let completions = self.shard.perform_io();
         let had_io = !completions.is_empty();
         for (step, outcome) in completions {
-            self.manager.on_file(&mut self.shard.cx(), step, outcome);
+            let flushed = self.manager.on_file(&mut self.shard.cx(), step, outcome);
+            self.updates.extend(flushed.map(|_| LogUpdate::Flushed));
             self.collect_updates();
         }
         had_io

@@ -259,6 +259,7 @@ impl WriteBack {
     }
 
     /// Records how many dirty bytes a log has now.
+    #[inline(always)]
     pub(super) fn update(&mut self, directory: u16, log: Token, bytes: u64, is_in_flight: bool) {
         let account = self.accounts.get_or_default(log);
         let disk = &mut self.disks[usize::from(directory)];

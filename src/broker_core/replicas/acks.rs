@@ -4,7 +4,9 @@ use std::collections::VecDeque;
 
 use base::{Offset, ProducerId, Token};
 use commitlog::Durability;
+use intercom::Appended;
 
+use crate::context::Context;
 use crate::mail::Requester;
 
 /// One partition of a parked request.
@@ -41,6 +43,13 @@ pub(super) enum Milestone {
     Stored,
 }
 
+/// Takes the progress and the results of appends.
+pub(super) trait AckSink {
+    fn reach(&mut self, cx: &Context<'_>, waiter: Waiter, milestone: Milestone);
+
+    fn complete(&mut self, cx: &mut Context<'_>, waiter: Waiter, appended: Appended);
+}
+
 #[derive(Debug)]
 pub(super) struct PendingAck {
     pub(super) waiter: Waiter,
@@ -63,6 +72,10 @@ pub(super) struct Acks {
 }
 
 impl Acks {
+    pub(super) fn is_empty(&self) -> bool {
+        self.storing.is_empty() && self.replicating.is_empty()
+    }
+
     pub(super) fn await_storage(&mut self, ack: PendingAck) {
         insert_in_order(&mut self.storing, ack);
     }
@@ -132,9 +145,15 @@ impl Acks {
 }
 
 /// Only the retry of an earlier batch belongs anywhere but at the back.
+#[inline(always)]
 fn insert_in_order(queue: &mut VecDeque<PendingAck>, ack: PendingAck) {
-    if queue.back().is_none_or(|last| last.end_offset <= ack.end_offset) {
-        return queue.push_back(ack);
+    match queue.back().is_none_or(|last| last.end_offset <= ack.end_offset) {
+        true => queue.push_back(ack),
+        false => insert_retry(queue, ack),
     }
+}
+
+#[cold]
+fn insert_retry(queue: &mut VecDeque<PendingAck>, ack: PendingAck) {
     queue.insert(queue.partition_point(|other| other.end_offset <= ack.end_offset), ack);
 }

@@ -76,8 +76,14 @@ impl FetchPurgatory {
     }
 
     /// Wakes every fetch that reads this log.
-    #[inline]
+    #[inline(always)]
     pub(super) fn wake_log(&mut self, log: Token) {
+        if !self.fetches.is_empty() {
+            self.wake_watchers(log);
+        }
+    }
+
+    fn wake_watchers(&mut self, log: Token) {
         let Some(tokens) = self.by_log.get(log) else { return };
         self.woken.extend(tokens.iter().filter(|token| mark_woken(&mut self.fetches, **token)));
     }

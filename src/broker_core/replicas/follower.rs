@@ -97,14 +97,14 @@ impl Followers {
     }
 
     /// Adopts the leader's log start offset once the log is written that far.
+    #[inline(always)]
     pub(super) fn advance_log_start(&self, cx: &mut Context<'_>, logs: &mut LogSet, token: Token) {
         let log = &logs[token];
         if let Some(&start) = self.leader_starts.get(token)
             && log.log_start_offset() < start
             && start <= log.written_end_offset()
         {
-            logs.run(cx, token, |log, now, effects, _| log.delete_records(now, start, effects))
-                .expect("the offset is within the log");
+            delete_records(cx, logs, token, start);
         }
     }
 
@@ -153,7 +153,7 @@ pub(super) fn fetch_position(
     is_ready.then(|| position_at(logs, partition, token, logs[token].end_offset()))
 }
 
-#[inline]
+#[inline(always)]
 pub(super) fn position_at(
     logs: &LogSet,
     partition: &Partition,
@@ -174,7 +174,7 @@ pub(super) fn position_at(
 }
 
 /// Whether records that have arrived can be appended.
-#[inline]
+#[inline(always)]
 pub(super) fn takes_records(logs: &LogSet, partition: &Partition, token: Token) -> bool {
     let log = &logs[token];
     may_fetch(logs, partition, token)
@@ -186,7 +186,7 @@ pub(super) fn takes_records(logs: &LogSet, partition: &Partition, token: Token) 
 /// On a full disk a follower fetches while it is in sync, so that producers do not wait until it
 /// has left the ISR, or if a coordinator needs it. Any other would rejoin, or make the high
 /// watermark wait for it.
-#[inline]
+#[inline(always)]
 pub(super) fn may_fetch(logs: &LogSet, partition: &Partition, token: Token) -> bool {
     let log = &logs[token];
     log.is_open()
@@ -220,10 +220,15 @@ pub(super) fn delete_below(
     }
     // The records above the high watermark may diverge from the leader's.
     let start = leader_start.min(log.high_watermark()).min(log.written_end_offset());
+    delete_records(cx, logs, token, start);
+    OutOfRangeAction::Continue
+}
+
+#[cold]
+fn delete_records(cx: &mut Context<'_>, logs: &mut LogSet, token: Token, start: Offset) {
     logs.run(cx, token, |log, now, effects, _| log.delete_records(now, start, effects))
         .expect("the offset is within the log");
     logs.schedule_flush(token);
-    OutOfRangeAction::Continue
 }
 
 /// Whether a follower is still storing fetched records or truncating, or its disk is behind.

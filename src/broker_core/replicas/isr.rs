@@ -15,8 +15,9 @@ use crate::logs::ManagedLog;
 pub(super) struct IsrChanges(SortedMap<PartitionKey, IsrChange>);
 
 impl IsrChanges {
-    /// Records a follower's fetch offset, and expands the ISR if it has caught up. Returns false if
-    /// the fetch says nothing about the follower's progress.
+    /// Records a follower's fetch offset, and expands the ISR if it has caught up. Returns whether
+    /// the follower has gone back, or `None` if the fetch says nothing about its progress.
+    #[inline(always)]
     pub(super) fn on_follower_fetch(
         &mut self,
         cx: &Context<'_>,
@@ -24,18 +25,16 @@ impl IsrChanges {
         partition: &mut Partition,
         Follower { node, broker_epoch, .. }: Follower,
         part: &FetchPartition,
-    ) -> bool {
+    ) -> Option<bool> {
         let FetchPartition { offset, log_start, .. } = *part;
         let (now, end) = (cx.now.mono, log.written_end_offset());
         let is_valid = (log.log_start_offset()..=end).contains(&offset)
             && partition.check_leader_epoch(part.leader_epoch).is_ok()
             && diverging_epoch(log, part) == Ok(None);
-        let Some(leader) = partition.followers_mut().filter(|_| is_valid) else { return false };
+        let leader = partition.followers_mut().filter(|_| is_valid)?;
         let sent = part.unsent.min(end);
         let fetch = FollowerFetch { node, broker_epoch, offset, sent, log_start };
-        if leader.record_fetch(now, fetch, end).is_err() {
-            return false;
-        }
+        let has_regressed = leader.record_fetch(now, fetch, end).ok()?;
         let is_eligible = |node, epoch| {
             cx.image.is_some_and(|image| replica::is_isr_eligible(image, node, epoch))
         };
@@ -43,10 +42,11 @@ impl IsrChanges {
         {
             self.add(log, leader, change);
         }
-        true
+        Some(has_regressed)
     }
 
     /// Removes lagging followers from the ISR, or repeats a change whose outcome is unknown.
+    #[inline(always)]
     pub(super) fn propose(&mut self, now: Instant, log: &ManagedLog, partition: &mut Partition) {
         if let Some(leader) = partition.followers_mut()
             && let Some(change) = leader.propose(now, log.written_end_offset())

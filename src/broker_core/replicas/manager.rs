@@ -14,8 +14,7 @@ use base::{Instant, Offset, Random, Token, TopicId, Uuid};
 use bytes::Bytes;
 use commitlog::{Checkpoints, LogState, Read, ReadRequest};
 use intercom::{
-    AppendRequest, AppendResult, Appended, DiskSpace, FetchParams, FetchPartition, Operation,
-    OperationOutput, PartitionKey, Reply, Request,
+    AppendRequest, DiskSpace, FetchParams, FetchPartition, Operation, PartitionKey, Reply, Request,
 };
 use protocol::ErrorCode;
 use records::{Batch, MaxTimestamp};
@@ -35,12 +34,13 @@ use super::guards::Writer;
 use super::isr::IsrChanges;
 use super::operations::{Operations, Slice, delete_records};
 use super::partitions::Partitions;
-use super::produce_purgatory::{PartState, ProducePurgatory};
+use super::produce_purgatory::ProducePurgatory;
 use super::read::Reader;
 use super::share_feed::{ShareFeed, ShareLogs};
 use super::subscriptions::{SubscriptionId, Subscriptions};
 use super::tier_feed::TierFeed;
 use super::verifier::Verifier;
+use super::waiters::Waiters;
 use crate::context::Context;
 use crate::files::ReplicaStep;
 use crate::logs::{LogManager, LogSet, LogUpdate, NewLog, PartitionConfig, ReplicaEvent};
@@ -74,9 +74,8 @@ pub struct ReplicaManager {
     share_feed: ShareFeed,
     tier_feed: TierFeed,
     census: Census,
-    /// Scratch buffers, empty between calls.
+    /// A scratch buffer, empty between calls.
     positions: Vec<FetchPartition>,
-    completed: Vec<(Waiter, Appended)>,
 }
 
 /// The shard's event loop.
@@ -103,7 +102,6 @@ impl ReplicaManager {
             tier_feed: TierFeed::default(),
             census: Census::new(setup.tuning),
             positions: Vec::new(),
-            completed: Vec::new(),
         }
     }
 
@@ -131,7 +129,11 @@ impl ReplicaManager {
         if let FileOutcome::Read(Ok(bytes)) = &done {
             self.count_read(step, bytes.len());
         }
-        self.storage.on_file(cx, step, done);
+        if let Some(token) = self.storage.on_file(cx, step, done)
+            && self.partitions.get(token).is_some()
+        {
+            self.on_flushed(cx, token);
+        }
         self.apply_log_updates(cx);
     }
 
@@ -361,6 +363,7 @@ impl ReplicaManager {
         self.subscriptions.report(cx, &mut self.reader, logs, &self.partitions, id);
     }
 
+    #[inline]
     fn wake_fetches(&mut self, token: Token) {
         self.share_feed.wake(token);
         self.fetches.wake_log(token);
@@ -502,16 +505,7 @@ impl ReplicaManager {
     fn on_log_update(&mut self, cx: &mut Context<'_>, token: Token, update: LogUpdate) {
         let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
         match update {
-            LogUpdate::Flushed => {
-                if partition.is_follower() {
-                    self.followers.advance_log_start(cx, logs, token);
-                }
-                // Followers read uncommitted records, and a follower may write committed ones.
-                if partition.is_replicated() {
-                    self.wake_fetches(token);
-                }
-                self.advance(cx, token);
-            }
+            LogUpdate::Flushed => self.on_flushed(cx, token),
             LogUpdate::AckLimitRaised => self.advance(cx, token),
             LogUpdate::Opened => {
                 partition.on_opened(&mut logs[token]);
@@ -555,6 +549,23 @@ impl ReplicaManager {
                 let error = ErrorCode::KAFKA_STORAGE_ERROR;
                 self.stop(cx, token, error, error);
             }
+        }
+    }
+
+    #[inline(always)]
+    fn on_flushed(&mut self, cx: &mut Context<'_>, token: Token) {
+        let partition = &self.partitions[token];
+        let is_copy = partition.is_follower() && !partition.has_waiters();
+        let is_replicated = partition.is_replicated();
+        if partition.is_follower() {
+            self.followers.advance_log_start(cx, self.storage.logs_mut(), token);
+        }
+        // Followers read uncommitted records, and a follower may write committed ones.
+        if is_replicated {
+            self.wake_fetches(token);
+        }
+        if !is_copy {
+            self.advance(cx, token);
         }
     }
 
@@ -620,18 +631,10 @@ impl ReplicaManager {
     /// Advances the high watermark and completes what has waited for it.
     fn advance(&mut self, cx: &mut Context<'_>, token: Token) {
         let log = &mut self.storage.logs_mut()[token];
-        let reached = |waiter, milestone| {
-            if let Waiter::Produce(slot) = waiter {
-                self.produces.mark(cx.now.mono, slot, milestone);
-            }
-        };
-        let has_moved = self.partitions[token].advance(cx, log, &mut self.completed, reached);
-        let high_watermark = log.high_watermark();
-        if !self.completed.is_empty() {
-            self.deliver_completed(cx, token);
-        }
-        if has_moved {
-            self.feed.publish(token, PartitionEvent::HighWatermark(high_watermark));
+        let Self { partitions, produces, operations, feed, .. } = self;
+        let waiters = &mut Waiters { produces, operations, feed, token };
+        if partitions[token].advance(cx, log, waiters) {
+            self.feed.publish(token, PartitionEvent::HighWatermark(log.high_watermark()));
             self.share_feed.wake(token);
             self.fetches.wake_log(token);
             self.subscriptions.on_high_watermark(&mut self.partitions, token);
@@ -644,34 +647,9 @@ impl ReplicaManager {
     }
 
     fn fail_appends(&mut self, cx: &mut Context<'_>, token: Token, from: Offset, error: ErrorCode) {
-        self.partitions[token].fail_appends(from, error, &mut self.completed);
-        self.deliver_completed(cx, token);
-    }
-
-    fn deliver_completed(&mut self, cx: &mut Context<'_>, token: Token) {
-        for (waiter, appended) in self.completed.drain(..) {
-            let result = if appended.error.is_error() { Err(appended.error) } else { Ok(()) };
-            match waiter {
-                Waiter::Produce(slot) => self.produces.update(cx, slot, PartState::Done(appended)),
-                Waiter::Marker(slot) => {
-                    self.operations.complete(cx, slot, result.map(OperationOutput::WriteMarker));
-                }
-                Waiter::Remote(requester) => {
-                    let result = AppendResult { partitions: vec![appended], times: None };
-                    cx.reply(requester, Reply::Append(result));
-                }
-                Waiter::MarkerListener { producer_id, committed } if result.is_ok() => {
-                    let offset = appended.base_offset;
-                    let event = PartitionEvent::MarkerWritten { producer_id, committed, offset };
-                    self.feed.publish(token, event);
-                }
-                Waiter::MarkerListener { .. } => {}
-                Waiter::Coordinator { tag, last_offset } => {
-                    let result = result.map(|()| last_offset);
-                    self.feed.publish(token, PartitionEvent::Appended { tag, result });
-                }
-            }
-        }
+        let Self { partitions, produces, operations, feed, .. } = self;
+        let waiters = &mut Waiters { produces, operations, feed, token };
+        partitions[token].fail_appends(cx, from, error, waiters);
     }
 
     fn reject_queued(&mut self, cx: &mut Context<'_>, token: Token) {

@@ -34,6 +34,7 @@ mod tests;
 mod tier_feed;
 mod validation;
 mod verifier;
+mod waiters;
 
 pub use append_backlog::APPENDS_PER_TURN;
 pub use coordinator_feed::{CoordinatorLog, LoadRead, PartitionEvent};

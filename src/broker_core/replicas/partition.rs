@@ -9,7 +9,7 @@ use protocol::ErrorCode;
 use records::{Batch, MaxTimestamp, Stamp, TimestampType};
 use replica::Leader;
 
-use super::acks::{Acks, Milestone, PendingAck, Slot, Waiter};
+use super::acks::{AckSink, Acks, Milestone, PendingAck, Slot, Waiter};
 use super::markers;
 use crate::context::Context;
 use crate::logs::ManagedLog;
@@ -199,6 +199,12 @@ impl Partition {
         }
     }
 
+    /// Checks that this replica serves reads, as the leader or as a follower.
+    #[inline(always)]
+    pub(super) fn check_replica(&self, log: &ManagedLog) -> Result<(), ErrorCode> {
+        if self.is_follower() && log.is_open() { Ok(()) } else { self.check_leader(log) }
+    }
+
     /// Checks the current leader epoch of a request (KIP-320).
     pub(super) fn check_leader_epoch(&self, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         if epoch == LeaderEpoch::NONE || epoch == self.leader_epoch {
@@ -380,64 +386,83 @@ impl Partition {
         Ok(())
     }
 
-    /// Advances the high watermark and adds finished appends to `completed`. Returns whether the
-    /// high watermark moved.
+    /// Advances the high watermark and completes the finished appends. Returns whether the high
+    /// watermark moved.
+    #[inline(always)]
     pub(super) fn advance(
         &mut self,
-        cx: &Context<'_>,
+        cx: &mut Context<'_>,
         log: &mut ManagedLog,
-        completed: &mut Vec<(Waiter, Appended)>,
-        reached: impl FnMut(Waiter, Milestone),
+        sink: &mut impl AckSink,
     ) -> bool {
         let mut committed = None;
         if self.has_unstored_appends() {
-            committed = self.complete_stored(log, completed, reached);
+            committed = self.complete_stored(cx, log, sink);
         }
-        let end = self.stored_end(log);
-        let leader = self.followers().filter(|_| self.is_replicated());
-        if let Some(leader) = leader {
-            let is_eligible = |node, epoch| {
-                cx.image.is_some_and(|image| replica::is_isr_eligible(image, node, epoch))
-            };
-            committed = leader.high_watermark(cx.now.mono, end, log.config().isr_min, is_eligible);
-        } else if !self.is_replicated() && self.check_leader(log).is_ok() {
+        if self.is_replicated() {
+            committed = self.replicated_end(cx, log);
+        } else if self.check_leader(log).is_ok() {
             // This includes what a sole replica fetched while it was a follower.
-            committed = committed.max(Some(end));
+            committed = committed.max(Some(self.stored_end(log)));
         }
         let committed = committed.filter(|offset| *offset > log.high_watermark());
         if let Some(offset) = committed {
             log.set_high_watermark(offset);
         }
-        if leader.is_some() {
-            let error = match self.is_under_min_isr(log) {
-                true => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
-                false => ErrorCode::NONE,
-            };
+        if self.is_replicated() && self.followers.is_some() {
             while let Some(ack) = self.acks.pop_replicated(log.high_watermark()) {
-                completed.push((ack.waiter, result(log, &ack, error)));
+                let error = match self.is_under_min_isr(log) {
+                    true => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+                    false => ErrorCode::NONE,
+                };
+                sink.complete(cx, ack.waiter, result(log, &ack, error));
             }
         }
         committed.is_some()
     }
 
+    /// Whether a follower's Fetch has left anything for [`Self::advance`] to do.
+    #[inline(always)]
+    pub(super) fn may_advance(&self, cx: &Context<'_>, log: &ManagedLog) -> bool {
+        !self.is_replicated()
+            || self.has_unstored_appends()
+            || self.replicated_end(cx, log).is_some_and(|end| end > log.high_watermark())
+    }
+
+    /// What this leader and its followers would allow as the high watermark.
+    #[inline(always)]
+    fn replicated_end(&self, cx: &Context<'_>, log: &ManagedLog) -> Option<Offset> {
+        let is_eligible = |node, epoch| {
+            cx.image.is_some_and(|image| replica::is_isr_eligible(image, node, epoch))
+        };
+        let (leader, end) = (self.followers()?, self.stored_end(log));
+        leader.high_watermark(cx.now.mono, end, log.config().isr_min, is_eligible)
+    }
+
     /// Passes on the appends that meet the flush policy. Returns their end if that commits them.
-    #[inline(never)]
+    #[inline(always)]
     fn complete_stored(
         &mut self,
+        cx: &mut Context<'_>,
         log: &ManagedLog,
-        completed: &mut Vec<(Waiter, Appended)>,
-        mut reached: impl FnMut(Waiter, Milestone),
+        sink: &mut impl AckSink,
     ) -> Option<Offset> {
         let mut committed = None;
-        self.acks.mark_written(log.written_end_offset(), |it| reached(it, Milestone::Written));
         while let Some(ack) = self.acks.pop_stored(|needed| log.may_acknowledge(needed)) {
-            reached(ack.waiter, Milestone::Stored);
+            if !ack.is_written {
+                sink.reach(cx, ack.waiter, Milestone::Written);
+            }
+            sink.reach(cx, ack.waiter, Milestone::Stored);
             if self.is_replicated() && ack.needs_all {
                 self.acks.await_replication(ack);
             } else {
                 committed = (!self.is_replicated()).then_some(ack.end_offset);
-                completed.push((ack.waiter, result(log, &ack, ErrorCode::NONE)));
+                sink.complete(cx, ack.waiter, result(log, &ack, ErrorCode::NONE));
             }
+        }
+        if self.has_unstored_appends() {
+            let written = log.written_end_offset();
+            self.acks.mark_written(written, |it| sink.reach(cx, it, Milestone::Written));
         }
         committed
     }
@@ -445,12 +470,18 @@ impl Partition {
     /// Fails the appends from `from` on: they were rolled back, or another leader decides on them.
     pub(super) fn fail_appends(
         &mut self,
+        cx: &mut Context<'_>,
         from: Offset,
         error: ErrorCode,
-        completed: &mut Vec<(Waiter, Appended)>,
+        sink: &mut impl AckSink,
     ) {
-        let failed = self.acks.drain_from(from);
-        completed.extend(failed.map(|waiter| (waiter, Appended::rejected(error, None))));
+        for waiter in self.acks.drain_from(from) {
+            sink.complete(cx, waiter, Appended::rejected(error, None));
+        }
+    }
+
+    pub(super) fn has_waiters(&self) -> bool {
+        !self.acks.is_empty()
     }
 
     pub(super) fn has_unstored_appends(&self) -> bool {
@@ -535,6 +566,14 @@ mod tests {
     use crate::logs::testing::{TestLogs, config, state};
     use crate::logs::{LogUpdate, PartitionConfig};
 
+    impl AckSink for Vec<(Waiter, Appended)> {
+        fn reach(&mut self, _: &Context<'_>, _: Waiter, _: Milestone) {}
+
+        fn complete(&mut self, _: &mut Context<'_>, waiter: Waiter, appended: Appended) {
+            self.push((waiter, appended));
+        }
+    }
+
     struct Fixture {
         logs: TestLogs,
         token: Token,
@@ -572,7 +611,7 @@ mod tests {
         /// The index and base offset of each completed append.
         fn completed(&mut self) -> Vec<(usize, i64)> {
             let (log, mut completed) = (&mut self.logs.manager.logs_mut()[self.token], Vec::new());
-            self.partition.advance(&self.logs.shard.cx(), log, &mut completed, |_, _| ());
+            self.partition.advance(&mut self.logs.shard.cx(), log, &mut completed);
             let rows = completed.into_iter().map(|(waiter, appended)| match waiter {
                 Waiter::Produce(slot) => (slot.index, appended.base_offset.0),
                 other => panic!("{other:?}"),
@@ -614,7 +653,12 @@ mod tests {
         test.logs.complete_io();
         let Some(&LogUpdate::RolledBack(from)) = test.logs.updates.last() else { panic!() };
         let mut failed = Vec::new();
-        test.partition.fail_appends(from, ErrorCode::KAFKA_STORAGE_ERROR, &mut failed);
+        test.partition.fail_appends(
+            &mut test.logs.shard.cx(),
+            from,
+            ErrorCode::KAFKA_STORAGE_ERROR,
+            &mut failed,
+        );
         let errors: Vec<_> = failed.iter().map(|(_, appended)| appended.error).collect();
         assert_eq!(errors, [ErrorCode::KAFKA_STORAGE_ERROR; 2]);
         test.logs.settle();
@@ -630,7 +674,12 @@ mod tests {
         assert_eq!(test.send(0, 0), None);
         test.logs.flush();
         test.logs.complete_io();
-        test.partition.fail_appends(Offset(0), ErrorCode::NOT_LEADER_OR_FOLLOWER, &mut Vec::new());
+        test.partition.fail_appends(
+            &mut test.logs.shard.cx(),
+            Offset(0),
+            ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            &mut Vec::new(),
+        );
         test.lead(2);
         assert_eq!(test.send(1, 0), None);
         assert_eq!(test.completed(), []);

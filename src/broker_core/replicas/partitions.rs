@@ -68,11 +68,7 @@ impl Partitions {
     #[inline(always)]
     pub(super) fn replica(&self, logs: &LogSet, key: PartitionKey) -> Result<Token, ErrorCode> {
         let token = logs.find(key).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        let (partition, log) = (&self[token], &logs[token]);
-        if partition.is_follower() && log.is_open() {
-            return Ok(token);
-        }
-        partition.check_leader(log).map(|()| token)
+        self[token].check_replica(&logs[token]).map(|()| token)
     }
 }
 

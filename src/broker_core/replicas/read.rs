@@ -11,10 +11,11 @@ use protocol::ErrorCode;
 use tiering::read::{FailureKind, Read as RemoteRead};
 
 use super::deferred::Blocker;
+use super::partition::Partition;
 use super::partitions::Partitions;
 use super::remote::{RemoteReads, error_code};
 use crate::context::Context;
-use crate::logs::LogSet;
+use crate::logs::{LogSet, ManagedLog};
 use crate::setup::Setup;
 use crate::throttle::{Quota, Throttle};
 
@@ -57,7 +58,8 @@ impl Reader {
         let mut bytes_available = 0_u32;
         for part in &params.partitions {
             let fetched = results.push_mut(Fetched::rejected(ErrorCode::NONE));
-            self.read_partition(cx, logs, partitions, (mode, part), budget, fetched)?;
+            let token = logs.find(part.key);
+            self.read_partition(cx, logs, partitions, (mode, part, token), budget, fetched)?;
             bytes_available = bytes_available.saturating_add(fetched.bytes_available);
             budget = budget.saturating_sub(fetched.bytes);
         }
@@ -65,30 +67,32 @@ impl Reader {
     }
 
     /// Fills `fetched`, which is new and has no error. `budget` is what earlier partitions have
-    /// left of the byte limit.
+    /// left of the byte limit. `token` is the partition's current log, if it has one.
     #[inline(always)]
     pub(super) fn read_partition(
         &mut self,
         cx: &mut Context<'_>,
         logs: &mut LogSet,
         partitions: &Partitions,
-        (mode, part): (&FetchMode, &FetchPartition),
+        (mode, part, token): (&FetchMode, &FetchPartition, Option<Token>),
         budget: u32,
         fetched: &mut Fetched,
     ) -> Result<(), (Token, Blocker)> {
-        let token = match validate(cx, logs, partitions, mode, part, fetched) {
-            Ok(token) => token,
-            Err(code) => {
-                fetched.error = code;
-                return Ok(());
-            }
+        let Some(token) = token else {
+            fetched.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+            return Ok(());
         };
+        let (log, partition) = (&logs[token], &partitions[token]);
+        if let Err(code) = validate(cx, (log, partition), (mode, part), fetched) {
+            fetched.error = code;
+            return Ok(());
+        }
         if fetched.details.is_some() {
             return Ok(());
         }
         let request = |up_to| read_request(mode, part, budget, up_to);
         let Some(follower) = mode.follower else {
-            let request = request(logs[token].readable_end(mode.read_committed));
+            let request = request(log.readable_end(mode.read_committed));
             return match read_records(cx, logs, token, request, mode.read_committed, fetched)? {
                 Ok(()) => Ok(()),
                 Err(error) => {
@@ -97,9 +101,9 @@ impl Reader {
             };
         };
         let (now, replica) = (cx.now.mono, (part.key, follower.node));
-        let end = logs[token].written_end_offset();
-        let leader = partitions[token].followers().expect("the fetch was validated");
-        let is_in_sync = leader.is_in_maximal_isr(follower.node);
+        let end = log.written_end_offset();
+        let leader = partition.followers().expect("the fetch was validated");
+        let is_in_sync = leader.is_in_isr(follower.node) || leader.is_in_maximal_isr(follower.node);
         let offset = part.unsent.min(end).max(part.offset);
         // Delaying a follower for which the high watermark waits would delay producers. Outside
         // the ISR, nothing is sent ahead of an acknowledgement.
@@ -214,17 +218,15 @@ pub(super) fn diverging_epoch(
 #[inline(always)]
 fn validate(
     cx: &Context<'_>,
-    logs: &LogSet,
-    partitions: &Partitions,
-    mode: &FetchMode,
-    part: &FetchPartition,
+    (log, partition): (&ManagedLog, &Partition),
+    (mode, part): (&FetchMode, &FetchPartition),
     fetched: &mut Fetched,
-) -> Result<Token, ErrorCode> {
-    let token = match mode.source {
-        FetchSource::Leader => partitions.leader(logs, part.key)?,
-        FetchSource::AnyReplica | FetchSource::Nearest(_) => partitions.replica(logs, part.key)?,
-    };
-    let (log, partition, offset) = (&logs[token], &partitions[token], part.offset);
+) -> Result<(), ErrorCode> {
+    let offset = part.offset;
+    match mode.source {
+        FetchSource::Leader => partition.check_leader(log)?,
+        FetchSource::AnyReplica | FetchSource::Nearest(_) => partition.check_replica(log)?,
+    }
     partition.count_work(0);
     partition.check_leader_epoch(part.leader_epoch)?;
     if log.is_truncating() || log.state() == LogState::Opening {
@@ -259,7 +261,7 @@ fn validate(
     fetched.high_watermark = log.high_watermark();
     fetched.last_stable_offset = log.last_stable_offset();
     fetched.log_start_offset = log_start_offset;
-    Ok(token)
+    Ok(())
 }
 
 /// Adds the local records to `fetched`, or leaves it unchanged and returns the error code.

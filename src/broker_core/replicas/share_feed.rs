@@ -28,8 +28,10 @@ struct Followed {
 }
 
 impl ShareFeed {
+    #[inline]
     pub(super) fn wake(&mut self, log: Token) {
-        if let Some(followed) = self.followed.get_mut(&log)
+        if !self.followed.is_empty()
+            && let Some(followed) = self.followed.get_mut(&log)
             && !std::mem::replace(&mut followed.has_changed, true)
         {
             self.changed.push(log);

@@ -167,9 +167,11 @@ impl Subscriptions {
 
     /// Activates the log's partition in every subscription. After an append, call this before
     /// judging the lag of followers: it updates when they were last caught up.
-    #[inline]
+    #[inline(always)]
     pub(super) fn wake_log(&mut self, partitions: &mut Partitions, log: Token) {
-        self.wake(partitions, log, |_| true);
+        if self.watchers.get(log).is_some_and(|it| !it.is_empty()) {
+            self.wake(partitions, log, |_| true);
+        }
     }
 
     /// [`Self::wake_log`] if only the high watermark has changed. That completes no replica fetch
@@ -263,6 +265,7 @@ impl Subscriptions {
         };
         (*is_reread, it.fetched_at) = (true, now);
         let follower = it.mode.follower?;
+        positions.reserve(it.active.len());
         for slot in &it.active {
             if let Some(entry) = it.entries.get(slot) {
                 positions.push(entry.partition.part);
@@ -291,7 +294,9 @@ impl Subscriptions {
             if let Some(entry) = it.entries.get_mut(slot) {
                 let SessionPartition { part, known, .. } = &entry.partition;
                 is_settling |= known.is_some_and(|known| known.high_watermark < part.offset);
-                entry.watch(&mut self.watchers, (id, *slot), logs.find(part.key));
+                if entry.watched.is_none() {
+                    entry.watch(&mut self.watchers, (id, *slot), logs.find(part.key));
+                }
             }
         }
         if !is_settling {
@@ -336,14 +341,15 @@ impl Subscriptions {
             let slot = it.active[index];
             let Some(entry) = it.entries.get_mut(&slot) else { continue };
             let part = &entry.partition.part;
+            let log = logs.find(part.key);
             let (_, fetched) = results.push_mut((slot, Fetched::rejected(ErrorCode::NONE)));
             if let Err(on) =
-                reader.read_partition(cx, logs, partitions, (&it.mode, part), budget, fetched)
+                reader.read_partition(cx, logs, partitions, (&it.mode, part, log), budget, fetched)
             {
                 it.active.drain(kept..index);
                 return self.block(id, on);
             }
-            entry.watch(&mut self.watchers, (id, slot), logs.find(part.key));
+            entry.watch(&mut self.watchers, (id, slot), log);
             let status = entry.status(logs, partitions, &it.mode, fetched);
             entry.is_active = status != Status::Idle;
             it.active[kept] = slot;
@@ -462,11 +468,17 @@ impl Subscription {
 impl Entry {
     #[inline]
     fn watch(&mut self, all: &mut Watchers, me: (SubscriptionId, SessionSlot), log: Option<Token>) {
-        if self.watched != log {
-            self.rewatch(all, me, log);
+        match (self.watched, log) {
+            (None, Some(new)) => {
+                all.get_or_default(new).push(me);
+                self.watched = log;
+            }
+            (old, _) if old != log => self.rewatch(all, me, log),
+            _ => {}
         }
     }
 
+    #[cold]
     fn rewatch(
         &mut self,
         all: &mut Watchers,

@@ -106,6 +106,7 @@ impl FetchLane {
     }
 
     /// The position from which a partition was requested, unless it has left the lane since.
+    #[inline(always)]
     pub(super) fn requested_position(&self, key: PartitionKey) -> Option<FollowerPosition> {
         match &self.stream {
             Some(stream) => stream.expected(key),
@@ -114,6 +115,7 @@ impl FetchLane {
     }
 
     /// The next Fetch waits for what a response has brought for this partition.
+    #[inline]
     pub(super) fn await_flush(&mut self, now: Instant, key: PartitionKey) {
         self.appended_at = now;
         if let Some(stream) = &mut self.stream {

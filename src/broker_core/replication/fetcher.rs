@@ -467,9 +467,12 @@ impl ReplicaFetcher {
                 self.throttle.record(cx.now.mono, key, data.records.len());
                 let result = match lane.stream() {
                     Some(stream) => stream.apply(cx, logs, key, data),
-                    None => logs.on_fetched(cx, key, position, data),
+                    None => logs.on_fetched(cx, key, position, data).map(|()| None),
                 };
-                let is_behind = data.diverging.is_none() && !logs.is_caught_up(key);
+                let is_behind = match result {
+                    Ok(Some(end)) => end < data.high_watermark,
+                    _ => data.diverging.is_none() && !logs.is_caught_up(key),
+                };
                 leader.choose_lane(channel, key, is_behind).await_flush(cx.now.mono, key);
                 let Err(error) = result else { return };
                 let topic = cx.topic_name(key.topic).unwrap_or_default();

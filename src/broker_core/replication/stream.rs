@@ -26,7 +26,9 @@ pub(super) struct Stream {
     /// The latest request that has started a partition.
     started_in: u32,
     /// Partitions that are to be acknowledged once they have stored the records below an offset.
-    storing: Vec<(PartitionKey, Offset)>,
+    storing: Vec<Storing>,
+    /// Partitions with a cursor that have done so, each once. They need no sorting.
+    stored: Vec<PartitionKey>,
     /// The responses since the last request. The next one waits for the partitions of the first.
     unconfirmed: u32,
     awaited: usize,
@@ -38,6 +40,14 @@ pub(super) struct Stream {
 }
 
 #[derive(Debug)]
+struct Storing {
+    key: PartitionKey,
+    end: Offset,
+    /// Whether its records were appended in this turn, so that they cannot be written yet.
+    is_new: bool,
+}
+
+#[derive(Debug)]
 struct Cursor {
     /// The request that has started the partition. Responses to earlier ones are stale.
     since: u32,
@@ -45,8 +55,13 @@ struct Cursor {
     expected: FollowerPosition,
     /// Whether the leader has chosen that offset. It may be wrong after a limited read.
     is_continued: bool,
-    /// Whether it is in `storing`.
+    /// The fetch offset in the session.
+    acknowledged: Offset,
+    /// Whether the last result had records, and [`Stream::await_storing`] has not followed yet.
+    has_appended: bool,
+    /// Whether it is in `storing`, and in `stored`.
     is_listed: bool,
+    is_stored: bool,
     /// The request that waits for it.
     awaited_by: Option<u32>,
 }
@@ -101,18 +116,20 @@ impl Stream {
     }
 
     /// The position at which the partition's next records continue.
+    #[inline(always)]
     pub(super) fn expected(&self, key: PartitionKey) -> Option<FollowerPosition> {
         self.cursors.get(&key).map(|cursor| cursor.expected)
     }
 
-    /// Applies a result. If the log does not take it, the later ones are ignored too.
+    /// Applies a result, and returns the new log end offset. If the log does not take it, the later
+    /// ones are ignored too.
     pub(super) fn apply(
         &mut self,
         cx: &mut Context<'_>,
         logs: &mut impl StreamedLogs,
         key: PartitionKey,
         data: &LeaderData,
-    ) -> Result<(), String> {
+    ) -> Result<Option<Offset>, String> {
         let cursor = self.cursors.get_mut(&key).expect("the result was expected");
         // A gap is valid only where the leader has read from this replica's own fetch offset. A
         // batch starts with its base offset.
@@ -123,12 +140,13 @@ impl Stream {
             if is_adjacent { logs.on_streamed(cx, key, cursor.expected, data) } else { Ok(None) };
         match end {
             Ok(Some(end)) if end > cursor.expected.offset || data.records.is_empty() => {
-                cursor.is_continued |= !data.records.is_empty();
+                cursor.has_appended = !data.records.is_empty();
+                cursor.is_continued |= cursor.has_appended;
                 cursor.expected.offset = end;
             }
             _ => self.stop(key),
         }
-        end.map(drop)
+        end
     }
 
     /// Ignores the partition's results until a request has started it again.
@@ -144,10 +162,11 @@ impl Stream {
     /// The partition is acknowledged once it has stored what it has received.
     pub(super) fn await_storing(&mut self, key: PartitionKey) {
         let Some(cursor) = self.cursors.get_mut(&key) else {
-            return self.storing.push((key, Offset(i64::MAX)));
+            return self.storing.push(Storing { key, end: Offset(i64::MAX), is_new: false });
         };
+        let is_new = std::mem::take(&mut cursor.has_appended);
         if !std::mem::replace(&mut cursor.is_listed, true) {
-            self.storing.push((key, cursor.expected.offset));
+            self.storing.push(Storing { key, end: cursor.expected.offset, is_new });
         }
         if self.unconfirmed == 1 && cursor.awaited_by.replace(self.requests) != Some(self.requests)
         {
@@ -160,20 +179,26 @@ impl Stream {
 impl Stream {
     /// The partitions with records that cannot be acknowledged yet.
     pub(super) fn storing(&self) -> impl ExactSizeIterator<Item = PartitionKey> {
-        self.storing.iter().map(|(key, _)| *key)
+        self.storing.iter().map(|it| it.key)
     }
 
-    /// Adds the partitions that have stored records to `stale`. Returns whether there are any.
+    /// Notes the partitions that have stored records, and adds those without a cursor to `stale`.
+    /// Returns whether there are any. It must be called in every turn that applies a result.
     #[inline]
     pub(super) fn poll(&mut self, logs: &impl StreamedLogs, stale: &mut StaleKeys) -> bool {
         let mut has_progress = false;
-        self.storing.retain_mut(|(key, end)| {
-            if logs.is_storing(*key, *end) {
+        self.storing.retain_mut(|Storing { key, end, is_new }| {
+            if std::mem::take(is_new) || logs.is_storing(*key, *end) {
                 return true;
             }
             has_progress = true;
-            stale.insert(*key);
-            let Some(cursor) = self.cursors.get_mut(key) else { return false };
+            let Some(cursor) = self.cursors.get_mut(key) else {
+                stale.insert(*key);
+                return false;
+            };
+            if !std::mem::replace(&mut cursor.is_stored, true) {
+                self.stored.push(*key);
+            }
             self.awaited -= usize::from(cursor.awaited_by.take() == Some(self.requests));
             let stored = std::mem::replace(end, cursor.expected.offset);
             cursor.is_listed = *end > stored && logs.is_storing(*key, *end);
@@ -209,13 +234,18 @@ impl Stream {
         // A blocked partition makes no progress that would list it, but it must leave the session.
         stale.extend(self.storing().filter(|key| logs.is_blocked(*key)));
         let mut positions = std::mem::take(&mut self.spare_positions);
+        positions.reserve(self.stored.len());
+        self.acknowledge_stored(stale, logs, &mut positions);
+        let acknowledged = positions.len();
         for &key in stale.sorted() {
             positions
                 .push((key, is_wanted(key).then(|| self.position(key, session, logs)).flatten()));
         }
         stale.clear();
         let mut listed: Option<SortedSet<PartitionKey>> = None;
-        for &(key, _) in positions.iter().filter(|(key, it)| it.is_none() && is_wanted(*key)) {
+        for &(key, _) in
+            positions[acknowledged..].iter().filter(|(key, it)| it.is_none() && is_wanted(*key))
+        {
             stale.extend(logs.is_open(key).then_some(key));
             if logs.is_busy(key)
                 && listed.get_or_insert_with(|| self.storing().collect()).insert(key)
@@ -229,6 +259,28 @@ impl Stream {
         Some(self.unconfirmed > 0 || !update.changed.is_empty() || !update.forgotten.is_empty())
     }
 
+    /// Adds the new positions of the `stored` partitions that are not stale. One that needs more
+    /// than an acknowledgement becomes stale.
+    fn acknowledge_stored(
+        &mut self,
+        stale: &mut StaleKeys,
+        logs: &impl StreamedLogs,
+        positions: &mut Vec<(PartitionKey, Option<FollowerPosition>)>,
+    ) {
+        let others = stale.sorted();
+        self.stored.retain(|key| {
+            let Some(cursor) = self.cursors.get_mut(key) else { return true };
+            cursor.is_stored = false;
+            if others.binary_search(key).is_ok() {
+                return false;
+            }
+            let position = cursor.acknowledge(*key, logs);
+            positions.extend(position.map(|it| (*key, Some(it))));
+            position.is_none()
+        });
+        stale.extend(self.stored.drain(..));
+    }
+
     /// Acknowledges a partition's records, or starts it at its log end.
     fn position(
         &mut self,
@@ -236,20 +288,23 @@ impl Stream {
         session: &mut FetchSession,
         logs: &impl StreamedLogs,
     ) -> Option<FollowerPosition> {
-        if let Some(expected) = self.expected(key) {
-            if let Some(position) = logs.acknowledgement(key, expected) {
-                // A sync that `flush.messages` makes due does not revoke an acknowledgement.
-                let previous = session.position(key).map_or(position.offset, |it| it.offset);
-                return Some(FollowerPosition {
-                    offset: position.offset.max(previous),
-                    ..position
-                });
+        if let Some(cursor) = self.cursors.get_mut(&key) {
+            if let Some(position) = cursor.acknowledge(key, logs) {
+                return Some(position);
             }
             self.cursors.remove(&key);
         }
         let (expected, since) = (logs.position(key)?, self.requests);
-        let cursor =
-            Cursor { since, expected, is_continued: false, is_listed: false, awaited_by: None };
+        let cursor = Cursor {
+            since,
+            expected,
+            is_continued: false,
+            acknowledged: expected.offset,
+            has_appended: false,
+            is_listed: false,
+            is_stored: false,
+            awaited_by: None,
+        };
         self.cursors.insert(key, cursor);
         self.started_in = since;
         session.restart(key);
@@ -269,5 +324,20 @@ impl Stream {
         self.requests += 1;
         (self.unconfirmed, self.awaited) = (0, 0);
         (window.bytes, self.responses)
+    }
+}
+
+impl Cursor {
+    /// The position for the next request, unless the partition has to be started again.
+    #[inline(always)]
+    fn acknowledge(
+        &mut self,
+        key: PartitionKey,
+        logs: &impl StreamedLogs,
+    ) -> Option<FollowerPosition> {
+        let position = logs.acknowledgement(key, self.expected)?;
+        // A sync that `flush.messages` makes due does not revoke an acknowledgement.
+        self.acknowledged = self.acknowledged.max(position.offset);
+        Some(FollowerPosition { offset: self.acknowledged, ..position })
     }
 }

@@ -2,7 +2,7 @@
 
 use api::{IoErrorKind, IoResult};
 use base::{Duration, LeaderEpoch, Now, Offset};
-use records::HEADER_BYTES;
+use bytes::Bytes;
 
 use super::{Handled, Log};
 use crate::aborted_writer::AbortedProgress;
@@ -52,6 +52,7 @@ impl Log {
     ///
     /// # Panics
     /// If the offsets do not increase, or a header has the wrong length: the caller stamped them.
+    #[inline]
     pub fn append(&mut self, now: Now, batches: &[AppendBatch]) -> Result<AppendInfo, AppendError> {
         let appended = self.append_up_to(now, batches, self.config.segment_bytes)?;
         self.eviction.keep_cached(&self.segments);
@@ -63,6 +64,7 @@ impl Log {
     ///
     /// # Errors
     /// See [`AppendError`].
+    #[inline]
     pub fn append_copied(
         &mut self,
         now: Now,
@@ -82,7 +84,7 @@ impl Log {
             return Err(if is_open { AppendError::Busy } else { AppendError::NotOpen });
         }
         for batch in batches {
-            let bytes = HEADER_BYTES + batch.records.len();
+            let bytes = batch.size();
             let claimed = batch.header().batch_bytes();
             assert_eq!(claimed, Some(bytes), "the header has the length of its batch");
             if bytes > segment_bytes as usize {
@@ -107,14 +109,14 @@ impl Log {
             header.last_offset()
         );
         self.epochs.on_append(header.leader_epoch, header.base_offset);
-        let bytes = HEADER_BYTES + batch.records.len();
-        let bytes = u32::try_from(bytes).expect("a segment is below 2 GB");
+        let bytes = u32::try_from(batch.size()).expect("a segment is below 2 GB");
         if self.segments.must_roll(now, &self.config, &header, bytes) {
             // A gap in copied batches stays inside a segment, where recovery expects no contiguity.
             let fits = index::fits(end, header.last_offset());
             self.roll(now, if fits { end } else { header.base_offset });
         }
-        if let Some(aborted) = self.producers.append(now.wall_ms, &header, &batch.records) {
+        let marker = if header.is_control() { batch.record_bytes() } else { Bytes::new() };
+        if let Some(aborted) = self.producers.append(now.wall_ms, &header, &marker) {
             self.aborted.insert(aborted);
         }
         self.appender.push(&self.segments, &mut self.tail, (batch, &header), bytes);
@@ -126,23 +128,28 @@ impl Log {
         self.write_back.on_roll(self.segments.active().bytes);
         self.sealer.push(self.segments.roll(now, base), self.producers.snapshot(base));
         self.appender.on_roll();
+        self.epochs.end_deferral();
         self.syncer.on_roll(base);
         tracing::debug!(partition = %self.partition(), %base, "rolled a new segment");
     }
 
     /// Rolls to an empty segment at `base`, which is the new log end. The appender must be idle.
     pub(super) fn roll_empty(&mut self, now: Now, base: Offset, out: &mut LogEffects) {
-        let has_gap = base > self.end_offset();
+        let (has_gap, was_deferred) = (base > self.end_offset(), self.epochs.end_deferral());
         self.roll(now, base);
         if has_gap {
             self.segments.skip_to_active();
         }
         let active = self.segments.len() - 1;
         self.appender.create_files(&mut self.segments, active, out);
+        if was_deferred {
+            self.write_epochs(now, out);
+        }
         self.assert_offsets();
     }
 
     /// Whether [`Log::flush_turn`] has a write to issue.
+    #[inline]
     pub fn needs_flush(&self) -> bool {
         self.appender.can_write(&self.segments) && self.state() != LogState::Deleting
     }
@@ -195,6 +202,7 @@ impl Log {
         Ok(())
     }
 
+    #[inline(always)]
     pub(super) fn on_written(
         &mut self,
         result: IoResult<()>,
@@ -264,6 +272,7 @@ impl Log {
         self.end_offset()
     }
 
+    #[inline]
     fn sync(&mut self, out: &mut LogEffects) {
         if self.state() != LogState::Deleting {
             self.syncer.sync(&self.segments, &self.write_back, out);
@@ -431,6 +440,12 @@ impl Log {
 
 /// The leader epoch checkpoint and the indexes.
 impl Log {
+    /// Leaves `leader-epoch-checkpoint` unwritten while the log has one epoch, one segment and all
+    /// its records. That spares the first append a file, a rename and two syncs.
+    pub fn defer_first_epoch(&mut self) {
+        self.epochs.defer_first();
+    }
+
     /// Starts `epoch` at the end of the log, when this node becomes the leader.
     pub fn assign_leader_epoch(&mut self, now: Now, epoch: LeaderEpoch, out: &mut LogEffects) {
         let end = self.end_offset();
@@ -442,7 +457,7 @@ impl Log {
         self.write_epochs(now, out);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn write_epochs(&mut self, now: Now, out: &mut LogEffects) {
         if self.epochs.needs_write()
             && self.retry_at.is_none_or(|at| at <= now.mono)
@@ -473,7 +488,7 @@ impl Log {
         Ok(())
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn write_index(&mut self, out: &mut LogEffects) {
         if IndexWriter::may_be_due(&self.segments)
             && self.lifecycle.is_idle()
@@ -494,8 +509,9 @@ impl Log {
         Ok(())
     }
 
+    #[inline]
     pub(super) fn write_aborted(&mut self, out: &mut LogEffects) {
-        if self.lifecycle.may_open_files() {
+        if !self.aborted.is_empty() && self.lifecycle.may_open_files() {
             self.aborted_writer.write(&mut self.segments, &self.aborted, out);
         }
     }

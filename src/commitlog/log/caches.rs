@@ -38,7 +38,7 @@ impl Log {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn cache_bytes(&self) -> usize {
         self.tail.memory_bytes() + self.segments.position_bytes() + self.searcher.index_bytes()
     }

@@ -307,7 +307,7 @@ impl Entry {
 
     fn push(&mut self, span: Span) {
         if usize::from(self.count) == BATCHES_MAX {
-            self.batches.rotate_left(1);
+            self.batches.copy_within(1.., 0);
         } else {
             self.count += 1;
         }

@@ -70,6 +70,7 @@ impl Transactions {
 
     /// The start of the first transaction that is open, or has its marker at or above `up_to`.
     /// Those with earlier markers are forgotten.
+    #[inline]
     pub(super) fn first_unstable(&mut self, up_to: Offset) -> Option<Offset> {
         if !self.ended.is_empty() {
             while self.ended.first_key_value().is_some_and(|(first, _)| *first < up_to) {

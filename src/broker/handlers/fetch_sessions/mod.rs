@@ -426,11 +426,11 @@ mod tests {
         let (mut sessions, id) = with_session(1);
         let (session, [first, second]) = (sessions.get(id).unwrap(), [1, 2].map(SessionSlot));
         let failed = Fetched::rejected(ErrorCode::KAFKA_STORAGE_ERROR);
-        assert_eq!(session.include(first, &read(5, 0, 0)), None);
-        assert_eq!(session.include(first, &read(6, 0, 0)), Some(&key(0)));
-        assert_eq!(session.include(first, &read(6, 0, 1)), Some(&key(0)));
-        assert_eq!(session.include(second, &failed), Some(&key(1)));
-        assert_eq!(session.include(second, &failed), Some(&key(1)));
+        assert_eq!(session.include(first, &read(5, 0, 0), false), None);
+        assert_eq!(session.include(first, &read(6, 0, 0), false), Some(&key(0)));
+        assert_eq!(session.include(first, &read(6, 0, 1), false), Some(&key(0)));
+        assert_eq!(session.include(second, &failed, false), Some(&key(1)));
+        assert_eq!(session.include(second, &failed, false), Some(&key(1)));
         assert!(session.rank(second) < session.rank(first));
     }
 
@@ -489,7 +489,7 @@ mod tests {
             let id =
                 sessions.create(false, Consumer, vec![(key(0), position, sent)], Instant::ZERO);
             assert_eq!(
-                sessions.get(id).unwrap().include(SessionSlot(1), &read(5, 2, 0)).is_some(),
+                sessions.get(id).unwrap().include(SessionSlot(1), &read(5, 2, 0), false).is_some(),
                 is_repeated,
                 "{position:?}"
             );

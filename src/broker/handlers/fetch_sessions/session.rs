@@ -215,14 +215,31 @@ impl Session {
 
     /// Returns the partition's key if the response must include this result, and records it as
     /// sent. A partition with records moves to the end, so that it cannot starve others.
+    /// In a stream, the next read continues after this result.
     #[inline(always)]
-    pub(crate) fn include(&mut self, slot: SessionSlot, fetched: &Fetched) -> Option<&FetchKey> {
-        self.record_sent(slot, fetched).map(|entry| &entry.key)
+    pub(crate) fn include(
+        &mut self,
+        slot: SessionSlot,
+        fetched: &Fetched,
+        is_streamed: bool,
+    ) -> Option<&FetchKey> {
+        self.record_sent(slot, fetched, is_streamed).map(|entry| &entry.key)
     }
 
     #[inline(always)]
-    fn record_sent(&mut self, slot: SessionSlot, fetched: &Fetched) -> Option<&Entry> {
-        let entry = self.entries.get_mut(&slot).filter(|it| fetched.must_be_sent(it.known()))?;
+    fn record_sent(
+        &mut self,
+        slot: SessionSlot,
+        fetched: &Fetched,
+        is_streamed: bool,
+    ) -> Option<&Entry> {
+        let entry = self.entries.get_mut(&slot)?;
+        if is_streamed {
+            entry.advance(fetched);
+        }
+        if fetched.bytes == 0 && !fetched.must_be_sent(entry.known()) {
+            return None;
+        }
         (entry.sent, entry.sent_stable_offset) = (fetched.offsets(), fetched.last_stable_offset);
         entry.mark_changed(slot, &mut self.changed);
         if fetched.bytes > 0 {
@@ -230,18 +247,6 @@ impl Session {
             entry.rank = self.counter;
         }
         Some(entry)
-    }
-
-    /// Call before [`Self::include`] in a stream. The next read continues after this result.
-    pub(crate) fn advance(&mut self, slot: SessionSlot, fetched: &Fetched) {
-        let Some(entry) = self.entries.get_mut(&slot) else { return };
-        entry.streamed = match entry.streamed {
-            _ if fetched.error.is_error() || fetched.diverging().is_some() => Streamed::Failure,
-            Streamed::Nothing if fetched.bytes == 0 => Streamed::Below(Offset(-1)),
-            unchanged if fetched.bytes == 0 => unchanged,
-            _ if fetched.next_offset < Offset(0) => Streamed::From(entry.unsent()),
-            _ => Streamed::Below(fetched.next_offset),
-        };
     }
 
     /// The follower discards what is in flight, so the stream continues at its fetch offset.
@@ -306,7 +311,7 @@ impl Session {
         results: &mut ListedResults,
     ) {
         let (listed, ListedResults { states, changed, .. }) = (self.listed, results);
-        if let Some(entry) = self.record_sent(slot, &fetched) {
+        if let Some(entry) = self.record_sent(slot, &fetched, false) {
             let index = states.len() - 1 - (listed - entry.listed_as) as usize;
             states[index] = ListedState::Changed(changed.len());
             changed.push(fetched);
@@ -457,6 +462,17 @@ impl Entry {
             part.high_watermark = known.map_or(part.high_watermark, |it| it.high_watermark);
         }
         SessionPartition { part, rank: self.rank, known }
+    }
+
+    #[inline(always)]
+    fn advance(&mut self, fetched: &Fetched) {
+        self.streamed = match self.streamed {
+            _ if fetched.error.is_error() || fetched.diverging().is_some() => Streamed::Failure,
+            Streamed::Nothing if fetched.bytes == 0 => Streamed::Below(Offset(-1)),
+            unchanged if fetched.bytes == 0 => unchanged,
+            _ if fetched.next_offset < Offset(0) => Streamed::From(self.unsent()),
+            _ => Streamed::Below(fetched.next_offset),
+        };
     }
 
     fn unsent(&self) -> Offset {

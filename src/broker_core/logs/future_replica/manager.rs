@@ -496,6 +496,11 @@ impl FutureReplicas {
         self.events.pop_front()
     }
 
+    /// Whether no log belongs to a move, and no event is queued.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.moves.is_empty() && self.sources.is_empty() && self.events.is_empty()
+    }
+
     pub(crate) fn has_events(&self) -> bool {
         !self.events.is_empty()
     }

@@ -122,6 +122,7 @@ impl ReplicaManager {
         Ok(end)
     }
 
+    #[inline(always)]
     fn streamed_at(&self, key: PartitionKey, expected: FollowerPosition) -> Option<Token> {
         let (logs, token) = (self.logs(), self.logs().find(key)?);
         let partition = &self.partitions[token];

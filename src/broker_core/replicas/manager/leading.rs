@@ -1,7 +1,6 @@
 //! The replica manager's side of replication as the leader: follower progress and ISR changes.
 
 use base::{LeaderEpoch, NodeId, Now, SortedMap, Token};
-use commitlog::LogState;
 use intercom::{FetchPartition, Follower, PartitionKey};
 use replica::{IsrChange, IsrChangeError};
 
@@ -75,22 +74,31 @@ impl ReplicaManager {
     ) -> bool {
         let mut level = 0;
         for part in parts {
-            let Ok(token) = self.partitions.leader(self.logs(), part.key) else { continue };
+            let Some(token) = self.logs().find(part.key) else { continue };
             let (log, partition) = (&self.storage.logs()[token], &mut self.partitions[token]);
-            if log.state() == LogState::Opening {
+            if !log.is_open() || !partition.is_leader() {
                 continue;
             }
-            let before = partition.followers().and_then(|it| it.position_of(by.node));
-            if !self.isr_changes.on_follower_fetch(cx, log, partition, by, part) {
+            let Some(has_regressed) =
+                self.isr_changes.on_follower_fetch(cx, log, partition, by, part)
+            else {
                 continue;
-            }
-            let is_in_isr = partition.followers().is_some_and(|it| it.isr().contains(&by.node));
+            };
+            let is_in_isr = partition.followers().is_some_and(|it| it.is_in_isr(by.node));
             level += usize::from(is_in_isr && part.offset == log.written_end_offset());
-            if before.is_some_and(|(end, start)| part.offset < end || part.log_start < start) {
+            if has_regressed {
                 // A late request from a closed connection. The follower's session corrects it.
                 self.subscriptions.wake_log(&mut self.partitions, token);
             }
-            self.check_followers(cx, token);
+            if has_regressed || self.operations.has_deletions() {
+                self.check_followers(cx, token);
+                continue;
+            }
+            let partition = &mut self.partitions[token];
+            self.isr_changes.propose(cx.now.mono, log, partition);
+            if partition.may_advance(cx, log) {
+                self.advance(cx, token);
+            }
         }
         level == parts.len()
     }
@@ -101,7 +109,6 @@ impl ReplicaManager {
         self.isr_changes.propose(cx.now.mono, log, &mut self.partitions[token]);
     }
 
-    #[inline]
     pub(super) fn check_followers(&mut self, cx: &mut Context<'_>, token: Token) {
         self.propose_isr(cx, token);
         self.advance(cx, token);

@@ -10,13 +10,14 @@ use crate::files::ReplicaStep;
 use crate::logs::ManagedLog;
 use crate::mail::Requester;
 use crate::rejections::Rejections;
-use crate::replicas::acks::{Slot, Waiter};
+use crate::replicas::acks::{AckSink, Slot, Waiter};
 use crate::replicas::append::ClientBatch;
 use crate::replicas::deferred::Blocker;
 use crate::replicas::diversion::{Diverted, Origin};
 use crate::replicas::guards::MovedGuards;
 use crate::replicas::partition::Partition;
 use crate::replicas::produce_purgatory::PartState;
+use crate::replicas::waiters::Waiters;
 use crate::topics::is_internal;
 
 /// Going through a log's records takes about this many times as long as appending them.
@@ -146,8 +147,9 @@ impl ReplicaManager {
         match (self.diversion.on_reply(id), reply) {
             (None, _) => {}
             (Some(Origin::Append(waiter)), Reply::Append(result)) => {
-                self.completed.extend(result.partitions.into_iter().map(|it| (waiter, it)));
-                self.deliver_completed(cx, Token::NONE);
+                let Self { produces, operations, feed, .. } = self;
+                let mut waiters = Waiters { produces, operations, feed, token: Token::NONE };
+                result.partitions.into_iter().for_each(|it| waiters.complete(cx, waiter, it));
             }
             (Some(Origin::Operation(slot)), Reply::Partitions(mut results)) => {
                 self.operations.complete(cx, slot, results.pop().expect("it had one operation"));

@@ -30,7 +30,7 @@ impl IncrementalFetch {
             // The next request locates these again. A new topic may have taken the name.
             let results = self.reports.iter().flat_map(|(_, results)| results);
             for (slot, fetched) in results.filter(|(_, it)| it.error.is_error()) {
-                session.include(*slot, fetched);
+                session.include(*slot, fetched, false);
             }
             // An owner reports a failed remote read as news only once.
             let mut results = self.reports.iter().flat_map(|(_, results)| results);

@@ -269,10 +269,7 @@ impl IncrementalFetch {
         let (now, mut bytes) = (exchange.cx.now.mono, 0);
         let session = current(exchange, self.session);
         for (slot, fetched) in results.drain(..) {
-            if self.stream.is_some() {
-                session.advance(slot, &fetched);
-            }
-            if let Some(key) = session.include(slot, &fetched) {
+            if let Some(key) = session.include(slot, &fetched, self.stream.is_some()) {
                 bytes += fetched.bytes;
                 response.partitions.push((key.clone(), fetched));
             }
