@@ -34,30 +34,17 @@ use protocol::{
 };
 use uring::{OpenCount, OpenFile, Socket};
 
-/// A topic that is larger than a reader can fetch in one measurement.
-const OLD_TOPIC: &str = "old-log";
-const OLD_BYTES: u64 = 4 << 30;
 const REQUEST_BYTES_MAX: usize = 16 << 20;
 /// Like a broker, the server limits each `sendfile` for fairness between connections.
 const SEND_FILE_BYTES: usize = 256 << 10;
 /// The only supported Produce version, which Kafka's Java client sends.
 const PRODUCE_VERSION: i16 = 13;
-/// The id of every topic except [`OLD_TOPIC`].
+/// The id of every topic.
 const TOPIC_ID: Uuid = Uuid([7; 16]);
-const DEFAULT_FILE: FetchFile =
-    FetchFile { topic_id: TOPIC_ID, file: "fetch.log", bytes: 256 << 20 };
-/// The log of [`OLD_TOPIC`], in a partition directory so that it can be evicted like a broker's.
-const OLD_FILE: FetchFile =
-    FetchFile { topic_id: Uuid([8; 16]), file: "old-log-0/0.log", bytes: OLD_BYTES };
+/// The file that serves fetches. It is created on first use.
+const FETCHED_FILE: &str = "fetch.log";
+const FETCHED_BYTES: u64 = 256 << 20;
 const CONTROLLER_ID: i32 = 1;
-
-/// A file that serves fetches. It is created on first use.
-#[derive(Clone, Copy, Debug)]
-struct FetchFile {
-    topic_id: Uuid,
-    file: &'static str,
-    bytes: u64,
-}
 
 #[derive(Debug)]
 struct Shared {
@@ -155,7 +142,7 @@ impl Session {
                 self.respond::<MetadataRequest>(&frame, &response, |_| Ok(()))
             }
             Some(ApiKey::CreateTopics) => {
-                let response = create_topics(shared, &frame.body().map_err(invalid)?)?;
+                let response = create_topics(shared, &frame.body().map_err(invalid)?);
                 self.respond::<CreateTopicsRequest>(&frame, &response, |_| Ok(()))
             }
             Some(ApiKey::DeleteTopics) => {
@@ -168,10 +155,9 @@ impl Session {
             }
             Some(ApiKey::Fetch) => {
                 let request = frame.body().map_err(invalid)?;
-                let from = fetch_file(&request);
-                let (position, length, response) = fetch(from, &request);
+                let (position, length, response) = fetch(&request);
                 if self.fetched.is_none() {
-                    self.fetched = Some(from.open_or_create(&self.shared.directory)?);
+                    self.fetched = Some(open_fetched_file(&self.shared.directory)?);
                 }
                 self.respond::<FetchRequest>(&frame, &response, |session| {
                     session.send_file(position, length)
@@ -251,7 +237,7 @@ fn metadata(shared: &Shared, request: &MetadataRequest) -> MetadataResponse {
     };
     let partitions = 0..shared.partitions.load(Ordering::Relaxed) as i32;
     let topic = |name: Option<Str>| metadata_response::MetadataResponseTopic {
-        topic_id: name.as_ref().map_or(TOPIC_ID, |name| FetchFile::of(name).topic_id),
+        topic_id: TOPIC_ID,
         name,
         partitions: partitions.clone().map(partition).collect(),
         ..Default::default()
@@ -271,25 +257,18 @@ fn metadata(shared: &Shared, request: &MetadataRequest) -> MetadataResponse {
     }
 }
 
-fn create_topics(
-    shared: &Shared,
-    request: &CreateTopicsRequest,
-) -> io::Result<CreateTopicsResponse> {
+fn create_topics(shared: &Shared, request: &CreateTopicsRequest) -> CreateTopicsResponse {
     let create = |topic: &protocol::create_topics_request::CreatableTopic| {
-        let fetched = FetchFile::of(&topic.name);
-        if fetched.topic_id == OLD_FILE.topic_id {
-            fetched.open_or_create(&shared.directory)?;
-        }
         let partitions = u64::try_from(topic.num_partitions).unwrap_or(1);
         shared.partitions.store(partitions, Ordering::Relaxed);
-        Ok(create_topics_response::CreatableTopicResult {
+        create_topics_response::CreatableTopicResult {
             name: topic.name.clone(),
-            topic_id: fetched.topic_id,
+            topic_id: TOPIC_ID,
             ..Default::default()
-        })
+        }
     };
-    let topics: io::Result<Vec<_>> = request.topics.iter().map(create).collect();
-    Ok(CreateTopicsResponse { topics: topics?, ..Default::default() })
+    let topics = request.topics.iter().map(create).collect();
+    CreateTopicsResponse { topics, ..Default::default() }
 }
 
 fn delete_topics(request: &DeleteTopicsRequest) -> DeleteTopicsResponse {
@@ -307,7 +286,7 @@ fn delete_topics(request: &DeleteTopicsRequest) -> DeleteTopicsResponse {
 
 fn list_offsets(request: &ListOffsetsRequest) -> ListOffsetsResponse {
     let topic = |requested: &protocol::list_offsets_request::ListOffsetsTopic| {
-        let offset = FetchFile::of(&requested.name).bytes as i64;
+        let offset = FETCHED_BYTES as i64;
         let partition = |requested: &protocol::list_offsets_request::ListOffsetsPartition| {
             list_offsets_response::ListOffsetsPartitionResponse {
                 partition_index: requested.partition_index,
@@ -325,30 +304,25 @@ fn list_offsets(request: &ListOffsetsRequest) -> ListOffsetsResponse {
     ListOffsetsResponse { topics, ..Default::default() }
 }
 
-fn fetch_file(request: &FetchRequest) -> FetchFile {
-    let topic_id = request.topics.first().map(|topic| topic.topic_id);
-    if topic_id == Some(OLD_FILE.topic_id) { OLD_FILE } else { DEFAULT_FILE }
-}
-
 /// The file position and length of the records, and the response that encloses them.
-fn fetch(from: FetchFile, request: &FetchRequest) -> (u64, usize, FetchResponse) {
+fn fetch(request: &FetchRequest) -> (u64, usize, FetchResponse) {
     let requested = request.topics.first().and_then(|topic| topic.partitions.first());
     let (index, offset, bytes_max) = requested.map_or((0, 0, 0), |partition| {
         (partition.partition, partition.fetch_offset, partition.partition_max_bytes)
     });
-    let position = u64::try_from(offset).unwrap_or(0).min(from.bytes);
+    let position = u64::try_from(offset).unwrap_or(0).min(FETCHED_BYTES);
     let bytes_max = u64::try_from(bytes_max.min(request.max_bytes)).unwrap_or(0);
-    let length = bytes_max.min(from.bytes - position) as u32;
+    let length = bytes_max.min(FETCHED_BYTES - position) as u32;
     let partition = fetch_response::PartitionData {
         partition_index: index,
-        high_watermark: from.bytes as i64,
-        last_stable_offset: from.bytes as i64,
+        high_watermark: FETCHED_BYTES as i64,
+        last_stable_offset: FETCHED_BYTES as i64,
         log_start_offset: 0,
         records: Some(Records::External { length, slot: 0 }),
         ..Default::default()
     };
     let topic = fetch_response::FetchableTopicResponse {
-        topic_id: from.topic_id,
+        topic_id: TOPIC_ID,
         partitions: vec![partition],
         ..Default::default()
     };
@@ -356,26 +330,20 @@ fn fetch(from: FetchFile, request: &FetchRequest) -> (u64, usize, FetchResponse)
     (position, length as usize, response)
 }
 
-impl FetchFile {
-    fn of(name: &Str) -> Self {
-        if &**name == OLD_TOPIC { OLD_FILE } else { DEFAULT_FILE }
+/// Opens the file, written once so that the page cache has it.
+fn open_fetched_file(directory: &Path) -> io::Result<OpenFile> {
+    let path = directory.join(FETCHED_FILE);
+    fs::create_dir_all(directory)?;
+    let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path)?;
+    // The first connection to get the lock writes the file.
+    file.lock()?;
+    let piece = vec![1; 1 << 20];
+    let mut position = file.metadata()?.len();
+    while position < FETCHED_BYTES {
+        file.write_all_at(&piece, position)?;
+        position += piece.len() as u64;
     }
-
-    /// Opens the file, written once so that the page cache has it.
-    fn open_or_create(self, directory: &Path) -> io::Result<OpenFile> {
-        let path = directory.join(self.file);
-        fs::create_dir_all(path.parent().unwrap_or(directory))?;
-        let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path)?;
-        // The first connection to get the lock writes the file.
-        file.lock()?;
-        let piece = vec![1; 1 << 20];
-        let mut position = file.metadata()?.len();
-        while position < self.bytes {
-            file.write_all_at(&piece, position)?;
-            position += piece.len() as u64;
-        }
-        OpenFile::open(&path, false, &OpenCount::default())
-    }
+    OpenFile::open(&path, false, &OpenCount::default())
 }
 
 fn invalid(what: impl std::fmt::Display) -> io::Error {

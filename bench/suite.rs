@@ -30,8 +30,10 @@ mod sustained;
 mod testbed;
 mod tiered;
 mod transactions;
+mod workloads;
 
-use std::collections::BTreeSet;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -91,6 +93,10 @@ pub struct Options {
     /// End a warm-up after this time even if the CPU per round is still falling.
     #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     warmup_max: u64,
+    /// Measure everything this many times, so that the compared servers alternate, and keep the
+    /// median.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
+    passes: u8,
     /// Run one tiny round of each load, to test the suite.
     #[arg(long)]
     smoke: bool,
@@ -135,6 +141,7 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     if options.missing {
         jobs.retain(|(load, on)| store.get(load.name, on.name).and_then(|it| it.value).is_none());
     }
+    let (jobs, mut passes) = (jobs.repeat(options.passes.into()), Passes::default());
     if jobs.iter().any(|(_, setup)| setup.target == Target::Corelane && !setup.is_old_release) {
         crate::servers::corelane_binary()?;
     }
@@ -154,7 +161,7 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
         let result = Measurement { machine: machine.clone(), commit, run, ..runner.run(*job) };
         print(&format!("    result: {} {}", number(result.figure(load.column)), load.unit));
         failed.extend(result.value.is_none().then_some(name));
-        store.put(load.name, setup.name, &result)?;
+        store.put(load.name, setup.name, passes.median_with(*job, result))?;
         page::publish(&output, &store)?;
         let uses = |row: &Row, job: &Job| row.jobs().any(|own| id(&own) == id(job));
         for row in ROWS.iter().filter(|row| uses(row, job)) {
@@ -213,6 +220,20 @@ fn with_baselines(mut jobs: Vec<Job>) -> Vec<Job> {
     let is_listed = |row: &&Row| jobs.iter().any(|job| id(job) == id(&row.subject));
     jobs.extend(Vec::from_iter(ROWS.iter().filter(is_listed).flat_map(Row::jobs)));
     jobs
+}
+
+/// The results of this run, by job.
+#[derive(Default)]
+struct Passes(BTreeMap<(&'static str, &'static str), Vec<Measurement>>);
+
+impl Passes {
+    /// Adds a result. Returns the job's median result, or one that has failed.
+    fn median_with(&mut self, job: Job, result: Measurement) -> &Measurement {
+        let results = self.0.entry(id(&job)).or_default();
+        results.push(result);
+        results.sort_by(|a, b| a.value.partial_cmp(&b.value).unwrap_or(Ordering::Equal));
+        &results[if results[0].value.is_none() { 0 } else { results.len() / 2 }]
+    }
 }
 
 /// Keeps a cluster and the client JVM from one job to the next.
@@ -337,6 +358,15 @@ mod tests {
         let jobs = planned("suite --only synced,wide-tail").unwrap();
         let position = |job| jobs.iter().position(|it| *it == job).unwrap();
         assert!(position(("wide-peak", "corelane-retention")) < position(("wide-tail", "bare")));
+    }
+
+    #[test]
+    fn the_median_of_the_passes_is_kept_unless_one_has_failed() {
+        let mut passes = Passes::default();
+        let mut add =
+            |value| passes.median_with(SOAK, Measurement { value, ..Measurement::default() }).value;
+        let kept = [Some(9.0), Some(1.0), Some(4.0), None].map(&mut add);
+        assert_eq!(kept, [Some(9.0), Some(9.0), Some(4.0), None]);
     }
 
     #[test]

@@ -38,6 +38,7 @@ pub(super) fn cpu(session: &mut Session<'_>) -> Result<Measurement, String> {
         linger_ms: 5,
         partitioner: Partitioner::RoundRobin,
         idempotence: true,
+        fetch_sessions: false,
         ..Workload::default()
     };
     let mut cluster = session.testbed.cluster.fork();

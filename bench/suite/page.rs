@@ -287,7 +287,7 @@ mod tests {
             (13.0, Some(2), Some(1), "not judged"),
             (13.0, None, None, "not judged"),
         ] {
-            put("corelane-3", value, run);
+            put("corelane-beside-bare", value, run);
             put("bare-3", 10.0, bare_run);
             let line = goal_line(row, &store).unwrap();
             assert!(line.contains(&format!("| ≤ 1.30 | {expected} |")), "{line}");

@@ -13,6 +13,7 @@ use super::perf::{self, Perf};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
+use super::workloads;
 use super::{acls, backlog, balancing, compaction, election, fleet, groups, metadata, monitoring};
 use super::{native, restart, security, shards, share, soak, sustained, tiered, transactions};
 use crate::cluster::Roles::{Broker, Combined};
@@ -203,6 +204,10 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtLeast(5.0)),
     versus("RF 3: offset commits", COMMITS, CORELANE_GROUPS, KAFKA_GROUPS).goal(AtLeast(5.0)),
     versus("RF 3: share consumption", SHARE, CORELANE_GROUPS, KAFKA_GROUPS).goal(AtLeast(3.0)),
+    versus("RF 3, Zipf keys, three groups: end-to-end p99", FAN_OUT, CORELANE_GROUPS, KAFKA_GROUPS),
+    versus("The same: CPU", FAN_OUT_CPU, CORELANE_GROUPS, KAFKA_GROUPS).named("fan-out-cpu"),
+    versus("RF 3: a group drains a backlog", DRAIN, CORELANE_GROUPS, KAFKA_GROUPS),
+    versus("RF 3, commits every 100 ms: end-to-end p99", TXN_STREAM, CORELANE_TXN_3, KAFKA_TXN_3),
     versus("1,000 members converge on 10,000 partitions", CONVERGE, CORELANE_LARGE, KAFKA_LARGE)
         .goal(AtMost(1.0)),
     alone("The same: memory growth", GROUP_MEMORY, CORELANE_LARGE).goal(AtMost(50.0)),
@@ -309,6 +314,8 @@ const KAFKA_3: Setup = Setup { name: "kafka-3", target: Target::Kafka, ..CORELAN
 const CORELANE_ZONES: Setup =
     Setup { name: "corelane-zones", round_trip: Some(Duration::from_millis(2)), ..CORELANE_3 };
 const KAFKA_ZONES: Setup = Setup { name: "kafka-zones", target: Target::Kafka, ..CORELANE_ZONES };
+/// Its results have their own name, so that measuring them leaves the ratios to Kafka alone.
+const BESIDE_BARE: Setup = Setup { name: "corelane-beside-bare", ..CORELANE_3 };
 const BARE_3: Setup = Setup { name: "bare-3", target: Target::Bare, ..CORELANE_3 };
 const OLD_3: Setup = Setup { name: "old-3", is_old_release: true, ..CORELANE_3 };
 const OLD_FLEET: Setup = Setup { name: "old-fleet", ..OLD_3 };
@@ -506,6 +513,10 @@ const ELECTION: Load = last("election", "ms", election::run);
 const HEARTBEATS: Load = load("heartbeats", "requests/CPU s", groups::heartbeats);
 const COMMITS: Load = load("commits", "requests/CPU s", groups::commits);
 const SHARE: Load = last("share", "records/CPU s", share::consume);
+const FAN_OUT: Load = load("fan-out", "ms", workloads::fan_out);
+const FAN_OUT_CPU: Load = FAN_OUT.column(workloads::CPU, "µs/record");
+const DRAIN: Load = load("drain", "records/s", workloads::drain);
+const TXN_STREAM: Load = load("txn-stream", "ms", workloads::transactions);
 const CONVERGE: Load = last("converge", "ms", groups::convergence);
 const GROUP_MEMORY: Load =
     Load { order: Order::First, ..load("group-memory", "MB", groups::memory) };
@@ -665,7 +676,8 @@ impl Row {
 
     /// The same subject beside three nodes of the bare program.
     const fn against_bare(self, name: &'static str) -> Self {
-        self.against((self.subject.0, BARE_3), BARE_3.target.name()).named(name).in_one_run()
+        let row = Self { subject: (self.subject.0, BESIDE_BARE), ..self };
+        row.against((self.subject.0, BARE_3), BARE_3.target.name()).named(name).in_one_run()
     }
 
     const fn in_one_run(self) -> Self {
