@@ -65,6 +65,12 @@ pub(crate) struct Row {
     pub(crate) is_client_bound: bool,
 }
 
+pub(crate) struct Warning {
+    pub(crate) text: String,
+    /// Records or results are missing.
+    pub(crate) is_failure: bool,
+}
+
 impl<'a> Comparison<'a> {
     pub(crate) fn new(runs: &'a [Run]) -> Self {
         let mut series: Vec<Series<'a>> = Vec::new();
@@ -140,23 +146,28 @@ impl<'a> Comparison<'a> {
     }
 
     /// The warnings of a series, each with its rate and, if there are several, its run.
-    pub(crate) fn warnings(&self, series: &Series<'_>) -> Vec<String> {
-        let mut lines = Vec::new();
+    pub(crate) fn warnings(&self, series: &Series<'_>) -> Vec<Warning> {
+        let mut warnings = Vec::new();
+        let mut add = |text, is_failure| warnings.push(Warning { text, is_failure });
         for (index, run) in series.runs.iter().enumerate() {
             let repeat = series.repeat_name(index);
             let is_shown =
                 |step: &&Step| run.sustainable.is_none() || self.is_result(step.target_rate);
             for step in run.steps.iter().filter(is_shown) {
                 let (rate, text) = (rate_name(step.target_rate), step.warnings().join("; "));
-                lines.extend((!text.is_empty()).then(|| format!("{rate}{repeat}: {text}")));
+                if !text.is_empty() {
+                    add(format!("{rate}{repeat}: {text}"), step.check_complete().is_err());
+                }
             }
             if run.steps.iter().any(|step| step.details.is_share) {
                 let count = run.workload.client_count;
-                lines.push(format!("These are the results of only one of {count} clients"));
+                add(format!("These are the results of only one of {count} clients"), true);
             }
-            lines.extend(run.error.iter().map(|error| format!("Ended early{repeat}: {error}")));
+            if let Some(error) = &run.error {
+                add(format!("Ended early{repeat}: {error}"), true);
+            }
         }
-        lines
+        warnings
     }
 
     fn describe(&self, subject: &str, rows: &[Row]) -> Vec<String> {
@@ -164,7 +175,7 @@ impl<'a> Comparison<'a> {
             let ratio = row.ratios.as_ref()?[0]?;
             let verdict = match ratio.significance {
                 _ if row.is_client_bound || rows[0].is_client_bound => {
-                    "The client was the bottleneck, so this does not compare the clusters."
+                    "The client was the bottleneck, so this is inconclusive."
                 }
                 Significance::Unknown => "The noise is unknown without repeats of both.",
                 Significance::WithinNoise => "The difference is within the noise.",
@@ -232,7 +243,12 @@ fn with_ratios(rows: impl Iterator<Item = Row>) -> Vec<Row> {
     if let [baseline @ Row { series: 0, .. }, others @ ..] = &mut rows[..] {
         for row in others {
             let pairs = row.figures.iter().zip(&baseline.figures);
-            let ratios = pairs.map(|(own, baseline)| own.as_ref()?.ratio_to(baseline.as_ref()?));
+            let is_inconclusive = row.is_client_bound || baseline.is_client_bound;
+            let ratios = pairs.map(|(own, baseline)| {
+                let ratio = own.as_ref()?.ratio_to(baseline.as_ref()?)?;
+                let unjudged = Ratio { significance: Significance::Unknown, ..ratio };
+                Some(if is_inconclusive { unjudged } else { ratio })
+            });
             row.ratios = Some(ratios.collect());
         }
     }

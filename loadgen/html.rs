@@ -11,6 +11,7 @@ use crate::workload::Rate;
 
 const CURVE_POINTS: u32 = 150;
 const NINES_MAX: f64 = 6.0;
+const OPEN_WARNINGS_MAX: usize = 2;
 const SWEEP_LEGEND: &str =
     "<p>At a hollow marker, the rate was not sustained or the client was the bottleneck.</p>";
 const REPEATS_LEGEND: &str = "<p>A figure is the median of the repeats, above their range. A \
@@ -53,10 +54,10 @@ fn summary(comparison: &Comparison<'_>) -> String {
     let mut html = String::new();
     let searches = comparison.sustainable_rows();
     if !searches.is_empty() {
-        html += "<table class='figures'><thead><tr><td><th class='text'>Run<th>Records/s";
+        html += "<table class='figures'><thead><tr><td><th>Records/s";
         html += &(rows(comparison, "Sustainable rate", &searches) + "</table>\n");
     }
-    let groups = "<tr><td colspan='4'><th colspan='5'>Produce, ms<th colspan='5'>End-to-end, ms";
+    let groups = "<tr><td colspan='3'><th colspan='5'>Produce, ms<th colspan='5'>End-to-end, ms";
     html += &table(comparison, groups, &[&THROUGHPUT[..], &PRODUCE, &END_TO_END].concat());
     let special = comparison.special_columns();
     if !special.is_empty() {
@@ -66,10 +67,22 @@ fn summary(comparison: &Comparison<'_>) -> String {
         html += REPEATS_LEGEND;
     }
     html += &list(comparison.findings().iter().map(|finding| escape(finding)));
-    for (index, series) in comparison.series.iter().enumerate() {
-        let key = key(comparison, index);
-        let note = |text: String| format!("<p class='note'>{key}{}</p>\n", escape(&text));
-        html.extend(comparison.warnings(series).into_iter().map(note));
+    html.extend((0..comparison.series.len()).map(|series| warnings(comparison, series)));
+    html
+}
+
+/// Folds a long list, apart from its failures.
+fn warnings(comparison: &Comparison<'_>, series: usize) -> String {
+    let (key, all) = (key(comparison, series), comparison.warnings(&comparison.series[series]));
+    let is_short = all.len() <= OPEN_WARNINGS_MAX;
+    let (open, folded): (Vec<_>, Vec<_>) = all.iter().partition(|it| is_short || it.is_failure);
+    let mut html: String =
+        open.iter().map(|it| format!("<p class='note'>{key}{}</p>\n", escape(&it.text))).collect();
+    if !folded.is_empty() {
+        let (count, list) = (folded.len(), list(folded.iter().map(|it| escape(&it.text))));
+        html += &format!(
+            "<details class='note'><summary>{key}Warnings: {count}</summary>{list}</details>\n"
+        );
     }
     html
 }
@@ -78,23 +91,21 @@ fn table(comparison: &Comparison<'_>, groups: &str, columns: &[Column]) -> Strin
     let titles: String = columns.iter().map(|(title, _)| format!("<th>{title}")).collect();
     let at_rate =
         |&rate: &Rate| rows(comparison, &rate_name(rate), &comparison.rows(rate, columns));
-    format!(
-        "<table class='figures'><thead>{groups}<tr><th class='text'>Target<th class='text'>Run\
-         {titles}{}</table>\n",
-        String::from_iter(comparison.rates.iter().map(at_rate))
-    )
+    let body = String::from_iter(comparison.rates.iter().map(at_rate));
+    format!("<table class='figures'><thead>{groups}<tr><td>{titles}{body}</table>\n")
 }
 
 fn rows(comparison: &Comparison<'_>, title: &str, rows: &[Row]) -> String {
-    let (mut html, mut title) = ("\n<tbody>".to_owned(), Some(title));
+    let columns = rows.first().map_or(0, |row| row.figures.len()) + 1;
+    let mut html = format!("\n<tbody><tr><th class='rate' colspan='{columns}'>{title}");
     for row in rows {
-        let (title, key) = (title.take().unwrap_or_default(), key(comparison, row.series));
+        let key = key(comparison, row.series);
         let limit = if row.is_client_bound { "<small>limited by the client</small>" } else { "" };
-        html += &format!("<tr><td class='text rate'>{title}<td class='text'>{key}{limit}");
+        html += &format!("<tr><td class='text'>{key}{limit}");
         html.extend(row.figures.iter().map(|figure| figure_cell(figure.as_ref())));
         if let Some(ratios) = &row.ratios {
             let baseline = escape(&comparison.series[0].name);
-            html += &format!("<tr class='ratio'><td><td class='text'>÷ {baseline}");
+            html += &format!("<tr class='ratio'><td class='text'>÷ {baseline}");
             html.extend(ratios.iter().map(|ratio| ratio_cell(*ratio)));
         }
     }

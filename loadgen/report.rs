@@ -97,7 +97,7 @@ fn text(comparison: &Comparison<'_>) -> String {
     let mut lines = comparison.findings();
     for series in &comparison.series {
         let warnings = comparison.warnings(series).into_iter();
-        lines.extend(warnings.map(|warning| format!("{}: {warning}", series.name)));
+        lines.extend(warnings.map(|warning| format!("{}: {}", series.name, warning.text)));
     }
     lines.iter().fold(text, |text, line| text + &printable(line) + "\n")
 }

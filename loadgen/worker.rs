@@ -143,7 +143,11 @@ impl Worker<'_> {
             if shared.is_stopped() {
                 phases.end.set(now);
                 phases.resume.set(now);
-                deadline = deadline.min(now + INTERRUPT_GRACE);
+                // A verification waits for the timeout, or it would report late records as lost.
+                let has_worker_ended = shared.running.load(SeqCst) < shared.workload.threads;
+                if !shared.workload.verify || has_worker_ended {
+                    deadline = deadline.min(now + INTERRUPT_GRACE);
+                }
             }
             deadline = deadline.min(phases.end.get() + shared.timeout);
             if self.advance(now, connected_at)? || now >= deadline {

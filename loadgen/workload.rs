@@ -290,6 +290,24 @@ impl Workload {
         } else if self.start_at.is_some() && is_open_ended {
             "--start-at fixes the schedule, so it excludes --find-rate and --warmup-max"
         } else {
+            return self.check_effective();
+        };
+        Err(problem.to_owned())
+    }
+
+    /// Rejects an option that would have no effect, so that no one measures another workload
+    /// than they intended.
+    fn check_effective(&self) -> Result<(), String> {
+        let default = Self::default();
+        let lacks_groups = self.groups == 0 && self.consumers > 0;
+        let has_exponent = self.zipf_exponent.total_cmp(&default.zipf_exponent).is_ne();
+        let problem = if self.keys == Keys::None && self.key_count != default.key_count {
+            "--key-count needs --keys"
+        } else if self.keys != Keys::Zipf && has_exponent {
+            "--zipf-exponent needs --keys zipf"
+        } else if lacks_groups && self.group_protocol != default.group_protocol {
+            "--group-protocol needs --groups"
+        } else {
             return Ok(());
         };
         Err(problem.to_owned())

@@ -24,6 +24,9 @@ impl Fields {
         let (place, text) = (path.display().to_string(), client::read_text(path)?);
         let mut values =
             parse_mapping(&text).map_err(|it| format!("cannot parse {place}: {it}"))?;
+        if values.is_empty() {
+            return Err(format!("{place} has no options"));
+        }
         values.retain(|name, _| !ignored.contains(name));
         Ok(Self { place, values })
     }

@@ -117,7 +117,7 @@ fn an_error_names_the_option_of_the_workload() {
     let cases =
         [("", "", "messageSize cannot be honoured"), ("", "--record-size 16", "--topics=4")];
     check("--omb-workload", &tiny, &cases);
-    check("--omb-workload", "", &[("", "", "topics is missing"), ("- 1", "", "expected `name")]);
+    check("--omb-workload", "", &[("", "", "has no options"), ("- 1", "", "expected `name")]);
 }
 
 #[test]

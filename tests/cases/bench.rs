@@ -83,14 +83,29 @@ fn a_lost_cluster_ends_the_sweep_and_its_records_still_count() {
 
 #[test]
 fn leader_changes_lose_no_record() {
-    let settings = [("broker.session.timeout.ms", "3000"), ("broker.heartbeat.interval.ms", "300")];
+    let settings = [
+        ("broker.session.timeout.ms", "3000"),
+        ("broker.heartbeat.interval.ms", "300"),
+        ("offsets.topic.replication.factor", "3"),
+        ("transaction.state.log.replication.factor", "3"),
+        ("transaction.state.log.num.partitions", "3"),
+    ];
     let (mut cluster, dir) = (Cluster::start_combined(3, &settings), TempDir::new().unwrap());
     let line = "--rate 200 --warmup 0 --duration 6 --producers 3 --partitions 3 \
                 --replication-factor 3 --partitioner round-robin";
+    let mut drills = ["--idempotence --group-protocol consumer", "--transaction-ms 50"].map(|it| {
+        let dir = TempDir::new().unwrap();
+        let line = "--rate 50 --warmup 0 --duration 8 --partitions 3 --keys uniform --verify";
+        (against(cluster.node(1), &dir, &format!("{line} --groups 3 --producers 3 {it}")), dir)
+    });
+    drills.iter_mut().for_each(|(drill, _)| drill.wait_for(" 1 s "));
     let mut running = against(cluster.node(1), &dir, line);
     running.wait_for(" 1 s ");
     cluster.node(1).kill();
     running.finish().ok().says("retried");
+    for (drill, _dir) in drills {
+        drill.finish().ok().says("all 400 acknowledged records arrived once and in order");
+    }
     let step = &results(&dir)["steps"][0];
     assert!(step["acknowledged"] == 1_200 && step["consumed"].as_u64() >= Some(1_200), "{step}");
 }
@@ -219,6 +234,9 @@ fn mistakes_get_clear_errors() {
         ("--find-rate --rate 1,2", "one --rate"),
         ("--warmup-max 5", "three of these periods"),
         ("--payload-file bad.properties", "21 bytes, fewer than the --record-size"),
+        ("--key-count 5", "needs --keys"),
+        ("--keys uniform --zipf-exponent 2", "needs --keys zipf"),
+        ("--group-protocol consumer", "needs --groups"),
         ("--client-index 1", "below --client-count"),
         ("--client-count 2 --producers 2", "needs --start-at"),
         ("--client-count 2 --producers 2 --start-at 1", "needs --topic"),

@@ -60,7 +60,7 @@ fn a_comparison_judges_differences_by_the_spread_of_the_repeats() {
         ("Slow", &[30.0, 31.0, 29.0], 0.1),
         ("Noisy", &[4.0, 12.0, 40.0], 0.1),
         ("Single", &[20.0], 0.1),
-        ("Starved", &[50.0, 50.0], 1.0),
+        ("Starved", &[50.0, 50.0, 50.0], 1.0),
     ] {
         for p99 in p99s {
             let mut run = results(&dir);
@@ -87,6 +87,7 @@ fn a_comparison_judges_differences_by_the_spread_of_the_repeats() {
     {
         assert!(html.contains(part), "no {part} in {html}");
     }
+    assert!(html.contains("<td>5.00×") && html.contains("Warnings: 3<"), "{html}");
 }
 
 #[test]

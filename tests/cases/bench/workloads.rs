@@ -90,7 +90,8 @@ fn a_frozen_broker_shows_in_the_percentiles_of_every_workload() {
         running.signal("INT");
     }
     for ((dir, running), (line, _)) in started.into_iter().zip(WORKLOADS) {
-        running.finish().fails().says("interrupted").says("the longest pause of deliveries");
+        let finished = running.finish().fails().says("interrupted");
+        finished.says("arrived once and in order").says("the longest pause of deliveries");
         let run = results(&dir);
         // A closed loop would have only a few slow records, and no trace of them at p99.
         for kind in ["produce", "end_to_end"] {
