@@ -4,6 +4,7 @@ mod file;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::PathBuf;
+use std::slice;
 
 use balancer::Goals;
 use balancer::execution::{ClusterView, Task};
@@ -110,7 +111,9 @@ impl Start {
         };
         let tasks = entries.into_iter().map(|(key, entry)| self.task(&snapshot, &key, entry));
         let tasks = tasks.filter_map(Result::transpose).collect::<Result<Vec<_>>>()?;
-        let mut warnings = snapshot.validate(&tasks)?;
+        let Ok(mut warnings) = snapshot.validate(&tasks) else {
+            return Ok(refusal(&snapshot, &tasks));
+        };
         let reduced = tasks.iter().filter(|it| it.to.len() < it.from.len()).count();
         if reduced > 0 {
             let count = counted(reduced, "partition");
@@ -274,6 +277,15 @@ fn changes(tasks: &[Task]) -> Table {
         table.extend("directories", &|index| row![moves::describe_directories(&tasks[index])]);
     }
     table
+}
+
+/// Fails every row of an invalid plan. The command's error is that of the first invalid entry.
+fn refusal(snapshot: &Snapshot, tasks: &[Task]) -> Report {
+    let errors =
+        Vec::from_iter(tasks.iter().map(|it| snapshot.validate(slice::from_ref(it)).err()));
+    let first = errors.iter().flatten().next().expect("the plan is invalid").clone();
+    let outcomes = errors.into_iter().map(|it| Err(it.unwrap_or_else(|| first.clone())));
+    plan::with_statuses(changes(tasks), &Vec::from_iter(outcomes))
 }
 
 fn status(session: &mut Session) -> Result<Report> {

@@ -2,10 +2,14 @@
 //! secured nodes, and in a campaign on Kafka, where Kafka's tools must report the same.
 
 mod cluster;
+mod connections;
+mod console;
 mod failures;
 mod fixture;
 mod groups;
+mod health;
 mod help;
+mod moves;
 mod records;
 mod scaling;
 mod scaling_campaign;
@@ -27,6 +31,7 @@ fn every_command_works_with_tls_sasl_and_acls() {
     let fixture = Fixture::secured(target());
     run_scenarios(&fixture);
     security::permissions(&fixture);
+    moves::voters(&fixture);
 }
 
 #[test]
@@ -43,6 +48,9 @@ mod campaign {
         let fixture = Fixture::secured(Target::Kafka);
         run_scenarios(&fixture);
         security::permissions(&fixture);
+        moves::voters(&fixture);
+        connections::files_and_providers(&fixture);
+        connections::profiles(&fixture);
     }
 
     #[test]
@@ -70,12 +78,16 @@ fn run_scenarios(fixture: &Fixture) {
     records::searches(fixture);
     records::rejections(fixture);
     groups::resume_and_reset(fixture);
+    groups::lag_and_deleted_offsets(fixture);
     groups::rebalance(fixture);
     groups::other_types(fixture);
     transactions::blocked_group(fixture);
     transactions::hanging(fixture);
     cluster::status_and_configs(fixture);
     cluster::reassign_and_elect(fixture);
+    moves::a_plan_is_validated_as_a_whole(fixture);
+    moves::a_plan_outlives_its_terminal_and_keeps_its_throttle(fixture);
+    moves::maintenance(fixture);
     security::users_and_quotas(fixture);
     security::acls(fixture);
 }

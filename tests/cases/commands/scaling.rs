@@ -52,7 +52,7 @@ pub(super) fn grow_and_shrink(it: &mut Fixture) {
 pub(super) fn a_cancellation_from_elsewhere_stops_the_command(it: &Fixture) {
     it.ok("cluster reassign start -t a -p 0 --replicas 1,2 --wait --yes");
     let command = start_slowly(it, "cluster reassign start -t a -p 0 --replicas 4,2 --yes");
-    it.ok("cluster rebalance --cancel --yes").says("cancelled");
+    it.ok("cluster reassign cancel --yes").says("cancelled");
     command.finish().fails().says("the move of a-0 was cancelled");
 }
 
@@ -76,11 +76,27 @@ fn interruptions_leave_no_throttle(it: &Fixture) {
     let command = start_slowly(it, &format!("cluster rebalance --max-moves 1 {YES}"));
     assert_eq!(moving(it), 1);
     command.signal("INT");
-    command.finish().fails().says("interrupted").says("cancelled");
+    let interrupted = command.finish().fails().says("interrupted").says("cancelled");
+    interrupted.says("broker 1 has a rate of 858.3MiB/s, which overrides --throttle");
     assert_eq!(moving(it), 0);
     await_own_configs(it);
 
+    // A hangup reverts nothing, and another command does not replace the throttle.
+    let command = start_slowly(it, &format!("cluster rebalance {YES}"));
+    command.signal("HUP");
+    for other in ["rebalance", "decommission 2 --throttle 1GiB"] {
+        it.run(&format!("cluster {other} {YES}"), "")
+            .fails()
+            .says("`cluster rebalance` is running");
+    }
+    it.ok("cluster rebalance --cancel --yes").says("cancelled");
+    let cancelled = command.finish().fails().says(" was cancelled");
+    assert!(!cancelled.stderr.contains("Cancelling the moves"), "{cancelled}");
+    await_own_configs(it);
+
     kill(start_slowly(it, "cluster reassign start -t a --replicas 1,3 --yes"));
+    assert_eq!(it.rows("cluster reassign status", "", "{state}"), ["abandoned"]);
+    it.ok("topic alter kept -r 3 --max-disk-percent 100 --dry-run").says("keeps that rate");
     it.ok("cluster reassign cancel --yes");
     await_own_configs(it);
 
@@ -121,8 +137,27 @@ fn directories(it: &mut Fixture) {
     let has_logs = |path: &&PathBuf| (0..4).any(|it| path.join(format!("a-{it}")).exists());
     let used = paths.iter().find(has_logs).expect("broker 4 has a replica");
     it.ok(&format!("cluster config --broker 4 --set cordoned.log.dirs={}", used.display()));
-    it.ok(&format!("cluster rebalance --drain-cordoned {YES}")).says("completed");
+    let drain = format!("cluster rebalance --drain-cordoned {YES}");
+    let plan = it.files.write("disks.json", &it.ok(&format!("{drain} --dry-run --json")).stdout);
+    it.ok(&format!("cluster reassign start --file {plan} --wait --yes")).says("completed");
     assert!(!has_logs(&used) && paths.iter().any(|it| has_logs(&it)));
+    it.ok("cluster config --broker 4 --delete cordoned.log.dirs");
+
+    // Kafka's rollback plan names the directory of every replica.
+    let all = replicas(it, "a");
+    let (index, ids) = all.iter().enumerate().find(|it| it.1.contains('4')).expect("a replica");
+    let mut path = |id: &str| {
+        if id == "4" { used.clone() } else { it.cluster.node(id.parse().expect("an id")).data() }
+    };
+    let log_dirs = Vec::from_iter(ids.split(',').map(&mut path));
+    let entry = format!(r#""partition":{index},"replicas":[{ids}],"log_dirs":{log_dirs:?}"#);
+    let plan = format!(r#"{{"version":1,"partitions":[{{"topic":"a",{entry}}}]}}"#);
+    let plan = it.files.write("rollback.json", &plan);
+    it.ok(&format!("cluster reassign start --file {plan} --throttle 1GiB --yes"));
+    assert!(has_logs(&used));
+    it.ok(&format!("cluster config --broker 4 --set cordoned.log.dirs={}", used.display()));
+    it.ok(&drain).says("completed");
+    assert!(!has_logs(&used));
     it.ok("cluster config --broker 4 --delete cordoned.log.dirs");
     await_own_configs(it);
 }
@@ -141,8 +176,9 @@ fn decommission(it: &mut Fixture) {
     it.cluster.node(4).start_and_wait();
     it.await_rows("cluster status", "brokers", "{state}", &["up"; 4]);
     await_own_configs(it);
+    // The killed command may have reordered replicas without electing their leaders.
+    it.ok("cluster elect");
     moves_pause_during_an_outage(it);
-    it.fails("cluster rebalance --yes", "broker 3 is down");
     let done = it.ok(&format!("cluster decommission 3 --json {YES}"));
     assert_eq!(rows(&done, "", "{unregistered}"), ["3"]);
     it.await_rows("cluster status", "brokers", "{broker} {leaders}", &["1 2", "2 2", "4 2"]);
@@ -151,8 +187,21 @@ fn decommission(it: &mut Fixture) {
 fn moves_pause_during_an_outage(it: &mut Fixture) {
     it.client.create_assigned_topic("offline", &[&[3]], &[]);
     it.client.create_assigned_topic("calm", &[&[1]], &[("min.insync.replicas", "2")]);
+    // A move by another tool is waiting for broker 3 when that stops.
+    let throttled = [("follower.replication.throttled.replicas", "0:3")];
+    it.client.create_assigned_topic("stuck", &[&[1]], &throttled);
+    (0..RECORDS).for_each(|_| _ = it.client.produce("stuck", 0, &["x".repeat(100_000)]));
+    it.ok("cluster config --broker 3 --set follower.replication.throttled.rate=1");
+    it.ok("cluster reassign start -t stuck --replicas 3 --yes");
     it.cluster.node(3).stop();
+    it.fails("cluster rebalance --yes", "broker 3 is down");
     it.fails(&format!("cluster decommission 3 {YES}"), "cannot reassign offline-0");
+    let waiting = it.run(&format!("topic alter calm -r 2 --stall-timeout 0s {YES}"), "");
+    waiting.fails().says("(--stall-timeout): cannot move calm-0: offline-0 is below");
+    let partial = it.run(&format!("cluster decommission 3 --exclude offline {YES}"), "").fails();
+    partial.says("Reverting the move of stuck-0").says("topic \"offline\" is excluded");
+    assert!([replicas(it, "a"), replicas(it, "stuck")].concat().iter().all(|it| !it.contains('3')));
+    it.ok("topic delete stuck --yes");
     let mut shell = it.with_environment(Command::new("sh"));
     shell.args(["-c", &format!("exec \"$0\" topic alter calm -r 2 {YES} 2>&1")]).arg(corelane());
     let mut command = Running::start(&mut shell);
