@@ -1,8 +1,7 @@
 //! Keeps `leader-epoch-checkpoint` in step with the leader epochs in memory.
 //!
 //! Changes that recovery would repeat or undo cause no write: a higher log start offset, and an
-//! epoch without records. The epoch of a log's first batch can wait for the next write too, until
-//! the first segment rolls or closes, because recovery always reads the active segment.
+//! epoch without records.
 //!
 //! A tiered log takes the offsets from the file's first epoch to its first segment for remote ones.
 //! So a log that is or may become tiered records its start offset here, before it deletes a segment
@@ -30,7 +29,6 @@ pub(crate) struct EpochCache {
     dirty_from: Option<Offset>,
     /// Whether the last epoch was started without a record, and none has followed.
     awaits_record: bool,
-    defers_first: bool,
     in_flight: Option<AtomicFile>,
     /// The start of the first epoch that the write in flight adds.
     in_flight_from: Option<Offset>,
@@ -79,26 +77,12 @@ impl EpochCache {
         if self.epochs.drop_unused(epoch, base_offset) {
             self.mark_dirty(base_offset);
         }
-        let is_new = epoch > self.epochs.latest().unwrap_or(LeaderEpoch::NONE)
-            && self.epochs.assign(epoch, base_offset);
-        if !std::mem::take(&mut self.awaits_record) && !is_new {
-            return;
+        if epoch > self.epochs.latest().unwrap_or(LeaderEpoch::NONE) {
+            self.assign(epoch, base_offset);
         }
-        if self.defers_first && base_offset == Offset(0) {
-            self.dirty_from = Some(base_offset);
-        } else {
+        if std::mem::take(&mut self.awaits_record) {
             self.mark_dirty(base_offset);
         }
-    }
-
-    /// From now on, the first batch causes no write before [`Self::end_deferral`].
-    pub(crate) fn defer_first(&mut self) {
-        self.defers_first = true;
-    }
-
-    /// Returns whether that makes a write due.
-    pub(crate) fn end_deferral(&mut self) -> bool {
-        self.dirty_from.is_some() && !std::mem::replace(&mut self.is_dirty, true)
     }
 
     fn mark_dirty(&mut self, start: Offset) {

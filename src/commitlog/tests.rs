@@ -1010,50 +1010,6 @@ fn removing_a_leftover_spares_a_new_file_of_its_name() {
     assert!(bench.disk.files.contains_key(&Bench::path("00000000000000000300.index")));
 }
 
-fn append_in_epoch(bench: &mut Bench, epoch: i32) {
-    let stamp = records::Stamp {
-        base_offset: bench.log.end_offset(),
-        leader_epoch: LeaderEpoch(epoch),
-        max_timestamp: records::MaxTimestamp::Keep,
-    };
-    let batch = batch(Offset(0), 4, 10, 0);
-    let batches = [crate::AppendBatch::stamped(batch.stamp(&stamp), &batch)];
-    bench.log.append(bench.now, &batches).expect("room");
-}
-
-#[test]
-fn a_deferred_first_epoch_is_written_before_recovery_could_miss_it() {
-    let cases: [(&str, fn(&mut Bench)); 5] = [
-        ("crash", |it| {
-            let disk = std::mem::take(&mut it.disk);
-            *it = Bench::open(disk, LogConfig::default(), Checkpoints::default());
-        }),
-        ("close", |it| it.log.close(it.now, &mut it.out, &mut Vec::new())),
-        ("delete", |it| it.log.delete_records(it.now, Offset(2), &mut it.out).expect("in range")),
-        ("roll", |it| {
-            it.log.set_config(LogConfig { segment_bytes: 200, ..LogConfig::default() });
-            append_in_epoch(it, 3);
-        }),
-        ("epoch", |it| append_in_epoch(it, 4)),
-    ];
-    for (name, act) in cases {
-        let mut bench = Bench::create(LogConfig::default());
-        bench.log.defer_first_epoch();
-        append_in_epoch(&mut bench, 3);
-        bench.run();
-        assert!(!bench.disk.files.contains_key(&Bench::path("leader-epoch-checkpoint")));
-        assert!(bench.log.is_quiescent());
-        act(&mut bench);
-        bench.run();
-        let expected = match name {
-            "delete" => "0\n1\n3 2\n",
-            "epoch" => "0\n2\n3 0\n4 4\n",
-            _ => "0\n1\n3 0\n",
-        };
-        assert_eq!(bench.content("leader-epoch-checkpoint"), expected.as_bytes(), "{name}");
-    }
-}
-
 #[test]
 fn epochs_are_kept_in_their_file_and_found_by_recovery() {
     let mut bench = Bench::create(LogConfig::default());
@@ -1061,8 +1017,16 @@ fn epochs_are_kept_in_their_file_and_found_by_recovery() {
     bench.run();
     assert_eq!(bench.log.latest_leader_epoch(), Some(LeaderEpoch(3)));
     assert!(!bench.disk.files.contains_key(&Bench::path("leader-epoch-checkpoint")), "no record");
+    let mut stamped = batch(Offset(0), 4, 10, 0);
     for epoch in [3, 5, 9] {
-        append_in_epoch(&mut bench, epoch);
+        let stamp = records::Stamp {
+            base_offset: bench.log.end_offset(),
+            leader_epoch: LeaderEpoch(epoch),
+            max_timestamp: records::MaxTimestamp::Keep,
+        };
+        let batches = [crate::AppendBatch::stamped(stamped.stamp(&stamp), &stamped)];
+        bench.log.append(bench.now, &batches).expect("room");
+        stamped = batch(Offset(0), 4, 10, 0);
     }
     assert!(!bench.log.has_no_background_work(), "its epochs are not written yet");
     bench.run();

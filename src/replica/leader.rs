@@ -390,12 +390,12 @@ impl Leader {
         self.followers.get(&node).is_some_and(|it| it.is_caught_up(now, leader_end, self.lag_max))
     }
 
-    /// Whether `node` is in the maximal ISR.
+    /// Whether `node`, which is a follower, is in the maximal ISR.
     #[inline]
     pub fn is_in_maximal_isr(&self, node: NodeId) -> bool {
         let is_proposed =
             |it: &PendingChange| it.change.isr.iter().any(|(member, _)| *member == node);
-        self.isr.contains(&node) || self.pending.as_ref().is_some_and(is_proposed)
+        self.is_in_isr(node) || self.pending.as_ref().is_some_and(is_proposed)
     }
 
     /// The lowest log start offset in the maximal ISR; −1 until each member has reported one.

@@ -193,7 +193,9 @@ impl Handlers {
 
     /// Gauges of the resources in use, to detect leaks: without clients, each returns to zero.
     pub fn held(&self) -> Vec<(&'static str, u64)> {
-        self.requests.server().held()
+        let mut held = self.requests.server().held();
+        held.push(("implicit fetch sessions", self.caches.sessions.implicit.count() as u64));
+        held
     }
 
     pub(crate) fn report(&mut self, cx: &Context<'_>) -> ServerReport {

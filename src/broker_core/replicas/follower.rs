@@ -17,8 +17,6 @@ use crate::logs::{Batches, InvalidBatches, LogSet, LogTable};
 #[derive(Debug, Default)]
 pub(super) struct Followers {
     leader_starts: LogTable<Offset>,
-    /// The leader epoch in which the log was last truncated to where it diverges.
-    reconciled: LogTable<Option<LeaderEpoch>>,
     /// The latest that a leader has reported.
     divergences: LogTable<Option<Divergence>>,
     /// Records to append after a full truncation, with the epoch in which they were fetched.
@@ -61,10 +59,10 @@ impl Followers {
             if last == Some(Divergence { is_truncated: true, ..this }) && offset < log_end {
                 // Everything above the offset was copied from this leader, and would be again.
                 partition.skip_epoch_checks();
-                let error = "the leader's epochs contradict the batches that it has sent";
+                let error = "the leader's epochs contradict the batches that it has sent, so this \
+                             replica fetches without an epoch until the next election";
                 return Err(InvalidBatches::Corrupt(error.to_owned()));
             }
-            *self.reconciled.get_or_default(token) = Some(partition.leader_epoch());
             return Ok(Some(OutOfRangeAction::Truncate(offset)));
         }
         // The leader cannot check an empty log without epochs, whose start offset may come from a
@@ -72,7 +70,8 @@ impl Followers {
         // It is out of sync, so it loses nothing by restarting where the leader does.
         let is_unchecked = start == log_end
             && logs[token].latest_leader_epoch().is_none()
-            && self.reconciled.get(token) != Some(&Some(partition.leader_epoch()));
+            && (self.divergences.get(token).copied().flatten())
+                .is_none_or(|it| it.leader_epoch != partition.leader_epoch());
         if is_unchecked && (0..start.0).contains(&data.log_start.0) && data.high_watermark > start {
             return Ok(Some(OutOfRangeAction::ResetTo(data.log_start)));
         }
@@ -135,7 +134,6 @@ impl Followers {
 
     pub(super) fn forget(&mut self, token: Token) {
         self.leader_starts.remove(token);
-        self.reconciled.remove(token);
         self.divergences.remove(token);
         self.first_batches.remove(&token);
     }

@@ -103,7 +103,7 @@ impl Reader {
         let (now, replica) = (cx.now.mono, (part.key, follower.node));
         let end = log.written_end_offset();
         let leader = partition.followers().expect("the fetch was validated");
-        let is_in_sync = leader.is_in_isr(follower.node) || leader.is_in_maximal_isr(follower.node);
+        let is_in_sync = leader.is_in_maximal_isr(follower.node);
         let offset = part.unsent.min(end).max(part.offset);
         // Delaying a follower for which the high watermark waits would delay producers. Outside
         // the ISR, nothing is sent ahead of an acknowledgement.

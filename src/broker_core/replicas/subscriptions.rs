@@ -519,7 +519,7 @@ impl Entry {
             return if has_more || must_be_sent { Status::Pending } else { Status::Idle };
         };
         let unsent = offset.max(self.partition.part.unsent);
-        if unsent < log.written_end_offset() || !leader.isr().contains(&follower.node) {
+        if unsent < log.written_end_offset() || !leader.is_in_isr(follower.node) {
             Status::Pending
         } else if self.has_records_in_flight() && !must_be_sent {
             // Their acknowledgement activates it.

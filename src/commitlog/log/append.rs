@@ -128,23 +128,19 @@ impl Log {
         self.write_back.on_roll(self.segments.active().bytes);
         self.sealer.push(self.segments.roll(now, base), self.producers.snapshot(base));
         self.appender.on_roll();
-        self.epochs.end_deferral();
         self.syncer.on_roll(base);
         tracing::debug!(partition = %self.partition(), %base, "rolled a new segment");
     }
 
     /// Rolls to an empty segment at `base`, which is the new log end. The appender must be idle.
     pub(super) fn roll_empty(&mut self, now: Now, base: Offset, out: &mut LogEffects) {
-        let (has_gap, was_deferred) = (base > self.end_offset(), self.epochs.end_deferral());
+        let has_gap = base > self.end_offset();
         self.roll(now, base);
         if has_gap {
             self.segments.skip_to_active();
         }
         let active = self.segments.len() - 1;
         self.appender.create_files(&mut self.segments, active, out);
-        if was_deferred {
-            self.write_epochs(now, out);
-        }
         self.assert_offsets();
     }
 
@@ -440,12 +436,6 @@ impl Log {
 
 /// The leader epoch checkpoint and the indexes.
 impl Log {
-    /// Leaves `leader-epoch-checkpoint` unwritten while the log has one epoch, one segment and all
-    /// its records. That spares the first append a file, a rename and two syncs.
-    pub fn defer_first_epoch(&mut self) {
-        self.epochs.defer_first();
-    }
-
     /// Starts `epoch` at the end of the log, when this node becomes the leader.
     pub fn assign_leader_epoch(&mut self, now: Now, epoch: LeaderEpoch, out: &mut LogEffects) {
         let end = self.end_offset();

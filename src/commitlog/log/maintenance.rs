@@ -195,10 +195,6 @@ impl Log {
     fn raise_log_start(&mut self, now: Now, offset: Offset, out: &mut LogEffects) {
         self.record_start(now, offset, out);
         self.set_log_start(offset);
-        // A power loss could take the batches, and leave a log start offset without an epoch.
-        if self.epochs.end_deferral() {
-            self.write_epochs(now, out);
-        }
         self.delete_segments_below_start(now, out);
         self.assert_offsets();
     }

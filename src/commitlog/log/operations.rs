@@ -411,7 +411,6 @@ impl Log {
     pub fn close(&mut self, now: Now, out: &mut LogEffects, events: &mut Vec<LogEvent>) {
         if self.state() == LogState::Open {
             self.lifecycle.apply(Input::Close);
-            self.epochs.end_deferral();
             self.advance_close(now, out, events);
         }
     }

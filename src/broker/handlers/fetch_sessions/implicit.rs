@@ -29,6 +29,10 @@ impl ImplicitSessions {
         Self { budget, ids: Map::default(), sessions: RecentMap::default(), last_id: 0 }
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.ids.len()
+    }
+
     /// Lets the connection's next Fetch use a session, if the budget has room for its partitions.
     pub(crate) fn expect_repetition(&mut self, connection: SocketId, partitions: usize) {
         if let Some(known) = self.ids.get(&connection).and_then(|id| self.sessions.get_mut(id)) {
