@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use client::terminal::printable;
 use client::{ConnectionOptions, Session};
 
 use crate::comparison::ended_at_client_limit;
 use crate::link::CLIENT_ID;
-use crate::output::{cannot, printable, save_histograms, save_json, write};
+use crate::output::{cannot, save_histograms, save_json, write};
 use crate::payload::{read_payload_file, unix_time};
 use crate::provision::TopicOptions;
 use crate::results::{Run, Sustainable, number};
@@ -86,13 +87,13 @@ pub fn run(options: &Options) -> Result<(), String> {
             None => benchmark(options, &omb::Translation::default()),
         }),
     };
-    result.map_err(|error| printable(&error))
+    result.map_err(|error| printable(error.as_bytes()).into_owned())
 }
 
 impl Options {
     /// These options together with those of OMB's files, if there are any.
     pub(crate) fn with_omb_files(&self) -> Result<Option<(Self, omb::Translation)>, String> {
-        let Some(mut files) = self.omb.translate()? else { return Ok(None) };
+        let Some(mut files) = self.omb.translate(&self.typed)? else { return Ok(None) };
         Ok(Some((self.typed.extended(&mut files.flags)?, files)))
     }
 }
@@ -197,8 +198,9 @@ fn print_table(run: &Run) {
         text += &format!("{:>9} {:>10}{rest}\n", step.target_rate, cells[0]);
     }
     for step in &run.steps {
-        let line =
-            |warning: String| format!("Rate {}: {}\n", step.target_rate, printable(&warning));
+        let line = |warning: String| {
+            format!("Rate {}: {}\n", step.target_rate, printable(warning.as_bytes()))
+        };
         text.extend(step.notes().into_iter().chain(step.warnings()).map(line));
     }
     text.extend(
@@ -227,5 +229,5 @@ fn sustainable_rate(run: &Run) -> Option<String> {
 }
 
 fn notify(line: &str) {
-    let _ = writeln!(io::stderr(), "{}", printable(line));
+    let _ = writeln!(io::stderr(), "{}", printable(line.as_bytes()));
 }

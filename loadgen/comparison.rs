@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use base::CompactSort;
 use serde_json::{Value, json};
 
-use crate::results::{Distribution, Run, Step, significant};
+use crate::latency::Distribution;
+use crate::results::{Run, Step, significant};
 use crate::spread::{Ratio, Significance, Spread};
 use crate::workload::Rate;
 
@@ -76,7 +77,13 @@ impl<'a> Comparison<'a> {
         let mut series: Vec<Series<'a>> = Vec::new();
         for run in runs {
             if let Some(series) = series.iter_mut().find(|it| is_repeat(it.runs[0], run)) {
-                series.runs.push(run);
+                // A run that is given twice would seem to repeat without any noise.
+                let is_same = |it: &&Run| {
+                    it.started_unix_ms == run.started_unix_ms && it.target.topic == run.target.topic
+                };
+                if !series.runs.iter().any(is_same) {
+                    series.runs.push(run);
+                }
                 continue;
             }
             let name = match series.iter().filter(|it| it.runs[0].label == run.label).count() {
@@ -143,6 +150,21 @@ impl<'a> Comparison<'a> {
             findings.extend(self.describe(&subject, &self.rows(rate, &[column])));
         }
         findings
+    }
+
+    /// The warm-up, drain, commits, verification and pauses of each run that has any at this rate.
+    pub(crate) fn notes(&self, rate: Rate) -> Vec<String> {
+        let mut items = Vec::new();
+        for series in &self.series {
+            for (index, run) in series.runs.iter().enumerate() {
+                let steps = run.steps.iter().filter(|step| step.target_rate == rate);
+                for notes in steps.map(Step::notes).filter(|notes| !notes.is_empty()) {
+                    let repeat = series.repeat_name(index);
+                    items.push(format!("{}{repeat}: {}", series.name, notes.join("; ")));
+                }
+            }
+        }
+        items
     }
 
     /// The warnings of a series, each with its rate and, if there are several, its run.

@@ -10,6 +10,8 @@ use crate::shared::{NEVER, Shared, TICK};
 
 /// A phase is announced this far ahead, so that every worker sees it in time.
 const NOTICE: Duration = Duration::from_millis(30);
+/// A process without consumers drains at once, and still needs a finite rate.
+const DRAIN_MIN: Duration = Duration::from_micros(1);
 /// Consecutive periods of the warm-up that must agree.
 const STEADY_PERIODS: usize = 3;
 /// The largest ratio between their medians and between their p99s, each with the difference in
@@ -93,30 +95,38 @@ fn build_and_drain(shared: &Shared<'_>, records: u64, result: &mut Backlog) -> O
     let resume = if workload.start_at.is_some() {
         // All processes must agree without seeing each other.
         let resume = start + workload.backlog_build_time(shared.rate);
-        phases.resume.set(resume);
         phases.end.set(resume + duration);
-        wait_until(shared, |now| now >= resume).map(|_| resume)?
+        resume
     } else {
         wait_until(shared, |now| now >= start)?;
         let missing = || records.saturating_sub(shared.backlog().unwrap_or(0));
-        wait_while_falling(shared, missing, || missing() == 0)?
+        wait_while_falling(shared, missing, || missing() == 0)? + NOTICE
     };
     phases.resume.set(resume);
-    result.records = shared.backlog().unwrap_or(records);
+    // The last value before the consumers resume.
+    result.records = records;
+    wait_until(shared, |_| {
+        let (backlog, has_resumed) = (shared.backlog(), shared.now() >= resume);
+        result.records = backlog.filter(|_| !has_resumed).unwrap_or(result.records);
+        has_resumed
+    })?;
     result.build_seconds = resume.saturating_sub(start).as_secs_f64();
-    let consumed_before = shared.consumed.load(SeqCst);
     let has_caught_up = || shared.all_cursors(|_, cursor| cursor.has_caught_up);
-    let drained = match workload.start_at {
+    match workload.start_at {
         Some(_) => wait_until(shared, |_| has_caught_up())?,
         None => wait_while_falling(shared, || shared.backlog().unwrap_or(0), has_caught_up)?,
     };
+    has_caught_up().then_some(())?;
+    // The cursors have the exact time, whereas this thread looks only once per tick.
+    let (mut drained, mut consumed) = (resume + DRAIN_MIN, 0);
+    for cursor in &shared.cursors {
+        let (time, records) = cursor.with(|it| it.drained);
+        (drained, consumed) = (drained.max(time), records.max(consumed));
+    }
     // Catching up after the producers have stopped is no drain.
     if drained < phases.end.get() {
         phases.drained.set(drained);
-        let seconds = (drained - resume).max(TICK).as_secs_f64();
-        // The workers add their last records at their next tick.
-        thread::sleep(TICK);
-        let consumed = shared.consumed.load(SeqCst) - consumed_before;
+        let seconds = (drained - resume).as_secs_f64();
         result.drain_seconds = Some(seconds);
         result.drain_records_per_second = Some(consumed as f64 / seconds);
     }
@@ -141,7 +151,6 @@ fn wait_while_falling(
         }
         now >= deadline || is_done()
     })
-    .map(|now| if now >= deadline { now + NOTICE } else { now })
 }
 
 /// The time at which the condition holds, or `None` if the step ends first.

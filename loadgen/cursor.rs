@@ -22,6 +22,8 @@ pub(crate) struct Cursor {
     pub(crate) delivered_at: Duration,
     /// Whether it has reached the end of the partition since the backlog was built.
     pub(crate) has_caught_up: bool,
+    /// The time of its last delivery up to then, and the records that all had drained by that time.
+    pub(crate) drained: (Duration, u64),
     pub(crate) verifier: Verifier,
 }
 

@@ -22,6 +22,7 @@ pub struct Details {
     /// Whether a warm-up of variable length ended with a steady latency.
     pub is_steady: Option<bool>,
     /// The part of the measured time in which the busiest thread did not wait, from 0 to 1.
+    /// If its part of the drain of a backlog is higher, it is that.
     pub client_busy: f64,
     /// From the end of the schedule until the last record was acknowledged and consumed.
     pub overrun_ms: f64,
@@ -67,6 +68,9 @@ pub struct Verification {
     pub duplicated: u64,
     /// Records that arrived after a later one of their producer and partition.
     pub reordered: u64,
+    /// The clients stopped waiting, so a missing record may only be late.
+    #[serde(default)]
+    pub timed_out: bool,
 }
 
 /// The building and draining of a backlog.
@@ -112,12 +116,18 @@ impl Verification {
         self.expected.saturating_sub(self.received)
     }
 
+    /// Whether it found a fault that more time would not have removed.
+    pub(crate) fn proves_damage(&self) -> bool {
+        self.duplicated > 0 || self.reordered > 0 || (self.lost() > 0 && !self.timed_out)
+    }
+
     fn plus(self, other: &Self) -> Self {
         Self {
             expected: self.expected.saturating_add(other.expected),
             received: self.received.saturating_add(other.received),
             duplicated: self.duplicated.saturating_add(other.duplicated),
             reordered: self.reordered.saturating_add(other.reordered),
+            timed_out: self.timed_out || other.timed_out,
         }
     }
 }
@@ -137,7 +147,8 @@ impl Backlog {
     }
 }
 
-fn combine<T: Clone>(own: &mut Option<T>, other: &Option<T>, both: impl Fn(T, &T) -> T) {
+/// Keeps whichever is present, or the result of `both`.
+pub(crate) fn combine<T: Clone>(own: &mut Option<T>, other: &Option<T>, both: impl Fn(T, &T) -> T) {
     *own = match (own.take(), other) {
         (Some(own), Some(other)) => Some(both(own, other)),
         (own, other) => own.or_else(|| other.clone()),

@@ -5,7 +5,8 @@ use serde_json::Value;
 use crate::chart::{Axis, Point, chart, percent, style};
 use crate::comparison::rate_name;
 use crate::comparison::{self, Column, Comparison, END_TO_END, PRODUCE, Row, Series, THROUGHPUT};
-use crate::results::{Distribution, Interval, Run, Step, significant};
+use crate::latency::Distribution;
+use crate::results::{Interval, Run, Step, significant};
 use crate::spread::{Ratio, Significance, Spread};
 use crate::workload::Rate;
 
@@ -144,7 +145,7 @@ fn sweep(comparison: &Comparison<'_>) -> String {
             let workload = &series.runs[0].workload;
             let is_overloaded = series
                 .steps(rate)
-                .any(|it| it.client_was_bottleneck() || !it.is_sustained(workload));
+                .any(|it| it.client_was_bottleneck() || it.check_sustained(workload).is_err());
             let x = series.spread(rate, THROUGHPUT[0])?.median();
             Some(Point { x, ms: series.spread(rate, column)?, is_overloaded })
         };
@@ -196,19 +197,8 @@ fn timeline(repeats: &[&Step], p99: fn(&Interval) -> Option<f64>) -> Vec<Point> 
         .collect()
 }
 
-/// The consumers, pauses and verification of each run.
 fn notes(comparison: &Comparison<'_>, rate: Rate) -> String {
-    let mut items = Vec::new();
-    for series in &comparison.series {
-        for (index, run) in series.runs.iter().enumerate() {
-            let steps = run.steps.iter().filter(|step| step.target_rate == rate);
-            for notes in steps.map(Step::notes).filter(|notes| !notes.is_empty()) {
-                let repeat = series.repeat_name(index);
-                items.push(escape(&format!("{}{repeat}: {}", series.name, notes.join("; "))));
-            }
-        }
-    }
-    let mut html = list(items.into_iter());
+    let mut html = list(comparison.notes(rate).iter().map(|note| escape(note)));
     if !html.is_empty() {
         html = format!("<details><summary>Details of each run</summary>{html}</details>");
     }

@@ -3,7 +3,9 @@
 use base::CompactSort;
 
 use crate::comparison::differing_setting;
-use crate::results::{Distribution, Interval, Run, Step};
+use crate::details::combine;
+use crate::latency::Distribution;
+use crate::results::{Interval, Run, Step};
 
 /// The settings in which the machines of one run may differ.
 const LOCAL_SETTINGS: [&str; 6] =
@@ -91,25 +93,18 @@ fn add_step(total: &mut Step, share: Step) {
     total.requests = total.requests.saturating_add(share.requests);
     total.acknowledged = total.acknowledged.saturating_add(share.acknowledged);
     total.unacknowledged = total.unacknowledged.saturating_add(share.unacknowledged);
-    total.consumed = combine(total.consumed, share.consumed, u64::saturating_add);
+    combine(&mut total.consumed, &share.consumed, |a, b| a.saturating_add(*b));
     for (error, count) in share.errors {
         let sum = total.errors.entry(error).or_default();
         *sum = sum.saturating_add(count);
     }
     total.client_lag_p99_ms = total.client_lag_p99_ms.max(share.client_lag_p99_ms);
-    total.produce = add_distribution(total.produce.take(), share.produce);
-    total.end_to_end = add_distribution(total.end_to_end.take(), share.end_to_end);
+    combine(&mut total.produce, &share.produce, Distribution::plus);
+    combine(&mut total.end_to_end, &share.end_to_end, Distribution::plus);
     total.details.merge(&share.details);
     let mut intervals = share.timeline.into_iter();
     total.timeline.iter_mut().zip(&mut intervals).for_each(|(sum, it)| add_interval(sum, &it));
     total.timeline.extend(intervals);
-}
-
-fn add_distribution(
-    left: Option<Distribution>,
-    right: Option<Distribution>,
-) -> Option<Distribution> {
-    combine(left, right, |sum, other| sum.plus(&other))
 }
 
 /// An interval has no histogram. The highest p99 of the shares is an upper bound on that of all.
@@ -117,12 +112,8 @@ fn add_interval(total: &mut Interval, share: &Interval) {
     total.records_per_second += share.records_per_second;
     total.consumed_per_second += share.consumed_per_second;
     total.errors = total.errors.saturating_add(share.errors);
-    total.produce_p99_ms = combine(total.produce_p99_ms, share.produce_p99_ms, f64::max);
-    total.end_to_end_p99_ms = combine(total.end_to_end_p99_ms, share.end_to_end_p99_ms, f64::max);
-}
-
-fn combine<T>(left: Option<T>, right: Option<T>, add: impl FnMut(T, T) -> T) -> Option<T> {
-    left.into_iter().chain(right).reduce(add)
+    combine(&mut total.produce_p99_ms, &share.produce_p99_ms, |a, b| a.max(*b));
+    combine(&mut total.end_to_end_p99_ms, &share.end_to_end_p99_ms, |a, b| a.max(*b));
 }
 
 #[cfg(test)]

@@ -62,13 +62,14 @@ pub(crate) struct Flag {
 
 impl Options {
     /// Reads the files, or returns `None` if there are none.
-    pub(crate) fn translate(&self) -> Result<Option<Translation>, String> {
+    pub(crate) fn translate(&self, typed: &CommandLine) -> Result<Option<Translation>, String> {
         let mut translation = Translation::default();
         if let Some(path) = &self.omb_workload {
             let fields = Fields::read(path, &self.omb_ignore)?;
             let scale = workload::Scale {
                 rate: self.scale_rate.unwrap_or(1.0),
                 time: self.scale_time.unwrap_or(1.0),
+                may_search: !typed.has("rate") || typed.has("find_rate"),
             };
             translation.flags = workload::translate(fields, path, scale)?;
         }
@@ -128,8 +129,7 @@ impl Flag {
         let key = |pair: &str| pair.split('=').next().map(str::to_owned);
         match (self.name, name) {
             ("topic-config", "topic-config") => self.value.as_deref().and_then(key) == key(value),
-            ("find-rate", "rate")
-            | ("keys", "partitioner")
+            ("keys", "partitioner")
             | ("payload-file", "random-ratio")
             | ("random-ratio" | "payload-pool", "payload-file") => true,
             ("idempotence", "acks") => value == "1",

@@ -1,4 +1,4 @@
-//! Result files, and text for a terminal.
+//! Result files.
 
 use std::fmt::Display;
 use std::fs;
@@ -29,10 +29,4 @@ pub(crate) fn write(path: &Path, text: &str) -> Result<(), String> {
 
 pub(crate) fn cannot(verb: &str, path: &Path, error: impl Display) -> String {
     format!("cannot {verb} {}: {error}", path.display())
-}
-
-/// Escapes control characters, which a broker's error message or a file may contain.
-pub(crate) fn printable(text: &str) -> String {
-    let escape = |c: char| if c.is_control() { c.escape_debug().to_string() } else { c.into() };
-    text.chars().map(escape).collect()
 }

@@ -5,11 +5,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use client::terminal::printable;
 
-use crate::comparison::{Column, Comparison, END_TO_END, PRODUCE, Row, THROUGHPUT};
+use crate::comparison::{Column, Comparison, END_TO_END, PRODUCE, Row, THROUGHPUT, rate_name};
 use crate::html;
 use crate::merge::merge_shares;
-use crate::output::{cannot, printable, save_histograms, save_json, write};
+use crate::output::{cannot, save_histograms, save_json, write};
 use crate::results::{Run, Step, number};
 use crate::spread::{Ratio, Significance, Spread};
 
@@ -95,11 +96,14 @@ fn text(comparison: &Comparison<'_>) -> String {
         text += &rows(comparison, "", &searches, &[CELL_WIDTH + 2]);
     }
     let mut lines = comparison.findings();
+    for &rate in comparison.rates.iter().filter(|rate| comparison.is_result(**rate)) {
+        lines.extend(comparison.notes(rate).iter().map(|it| format!("{}, {it}", rate_name(rate))));
+    }
     for series in &comparison.series {
         let warnings = comparison.warnings(series).into_iter();
         lines.extend(warnings.map(|warning| format!("{}: {}", series.name, warning.text)));
     }
-    lines.iter().fold(text, |text, line| text + &printable(line) + "\n")
+    lines.iter().fold(text, |text, line| text + &printable(line.as_bytes()) + "\n")
 }
 
 fn table(comparison: &Comparison<'_>, columns: &[Column]) -> String {
@@ -119,14 +123,18 @@ fn rows(comparison: &Comparison<'_>, rate: &str, rows: &[Row], widths: &[usize])
         let cells = |value: fn(&Spread) -> Option<f64>| {
             row.figures.iter().map(move |figure| number(figure.as_ref().and_then(value)))
         };
-        let name = &comparison.series[row.series].name;
+        let limit = if row.is_client_bound { " (limited by the client)" } else { "" };
+        let name = &format!("{}{limit}", comparison.series[row.series].name);
         text += &line(rate, cells(|it| Some(it.median())), widths, name);
         if row.figures.iter().flatten().any(|figure| figure.range().is_some()) {
             text += &line("", cells(|it| Some(it.range()?.0)), widths, "  lowest run");
             text += &line("", cells(|it| Some(it.range()?.1)), widths, "  highest run");
         }
         if let Some(ratios) = &row.ratios {
-            let name = format!("  ÷ {}", comparison.series[0].name);
+            let is_judged =
+                ratios.iter().flatten().any(|it| it.significance != Significance::Unknown);
+            let caveat = if is_judged { "" } else { " (noise unknown)" };
+            let name = format!("  ÷ {}{caveat}", comparison.series[0].name);
             text += &line("", ratios.iter().map(|it| ratio(*it)), widths, &name);
         }
     }
@@ -143,5 +151,5 @@ fn line(rate: &str, cells: impl Iterator<Item = String>, widths: &[usize], name:
     for (cell, width) in cells.zip(widths) {
         let _ = write!(line, " {cell:>width$}");
     }
-    format!("{line}  {}", printable(name)).trim_end().to_owned() + "\n"
+    format!("{line}  {}", printable(name.as_bytes())).trim_end().to_owned() + "\n"
 }

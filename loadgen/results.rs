@@ -7,8 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::details::{Backlog, Details, Pause};
-pub(crate) use crate::latency::Distribution;
-use crate::latency::Latencies;
+use crate::latency::{Distribution, Latencies};
 use crate::workload::{Rate, Workload};
 
 /// Distinct error messages that are counted separately.
@@ -168,17 +167,24 @@ impl Step {
         self.client_ran_late() || self.details.client_busy > BUSY_MAX
     }
 
-    /// Whether the cluster kept up with the rate, within the workload's bound on the p99.
-    pub(crate) fn is_sustained(&self, workload: &Workload) -> bool {
+    /// Fails unless the cluster kept up with the rate, within the workload's bound on the p99.
+    pub(crate) fn check_sustained(&self, workload: &Workload) -> Result<(), String> {
         let latencies = || self.produce.iter().chain(&self.end_to_end);
         // Even without a backlog, the last record completes after the end of the schedule.
         let fastest = latencies().map(|it| it.histogram.percentile_ms(1.0)).fold(0.0, f64::max);
         let waits_ms = f64::from(workload.linger_ms + workload.transaction_ms.unwrap_or(0));
         let overrun_max_ms = 2.0 * fastest + waits_ms + OVERRUN_MAX * workload.duration * 1e3;
-        self.check_complete().is_ok()
-            && !self.missed_its_rate()
-            && self.details.overrun_ms <= overrun_max_ms
-            && workload.p99_ms.is_none_or(|bound| latencies().all(|it| it.p99_ms <= bound))
+        self.check_complete()?;
+        let p99_ms = latencies().map(|it| it.p99_ms).fold(0.0, f64::max);
+        if self.missed_its_rate() {
+            Err(format!("only {} records/s were reached", significant(self.records_per_second)))
+        } else if self.details.overrun_ms > overrun_max_ms {
+            Err(format!("a backlog of {} ms remained", significant(self.details.overrun_ms)))
+        } else if workload.p99_ms.is_some_and(|bound| p99_ms > bound) {
+            Err(format!("a p99 of {} ms exceeds --p99-ms", significant(p99_ms)))
+        } else {
+            Ok(())
+        }
     }
 
     /// Records/s, MB/s, then p50, p99, p99.9 and maximum of produce and of end-to-end latency.
@@ -246,10 +252,14 @@ impl Step {
         if let Some(verification) = details.verification {
             if details.is_share {
                 notes.push("only the merged results show whether a record was lost".to_owned());
+            } else if self.unacknowledged > 0 {
+                // One of them that arrived would hide a lost record in the counts.
+                notes.push("unacknowledged records leave the verification incomplete".to_owned());
             } else if self.check_verified().is_ok() {
                 let count = verification.expected / u64::from(details.fan_out.max(1));
                 notes.push(format!("all {count} acknowledged records arrived once and in order"));
             }
+            let bound = if verification.timed_out { "at least " } else { "" };
             for (what, pause) in [
                 ("acknowledgements", &details.produce_pause),
                 ("deliveries", &details.consume_pause),
@@ -257,7 +267,7 @@ impl Step {
                 notes.extend(pause.iter().map(|Pause { ms, at_seconds, partition }| {
                     let ms = significant(*ms);
                     let place = format!("in {partition} at {at_seconds:.1} s");
-                    format!("the longest pause of {what} was {ms} ms, {place}")
+                    format!("the longest pause of {what} was {bound}{ms} ms, {place}")
                 }));
             }
         }
@@ -283,10 +293,11 @@ impl Step {
 
     fn check_verified(&self) -> Result<(), String> {
         let Some(it) = self.details.verification else { return Ok(()) };
+        let fate = if it.timed_out { "lost or late" } else { "lost" };
         match (if self.details.is_share { 0 } else { it.lost() }, it.duplicated, it.reordered) {
             (0, 0, 0) => Ok(()),
             (lost, duplicated, reordered) => Err(format!(
-                "verification failed: {lost} lost, {duplicated} duplicated, {reordered} reordered"
+                "verification failed: {lost} {fate}, {duplicated} duplicated, {reordered} reordered"
             )),
         }
     }
@@ -391,6 +402,7 @@ pub fn number(value: Option<f64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::details::Verification;
 
     #[test]
     fn numbers_are_rounded_and_grouped() {
@@ -413,12 +425,32 @@ mod tests {
                 Details { overrun_ms, ..Details::default() },
             );
             Step::new(&workload, Rate(Some(100)), tally, measured, Vec::new(), details)
-                .is_sustained(&workload)
+                .check_sustained(&workload)
+                .is_ok()
         };
         assert!(is_sustained(None, 50.0, 1_000) && is_sustained(Some(51.0), 50.0, 1_000));
         assert!(!is_sustained(Some(49.0), 50.0, 1_000), "the end-to-end p99 is too high");
         assert!(!is_sustained(None, 300.0, 1_000), "the consumers have fallen behind");
         assert!(!is_sustained(None, 50.0, 999), "a record is missing");
+    }
+
+    #[test]
+    fn a_verification_claims_only_what_it_saw() {
+        for (received, unacknowledged, timed_out, is_damage, verdict) in [
+            (9, 0, false, false, "all 9 acknowledged records arrived"),
+            (8, 0, false, true, "1 lost, 0 duplicated"),
+            (8, 0, true, false, "1 lost or late, 0 duplicated"),
+            (9, 1, true, false, "leave the verification incomplete"),
+        ] {
+            let it = Verification { expected: 9, received, timed_out, ..Verification::default() };
+            let details = Details { verification: Some(it), ..Details::default() };
+            let (workload, tally, measured, timeline) = Default::default();
+            let step = Step::new(&workload, Rate(None), tally, measured, timeline, details);
+            let step = Step { unacknowledged, ..step };
+            let text = [step.notes(), step.warnings()].concat().join("; ");
+            assert!(text.contains(verdict) && it.proves_damage() == is_damage, "{text}");
+            assert_eq!(text.contains("arrived once"), verdict.starts_with("all"), "{text}");
+        }
     }
 
     #[test]

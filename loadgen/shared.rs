@@ -51,6 +51,8 @@ pub(crate) struct Shared<'a> {
     /// Records so far, with those of the warm-up. Workers add to them once per tick.
     pub(crate) acknowledged: AtomicU64,
     pub(crate) consumed: AtomicU64,
+    /// Records consumed since the backlog was built. It is always current.
+    pub(crate) drained: AtomicU64,
     /// The produce latencies of the current period of an open-ended warm-up.
     pub(crate) warmup: Locked<Latencies>,
 }
@@ -116,6 +118,7 @@ impl<'a> Shared<'a> {
             running: workload.threads.into(),
             acknowledged: 0.into(),
             consumed: 0.into(),
+            drained: 0.into(),
             warmup: Locked::default(),
             topics: survey.topics,
             first_leaders: survey.leaders,
@@ -151,7 +154,7 @@ impl<'a> Shared<'a> {
     }
 
     /// Tests each cursor that this process answers for, with its partition.
-    pub(crate) fn all_cursors(&self, test: impl Fn(usize, &Cursor) -> bool) -> bool {
+    pub(crate) fn all_cursors(&self, mut test: impl FnMut(usize, &Cursor) -> bool) -> bool {
         let partitions = (0..self.acknowledgements.len()).cycle();
         self.cursors.iter().zip(partitions).all(|(cursor, partition)| {
             cursor.with(|it| (self.workload.is_share() && it.owners == 0) || test(partition, it))

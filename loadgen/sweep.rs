@@ -107,15 +107,20 @@ impl Sweep<'_> {
         while let Some(rate) = next {
             let step = self.step(self.workload, Rate(next), steps)?;
             // An overloaded trial may leave records unread, but must not damage them.
-            if step.details.verification.is_some_and(|it| it.duplicated + it.reordered > 0) {
+            if step.details.verification.is_some_and(|it| it.proves_damage()) {
                 step.check_complete().map_err(|error| format!("at rate {rate}, {error}"))?;
             }
-            let is_sustained = step.is_sustained(self.workload);
-            let verdict = if is_sustained { "sustained" } else { "not sustained" };
-            (self.progress)(&format!("Rate {rate}: {verdict}"));
-            next = search.after(rate, is_sustained);
+            let verdict = step.check_sustained(self.workload);
+            next = search.after(rate, verdict.is_ok());
+            match verdict {
+                Ok(()) => (self.progress)(&format!("Rate {rate}: sustained")),
+                Err(cause) if next.or(search.passed).is_none() => {
+                    return Err(format!("no rate was sustainable: at rate {rate}, {cause}"));
+                }
+                Err(cause) => (self.progress)(&format!("Rate {rate}: not sustained: {cause}")),
+            }
         }
-        search.passed.map(drop).ok_or_else(|| "no rate was sustainable".to_owned())
+        Ok(())
     }
 
     /// Appends the step to `steps`, even if it is interrupted.

@@ -83,6 +83,8 @@ struct Meter {
     verification: Verification,
     /// The measured time that the thread spent waiting for events.
     idle: Duration,
+    /// The part of it in the drain of a backlog.
+    idle_while_draining: Duration,
     /// When a record was last acknowledged or consumed.
     last_completed: Duration,
     produce_pause: LongestPause,
@@ -132,6 +134,8 @@ impl Worker<'_> {
             let mut until = next_report.min(shared.now() + TICK);
             if matches!(self.stage, Stage::Preparing { .. }) {
                 until = until.min(phases.begin.get());
+            } else if shared.workload.backlog.is_some() && !self.has_resumed {
+                until = until.min(phases.resume.get());
             }
             self.serve_until(until)?;
             let now = shared.now();
@@ -150,7 +154,9 @@ impl Worker<'_> {
                 }
             }
             deadline = deadline.min(phases.end.get() + shared.timeout);
-            if self.advance(now, connected_at)? || now >= deadline {
+            let is_complete = self.advance(now, connected_at)?;
+            if is_complete || now >= deadline {
+                self.meter.verification.timed_out = !is_complete;
                 let results = self.finish(now);
                 // The results are complete, and the brokers expire whatever is left open.
                 let _ = self.close(now);
@@ -222,12 +228,14 @@ impl Worker<'_> {
     fn serve_until(&mut self, until: Duration) -> Result<(), String> {
         let shared = self.shared;
         let (start, end) = (shared.phases.start.get(), shared.phases.end.get());
+        let (resume, drained) = (shared.phases.resume.get(), shared.phases.drained.get().min(end));
         loop {
             let wakeup = self.timers.first().map_or(until, |(time, _)| until.min(*time));
             let before = shared.now();
             let keys = self.pool.wait(wakeup.saturating_sub(before))?;
             let mut now = shared.now();
             self.meter.idle += now.min(end).saturating_sub(before.max(start));
+            self.meter.idle_while_draining += now.min(drained).saturating_sub(before.max(resume));
             for key in keys {
                 self.receive(key)?;
                 self.send(key.client)?;
@@ -385,14 +393,19 @@ impl Worker<'_> {
     fn finish(&mut self, now: Duration) -> (Tally, Totals) {
         let shared = self.shared;
         self.abandon_records(now);
+        self.abandon_deliveries(now);
         self.publish();
         let (start, end) = (shared.phases.start.get(), shared.phases.end.get());
         let (meter, details) = (&self.meter, &mut self.totals.details);
         details.producers = self.writers.len() as u32;
         details.consumers = Some(self.readers.iter().filter(|it| it.has_fetched).count() as u32);
-        if end > start {
-            details.client_busy = (1.0 - meter.idle.div_duration_f64(end - start)).max(0.0);
-        }
+        let busy = |idle: Duration, length: Duration| {
+            length.saturating_sub(idle).div_duration_f64(length.max(TICK))
+        };
+        // A client that limits the drain is mostly idle before and after it.
+        let drain = shared.phases.drained.get().min(end).saturating_sub(shared.phases.resume.get());
+        details.client_busy =
+            busy(meter.idle, end.saturating_sub(start)).max(busy(meter.idle_while_draining, drain));
         let last = meter.last_completed;
         details.overrun_ms = last.saturating_sub(end).as_secs_f64() * 1e3;
         details.produce_pause = meter.produce_pause.result(shared);

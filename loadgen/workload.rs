@@ -41,7 +41,7 @@ pub struct Workload {
     #[arg(long)]
     pub find_rate: bool,
     /// A sustainable rate must also keep the produce and end-to-end p99 within this.
-    #[arg(long, value_name = "MS", requires = "find_rate")]
+    #[arg(long, value_name = "MS")]
     #[arg(value_parser = |text: &str| number_in(0.001, 3.6e6, text))]
     pub p99_ms: Option<f64>,
     /// Check that every acknowledged record arrives once and in order.
@@ -305,6 +305,10 @@ impl Workload {
             "--key-count needs --keys"
         } else if self.keys != Keys::Zipf && has_exponent {
             "--zipf-exponent needs --keys zipf"
+        } else if self.p99_ms.is_some() && !self.find_rate {
+            "--p99-ms needs --find-rate"
+        } else if self.random_ratio.is_none() && self.payload_pool != default.payload_pool {
+            "--payload-pool needs --random-ratio"
         } else if lacks_groups && self.group_protocol != default.group_protocol {
             "--group-protocol needs --groups"
         } else {

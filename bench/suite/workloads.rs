@@ -20,7 +20,8 @@ pub(super) fn fan_out(session: &mut Session<'_>) -> Result<Measurement, String> 
 /// The records per second at which a group catches up from the page cache, beside its producers.
 pub(super) fn drain(session: &mut Session<'_>) -> Result<Measurement, String> {
     let backlog = Some(session.count(BACKLOG_BYTES));
-    let load = Workload { backlog, duration: 0.5, record_size: 1_000, threads: 2, ..base(session) };
+    // With a thread for each client, the consumer shares its own with no producer.
+    let load = Workload { backlog, duration: 0.5, record_size: 1_000, threads: 5, ..base(session) };
     measure(session, "drain", 12, &load, |step| {
         step.details.backlog.as_ref()?.drain_records_per_second
     })

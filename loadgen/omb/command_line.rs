@@ -14,6 +14,11 @@ use super::Flag;
 pub(crate) struct CommandLine(ArgMatches);
 
 impl CommandLine {
+    /// Whether the user gave the option with this field name.
+    pub(super) fn has(&self, id: &str) -> bool {
+        self.0.value_source(id) == Some(ValueSource::CommandLine)
+    }
+
     /// Parses the options again, with those of `flags` that the user has not replaced. The others
     /// are removed.
     pub(crate) fn extended<T: Args>(&self, flags: &mut Vec<Flag>) -> Result<T, String> {
@@ -21,7 +26,7 @@ impl CommandLine {
             (T::augment_args(Command::new("bench")), vec!["bench".into()]);
         for argument in command.get_arguments() {
             let (id, name) = (argument.get_id().as_str(), argument.get_long().unwrap_or_default());
-            if self.0.value_source(id) != Some(ValueSource::CommandLine) {
+            if !self.has(id) {
                 continue;
             }
             for value in self.0.get_raw(id).into_iter().flatten() {

@@ -82,7 +82,8 @@ fn a_workload_is_scaled_and_the_command_line_replaces_its_values() {
         ),
         ("", "--scale-rate 250", "--rate=max"),
         ("", "--omb-ignore producerRate", "--rate=10000 --find-rate --duration=60 --warmup=6"),
-        ("", "--omb-ignore producerRate --rate 5", "--consumers=3 --duration=60"),
+        ("", "--omb-ignore producerRate --rate 5", "--consumers=3 --duration=600 "),
+        ("", "--omb-ignore producerRate --p99-ms 5", "--find-rate --duration=60 "),
         ("", "--omb-ignore subscriptionsPerTopic", "-topic --consumers=0 --rate"),
         ("other: [1, {a: 2}]", "--omb-ignore other", SHAPE),
     ];

@@ -32,6 +32,8 @@ const GIBIBYTE: f64 = (1_u64 << 30) as f64;
 pub(super) struct Scale {
     pub(super) rate: f64,
     pub(super) time: f64,
+    /// False if the command line fixes the rate.
+    pub(super) may_search: bool,
 }
 
 pub(super) fn translate(
@@ -88,13 +90,13 @@ fn find_payload(name: &str, workload: &Path) -> PathBuf {
 }
 
 fn schedule(fields: &mut Fields, rate: u64, scale: Scale) -> Result<Vec<Flag>, String> {
-    let (unscaled, trials) =
-        if rate == 0 { (FIRST_TRIAL_RATE, TRIALS) } else { (rate as f64, 1.0) };
+    let searches = rate == 0 && scale.may_search;
+    let (unscaled, trials) = if searches { (FIRST_TRIAL_RATE, TRIALS) } else { (rate as f64, 1.0) };
     let mut flags = vec![match (unscaled * scale.rate).round().max(1.0) {
         FULL_SPEED.. => Flag::new("rate", "max", fields.origin(RATE)),
         scaled => Flag::new("rate", scaled, fields.origin(RATE)),
     }];
-    flags.extend((rate == 0).then(|| Flag::switch("find-rate", fields.origin(RATE))));
+    flags.extend(searches.then(|| Flag::switch("find-rate", fields.origin(RATE))));
     for (name, flag) in [(DURATION, "duration"), (WARMUP, "warmup")] {
         let milliseconds = fields.number(name)?.unwrap_or(1.0) * 60e3 * scale.time / trials;
         flags.push(Flag::new(flag, milliseconds.round() / 1e3, fields.origin(name)));

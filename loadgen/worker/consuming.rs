@@ -20,8 +20,9 @@ use crate::results::Tally;
 use crate::shared::Shared;
 use crate::verify::Arrival;
 
-/// One of several processes has all records once none has arrived for this long plus the linger.
-const QUIET_PERIOD: Duration = Duration::from_secs(1);
+/// One of several processes cannot see whether the others still produce. It reads until nothing has
+/// arrived for a third of the timeout, but at most this long, plus the linger.
+const QUIET_PERIOD_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct Reader<'a> {
     pub(super) consumer: Consumer<'a>,
@@ -78,11 +79,25 @@ impl Worker<'_> {
     /// `since` is when the producers of this process finished.
     pub(super) fn has_consumed_all(&self, since: Duration) -> bool {
         let shared = self.shared;
-        let quiet = QUIET_PERIOD + Duration::from_millis(shared.workload.linger_ms.into());
+        let quiet = QUIET_PERIOD_MAX.min(shared.timeout / 3)
+            + Duration::from_millis(shared.workload.linger_ms.into());
         let is_quiet = |it: &Reader<'_>| it.is_stable() && it.consumer.is_quiet(since, quiet);
         let end = |partition: usize| shared.acknowledgements[partition].end_offset.load(SeqCst);
         (!shared.workload.is_share() || self.readers.iter().all(is_quiet))
             && shared.all_cursors(|partition, cursor| cursor.position >= end(partition))
+    }
+
+    /// Counts the pause of each partition whose acknowledged records are still unread.
+    pub(super) fn abandon_deliveries(&mut self, now: Duration) {
+        let (shared, phases) = (self.shared, &self.shared.phases);
+        let earliest = shared.workload.backlog.map_or(&phases.start, |_| &phases.resume).get();
+        shared.all_cursors(|partition, cursor| {
+            if cursor.position < shared.acknowledgements[partition].end_offset.load(SeqCst) {
+                let since = cursor.delivered_at.max(earliest);
+                self.meter.consume_pause.observe(partition as i32, since, now);
+            }
+            true
+        });
     }
 
     pub(super) fn on_fetch_response(
@@ -182,7 +197,7 @@ impl Delivery<'_> {
     ) -> Result<(), BatchError> {
         let (shared, now, workload) = (self.shared, self.now, self.shared.workload);
         let (begin, start) = (shared.phases.begin.get(), shared.phases.start.get());
-        let mut oldest = None;
+        let (mut oldest, consumed_before) = (None, self.meter.consumed);
         cursor.read(data, |verifier, value| {
             let Some(stamp) = Stamp::read(shared.id, value) else { return };
             let scheduled = begin + stamp.scheduled;
@@ -211,6 +226,14 @@ impl Delivery<'_> {
             } else {
                 data.high_watermark
             };
+            let records = self.meter.consumed - consumed_before;
+            // An empty response comes only after the fetch wait, which is no part of the drain.
+            if now >= earliest && records > 0 {
+                let total = shared.drained.fetch_add(records, SeqCst) + records;
+                if !cursor.has_caught_up {
+                    cursor.drained = (now, total);
+                }
+            }
             cursor.has_caught_up |= self.sent_at >= earliest && cursor.position >= end;
         }
         if let Some(oldest) = oldest {

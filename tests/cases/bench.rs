@@ -70,10 +70,17 @@ fn a_stall_counts_for_every_record_scheduled_during_it() {
 #[test]
 fn a_lost_cluster_ends_the_sweep_and_its_records_still_count() {
     let (mut broker, dir) = (Broker::start(&[]), TempDir::new().unwrap());
+    let other = TempDir::new().unwrap();
+    let line = "--rate 100 --warmup 0 --timeout 6 --topic unread --partitions 1 \
+                --backlog 1G --verify";
+    let mut unread = against(&broker, &other, line);
+    workloads::await_interval(&mut unread, |line| !line.ends_with("backlog 0"));
     let line = "--rate 100,200 --warmup 0 --duration 6 --timeout 6 --partitions 1";
     let mut running = against(&broker, &dir, line);
     running.wait_for(" 1 s ");
     broker.kill();
+    unread.finish().fails().says("lost or late").says("verification incomplete");
+    assert!(latency(&results(&other), "consume_pause", "ms") > 3_000.0);
     running.finish().fails().says("were not acknowledged").says("was not deleted");
     let run = results(&dir);
     let count = |name: &str| run["steps"][0][name].as_u64().unwrap();
@@ -234,6 +241,8 @@ fn mistakes_get_clear_errors() {
         ("--find-rate --rate 1,2", "one --rate"),
         ("--warmup-max 5", "three of these periods"),
         ("--payload-file bad.properties", "21 bytes, fewer than the --record-size"),
+        ("--p99-ms 5", "needs --find-rate"),
+        ("--payload-pool 5", "needs --random-ratio"),
         ("--key-count 5", "needs --keys"),
         ("--keys uniform --zipf-exponent 2", "needs --keys zipf"),
         ("--group-protocol consumer", "needs --groups"),

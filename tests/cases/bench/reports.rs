@@ -15,7 +15,8 @@ fn the_results_of_two_processes_merge_into_those_of_all_their_records() {
     let start = |delay: u64| {
         let common = format!(
             "-b {} --topic bench-shares --partitions 4 --rate 400 --warmup 0 --duration 0.5 \
-             --producers 2 --consumers 2 --keys uniform --verify --client-count 2 --start-at {}",
+             --producers 2 --consumers 2 --keys uniform --verify --timeout 15 \
+             --client-count 2 --start-at {}",
             broker.address(),
             UNIX_EPOCH.elapsed().unwrap().as_secs() + delay
         );
@@ -28,7 +29,7 @@ fn the_results_of_two_processes_merge_into_those_of_all_their_records() {
         process.ok();
     }
     let report = |line: &str| bench(dir.path(), &format!("report {line}")).finish();
-    report("1.json 0.json --json run.json --html run.html --hdr hdr").ok();
+    report("1.json 0.json --json run.json --html run.html --hdr hdr").ok().says("arrived once");
     let merged = &results(&dir)["steps"][0];
     assert!(merged["acknowledged"] == 200 && merged["consumed"] == 200, "{merged}");
     let shares = ["0.json", "1.json"].map(|it| serde_json::from_str::<Value>(&read(&dir, it)));
@@ -64,7 +65,7 @@ fn a_comparison_judges_differences_by_the_spread_of_the_repeats() {
     ] {
         for p99 in p99s {
             let mut run = results(&dir);
-            run["label"] = label.into();
+            (run["label"], run["started_unix_ms"]) = (label.into(), files.len().into());
             let step = &mut run["steps"][0];
             step["end_to_end"]["p99_ms"] = (*p99).into();
             (step["client_busy"], step["client_lag_p99_ms"]) = (client_busy.into(), 0.into());
@@ -72,13 +73,15 @@ fn a_comparison_judges_differences_by_the_spread_of_the_repeats() {
             fs::write(dir.path().join(&files[files.len() - 1]), run.to_string()).unwrap();
         }
     }
-    let line = format!("report {} --html all.html", files.join(" "));
+    // The only run of `Single` is given twice.
+    let line = format!("report {} 9.json --html all.html", files.join(" "));
     let (printed, html) = (bench(dir.path(), &line).finish().ok().stdout, read(&dir, "all.html"));
     for finding in [
         "Slow is 3.00 times that of Base. The difference exceeds the noise.",
         "Noisy is 1.20 times that of Base. The difference is within the noise.",
         "Single is 2.00 times that of Base. The noise is unknown",
         "Starved is 5.00 times that of Base. The client was the bottleneck",
+        "limited by the client",
         "p99.99",
     ] {
         assert!(printed.contains(finding) && html.contains(finding), "{finding}: {printed}");

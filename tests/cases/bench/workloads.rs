@@ -36,7 +36,7 @@ fn start_workloads(broker: &Broker, common: &str) -> Vec<(TempDir, Running)> {
 }
 
 /// Reads lines of progress until one satisfies the condition.
-fn await_interval(running: &mut Running, condition: fn(&str) -> bool) {
+pub(super) fn await_interval(running: &mut Running, condition: fn(&str) -> bool) {
     running.wait_for(" errors");
     while !running.stdout().lines().last().is_some_and(condition) {
         running.wait_for(" errors");
@@ -60,7 +60,6 @@ fn every_workload_delivers_its_records_to_every_group() {
         steps.push(step);
     }
     assert!(steps[1]["producers"] == 2 && steps[1]["consumers"] == 4, "{}", steps[1]);
-    assert!(steps[4]["offset_commits"].as_u64() > Some(0), "{}", steps[4]);
     assert!(steps[6]["commit"].is_object(), "{}", steps[6]);
     let backlog = &steps[7]["backlog"];
     assert!(
@@ -101,6 +100,8 @@ fn a_frozen_broker_shows_in_the_percentiles_of_every_workload() {
             assert!(slow >= 40 && latency(&run, kind, "p99_ms") > 500.0, "{line}: {kind}: {slow}");
         }
         assert!(latency(&run, "produce_pause", "ms") > 900.0, "{line}");
+        let has_committed = run["steps"][0]["offset_commits"].as_u64() > Some(0);
+        assert!(has_committed || !line.contains("--commit-interval-ms 0"), "{line}");
     }
 }
 
@@ -113,10 +114,22 @@ fn verification_detects_lost_duplicated_and_reordered_records() {
 }
 
 #[test]
+fn the_fetch_wait_of_a_consumer_without_records_is_no_part_of_the_drain() {
+    let (broker, dir) = (Broker::shared(), TempDir::new().unwrap());
+    let line = "--rate 100 --warmup 0 --duration 0.01 --backlog 10K --partitions 2 --consumers 2 \
+                --keys uniform --key-count 1 --fetch-wait-ms 1000";
+    against(broker, &dir, line).finish().ok();
+    let run = results(&dir);
+    // The oldest record of the backlog waited for the whole drain.
+    let drain_ms = latency(&run, "backlog", "drain_seconds") * 1e3;
+    assert!(drain_ms < 2.0 * latency(&run, "end_to_end", "max_ms"), "{run}");
+}
+
+#[test]
 fn a_search_reports_its_trials_and_fails_if_no_rate_holds_the_p99() {
     let (broker, dir) = (Broker::shared(), TempDir::new().unwrap());
     let line = "--rate 4 --warmup 0 --duration 0.05 --find-rate --p99-ms 0.001";
-    against(broker, &dir, line).finish().fails().says("no rate was sustainable");
+    against(broker, &dir, line).finish().fails().says("no rate was sustainable: at rate 1, ");
     let run = results(&dir);
     let rates = run["steps"].as_array().unwrap().iter().map(|step| &step["target_rate"]);
     assert_eq!(Vec::from_iter(rates), [4, 2, 1]);
