@@ -41,5 +41,5 @@ pub use profiles::Profiles;
 pub use properties::{BOOTSTRAP_SERVERS, read_properties};
 pub use requests::ConfigResource;
 pub use session::{Layout, PartitionInfo, Session, connect_broker};
-pub use text::{decode_text, read_text};
+pub use text::read_text;
 pub use transport::{ClientSettings, Stream, join_address};

@@ -138,7 +138,8 @@ impl Mover {
         if !dry_run {
             self.claim.check()?;
         }
-        let is_possible = |task: &Task| task.added().all(|it| snapshot.is_alive(it));
+        let is_possible =
+            |it: &Task| snapshot.has_leader(&it.partition) && snapshot.stopped_broker(it).is_none();
         let earlier = Owner::Command.rate(snapshot).filter(|rate| {
             *rate != self.limits.bytes_per_second && self.execution.running().any(is_possible)
         });
@@ -315,10 +316,14 @@ impl Mover {
     }
 
     fn status(&self) -> PlanStatus {
-        let (progress, reason) = (self.execution.progress(), self.execution.obstruction());
+        let (progress, obstruction) = (self.execution.progress(), self.execution.obstruction());
+        let state = if obstruction.is_some() { PlanState::Stalled } else { PlanState::Running };
+        let reason = obstruction.or_else(|| progress.first_stall());
+        // The rate of the other moves says nothing about a stalled one.
+        let estimate = progress.estimate.filter(|_| reason.is_none());
         let running = progress.running.len() as u64;
         PlanStatus {
-            state: if reason.is_some() { PlanState::Stalled } else { PlanState::Running },
+            state,
             reason,
             moves: progress.completed + progress.skipped + running + progress.queued as u64,
             completed: progress.completed,
@@ -326,7 +331,7 @@ impl Mover {
             running,
             copied_bytes: progress.copied_bytes,
             remaining_bytes: progress.remaining_bytes,
-            estimate_ms: progress.estimate.and_then(|it| it.as_millis().try_into().ok()),
+            estimate_ms: estimate.and_then(|it| it.as_millis().try_into().ok()),
             bytes_per_second: self.limits.bytes_per_second,
             ..PlanStatus::default()
         }
@@ -395,7 +400,17 @@ impl Mover {
         if self.interrupt.as_ref().is_some_and(|it| it.load(Ordering::SeqCst)) {
             self.stop(fatal("interrupted; repeat the command to continue"));
         }
-        let moving = snapshot.moving.keys().map(name).filter(|_| !self.leaving.is_empty());
+        // Without a leader, a move can neither complete nor be reverted.
+        let (stranded, moving): (Vec<_>, _) = snapshot
+            .moving
+            .keys()
+            .map(name)
+            .partition(|it| self.excluded.contains(&it.topic) && !snapshot.has_leader(it));
+        for partition in stranded {
+            self.execution.reject(&partition);
+            self.warn(vec![format!("the move of {partition} remains, because it has no leader")]);
+        }
+        let moving = moving.into_iter().filter(|_| !self.leaving.is_empty());
         for task in self.execution.revert_moves_to(self.now(), snapshot, &self.leaving, moving) {
             let partition = task.partition.clone();
             terminal::note(&format!(

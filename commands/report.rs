@@ -192,12 +192,14 @@ pub(crate) fn time(ms: u64) -> Option<String> {
 }
 
 fn heading(key: &str) -> String {
+    let key = key.trim_end_matches("_bytes_per_second");
     key.trim_end_matches("_bytes").trim_end_matches("_ms").to_ascii_uppercase().replace('_', "-")
 }
 
 fn cell(key: &str, value: &Value) -> String {
     let text = match (value, value.as_u64()) {
         (_, Some(bytes)) if key.ends_with("_bytes") => size(bytes),
+        (_, Some(bytes)) if key.ends_with("_bytes_per_second") => size(bytes) + "/s",
         (_, Some(ms)) if key.ends_with("_time_ms") => time(ms).unwrap_or_else(|| duration(ms)),
         (_, Some(ms)) if key.ends_with("_ms") => duration(ms),
         (Value::Null, _) => String::new(),

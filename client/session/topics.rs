@@ -156,11 +156,6 @@ impl Layout {
         let brokers = self.brokers.iter().map(|(id, address)| (*id, address.as_str()));
         brokers.filter(|(id, _)| self.led_by(*id).next().is_some())
     }
-
-    /// Whether a partition has no leader among the brokers.
-    pub fn lacks_a_leader(&self) -> bool {
-        self.partitions.iter().any(|it| !self.brokers.contains_key(&it.leader))
-    }
 }
 
 impl From<&MetadataResponsePartition> for PartitionInfo {

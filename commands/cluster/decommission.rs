@@ -39,10 +39,14 @@ pub(crate) struct Decommission {
 impl Decommission {
     pub(super) fn run(&self, session: &mut Session) -> Result<Report> {
         let sorted = SortedSet::from_iter(self.brokers.iter().copied());
-        let mut words = Vec::from_iter(sorted.iter().map(i32::to_string));
-        words.extend(self.cancel.then(|| "--cancel".to_owned()));
-        let command = format!("cluster decommission {}", words.join(" "));
-        let (mut mover, snapshot) = Mover::recover(session, self.pace, command)?;
+        let command = [
+            "cluster decommission ",
+            &Vec::from_iter(sorted.iter().map(i32::to_string)).join(" "),
+            &self.exclusions.describe(),
+            self.pace.run.describe(),
+            if self.cancel { " --cancel" } else { "" },
+        ];
+        let (mut mover, snapshot) = Mover::recover(session, self.pace, command.concat())?;
         if self.cancel {
             return self.cancel(session, &snapshot, mover);
         }
@@ -88,6 +92,14 @@ impl Decommission {
     }
 
     fn plan(&self, session: &mut Session, snapshot: &Snapshot, is_first: bool) -> Result<Proposal> {
+        // The planner leaves a moving partition alone, even if its move cannot complete.
+        for it in self.remaining(snapshot).iter().filter(|it| !self.exclusions.contains(&it.0)) {
+            if snapshot.moving.contains_key(it)
+                && let Err(cause) = snapshot.metadata.leader(&it.0, it.1)
+            {
+                return Err(fatal(format!("cannot reassign {}: {cause}", label(it))));
+            }
+        }
         let is_maintained =
             records::maintenance(session)?.keys().any(|it| !self.brokers.contains(it));
         let goals = Goals {
@@ -99,6 +111,9 @@ impl Decommission {
         let cluster = snapshot.model(self.pace.run, &self.exclusions);
         let mut proposal = snapshot.plan(cluster, goals)?;
         proposal.warnings.extend(proposal.describe_lost());
+        if is_maintained {
+            proposal.warnings.extend(records::leaders_in_maintenance(session, &proposal.tasks));
+        }
         Ok(proposal)
     }
 

@@ -11,7 +11,7 @@ use protocol::metadata_response::MetadataResponsePartition;
 
 use crate::error::{fatal, unavailable};
 use crate::moves::records::{self, Orders};
-use crate::moves::{self, Targets};
+use crate::moves::{self, Snapshot, Targets};
 use crate::plan;
 use crate::report::{Report, Table, row};
 use crate::session::{Backoff, ByPartition, Metadata, Partition, Session, label, metadata_request};
@@ -43,11 +43,10 @@ type Plan = ByPartition<Result<Vec<i32>>>;
 impl Action {
     pub(super) fn run(&self, session: &mut Session) -> Result<Report> {
         session.refresh(None)?;
-        let moving = SortedSet::from_iter(moves::ongoing(session)?.into_keys());
         let stored = records::maintenance(session)?;
         match self {
-            Self::Start(options) => options.start(session, &moving, &stored),
-            Self::End(options) => options.end(session, &moving, &stored),
+            Self::Start(options) => options.start(session, &stored),
+            Self::End(options) => options.end(session, &stored),
             Self::List => {
                 let mut table = Table::new("brokers", "broker leaders reordered");
                 for (id, orders) in stored.iter() {
@@ -61,18 +60,27 @@ impl Action {
 }
 
 impl Options {
-    fn start(
-        &self,
-        session: &mut Session,
-        moving: &SortedSet<Partition>,
-        stored: &SortedMap<i32, Orders>,
-    ) -> Result<Report> {
+    fn start(&self, session: &mut Session, stored: &SortedMap<i32, Orders>) -> Result<Report> {
         let id = self.broker;
         if !moves::registered_brokers(session).contains_key(&id) {
             return Err(fatal(format!("broker {id} does not exist")));
         }
+        let snapshot = Snapshot::of_reachable(session, &[])?;
+        if snapshot.is_cordoned(id) {
+            return Err(fatal(format!(
+                "broker {id} is cordoned, so its replicas cannot be reordered; \
+                 `cluster config --broker {id} --delete cordoned.log.dirs` removes the cordon"
+            )));
+        }
+        if let Some(it) = moves::latest_plan(session)?.filter(|it| it.state.is_active()) {
+            terminal::note(&format!(
+                "Warning: `{}` is running. It may give broker {id} new leaders, and it skips the \
+                 partitions that are reordered now",
+                it.command
+            ));
+        }
         let mut plan = hand_over(&session.metadata, id, &|it| stored.contains_key(&it));
-        refuse_moving(&mut plan, moving);
+        refuse_moving(&mut plan, &snapshot);
         let mut orders = stored.get(&id).cloned().unwrap_or_default();
         for (partition, _) in plan.iter().filter(|it| it.1.is_ok()) {
             let current = &session.metadata.partition(&partition.0, partition.1)?.replica_nodes;
@@ -88,12 +96,7 @@ impl Options {
         self.apply(session, &plan)
     }
 
-    fn end(
-        &self,
-        session: &mut Session,
-        moving: &SortedSet<Partition>,
-        stored: &SortedMap<i32, Orders>,
-    ) -> Result<Report> {
+    fn end(&self, session: &mut Session, stored: &SortedMap<i32, Orders>) -> Result<Report> {
         let id = self.broker;
         let Some(orders) = stored.get(&id) else {
             terminal::note(&format!("Broker {id} is not in maintenance."));
@@ -102,11 +105,12 @@ impl Options {
         if !self.dry_run {
             await_catching_up(session, id, orders)?;
         }
+        let moving = moves::ongoing(session)?;
         let restored = orders.iter().filter(|(partition, order)| {
             let current = session.metadata.partition(&partition.0, partition.1);
             // A partition that has moved since keeps its new order. The end of another
             // maintenance restores those that prefer its broker.
-            !moving.contains(partition)
+            !moving.contains_key(partition)
                 && current.is_ok_and(|it| has_same_members(order, &it.replica_nodes))
                 && order.first().is_some_and(|it| *it == id || !stored.contains_key(it))
         });
@@ -170,21 +174,25 @@ fn hand_over(metadata: &Metadata, broker: i32, is_in_maintenance: &dyn Fn(i32) -
             let load = (by_topic.get(&(topic, *id)).copied(), totals.get(id).copied());
             (is_in_maintenance(*id), *id != it.leader_id, Some(id) != preferred, load)
         });
-        let order = successor.map(|id| {
+        let cause = match successor {
+            Some(_) => "has its other in-sync replicas on brokers in maintenance",
+            None => "has no other in-sync replica",
+        };
+        let order = successor.filter(|id| !is_in_maintenance(*id)).map(|id| {
             *totals.entry(id).or_default() += usize::from(id != it.leader_id);
             *by_topic.entry((topic, id)).or_default() += usize::from(id != it.leader_id);
             let others = it.replica_nodes.iter().copied().filter(|it| ![id, broker].contains(it));
             [id].into_iter().chain(others).chain([broker]).collect()
         });
-        let stays = || fatal(format!("{} has no other in-sync replica", label(&partition)));
+        let stays = || fatal(format!("{} {cause}", label(&partition)));
         plan.insert(partition.clone(), order.ok_or_else(stays));
     }
     plan
 }
 
 /// A new order would replace the reassignment.
-fn refuse_moving(plan: &mut Plan, moving: &SortedSet<Partition>) {
-    for (partition, order) in plan.iter_mut().filter(|it| moving.contains(it.0)) {
+fn refuse_moving(plan: &mut Plan, snapshot: &Snapshot) {
+    for (partition, order) in plan.iter_mut().filter(|it| snapshot.moving.contains_key(it.0)) {
         *order = Err(fatal(format!("{} is being reassigned", label(partition))));
     }
 }

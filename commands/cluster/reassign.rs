@@ -4,7 +4,6 @@ mod file;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::PathBuf;
-use std::slice;
 
 use balancer::Goals;
 use balancer::execution::{ClusterView, Task};
@@ -23,6 +22,8 @@ use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row};
 use crate::session::{ByPartition, Partition, Session, label};
 use crate::{log_dirs, parse, terminal};
+
+type Warnings = SortedSet<String>;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {
@@ -97,29 +98,28 @@ impl Action {
 impl Start {
     fn run(&self, session: &mut Session) -> Result<Report> {
         let selected = self.scope.select(session)?;
-        let listed = self.file.as_deref().map(file::read).transpose()?;
+        let listed = self.listed(&selected)?;
         let (mut mover, snapshot) = if self.throttle.is_some() {
             let pace = Pace { throttle: self.throttle, max_disk_percent: 100, run: self.options };
             let (mover, snapshot) = Mover::recover(session, pace, self.describe(listed.as_ref()))?;
             (Some(mover), snapshot)
+        } else if let Some(entries) = &listed {
+            (None, Snapshot::of_reachable(session, &Vec::from_iter(entries.keys().cloned()))?)
         } else {
             (None, Snapshot::take(session)?)
         };
-        let entries = match listed {
-            Some(entries) => entries,
+        let (entries, mut warnings) = match listed {
+            Some(entries) => (entries, Warnings::new()),
             None => self.plan(&snapshot, selected, mover.as_ref())?,
         };
         let tasks = entries.into_iter().map(|(key, entry)| self.task(&snapshot, &key, entry));
         let tasks = tasks.filter_map(Result::transpose).collect::<Result<Vec<_>>>()?;
-        let Ok(mut warnings) = snapshot.validate(&tasks) else {
-            return Ok(refusal(&snapshot, &tasks));
-        };
-        let reduced = tasks.iter().filter(|it| it.to.len() < it.from.len()).count();
-        if reduced > 0 {
-            let count = counted(reduced, "partition");
-            warnings
-                .push(format!("{count} will have fewer replicas, and so survive fewer failures"));
+        let verdicts = Vec::from_iter(tasks.iter().map(|it| self.validate(&snapshot, it)));
+        if verdicts.iter().any(Result::is_err) {
+            return Ok(plan::applied(changes(&tasks), "skipped", &verdicts));
         }
+        warnings.extend(risks(&snapshot, &tasks));
+        warnings.extend(moves::records::leaders_in_maintenance(session, &tasks));
         if let Some(mover) = mover.as_mut().filter(|_| !tasks.is_empty()) {
             let is_moving = |it: &Task| snapshot.moving.contains_key(&moves::key(&it.partition));
             let (begun, others): (Vec<_>, _) = tasks.iter().cloned().partition(is_moving);
@@ -135,6 +135,20 @@ impl Start {
         }
         let (status, outcomes) = self.apply(session, &tasks, mover)?;
         Ok(plan::applied(table, status, &outcomes))
+    }
+
+    /// The plan, if the user has written it.
+    fn listed(&self, selected: &[Partition]) -> Result<Option<Entries>> {
+        if self.replicas.is_empty() {
+            return self.file.as_deref().map(file::read).transpose();
+        }
+        Ok(Some(selected.iter().map(|it| (it.clone(), entry(self.replicas.clone()))).collect()))
+    }
+
+    /// A move may wait for a broker that is down, unless the command would wait with it.
+    fn validate(&self, snapshot: &Snapshot, task: &Task) -> Result<()> {
+        snapshot.validate(task)?;
+        if self.wait || self.throttle.is_some() { snapshot.require_brokers(task) } else { Ok(()) }
     }
 
     /// Returns the status of the successful tasks, and an outcome for each.
@@ -169,7 +183,7 @@ impl Start {
             let values = Vec::from_iter(values.iter().map(i32::to_string)).join(",");
             (!values.is_empty()).then(|| format!(" --{option} {values}"))
         };
-        let file = listed.map(|entries| {
+        let file = listed.filter(|_| self.file.is_some()).map(|entries| {
             let mut hasher = DefaultHasher::new();
             entries.iter().for_each(|it| it.hash(&mut hasher));
             format!(" --file <plan {:08x}>", hasher.finish() >> 32)
@@ -182,6 +196,7 @@ impl Start {
             self.balance.then(|| " --balance".to_owned()),
             self.replication_factor.map(|it| format!(" --replication-factor {it}")),
             file,
+            Some(self.options.describe().to_owned()),
         ];
         format!("cluster reassign start{}", String::from_iter(options.into_iter().flatten()))
     }
@@ -215,11 +230,7 @@ impl Start {
         snapshot: &Snapshot,
         selected: Vec<Partition>,
         mover: Option<&Mover>,
-    ) -> Result<Entries> {
-        let entry = |replicas| Entry { replicas, directories: Vec::new() };
-        if !self.replicas.is_empty() {
-            return Ok(selected.into_iter().map(|it| (it, entry(self.replicas.clone()))).collect());
-        }
+    ) -> Result<(Entries, Warnings)> {
         let (metadata, mut replicas) = (&snapshot.metadata, Vec::new());
         for (topic, index) in &selected {
             replicas.push(metadata.partition(topic, *index)?.replica_nodes.clone());
@@ -261,10 +272,28 @@ impl Start {
             let proposal = snapshot.plan(cluster, Goals { may_merge_racks: true, ..goals });
             proposal.inspect(|_| terminal::note(&format!("Warning: {refusal}")))
         })?;
-        proposal.describe_lost().inspect(|it| terminal::note(&format!("Warning: {it}")));
         let tasks = resumed.into_values().chain(&proposal.tasks);
-        Ok(tasks.map(|it| (moves::key(&it.partition), entry(moves::ids(&it.to)))).collect())
+        let entries = tasks.map(|it| (moves::key(&it.partition), entry(moves::ids(&it.to))));
+        let warnings = proposal.warnings.iter().cloned().chain(proposal.describe_lost());
+        Ok((entries.collect(), warnings.collect()))
     }
+}
+
+fn entry(replicas: Vec<i32>) -> Entry {
+    Entry { replicas, directories: Vec::new() }
+}
+
+/// The warnings about a valid plan.
+fn risks(snapshot: &Snapshot, tasks: &[Task]) -> Vec<String> {
+    let mut warnings = snapshot.refusals_of_writes(tasks);
+    let stopped = tasks.iter().filter_map(|it| snapshot.stopped_broker(it));
+    warnings.extend(stopped.map(|id| format!("broker {id} is not running; moves wait for it")));
+    let reduced = tasks.iter().filter(|it| it.to.len() < it.from.len()).count();
+    if reduced > 0 {
+        let count = counted(reduced, "partition");
+        warnings.push(format!("{count} will have fewer replicas, and so survive fewer failures"));
+    }
+    warnings
 }
 
 /// A row for each task. Directories are shown only if the plan names one.
@@ -279,19 +308,10 @@ fn changes(tasks: &[Task]) -> Table {
     table
 }
 
-/// Fails every row of an invalid plan. The command's error is that of the first invalid entry.
-fn refusal(snapshot: &Snapshot, tasks: &[Task]) -> Report {
-    let errors =
-        Vec::from_iter(tasks.iter().map(|it| snapshot.validate(slice::from_ref(it)).err()));
-    let first = errors.iter().flatten().next().expect("the plan is invalid").clone();
-    let outcomes = errors.into_iter().map(|it| Err(it.unwrap_or_else(|| first.clone())));
-    plan::with_statuses(changes(tasks), &Vec::from_iter(outcomes))
-}
-
 fn status(session: &mut Session) -> Result<Report> {
-    // Unlike the record, this fails if the principal may not look.
-    let moving = ongoing(session)?.len();
+    session.accept_partial_results();
     let (plan, mut report) = (moves::latest_plan(session)?, Report::default());
+    let moving = report.partial(ongoing(session)).map(|it| it.len());
     report.field("state", plan.as_ref().map_or("none", |it| it.state.name()));
     report.field("reassigning", moving);
     let Some(plan) = plan else { return Ok(report) };
@@ -307,8 +327,8 @@ fn status(session: &mut Session) -> Result<Report> {
     report.field("running", plan.running);
     report.field("copied_bytes", plan.copied_bytes);
     report.field("remaining_bytes", plan.remaining_bytes);
-    report.field("remaining_ms", plan.estimate_ms.filter(|_| plan.state.is_active()));
-    report.field("throttle_bytes", plan.bytes_per_second);
+    report.field("time_left_ms", plan.estimate_ms.filter(|_| plan.state.is_active()));
+    report.field("throttle_bytes_per_second", plan.bytes_per_second);
     Ok(report)
 }
 

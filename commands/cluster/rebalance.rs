@@ -31,8 +31,14 @@ pub(crate) struct Rebalance {
 
 impl Rebalance {
     pub(super) fn run(&self, session: &mut Session) -> Result<Report> {
-        let command = format!("cluster rebalance{}", if self.cancel { " --cancel" } else { "" });
-        let (mut mover, snapshot) = Mover::recover(session, self.pace, command)?;
+        let command = [
+            "cluster rebalance",
+            &self.exclusions.describe(),
+            self.pace.run.describe(),
+            if self.drain_cordoned { " --drain-cordoned" } else { "" },
+            if self.cancel { " --cancel" } else { "" },
+        ];
+        let (mut mover, snapshot) = Mover::recover(session, self.pace, command.concat())?;
         if self.cancel {
             return mover.cancel(session, &snapshot, self.confirmation);
         }
@@ -80,7 +86,7 @@ impl Rebalance {
         for (id, all) in snapshot.directories.iter().filter(|it| !it.1.is_empty()) {
             let mut fills =
                 all.iter().map(|it| 1.0 - it.usable_bytes as f64 / it.total_bytes as f64);
-            let cause = if all.iter().all(|it| it.is_cordoned) {
+            let cause = if snapshot.is_cordoned(*id) {
                 "it is cordoned".to_owned()
             } else if fills.all(|it| 100.0 * it > f64::from(limit)) {
                 format!("its disks are more than {limit}% full")

@@ -6,6 +6,7 @@ use cluster_state::{BrokerHealth, Condition, Health};
 use inspect::{Quorum, Scope, Survey};
 
 use crate::error::is_denied;
+use crate::moves::records;
 use crate::report::{Report, Table, row};
 use crate::session::Session;
 use crate::terminal;
@@ -19,6 +20,10 @@ pub(super) fn run(session: &mut Session) -> Result<Report> {
     if let Some((topic, error)) = survey.unjudged_topics().next() {
         let config = format!("min.insync.replicas of topic {:?}", &**topic);
         terminal::note(&format!("Warning: writes may be refused; cannot read {config}: {error}"));
+    }
+    // It does not affect the health, so a principal that may not read it misses nothing.
+    for id in records::maintenance(session).unwrap_or_default().keys() {
+        terminal::note(&format!("Broker {id} is in maintenance; see `cluster maintenance end`."));
     }
     let controller = survey.quorum.iter().flatten().map(|it| it.state.leader_id).next();
     let moving = survey.moving.as_ref().map(SortedMap::len).map_err(Clone::clone);

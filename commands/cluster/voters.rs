@@ -151,20 +151,18 @@ impl Remove {
     fn run(&self, session: &mut Session, quorum: &Quorum) -> Result<Report> {
         let (id, mut table) = (self.node, Table::new("voters", "node directory_id"));
         let directory = voter(quorum, id).map(|it| it.replica_directory_id);
-        let remaining = || quorum.state.current_voters.iter().filter(|it| it.replica_id != id);
-        let (count, current) = (
-            remaining().count(),
-            remaining().filter(|it| !quorum.lagging.contains(&it.replica_id)).count(),
-        );
+        let count = quorum.state.current_voters.iter().filter(|it| it.replica_id != id).count();
+        let lagging = Vec::from_iter(quorum.lagging.iter().filter(|it| **it != id));
         match directory {
             None if !self.unregister => return Err(fatal(format!("node {id} is not a voter"))),
             None => {}
             Some(_) if is_static(quorum) => return Err(fatal(STATIC_QUORUM)),
             Some(_) if count == 0 => return Err(fatal(format!("node {id} is the only voter"))),
-            Some(_) if 2 * current <= count => {
+            Some(_) if 2 * lagging.len() >= count => {
                 return Err(fatal(format!(
-                    "the quorum would lose its majority: only {current} of the {count} remaining \
-                     voters are up to date; remove the others first"
+                    "the quorum would lose its majority, because voter {} is down or lagging; \
+                     restart or remove that one first",
+                    lagging[0]
                 )));
             }
             Some(_) => {}
@@ -231,7 +229,7 @@ fn make_dynamic(
     if result.is_ok() {
         terminal::note(
             "Replace controller.quorum.voters with controller.quorum.bootstrap.servers on every \
-             node before its next start.",
+             node before you change the voters.",
         );
     }
     Ok(plan::applied(table, "upgraded", &[result]))

@@ -57,7 +57,10 @@ impl DeleteOffsets {
         let mut assigned = group.members.iter().flat_map(|member| &member.assignment);
         if assigned.any(|it| *it.0 == **topic) || (is_share && !group.members.is_empty()) {
             let members = counted(group.members.len(), "member");
-            return Err(fatal(format!("group {id:?} has {members}; stop its consumers first")));
+            let which = if is_share { String::new() } else { format!(" of topic {topic:?}") };
+            return Err(fatal(format!(
+                "group {id:?} has {members}; stop its consumers{which} first"
+            )));
         }
         if is_share && !self.partition.is_empty() {
             return Err(fatal("a share group deletes only whole topics; omit --partition"));

@@ -96,8 +96,11 @@ impl Claim {
         let Some((own, _)) = &self.published else { return Ok(true) };
         let latest = latest_plan(session)?;
         let order = |it: &PlanStatus| (it.started_ms, it.pid);
-        // A predecessor's last update may have replaced this one's record.
-        if latest.as_ref().is_some_and(|it| order(it) <= order(own)) {
+        if let Some(latest) = latest.as_ref().filter(|it| order(it) <= order(own)) {
+            // A predecessor whose last update has replaced this record would keep running.
+            if order(latest) < order(own) {
+                records::write(session, PLAN_RESOURCE, Some(&own.encode()))?;
+            }
             return Ok(true);
         }
         (self.other, self.published) = (latest, None);

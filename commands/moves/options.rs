@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use balancer::execution::Limits;
+use base::SortedSet;
 use clap::{Args, value_parser};
 use client::Result;
 
@@ -71,7 +72,21 @@ impl Default for Pace {
     }
 }
 
+impl RunOptions {
+    /// The arguments that determine a plan, each after a space.
+    pub(crate) fn describe(self) -> &'static str {
+        if self.ignore_racks { " --ignore-racks" } else { "" }
+    }
+}
+
 impl Exclusions {
+    /// Like [`RunOptions::describe`]. The quotes keep a shell from expanding a pattern.
+    pub(crate) fn describe(&self) -> String {
+        let sorted = SortedSet::from_iter(self.exclude.iter().map(String::as_str));
+        let list = Vec::from_iter(sorted).join(",");
+        if list.is_empty() { list } else { format!(" --exclude '{list}'") }
+    }
+
     /// A misspelt name would let its topic move.
     pub(crate) fn check(&self, metadata: &Metadata) -> Result<()> {
         let is_used = |it: &&String| metadata.topics.keys().any(|name| matches(it, name));

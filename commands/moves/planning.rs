@@ -5,7 +5,7 @@ use std::sync::Arc;
 use balancer::execution::{ClusterView, Task};
 use balancer::{Broker, Cluster, Directory, Goals, Move, Refusal, Replica, Space, Topic};
 use base::{NodeId, PartitionIndex, SortedMap, SortedSet, TopicPartition};
-use client::Result;
+use client::{Error, Result};
 use protocol::describe_log_dirs_response::DescribeLogDirsResult;
 use protocol::metadata_response::MetadataResponsePartition;
 use protocol::{ErrorCode, Str};
@@ -97,18 +97,32 @@ impl Snapshot {
             bytes: it.size_bytes,
         });
         let tasks = Vec::from_iter(tasks);
-        let mut warnings = self.validate(&tasks)?;
+        for task in &tasks {
+            self.validate(task).and_then(|()| self.require_brokers(task))?;
+        }
+        let mut warnings = self.refusals_of_writes(&tasks);
         warnings.extend(plan.shortfall.as_ref().map(explain));
         Ok(Proposal { tasks, brokers, copy_bytes, warnings, lost: plan.lost })
     }
 
-    /// Refuses all tasks if the cluster would reject one, or if one could not complete. Returns
-    /// the warnings.
-    pub(crate) fn validate(&self, tasks: &[Task]) -> Result<Vec<String>> {
-        for task in tasks {
-            let result = self.validate_task(task);
-            result.map_err(|it| it.context(format!("cannot reassign {}", task.partition)))?;
-        }
+    /// Fails if the cluster would reject the task, or if it could never complete.
+    pub(crate) fn validate(&self, task: &Task) -> Result<()> {
+        self.validate_task(task).map_err(|error| cannot_reassign(task, error))
+    }
+
+    /// Fails if the task would have to wait for a broker that is down.
+    pub(crate) fn require_brokers(&self, task: &Task) -> Result<()> {
+        let Some(id) = self.stopped_broker(task) else { return Ok(()) };
+        Err(cannot_reassign(task, fatal(format!("broker {id} is not running"))))
+    }
+
+    /// A broker that must return before the task can complete.
+    pub(crate) fn stopped_broker(&self, task: &Task) -> Option<NodeId> {
+        task.needed_brokers().into_iter().find(|id| !self.is_alive(*id))
+    }
+
+    /// A warning for each topic that these tasks make refuse `acks=all`.
+    pub(crate) fn refusals_of_writes(&self, tasks: &[Task]) -> Vec<String> {
         let harmed = tasks.iter().filter(|task| {
             task.added().next().is_some()
                 && self.partition(&task.partition).is_some_and(|it| it.is_harmed_by_a_copy())
@@ -120,34 +134,33 @@ impl Snapshot {
                      refuse acks=all while they move"
                 )
             });
-        Ok(warnings.collect())
+        warnings.collect()
     }
 
     fn validate_task(&self, task: &Task) -> Result<()> {
         let invalid =
             |cause: String| check(ErrorCode::INVALID_REPLICA_ASSIGNMENT, &Some(cause.into()));
         let (topic, index) = (&*task.partition.topic, task.partition.partition.0);
-        let directories = |id: NodeId| self.directories.get(&id.0).map_or(&[][..], Vec::as_slice);
         // Nothing could be copied, and the controller would also reject a cancellation.
         self.metadata.leader(topic, index).map_err(|it| fatal(it.to_string()))?;
         for &id in task.to.iter().filter(|_| task.from != task.to) {
             if !self.registered.contains_key(&id.0) {
                 return invalid(format!("broker {id} does not exist"));
-            } else if !directories(id).is_empty() && directories(id).iter().all(|it| it.is_cordoned)
-            {
+            } else if self.is_cordoned(id.0) {
                 return invalid(format!("broker {id} is cordoned"));
             }
         }
         let offline = &self.metadata.partition(topic, index)?.offline_replicas;
         for id in task.needed_brokers() {
-            if !self.is_alive(id) {
-                return Err(fatal(format!("broker {id} is not running")));
-            } else if offline.contains(&id.0) {
+            if self.is_alive(id) && offline.contains(&id.0) {
                 return Err(fatal(format!("its log directory on broker {id} is offline")));
             }
         }
         for (id, path) in &task.directories {
-            let cause = match directories(*id).iter().find(|it| *it.log_dir == **path) {
+            let Some(directories) = self.directories.get(&id.0) else {
+                return Err(fatal(format!("broker {id} has not reported its log directories")));
+            };
+            let cause = match directories.iter().find(|it| *it.log_dir == **path) {
                 None => format!("broker {id} has no online log directory {path:?}"),
                 Some(it) if it.is_cordoned => format!("{path:?} of broker {id} is cordoned"),
                 Some(_) => continue,
@@ -191,6 +204,10 @@ impl Snapshot {
             is_confined: false,
         }
     }
+}
+
+fn cannot_reassign(task: &Task, cause: Error) -> Error {
+    cause.context(format!("cannot reassign {}", task.partition))
 }
 
 fn directory(it: &DescribeLogDirsResult, incoming_bytes: u64) -> Directory {

@@ -1,12 +1,13 @@
 //! Reads and writes the [records](balancer::records) that commands store in the cluster.
 
+use balancer::execution::Task;
 use balancer::records::{NO_CLIENT, VALUE_KEY, maintenance_resource};
 use base::{NodeId, SortedMap};
 use client::{ConfigResource, Result, requests};
 use protocol::{DescribeConfigsRequest, DescribeConfigsResponse, ErrorCode};
 
 use super::registered_brokers;
-use crate::error::{check, has_code, is_denied, is_unsupported, single};
+use crate::error::{check, has_code, is_unsupported, single};
 use crate::session::{ByPartition, Partition, Route, Session};
 
 /// Well below the limit of a config value.
@@ -17,10 +18,10 @@ const PAGE_HEADING: &str = "orders";
 /// The preferred order of replicas before a maintenance, by topic and partition.
 pub(crate) type Orders = ByPartition<Vec<i32>>;
 
-/// `None` also if the cluster has no such records, or the principal may not read them.
+/// `None` also if the cluster has no such records.
 pub(super) fn read(session: &mut Session, name: &str) -> Result<Option<String>> {
     match session.query(Route::Any, &describe(name), &value) {
-        Err(error) if is_denied(&error) || is_unsupported(&error) => Ok(None),
+        Err(error) if is_unsupported(&error) => Ok(None),
         Err(error) if has_code(&error, ErrorCode::INVALID_REQUEST) => Ok(None),
         result => result,
     }
@@ -53,6 +54,22 @@ pub(crate) fn maintenance(session: &mut Session) -> Result<SortedMap<i32, Orders
         brokers.extend((!pages.is_empty()).then(|| (id, orders.collect())));
     }
     Ok(brokers)
+}
+
+/// A warning for each broker in maintenance that these tasks make a preferred leader. Moving a
+/// replica needs no permission to read the records, so there is none without it.
+pub(crate) fn leaders_in_maintenance(session: &mut Session, tasks: &[Task]) -> Vec<String> {
+    let gains = |id: &NodeId| {
+        tasks.iter().any(|it| it.to.first() == Some(id) && it.from.first() != Some(id))
+    };
+    let brokers = maintenance(session).unwrap_or_default().into_keys().map(NodeId).filter(gains);
+    let warning = |id| {
+        format!(
+            "broker {id} is in maintenance, but becomes a preferred leader; repeat \
+             `cluster maintenance start {id}` afterwards"
+        )
+    };
+    brokers.map(warning).collect()
 }
 
 /// Begins or updates a broker's maintenance. `orders` must include those that it has stored.

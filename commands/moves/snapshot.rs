@@ -31,7 +31,7 @@ pub(crate) struct Snapshot {
     /// The address and rack of each broker, including the fenced ones.
     pub(super) registered: SortedMap<i32, (String, Option<Str>)>,
     pub(crate) moving: ByPartition<Ongoing>,
-    /// The online directories of each unfenced broker, without their replicas.
+    /// The online directories of each broker that has responded, without their replicas.
     pub(crate) directories: SortedMap<i32, Vec<DescribeLogDirsResult>>,
     pub(crate) logs: ByPartition<Vec<(i32, ReplicaLog)>>,
     /// The replicas that are moving within their broker, with the new directory.
@@ -49,9 +49,14 @@ impl Snapshot {
         Self::read(session, &Scope { topics: &|_| true, ..Scope::default() })
     }
 
-    /// Has only the logs of the running tasks, and no throttles.
-    pub(super) fn of_tasks(session: &mut Session, execution: &Execution) -> Result<Self> {
-        Self::read(session, &Scope { logs: Some(&running(execution)), ..Scope::default() })
+    /// For changes that the user has chosen, which may be the cure for a broker that does not
+    /// respond. Has the logs of these sorted partitions on the other brokers, and no throttles.
+    pub(crate) fn of_reachable(session: &mut Session, partitions: &[Partition]) -> Result<Self> {
+        let topics = &|name: &str| partitions.binary_search_by(|it| (*it.0).cmp(name)).is_ok();
+        let scope = Scope { logs: Some(partitions), topics, ..Scope::default() };
+        let mut survey = Survey::take(session, &scope)?;
+        survey.brokers.retain(|_, node| node.as_ref().is_ok_and(|it| it.log_dirs.is_ok()));
+        Self::of(survey, false)
     }
 
     /// What the next step of an execution needs, or everything.
@@ -93,6 +98,16 @@ impl Snapshot {
         task.directories.iter().all(|(broker, path)| {
             self.log(&task.partition, *broker).is_some_and(|it| it.directory == *path)
         })
+    }
+
+    /// Whether all its directories are, so that the controller rejects any replica list with it.
+    pub(crate) fn is_cordoned(&self, broker: i32) -> bool {
+        let directories = self.directories.get(&broker).filter(|it| !it.is_empty());
+        directories.is_some_and(|all| all.iter().all(|it| it.is_cordoned))
+    }
+
+    pub(super) fn has_leader(&self, name: &TopicPartition) -> bool {
+        self.metadata.leader(&name.topic, name.partition.0).is_ok()
     }
 
     fn is_throttled(&self, broker: NodeId) -> bool {
@@ -249,7 +264,8 @@ pub(super) fn space(directory: &DescribeLogDirsResult) -> Option<Space> {
     Some(Space { total_bytes, usable_bytes: directory.usable_bytes.try_into().ok()? })
 }
 
-fn running(execution: &Execution) -> Vec<Partition> {
+/// The partitions of the running tasks, in order.
+pub(super) fn running(execution: &Execution) -> Vec<Partition> {
     SortedSet::from_iter(execution.running().map(|it| key(&it.partition))).into_iter().collect()
 }
 

@@ -6,6 +6,7 @@ use balancer::execution::{self, Action, ClusterView, Execution, Limits, Owner, T
 use base::SortedSet;
 use client::Result;
 
+use super::snapshot::running;
 use super::{POLL_INTERVAL_MAX, Snapshot, Targets, actions, await_replicas, ids, key};
 use crate::error::fatal;
 use crate::report::{duration, size};
@@ -61,7 +62,7 @@ pub(crate) fn await_completion(
     let mut watch = Watch::new(stall_timeout);
     tasks.iter().for_each(|it| _ = watch.follow(it.clone()));
     loop {
-        let snapshot = Snapshot::of_tasks(session, &watch.execution)?;
+        let snapshot = Snapshot::of_reachable(session, &running(&watch.execution))?;
         let repeated = watch.check(&snapshot)?;
         let is_done = |it: &Task| {
             !snapshot.moving.contains_key(&key(&it.partition)) && snapshot.is_placed(it)
@@ -74,7 +75,7 @@ pub(crate) fn await_completion(
     }
     let targets = Targets::from_iter(tasks.iter().map(|it| (key(&it.partition), ids(&it.to))));
     await_replicas(session, &targets);
-    let snapshot = Snapshot::take(session)?;
+    let snapshot = Snapshot::of_reachable(session, &Vec::from_iter(targets.into_keys()))?;
     let outcomes = tasks.iter().map(|task| {
         let has_moved =
             snapshot.partition(&task.partition).is_some_and(|it| it.replicas == task.to);

@@ -28,7 +28,8 @@ impl Change {
         pace: Pace,
         confirmation: Confirmation,
     ) -> Result<Self> {
-        let command = format!("topic alter {topic} --replication-factor {factor}");
+        let command =
+            format!("topic alter {topic} --replication-factor {factor}") + pace.run.describe();
         let (mut mover, snapshot) = Mover::recover(session, pace, command)?;
         for (partition, it) in snapshot.moving.iter().filter(|it| &*it.0.0 == topic) {
             let is_resumed = it.replicas.len() == factor + it.removing_replicas.len()

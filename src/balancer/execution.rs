@@ -167,6 +167,14 @@ pub struct Progress {
     pub blocked: Option<(TopicPartition, Stall)>,
 }
 
+impl Progress {
+    /// Names a running task that is stalled, and the reason.
+    pub fn first_stall(&self) -> Option<String> {
+        let (name, stall) = self.running.iter().find_map(|it| Some((&it.0, it.1.as_ref()?)))?;
+        Some(format!("the move of {name} is stalled: {stall}"))
+    }
+}
+
 /// The queued and running tasks of one owner.
 #[derive(Debug)]
 pub struct Execution {
@@ -279,7 +287,7 @@ impl Execution {
         selected.map(|it| usize::from(it.cancel())).sum::<usize>() > 0
     }
 
-    /// Gives up a task whose reassignment or directory the cluster has rejected.
+    /// Gives up a running task without reverting it, as when the cluster has rejected it.
     pub fn reject(&mut self, partition: &TopicPartition) {
         let before = self.running.len();
         self.running.retain(|it| it.task().partition != *partition);
@@ -334,14 +342,12 @@ impl Execution {
     /// Why nothing advances, if the last step found that.
     pub fn obstruction(&self) -> Option<String> {
         self.stuck_since?;
-        let stalled = self.running.iter().find_map(|it| Some((&it.task().partition, it.stall()?)));
-        match (stalled, &self.blocked) {
-            (Some((name, stall)), _) => Some(format!("the move of {name} is stalled: {stall}")),
-            (None, Some((name, stall))) => Some(format!("cannot move {name}: {stall}")),
-            (None, None) => {
+        self.progress().first_stall().or_else(|| match &self.blocked {
+            Some((name, stall)) => Some(format!("cannot move {name}: {stall}")),
+            None => {
                 Some(format!("the move of {} does not complete", self.running().next()?.partition))
             }
-        }
+        })
     }
 
     /// The [obstruction](Self::obstruction), once nothing has advanced for `limit`.

@@ -86,7 +86,7 @@ pub struct PlanStatus {
     pub updated_ms: u64,
     /// The state at that time. See [`Self::state_at`].
     pub state: PlanState,
-    /// Why it is stalled, was cancelled or has failed.
+    /// Why a move is stalled, or why the plan was cancelled or has failed.
     pub reason: Option<String>,
     /// All moves of the plan.
     pub moves: u64,

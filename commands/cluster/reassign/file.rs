@@ -25,9 +25,6 @@ pub(super) fn read(path: &Path) -> Result<Entries> {
 
 fn parse(text: &str) -> Result<Entries> {
     let plan = serde_json::from_str::<Value>(text).map_err(|error| fatal(error.to_string()))?;
-    if !plan["version"].is_null() && plan["version"] != 1 {
-        return Err(fatal("its \"version\" must be 1"));
-    }
     let values = plan["partitions"].as_array().ok_or_else(|| fatal("\"partitions\" is missing"))?;
     let mut entries = Entries::new();
     for (number, value) in (1..).zip(values) {

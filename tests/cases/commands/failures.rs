@@ -92,12 +92,16 @@ fn a_broker_that_is_down_shows_in_results_and_exit_statuses() {
     it.fails("cluster elect --unclean --yes", "ELIGIBLE_LEADERS_NOT_AVAILABLE");
     it.fails("cluster reassign start --balance --yes", "broker 1 is down");
     it.fails("cluster reassign start -t single --drain 1 --yes", "cannot reassign single-0");
+    let to_stopped = "cluster reassign start -t single -p 1 --replicas 1 --yes";
+    it.fails(&format!("{to_stopped} --wait"), "broker 1 is not running");
+    it.ok(to_stopped).says("started").says("Warning: broker 1 is not running");
     it.run("produce single", "avoids the offline partition\n").ok();
     it.ok("topic delete single --yes");
     assert_eq!(it.run("cluster status", "").says("degraded").status.code(), Some(3));
     it.cluster.node(2).kill();
     let status = it.run("cluster status --timeout 6", "").says("below min.insync.replicas: safe-");
     assert_eq!(status.status.code(), Some(4));
+    it.ok("cluster maintenance list");
 }
 
 #[test]

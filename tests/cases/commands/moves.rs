@@ -32,7 +32,11 @@ pub(super) fn a_plan_is_validated_as_a_whole(it: &Fixture) {
         let plan =
             format!("\u{feff}{{\"partitions\":[{first},\r\n{{\"topic\":\"checked\",{second}}}]}}");
         let plan = it.files.write("plan.json", &plan);
-        it.fails(&format!("cluster reassign start --file {plan} --yes"), cause);
+        let refused = it.run(&format!("cluster reassign start --file {plan} --yes --json"), "");
+        let refused = refused.fails().says(cause);
+        if second.contains(r#""partition":1"#) {
+            assert_eq!(rows(&refused, "partitions", "{status}"), ["skipped", "failed"]);
+        }
     }
     let refused =
         it.run("cluster reassign start -t checked --replicas 1,9 --yes --json", "").fails();
@@ -51,7 +55,7 @@ pub(super) fn a_plan_outlives_its_terminal_and_keeps_its_throttle(it: &Fixture) 
         |rate| it.on_terminal(&format!("\"$CORELANE\" {start} --throttle {rate} --detach"), "");
     detach("1").ok().says("continue in the background");
     let _process = Detached(it.rows(STATUS, "", "{pid}").concat());
-    let progress = "{state} {moves} {running} {completed} {throttle_bytes}";
+    let progress = "{state} {moves} {running} {completed} {throttle_bytes_per_second}";
     assert_eq!(it.rows(STATUS, "", progress), ["running 2 1 0 1"]);
     it.fails(
         "topic alter checked -r 3 --max-disk-percent 100",
@@ -81,11 +85,15 @@ pub(super) fn maintenance(it: &Fixture) {
     assert_eq!((&*drained[0], &drained[2]), ("3 3,2,1", &before[2]));
     assert!(drained[1].ends_with(",1") && !drained[1].starts_with('1'), "{drained:?}");
     assert_eq!(it.rows("cluster maintenance list", "brokers", "{broker}"), ["1"]);
+    it.run("cluster status", "").says("Broker 1 is in maintenance");
     it.fails("cluster rebalance --yes", "broker 1 is in maintenance");
 
     // A second maintenance overlaps the first.
     it.run("cluster maintenance start 3", "").says("elected");
     assert!(state().iter().all(|it| it.starts_with('2')));
+    let last = it.run("cluster maintenance start 2 --dry-run --json", "").fails();
+    last.says("led-0 has its other in-sync replicas on brokers in maintenance");
+    it.ok("cluster reassign start -t led --balance --dry-run").says("broker 1 is in maintenance");
     it.ok("cluster maintenance end 1");
     it.ok("cluster maintenance end 3");
     assert_eq!(state(), before);
@@ -123,6 +131,15 @@ pub(super) fn voters(it: &Fixture) {
 }
 
 #[test]
+fn replicas_can_leave_a_broker_that_is_unreachable_but_not_fenced() {
+    let cluster = Cluster::start(1, 3, &[("broker.session.timeout.ms", "600000")]);
+    let mut it = Fixture::of(cluster, target());
+    it.client.create_assigned_topic("rescued", &[&[1, 3]], &[]);
+    it.cluster.node(3).kill();
+    it.ok("cluster reassign start -t rescued --replicas 1,2 --wait --yes").says("completed");
+}
+
+#[test]
 fn a_missing_rack_and_a_failed_disk_are_not_taken_as_balanced() {
     let mut cluster = Cluster::prepare(1, 3, &[("broker.heartbeat.interval.ms", "200")]);
     let [first, second] = ["data", "second"].map(|it| cluster.node(3).path(it));
@@ -137,6 +154,7 @@ fn a_missing_rack_and_a_failed_disk_are_not_taken_as_balanced() {
     let rebalance = "cluster rebalance --yes --max-disk-percent 100";
     it.fails(rebalance, "broker 3 has no broker.rack");
     it.ok(&format!("{rebalance} --ignore-racks --dry-run"));
+    it.ok("cluster reassign start -t pairs --drain 1 --dry-run").says("3 has no broker.rack");
 
     // One partition of each topic is then on the disk that fails.
     for topic in ["pairs", "triples"] {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use blackbox::{Cluster, Running, Target, await_that, corelane};
+use blackbox::{Cluster, Running, Target, await_that, corelane, target};
 use client::ConfigResource;
 
 use super::fixture::{Fixture, rows};
@@ -56,6 +56,23 @@ pub(super) fn a_cancellation_from_elsewhere_stops_the_command(it: &Fixture) {
     command.finish().fails().says("the move of a-0 was cancelled");
 }
 
+#[test]
+fn a_decommission_does_not_wait_for_a_move_that_has_lost_its_source() {
+    let mut it = start([target(); 4]);
+    it.client.create_assigned_topic("a", &[&[4], &[3]], &[]);
+    it.client.create_assigned_topic("other", &[&[4, 1]], &[]);
+    (0..60).for_each(|batch| _ = it.client.produce("a", batch % 2, &["x".repeat(2_000)]));
+    let command = start_slowly(&it, "cluster reassign start -t a --replicas 2 --yes");
+    it.cluster.node(4).stop();
+    let stalled = "running - the move of a-0 is stalled: the partition has no leader";
+    it.await_rows("cluster reassign status", "", "{state} {time_left_ms} {reason}", &[stalled]);
+    it.fails(&format!("cluster decommission 4 {YES}"), "a-0: the partition has no leader");
+    let rest = it.run(&format!("cluster decommission 4 --exclude a --throttle 1GiB {YES}"), "");
+    rest.fails().says("the move of a-0 remains").says("topic \"a\" is excluded");
+    assert!(!replicas(&it, "other")[0].contains('4'));
+    command.finish().fails();
+}
+
 fn refusals_change_nothing(it: &Fixture) {
     it.fails("cluster rebalance --max-disk-percent 100", "pass --yes to change");
     it.fails("cluster rebalance --exclude b* --yes", "matches no topic");
@@ -82,12 +99,14 @@ fn interruptions_leave_no_throttle(it: &Fixture) {
     await_own_configs(it);
 
     // A hangup reverts nothing, and another command does not replace the throttle.
-    let command = start_slowly(it, &format!("cluster rebalance {YES}"));
+    let command = start_slowly(it, &format!("cluster rebalance --exclude k* {YES}"));
     command.signal("HUP");
-    for other in ["rebalance", "decommission 2 --throttle 1GiB"] {
+    for other in
+        ["rebalance --exclude k*", "rebalance --throttle 1GiB", "decommission 2 --throttle 1GiB"]
+    {
         it.run(&format!("cluster {other} {YES}"), "")
             .fails()
-            .says("`cluster rebalance` is running");
+            .says("`cluster rebalance --exclude 'k*'` is running");
     }
     it.ok("cluster rebalance --cancel --yes").says("cancelled");
     let cancelled = command.finish().fails().says(" was cancelled");
@@ -102,6 +121,7 @@ fn interruptions_leave_no_throttle(it: &Fixture) {
 
     kill(start_slowly(it, &format!("cluster decommission 2 {YES}")));
     assert!(configs(it).contains(&"cordoned.log.dirs=*".to_owned()));
+    it.fails("cluster maintenance start 2", "broker 2 is cordoned");
     it.fails("cluster decommission 2 --cancel", "pass --yes to cancel");
     assert_eq!(it.rows("cluster decommission 2 --cancel --yes", "", "{uncordoned}"), ["2"]);
     assert_eq!(moving(it), 0);

@@ -93,6 +93,8 @@ pub(super) fn permissions(it: &Fixture) {
         "cluster quorum",
         "cluster config",
         "cluster reassign list",
+        "cluster reassign status",
+        "cluster maintenance list",
         "cluster rebalance --yes",
         "cluster decommission 3 --yes",
         "topic alter jobs -r 2 --yes",
