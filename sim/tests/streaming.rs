@@ -6,8 +6,8 @@ use protocol::fetch_request::{FetchPartition, FetchTopic};
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{
-    ErrorCode, FetchRequest, FindCoordinatorRequest, OffsetCommitRequest, ProduceRequest,
-    ProduceResponse, Records, Request,
+    ErrorCode, FetchRequest, FindCoordinatorRequest, InitProducerIdRequest, OffsetCommitRequest,
+    ProduceRequest, ProduceResponse, Records, Request,
 };
 use records::{BatchBuilder, Compression, NewRecord};
 use sim::node::{FIRST_DIRECTORY, NodeSpec, RealNode};
@@ -285,28 +285,54 @@ fn a_follower_learns_the_high_watermark_in_half_a_round_trip() {
     }
 }
 
-#[test]
-fn an_offset_commit_takes_one_round_trip() {
-    let mut cluster = cluster(2, 40, |_| vec![("offsets.topic.num.partitions", "1")]);
-    let find = FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
+/// The [`latencies`] of numbered requests to the coordinator of `topic`, which has one partition.
+fn coordinator_latencies<R: Request>(
+    (topic, key_type, version): (&str, i8, i16),
+    request: impl Fn(usize) -> R,
+    is_success: impl Fn(&R::Response) -> bool,
+) -> (f64, f64) {
+    let mut cluster = cluster(2, 40, |_| {
+        vec![("offsets.topic.num.partitions", "1"), ("transaction.state.log.num.partitions", "1")]
+    });
+    let coordinator_keys = vec!["g".into()];
+    let find = FindCoordinatorRequest { key_type, coordinator_keys, ..Default::default() };
     cluster.wait_until("the coordinator exists", |it| {
         it.call(LEADER, &find).coordinators[0].error_code == ErrorCode::NONE
     });
-    let coordinator = cluster.leader("__consumer_offsets", 0);
+    let coordinator = cluster.leader(topic, 0);
     let connections: Vec<Connection> = (0..30).map(|_| cluster.connect(coordinator)).collect();
     cluster.run_ms(3_000);
+    let send = |it: &mut Cluster, n: usize| it.send(connections[n % 30], version, &request(n));
+    cluster.wait_until("the coordinator is ready", |it| {
+        is_success(&it.call_version(coordinator, version, &request(0)))
+    });
+    // In the first run, the connections move to the coordinator's shard.
+    [(); 2].map(|()| latencies(&mut cluster, (40, 3), send, &is_success))[1]
+}
+
+#[test]
+fn an_offset_commit_takes_one_round_trip() {
     let partitions = vec![OffsetCommitRequestPartition::default()];
     let topics =
         vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
     let commit = OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() };
-    let send = |it: &mut Cluster, number: usize| it.send(connections[number % 30], 9, &commit);
-    // In the first run, the connections move to the coordinator's shard.
-    let [_, second] = [(); 2].map(|()| {
-        latencies(&mut cluster, (40, 3), send, |response| {
-            response.topics[0].partitions[0].error_code == ErrorCode::NONE
-        })
-    });
-    assert_one_round_trip(second);
+    assert_one_round_trip(coordinator_latencies(
+        ("__consumer_offsets", 0, 9),
+        |_| commit.clone(),
+        |response| response.topics[0].partitions[0].error_code == ErrorCode::NONE,
+    ));
+}
+
+#[test]
+fn a_change_of_a_transactions_state_takes_one_round_trip() {
+    let init = |number: usize| InitProducerIdRequest {
+        transactional_id: Some(number.to_string().into()),
+        transaction_timeout_ms: 60_000,
+        ..Default::default()
+    };
+    assert_one_round_trip(coordinator_latencies(("__transaction_state", 1, 4), init, |response| {
+        response.error_code == ErrorCode::NONE
+    }));
 }
 
 fn slow_down_syncs(cluster: &mut Cluster, ms: u64) {

@@ -12,8 +12,9 @@ use crate::campaign::log_progress;
 
 const KAFKA_3_9: Program = Program::Kafka("3.9.2");
 const KAFKA_4_0: Program = Program::Kafka("4.0.2");
-/// The commit of Corelane's first release.
-const RELEASED: &str = "ced499e";
+const FIRST_RELEASE: &str = "ced499e";
+/// It replicates only with plain Fetch requests.
+const PREVIOUS_RELEASE: &str = "80138bd9";
 const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=4096\n";
 
 #[test]
@@ -45,9 +46,16 @@ fn from_kafka_4_0() {
 #[test]
 #[ignore = "a campaign"]
 fn from_first_release() {
-    let released = released();
+    let released = released(FIRST_RELEASE);
     let layout = Layout { clients: "classic,no-transactions", ..Layout::default() };
     roll_and_return(MixedCluster::start(&layout, |_| released.clone()), &released);
+}
+
+#[test]
+#[ignore = "a campaign"]
+fn from_previous_release() {
+    let released = released(PREVIOUS_RELEASE);
+    roll_and_return(MixedCluster::start(&Layout::default(), |_| released.clone()), &released);
 }
 
 /// The old release has written no snapshot yet. On the way back it loads those of this build.
@@ -100,18 +108,18 @@ fn forwards_newer_requests(broker: &Broker) {
     assert_eq!(response.error_code, ErrorCode::INVALID_UPDATE_VERSION, "{response:?}");
 }
 
-/// A debug build of the first release, made from this repository's history on first use.
-fn released() -> Program {
+/// A debug build of a release, made from this repository's history on first use.
+fn released(commit: &str) -> Program {
     let root = xtask::workspace_root();
-    let source = root.join("target/releases").join(RELEASED);
+    let source = root.join("target/releases").join(commit);
     let binary = source.join("target/debug/corelane");
     if !binary.exists() {
         fs::create_dir_all(&source).expect("creating a directory");
         let script = "git archive $0 | tar -x -C \"$1\" && cd \"$1\" && cargo build --bin corelane";
         let mut build = Command::new("sh");
-        build.args(["-c", script, RELEASED]).arg(&source).current_dir(root);
+        build.args(["-c", script, commit]).arg(&source).current_dir(root);
         let status = build.env_remove("CARGO_TARGET_DIR").status().expect("starting sh");
-        assert!(status.success(), "building {RELEASED} failed");
+        assert!(status.success(), "building {commit} failed");
     }
     Program::Corelane(binary)
 }
