@@ -145,10 +145,10 @@ impl Start {
         Ok(Some(selected.iter().map(|it| (it.clone(), entry(self.replicas.clone()))).collect()))
     }
 
-    /// A move may wait for a broker that is down, unless the command would wait with it.
+    /// A move may wait for a broker that is down, unless that broker needs a throttle.
     fn validate(&self, snapshot: &Snapshot, task: &Task) -> Result<()> {
         snapshot.validate(task)?;
-        if self.wait || self.throttle.is_some() { snapshot.require_brokers(task) } else { Ok(()) }
+        if self.throttle.is_some() { snapshot.require_brokers(task) } else { Ok(()) }
     }
 
     /// Returns the status of the successful tasks, and an outcome for each.

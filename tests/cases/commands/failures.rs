@@ -93,7 +93,8 @@ fn a_broker_that_is_down_shows_in_results_and_exit_statuses() {
     it.fails("cluster reassign start --balance --yes", "broker 1 is down");
     it.fails("cluster reassign start -t single --drain 1 --yes", "cannot reassign single-0");
     let to_stopped = "cluster reassign start -t single -p 1 --replicas 1 --yes";
-    it.fails(&format!("{to_stopped} --wait"), "broker 1 is not running");
+    it.fails(&format!("{to_stopped} --throttle 1MiB"), "broker 1 is not running");
+    it.ok(&format!("{to_stopped} --wait --dry-run")).says("Warning: broker 1 is not running");
     it.ok(to_stopped).says("started").says("Warning: broker 1 is not running");
     it.run("produce single", "avoids the offline partition\n").ok();
     it.ok("topic delete single --yes");
