@@ -133,7 +133,7 @@ impl Mover {
     }
 
     /// Must precede the confirmation. Fails if another command is running, and explains every rate
-    /// that differs from what was asked of this command or of an earlier one.
+    /// that differs from the option of this command or of an earlier one.
     pub(crate) fn prepare(&mut self, snapshot: &Snapshot, dry_run: bool) -> Result<()> {
         if !dry_run {
             self.claim.check()?;

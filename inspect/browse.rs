@@ -125,7 +125,7 @@ pub(crate) fn preview(
     }
 }
 
-/// Stands for the records of a batch from `offset` on.
+/// A placeholder for the records of a batch from `offset` on.
 pub(crate) fn placeholder(
     batch: &BatchHeader,
     offset: i64,

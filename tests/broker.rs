@@ -152,6 +152,7 @@ impl Broker {
         const DAY_MS: &str = "86400000";
         static SHARED: LazyLock<Broker> = LazyLock::new(|| {
             Broker::start(&[
+                ("log.initial.task.delay.ms", DAY_MS),
                 ("log.retention.check.interval.ms", DAY_MS),
                 ("offsets.retention.check.interval.ms", DAY_MS),
                 ("producer.id.expiration.check.interval.ms", DAY_MS),

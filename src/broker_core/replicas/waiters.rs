@@ -1,4 +1,4 @@
-//! Passes the progress and the results of a partition's appends to whoever waits for them.
+//! Passes the progress and the results of a partition's appends to their waiters.
 
 use base::Token;
 use intercom::{AppendResult, Appended, OperationOutput, Reply};

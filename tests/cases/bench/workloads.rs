@@ -84,7 +84,7 @@ fn a_frozen_broker_shows_in_the_percentiles_of_every_workload() {
     started.iter_mut().for_each(|(_, running)| running.wait_for(" 0 records/s"));
     broker.signal("CONT");
     for (_, running) in &mut started {
-        // A dash stands for an interval without acknowledged or without consumed records.
+        // A dash marks an interval without acknowledged or without consumed records.
         await_interval(running, |line| !line.contains('–'));
         running.signal("INT");
     }
