@@ -28,14 +28,16 @@ pub(super) struct Auditor {
 }
 
 impl Auditor {
-    pub(super) fn new(brokers: Vec<usize>) -> Self {
+    /// The parts of an audit, each of which needs its own deadline. A broker without a memory
+    /// budget admits one Fetch at a time, so every read queues behind the workers' long polls.
+    pub(super) fn parts(brokers: Vec<usize>) -> impl Iterator<Item = Self> {
         let mut steps: Vec<_> =
             brokers.into_iter().map(|node| Step::ListTransactions { node }).collect();
-        for index in 0..WORKLOAD_PARTITIONS {
+        (0..WORKLOAD_PARTITIONS).map(move |index| {
             steps.extend([INPUT, OUTPUT].map(|topic| Step::Read(Consumer::new((topic, index)))));
             steps.push(Step::FetchOffset(index));
-        }
-        Self { steps }
+            Self { steps: std::mem::take(&mut steps) }
+        })
     }
 }
 

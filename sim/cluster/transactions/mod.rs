@@ -47,8 +47,10 @@ fn script(run: &mut ClusterRun<Transactions>, plan: &Plan) -> Result<Counts, Vio
     run.await_clients("no progress", |it| it.ledger.have_all_committed(first))?;
     run.clients().enter(Phase::Shutdown);
     run.await_clients("a transaction cannot end", Transactions::is_idle)?;
-    run.clients().spawn(Auditor::new(plan.brokers()));
-    run.await_clients("hanging transaction", Transactions::is_idle)?;
+    for auditor in Auditor::parts(plan.brokers()) {
+        run.clients().spawn(auditor);
+        run.await_clients("hanging transaction", Transactions::is_idle)?;
+    }
     run.clients().ledger.check()?;
     run.audit_cluster()?;
     let (image, ledger) = (run.env.image(), run.workload.0.ledger());
