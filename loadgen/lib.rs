@@ -29,6 +29,7 @@ mod member;
 mod merge;
 mod omb;
 mod output;
+mod partitioner;
 mod payload;
 mod pool;
 mod producer;

@@ -130,6 +130,7 @@ impl Flag {
         match (self.name, name) {
             ("topic-config", "topic-config") => self.value.as_deref().and_then(key) == key(value),
             ("keys", "partitioner")
+            | ("partitioner", "keys")
             | ("payload-file", "random-ratio")
             | ("random-ratio" | "payload-pool", "payload-file") => true,
             ("idempotence", "acks") => value == "1",

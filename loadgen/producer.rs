@@ -14,6 +14,7 @@ use base::{CompactSort, Map, ProducerEpoch, ProducerId, Random};
 use crate::idempotence::{FailedBatch, Sequencer};
 use crate::keys::{KeyChooser, key_text};
 use crate::link::RETRY_BACKOFF;
+use crate::partitioner::JavaPartitioner;
 use crate::payload::Batch;
 use crate::queues::{Queues, Record};
 use crate::schedule::Schedule;
@@ -38,9 +39,7 @@ pub(crate) struct Producer<'a> {
     period: Range<Duration>,
     linger: Duration,
     request_records: usize,
-    /// Consecutive records without keys for one partition.
-    run_length: u64,
-    keys: Option<&'a KeyChooser>,
+    placement: Placement<'a>,
     random: Random,
     /// For verification, the records so far by partition.
     counts: Option<Map<i32, u32>>,
@@ -52,6 +51,24 @@ pub(crate) struct Producer<'a> {
     retry_times: VecDeque<Duration>,
     sequencer: Option<Sequencer>,
     pub(crate) transactions: Option<Transactions>,
+}
+
+/// How records get their partitions.
+enum Placement<'a> {
+    Keys(&'a KeyChooser),
+    /// This many consecutive records for each partition.
+    Sticky(u64),
+    RoundRobin,
+    Java(JavaPartitioner),
+}
+
+impl Placement<'_> {
+    /// Whether the rules of Kafka's `RecordAccumulator` apply: a batch is full only once a further
+    /// record has not fitted, lingering batches join any request to their broker, and none lingers
+    /// while the buffer is full. They would split the exact batches of the sticky partitioner.
+    fn batches_like_java(&self) -> bool {
+        !matches!(self, Self::Sticky(_))
+    }
 }
 
 impl<'a> Producer<'a> {
@@ -72,6 +89,13 @@ impl<'a> Producer<'a> {
             let window = batch_records * partitions.len() * workload.max_in_flight as usize;
             buffered_max = buffered_max.min(window);
         }
+        let placement = match (keys, workload.partitioner) {
+            (Some(keys), _) => Placement::Keys(keys),
+            (None, Partitioner::Sticky) => Placement::Sticky(batch_records as u64),
+            (None, Partitioner::RoundRobin) => Placement::RoundRobin,
+            (None, Partitioner::Java) => Placement::Java(JavaPartitioner::new(workload)),
+        };
+        let full_length = batch_records + usize::from(placement.batches_like_java());
         Self {
             index: index.into(),
             producers: workload.all_producers().into(),
@@ -81,17 +105,13 @@ impl<'a> Producer<'a> {
             period: Range::default(),
             linger: Duration::from_millis(workload.linger_ms.into()),
             request_records: workload.records_in(workload.request_size),
-            run_length: match workload.partitioner {
-                Partitioner::Sticky => batch_records as u64,
-                Partitioner::RoundRobin => 1,
-            },
-            keys,
+            placement,
             random: Random::new(index.into()),
             counts: workload.verify.then(Map::default),
             generated: 0,
             buffered: 0,
             buffered_max,
-            queues: Queues::new(batch_records, leaders),
+            queues: Queues::new(batch_records, full_length, leaders),
             retry_times: VecDeque::new(),
             sequencer: None,
             transactions: None,
@@ -137,11 +157,10 @@ impl<'a> Producer<'a> {
     /// Takes the oldest batches that are ready for one request to a broker, in partition order.
     pub(crate) fn take(&mut self, now: Duration, broker: i32) -> Vec<Batch> {
         let is_flushing = self.transactions.as_ref().is_some_and(|it| !it.accepts_records());
-        let linger = if is_flushing { Duration::ZERO } else { self.linger };
+        let is_exhausted = self.records_until_exhausted() == Some(0);
+        let linger = if is_flushing || is_exhausted { Duration::ZERO } else { self.linger };
         let mut chosen = self.choose_batches(now, broker, linger);
-        // Keys spread the records over all partitions. As in Kafka's producer, the batches that
-        // still linger join a request that leaves anyway.
-        if self.keys.is_some() && !chosen.is_empty() && !linger.is_zero() {
+        if self.placement.batches_like_java() && !chosen.is_empty() && !linger.is_zero() {
             chosen = self.choose_batches(now, broker, Duration::ZERO);
         }
         if chosen.len() > 1 {
@@ -214,13 +233,24 @@ impl<'a> Producer<'a> {
     /// The partition and the key of the next record.
     fn choose_partition(&mut self) -> (i32, u32) {
         let (first, count) = (self.partitions.start, self.partitions.len());
-        let Some(keys) = self.keys else {
-            let run = self.generated / self.run_length + self.index / self.scopes;
-            return (first + (run % count as u64) as i32, 0);
-        };
-        let record = (self.generated * self.producers + self.index) / self.scopes;
-        let key = keys.choose(record, &mut self.random);
-        (first + client::partition_for_key(&key_text(key), count) as i32, key)
+        let in_turn = |run: u64| first + ((run + self.index / self.scopes) % count as u64) as i32;
+        match &mut self.placement {
+            Placement::Keys(keys) => {
+                let record = (self.generated * self.producers + self.index) / self.scopes;
+                let key = keys.choose(record, &mut self.random);
+                (first + client::partition_for_key(&key_text(key), count) as i32, key)
+            }
+            Placement::Sticky(records) => (in_turn(self.generated / *records), 0),
+            Placement::RoundRobin => (in_turn(self.generated), 0),
+            Placement::Java(it) => {
+                (it.choose(&self.partitions, &mut self.queues, &mut self.random), 0)
+            }
+        }
+    }
+
+    /// The room in the buffer, if a full buffer ends the linger.
+    fn records_until_exhausted(&self) -> Option<usize> {
+        self.placement.batches_like_java().then(|| self.buffered_max - self.buffered)
     }
 
     /// The partitions of one request: retries first, and then by age.
@@ -260,7 +290,8 @@ impl<'a> Producer<'a> {
         if self.linger.is_zero() || self.transactions.as_ref().is_some_and(Transactions::is_idle) {
             return Some(next);
         }
-        let filling = self.generated + self.queues.records_until_full() as u64 - 1;
+        let room = self.records_until_exhausted().unwrap_or(usize::MAX).max(1);
+        let filling = self.generated + self.queues.records_until_full().min(room) as u64 - 1;
         Some(self.time_of(schedule, filling).min(next + self.linger))
     }
 
@@ -327,7 +358,7 @@ mod tests {
             }
             (sent, wakeups)
         };
-        for partitioner in [Partitioner::Sticky, Partitioner::RoundRobin] {
+        for partitioner in [Partitioner::Sticky, Partitioner::RoundRobin, Partitioner::Java] {
             for (linger_ms, rate) in [(0, 2_000), (5, 1_000), (5, 20_000), (20, 4_000)] {
                 let workload =
                     Workload { producers: 2, linger_ms, partitioner, ..Workload::default() };
@@ -338,6 +369,60 @@ mod tests {
         let workload = Workload { producers: 2, linger_ms: 5, ..Workload::default() };
         let (sent, wakeups) = run(&workload, 20_000, false);
         assert_eq!((sent.len(), wakeups), (125, 126), "2,000 records");
+    }
+
+    /// The first four requests, each as its millisecond and the records of its batches.
+    fn requests(mut producer: Producer<'_>) -> String {
+        let (mut now, mut sent) = (Duration::ZERO, Vec::new());
+        while sent.len() < 4 {
+            producer.generate(now);
+            let batches = producer.take(now, 0);
+            batches.iter().for_each(|batch| producer.acknowledge(batch));
+            let mut sizes = Vec::from_iter(batches.iter().map(|it| it.records.len()));
+            sizes.compact_sort();
+            match sizes.is_empty() {
+                true => now = producer.next_wakeup(now).unwrap(),
+                false => sent.push(format!("{}{sizes:?}", now.as_millis())),
+            }
+        }
+        sent.join(" ")
+    }
+
+    #[test]
+    fn each_partitioner_forms_its_requests() {
+        use Partitioner::{Java, RoundRobin, Sticky};
+        for (partitioner, partitions, record_size, linger_ms, expected) in [
+            (Sticky, 1_000, 10_000, 50, "0[1] 1[1] 2[1] 3[1]"),
+            (Java, 1_000, 10_000, 50, "1[1] 2[1, 1] 4[1, 1] 6[1, 1]"),
+            (Java, 1_000, 10_000, 0, "0[1] 1[1] 2[1] 3[1]"),
+            (Sticky, 1_000, 1_000, 50, "15[16] 31[16] 47[16] 63[16]"),
+            (Java, 1_000, 1_000, 50, "16[16] 32[1, 16] 49[1, 16] 66[1, 16]"),
+            (Sticky, 1_000, 1_000, 10, "10[11] 21[5] 26[11] 37[5]"),
+            (Java, 1_000, 1_000, 10, "10[11] 21[11] 32[11] 43[11]"),
+            (RoundRobin, 2, 1_000, 5, "5[3, 3] 11[3, 3] 17[3, 3] 23[3, 3]"),
+            (RoundRobin, 2, 10_000, 50, "2[1, 1] 4[1, 1] 6[1, 1] 8[1, 1]"),
+        ] {
+            let workload = Workload { partitioner, record_size, linger_ms, ..Workload::default() };
+            let found = requests(producer(0, &workload, 1_000, partitions));
+            assert_eq!(found, expected, "{partitioner:?}, {record_size} B, {linger_ms} ms");
+        }
+    }
+
+    #[test]
+    fn a_closed_batch_does_not_linger_behind_an_earlier_one() {
+        let workload =
+            Workload { partitioner: Partitioner::Java, linger_ms: 50, ..Workload::default() };
+        let mut producer = producer(0, &workload, 1_000, 1_000);
+        producer.generate(32 * MS);
+        assert_eq!([(); 3].map(|()| producer.take(32 * MS, 0).len()), [2, 1, 0]);
+    }
+
+    #[test]
+    fn a_full_buffer_ends_the_linger() {
+        let workload =
+            Workload { partitioner: Partitioner::Java, linger_ms: 50, ..Workload::default() };
+        let small = Producer { buffered_max: 16, ..producer(0, &workload, 1_000, 1) };
+        assert_eq!(requests(small), "15[16] 31[16] 47[16] 63[16]");
     }
 
     #[test]
@@ -368,7 +453,9 @@ mod tests {
     fn keys_choose_the_partition_and_lingering_batches_share_a_request() {
         let (workload, keys) =
             (Workload { linger_ms: 20, ..Workload::default() }, KeyChooser::RoundRobin(50));
-        let mut producer = Producer { keys: Some(&keys), ..producer(0, &workload, 1_000, 4) };
+        let mut producer =
+            Producer::new(0, &workload, Rate(Some(1_000)), 0..4, [0; 4].into(), Some(&keys));
+        producer.set_schedule(Duration::ZERO..12_000 * MS);
         producer.generate(19 * MS);
         assert_eq!(producer.take(19 * MS, 0), []);
         let batches = producer.take(20 * MS, 0);

@@ -25,6 +25,8 @@ type Entry = (i32, Duration, i32);
 
 pub(crate) struct Queues {
     batch_records: usize,
+    /// A queue of this length has a full batch, which no longer lingers.
+    full_length: usize,
     leaders: Arc<[i32]>,
     /// Only partitions that have records.
     queues: Map<i32, Queue>,
@@ -40,16 +42,31 @@ pub(crate) struct Queues {
 struct Queue {
     records: VecDeque<Record>,
     retry_at: Duration,
+    /// A record did not fit into the last batch.
+    is_closed: bool,
 }
 
 impl Queues {
-    pub(crate) fn new(batch_records: usize, leaders: Arc<[i32]>) -> Self {
+    pub(crate) fn new(batch_records: usize, full_length: usize, leaders: Arc<[i32]>) -> Self {
         let (queues, by_age, full) = Default::default();
-        Self { batch_records, leaders, queues, by_age, full, fullest: 0, pushes_since_scan: 0 }
+        Self {
+            batch_records,
+            full_length,
+            leaders,
+            queues,
+            by_age,
+            full,
+            fullest: 0,
+            pushes_since_scan: 0,
+        }
     }
 
     pub(crate) fn leader(&self, partition: i32) -> i32 {
         self.leaders[partition as usize]
+    }
+
+    pub(crate) fn length(&self, partition: i32) -> usize {
+        self.queues.get(&partition).map_or(0, |queue| queue.records.len())
     }
 
     pub(crate) fn set_leaders(&mut self, leaders: Arc<[i32]>) {
@@ -61,18 +78,28 @@ impl Queues {
     }
 
     pub(crate) fn push(&mut self, partition: i32, record: Record) {
-        let records = &mut self.queues.entry(partition).or_default().records;
+        let Queue { records, is_closed, .. } = self.queues.entry(partition).or_default();
+        *is_closed = false;
         records.push_back(record);
         let entry = (self.leaders[partition as usize], records[0].scheduled, partition);
         if records.len() == 1 {
             self.by_age.insert(entry);
         }
-        if records.len() == self.batch_records {
+        if records.len() == self.full_length {
             self.full.insert(entry);
-        } else if records.len() < self.batch_records {
+        } else if records.len() < self.full_length {
             self.fullest = self.fullest.max(records.len());
         }
         self.pushes_since_scan += 1;
+    }
+
+    /// Makes a partition's last batch full, even if the record that did not fit goes elsewhere.
+    pub(crate) fn close(&mut self, partition: i32) {
+        if let Some(queue) = self.queues.get_mut(&partition) {
+            queue.is_closed = true;
+            let leader = self.leaders[partition as usize];
+            self.full.insert((leader, queue.records[0].scheduled, partition));
+        }
     }
 
     /// Returns a failed batch to the front of its queue, which then waits until `retry_at`.
@@ -131,10 +158,10 @@ impl Queues {
     pub(crate) fn records_until_full(&mut self) -> usize {
         if self.queues.len() <= SCANNED_QUEUES_MAX.max(self.pushes_since_scan) {
             let lengths = self.by_age.iter().map(|entry| self.queues[&entry.2].records.len());
-            self.fullest = lengths.filter(|it| *it < self.batch_records).max().unwrap_or(0);
+            self.fullest = lengths.filter(|it| *it < self.full_length).max().unwrap_or(0);
             self.pushes_since_scan = 0;
         }
-        self.batch_records - self.fullest
+        self.full_length - self.fullest
     }
 
     /// Every record with its partition.
@@ -153,7 +180,7 @@ impl Queues {
     fn insert(&mut self, partition: i32, queue: Queue) {
         let entry = (self.leader(partition), queue.records[0].scheduled, partition);
         self.by_age.insert(entry);
-        if queue.records.len() >= self.batch_records {
+        if queue.is_closed || queue.records.len() >= self.full_length {
             self.full.insert(entry);
         } else {
             self.fullest = self.fullest.max(queue.records.len());

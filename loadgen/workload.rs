@@ -233,6 +233,8 @@ pub enum Partitioner {
     Sticky,
     /// One record per partition, like evenly spread keys.
     RoundRobin,
+    /// One to two batch sizes per random partition, batched as by Kafka's Java producer.
+    Java,
 }
 
 /// Records per second over all producers. `None` is a closed loop at full speed.
@@ -371,11 +373,16 @@ impl Workload {
         }
     }
 
+    /// The approximate size of an encoded record.
+    pub(crate) fn record_bytes(&self) -> usize {
+        let key = if self.keys == Keys::None { 0 } else { KEY_BYTES };
+        self.record_size as usize + key + RECORD_OVERHEAD_BYTES
+    }
+
     /// How many records fit into `bytes`, and at least one.
     pub(crate) fn records_in(&self, bytes: u32) -> usize {
         let room = (bytes as usize).saturating_sub(records::HEADER_BYTES);
-        let key = if self.keys == Keys::None { 0 } else { KEY_BYTES };
-        let mut record = self.record_size as usize + key + RECORD_OVERHEAD_BYTES;
+        let mut record = self.record_bytes();
         // Without these bytes, a batch of 1 MiB would exceed Kafka's default limit.
         if record > SHORT_VARINT_MAX {
             record += 4;

@@ -9,7 +9,7 @@ const WORKLOAD: &str = "name: orders\ntopics: 4\npartitionsPerTopic: 8\nmessageS
     producersPerTopic: 2\nsubscriptionsPerTopic: 2\nconsumerPerSubscription: 3\n\
     producerRate: 40000\ntestDurationMinutes: 10\n";
 const SHAPE: &str = "--topics=4 --partitions=8 --record-size=300 --producers=2 \
-    --clients-per-topic --groups=2 --consumers=3";
+    --partitioner=java --clients-per-topic --groups=2 --consumers=3";
 const DRIVER: &str = "replicationFactor: 3\ntopicConfig: |\n  a.b=1\n  c.d=2\n\
     commonConfig: |\n  bootstrap.servers=one:1,two:2\n  linger.ms=7\n  batch.size=1\n\
     producerConfig: |\n  batch.size=2000\n";
@@ -66,6 +66,9 @@ fn a_workload_is_scaled_and_the_command_line_replaces_its_values() {
     let cases = [
         ("keyDistributor: RANDOM_NANO", "", "--keys=uniform"),
         ("keyDistributor: KEY_ROUND_ROBIN", "", "--keys=round-robin"),
+        ("keyDistributor: NO_KEY", "", "--partitioner=java"),
+        ("", "--keys zipf", "--producers=2 --clients-per-topic"),
+        ("", "--partitioner sticky", "--producers=2 --clients-per-topic"),
         ("payloadFile: x", "", "--payload-file=x"),
         (random, "", "-topic --random-ratio=0.25 --groups"),
         (random, "--payload-file y", "-topic --groups"),

@@ -17,8 +17,13 @@ const COUNTS: [(&str, &str); 4] = [
     ("messageSize", "record-size"),
     ("producersPerTopic", "producers"),
 ];
-const KEYS: [(&str, &str); 3] =
-    [("NO_KEY", "none"), ("KEY_ROUND_ROBIN", "round-robin"), ("RANDOM_NANO", "uniform")];
+const NO_KEY: (&str, &str) = ("partitioner", "java");
+/// Each key distributor, with its flag and that flag's value.
+const KEYS: [(&str, (&str, &str)); 3] = [
+    ("NO_KEY", NO_KEY),
+    ("KEY_ROUND_ROBIN", ("keys", "round-robin")),
+    ("RANDOM_NANO", ("keys", "uniform")),
+];
 
 /// OMB's `max-rate` files ask for this rate to saturate a cluster. Its producers then block.
 const FULL_SPEED: f64 = 10_000_000.0;
@@ -45,9 +50,9 @@ pub(super) fn translate(
     fields.require(&[DURATION])?;
     fields.text("name")?;
     let mut flags = fields.counts(&COUNTS)?;
+    let (name, value) = fields.choice("keyDistributor", &KEYS)?.unwrap_or(NO_KEY);
+    flags.push(Flag::new(name, value, fields.origin("keyDistributor")));
     flags.push(Flag::switch("clients-per-topic", fields.origin("producersPerTopic")));
-    let keys = fields.choice("keyDistributor", &KEYS)?;
-    flags.extend(keys.map(|keys| Flag::new("keys", keys, fields.origin("keyDistributor"))));
     flags.extend(payload(&mut fields, path)?);
     let groups = match (fields.count(GROUPS)?.unwrap_or(0), fields.count(CONSUMERS)?.unwrap_or(0)) {
         (0, _) | (_, 0) => {
