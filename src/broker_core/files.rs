@@ -2,7 +2,7 @@
 
 use api::{Effects, FileEffect};
 use base::{Slab, Token};
-use commitlog::{DirectoryStep, LogStep};
+use commitlog::{DirectoryStep, JournalStep, LogStep};
 use intercom::{Message, PartitionKey};
 
 /// A few for each partition that opens or closes.
@@ -47,6 +47,8 @@ pub enum ReserveStep {
 #[derive(Clone, Copy, Debug)]
 pub enum ReplicaStep {
     Log(Token, LogStep),
+    /// Of the shard's journal in the log directory with this index.
+    Journal(u16, JournalStep),
     Move {
         source: Token,
         future: Token,

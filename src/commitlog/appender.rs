@@ -85,7 +85,7 @@ pub(crate) struct Write {
     pub(crate) first_offset: Offset,
     next_offset: Offset,
     bytes: u32,
-    parts: Vec<Bytes>,
+    pub(crate) parts: Vec<Bytes>,
 }
 
 /// The truncation that removes a partial write.
@@ -184,6 +184,10 @@ impl Appender {
         write.bytes += bytes;
         write.next_offset = next_offset;
         self.unwritten_bytes += bytes as usize;
+    }
+
+    pub(crate) fn next_write(&self) -> Option<&Write> {
+        self.queued.front()
     }
 
     /// Issues the oldest queued write. [`Self::can_write`] must hold.

@@ -1,14 +1,17 @@
 //! The shared files of a log directory: the checkpoints and the clean shutdown marker. It also
-//! renames and removes log directories before any log opens.
+//! replays the journals, and renames and removes logs, before any log opens.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
-use api::{FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, Tunable, Tuning};
+use api::{
+    DirectoryEntry, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, Tunable, Tuning,
+};
 use base::{Offset, SortedMap, TopicId, TopicPartition};
 
 use crate::atomic_file::AtomicFile;
 use crate::checkpoint_format;
+use crate::journal::{Replay, ReplayStep, is_journal_name};
 use crate::names::{self, DirectoryName, parse_directory_name};
 
 /// The largest checkpoint that is read, in bytes.
@@ -63,6 +66,9 @@ enum Step {
     SyncDeleted,
     RemoveDeleted,
     Prepare,
+    Replay(ReplayStep),
+    /// The search for journals at a clean shutdown, or the removal of one.
+    DropJournals,
     /// The read of the future replica marker of the log with this index.
     FutureMarker(usize),
 }
@@ -138,13 +144,15 @@ pub struct Renaming {
 pub struct Directory {
     path: PathBuf,
     reading: Option<Reading>,
-    topic_id_reads_max: usize,
+    tuning: Tuning,
     found: FoundDirectory,
     /// Directories of deleted logs that an earlier process has left.
     deleted: Vec<PathBuf>,
     /// Directories to remove once their names are durable.
     pending_removal: Vec<PathBuf>,
     preparation: Preparation,
+    /// The first part of the preparation, if an earlier process has left journals.
+    replay: Option<Replay>,
     /// The changes of the preparation that have not succeeded yet. They run one at a time.
     preparing: VecDeque<FileEffect<DirectoryStep>>,
     future_search: FutureSearch,
@@ -183,6 +191,8 @@ enum Reading {
 #[derive(Debug)]
 struct Closing {
     broker_epoch: i64,
+    /// The effects of [`Step::DropJournals`] in flight.
+    dropping: usize,
     marker: Option<AtomicFile>,
     is_over: bool,
 }
@@ -197,11 +207,12 @@ impl Directory {
         Self {
             path,
             reading: Some(Reading::Listing),
-            topic_id_reads_max: TOPIC_ID_READS_MAX.count(tuning),
+            tuning,
             found: FoundDirectory::default(),
             deleted: Vec::new(),
             pending_removal: Vec::new(),
             preparation: Preparation::Idle,
+            replay: None,
             preparing: VecDeque::new(),
             future_search: FutureSearch::default(),
             writing: SortedMap::new(),
@@ -238,7 +249,15 @@ impl Directory {
             Step::CleanShutdown => self.on_marker(outcome, out, events),
             Step::SyncDeleted => outcome.done().map(|()| self.remove_pending(out)),
             Step::RemoveDeleted => outcome.done().or_else(keep_on_full_disk),
-            Step::Prepare => self.on_prepared(outcome, out, events),
+            Step::Prepare => {
+                let result = outcome.done().map(|()| _ = self.preparing.pop_front());
+                self.on_prepared(result, out, events)
+            }
+            Step::Replay(step) => {
+                let result = self.replay.as_mut().expect("it is running").on_file(step, outcome);
+                self.on_prepared(result, out, events)
+            }
+            Step::DropJournals => self.on_drop_journals(outcome, out),
             Step::FutureMarker(index) => self.on_future_marker(index, outcome, events),
         };
         if let Err(cause) = result {
@@ -269,10 +288,12 @@ impl Directory {
         self.writing.insert(kind, file);
     }
 
-    /// Writes the clean shutdown marker after the checkpoints in flight. All logs must be closed.
+    /// Removes the journals, and writes the clean shutdown marker after the checkpoints in flight.
+    /// All logs must be closed.
     pub fn close(&mut self, broker_epoch: i64, out: &mut Out) {
-        self.closing = Some(Closing { broker_epoch, marker: None, is_over: false });
-        self.write_marker_when_idle(out);
+        self.closing = Some(Closing { broker_epoch, dropping: 1, marker: None, is_over: false });
+        let (token, directory) = (DirectoryStep(Step::DropJournals), self.path.clone());
+        out.push(FileEffect::List { token, directory });
     }
 
     /// Checks the logs for the future replica marker. [`DirectoryEvent::FuturesFound`] follows.
@@ -285,8 +306,8 @@ impl Directory {
         self.future_search = FutureSearch { logs, found: Vec::new(), left };
     }
 
-    /// Removes the clean shutdown marker and applies the renames, durably. Logs can be opened once
-    /// the directory is idle.
+    /// Replays the journals, removes the clean shutdown marker and applies the renames, durably.
+    /// Logs can be opened once the directory is idle.
     pub fn prepare(&mut self, renames: Vec<Renaming>, out: &mut Out) {
         if self.has_failed {
             return;
@@ -404,7 +425,8 @@ impl Directory {
     /// Starts further reads of topic ids, or the read that follows the last one.
     fn read_topic_ids(&mut self, started: usize, in_flight: usize, out: &mut Out) {
         let FoundDirectory { logs, futures, .. } = &self.found;
-        let end = (logs.len() + futures.len()).min(started + self.topic_id_reads_max - in_flight);
+        let reads_max = TOPIC_ID_READS_MAX.count(self.tuning);
+        let end = (logs.len() + futures.len()).min(started + reads_max - in_flight);
         for index in started..end {
             let name = match index.checked_sub(logs.len()) {
                 None => logs[index].0.to_string(),
@@ -428,7 +450,9 @@ impl Directory {
     }
 
     fn on_listing(&mut self, outcome: FileOutcome) -> Result<(), IoError> {
-        for entry in outcome.listed()?.into_iter().filter(|entry| entry.is_directory) {
+        let entries = outcome.listed()?;
+        let journals = self.journals(&entries);
+        for entry in entries.into_iter().filter(|entry| entry.is_directory) {
             match parse_directory_name(&entry.name) {
                 DirectoryName::Log(partition) => self.found.logs.push((partition, None)),
                 DirectoryName::Deleted => self.deleted.push(self.path.join(&entry.name)),
@@ -443,6 +467,35 @@ impl Directory {
                 DirectoryName::Other => {}
             }
         }
+        if !journals.is_empty() {
+            let logs = self.found.logs.iter().map(|(log, _)| self.path.join(log.to_string()));
+            let futures = self.found.futures.iter().map(|future| self.path.join(&future.name));
+            self.replay = Some(Replay::new(journals, logs.chain(futures).collect(), self.tuning));
+        }
+        Ok(())
+    }
+
+    fn journals(&self, entries: &[DirectoryEntry]) -> Vec<PathBuf> {
+        let journals = entries.iter().filter(|it| !it.is_directory && is_journal_name(&it.name));
+        journals.map(|entry| self.path.join(&entry.name)).collect()
+    }
+
+    /// Closed logs have no markers, so a journal that stays only takes space.
+    fn on_drop_journals(&mut self, outcome: FileOutcome, out: &mut Out) -> Result<(), IoError> {
+        let journals = match outcome {
+            FileOutcome::Listed(entries) if self.replay.is_none() => self.journals(&entries?),
+            FileOutcome::Done(Err(cause)) if cause.kind != IoErrorKind::NoSpace => {
+                return Err(cause);
+            }
+            _ => Vec::new(),
+        };
+        let closing = self.closing.as_mut().expect("the directory is being closed");
+        closing.dropping = closing.dropping + journals.len() - 1;
+        for path in journals {
+            let token = DirectoryStep(Step::DropJournals);
+            out.push(FileEffect::Remove { token, path, files: Vec::new() });
+        }
+        self.write_marker_when_idle(out);
         Ok(())
     }
 
@@ -458,11 +511,11 @@ impl Directory {
 
     fn on_prepared(
         &mut self,
-        outcome: FileOutcome,
+        result: Result<(), IoError>,
         out: &mut Out,
         events: &mut Vec<DirectoryEvent>,
     ) -> Result<(), IoError> {
-        match outcome.done() {
+        match result {
             Err(cause) if cause.kind == IoErrorKind::NoSpace => {
                 tracing::warn!(%cause, "waiting for disk space to load the log directory");
                 self.preparation = Preparation::AwaitingSpace;
@@ -470,7 +523,6 @@ impl Directory {
             }
             result => {
                 result?;
-                self.preparing.pop_front();
                 self.continue_preparation(out);
             }
         }
@@ -478,8 +530,17 @@ impl Directory {
     }
 
     fn continue_preparation(&mut self, out: &mut Out) {
+        self.preparation = Preparation::Running;
+        if let Some(replay) = &mut self.replay {
+            if !replay.advance(|effect| out.push(effect.map(|it| DirectoryStep(Step::Replay(it)))))
+            {
+                return;
+            }
+            let (directory, segments) = (self.path.display(), replay.replayed_segments());
+            tracing::info!(%directory, segments, "replayed the journals");
+            self.replay = None;
+        }
         if let Some(next) = self.preparing.front() {
-            self.preparation = Preparation::Running;
             out.push(next.clone());
         } else {
             self.preparation = Preparation::Idle;
@@ -547,7 +608,7 @@ impl Directory {
 
     fn write_marker_when_idle(&mut self, out: &mut Out) {
         let Some(closing) = &mut self.closing else { return };
-        if !self.writing.is_empty() || closing.marker.is_some() {
+        if !self.writing.is_empty() || closing.dropping > 0 || closing.marker.is_some() {
             return;
         }
         let path = self.path.join(CLEAN_SHUTDOWN);

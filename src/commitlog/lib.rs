@@ -2,7 +2,8 @@
 //! log directory.
 //!
 //! A [`Log`] appends, syncs, reads, searches, compacts, truncates and recovers. A [`Directory`]
-//! reads and writes the checkpoints. `docs/contributing/data_format.md` specifies the files.
+//! reads and writes the checkpoints. A [`Journal`] makes many logs durable with one sync.
+//! `docs/contributing/data_format.md` specifies the files.
 //!
 //! Depends on: `base`, `records`, and `api` for file effects. Deliberately absent: I/O (the owner
 //! performs the effects and returns their outcomes), the wire protocol, the high watermark and
@@ -24,6 +25,7 @@ mod epochs;
 mod eviction;
 mod index;
 mod index_writer;
+mod journal;
 mod lifecycle;
 mod log;
 mod names;
@@ -58,6 +60,10 @@ pub use config::{Checkpoints, LogConfig, LogParams, Tiering};
 pub use directory::{
     CheckpointKind, Directory, DirectoryEvent, DirectoryStep, FoundDirectory, FoundFuture, Renaming,
 };
+pub use journal::{
+    Journal, JournalEntry, JournalStep, MarkerId, is_journal_name, journal_entries,
+    parse_marker_name,
+};
 pub use lifecycle::LogState;
 pub use log::{
     AppendError, AppendInfo, ClosedSegment, CopyPosition, CopyRead, Durability, Log, NextSegment,
@@ -75,3 +81,4 @@ pub use recovery_case::{Case, Cases};
 pub use restart::{BadRestartPoint, RestartPoint};
 pub use searcher::ReadError;
 pub use step::{FoundTimestamp, LogEffects, LogEvent, LogStep, Ticket};
+pub use syncer::{PendingEntry, SyncNeed};

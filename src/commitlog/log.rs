@@ -6,6 +6,7 @@
 mod append;
 mod caches;
 mod future_replica;
+mod group_commit;
 mod invariants;
 mod maintenance;
 mod operations;
@@ -180,6 +181,7 @@ impl Log {
             }
             Step::Rollback => self.on_rolled_back(now, outcome.done()),
             Step::Sync => self.on_synced(outcome.done(), out, events),
+            Step::JournalMarker => self.on_journal_marker(now, outcome.done(), out),
             Step::WriteBack => self.on_written_back(outcome.done(), out),
             Step::Seal(base) => self.on_segment_synced(now, base, outcome.done(), out, events),
             Step::Snapshot(base) => self.on_snapshot(now, base, outcome.done(), out, events),
@@ -246,7 +248,10 @@ impl Log {
             Some(Operation::Recovering(recovery)) => return recovery.retry(out),
             Some(Operation::Truncating(truncation)) => return truncation.retry(out),
             Some(Operation::Renaming(rename)) => rename.start(&self.segments, &self.deleter, out),
-            _ => {}
+            Some(Operation::Draining(_)) => {
+                self.invalidate_entries(self.segments.active().base, out);
+            }
+            None => {}
         }
         self.appender.retry_rollback(&self.segments, out);
         self.write_epochs(now, out);
@@ -341,7 +346,7 @@ impl Log {
         self.segments.written_end()
     }
 
-    /// The end of the synced records.
+    /// The end of the records that are synced, in their segments or in a journal.
     pub fn flushed_end_offset(&self) -> Offset {
         self.syncer.flushed_end()
     }

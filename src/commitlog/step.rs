@@ -26,6 +26,8 @@ pub(crate) enum Step {
     /// The removal of a partial write.
     Rollback,
     Sync,
+    /// The creation or removal of the marker that journal entries refer to.
+    JournalMarker,
     WriteBack,
     Seal(Offset),
     /// The producer snapshot at the end of the segment.

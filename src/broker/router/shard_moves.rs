@@ -104,6 +104,7 @@ impl Router {
     pub(super) fn advance_departure(&mut self, cx: &mut Context<'_>, change: ShardMove) {
         let ShardMove { key, target, .. } = change;
         self.background.wake();
+        self.replicas.prepare_release(cx, key);
         let mut mobility = match self.lifecycle.is_active() {
             true => self.replicas.mobility(cx, key),
             false => Mobility::Fixed,

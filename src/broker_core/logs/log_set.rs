@@ -82,6 +82,8 @@ pub struct LogSet {
     opened_existing: SortedMap<u16, usize>,
     /// False while the topic configs may be older than the logs.
     are_configs_current: bool,
+    /// Logs that have had a [`Log::sync_need`] in this turn.
+    unsynced: VecDeque<Token>,
     /// Logs to flush at the end of the turn.
     unflushed: Vec<Token>,
     write_back: WriteBack,
@@ -137,6 +139,7 @@ impl LogSet {
             awaited: VecDeque::new(),
             opened_existing: SortedMap::new(),
             are_configs_current: false,
+            unsynced: VecDeque::new(),
             unflushed: Vec::new(),
             write_back: WriteBack::new(budgets, tuning),
             may_resume_more: false,
@@ -395,7 +398,8 @@ impl LogSet {
             if is_taken {
                 events.pop();
             }
-            (is_taken, is_taken && effects.is_empty() && log.is_open() && !log.needs_flush())
+            let is_idle = effects.is_empty() && !log.needs_flush() && log.sync_need().is_none();
+            (is_taken, is_taken && is_idle && log.is_open())
         });
         if is_settled {
             // Only written bytes can be written back.
@@ -427,6 +431,9 @@ impl LogSet {
             let Some(log) = self.logs.get_mut(token) else { continue };
             if let Some(at) = log.flush(cx.now, &mut self.new_effects) {
                 self.timers.set(at, Timer::Flush(token));
+            }
+            if log.sync_need().is_some() {
+                self.unsynced.push_back(token);
             }
             if log.take_maintenance_request() {
                 self.maintenance.push(log.directory(), token, ());
@@ -521,6 +528,16 @@ impl LogSet {
 
     pub(super) fn needs_flush(&self) -> bool {
         !self.unflushed.is_empty() || self.may_resume_more
+    }
+
+    #[inline]
+    pub(super) fn next_unsynced(&mut self) -> Option<Token> {
+        self.unsynced.pop_front()
+    }
+
+    /// Prepares a log for a move to another shard or log directory, which has another journal.
+    pub(crate) fn leave_journal(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.run(cx, token, |log, now, effects, _| log.avoid_journal(now, effects));
     }
 
     pub(super) fn has_events(&self) -> bool {

@@ -8,6 +8,7 @@ use commitlog::{Checkpoints, Durability, Log, LogEffects, LogState};
 use intercom::{DiskSpace, LogPosition, PartitionKey, Registration};
 
 use super::config::PartitionConfig;
+use super::group_commit::CHOICE_PERIOD;
 
 /// What exists of a log before it is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +67,8 @@ struct FlushState {
     sync_at: Option<Instant>,
     /// Whether the next flush syncs regardless of the policy.
     is_forced: bool,
+    /// Until this time the log syncs by itself, because it is about to move.
+    avoids_journal_until: Instant,
 }
 
 impl Deref for ManagedLog {
@@ -358,18 +361,27 @@ impl ManagedLog {
     /// Writes the turn's appends and syncs if that is due. Returns the time at which
     /// [`Self::on_flush_timer`] must be called, if a new timer is needed.
     pub(super) fn flush(&mut self, now: Now, effects: &mut LogEffects) -> Option<Instant> {
-        if self.log.needs_flush() {
-            self.log.flush_turn(now, effects);
-        }
         let is_forced = std::mem::take(&mut self.flush.is_forced);
         if is_forced || self.flush.unsynced_records >= self.config.flush_messages {
             self.flush.unsynced_records = 0;
-            self.log.request_sync(effects);
+            if self.syncs_every_record() && self.flush.avoids_journal_until <= now.mono {
+                self.log.request_group_commit(effects);
+            } else {
+                self.log.request_sync(effects);
+            }
+        }
+        if self.log.needs_flush() {
+            self.log.flush_turn(now, effects);
         }
         let needs_timer = self.flush.unsynced_records > 0 && self.flush.sync_at.is_none();
         let delay = self.config.flush_after.filter(|_| needs_timer)?;
         self.flush.sync_at = Some(now.mono + delay);
         self.flush.sync_at
+    }
+
+    pub(super) fn avoid_journal(&mut self, now: Now, effects: &mut LogEffects) {
+        self.flush.avoids_journal_until = now.mono + CHOICE_PERIOD;
+        self.log.leave_journal(effects);
     }
 
     /// Ignores a timer from before a change of `flush.ms`.

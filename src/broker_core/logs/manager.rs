@@ -18,6 +18,7 @@ use super::cache_flush::CacheFlush;
 use super::cleaner::Cleaner;
 use super::config::PartitionConfig;
 use super::future_replica::{FutureReplicas, MoveEvent};
+use super::group_commit::GroupCommit;
 use super::log_set::LogSet;
 use super::managed_log::ManagedLog;
 use super::retention::Retention;
@@ -95,6 +96,7 @@ pub struct LogManager {
     cleaner: Cleaner,
     retention: Retention,
     futures: FutureReplicas,
+    group_commit: GroupCommit,
     truncations: Truncations,
     /// Logs with timestamp searches that have a batch to decompress, as a queue and as a set.
     searches: SliceQueue<SEARCHES_MAX>,
@@ -127,6 +129,7 @@ impl LogManager {
             cleaner: Cleaner::new(setup, random.fork("cleaning")),
             retention: Retention::new(setup),
             futures: FutureReplicas::new(random.fork("moves")),
+            group_commit: GroupCommit::new(setup, random.fork("journal markers")),
             truncations: Truncations::default(),
             searches: SliceQueue::default(),
             searching: SortedSet::new(),
@@ -156,6 +159,13 @@ impl LogManager {
     /// The moves between log directories, with the logs that they work on.
     pub(crate) fn moves(&mut self) -> (&mut FutureReplicas, &mut LogSet) {
         (&mut self.futures, &mut self.logs)
+    }
+
+    /// Issues the turn's writes, and the syncs that are due.
+    #[inline]
+    pub(crate) fn flush(&mut self, cx: &mut Context<'_>) {
+        self.logs.flush(cx);
+        self.group_commit.advance(cx, &mut self.logs);
     }
 
     pub(crate) fn set_config(&mut self, key: PartitionKey, config: &Arc<PartitionConfig>) {
@@ -291,6 +301,7 @@ impl LogManager {
         if !self.offline_directories.insert(directory) {
             return;
         }
+        self.group_commit.fail_directory(directory);
         let affected = self.logs.iter().filter(|(_, log)| log.directory() == directory);
         for token in affected.map(|(token, _)| token).collect::<Vec<Token>>() {
             self.logs[token].fail();
@@ -442,6 +453,12 @@ impl LogManager {
                     self.searches.push(token);
                 }
                 self.futures.wake(token);
+            }
+            ReplicaStep::Journal(directory, step) => {
+                let (logs, step) = (&mut self.logs, (directory, step));
+                if let Err(error) = self.group_commit.on_file(cx, logs, step, done.done()) {
+                    self.on_directory_error(cx, directory, error.to_string());
+                }
             }
             ReplicaStep::Log(..) => {}
             ReplicaStep::CacheFlush(directory) => match done.done() {

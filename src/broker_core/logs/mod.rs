@@ -9,6 +9,7 @@ mod cleaner;
 mod config;
 mod election_pause;
 mod future_replica;
+mod group_commit;
 mod log_set;
 mod managed_log;
 mod manager;
@@ -23,6 +24,7 @@ mod write_back;
 
 pub use self::config::PartitionConfig;
 pub(crate) use batches::{Batches, InvalidBatches};
+pub use group_commit::{JOURNAL_BYTES_MAX, JOURNALED_LOGS_MIN};
 pub use log_set::{LogSet, NewLog};
 pub use managed_log::{ManagedLog, StoredLog};
 pub use manager::{LogManager, LogUpdate, ReplicaEvent};

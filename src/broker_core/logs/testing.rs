@@ -244,7 +244,7 @@ impl TestLogs {
     pub(crate) fn flush(&mut self) {
         let (moves, logs) = self.manager.moves();
         moves.advance(&mut self.shard.cx(), logs, |_| false);
-        logs.flush(&mut self.shard.cx());
+        self.manager.flush(&mut self.shard.cx());
         self.collect_updates();
     }
 

@@ -161,8 +161,8 @@ impl ReplicaManager {
         self.appender.end_of_turn(cx, logs, &mut self.partitions, &mut self.produces);
         self.storage.advance_searches(cx);
         self.apply_log_updates(cx);
+        self.storage.flush(cx);
         let logs = self.storage.logs_mut();
-        logs.flush(cx);
         if self.fetches.has_woken() {
             self.fetches.complete_woken(cx, |cx, (fetch, home), params| {
                 let moved =

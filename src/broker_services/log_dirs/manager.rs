@@ -408,7 +408,7 @@ impl LogDirManager {
         if has_timed_out && self.is_dispensable(cx.setup, index) {
             let path = cx.setup.log_directories[usize::from(index)].path.clone();
             self.directories[usize::from(index)] = Directory::offline(path);
-            self.on_failure(cx, index, "it is too full to rename its stray logs");
+            self.on_failure(cx, index, "it is too full to replay journals or rename stray logs");
         }
     }
 

@@ -168,6 +168,7 @@ impl Log {
         self.write_epochs(now, out);
         self.seal_next(out);
         if self.needs_flush() {
+            self.syncer.copy_next_write(&self.segments, &self.appender);
             self.appender.write(now, &mut self.segments, self.config.segment_bytes, out);
         }
     }
@@ -269,7 +270,7 @@ impl Log {
     }
 
     #[inline]
-    fn sync(&mut self, out: &mut LogEffects) {
+    pub(super) fn sync(&mut self, out: &mut LogEffects) {
         if self.state() != LogState::Deleting {
             self.syncer.sync(&self.segments, &self.write_back, out);
         }
@@ -284,12 +285,14 @@ impl Log {
         // A failed sync leaves the page cache in an unknown state, so it is never retried.
         result?;
         if self.syncer.on_synced(&self.segments, &mut self.write_back) {
+            // The removal of a marker may have waited for this sync.
+            self.seal_next(out);
             self.advance_flushed_end(out, events);
         }
         Ok(())
     }
 
-    fn advance_flushed_end(&mut self, out: &mut LogEffects, events: &mut Vec<LogEvent>) {
+    pub(super) fn advance_flushed_end(&mut self, out: &mut LogEffects, events: &mut Vec<LogEvent>) {
         if let Some(end_offset) = self.syncer.advance(self.sealer.oldest()) {
             events.push(LogEvent::Synced { end_offset });
         }
@@ -360,6 +363,7 @@ impl Log {
             && self.appender.has_finished(base)
             && !self.aborted_writer.is_in_flight()
             && self.index_writer.segment() != Some(base)
+            && self.invalidate_entries(base, out)
         {
             let is_urgent = self.state() != LogState::Open || self.syncer.is_requested_beyond(base);
             if !is_urgent && self.sealer.is_unstarted() && self.defer_maintenance() {

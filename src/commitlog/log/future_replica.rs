@@ -205,11 +205,12 @@ impl Log {
         self.retry_at.is_some() && self.has_no_io()
     }
 
-    /// Whether every batch is written and no effect is in flight.
+    /// Whether every batch is written, no effect is in flight, and no journal entry is needed.
     pub(super) fn has_no_io(&self) -> bool {
         self.lifecycle.is_idle()
             && self.appender.is_idle()
             && !self.is_changing_files()
+            && self.oldest_journal_entry().is_none()
             && self.searcher.is_idle()
             && self.uploads.is_idle()
             && self.deleter.is_idle()

@@ -247,8 +247,10 @@ impl Log {
             self.write_epochs(now, out);
             events.push(LogEvent::Truncated { end_offset: self.end_offset() });
         } else if let Some(plan) = target.plan(&self.segments, &self.searcher) {
-            self.start_truncation(plan, target.is_full);
-            self.advance_truncation(now, out);
+            if self.invalidate_entries(self.segments.active().base, out) {
+                self.start_truncation(plan, target.is_full);
+                self.advance_truncation(now, out);
+            }
         } else {
             // Any search outcome leads here again, so a refusal needs no retry timer.
             self.searcher.locate(&self.segments, target.offset, out);

@@ -101,9 +101,10 @@ impl LogPair {
     }
 
     /// Starts deferred seals and deletions. On a busy disk, the next could otherwise always be due
-    /// before the previous one has had its turn.
+    /// before the previous one has had its turn. Both logs also stop using their journals.
     pub(super) fn finish_maintenance(self, cx: &mut Context<'_>, logs: &mut LogSet) {
         for token in [self.source, self.future] {
+            logs.leave_journal(cx, token);
             if logs[token].awaits_maintenance() {
                 logs.run(cx, token, |log, now, effects, _| log.maintain(now, effects));
             }

@@ -80,6 +80,13 @@ impl ReplicaManager {
             || self.storage.settled_directory(log.key()).is_none()
     }
 
+    /// Ends the log's need for this shard's journal. Repeat it until the replica has moved.
+    pub fn prepare_release(&mut self, cx: &mut Context<'_>, key: PartitionKey) {
+        if let Some(token) = self.logs().find(key) {
+            self.storage.logs_mut().leave_journal(cx, token);
+        }
+    }
+
     pub fn mobility(&self, cx: &Context<'_>, key: PartitionKey) -> Mobility {
         let Some(token) = self.logs().find(key).filter(|it| !self.is_fixed(*it)) else {
             return Mobility::Fixed;
@@ -92,6 +99,7 @@ impl ReplicaManager {
             || self.partitions[token].followers().is_some_and(|it| it.has_pending_change())
             || self.logs()[token].batches_to_search() > 0
             || self.logs()[token].awaits_maintenance()
+            || self.logs()[token].oldest_journal_entry().is_some()
             || self.storage.has_updates()
             || cx.files.has_steps_of(token);
         if is_busy { Mobility::Busy } else { Mobility::Free }
