@@ -5,14 +5,15 @@
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
-use base::Duration;
-use sim_driver::{Change, Crash, CrashPoint, FaultPlan, Moment, Survivors};
+use base::{Duration, Random};
+use sim_driver::{Change, Crash, CrashPoint, Exit, FaultPlan, Moment, Survivors};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
 use crate::history::{History, PartitionHistory, TopicHistory};
 use crate::ids::TopicPartition;
+use crate::journal;
 use crate::node::{FIRST_DIRECTORY, Node, NodeSpec, SECOND_DIRECTORY};
 use crate::operations::{
     CreateTopic, DeleteRecords, DeleteTopic, MoveReplica, NODE, Operation, Produce,
@@ -26,8 +27,13 @@ use crate::violation::{Violation, ensure};
 const BACKGROUND_TIME: Duration = Duration::from_millis(400);
 /// Exceeds `segment.ms`, so that the next append rolls.
 const SEGMENT_TIME: Duration = Duration::from_millis(25);
+/// A start and a shutdown end within these times.
+const STARTUP_TIME: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIME: Duration = Duration::from_secs(30);
 /// A typical lower bound on the disk changes during startup.
 const STARTUP_CHANGES: u64 = 40;
+/// A few rounds fill a journal of this size.
+const JOURNAL_BYTES: u32 = 24 << 10;
 /// The time to remove deleted files after the second start.
 const CLEANUP_TIME: Duration = Duration::from_millis(600);
 
@@ -49,6 +55,10 @@ pub enum CrashCase {
     Move,
     /// A topic is deleted and recreated.
     Deletion,
+    /// Two logs fill a journal several times and roll, and the node shuts down.
+    Journal,
+    /// The node starts after a power loss, and replays that journal.
+    Replay,
 }
 
 impl CrashCase {
@@ -82,11 +92,26 @@ impl CrashCase {
                 let trimmed = |topic: TopicHistory| TopicHistory { deletes_records: true, ..topic };
                 vec![trimmed(synced), trimmed(unsynced)]
             }
+            Self::Journal | Self::Replay => {
+                let mut topics = vec![synced, topic("other", true, &[])];
+                for TopicHistory { configs, .. } in &mut topics {
+                    configs.retain(|(name, _)| *name != "segment.ms");
+                    configs.push(("segment.ms", "200".to_owned()));
+                }
+                topics
+            }
             Self::Move => vec![synced],
             Self::Deletion => {
                 let deletable = TopicHistory { may_be_deleted: true, ..unsynced };
                 vec![synced, deletable]
             }
+        }
+    }
+
+    fn tuning(self, seed: u64) -> api::Tuning {
+        match self {
+            Self::Journal | Self::Replay => journal::tuning(&Random::new(seed), JOURNAL_BYTES),
+            _ => api::Tuning::DEFAULT,
         }
     }
 
@@ -191,7 +216,7 @@ fn run<N: Node>(
     options: Options,
 ) -> (Report, Vec<Change>) {
     let scenario = Scenario {
-        tuning: api::Tuning::DEFAULT,
+        tuning: case.tuning(options.seed),
         length: Duration::from_secs(1),
         faults: FaultPlan::fault_free(),
         disk_fault: DiskFault::None,
@@ -231,10 +256,16 @@ impl<N: Node> SingleRun<N> {
             self.await_leaders(client)?;
         }
         self.workload.history.faults_ended = case != CrashCase::Metadata;
+        if case == CrashCase::Replay {
+            self.fill_journal(client)?;
+            self.crash(NODE, Crash::PowerLoss)?;
+            self.start(NODE)?;
+        }
         self.env.world.record_changes(NODE, point);
         self.send_requests(case, client)?;
         let changes = self.env.world.take_changes(NODE);
-        ensure(self.exit(NODE).is_some() == point.is_some(), || {
+        let has_crashed = self.exit(NODE).is_some_and(|exit| !matches!(exit, Exit::Stopped));
+        ensure(has_crashed == point.is_some(), || {
             format!("expected a crash at {point:?}, but the exit is {:?}", self.exit(NODE))
         })?;
         if point.is_some() && seed % 2 == 1 {
@@ -243,6 +274,7 @@ impl<N: Node> SingleRun<N> {
         self.start(NODE)?;
         self.audit()?;
         self.shut_down()?;
+        ensure(!self.has_journal(), || "a clean shutdown leaves a journal".to_owned())?;
         log.clear();
         self.start(NODE)?;
         self.run_for(CLEANUP_TIME)?;
@@ -281,6 +313,12 @@ impl<N: Node> SingleRun<N> {
                     self.produce(client, &both[..1])?;
                 }
             }
+            CrashCase::Journal => {
+                self.fill_journal(client)?;
+                self.begin_stop(NODE);
+                return self.run_until_crash(SHUTDOWN_TIME);
+            }
+            CrashCase::Replay => return self.run_until_crash(STARTUP_TIME),
             CrashCase::Metadata => {
                 while self.exit(NODE).is_none()
                     && self.workload.history.topics.iter().any(|it| !it.exists)
@@ -323,6 +361,16 @@ impl<N: Node> SingleRun<N> {
             }
         }
         self.run_until_crash(BACKGROUND_TIME)
+    }
+
+    fn fill_journal(&mut self, client: usize) -> Result<(), Violation> {
+        (0..12).try_for_each(|_| self.produce(client, &[(0, 0), (1, 0)]))?;
+        ensure(self.exit(NODE).is_some() || self.has_journal(), || "no journal is used".to_owned())
+    }
+
+    fn has_journal(&self) -> bool {
+        let files = self.env.world.peek_disk(NODE).files();
+        files.iter().filter_map(|path| path.file_name()?.to_str()).any(commitlog::is_journal_name)
     }
 
     /// Appends a batch to each partition, and waits until `segment.ms` has passed.

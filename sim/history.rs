@@ -268,6 +268,8 @@ pub struct Counts {
     pub disks_replaced: u64,
     /// Objects that stayed in the store after the metadata was restored.
     pub objects_orphaned: u64,
+    /// Writes of journal replays that restored lost bytes.
+    pub restored_writes: u64,
 }
 
 impl Counts {
@@ -301,6 +303,7 @@ impl Counts {
         self.event_pairs.add(&other.event_pairs);
         self.excuses.add(&other.excuses);
         self.disks_replaced += other.disks_replaced;
+        self.restored_writes += other.restored_writes;
         self.objects_orphaned += other.objects_orphaned;
     }
 }

@@ -22,6 +22,7 @@ mod full_disk_tests;
 mod generations;
 pub mod history;
 mod ids;
+mod journal;
 mod member;
 pub mod node;
 mod operations;

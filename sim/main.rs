@@ -48,6 +48,9 @@ struct Arguments {
     /// Run clusters with retention, compaction, moves, unclean elections and full disks.
     #[arg(long, group = "workload")]
     storage: bool,
+    /// Run the storage workload with flush.messages=1, and with journals even for single logs.
+    #[arg(long, group = "workload")]
+    journal: bool,
     /// Run the storage workload with tiered topics and a faulty object store.
     #[arg(long, group = "workload")]
     tiering: bool,
@@ -77,6 +80,8 @@ impl Arguments {
             Some(Focus::Groups)
         } else if self.storage {
             Some(Focus::Storage)
+        } else if self.journal {
+            Some(Focus::Journal)
         } else if self.balance {
             Some(Focus::Balance)
         } else if self.tiering {
@@ -140,7 +145,7 @@ fn main() -> ExitCode {
             println!("seed {seed}: trace {:016x}, the same twice", report.hash);
         }
     }
-    if arguments.storage || arguments.tiering {
+    if arguments.storage || arguments.journal || arguments.tiering {
         println!("{}", total.excuses);
     }
     if failures > 0 {
@@ -151,7 +156,8 @@ fn main() -> ExitCode {
         let Counts { store, disks_replaced, objects_orphaned, .. } = total;
         println!("{store:?}, {disks_replaced} disks replaced, {objects_orphaned} objects orphaned");
     }
-    if arguments.storage {
+    if arguments.storage || arguments.journal {
+        println!("{} writes of journal replays restored lost bytes", total.restored_writes);
         let (Ok(summary) | Err(summary)) = &total.event_pairs.check(runs);
         println!("{summary}");
         if total.event_pairs.check(runs).is_err() {
@@ -234,6 +240,7 @@ fn show(seed: u64, arguments: &Arguments) {
         Some(Focus::Transactions) => " --transactions",
         Some(Focus::Groups) => " --groups",
         Some(Focus::Storage) => " --storage",
+        Some(Focus::Journal) => " --journal",
         Some(Focus::Tiering) => " --tiering",
         Some(Focus::Balance) => " --balance",
         Some(_) => " --cluster",

@@ -16,6 +16,10 @@ pub enum PlantedFault {
     /// A truncation has no effect.
     #[value(alias = "lose-cuts")]
     SkipTruncation,
+    /// Records are acknowledged before their journal is synced.
+    SkipJournalSync,
+    /// Journal entries still apply after their segment was truncated or deleted.
+    KeepJournalMarker,
     /// The object store confirms a copy without storing it.
     SkipUpload,
     /// The object store confirms a deletion without effect.
@@ -69,6 +73,8 @@ impl PlantedFault {
             Self::SendBeforeWrite => Some(DriverBug::SendBeforeWrite),
             Self::DropMeshMessage => Some(DriverBug::DropMeshMessage),
             Self::SkipTruncation => Some(DriverBug::SkipTruncation),
+            Self::SkipJournalSync => Some(DriverBug::SkipJournalSync),
+            Self::KeepJournalMarker => Some(DriverBug::KeepJournalMarker),
             Self::SkipUpload => Some(DriverBug::SkipUpload),
             Self::SkipRemoteDeletion => Some(DriverBug::SkipRemoteDeletion),
             Self::LoseObject => Some(DriverBug::LoseObject),

@@ -192,6 +192,10 @@ pub enum DriverBug {
     DropMeshMessage,
     /// Truncations to a nonzero length have no effect.
     SkipTruncation,
+    /// The syncs of journals complete without effect.
+    SkipJournalSync,
+    /// The markers that journal entries refer to are not removed.
+    KeepJournalMarker,
     /// The object store confirms a copy without storing it.
     SkipUpload,
     /// The object store confirms a deletion without effect.

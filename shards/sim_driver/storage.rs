@@ -490,6 +490,12 @@ impl Storage {
                 let result = checked.and_then(|()| self.disk.sync_directory(&directory));
                 (token, FileOutcome::Done(result))
             }
+            FileEffect::Remove { token, path, .. }
+                if self.planted == Some(DriverBug::KeepJournalMarker)
+                    && path.to_string_lossy().contains(".journaled-") =>
+            {
+                (token, FileOutcome::Done(Ok(())))
+            }
             FileEffect::Rename { token, from, to, files } => {
                 let checked = self.check_new_name("rename", &from);
                 let result = checked.and_then(|()| self.disk.rename(&from, &to, wall_ms));
@@ -597,7 +603,12 @@ impl Storage {
             content.fail_sync(sync);
             return Err(error);
         }
-        if self.planted == Some(DriverBug::SkipSync) && self.random.chance(50) {
+        let is_skipped = match self.planted {
+            Some(DriverBug::SkipSync) => self.random.chance(50),
+            Some(DriverBug::SkipJournalSync) => path.to_string_lossy().contains("/.journal."),
+            _ => false,
+        };
+        if is_skipped {
             content.cancel_sync(sync);
             return Ok(());
         }

@@ -42,7 +42,7 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
         Focus::Transactions => transactions::run(plan, options),
         Focus::Balance => balance::run(options),
         Focus::Groups => groups::run(plan, options),
-        Focus::Storage | Focus::Tiering => storage::run(focus, options),
+        Focus::Storage | Focus::Journal | Focus::Tiering => storage::run(focus, options),
         _ => ClusterRun::of(plan, options, ()).run(|run| {
             run.start_cluster(plan)?;
             run.run_incidents(plan)?;
@@ -55,7 +55,7 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
 /// The nodes, topics, limits and settings of a seed.
 pub fn describe(focus: Focus, seed: u64) -> String {
     match focus {
-        Focus::Storage | Focus::Tiering => storage::describe(focus, seed),
+        Focus::Storage | Focus::Journal | Focus::Tiering => storage::describe(focus, seed),
         Focus::Balance => balance::describe(seed),
         _ => format!("{:?}", Plan::draw(&Random::new(seed), focus)),
     }

@@ -44,6 +44,9 @@ pub enum Focus {
     /// The same with tiered storage instead of compaction.
     #[value(skip)]
     Tiering,
+    /// Storage events on logs that are synced through journals.
+    #[value(skip)]
+    Journal,
     /// Continuous balancing while brokers come and go, also with its own seeds.
     #[value(skip)]
     Balance,

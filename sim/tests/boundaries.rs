@@ -17,6 +17,16 @@ fn crash_everywhere(case: CrashCase) {
 }
 
 #[test]
+fn a_crash_while_a_journal_is_written_reused_or_removed_loses_nothing() {
+    crash_everywhere(CrashCase::Journal);
+}
+
+#[test]
+fn a_crash_while_a_journal_is_replayed_loses_nothing() {
+    crash_everywhere(CrashCase::Replay);
+}
+
+#[test]
 fn a_crash_while_segments_are_rolled_loses_nothing() {
     crash_everywhere(CrashCase::Roll);
 }

@@ -452,8 +452,15 @@ impl Directory {
     fn on_listing(&mut self, outcome: FileOutcome) -> Result<(), IoError> {
         let entries = outcome.listed()?;
         let journals = self.journals(&entries);
+        let mut logs = Vec::new();
         for entry in entries.into_iter().filter(|entry| entry.is_directory) {
-            match parse_directory_name(&entry.name) {
+            let name = parse_directory_name(&entry.name);
+            if !journals.is_empty()
+                && matches!(name, DirectoryName::Log(_) | DirectoryName::Future(_))
+            {
+                logs.push(self.path.join(&entry.name));
+            }
+            match name {
                 DirectoryName::Log(partition) => self.found.logs.push((partition, None)),
                 DirectoryName::Deleted => self.deleted.push(self.path.join(&entry.name)),
                 DirectoryName::Future(partition) => {
@@ -468,9 +475,7 @@ impl Directory {
             }
         }
         if !journals.is_empty() {
-            let logs = self.found.logs.iter().map(|(log, _)| self.path.join(log.to_string()));
-            let futures = self.found.futures.iter().map(|future| self.path.join(&future.name));
-            self.replay = Some(Replay::new(journals, logs.chain(futures).collect(), self.tuning));
+            self.replay = Some(Replay::new(journals, logs, self.tuning));
         }
         Ok(())
     }

@@ -52,6 +52,9 @@ pub(crate) struct Syncer {
     link: Option<Box<JournalLink>>,
     /// Whether that segment is to be synced even if its records are durable in a journal.
     is_forced: bool,
+    /// The log end after a rollback, until a later write is synced in the segment. An entry would
+    /// not make the rollback durable, so refused batches could return after it.
+    rolled_back_to: Option<Offset>,
 }
 
 #[derive(Debug)]
@@ -126,6 +129,7 @@ impl Syncer {
             return false;
         };
         dirty.mark_clean(sync.log_position);
+        self.rolled_back_to.take_if(|end| *end < sync.end);
         if let Some(link) = self.link.as_mut().filter(|link| link.segment() == sync.segment) {
             link.on_segment_synced(sync.end_position);
         }
@@ -158,6 +162,7 @@ impl Syncer {
         self.requested = self.requested.min(segments.end_offset());
         self.group_requested = self.group_requested.min(segments.end_offset());
         self.link.iter_mut().for_each(|link| link.drop_copy());
+        self.rolled_back_to = Some(segments.end_offset());
         self.active_synced = self.flushed_end.max(segments.active().base);
     }
 
@@ -169,6 +174,7 @@ impl Syncer {
     /// include segments that will never be sealed.
     pub(crate) fn abandon(&mut self, oldest_unsealed: Option<Offset>) {
         let flushed_end = self.flushed_end.min(oldest_unsealed.unwrap_or(self.flushed_end));
+        self.link.iter_mut().for_each(|link| link.abandon());
         *self = Self { flushed_end, link: self.link.take(), ..Self::default() };
     }
 }
@@ -193,7 +199,9 @@ impl Syncer {
         let covered = self.in_flight.as_ref().map_or(self.active_synced, |sync| sync.end);
         if self.group_requested.min(segments.written_end()) <= covered.max(self.active_synced) {
             None
-        } else if self.link.as_ref().is_some_and(|link| link.entry(segments).is_some()) {
+        } else if self.rolled_back_to.is_none()
+            && self.link.as_ref().is_some_and(|link| link.entry(segments).is_some())
+        {
             Some(SyncNeed::Entry)
         } else {
             (!self.must_wait(segments)).then_some(SyncNeed::Segment)

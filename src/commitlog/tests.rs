@@ -7,6 +7,7 @@ mod copies;
 mod eviction;
 pub(crate) mod harness;
 mod indexes;
+mod journal;
 mod legacy_messages;
 mod lifecycle;
 mod rolls;

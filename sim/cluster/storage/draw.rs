@@ -10,6 +10,7 @@ use super::script::{
     nodes, settings,
 };
 use super::tiering;
+use crate::cluster::Focus;
 use crate::cluster::limits::{add_distance, pick};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +102,8 @@ impl Subject {
 }
 
 impl Generator {
-    pub(super) fn new(is_tiered: bool, random: &Random) -> Self {
+    pub(super) fn new(focus: Focus, random: &Random) -> Self {
+        let (is_tiered, is_journaled) = (focus == Focus::Tiering, focus == Focus::Journal);
         let mut rng = random.fork("storage steps");
         let mut incidents: Vec<_> = INCIDENTS.into_iter().filter(|_| rng.chance(35)).collect();
         incidents.push(pick(&mut rng, &INCIDENTS));
@@ -116,11 +118,12 @@ impl Generator {
         }
         add_distance(random, &mut faults);
         faults.disk.draw_full_behaviour(&mut random.fork("full disks"));
-        let crashes: &[Crash] = match rng.chance(50) {
+        let crashes: &[Crash] = match rng.chance(50) && !is_journaled {
             true => &[Crash::Kill],
             false => &[Crash::Kill, Crash::PowerLoss, Crash::PowerLoss],
         };
-        let mut setup = Setup { is_tiered, ..setup(&mut rng, topics.len()) };
+        let mut setup = Setup { is_tiered, is_journaled, ..setup(&mut rng, topics.len()) };
+        setup.is_synced |= is_journaled;
         let mut steps = Vec::new();
         if is_tiered {
             steps.extend(rng.chance(15).then_some(Step::BackUpMetadata));
@@ -522,7 +525,7 @@ fn setup(rng: &mut Random, topics: usize) -> Setup {
         is_synced: rng.chance(50),
         pacing_percent: pick(rng, &[0, 30, 70]),
         reserve_bytes: pick(rng, &[0, 16_384, 65_536]),
-        is_tiered: false,
+        ..Setup::default()
     }
 }
 

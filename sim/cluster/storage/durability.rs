@@ -12,6 +12,7 @@ use super::ledger::Ledger;
 use super::model::{Content, headers};
 use super::script::{TOPICS, nodes, replica_directories};
 use crate::excuses::Excuse;
+use crate::journal;
 use crate::violation::{Violation, ensure};
 
 /// Checks an entry of a topic's model whose acknowledgement has just arrived. A replica that has
@@ -58,8 +59,8 @@ pub(super) fn durable_batches(
     node: usize,
     topic: usize,
 ) -> BTreeSet<(i64, u32)> {
-    let files = world.peek_disk(node).durable_files().into_iter();
-    files.filter(|(path, _)| is_segment_of(path, topic)).flat_map(|(_, it)| batches(it)).collect()
+    let files = journal::durable_files(world.peek_disk(node), |path| is_segment_of(path, topic));
+    files.values().flat_map(|it| batches(it)).collect()
 }
 
 /// The base offsets of a replica's segment files.

@@ -233,6 +233,7 @@ impl Ledger {
                 self.on_write(now, node, (topic, id), bytes, place)
                     .map_err(|violation| Violation(format!("{violation}; in {}", TOPICS[topic])))?;
             }
+            Observation::Replay(result) => self.counts.restored_writes += u64::from(result?),
             Observation::Change { node, topic, trigger } => {
                 let (event, depth) = match trigger {
                     Trigger::Roll => (Event::Roll, Depth::Sample),

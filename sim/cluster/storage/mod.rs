@@ -13,6 +13,7 @@
 //! | `observer`, `ledger` | collect the brokers' appends and metadata |
 //! | `model`, `view` | the expected log, and its comparison with a replica |
 //! | `durability` | checks that acknowledged batches are synced on the ISR |
+//! | `replays` | checks that journals restore no removed batch |
 //! | `elections` | decides which elections may lose records |
 //! | `storage_errors` | checks that KAFKA_STORAGE_ERROR has a cause |
 //! | `bucket`, `disasters` | check that the store keeps its objects, and try to make it lose some |
@@ -30,6 +31,7 @@ mod observer;
 mod probes;
 mod producer;
 mod progress;
+mod replays;
 mod run;
 mod script;
 mod storage_errors;
@@ -63,7 +65,7 @@ pub fn run_script(setup: Setup, steps: Vec<Step>, options: Options) -> Report {
 }
 
 pub(super) fn run(focus: Focus, options: Options) -> Report {
-    let mut generator = Generator::new(focus == Focus::Tiering, &Random::new(options.seed));
+    let mut generator = Generator::new(focus, &Random::new(options.seed));
     let Generator { setup, data_shards, faults, .. } = &generator;
     StorageRun::of(setup.clone(), *data_shards, faults.clone(), options).report(|run| {
         while let Some(steps) = generator.next(run.ledger()) {
@@ -74,5 +76,5 @@ pub(super) fn run(focus: Focus, options: Options) -> Report {
 }
 
 pub(super) fn describe(focus: Focus, seed: u64) -> String {
-    format!("{:?}", Generator::new(focus == Focus::Tiering, &Random::new(seed)))
+    format!("{:?}", Generator::new(focus, &Random::new(seed)))
 }

@@ -16,8 +16,10 @@ use records::{BatchHeader, Batches};
 use sim_driver::{Crash, Disk};
 
 use super::model::{Place, headers};
+use super::replays::Replays;
 use super::script::{BROKERS, TOPICS, Trigger, TriggeredCrash, nodes};
 use super::tiering::METADATA_TOPIC;
+use crate::violation::Violation;
 use crate::workload::Env;
 
 /// The frame version, type and version of a RemoteLogSegmentMetadataUpdateRecord.
@@ -38,6 +40,8 @@ pub(super) enum Observation {
     },
     /// A broker attempts to record that these remote segments are copied.
     FinishedCopies(Vec<Uuid>),
+    /// The replay of a journal attempts a write. It is true if that restores lost bytes.
+    Replay(Result<bool, Violation>),
     Change {
         node: usize,
         topic: usize,
@@ -68,6 +72,7 @@ impl fmt::Display for Observation {
                     )
                 })
             }
+            Self::Replay(result) => write!(out, "replay: {result:?}"),
             Self::FinishedCopies(ids) => write!(out, "finished copies {ids:?}"),
             Self::Change { node, topic, trigger } => {
                 write!(out, "n{node} {}: {trigger:?}", TOPICS[*topic])
@@ -81,6 +86,7 @@ pub(super) struct Observer {
     /// The run takes these after every event.
     pub(super) observations: Vec<Observation>,
     pub(super) armed_crashes: [Option<TriggeredCrash>; BROKERS],
+    pub(super) replays: [Replays; BROKERS],
 }
 
 impl Observer {
@@ -108,6 +114,10 @@ impl Observer {
         disk: &Disk,
         effect: &FileEffect<Token>,
     ) -> Option<Trigger> {
+        if let Some(result) = self.replays[node].on_change(disk, effect) {
+            self.observations.push(Observation::Replay(result));
+            return None;
+        }
         let (topic, trigger) = match effect {
             FileEffect::Write { file, position, parts, .. } => {
                 let path = file.path();

@@ -43,7 +43,10 @@ impl StorageRun {
         options: Options,
     ) -> Self {
         let random = Random::new(options.seed);
-        let plan = Plan::for_storage(&random, &data_shards, faults, broker_settings(&setup));
+        let mut plan = Plan::for_storage(&random, &data_shards, faults, broker_settings(&setup));
+        if setup.is_journaled {
+            plan.limits.tuning = crate::journal::tuning(&random, u32::MAX);
+        }
         // The checks of progress have a producer of their own for each topic.
         setup.producers.extend((0..TOPICS.len()).map(|topic| (topic, ProducerKind::Plain)));
         let mut clients = Clients::new(Ledger::default(), random.fork("storage"), options.planted);

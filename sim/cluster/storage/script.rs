@@ -24,6 +24,8 @@ pub struct Setup {
     pub producers: Vec<(usize, ProducerKind)>,
     /// Whether every batch is synced before it is acknowledged.
     pub is_synced: bool,
+    /// Whether even a single log is then synced through the journal. Otherwise the seed decides.
+    pub is_journaled: bool,
     /// How many of 100 pipelines reach the leader one request at a time.
     pub pacing_percent: u64,
     /// `corelane.log.dir.reserve.bytes`. With 0, only a failed write reveals a full disk.

@@ -80,6 +80,7 @@ impl Workload<Message> for Storage {
         self.bucket.check(env.world.object_store(), ledger, now)?;
         if let Event::Exited(node @ ..BROKERS, _) = *event {
             self.is_stopping[node] = false;
+            self.observer.borrow_mut().replays[node].on_exited();
         }
         match *event {
             Event::Socket(..) => self.clients.handle(env, event)?,

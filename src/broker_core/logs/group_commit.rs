@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use api::{FileEffect, IoErrorKind, IoResult, Tunable, Tuning};
 use base::{Duration, Instant, Random, Set, Token};
 use commitlog::{Journal, JournalStep, MarkerId, PendingEntry, SyncNeed};
+use intercom::DiskSpace;
 
 use super::log_set::LogSet;
 use super::managed_log::ManagedLog;
@@ -182,6 +183,7 @@ impl DirectoryCommit {
     }
 
     fn start_round(&mut self, cx: &mut Context<'_>, logs: &mut LogSet) {
+        self.journal.set_may_grow(logs.space(self.index) == DiskSpace::Available);
         while let Some(token) = self.for_round.pop_front() {
             match self.need_of(logs, token) {
                 Some(SyncNeed::Entry)
@@ -266,3 +268,6 @@ impl DirectoryCommit {
 fn log_in(logs: &LogSet, directory: u16, token: Token) -> Option<&ManagedLog> {
     logs.get(token).filter(|log| log.directory() == directory)
 }
+
+#[cfg(test)]
+mod tests;

@@ -156,6 +156,11 @@ impl LogManager {
         &mut self.logs
     }
 
+    #[cfg(test)]
+    pub(super) fn group_commit(&mut self) -> &mut GroupCommit {
+        &mut self.group_commit
+    }
+
     /// The moves between log directories, with the logs that they work on.
     pub(crate) fn moves(&mut self) -> (&mut FutureReplicas, &mut LogSet) {
         (&mut self.futures, &mut self.logs)

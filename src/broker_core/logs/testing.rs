@@ -107,6 +107,18 @@ impl TestShard {
         }
     }
 
+    /// The file effects that [`Self::perform_io`] will perform.
+    pub(crate) fn pending_io(&mut self) -> Vec<FileEffect<Token>> {
+        let mut files = Vec::new();
+        for effect in self.effects.drain().collect::<Vec<_>>() {
+            if let Effect::File(file) = &effect {
+                files.push(file.clone());
+            }
+            self.effects.push(effect);
+        }
+        files
+    }
+
     /// Performs the submitted file effects.
     pub fn perform_io(&mut self) -> Completions {
         let (mut completions, error) = (Vec::new(), self.error.take());

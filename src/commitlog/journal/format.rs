@@ -1,4 +1,4 @@
-//! The names of journals and markers, and the blocks of a journal.
+//! The names of journals and markers, and the pages of a journal.
 
 use std::path::{Path, PathBuf};
 
@@ -7,12 +7,13 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::names;
 
-/// Blocks are padded to whole pages. A write then needs no read, and cannot tear an earlier block.
+/// A journal is written in whole pages, so a write needs no read and cannot tear an earlier one.
+/// Each page has a header, so the content of a record is never taken for one.
 pub(super) const PAGE_BYTES: usize = 4096;
-pub(super) const BLOCK_BYTES_MAX: usize = 1 << 20;
+const BLOCK_BYTES_MAX: usize = 1 << 20;
 
 const MAGIC: u32 = u32::from_be_bytes(*b"CLJ2");
-const BLOCK_HEADER_BYTES: usize = 12;
+const PAGE_HEADER_BYTES: usize = 12;
 const ENTRY_HEADER_BYTES: usize = 16;
 const JOURNAL_PREFIX: &str = ".journal.";
 const MARKER_PREFIX: &str = ".journaled-";
@@ -21,14 +22,14 @@ const MARKER_PREFIX: &str = ".journaled-";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MarkerId(pub u64);
 
-/// Whole batches of a segment.
+/// A range of a segment. One that does not fit in its page is stored as several entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalEntry<'a> {
     /// The marker of the segment.
     pub marker: MarkerId,
-    /// The position of the first batch in the `.log` file.
+    /// The position of the range in the `.log` file.
     pub position: u32,
-    /// The batches.
+    /// Its content.
     pub bytes: &'a [u8],
 }
 
@@ -44,19 +45,10 @@ pub fn parse_marker_name(name: &str) -> Option<(Offset, MarkerId)> {
     Some((base, MarkerId(u64::from_str_radix(digits, 16).ok()?)))
 }
 
-/// The entries of the intact blocks that start within the first `limit` bytes. `content` is a
-/// journal, or a part of one that starts at a page.
-pub fn journal_entries(content: &[u8], limit: usize) -> impl Iterator<Item = JournalEntry<'_>> {
-    let (mut start, mut body): (usize, &[u8]) = (0, &[]);
-    std::iter::from_fn(move || {
-        loop {
-            if let Some(entry) = next_entry(&mut body) {
-                return Some(entry);
-            }
-            body = block_body(content.get(start..).filter(|_| start < limit)?).unwrap_or_default();
-            start += (BLOCK_HEADER_BYTES + body.len()).next_multiple_of(PAGE_BYTES);
-        }
-    })
+/// The entries of the intact pages of a journal, or of a part of one that starts at a page.
+pub fn journal_entries(content: &[u8]) -> impl Iterator<Item = JournalEntry<'_>> {
+    let bodies = content.chunks(PAGE_BYTES).filter_map(page_body);
+    bodies.flat_map(|mut body| std::iter::from_fn(move || next_entry(&mut body)))
 }
 
 pub(super) fn journal_path(log_directory: &Path, shard: ShardId) -> PathBuf {
@@ -69,47 +61,70 @@ pub(super) fn marker_path(directory: &Path, segment: Offset, id: MarkerId) -> Pa
     names::segment_file(directory, segment, &extension)
 }
 
-/// The entries of one write.
+/// The pages of one write.
 #[derive(Debug, Default)]
-pub(super) struct Block(Vec<u8>);
+pub(super) struct Block {
+    bytes: Vec<u8>,
+    /// Where the unfinished page starts.
+    page_start: usize,
+}
 
 impl Block {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.bytes.is_empty()
     }
 
     /// Adds the entry, unless the block would then exceed `bytes_max`.
-    pub(super) fn push(&mut self, entry: JournalEntry<'_>, bytes_max: usize) -> bool {
-        let start = self.0.len().max(BLOCK_HEADER_BYTES);
-        let end = start + ENTRY_HEADER_BYTES + entry.bytes.len();
+    pub(super) fn push(&mut self, mut entry: JournalEntry<'_>, bytes_max: usize) -> bool {
+        let overflow = entry.bytes.len().saturating_sub(self.page_room());
+        let pages = 1 + overflow.div_ceil(PAGE_BYTES - PAGE_HEADER_BYTES - ENTRY_HEADER_BYTES);
+        let end = self.page_start + pages * PAGE_BYTES;
         if end > bytes_max.min(BLOCK_BYTES_MAX) {
             return false;
         }
-        self.0.reserve(end.next_multiple_of(PAGE_BYTES) - self.0.len());
-        self.0.resize(start, 0);
-        self.0.put_u64(entry.marker.0);
-        self.0.put_u32(entry.position);
-        self.0.put_u32(entry.bytes.len() as u32);
-        self.0.put_slice(entry.bytes);
+        self.bytes.reserve(end - self.bytes.len());
+        while !entry.bytes.is_empty() {
+            if self.page_room() == 0 {
+                self.finish_page();
+            }
+            let (part, rest) = entry.bytes.split_at(self.page_room().min(entry.bytes.len()));
+            self.bytes.resize(self.bytes.len().max(self.page_start + PAGE_HEADER_BYTES), 0);
+            self.bytes.put_u64(entry.marker.0);
+            self.bytes.put_u32(entry.position);
+            self.bytes.put_u32(part.len() as u32);
+            self.bytes.put_slice(part);
+            (entry.position, entry.bytes) = (entry.position + part.len() as u32, rest);
+        }
         true
     }
 
+    /// The block must not be empty.
     pub(super) fn finish(mut self) -> Bytes {
-        let (mut header, body) = self.0.split_at_mut(BLOCK_HEADER_BYTES);
+        self.finish_page();
+        self.bytes.into()
+    }
+
+    /// The bytes of a segment that another entry in the unfinished page can hold.
+    fn page_room(&self) -> usize {
+        let used = (self.bytes.len() - self.page_start).max(PAGE_HEADER_BYTES);
+        PAGE_BYTES.saturating_sub(used + ENTRY_HEADER_BYTES)
+    }
+
+    fn finish_page(&mut self) {
+        let (mut header, body) = self.bytes[self.page_start..].split_at_mut(PAGE_HEADER_BYTES);
         header.put_u32(MAGIC);
         header.put_u32(body.len() as u32);
         header.put_u32(records::crc_of(body));
-        self.0.resize(self.0.len().next_multiple_of(PAGE_BYTES), 0);
-        self.0.into()
+        self.page_start += PAGE_BYTES;
+        self.bytes.resize(self.page_start, 0);
     }
 }
 
-/// `None` for a torn block, and for the rest of one whose start was overwritten.
-fn block_body(mut bytes: &[u8]) -> Option<&[u8]> {
-    bytes.try_get_u32().ok().filter(|magic| *magic == MAGIC)?;
-    let (length, crc) = (bytes.try_get_u32().ok()? as usize, bytes.try_get_u32().ok()?);
-    let body = bytes.get(..length).filter(|_| length <= BLOCK_BYTES_MAX - BLOCK_HEADER_BYTES)?;
-    (records::crc_of(body) == crc).then_some(body)
+/// `None` for a page that is torn or was never written.
+fn page_body(mut page: &[u8]) -> Option<&[u8]> {
+    page.try_get_u32().ok().filter(|magic| *magic == MAGIC)?;
+    let (length, crc) = (page.try_get_u32().ok()? as usize, page.try_get_u32().ok()?);
+    page.get(..length).filter(|body| records::crc_of(body) == crc)
 }
 
 fn next_entry<'a>(body: &mut &'a [u8]) -> Option<JournalEntry<'a>> {
@@ -124,42 +139,46 @@ mod tests {
 
     use super::*;
 
-    fn block(entries: &[JournalEntry<'_>]) -> Bytes {
-        let mut block = Block::default();
-        entries.iter().for_each(|entry| assert!(block.push(*entry, usize::MAX)));
-        block.finish()
+    fn entry(position: usize, bytes: &[u8]) -> JournalEntry<'_> {
+        JournalEntry { marker: MarkerId(7), position: position as u32, bytes }
     }
 
     #[test]
-    fn a_damaged_block_is_skipped_whole_and_hides_no_other() {
-        let (mut random, mut payload) = (Random::new(1), vec![0; 3 * PAGE_BYTES]);
-        random.fill(&mut payload);
+    fn a_block_has_every_byte_and_damage_removes_only_its_own_page() {
+        let (mut random, mut segment) = (Random::new(1), vec![0; 20 * PAGE_BYTES]);
+        random.fill(&mut segment);
         for _ in 0..300 {
-            let blocks = [(); 3].map(|()| {
-                [(); 2].map(|()| JournalEntry {
-                    marker: MarkerId(random.next_u64()),
-                    position: random.below(1 << 31) as u32,
-                    bytes: &payload[random.below(payload.len() as u64) as usize..],
-                })
+            let (mut block, mut end) = (Block::default(), 0);
+            for length_max in [9_000, 4_100, 30, 1] {
+                while let bytes = &segment[end..=end + random.below(length_max) as usize]
+                    && block.push(entry(end, bytes), 8 * PAGE_BYTES)
+                {
+                    end += bytes.len();
+                }
+            }
+            let content = block.finish();
+            assert_eq!(content.len(), 8 * PAGE_BYTES);
+            let read = journal_entries(&content).fold(0, |at, found| {
+                assert_eq!(found, entry(at, &segment[at..at + found.bytes.len()]));
+                at + found.bytes.len()
             });
-            let parts = blocks.map(|entries| block(&entries));
-            let mut content = parts.concat();
-            assert!(journal_entries(&content, usize::MAX).eq(blocks.concat()));
-            assert!(journal_entries(&content, parts[0].len() + 1).eq(blocks[..2].concat()));
-            let within = if random.chance(50) { 28 } else { 28 + blocks[1][0].bytes.len() };
-            content[parts[0].len() + random.below(within as u64) as usize] ^= 1 << random.below(8);
-            assert!(journal_entries(&content, usize::MAX).eq([blocks[0], blocks[2]].concat()));
-            content.truncate(content.len() - PAGE_BYTES);
-            assert!(journal_entries(&content, usize::MAX).eq(blocks[0]));
+            assert_eq!(read, end);
+            let (mut damaged, within) = (content.to_vec(), [12, 4_080][random.below(2) as usize]);
+            damaged[random.below(within) as usize] ^= 1 << random.below(8);
+            assert!(journal_entries(&damaged).eq(journal_entries(&content[PAGE_BYTES..])));
         }
     }
 
     #[test]
-    fn the_largest_block_is_readable() {
-        let bytes = vec![1; BLOCK_BYTES_MAX - BLOCK_HEADER_BYTES - ENTRY_HEADER_BYTES + 1];
-        let entry = |bytes| JournalEntry { marker: MarkerId(1), position: 0, bytes };
-        assert!(!Block::default().push(entry(&bytes), usize::MAX));
-        assert!(journal_entries(&block(&[entry(&bytes[1..])]), 1).eq([entry(&bytes[1..])]));
+    fn a_record_cannot_imitate_a_page() {
+        let mut forged = Block::default();
+        assert!(forged.push(JournalEntry { marker: MarkerId(1), ..entry(0, b"x") }, usize::MAX));
+        let record = [&[0; PAGE_BYTES][..], &forged.finish()].concat();
+        for shift in 0..100 {
+            let mut block = Block::default();
+            assert!(block.push(entry(0, &record[shift..]), usize::MAX));
+            assert!(journal_entries(&block.finish()[PAGE_BYTES..]).all(|it| it.marker.0 == 7));
+        }
     }
 
     #[test]

@@ -36,7 +36,7 @@ enum Stage {
     SyncingCreation,
     Ready,
     SyncingSegment,
-    /// A full disk has refused the removal.
+    /// A full disk has refused the removal, or the log has failed.
     Postponed,
     Removing,
     SyncingRemoval,
@@ -100,6 +100,12 @@ impl JournalLink {
         }
     }
 
+    /// The log has failed, and no longer waits for an outcome.
+    pub(crate) fn abandon(&mut self) {
+        self.stage = Stage::Postponed;
+        self.drop_copy();
+    }
+
     pub(crate) fn on_done(
         &mut self,
         segments: &Segments,
@@ -125,7 +131,8 @@ impl JournalLink {
             }
             (Stage::Removing, _) => Stage::SyncingRemoval,
             (Stage::SyncingRemoval, _) => return Ok(LinkProgress::Ended),
-            (Stage::Ready | Stage::Postponed, _) => unreachable!("no effect is in flight"),
+            (Stage::Postponed, _) => return Ok(LinkProgress::Continues),
+            (Stage::Ready, _) => unreachable!("no effect is in flight"),
         };
         self.enter(next, segments, out);
         Ok(LinkProgress::Continues)

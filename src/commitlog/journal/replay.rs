@@ -11,7 +11,7 @@ use api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoErrorKind, IoResul
 use api::{IoError, Tunable, Tuning};
 use base::{SortedMap, SortedSet};
 
-use super::format::{BLOCK_BYTES_MAX, MarkerId, PAGE_BYTES, journal_entries, parse_marker_name};
+use super::format::{MarkerId, PAGE_BYTES, journal_entries, parse_marker_name};
 use crate::names;
 
 const EFFECTS_MAX: Tunable = Tunable::new("effects of a replay", 1, 64);
@@ -114,8 +114,7 @@ impl Replay {
         let unread = self.journals.get(journal).filter(|_| !self.segments.is_empty());
         Some(match self.stage {
             Stage::Listing | Stage::Writing if let Some(path) = unread => {
-                // A block that starts in this read also ends in it.
-                let (file, length) = (FileRef::new(path), self.read_bytes() + BLOCK_BYTES_MAX);
+                let (file, length) = (FileRef::new(path), self.read_bytes());
                 let read = FileEffect::Read { token, file, position, length: length as u32 };
                 (Stage::Reading, vec![read])
             }
@@ -146,13 +145,12 @@ impl Replay {
 
     fn on_read(&mut self, content: &[u8]) {
         let (limit, (journal, position)) = (self.read_bytes(), self.next_read);
-        self.next_read = match content.len() > limit {
+        self.next_read = match content.len() == limit {
             true => (journal, position + limit as u64),
             false => (journal + 1, 0),
         };
         let applies = |marker| self.segments.contains_key(&marker);
-        let mut entries =
-            Vec::from_iter(journal_entries(content, limit).filter(|it| applies(it.marker)));
+        let mut entries = Vec::from_iter(journal_entries(content).filter(|it| applies(it.marker)));
         entries.sort_unstable_by_key(|entry| (entry.marker, entry.position));
         let runs = entries.chunk_by(|entry, next| {
             entry.marker == next.marker

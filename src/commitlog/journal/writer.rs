@@ -10,6 +10,9 @@ use base::ShardId;
 
 use super::format::{Block, JournalEntry, PAGE_BYTES, journal_path};
 
+/// Even a journal that may not grow reaches this part of its largest capacity.
+const LEAST_CAPACITY_DIVISOR: u64 = 16;
+
 /// Routes the outcome of a journal's effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalStep(Step);
@@ -29,7 +32,12 @@ pub struct Journal {
     shard: ShardId,
     file: Option<FileRef>,
     is_name_durable: bool,
+    capacity_max: u64,
+    /// The length of a lap, and how much of that the file has reached.
     capacity: u64,
+    length: u64,
+    /// The position at which the current lap began.
+    lap_start: u64,
     /// The position of the next block.
     head: u64,
     /// The position of the oldest block that a log still needs.
@@ -41,12 +49,16 @@ pub struct Journal {
 impl Journal {
     /// `capacity` is rounded up to whole pages.
     pub fn new(log_directory: &Path, shard: ShardId, capacity: u64) -> Self {
+        let capacity = capacity.max(1).next_multiple_of(PAGE_BYTES as u64);
         Self {
             directory: log_directory.into(),
             shard,
             file: None,
             is_name_durable: false,
-            capacity: capacity.max(1).next_multiple_of(PAGE_BYTES as u64),
+            capacity_max: capacity,
+            capacity,
+            length: 0,
+            lap_start: 0,
             head: 0,
             tail: 0,
             block: Block::default(),
@@ -75,6 +87,23 @@ impl Journal {
         self.tail = position;
     }
 
+    /// Keeps the file from filling a disk. Call it before the first entry of each block, because the
+    /// length of a lap changes only while no block of the previous lap is needed.
+    pub fn set_may_grow(&mut self, may_grow: bool) {
+        if self.tail >= self.lap_start {
+            let least = self.capacity_max / if may_grow { 1 } else { LEAST_CAPACITY_DIVISOR };
+            self.capacity = least.next_multiple_of(PAGE_BYTES as u64).max(self.length);
+            self.wrap();
+        }
+    }
+
+    fn wrap(&mut self) {
+        self.length = self.length.max(self.head - self.lap_start);
+        if self.head - self.lap_start == self.capacity {
+            self.lap_start = self.head;
+        }
+    }
+
     /// Adds an entry to the next block, if that has room.
     pub(crate) fn push(&mut self, entry: JournalEntry<'_>) -> bool {
         assert!(!self.is_busy, "one block is written at a time");
@@ -87,8 +116,9 @@ impl Journal {
             return None;
         }
         let (block, position) =
-            (std::mem::take(&mut self.block).finish(), self.head % self.capacity);
+            (std::mem::take(&mut self.block).finish(), self.head - self.lap_start);
         self.head += (block.len() as u64).min(self.capacity - position);
+        self.wrap();
         self.is_busy = true;
         let (token, file) = (JournalStep(Step::Write), self.file());
         Some(FileEffect::Write { token, file, position, parts: vec![block] })
@@ -97,8 +127,8 @@ impl Journal {
     /// Starts to remove the file, if it exists and no block of it is needed.
     pub fn remove(&mut self) -> Option<FileEffect<JournalStep>> {
         let file = self.file.take_if(|_| !self.is_busy && self.tail == self.head)?;
-        self.head = self.head.next_multiple_of(self.capacity);
-        (self.tail, self.is_name_durable, self.is_busy) = (self.head, false, true);
+        (self.lap_start, self.length) = (self.head, 0);
+        (self.is_name_durable, self.is_busy) = (false, true);
         let (token, path) = (JournalStep(Step::Remove), file.path().to_path_buf());
         Some(FileEffect::Remove { token, path, files: vec![file] })
     }
@@ -150,16 +180,18 @@ mod tests {
     #[test]
     fn a_block_survives_until_it_is_released() {
         let (mut random, mut disk, payload) = (Random::new(1), Disk::default(), [7; 12_000]);
-        let mut journal = Journal::new(Path::new("data"), ShardId(3), 30_000);
+        let mut journal = Journal::new(Path::new("data"), ShardId(3), 190_000);
         let (mut needed, mut refusals) = (VecDeque::new(), 0);
         for marker in (0..500).map(MarkerId) {
             let bytes = &payload[random.below(12_000) as usize..];
+            // It starts on a disk that is low on space, and later grows in steps.
+            journal.set_may_grow(marker.0 > 100 && (marker.0 > 300 || random.chance(70)));
             if journal.push(JournalEntry { marker, position: 0, bytes }) {
-                needed.push_back((journal.head(), marker));
+                needed.push_back((journal.head(), marker, bytes.len()));
             } else {
                 assert!(journal.remove().is_none());
                 refusals += 1;
-                needed.pop_front();
+                needed.drain(..=random.below(needed.len() as u64) as usize);
                 journal.release_before(needed.front().map_or(journal.head(), |it| it.0));
             }
             let mut next = journal.write();
@@ -167,11 +199,14 @@ mod tests {
                 next = journal.on_done(step, outcome.done()).unwrap();
             }
             let content = &disk.files[Path::new("data/.journal.3")];
-            assert!(content.len() <= 10 * PAGE_BYTES);
-            let found = Vec::from_iter(journal_entries(content, usize::MAX).map(|it| it.marker));
-            assert!(needed.iter().all(|(_, marker)| found.contains(marker)));
+            assert!(content.len() <= if marker.0 > 100 { 49 } else { 5 } * PAGE_BYTES);
+            let found = Vec::from_iter(journal_entries(content));
+            for (_, marker, length) in &needed {
+                let parts = found.iter().filter(|it| it.marker == *marker);
+                assert_eq!(parts.map(|it| it.bytes.len()).sum::<usize>(), *length);
+            }
         }
-        assert!(refusals > 100);
+        assert!(refusals > 30 && journal.length == journal.capacity_max);
         assert_eq!((disk.count("sync"), disk.count("sync directory")), (500 - refusals, 1));
     }
 }

@@ -1,0 +1,165 @@
+//! Counts the syncs of a shard with many logs.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use base::ShardId;
+
+use super::*;
+use crate::logs::Batches;
+use crate::logs::testing::{TestLogs, batch, config, stamped};
+
+struct Test {
+    logs: TestLogs,
+    tokens: Vec<Token>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Counts {
+    journal_syncs: usize,
+    segment_syncs: usize,
+    /// Of both kinds.
+    syncs_in_flight_max: usize,
+    removals: usize,
+}
+
+impl Test {
+    fn new(partitions: i32) -> Self {
+        let (mut logs, config) = (TestLogs::new(), config(&[("flush.messages", "1")]));
+        Self { tokens: (0..partitions).map(|it| logs.open(it, config.clone())).collect(), logs }
+    }
+
+    /// Logs that have their markers.
+    fn warm(partitions: i32) -> Self {
+        let mut test = Self::new(partitions);
+        test.commit(10);
+        test
+    }
+
+    /// Writes a record to every log, and starts to sync it.
+    fn write(&mut self, bytes: usize) {
+        let logs = self.logs.manager.logs_mut();
+        for &token in &self.tokens {
+            let end = logs[token].end_offset();
+            let parsed = Batches::parse(&stamped(&batch(&vec![0; bytes]), end.0, 0), end).unwrap();
+            logs[token].append(self.logs.shard.now, &parsed.batches).unwrap();
+            logs[token].count_appended(end);
+            logs.schedule_flush(token);
+        }
+        self.logs.flush();
+        self.step();
+    }
+
+    fn step(&mut self) -> bool {
+        let had_io = self.logs.complete_io();
+        self.logs.flush();
+        had_io
+    }
+
+    fn commit(&mut self, bytes: usize) -> Counts {
+        self.write(bytes);
+        self.finish()
+    }
+
+    fn finish(&mut self) -> Counts {
+        let mut counts = Counts::default();
+        loop {
+            let mut synced = BTreeSet::new();
+            for effect in self.logs.shard.pending_io() {
+                match effect {
+                    FileEffect::Sync { file, .. } => assert!(synced.insert(file.path())),
+                    FileEffect::Remove { .. } => counts.removals += 1,
+                    _ => {}
+                }
+            }
+            let count =
+                |end| synced.iter().filter(|it| it.to_string_lossy().ends_with(end)).count();
+            let [journal, segments] = [".journal.0", ".log"].map(count);
+            counts.journal_syncs += journal;
+            counts.segment_syncs += segments;
+            counts.syncs_in_flight_max = counts.syncs_in_flight_max.max(journal + segments);
+            if !self.step() {
+                assert_eq!(self.durable_logs(), self.tokens.len());
+                return counts;
+            }
+        }
+    }
+
+    fn durable_logs(&self) -> usize {
+        self.tokens.iter().filter(|it| self.logs.manager.logs()[**it].meets_flush_policy()).count()
+    }
+}
+
+fn syncs(journal_syncs: usize, segment_syncs: usize, syncs_in_flight_max: usize) -> Counts {
+    Counts { journal_syncs, segment_syncs, syncs_in_flight_max, removals: 0 }
+}
+
+#[test]
+fn the_syncs_in_flight_do_not_grow_with_the_partitions() {
+    for partitions in [20, 100, 1_000] {
+        let mut test = Test::new(partitions);
+        assert_eq!(test.commit(10), syncs(0, partitions as usize, 16));
+        (0..3).for_each(|_| assert_eq!(test.commit(10), syncs(1, 0, 1)));
+    }
+}
+
+#[test]
+fn few_logs_and_large_writes_are_not_written_twice() {
+    assert_eq!(Test::warm(3).commit(10), syncs(0, 3, 3));
+    let mut test = Test::warm(20);
+    assert_eq!(test.commit(70_000), syncs(0, 20, 16));
+    assert_eq!(test.commit(60_000), syncs(2, 0, 1), "a block has at most 1 MiB");
+    test.tokens.truncate(1);
+    assert_eq!(test.commit(10), syncs(1, 0, 1));
+    test.logs.shard.now.mono = test.logs.shard.now.mono + CHOICE_PERIOD;
+    assert_eq!(test.commit(10), syncs(0, 1, 1));
+}
+
+#[test]
+fn segments_are_synced_before_the_journal_is_reused_and_while_it_is_full() {
+    let mut test = Test::warm(100);
+    test.logs.manager.group_commit().directories[0].journal =
+        Journal::new(Path::new("/0"), ShardId(0), 72 << 10);
+    for _ in 0..3 {
+        // A round takes 12 KiB.
+        (0..2).for_each(|_| assert_eq!(test.commit(10), syncs(1, 0, 1)));
+        assert_eq!(test.commit(10), syncs(1, 100, 2));
+    }
+    let overfull = test.commit(20_000);
+    assert!(overfull.segment_syncs >= 97 && overfull.syncs_in_flight_max <= 33, "{overfull:?}");
+}
+
+#[test]
+fn a_full_disk_gets_the_space_of_the_journal_back() {
+    for is_refused in [false, true] {
+        let mut test = Test::warm(10);
+        test.commit(10);
+        if !is_refused {
+            test.logs.manager.set_space(0, DiskSpace::Full);
+        }
+        test.write(10);
+        test.logs.shard.error = is_refused.then_some(IoErrorKind::NoSpace);
+        let counts = test.finish();
+        assert_eq!((counts.journal_syncs, counts.segment_syncs, counts.removals), (0, 10, 1));
+        test.logs.manager.set_space(0, DiskSpace::Available);
+        test.logs.shard.now.mono = test.logs.shard.now.mono + CHOICE_PERIOD;
+        assert_eq!(test.commit(10), syncs(1, 0, 1));
+    }
+}
+
+#[test]
+fn a_failed_sync_acknowledges_nothing_and_leaves_the_journal_alone() {
+    let mut test = Test::warm(10);
+    test.write(10);
+    test.step();
+    assert!(matches!(test.logs.shard.pending_io()[..], [FileEffect::Sync { .. }]));
+    assert_eq!(test.durable_logs(), 0);
+    test.logs.shard.error = Some(IoErrorKind::NoSpace);
+    test.step();
+    test.logs.manager.set_space(0, DiskSpace::Full);
+    test.logs.flush();
+    assert!(test.logs.shard.pending_io().is_empty());
+    for (_, log) in test.logs.manager.logs().iter() {
+        assert_eq!((log.state(), log.flushed_end_offset().0), (commitlog::LogState::Failed, 1));
+    }
+}

@@ -1,0 +1,172 @@
+//! A log with a journal, and the replay by its log directory.
+
+use std::path::{Path, PathBuf};
+
+use api::{IoErrorKind, Tuning};
+use base::{Offset, ShardId};
+
+use super::harness::{Bench, Disk};
+use crate::{Checkpoints, Directory, DirectoryEvent, Journal, LogConfig, MarkerId, SyncNeed};
+
+const SEGMENT: &str = "00000000000000000000.log";
+const JOURNAL: &str = "data/.journal.5";
+
+/// A log whose first batch is synced in its segment, and whose other two are in the journal.
+fn journaled() -> (Bench, Journal) {
+    let mut bench = Bench::create(LogConfig { segment_bytes: 100_000, ..LogConfig::default() });
+    let mut journal = Journal::new(Path::new("data"), ShardId(5), 1 << 20);
+    assert_eq!(write(&mut bench, 10), Some(SyncNeed::Segment));
+    bench.log.sync_segment(&mut bench.out);
+    bench.log.join_journal(MarkerId(9), &mut bench.out);
+    bench.run();
+    for _ in 0..2 {
+        assert_eq!(write(&mut bench, 10), Some(SyncNeed::Entry));
+        commit(&mut bench, &mut journal);
+    }
+    (bench, journal)
+}
+
+fn write(bench: &mut Bench, bytes: usize) -> Option<SyncNeed> {
+    bench.append(1, bytes, 0).unwrap();
+    bench.log.request_group_commit(&mut bench.out);
+    bench.run();
+    bench.log.sync_need()
+}
+
+fn commit(bench: &mut Bench, journal: &mut Journal) {
+    let entry = bench.log.add_to_journal(journal).unwrap();
+    let mut next = journal.write();
+    while let Some((step, outcome)) = next.and_then(|effect| bench.disk.perform(effect)) {
+        next = journal.on_done(step, outcome.done()).unwrap();
+    }
+    assert!(bench.log.flushed_end_offset() < bench.log.end_offset());
+    bench.log.on_journaled(entry, &mut bench.out, &mut bench.events);
+    assert_eq!(bench.log.flushed_end_offset(), bench.log.end_offset());
+}
+
+/// Loads the log directory. A failure that is set on the disk ends when it has been reported.
+fn replay(mut disk: Disk) -> (Disk, Vec<DirectoryEvent>) {
+    let (mut out, mut events) = (Vec::new(), Vec::new());
+    let mut directory = Directory::open(PathBuf::from("data"), Tuning::DEFAULT, &mut out);
+    for pass in 0..3 {
+        while let Some((step, outcome)) = out.pop().and_then(|effect| disk.perform(effect)) {
+            directory.on_file(step, outcome, &mut out, &mut events);
+        }
+        if pass == 0 {
+            directory.prepare(Vec::new(), &mut out);
+        } else {
+            disk.failing = None;
+            directory.retry_preparation(&mut out);
+        }
+    }
+    assert!(directory.is_idle());
+    (disk, events.split_off(1))
+}
+
+/// The disk after a power loss that has kept only the first batch.
+fn after_power_loss(bench: &Bench) -> Disk {
+    let mut disk = bench.disk.clone();
+    disk.files.get_mut(&Bench::path(SEGMENT)).unwrap().truncate(bench.content(SEGMENT).len() / 3);
+    disk
+}
+
+#[test]
+fn a_replay_restores_a_short_torn_or_missing_segment() {
+    let (bench, _) = journaled();
+    let (path, whole) = (Bench::path(SEGMENT), bench.content(SEGMENT));
+    let [short, mut torn, mut missing] = [(); 3].map(|()| after_power_loss(&bench));
+    torn.files.get_mut(&path).unwrap().resize(whole.len(), 0xff);
+    missing.files.remove(&path);
+    for (disk, from) in [(short, 0), (torn, 0), (missing, whole.len() / 3)] {
+        let (disk, events) = replay(disk);
+        assert_eq!(disk.files[&path][from..], whole[from..]);
+        assert!(events.is_empty() && !disk.files.contains_key(Path::new(JOURNAL)));
+    }
+}
+
+#[test]
+fn a_replay_waits_for_space_and_keeps_the_journal_after_a_failed_sync() {
+    let disk = after_power_loss(&journaled().0);
+    let failing = |kind| Disk { failing: Some((kind, IoErrorKind::NoSpace)), ..disk.clone() };
+    let (restored, events) = replay(failing("write"));
+    assert!(matches!(events[..], [DirectoryEvent::PreparationRefused]));
+    assert_eq!(restored.count("write") - disk.count("write"), 2);
+    assert_eq!(restored.batches().len(), 3);
+    let (failed, events) = replay(failing("sync"));
+    assert!(matches!(events[..], [DirectoryEvent::Failed { .. }]));
+    assert!(failed.files.contains_key(Path::new(JOURNAL)));
+}
+
+#[test]
+fn no_entry_applies_after_the_log_was_truncated_sealed_or_opened_without_a_replay() {
+    let cases: [fn(&mut Bench); 5] = [
+        |it| it.log.truncate_to(it.now, Offset(1), &mut it.out, &mut it.events),
+        |it| it.log.truncate_to(it.now, Offset(0), &mut it.out, &mut it.events),
+        |it| _ = write(it, 99_800),
+        |it| it.log.close(it.now, &mut it.out, &mut it.events),
+        |it| *it = Bench::open(after_power_loss(it), LogConfig::default(), Checkpoints::default()),
+    ];
+    for (index, change) in cases.into_iter().enumerate() {
+        let (mut bench, _) = journaled();
+        change(&mut bench);
+        bench.run();
+        assert_eq!(bench.log.oldest_journal_entry(), None, "case {index}");
+        assert_eq!(
+            bench.disk.count("write"),
+            replay(bench.disk.clone()).0.count("write"),
+            "{index}"
+        );
+    }
+}
+
+#[test]
+fn a_truncation_waits_until_a_full_disk_removes_the_marker() {
+    let (mut bench, _) = journaled();
+    bench.disk.failing = Some(("names", IoErrorKind::NoSpace));
+    bench.log.truncate_to(bench.now, Offset(1), &mut bench.out, &mut bench.events);
+    bench.run();
+    assert_eq!(bench.disk.clone().batches().len(), 3);
+    bench.disk.failing = None;
+    bench.run_timer();
+    assert_eq!(replay(bench.disk).0.batches().len(), 1);
+}
+
+#[test]
+fn an_entry_is_needed_until_a_sync_that_began_after_its_write() {
+    let (mut bench, mut journal) = journaled();
+    let mut sync = Vec::new();
+    bench.log.sync_segment(&mut sync);
+    write(&mut bench, 10);
+    let position = journal.head();
+    commit(&mut bench, &mut journal);
+    assert_eq!(bench.log.oldest_journal_entry(), Some(0));
+    bench.out = sync;
+    bench.run();
+    assert_eq!(bench.log.oldest_journal_entry(), Some(position));
+    assert!(!bench.log.is_quiescent());
+    bench.log.leave_journal(&mut bench.out);
+    bench.run();
+    assert!(bench.log.is_quiescent());
+}
+
+#[test]
+fn a_large_an_unsynced_or_a_refused_write_is_followed_by_a_sync_of_the_segment() {
+    let cases: [fn(&mut Bench); 3] = [
+        |it| _ = write(it, 70_000),
+        |it| _ = it.append(1, 10, 0).unwrap(),
+        |it| {
+            it.disk.failing = Some(("write", IoErrorKind::NoSpace));
+            assert_eq!(write(it, 10), None);
+            it.disk.failing = None;
+        },
+    ];
+    for first_write in cases {
+        let (mut bench, _) = journaled();
+        first_write(&mut bench);
+        bench.run();
+        assert_eq!(write(&mut bench, 10), Some(SyncNeed::Segment));
+        bench.log.sync_segment(&mut bench.out);
+        bench.run();
+        assert_eq!(write(&mut bench, 10), Some(SyncNeed::Entry));
+    }
+}
