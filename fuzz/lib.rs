@@ -10,6 +10,7 @@
 mod batches;
 mod flat;
 mod heartbeats;
+mod journals;
 mod log_driver;
 mod logins;
 mod message_types;
@@ -51,6 +52,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "batches", run: fuzz_batch },
     Target { name: "producers", run: |random| producer_snapshot(&mutated_snapshot(random)) },
     Target { name: "files", run: fuzz_small_file },
+    Target { name: "journals", run: journals::fuzz_journal },
     Target { name: "remote-metadata", run: remote_metadata::fuzz_remote_metadata },
     Target { name: "remote-objects", run: remote_objects::fuzz_remote_object },
     Target { name: "remote-reads", run: remote_reads::fuzz_remote_read },

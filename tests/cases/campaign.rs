@@ -17,7 +17,9 @@ use protocol::{ErrorCode, ListOffsetsRequest};
 use crate::admin::Sequence;
 use crate::cleaning::{self, Workload};
 use crate::full_disk;
-use crate::load::{Load, LoadState, Outage, SHORT_INTERVALS, await_acknowledged, recovery_points};
+use crate::load::{
+    Load, LoadState, Outage, SHORT_INTERVALS, WideTopic, await_acknowledged, recovery_points,
+};
 use crate::replication;
 use crate::soak::Soak;
 
@@ -267,22 +269,85 @@ const DISK_BYTES: u64 = 4 << 30;
 /// A broker on a full disk may stop writing before the scheduled freeze.
 const FULL_DISK_TIMEOUT: Duration = Duration::from_millis(500);
 const FREE_BYTES_MAX: u64 = 500_000;
+const STARTUP_MUTATIONS_MAX: u64 = 300;
 /// Startup may finish before the scheduled freeze.
 const STARTUP_FREEZE_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn run_power_losses(all_flushed: bool, losses: u32) {
-    // Disk mutations before the freeze. A batch causes a few.
-    let (mutations_max, startup_mutations_max) = (full_or_short(6_000, 1_500), 300);
     let seed = seed();
     log_progress(&format!("power, all flushed: {all_flushed}, CORELANE_SEED={seed}"));
-    let mut random = Random::new(seed);
-    let settings = with_flushes(all_flushed);
-    let mut broker = Broker::on_faultfs(&settings, FAULTFS, DISK_BYTES);
-    let mut load = Load::new(broker.port(), seed, all_flushed);
+    let mut run = PowerLosses::start(&with_flushes(all_flushed), seed, all_flushed);
     let since = Instant::now();
     for number in 0..losses {
+        run.lose_power_under_load(full_or_short(6_000, 1_500));
+        run.recover(number + 1 == losses);
+    }
+    log_progress(&format!(
+        "lost power {losses} times in {} s, all flushed: {all_flushed}: {} batches were \
+         durably acknowledged, none lost",
+        since.elapsed().as_secs(),
+        run.load.acknowledged(),
+    ));
+}
+
+/// [`power`] with so many partitions that they are synced through journals, and with another shard
+/// count after each power loss.
+#[test]
+fn power_with_journals() {
+    const SHARDS: [&str; 4] = ["3", "1", "4", "2"];
+    if target() == Target::Kafka {
+        return;
+    }
+    let (seed, (partitions, losses)) = (seed(), full_or_short((500, 30), (40, 3)));
+    log_progress(&format!("power with journals, CORELANE_SEED={seed}"));
+    let settings = [with_flushes(true), vec![("corelane.shards", SHARDS[0])]].concat();
+    let mut run = PowerLosses::start(&settings, seed, true);
+    run.load.wide = Some(WideTopic::create(&run.broker, partitions));
+    let (since, data, mut restored) = (Instant::now(), run.broker.on_disk("data"), Vec::new());
+    for number in 0..losses {
+        // The other power losses can come while the markers are being created.
+        if number % 4 != 2 {
+            run.load.wide.iter_mut().for_each(|it| it.write_until_journaled(&data));
+        }
+        match number {
+            // This one is certain to leave records that only a journal has.
+            0 => run.broker.lose_power(Unsynced::Lost),
+            _ => run.lose_power_under_load(full_or_short(20_000, 1_500)),
+        }
+        restored.extend(run.load.wide.iter().map(|it| it.incomplete_logs(&data)));
+        let line = |start: usize| format!("corelane.shards={}", SHARDS[start % SHARDS.len()]);
+        run.broker.edit_properties(|text| text.replace(&line(number), &line(number + 1)));
+        run.recover(number + 1 == losses);
+    }
+    log_progress(&format!(
+        "lost power {losses} times in {} s with {partitions} partitions: {} batches were durably \
+         acknowledged, none lost; logs that needed a journal: {restored:?}",
+        since.elapsed().as_secs(),
+        run.load.acknowledged(),
+    ));
+    let replays = restored.iter().filter(|logs| **logs > 0).count();
+    assert!(replays > losses / 4, "the journals were hardly needed: {restored:?}");
+}
+
+/// A node on faultfs, and its load.
+struct PowerLosses {
+    broker: Broker,
+    load: Load,
+    random: Random,
+}
+
+impl PowerLosses {
+    fn start(settings: &[(&str, &str)], seed: u64, all_flushed: bool) -> PowerLosses {
+        let broker = Broker::on_faultfs(settings, FAULTFS, DISK_BYTES);
+        let load = Load::new(broker.port(), seed, all_flushed);
+        PowerLosses { broker, load, random: Random::new(seed) }
+    }
+
+    /// The disk freezes after at most so many mutations. A batch causes a few.
+    fn lose_power_under_load(&mut self, mutations_max: u64) {
+        let PowerLosses { broker, load, random } = self;
         let mutations = 1 + random.below(mutations_max);
-        let unsynced = random_unsynced(&mut random);
+        let unsynced = random_unsynced(random);
         let is_full = random.below(5) == 0;
         let space = random.below(FREE_BYTES_MAX);
         load.run_until(|_: &LoadState| {
@@ -297,30 +362,29 @@ fn run_power_losses(all_flushed: bool, losses: u32) {
             broker.lose_power(unsynced);
             broker.faultfs().set_capacity(DISK_BYTES);
         });
+    }
+
+    /// Starts the node and checks it. The power may fail again during the start, or after a stop.
+    fn recover(&mut self, checks_from_start: bool) {
+        let PowerLosses { broker, load, random } = self;
         let mut flushed_offsets = recovery_points(&broker.on_disk("data"));
         if random.below(3) == 0 {
             broker.launch();
-            broker.faultfs().freeze_after(1 + random.below(startup_mutations_max));
+            broker.faultfs().freeze_after(1 + random.below(STARTUP_MUTATIONS_MAX));
             broker.faultfs().wait_until_frozen(STARTUP_FREEZE_TIMEOUT);
-            broker.lose_power(random_unsynced(&mut random));
+            broker.lose_power(random_unsynced(random));
             flushed_offsets = recovery_points(&broker.on_disk("data"));
         }
         broker.start_and_wait();
-        load.check(Outage::PowerLoss, &flushed_offsets, number + 1 == losses);
+        load.check(Outage::PowerLoss, &flushed_offsets, checks_from_start);
         if random.below(6) == 0 {
             broker.stop();
             // A power loss after a clean shutdown must lose nothing.
-            broker.lose_power(random_unsynced(&mut random));
+            broker.lose_power(random_unsynced(random));
             broker.start_and_wait();
             load.check(Outage::ProcessExit, &Default::default(), false);
         }
     }
-    log_progress(&format!(
-        "lost power {losses} times in {} s, all flushed: {all_flushed}: {} batches were \
-         durably acknowledged, none lost",
-        since.elapsed().as_secs(),
-        load.acknowledged(),
-    ));
 }
 
 fn random_unsynced(random: &mut Random) -> Unsynced {

@@ -13,7 +13,7 @@ use client::ConfigResource;
 
 use crate::cleaning::{SMALL_FOOTPRINT, entries};
 use crate::consumer_groups::{SCRIPT_SETTINGS, run_script};
-
+use crate::load::{WideTopic, assert_nothing_to_replay, journal_markers, journals};
 use crate::streams_groups;
 
 /// Kafka also logs these on data that only it has written.
@@ -56,7 +56,10 @@ fn to_kafka_and_back_after_kills() {
 }
 
 fn round_trip(original: Target, replacement: Target, shutdown: Shutdown) {
-    let mut node = Node::prepare(&SMALL_FOOTPRINT, original);
+    // Each shard needs several partitions of the wide topic, however many cores there are.
+    let settings = [&SMALL_FOOTPRINT[..], &[("corelane.shards", "2")]].concat();
+    let mut node = Node::prepare(&settings, original);
+    let mut wide = WideTopic::create(&node.broker, 16);
     let mut steps = vec!["fill", "transact"];
     if let Shutdown::Clean = shutdown {
         // Kafka checkpoints log start offsets once a minute, so a kill would lose this one.
@@ -65,18 +68,15 @@ fn round_trip(original: Target, replacement: Target, shutdown: Shutdown) {
     steps.push("read");
     let filled = node.run(&steps);
 
-    node.shut_down(shutdown);
-    node.start_as(replacement);
+    node.switch_to(replacement, shutdown, &mut wide);
     let after_switch = node.run(&["read", "more", "read"]);
     assert_same(&filled[0], &after_switch[0]);
 
-    node.shut_down(shutdown);
-    node.start_as(original);
+    node.switch_to(original, shutdown, &mut wide);
     let after_return = node.run(&["read", "finish", "last", "read"]);
     assert_same(&after_switch[1], &after_return[0]);
 
-    node.shut_down(shutdown);
-    node.start_as(replacement);
+    node.switch_to(replacement, shutdown, &mut wide);
     assert_same(&after_return[1], &node.run(&["read"])[0]);
     node.shut_down(Shutdown::Clean);
     node.assert_valid_files();
@@ -253,6 +253,25 @@ impl Node {
         self.program = program;
         self.broker.set_program(program);
         self.broker.start_and_wait();
+    }
+
+    /// Changes the program while `wide` has new records, which Corelane has in its journals.
+    fn switch_to(&mut self, program: Target, shutdown: Shutdown, wide: &mut WideTopic) {
+        let data = self.broker.data();
+        match self.program {
+            Target::Corelane => wide.write_until_journaled(&data),
+            Target::Kafka => wide.write(),
+        }
+        self.shut_down(shutdown);
+        match (shutdown, self.program) {
+            (Shutdown::Clean, _) => assert_nothing_to_replay(&data),
+            (Shutdown::Kill, Target::Corelane) => assert!(!journal_markers(&data).is_empty()),
+            (Shutdown::Kill, Target::Kafka) => {}
+        }
+        self.start_as(program);
+        wide.check();
+        assert_eq!(journal_markers(&data), Vec::<PathBuf>::new());
+        assert!(program == Target::Kafka || journals(&data).is_empty());
     }
 
     /// Also asserts that Kafka logged no unexpected warning, except in the node's first run.

@@ -44,6 +44,12 @@ fn corelane_files_match_the_documented_format() {
     check_rebuild(&written);
 }
 
+#[test]
+fn a_journal_matches_the_documented_format() {
+    let data = workspace_root().join("tests/fixtures/format-2");
+    rebuild(&["check", &displayed(&data)]).ok().says(r"\.journal\.").says("journaled-");
+}
+
 /// A cleanly stopped broker with all codecs, idempotent producers and compacted logs.
 fn written_by(program: Target, cleaning_step: &str, arguments: &[&str]) -> Broker {
     let settings = [&EAGER_CLEANER[..], &[("log.index.interval.bytes", INTERVAL_BYTES)]].concat();

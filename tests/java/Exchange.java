@@ -278,7 +278,8 @@ public class Exchange {
     void readPartition(Admin admin, Map<IsolationLevel, KafkaConsumer<String, byte[]>> consumers,
             TopicPartition partition) {
         // What a new start of a coordinator writes into its own log is its own affair.
-        if (partition.topic().startsWith("__")) {
+        // The test itself writes and checks the topic "wide".
+        if (partition.topic().startsWith("__") || partition.topic().equals("wide")) {
             return;
         }
         try {

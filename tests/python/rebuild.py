@@ -18,6 +18,7 @@ from pathlib import Path
 
 NONE = -1
 DIGITS = 20
+JOURNAL_PAGE_BYTES = 4096
 SNAPSHOT_VERSION = 1
 UNIT = {1: "b", 2: "h", 4: "i", 8: "q"}
 
@@ -49,13 +50,14 @@ class Page:
         """The names of files and folders that the page lists, as patterns."""
         listing = self.text.split("```")[1].splitlines()[2:]
         rows = [re.match(r" {2,4}(\S.*?)(?:  |$)", line) for line in listing]
-        names = [row[1].strip("/") for row in rows if row]
+        names = [row[1].strip("/").removesuffix(".deleted") for row in rows if row]
         of_metadata = r"^### `(<.*>\.checkpoint|quorum-state|committed-offset-checkpoint)`$"
         names += re.findall(of_metadata, self.text, re.MULTILINE)
         for name in names:
             name = re.sub(r"\d{20}", "<number>", name).replace(".", r"\.")
             for words, pattern in [("<topic>-<partition>", r".+-\d+"), ("<number>", r"\d{20}"),
                                    ("<32 hex digits>", "[0-9a-f]{32}"), ("<0 to 3>", "[0-3]"),
+                                   ("<16 hex digits>", "[0-9a-f]{16}"), ("<shard>", r"\d+"),
                                    ("<end offset>-<epoch>", r"\d{20}-\d{10}")]:
                 name = name.replace(words, pattern)
             yield name
@@ -345,7 +347,7 @@ def check(page, data):
         seen.update(fits)
         if path.is_file() and name == path.name:
             kind = path.suffix if path.suffix and path.name[0] != "." else path.name
-            READERS[kind](page, path)
+            READERS[".journal" if kind.startswith(".journal.") else kind](page, path)
     for folder in folders(data):
         last_base, last = segments(folder)[-1]
         found = list(Log(page, 0, 0).batches(last, last_base))
@@ -438,12 +440,40 @@ def check_clean(_, path):
     assert set(json.loads(path.read_text())) == {"version", "brokerEpoch"}, path
 
 
+def check_journal(page, path):
+    """Every page is intact or unused, and a replay gives segments of whole batches."""
+    head, entry, data = page.layout("Journal"), page.layout("Journal", 1), path.read_bytes()
+    logs = {}
+    for marker in path.parent.glob("*/*.journaled-*.deleted"):
+        base, digits = marker.stem.split(".journaled-")
+        logs[int(digits, 16)] = int(base), bytearray(marker.with_name(f"{base}.log").read_bytes())
+    applied = 0
+    for start in range(0, len(data), JOURNAL_PAGE_BYTES):
+        if not any(data[start:start + JOURNAL_PAGE_BYTES]):
+            continue
+        magic, length, crc = head.read(data, start)
+        at, end = start + head.size, start + head.size + length
+        assert (struct.pack(">i", magic), crc) == (b"CLJ2", crc32c(data[at:end])), f"{path}: {at}"
+        assert not any(data[end:start + JOURNAL_PAGE_BYTES]), f"{path}: no padding at {end}"
+        while at < end:
+            marker_id, position, size = entry.read(data, at)
+            at += entry.size + size
+            if marker_id in logs:
+                log = logs[marker_id][1]
+                log.extend(bytes(max(0, position - len(log))))
+                log[position:position + size] = data[at - size:at]
+                applied += 1
+    assert applied, f"{path}: no entry has a marker"
+    for base, log in logs.values():
+        assert sum(it.size for it in Log(page, 0, 0).batches(bytes(log), base)) == len(log), path
+
+
 READERS = {
     ".log": check_log, ".checkpoint": check_log, ".index": check_index, ".timeindex": check_index,
     ".txnindex": check_aborted, ".snapshot": check_snapshot, ".metadata": check_topic_id,
     ".properties": check_properties, "leader-epoch-checkpoint": check_epochs,
     "quorum-state": check_quorum_state, "committed-offset-checkpoint": check_committed,
-    ".kafka_cleanshutdown": check_clean,
+    ".kafka_cleanshutdown": check_clean, ".journal": check_journal,
     **dict.fromkeys(
         [".lock", *(f".reserve.{index}" for index in range(4))],
         lambda _, path: path.stat().st_size and sys.exit(f"{path} is not empty"),

@@ -3,6 +3,7 @@
 
 mod churn;
 mod replicated;
+mod wide;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use protocol::ErrorCode;
 
 use self::churn::{Churn, Committer};
 pub(crate) use self::replicated::ReplicatedLoad;
+pub(crate) use self::wide::{WideTopic, assert_nothing_to_replay, journal_markers, journals};
 pub(crate) use self::writer::TopicSpec;
 use self::writer::Writer;
 
@@ -151,6 +153,8 @@ pub(crate) struct Load {
     writers: Vec<Writer>,
     churn: Churn,
     committer: Committer,
+    /// A further topic to write and check.
+    pub(crate) wide: Option<WideTopic>,
     power_was_lost: bool,
 }
 
@@ -168,7 +172,8 @@ impl Load {
             writers.extend((0..spec.partitions).map(new));
         }
         let committer = Committer::new("plain", all_flushed);
-        Load { port, writers, churn: Churn::new(seed), committer, power_was_lost: false }
+        let churn = Churn::new(seed);
+        Load { port, writers, churn, committer, wide: None, power_was_lost: false }
     }
 
     /// Runs the workload until `crash` returns.
@@ -179,6 +184,9 @@ impl Load {
         thread::scope(|scope| {
             for writer in &mut self.writers {
                 scope.spawn(move || writer.run(&[port], shared));
+            }
+            if let Some(wide) = &mut self.wide {
+                scope.spawn(move || wide.run(shared));
             }
             scope.spawn(move || churn.run(port, shared));
             scope.spawn(move || committer.run(port, shared));
@@ -201,13 +209,15 @@ impl Load {
             let recovery_point = flushed_offsets.get(&writer.name()).copied().unwrap_or(0);
             writer.check(&mut client, outage, recovery_point, from_start);
         }
+        self.wide.iter_mut().for_each(WideTopic::check);
         self.churn.check(&mut client);
         self.committer.check(&mut client, outage);
     }
 
     /// The number of acknowledged batches that must survive.
     pub(crate) fn acknowledged(&self) -> usize {
-        self.writers.iter().map(Writer::acknowledged).sum()
+        let wide = self.wide.iter().map(WideTopic::acknowledged);
+        self.writers.iter().map(Writer::acknowledged).chain(wide).sum()
     }
 }
 

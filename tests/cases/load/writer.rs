@@ -12,7 +12,7 @@ use protocol::ErrorCode;
 use super::{LoadState, Outage};
 
 /// The errors that a failover or a failed disk causes.
-const RETRIABLE_ERRORS: [ErrorCode; 7] = [
+pub(super) const RETRIABLE_ERRORS: [ErrorCode; 7] = [
     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode::LEADER_NOT_AVAILABLE,
     ErrorCode::NOT_LEADER_OR_FOLLOWER,

@@ -2,6 +2,7 @@
 //! `tests/fixtures/README.md` describes the fixtures. Each module writes and checks one part.
 
 mod groups;
+mod journal;
 mod security;
 mod tiered;
 mod topics;
