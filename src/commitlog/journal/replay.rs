@@ -33,7 +33,8 @@ pub(crate) struct Replay {
     in_flight: usize,
     /// The error of a full disk. No effect starts until it is reported.
     refusal: Option<IoError>,
-    segments: SortedMap<MarkerId, FileRef>,
+    /// An id has several segments if someone has copied the directory of a log.
+    segments: SortedMap<MarkerId, Vec<FileRef>>,
     changed: SortedSet<MarkerId>,
     /// The index of a journal, and a position in it.
     next_read: (usize, u64),
@@ -138,8 +139,8 @@ impl Replay {
             unreachable!("the logs are being listed");
         };
         for (base, id) in entries.iter().filter_map(|entry| parse_marker_name(&entry.name)) {
-            self.segments
-                .insert(id, FileRef::new(names::segment_file(directory, base, names::LOG)));
+            let file = FileRef::new(names::segment_file(directory, base, names::LOG));
+            self.segments.entry(id).or_default().push(file);
         }
     }
 
@@ -159,16 +160,17 @@ impl Replay {
         for run in runs {
             let (marker, position) = (run[0].marker, u64::from(run[0].position));
             let parts = vec![Vec::from_iter(run.iter().map(|it| it.bytes)).concat().into()];
-            let file = self.segments[&marker].clone();
-            self.writes.push(FileEffect::Write { token: (), file, position, parts });
+            let write =
+                |file| FileEffect::Write { token: (), file, position, parts: parts.clone() };
+            self.writes.extend(self.segments[&marker].iter().cloned().map(write));
             self.changed.insert(marker);
         }
     }
 
     /// The directories are synced because a write creates a segment that is missing.
     fn syncs(&self) -> Vec<FileEffect<()>> {
-        let syncs = self.changed.iter().flat_map(|marker| {
-            let (token, file) = ((), self.segments[marker].clone());
+        let syncs = self.changed.iter().flat_map(|id| &self.segments[id]).flat_map(|file| {
+            let (token, file) = ((), file.clone());
             let directory = file.path().parent().expect("a segment is in a directory").into();
             [FileEffect::Sync { token, file }, FileEffect::SyncDirectory { token, directory }]
         });

@@ -13,6 +13,10 @@ use super::format::{Block, JournalEntry, PAGE_BYTES, journal_path};
 /// Even a journal that may not grow reaches this part of its largest capacity.
 const LEAST_CAPACITY_DIVISOR: u64 = 16;
 
+/// The file grows ahead of its blocks, by its own length and at most by this. A sync that only
+/// overwrites needs no update of the file system's metadata.
+const GROWTH_BYTES_MAX: u64 = 512 << 10;
+
 /// Routes the outcome of a journal's effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalStep(Step);
@@ -98,7 +102,6 @@ impl Journal {
     }
 
     fn wrap(&mut self) {
-        self.length = self.length.max(self.head - self.lap_start);
         if self.head - self.lap_start == self.capacity {
             self.lap_start = self.head;
         }
@@ -117,11 +120,16 @@ impl Journal {
         }
         let (block, position) =
             (std::mem::take(&mut self.block).finish(), self.head - self.lap_start);
-        self.head += (block.len() as u64).min(self.capacity - position);
+        let (end, mut parts) = (self.capacity.min(position + block.len() as u64), vec![block]);
+        if end > self.length {
+            self.length = self.capacity.min(end + self.length.min(GROWTH_BYTES_MAX));
+            parts.extend((self.length > end).then(|| vec![0; (self.length - end) as usize].into()));
+        }
+        self.head = self.lap_start + end;
         self.wrap();
         self.is_busy = true;
         let (token, file) = (JournalStep(Step::Write), self.file());
-        Some(FileEffect::Write { token, file, position, parts: vec![block] })
+        Some(FileEffect::Write { token, file, position, parts })
     }
 
     /// Starts to remove the file, if it exists and no block of it is needed.

@@ -85,6 +85,17 @@ fn a_replay_restores_a_short_torn_or_missing_segment() {
 }
 
 #[test]
+fn copies_of_a_log_do_not_take_its_entries() {
+    let mut disk = after_power_loss(&journaled().0);
+    for (path, content) in disk.files.clone() {
+        for copy in ["a-01", "t-0-20261231"] {
+            disk.files.insert(path.to_str().unwrap().replace("t-0", copy).into(), content.clone());
+        }
+    }
+    assert_eq!(replay(disk).0.batches().len(), 3 * 3);
+}
+
+#[test]
 fn a_replay_waits_for_space_and_keeps_the_journal_after_a_failed_sync() {
     let disk = after_power_loss(&journaled().0);
     let failing = |kind| Disk { failing: Some((kind, IoErrorKind::NoSpace)), ..disk.clone() };
