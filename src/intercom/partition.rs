@@ -109,6 +109,17 @@ pub struct FetchMode {
     pub source: FetchSource,
 }
 
+impl FetchMode {
+    /// Whether the two differ at most in their byte limits, which decide nothing about a partition
+    /// without new records.
+    #[inline]
+    pub fn has_same_reader(&self, other: &Self) -> bool {
+        let Self { bytes_max: _, read_committed, follower, source } = self;
+        (read_committed, follower, source)
+            == (&other.read_committed, &other.follower, &other.source)
+    }
+}
+
 /// Which replicas may serve a fetch (KIP-392).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum FetchSource {
@@ -142,7 +153,7 @@ pub struct Follower {
 }
 
 /// One partition of a [`FetchParams`].
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchPartition {
     /// The partition.
     pub key: PartitionKey,

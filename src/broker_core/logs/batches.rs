@@ -30,6 +30,7 @@ impl Batches {
     }
 
     /// [`Self::parse`] with an empty vector to reuse.
+    #[inline(always)]
     pub(crate) fn parse_into(
         batches: Vec<AppendBatch>,
         bytes: &Bytes,

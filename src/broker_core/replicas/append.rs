@@ -336,6 +336,7 @@ fn try_append(
     let verify = |writer| partitions.guards().check(log, writer, header.base_sequence, *guard);
     let rejection = match writer.map_or(Ok(()), verify).map_err(|it| Appended::rejected(it, None)) {
         Ok(()) if is_full => no_space(log, header),
+        Ok(()) if rejections.is_empty() => None,
         Ok(()) => overtaking(now.mono, log, rejections, header),
         Err(gap) if gap.error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {
             overtaking(now.mono, log, rejections, header).or(Some(gap))
@@ -367,9 +368,6 @@ fn overtaking(
     rejections: &Rejections<PartitionKey>,
     header: &BatchHeader,
 ) -> Option<Appended> {
-    if rejections.is_empty() {
-        return None;
-    }
     let rejection = rejections.check(now, (log.key(), ()), BatchSequence::of(header)?)?;
     match log.check_producer(header) {
         Ok(None) if log.producer(header.producer_id).is_none() => Some(rejection),

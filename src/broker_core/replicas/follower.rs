@@ -36,6 +36,7 @@ struct Divergence {
 
 impl Followers {
     /// Applies a fetch response. Returns the truncation that it demands, if any.
+    #[inline(always)]
     pub(super) fn apply(
         &mut self,
         cx: &mut Context<'_>,
@@ -254,6 +255,7 @@ pub(super) fn is_blocked(logs: &LogSet, partition: &Partition, token: Token) -> 
         )
 }
 
+#[inline(always)]
 fn append(
     now: Now,
     logs: &mut LogSet,

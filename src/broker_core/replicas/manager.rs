@@ -280,7 +280,7 @@ impl ReplicaManager {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn verify_and_append(&mut self, cx: &mut Context<'_>, batch: ClientBatch) {
         let (logs, produces) = (self.storage.logs(), &mut self.produces);
         let leader = self.partitions.leader(logs, batch.part.key);
@@ -292,6 +292,7 @@ impl ReplicaManager {
         }
     }
 
+    #[inline(always)]
     fn append_batch(&mut self, cx: &mut Context<'_>, token: Token, batch: ClientBatch) {
         let (logs, slot) = (self.storage.logs_mut(), batch.slot);
         let (partitions, rejections) = (&mut self.partitions, self.produces.rejections());
@@ -363,7 +364,7 @@ impl ReplicaManager {
         self.subscriptions.report(cx, &mut self.reader, logs, &self.partitions, id);
     }
 
-    #[inline]
+    #[inline(always)]
     fn wake_fetches(&mut self, token: Token) {
         self.share_feed.wake(token);
         self.fetches.wake_log(token);

@@ -112,6 +112,7 @@ impl ProducePurgatory {
     }
 
     /// Replies when the last partition is done. The request may have expired already.
+    #[inline(always)]
     pub(super) fn update(&mut self, cx: &mut Context<'_>, slot: Slot, state: PartState) {
         let Some(delayed) = self.requests.get_mut(slot.request) else { return };
         delayed.missing -= usize::from(matches!(state, PartState::Done(_)));
@@ -178,6 +179,7 @@ impl ProducePurgatory {
         timed_out.into_iter().for_each(|token| self.complete(cx, token));
     }
 
+    #[inline(never)]
     fn complete(&mut self, cx: &mut Context<'_>, request: Token) {
         let delayed = self.requests.get_mut(request).expect("the request is parked");
         delayed.reply(cx, ErrorCode::REQUEST_TIMED_OUT);
@@ -187,6 +189,7 @@ impl ProducePurgatory {
 }
 
 impl Part {
+    #[cold]
     fn refuse(&self, now: Instant, error: ErrorCode, rejections: &mut Rejections<PartitionKey>) {
         if let Some(batch) = self.sequenced {
             rejections.record(now, (self.key, ()), batch, error);

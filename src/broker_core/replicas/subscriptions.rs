@@ -6,8 +6,8 @@
 
 use base::{Instant, RecentMap, Set, ShardId, SortedMap, Token};
 use intercom::{
-    FetchMode, FetchPartition, Fetched, Follower, Reply, SessionFetch, SessionPartition,
-    SessionReport, SessionSlot,
+    FetchMode, FetchPartition, Fetched, Follower, Reply, SentOffsets, SessionFetch,
+    SessionPartition, SessionReport, SessionSlot,
 };
 use protocol::ErrorCode;
 
@@ -25,7 +25,16 @@ pub(super) struct SubscriptionId {
 }
 
 /// The partitions of subscriptions that wait for the next change of each log.
-type Watchers = LogTable<Vec<(SubscriptionId, SessionSlot)>>;
+type Watchers = LogTable<Vec<Watcher>>;
+
+#[derive(Clone, Copy, Debug)]
+struct Watcher {
+    id: SubscriptionId,
+    /// Where the subscription was last found. A log's subscriptions are visited in turns, so two
+    /// that share a hint of the map would miss it every time.
+    index: usize,
+    slot: SessionSlot,
+}
 
 /// The session caches of the home shards limit their number and size.
 #[derive(Debug, Default)]
@@ -40,6 +49,8 @@ pub(super) struct Subscriptions {
 
 #[derive(Debug)]
 struct Subscription {
+    /// See [`Watcher::index`].
+    index: usize,
     mode: FetchMode,
     entries: RecentMap<SessionSlot, Entry>,
     /// May also list removed partitions.
@@ -73,11 +84,15 @@ struct Entry {
     /// The log among whose watchers it is. An idle partition always has one.
     watched: Option<Token>,
     is_active: bool,
+    /// The offsets of the last read, if that was [`Status::Unsent`] and the log has not changed.
+    unsent: Option<SentOffsets>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Status {
     Idle,
+    /// It is idle once the follower has been sent the new offsets, which needs no further read.
+    Unsent,
     /// An in-sync follower has all records, but the offsets or the ISR have yet to settle. That
     /// can wait for a fetch that comes here anyway.
     Settling,
@@ -110,25 +125,30 @@ impl Subscriptions {
         it.fail_request(cx);
         it.state = State::Requested { by, is_reread, bytes_min, is_shared, until };
         it.stays_open = stays_open;
-        if it.mode != mode {
+        if !it.mode.has_same_reader(&mode) {
             it.activate_all(partitions);
-            it.mode = mode;
         }
+        it.mode = mode;
+        let mut has_settled = false;
         for &(slot, partition) in &changes {
             match (it.activate(partitions, slot), partition) {
-                (Some(entry), Some(partition)) => entry.partition = partition,
+                (Some(entry), Some(partition)) => has_settled |= entry.update(partition),
                 (Some(entry), None) => {
-                    entry.watch(&mut self.watchers, (id, slot), None);
+                    entry.watch(&mut self.watchers, Watcher { id, index: 0, slot }, None);
                     it.entries.remove(&slot);
                 }
                 (None, Some(partition)) => {
-                    it.entries.insert(slot, Entry { partition, watched: None, is_active: true });
+                    let entry = Entry { partition, watched: None, is_active: true, unsent: None };
+                    it.entries.insert(slot, entry);
                     it.active.push(slot);
                 }
                 (None, None) => {}
             }
         }
         cx.mail.spares.session_changes.recycle(changes);
+        if has_settled {
+            it.active.retain(|slot| it.entries.get(slot).is_some_and(|entry| entry.is_active));
+        }
         if it.entries.len() < it.active.capacity() / 4 {
             it.active.retain(|slot| it.entries.contains_key(slot));
             it.active.shrink_to_fit();
@@ -149,7 +169,7 @@ impl Subscriptions {
         it.fail_request(cx);
         it.activate_all(partitions);
         for (&slot, entry) in it.entries.iter_mut() {
-            entry.watch(&mut self.watchers, (id, slot), None);
+            entry.watch(&mut self.watchers, Watcher { id, index: it.index, slot }, None);
         }
     }
 
@@ -190,12 +210,16 @@ impl Subscriptions {
         let Some(watchers) = self.watchers.get_mut(log) else { return };
         let mut kept = 0;
         for index in 0..watchers.len() {
-            let (id, slot) = watchers[index];
-            let it = self.all.get_mut(&id).expect("a watcher is subscribed");
+            let watcher @ Watcher { id, slot, .. } = watchers[index];
+            let it = match self.all.at(watcher.index) {
+                Some((found, it)) if found == id => it,
+                _ => locate(&mut self.all, id).expect("a watcher is subscribed"),
+            };
             let needs_read = needs_read(&it.mode);
             let entry = it.activate(partitions, slot).expect("a watcher is subscribed");
+            entry.unsent = None;
             if !needs_read {
-                watchers[kept] = (id, slot);
+                watchers[kept] = watcher;
                 kept += 1;
                 continue;
             }
@@ -295,7 +319,8 @@ impl Subscriptions {
                 let SessionPartition { part, known, .. } = &entry.partition;
                 is_settling |= known.is_some_and(|known| known.high_watermark < part.offset);
                 if entry.watched.is_none() {
-                    entry.watch(&mut self.watchers, (id, *slot), logs.find(part.key));
+                    let watcher = Watcher { id, index: it.index, slot: *slot };
+                    entry.watch(&mut self.watchers, watcher, logs.find(part.key));
                 }
             }
         }
@@ -349,9 +374,10 @@ impl Subscriptions {
                 it.active.drain(kept..index);
                 return self.block(id, on);
             }
-            entry.watch(&mut self.watchers, (id, slot), log);
+            entry.watch(&mut self.watchers, Watcher { id, index: it.index, slot }, log);
             let status = entry.status(logs, partitions, &it.mode, fetched);
             entry.is_active = status != Status::Idle;
+            entry.unsent = if status == Status::Unsent { fetched.offsets() } else { None };
             it.active[kept] = slot;
             kept += usize::from(entry.is_active);
             is_quiet &= status != Status::Pending;
@@ -376,9 +402,22 @@ impl Subscriptions {
     }
 }
 
+/// Finds a subscription, and notes its index for its next watchers.
+#[cold]
+fn locate(
+    all: &mut RecentMap<SubscriptionId, Subscription>,
+    id: SubscriptionId,
+) -> Option<&mut Subscription> {
+    let index = all.index_of(&id)?;
+    let (_, it) = all.at(index)?;
+    it.index = index;
+    Some(it)
+}
+
 impl Subscription {
     fn new(mode: FetchMode) -> Self {
         Self {
+            index: 0,
             mode,
             entries: RecentMap::default(),
             active: Vec::new(),
@@ -431,7 +470,7 @@ impl Subscription {
     #[inline(never)]
     fn activate_all(&mut self, partitions: &mut Partitions) {
         for slot in self.entries.keys().copied().collect::<Vec<_>>() {
-            self.activate(partitions, slot);
+            self.activate(partitions, slot).expect("it was just listed").unsent = None;
         }
     }
 
@@ -466,8 +505,18 @@ impl Subscription {
 }
 
 impl Entry {
-    #[inline]
-    fn watch(&mut self, all: &mut Watchers, me: (SubscriptionId, SessionSlot), log: Option<Token>) {
+    /// Sets the position of an active partition. Returns whether that makes it idle.
+    #[inline(always)]
+    fn update(&mut self, new: SessionPartition) -> bool {
+        let high_watermark = new.part.high_watermark;
+        let is_idle = self.unsent.take().is_some_and(|offsets| new.known == Some(offsets))
+            && new.part == FetchPartition { high_watermark, ..self.partition.part };
+        (self.partition, self.is_active) = (new, !is_idle);
+        is_idle
+    }
+
+    #[inline(always)]
+    fn watch(&mut self, all: &mut Watchers, me: Watcher, log: Option<Token>) {
         match (self.watched, log) {
             (None, Some(new)) => {
                 all.get_or_default(new).push(me);
@@ -479,14 +528,9 @@ impl Entry {
     }
 
     #[cold]
-    fn rewatch(
-        &mut self,
-        all: &mut Watchers,
-        me: (SubscriptionId, SessionSlot),
-        log: Option<Token>,
-    ) {
+    fn rewatch(&mut self, all: &mut Watchers, me: Watcher, log: Option<Token>) {
         if let Some(watchers) = self.watched.and_then(|old| all.get_mut(old))
-            && let Some(index) = watchers.iter().position(|other| *other == me)
+            && let Some(index) = watchers.iter().position(|it| (it.id, it.slot) == (me.id, me.slot))
         {
             watchers.swap_remove(index);
             if watchers.len() < watchers.capacity() / 4 {
@@ -524,11 +568,13 @@ impl Entry {
         } else if self.has_records_in_flight() && !must_be_sent {
             // Their acknowledgement activates it.
             Status::Idle
-        } else if must_be_sent
+        } else if self.has_records_in_flight()
             || log.high_watermark() < offset
             || !leader.is_fetch_redundant(self.progress(follower))
         {
             Status::Settling
+        } else if must_be_sent {
+            Status::Unsent
         } else {
             Status::Idle
         }

@@ -51,19 +51,28 @@ struct Storing {
 struct Cursor {
     /// The request that has started the partition. Responses to earlier ones are stale.
     since: u32,
-    /// The leader epoch, and the offset at which the next records continue.
+    /// The leader epoch, the offset at which the next records continue, and the log start offset in
+    /// the session.
     expected: FollowerPosition,
     /// Whether the leader has chosen that offset. It may be wrong after a limited read.
     is_continued: bool,
     /// The fetch offset in the session.
     acknowledged: Offset,
-    /// Whether the last result had records, and [`Stream::await_storing`] has not followed yet.
-    has_appended: bool,
+    /// What the last result has brought, until [`Stream::await_storing`] follows.
+    applied: Option<Applied>,
     /// Whether it is in `storing`, and in `stored`.
     is_listed: bool,
     is_stored: bool,
     /// The request that waits for it.
     awaited_by: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Applied {
+    Records,
+    LogStart,
+    /// It needs no acknowledgement, because the leader of a stream knows what it has sent.
+    HighWatermark,
 }
 
 /// The bytes that may be in flight. They are borrowed anew once per round trip.
@@ -139,9 +148,14 @@ impl Stream {
         let end =
             if is_adjacent { logs.on_streamed(cx, key, cursor.expected, data) } else { Ok(None) };
         match end {
-            Ok(Some(end)) if end > cursor.expected.offset || data.records.is_empty() => {
-                cursor.has_appended = !data.records.is_empty();
-                cursor.is_continued |= cursor.has_appended;
+            Ok(Some(_)) if data.records.is_empty() => {
+                cursor.applied = Some(match data.log_start > cursor.expected.log_start {
+                    true => Applied::LogStart,
+                    false => Applied::HighWatermark,
+                });
+            }
+            Ok(Some(end)) if end > cursor.expected.offset => {
+                (cursor.applied, cursor.is_continued) = (Some(Applied::Records), true);
                 cursor.expected.offset = end;
             }
             _ => self.stop(key),
@@ -160,11 +174,15 @@ impl Stream {
     }
 
     /// The partition is acknowledged once it has stored what it has received.
+    #[inline(always)]
     pub(super) fn await_storing(&mut self, key: PartitionKey) {
         let Some(cursor) = self.cursors.get_mut(&key) else {
             return self.storing.push(Storing { key, end: Offset(i64::MAX), is_new: false });
         };
-        let is_new = std::mem::take(&mut cursor.has_appended);
+        let is_new = match cursor.applied.take() {
+            Some(Applied::HighWatermark) => return,
+            applied => applied == Some(Applied::Records),
+        };
         if !std::mem::replace(&mut cursor.is_listed, true) {
             self.storing.push(Storing { key, end: cursor.expected.offset, is_new });
         }
@@ -300,7 +318,7 @@ impl Stream {
             expected,
             is_continued: false,
             acknowledged: expected.offset,
-            has_appended: false,
+            applied: None,
             is_listed: false,
             is_stored: false,
             awaited_by: None,
@@ -338,6 +356,7 @@ impl Cursor {
         let position = logs.acknowledgement(key, self.expected)?;
         // A sync that `flush.messages` makes due does not revoke an acknowledgement.
         self.acknowledged = self.acknowledged.max(position.offset);
+        self.expected.log_start = position.log_start;
         Some(FollowerPosition { offset: self.acknowledged, ..position })
     }
 }

@@ -449,6 +449,23 @@ mod tests {
     }
 
     #[test]
+    fn a_new_byte_limit_reaches_quiet_owners_and_routes_no_partition() {
+        let ((mut sessions, id), mut mode) =
+            (with_session(1), broker_core::logs::testing::fetch_params(0).mode);
+        let session = sessions.get(id).unwrap();
+        for (bytes_max, read_committed, expected) in
+            [(9, false, (1, 2)), (9, false, (0, 0)), (5, false, (1, 0)), (5, true, (1, 2))]
+        {
+            (mode.bytes_max, mode.read_committed) = (bytes_max, read_committed);
+            session.begin(Token::NONE, &mode, None);
+            session.route(|key| Ok((broker_core::fixture::key(key.partition), ShardId(0))));
+            let owners = session.owners_due(Instant::ZERO, base::Duration::MAX).count();
+            assert_eq!((owners, changes(session).len()), expected, "{mode:?}");
+            session.set_quiet(ShardId(0), true);
+        }
+    }
+
+    #[test]
     fn other_acls_or_another_client_authorize_every_partition_again() {
         let ((mut sessions, id), mode) =
             (with_session(1), broker_core::logs::testing::fetch_params(0).mode);

@@ -46,7 +46,7 @@ pub(crate) struct Session {
     mode: Option<FetchMode>,
     /// With an authorizer: the client and the version of the ACLs for which the routes are valid.
     authority: Option<(Caller, u64)>,
-    /// Increases when the metadata, the mode or the authority change.
+    /// Increases when the metadata, the reader or the authority change.
     route_generation: u64,
     /// Used only for a follower.
     pub(crate) window: Window,
@@ -106,7 +106,7 @@ impl Session {
     }
 
     /// Adds a partition, for which a response has had the offsets `sent`, or changes its position.
-    #[inline]
+    #[inline(always)]
     pub(super) fn update(
         &mut self,
         key: &FetchKey,
@@ -334,7 +334,14 @@ impl Session {
         authority: Option<(Caller, u64)>,
     ) {
         self.request = Some(request);
-        if self.mode.as_ref() != Some(mode) || self.authority != authority {
+        if let Some(known) = self.mode.as_mut().filter(|it| it.has_same_reader(mode))
+            && self.authority == authority
+        {
+            // A busy follower changes its limit in most requests.
+            if std::mem::replace(&mut known.bytes_max, mode.bytes_max) != mode.bytes_max {
+                self.owners.iter_mut().for_each(|owner| owner.is_quiet = false);
+            }
+        } else {
             (self.mode, self.authority) = (Some(mode.clone()), authority);
             self.expire_routes();
             for (slot, entry) in self.entries.iter_mut() {

@@ -104,6 +104,7 @@ impl StreamedLogs for ReplicaManager {
 
 impl ReplicaManager {
     /// Returns the new log end offset, unless a truncation has started.
+    #[inline(always)]
     fn apply_fetched(
         &mut self,
         cx: &mut Context<'_>,

@@ -208,3 +208,40 @@ fn a_log_that_is_opening_does_not_delay_a_followers_other_partitions() {
     let errors = Vec::from_iter(report.partitions.iter().map(|(slot, it)| (slot.0, it.error)));
     assert_eq!(errors, [(1, ErrorCode::NOT_LEADER_OR_FOLLOWER)]);
 }
+
+#[test]
+fn sending_the_high_watermark_makes_a_partition_idle_unless_anything_else_has_changed() {
+    // Whether a record arrives, and the fetch offset and the sent high watermark after that.
+    for (appends, offset, sent, is_read) in
+        [(false, 1, 1, false), (true, 1, 1, true), (false, 0, 1, true), (false, 1, 0, true)]
+    {
+        let mut test = Fixture::followed(1);
+        let follow = |test: &mut Fixture, offset, sent| {
+            test.replicas.take_work().for_each(drop);
+            test.follow_with([(0, offset)], |fetch| {
+                let known = fetch.changes[0].1.as_mut().unwrap().known.as_mut().unwrap();
+                (known.high_watermark, fetch.bytes_min) = (Offset(sent), 0);
+            });
+            let is_reported = !test.report().unwrap().partitions.is_empty();
+            [is_reported, test.replicas.take_work().any(|(_, work)| work > 0), test.active() > 0]
+        };
+        test.produce(0, 0, batch(b"a"));
+        test.run();
+        assert_eq!(follow(&mut test, 1, 0), [true; 3]);
+        if appends {
+            test.produce(0, 0, batch(b"b"));
+            test.run();
+        }
+        assert_eq!(follow(&mut test, offset, sent), [is_read; 3], "{appends} {offset} {sent}");
+    }
+}
+
+#[test]
+fn a_new_byte_limit_applies_without_a_read_of_idle_partitions() {
+    let mut test = Fixture::followed(2);
+    test.replicas.take_work().for_each(drop);
+    test.follow_with([], |fetch| fetch.mode.bytes_max = 1);
+    assert!(test.replicas.take_work().all(|(_, work)| work == 0));
+    test.produce(0, 0, batch(b"a"));
+    assert!(test.report().unwrap().partitions[0].1.exceeds_limit);
+}

@@ -7,6 +7,9 @@ use protocol::{
 };
 
 use super::super::fetch_lane::{FLUSH_WAIT_MAX, IDLE_BACKOFF};
+use super::super::fetch_session::FetchSession;
+use super::super::stale::StaleKeys;
+use super::super::stream::Stream;
 use super::*;
 use crate::fixture::{Fixture, Network, SentRequest, TOPIC, key, position};
 use crate::replicas::FollowerLogs;
@@ -22,6 +25,7 @@ struct Logs {
     were_copied: bool,
     rebuilds: usize,
     leader_range: Option<(Offset, Offset)>,
+    streamed: Option<FollowerPosition>,
 }
 
 impl FollowerLogs for Logs {
@@ -71,28 +75,29 @@ impl FollowerLogs for Logs {
     }
 }
 
-/// The leader of these tests offers no stream.
+/// Takes only results without records.
 impl StreamedLogs for Logs {
     fn acknowledgement(&self, _: PartitionKey, _: FollowerPosition) -> Option<FollowerPosition> {
-        unreachable!()
+        self.streamed
     }
 
     fn is_blocked(&self, _: PartitionKey) -> bool {
-        unreachable!()
+        false
     }
 
     fn is_storing(&self, _: PartitionKey, _: Offset) -> bool {
-        unreachable!()
+        false
     }
 
     fn on_streamed(
         &mut self,
         _: &mut Context<'_>,
         _: PartitionKey,
-        _: FollowerPosition,
-        _: &LeaderData,
+        expected: FollowerPosition,
+        &LeaderData { high_watermark, log_start, .. }: &LeaderData,
     ) -> Result<Option<Offset>, String> {
-        unreachable!()
+        self.streamed = Some(FollowerPosition { high_watermark, log_start, ..expected });
+        Ok(Some(expected.offset))
     }
 }
 
@@ -466,5 +471,27 @@ fn a_replica_that_arrives_from_another_shard_waits_for_admission_only_outside_th
         shard.fetcher.set_leader(arrived, NodeId(2));
         shard.fetcher.fetch_at_once(arrived);
         assert_eq!(shard.turn().len(), expected, "{arrived:?} {has_lagging}");
+    }
+}
+
+#[test]
+fn a_stream_acknowledges_a_new_log_start_offset_but_no_high_watermark() {
+    let Harness { mut fixture, mut logs, .. } = Harness::new(0);
+    let (mut stream, mut session) = (Stream::new(0), FetchSession::default());
+    let mut stale = StaleKeys::default();
+    stale.insert(key(0));
+    stream.update(&mut session, &mut stale, |_| true, &logs);
+    session.on_response(7);
+    for (offsets, listed) in [([1, 0], 0), ([2, 1], 1), ([3, 1], 0)] {
+        let [high_watermark, log_start] = offsets.map(Offset);
+        let data = LeaderData { records: Bytes::new(), high_watermark, log_start, diverging: None };
+        stream.on_response(Instant::ZERO, 0, 0, FLUSH_WAIT_MAX);
+        stream.apply(&mut fixture.cx(), &mut logs, key(0), &data).unwrap();
+        stream.await_storing(key(0));
+        stream.poll(&logs, &mut stale);
+        assert_eq!(stream.next_request_at(None), Some(Instant::ZERO), "it confirms the response");
+        assert_eq!(stream.update(&mut session, &mut stale, |_| true, &logs), Some(true));
+        assert_eq!(session.last_update().changed.len(), listed, "{offsets:?}");
+        stream.next_request(&fixture.setup.budgets.replica_fetches);
     }
 }
