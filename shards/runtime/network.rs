@@ -751,6 +751,8 @@ impl Network {
             let Some((owner, socket)) = self.to_send_files.pop_front() else { break };
             left -= self.send_on(owner, socket, share.min(left), files, ctx);
         }
+        // It keeps files open.
+        self.scratch.layout.clear();
     }
 
     /// Sends on one connection, and returns how much of the `file_bytes` budget it used.

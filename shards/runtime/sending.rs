@@ -11,6 +11,7 @@ use api::{Advice, FileRef, Instant};
 use bytes::{Buf, Bytes, BytesMut};
 use uring::{OpenFile, Residency, Socket};
 
+pub(crate) use self::gather::GatheredPart;
 pub(crate) use self::pacing::{ColdProgress, ColdReadPacer};
 use crate::counters::Counters;
 use crate::files::{Prefetch, RangeAdvice, handle_to_send};
@@ -159,6 +160,10 @@ impl SendQueue {
             let result = socket.send_one(bytes);
             return Ok(self.on_sent(result, budget)?.unwrap_or(SendStatus::Empty));
         }
+        if self.has_large_slice(budget.file_bytes) {
+            // Otherwise the slice and the bytes around it each wake the receiver.
+            return socket.corked(|| self.send_mixed(socket, scratch, budget));
+        }
         self.send_mixed(socket, scratch, budget)
     }
 
@@ -170,7 +175,7 @@ impl SendQueue {
         budget: &mut Budget<'_>,
     ) -> io::Result<SendStatus> {
         loop {
-            match self.send_gathered(socket, &mut scratch.gathered, budget)? {
+            match self.send_gathered(socket, scratch, budget)? {
                 Some(true) => continue,
                 Some(false) => return Ok(SendStatus::Blocked),
                 None => {}
@@ -178,7 +183,10 @@ impl SendQueue {
             let status = match self.parts.front() {
                 None => return Ok(SendStatus::Empty),
                 // The header waits with its slice for a share of the turn.
-                Some(_) if budget.file_bytes == 0 && self.has_small_slice() => {
+                Some(_)
+                    if budget.file_bytes == 0
+                        && matches!(self.parts.get(1), Some(Pending::File { .. })) =>
+                {
                     Some(SendStatus::BudgetExhausted)
                 }
                 Some(Pending::Bytes(_)) => self.send_buffers(socket, budget)?,

@@ -102,6 +102,7 @@ impl TlsStream {
     /// Starts a batch. The stream must be drained.
     pub(crate) fn batch<'a>(&'a mut self, scratch: &'a mut Scratch) -> Batch<'a> {
         assert!(self.is_drained(), "TLS records must be sent in order");
+        scratch.layout.clear();
         scratch.gathered.clear();
         scratch.gathered.reserve(BATCH_BYTES);
         scratch.encrypted.resize(BATCH_BYTES + BATCH_OVERHEAD_BYTES, 0);

@@ -118,6 +118,20 @@ impl Socket {
         retry(|| net::send(&self.0, bytes, SendFlags::NOSIGNAL))
     }
 
+    /// Runs `send` under `TCP_CORK`, so that its calls share segments. The last one leaves at once.
+    ///
+    /// # Errors
+    /// That of `send`, or the option cannot be cleared.
+    pub fn corked<T>(&self, send: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        // Some sandboxes lack the option.
+        let is_corked = net::sockopt::set_tcp_cork(&self.0, true).is_ok();
+        let result = send();
+        if is_corked {
+            net::sockopt::set_tcp_cork(&self.0, false)?;
+        }
+        result
+    }
+
     /// `sendfile`. The send may be short, and 0 means that the file ends at `position`.
     ///
     /// # Errors

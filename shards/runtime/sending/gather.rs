@@ -2,24 +2,42 @@
 //!
 //! With `sendfile`, each slice and each header is a TCP segment that wakes the receiver. For a
 //! small slice that costs more than a copy. No copy is kept, so a slow client holds no memory.
+//! The followers of a partition get the same slices in one turn, so these are read only once.
 
 use std::io;
+use std::sync::Arc;
 
-use bytes::BytesMut;
-use uring::Socket;
+use uring::{OpenFile, Socket};
 
 use super::{Budget, Pending, SendQueue};
+use crate::scratch::Scratch;
 
 /// Larger parts are not copied.
 const PART_BYTES_MAX: usize = 64 << 10;
 const GATHERED_BYTES_MAX: usize = 120 << 10;
 const PARTS_MAX: usize = 64;
 
+/// A part in the buffer of the last send.
+pub(crate) struct GatheredPart {
+    length: usize,
+    /// The file and the position of a slice.
+    source: Option<(Arc<OpenFile>, u64)>,
+}
+
+impl GatheredPart {
+    fn key(&self) -> (usize, Option<(*const OpenFile, u64)>) {
+        (self.length, self.source.as_ref().map(|(file, position)| (Arc::as_ptr(file), *position)))
+    }
+}
+
 impl SendQueue {
-    /// Whether a small slice follows the first part.
-    pub(super) fn has_small_slice(&self) -> bool {
-        let slice = self.parts.get(1).filter(|part| matches!(part, Pending::File { .. }));
-        slice.is_some_and(|slice| length_of(slice) <= PART_BYTES_MAX)
+    /// Whether this budget reaches a slice that is not copied, and another part.
+    pub(super) fn has_large_slice(&self, file_bytes: usize) -> bool {
+        let is_large =
+            |it: &Pending| matches!(it, Pending::File { .. }) && length_of(it) > PART_BYTES_MAX;
+        self.parts.len() > 1
+            && length_of(&self.parts[0]) < file_bytes
+            && self.parts.iter().take(PARTS_MAX).any(is_large)
     }
 
     /// Returns whether the socket took all that was gathered, or `None` if the front of the queue
@@ -27,14 +45,14 @@ impl SendQueue {
     pub(super) fn send_gathered(
         &mut self,
         socket: &Socket,
-        buffer: &mut BytesMut,
+        scratch: &mut Scratch,
         budget: &mut Budget<'_>,
     ) -> io::Result<Option<bool>> {
-        let gathered = self.gather(buffer, budget);
+        let gathered = self.gather(scratch, budget);
         if gathered == 0 {
             return Ok(None);
         }
-        let taken = match socket.send_one(buffer) {
+        let taken = match socket.send_one(&scratch.gathered[..gathered]) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
             result => result?,
         };
@@ -44,9 +62,9 @@ impl SendQueue {
         Ok(Some(taken == gathered))
     }
 
-    /// Copies into `gathered`, and returns the length. Stops at a slice that is cold or
+    /// Copies into `scratch`, and returns the length. Stops at a slice that is cold or
     /// unreadable, which the `sendfile` path then handles.
-    fn gather(&self, gathered: &mut BytesMut, budget: &Budget<'_>) -> usize {
+    fn gather(&self, scratch: &mut Scratch, budget: &Budget<'_>) -> usize {
         if budget.file_bytes == 0 {
             return 0;
         }
@@ -64,21 +82,33 @@ impl SendQueue {
         if file_bytes == 0 {
             return 0;
         }
-        gathered.clear();
-        gathered.reserve(GATHERED_BYTES_MAX);
-        for part in self.parts.iter().take(count) {
-            match part {
-                Pending::Bytes(bytes) => gathered.extend_from_slice(bytes),
+        let (Scratch { gathered, layout, .. }, mut end) = (scratch, 0);
+        for (index, part) in self.parts.iter().take(count).enumerate() {
+            let (bytes, source) = match part {
+                Pending::Bytes(bytes) => (&bytes[..], None),
                 Pending::File { file, position, .. } => {
                     let Ok(Ok(file)) = file.handle(budget.now) else { break };
-                    let read = file.read_cached(gathered, *position, length_of(part));
-                    if read.ok() != Some(length_of(part)) {
-                        break;
-                    }
+                    (&[][..], Some((file, *position)))
                 }
+            };
+            let (part, start) = (GatheredPart { length: length_of(part), source }, end);
+            end += part.length;
+            if layout.get(index).is_some_and(|previous| previous.key() == part.key()) {
+                gathered[start..][..bytes.len()].copy_from_slice(bytes);
+                continue;
             }
+            layout.truncate(index);
+            gathered.truncate(start);
+            gathered.reserve(GATHERED_BYTES_MAX - start);
+            gathered.extend_from_slice(bytes);
+            if let Some((file, position)) = &part.source
+                && file.read_cached(gathered, *position, part.length).ok() != Some(part.length)
+            {
+                return gathered.len();
+            }
+            layout.push(part);
         }
-        gathered.len()
+        end
     }
 
     fn consume(&mut self, mut bytes: usize, budget: &mut Budget<'_>) {
@@ -98,5 +128,51 @@ fn length_of(part: &Pending) -> usize {
     match part {
         Pending::Bytes(bytes) => bytes.len(),
         Pending::File { left, .. } => usize::try_from(*left).unwrap_or(usize::MAX),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use uring::OpenCount;
+
+    use super::*;
+    use crate::counters::Counters;
+    use crate::sending::Source;
+
+    #[test]
+    fn a_slice_is_read_again_unless_the_last_send_had_it_in_the_same_place() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = ["abcd", "efgh"].map(|name| {
+            let path = directory.path().join(name);
+            let file = OpenFile::open(&path, true, &OpenCount::default()).unwrap();
+            file.write(&[name.into()], 0).unwrap();
+            Arc::new(file)
+        });
+        // A file system without `RWF_NOWAIT` leaves every slice to `sendfile`.
+        let can_copy = files[0].read_cached(&mut BytesMut::with_capacity(1), 0, 1).is_ok();
+        let (mut scratch, counters) = (Scratch::default(), &Counters::default());
+        let budget = Budget { file_bytes: 100, sent_bytes: 0, counters, now: api::Instant::ZERO };
+        // Capital letters are those of the last send.
+        for (header, file, position, left, expected) in [
+            ("1", 0, 0, 2, "1ab1"),
+            ("2", 0, 0, 2, "2AB2"),
+            ("3", 1, 0, 2, "3ef3"),
+            ("4", 1, 1, 2, "4fg4"),
+            ("5", 1, 1, 3, "5fgh5"),
+            ("66", 1, 1, 3, "66fgh66"),
+            ("77", 1, 2, 3, "77gh"),
+            ("88", 1, 2, 3, "88gh"),
+        ] {
+            let (mut queue, file) =
+                (SendQueue::default(), Source::Pinned(Arc::clone(&files[file])));
+            queue.push(Pending::Bytes(header.into()));
+            queue.push(Pending::File { file, position, left });
+            queue.push(Pending::Bytes(header.into()));
+            let length = queue.gather(&mut scratch, &budget);
+            let expected = if can_copy { expected } else { header };
+            assert_eq!(&scratch.gathered[..length], expected.as_bytes());
+            scratch.gathered.make_ascii_uppercase();
+        }
     }
 }
