@@ -220,7 +220,7 @@ fn api_versions() -> ApiVersionsResponse {
         api(ApiKey::ApiVersions, 0, 4),
         api(ApiKey::InitProducerId, 0, 5),
         api(ApiKey::CreateTopics, 5, 7),
-        api(ApiKey::DeleteTopics, 6, 6),
+        api(ApiKey::DeleteTopics, 5, 5),
     ];
     ApiVersionsResponse { api_keys, ..Default::default() }
 }
@@ -272,15 +272,12 @@ fn create_topics(shared: &Shared, request: &CreateTopicsRequest) -> CreateTopics
 }
 
 fn delete_topics(request: &DeleteTopicsRequest) -> DeleteTopicsResponse {
-    let delete = |topic: &protocol::delete_topics_request::DeleteTopicState| {
-        delete_topics_response::DeletableTopicResult {
-            name: topic.name.clone(),
-            topic_id: TOPIC_ID,
-            error_code: ErrorCode::NONE,
-            ..Default::default()
-        }
+    let delete = |name: &Str| delete_topics_response::DeletableTopicResult {
+        name: Some(name.clone()),
+        error_code: ErrorCode::NONE,
+        ..Default::default()
     };
-    let responses = request.topics.iter().map(delete).collect();
+    let responses = request.topic_names.iter().map(delete).collect();
     DeleteTopicsResponse { responses, ..Default::default() }
 }
 

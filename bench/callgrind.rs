@@ -36,12 +36,24 @@ pub(crate) fn wrap(node: &mut Node, simulates_caches: bool) {
         fixed.split(' ').chain(caches).chain([&*output, &pipes]).map(OsString::from).collect();
 }
 
-/// The node's profile since its previous dump.
-pub(crate) fn dump(node: &Node) -> Result<String, String> {
-    let pid = node.process.as_ref().ok_or("the node is not running")?.pid();
-    let mut vgdb = Command::new("vgdb");
-    vgdb.args([&pipes_option(node), &format!("--pid={pid}"), "--max-invoke-ms=10", "dump"]);
-    Child::run(&mut vgdb, DUMP_TIMEOUT)?;
+/// The nodes' profiles since their previous dump. All dump at once, which keeps the pause short.
+pub(crate) fn dump(nodes: &[&Node]) -> Result<Vec<String>, String> {
+    let spawn = |node: &&Node| {
+        let pid = node.process.as_ref().ok_or("the node is not running")?.pid();
+        let mut vgdb = Command::new("vgdb");
+        vgdb.args([&pipes_option(node), &format!("--pid={pid}"), "--max-invoke-ms=10", "dump"]);
+        Child::spawn(&mut vgdb, "")
+    };
+    for child in Vec::from_iter(nodes.iter().map(spawn)) {
+        let output = child?.finish(DUMP_TIMEOUT)?;
+        if !output.status.success() {
+            return Err(output.to_string());
+        }
+    }
+    nodes.iter().map(|node| take_profile(node)).collect()
+}
+
+fn take_profile(node: &Node) -> Result<String, String> {
     let mut files = fs::read_dir(node.directory()).into_iter().flatten().flatten();
     let file =
         files.find(|it| it.file_name().to_string_lossy().starts_with(&format!("{PROFILE}.")));

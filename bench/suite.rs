@@ -75,6 +75,9 @@ pub struct Options {
     /// A binary with the feature `glommio`. Without one, that backend keeps its stored results.
     #[arg(long, value_name = "FILE")]
     glommio: Option<PathBuf>,
+    /// Add this to the commit of each result, if the binaries are not `dist` builds.
+    #[arg(long, value_name = "NAME")]
+    build: Option<String>,
     /// Skip what has a successful stored result.
     #[arg(long)]
     missing: bool,
@@ -157,7 +160,8 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     for (index, job @ (load, setup)) in jobs.iter().enumerate() {
         let name = format!("{} on {}", load.name, setup.name);
         print(&format!("[{} s, {}/{}] {name}", started.elapsed().as_secs(), index + 1, jobs.len()));
-        let commit = release(setup).unwrap_or(&commit).to_owned();
+        let build = options.build.as_ref().map(|name| format!("+{name}")).unwrap_or_default();
+        let commit = release(setup).unwrap_or(&commit).to_owned() + &build;
         let result = Measurement { machine: machine.clone(), commit, run, ..runner.run(*job) };
         print(&format!("    result: {} {}", number(result.figure(load.column)), load.unit));
         failed.extend(result.value.is_none().then_some(name));

@@ -8,11 +8,11 @@ mod wide;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use clap::ValueEnum;
-use harness::Process;
+use harness::{Node, Process};
 use loadgen::number;
 
 pub(super) use self::requests::Request;
@@ -22,7 +22,7 @@ use super::testbed::{Setup, Testbed};
 use crate::callgrind::{self, Totals};
 use crate::cluster::MEMORY;
 use crate::cluster::Roles::{Broker, Combined, Controller};
-use crate::servers::{Node, Target};
+use crate::servers::Target;
 
 pub(super) const COUNTED: Setup = Setup {
     name: "corelane-counted",
@@ -39,7 +39,7 @@ pub(super) const COUNTED: Setup = Setup {
 };
 const WIDE: Setup = Setup {
     name: "corelane-counted-wide",
-    settings: &[SETTINGS[0], SETTINGS[1], SETTINGS[3], SETTINGS[4], NO_CHECKPOINTS],
+    settings: &[SETTINGS[0], SETTINGS[1], SETTINGS[3], SETTINGS[4], NO_CHECKPOINTS, LONG_POLL],
     simulates_caches: true,
     ..COUNTED
 };
@@ -61,6 +61,8 @@ const SETTINGS: &[(&str, &str)] = &[
 ];
 /// A checkpoint lists every partition, so it would add a cost that grows with the run's duration.
 const NO_CHECKPOINTS: (&str, &str) = ("replica.high.watermark.checkpoint.interval.ms", "600000");
+/// A follower's Fetch that times out between two requests would visit every partition once more.
+const LONG_POLL: (&str, &str) = ("replica.fetch.wait.max.ms", "5000");
 /// The roles of the first nodes, which run under Callgrind.
 const ROLES: [&str; 2] = ["leader", "follower"];
 pub(super) const HEADING: &str =
@@ -74,6 +76,13 @@ const REQUESTS: u64 = 1_000;
 const WARMUP_REQUESTS: u64 = 100;
 /// Periodic work on every partition would disturb one round, so the lowest count is used.
 const WIDE_ROUNDS: u64 = 3;
+/// `wide-produce` gets up to this many, until another confirms the lowest within the tolerance.
+const WIDE_ROUNDS_MAX: usize = 12;
+const TOLERANCE: f64 = 0.015;
+/// After a second without appends, a node checks that a log's last page is cached. Under Valgrind
+/// it cannot tell, and writes on a disk thread. So a round starts again after a longer pause.
+const PAUSE_MAX: Duration = Duration::from_millis(850);
+const STARTS_MAX: usize = 8;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_micros(100);
 
@@ -166,34 +175,63 @@ fn count(
     keep: Option<&Path>,
 ) -> Result<Counts, String> {
     let mut send = request.prepare(testbed)?;
-    let (weight, rounds) = (request.weight(), if request.is_wide() { WIDE_ROUNDS } else { 1 });
-    let requests = requests.div_ceil(weight * rounds);
+    let (weight, rounds_min) = (request.weight(), if request.is_wide() { WIDE_ROUNDS } else { 1 });
+    let requests = requests.div_ceil(weight * rounds_min);
     (0..WARMUP_REQUESTS.div_ceil(weight)).try_for_each(|_| send())?;
-    let nodes = &testbed.nodes[..request.roles().len()];
+    let nodes = &Vec::from_iter(testbed.nodes[..request.roles().len()].iter().map(|it| &**it));
     // These include the creation of a topic, so a count of zero means that it cannot be seen.
-    for profile in dump(nodes)? {
+    for profile in callgrind::dump(nodes)? {
         if Totals::parse(&profile)?.allocations == 0 {
             return Err("found no calls into mimalloc: is the binary stripped?".to_owned());
         }
     }
-    let rounds = (0..rounds).map(|_| count_round(nodes, (request, &mut send), requests, keep));
+    let mut rounds = Vec::new();
+    while rounds.len() < rounds_min as usize
+        || (request == Request::WideProduce && needs_another(&rounds, request.roles()))
+    {
+        rounds.push(count_round(nodes, (request, &mut send), requests, keep)?);
+    }
     let lower = |left: Counts, right: Counts| {
         left.into_iter().map(|(name, count)| (name.clone(), count.min(right[&name]))).collect()
     };
-    Ok(rounds.collect::<Result<Vec<_>, _>>()?.into_iter().reduce(lower).expect("there is a round"))
+    Ok(rounds.into_iter().reduce(lower).expect("there is a round"))
+}
+
+/// Whether all rounds of a wide request may have been disturbed.
+fn needs_another(rounds: &[Counts], roles: &[&str]) -> bool {
+    let is_confirmed = |role: &&str| {
+        let counts = rounds.iter().map(|it| it[&format!("{role} instructions")]);
+        let lowest = counts.clone().fold(f64::INFINITY, f64::min);
+        counts.filter(|it| *it <= lowest * (1.0 + TOLERANCE)).count() > 1
+    };
+    rounds.len() < WIDE_ROUNDS_MAX && !roles.iter().all(is_confirmed)
 }
 
 fn count_round(
-    nodes: &[Node],
+    nodes: &[&Node],
     (request, send): (Request, &mut impl FnMut() -> Result<(), String>),
     requests: u64,
     keep: Option<&Path>,
 ) -> Result<Counts, String> {
     let partitions = if request.is_wide() { wide::PARTITIONS } else { 1 };
+    let mut send =
+        |count: u64| (0..count).try_for_each(|_| send().and_then(|()| await_idle(nodes)));
+    if request == Request::WideProduce {
+        for _ in 0..STARTS_MAX {
+            // The first request ends the previous pause, and may be slow.
+            send(1)?;
+            let appended = Instant::now();
+            send(1)?;
+            callgrind::dump(nodes)?;
+            if appended.elapsed() < PAUSE_MAX {
+                break;
+            }
+        }
+    }
     let before = wakeups(nodes);
-    (0..requests).try_for_each(|_| send().and_then(|()| await_idle(nodes)))?;
+    send(requests)?;
     let (after, mut counts) = (wakeups(nodes), Counts::new());
-    for (index, (role, profile)) in ROLES.iter().zip(dump(nodes)?).enumerate() {
+    for (index, (role, profile)) in ROLES.iter().zip(callgrind::dump(nodes)?).enumerate() {
         let Totals { instructions, allocations, system_calls, cache_misses } =
             Totals::parse(&profile)?;
         let last = cache_misses.unwrap_or(after[index].saturating_sub(before[index]));
@@ -217,17 +255,34 @@ fn count_round(
 }
 
 /// A request that finds a node still awake saves it a turn, and that would depend on timing.
-fn await_idle(nodes: &[Node]) -> Result<(), String> {
+fn await_idle(nodes: &[&Node]) -> Result<(), String> {
     harness::retry(IDLE_TIMEOUT, IDLE_POLL_INTERVAL, || {
         let is_busy = nodes.iter().flat_map(|node| &node.process).any(Process::is_busy);
         if is_busy { Err("a node stays busy without requests".to_owned()) } else { Ok(()) }
     })
 }
 
-fn dump(nodes: &[Node]) -> Result<Vec<String>, String> {
-    nodes.iter().map(|node| callgrind::dump(node)).collect()
+fn wakeups(nodes: &[&Node]) -> Vec<u64> {
+    nodes.iter().flat_map(|node| &node.process).map(Process::wakeups).collect()
 }
 
-fn wakeups(nodes: &[Node]) -> Vec<u64> {
-    nodes.iter().flat_map(|node| &node.process).map(Process::wakeups).collect()
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_are_added_until_the_lowest_count_repeats() {
+        let rising = Vec::from_iter((1..=WIDE_ROUNDS_MAX).map(|it| it as f64));
+        for (counts, expected) in [
+            (&[100.0, 102.0][..], true),
+            (&[101.0, 120.0, 100.0], false),
+            (&[120.0, 120.0, 100.0], true),
+            (&rising[1..], true),
+            (&rising, false),
+        ] {
+            let round = |it: &f64| Counts::from([("leader instructions".to_owned(), *it)]);
+            let rounds = Vec::from_iter(counts.iter().map(round));
+            assert_eq!(needs_another(&rounds, &ROLES[..1]), expected, "{counts:?}");
+        }
+    }
 }

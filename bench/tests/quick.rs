@@ -9,6 +9,7 @@ use bench::{
     BatchShape, Client, Fetch, FetchFrom, FetchShape, Load, OffsetUnit, Pace, Plan, Produce, bare,
 };
 use client::requests::produce;
+use client::{ClientSettings, Session};
 use records::{BatchBuilder, Codec, NewRecord, offsets};
 
 const SMALL: BatchShape = BatchShape { batch_bytes: 0, record_bytes: 100, keyed: false, acks: 1 };
@@ -90,7 +91,8 @@ fn each_partition_has_its_own_file_until_a_topic_is_deleted() {
     assert!(read(1).unwrap().starts_with(&[&first[..], &third, &[0; 100]].concat()));
     assert!(!accepts(address, &[(2, &first)]));
 
-    client.delete_topic(&topic).unwrap();
+    let mut session = Session::new(vec![address.to_string()], ClientSettings::default());
+    session.delete_topic(&topic.name).unwrap();
     assert!(accepts(address, &[(1, &second)]));
     assert!(read(0).unwrap().is_empty());
     assert!(read(1).unwrap().starts_with(&[&second[..], &[0; 100]].concat()));
