@@ -1,5 +1,5 @@
 //! The bare program's storage: one file per partition, which is written back and evicted like a
-//! broker's log (decisions 0046 and 0050). All topics share the files.
+//! broker's log (decision 0075). All topics share the files.
 
 use std::io::{self, IoSlice};
 use std::mem;

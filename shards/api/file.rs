@@ -427,7 +427,7 @@ pub struct DirectoryEntry {
     pub modified_ms: i64,
 }
 
-/// The size of a file system.
+/// The size of a file system, or of the memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
     /// The capacity in bytes.

@@ -17,6 +17,7 @@ mod event;
 mod file;
 mod machine;
 mod remote;
+mod schedule;
 mod socket;
 mod tls;
 mod tuning;
@@ -33,6 +34,7 @@ pub use remote::{
     RemoteIndex, RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment, RemoteStorage,
     RemoteThreads, SegmentDescription, SegmentUpload, UPLOAD_DURATION_MAX,
 };
+pub use schedule::{ColdReads, DiskSample, IoRates, IoSample};
 pub use socket::{CloseReason, Part, SocketEffect, SocketId};
 pub use tls::{TlsListener, TlsUpdate, TlsUpdateMode};
 pub use tuning::{Tunable, Tuning};

@@ -1,6 +1,6 @@
 //! The state machine trait that every shard implements.
 
-use crate::{Effects, Event, SocketId};
+use crate::{Effects, Event, IoRates, IoSample, SocketId};
 use base::{Duration, Instant, Now};
 
 /// The least time between two calls of [`Machine::sample_busy_time`].
@@ -44,6 +44,12 @@ pub trait Machine {
     /// if [`BUSY_SAMPLE_INTERVAL`] has passed since the last call.
     fn sample_busy_time(&mut self, now: Instant, total: Duration) {
         let _ = (now, total);
+    }
+
+    /// Follows [`Machine::sample_busy_time`]. The driver enforces the rates until it gets new ones.
+    fn schedule_io(&mut self, now: Instant, sample: &IoSample) -> Option<&IoRates> {
+        let _ = (now, sample);
+        None
     }
 
     /// Named gauges of what the machine holds for clients. Each returns to zero once the clients

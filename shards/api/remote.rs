@@ -121,6 +121,13 @@ pub struct SegmentDescription {
     pub leader_epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
+impl SegmentDescription {
+    /// The age of the newest record when the copy started.
+    pub fn age(&self) -> Duration {
+        base::millis(self.event_timestamp_ms.saturating_sub(self.max_timestamp_ms).max(0))
+    }
+}
+
 /// A file that accompanies a segment's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RemoteIndex {
@@ -204,4 +211,10 @@ pub trait RemoteStorage: std::fmt::Debug + Send + Sync {
 
     /// Changes the limits. Running operations continue.
     fn resize(&self, threads: RemoteThreads);
+
+    /// See [`crate::IoSample::oldest_upload`].
+    fn oldest_upload(&self) -> Option<Duration>;
+
+    /// See [`crate::IoRates::uploads`].
+    fn limit_uploads(&self, rate: Option<u64>);
 }

@@ -19,7 +19,7 @@ use crate::directory::Directory;
 use crate::encoder::{ChunkedLog, Indexes, PlainLog};
 use crate::encryption::KeyRing;
 use crate::opened::{Download, Opened, OpenedCache};
-use crate::pacer::{PacedCopy, Pacer};
+use crate::pacer::Pacer;
 use crate::settings::{Compression, Provider, StoreSettings};
 use crate::{cloud, source};
 
@@ -42,7 +42,7 @@ pub struct Store {
     keys: KeyRing,
     cache: Mutex<OpenedCache>,
     loads: Mutex<Map<RemoteSegment, Load>>,
-    pacer: Arc<Pacer>,
+    pub(crate) pacer: Arc<Pacer>,
 }
 
 /// What a manifest says about its segment.
@@ -172,8 +172,7 @@ impl Store {
         self.upload_from(segment, upload, upload.log.len() as u64, &mut source::open(&upload.log)?)
     }
 
-    /// [`Self::upload`] with `size` bytes of `log` in place of [`SegmentUpload::log`]. Both are
-    /// paced as a backlog.
+    /// [`Self::upload`] with `size` bytes of `log` in place of [`SegmentUpload::log`].
     pub fn upload_from(
         &self,
         segment: &RemoteSegment,
@@ -181,7 +180,7 @@ impl Store {
         size: u64,
         log: &mut dyn Read,
     ) -> RemoteResult<Option<Bytes>> {
-        self.copy(segment, upload, size, log, &self.pacer.begin_backlog(), &|| Ok(()))
+        self.copy(segment, upload, size, log, &|| Ok(()))
     }
 
     /// See [`RemoteOperation::Delete`]. Whatever the custom metadata says, it removes nothing
@@ -205,8 +204,7 @@ impl Store {
         Ok(match operation {
             RemoteOperation::Copy(upload) => {
                 let (size, log) = (upload.log.len() as u64, &mut source::open(&upload.log)?);
-                let paced = self.pacer.begin_copy(&upload.description);
-                let custom_metadata = self.copy(segment, upload, size, log, &paced, proceed)?;
+                let custom_metadata = self.copy(segment, upload, size, log, proceed)?;
                 RemoteOutcome::Copied { custom_metadata }
             }
             RemoteOperation::Open => {
@@ -232,10 +230,10 @@ impl Store {
         upload: &SegmentUpload,
         size: u64,
         log: &mut dyn Read,
-        paced: &PacedCopy<'_>,
         proceed: Proceed<'_>,
     ) -> RemoteResult<Option<Bytes>> {
         let place = self.place(names::stem(segment));
+        let paced = self.pacer.begin_copy(upload.description.age());
         let put = |suffix, content: &mut dyn Content| {
             proceed()?;
             self.with_key("write", &place, suffix, |key| self.backend.put(key, content))

@@ -20,6 +20,7 @@ use config::Pairs;
 use rustix::process::{getpriority_process, setpriority_process};
 
 use crate::backend::unavailable;
+use crate::pacer::Pacer;
 use crate::store::{Proceed, Store};
 
 /// How often deadlines are checked while there are threads.
@@ -117,7 +118,7 @@ impl PoolLimits {
 
 /// The handle that the shards submit to. Dropping it abandons the unfinished operations.
 #[derive(Debug)]
-pub struct Workers(Sender<Message>);
+pub struct Workers(Sender<Message>, Arc<Pacer>);
 
 impl Workers {
     /// Starts the dispatcher. Workers start on demand, on the CPUs of the calling thread.
@@ -127,12 +128,17 @@ impl Workers {
     pub fn start(store: Store, limits: Limits) -> io::Result<Self> {
         let limits = limits.with_upload_rate(store.settings().upload_rate_max);
         Self::start_with(
+            Arc::clone(&store.pacer),
             Arc::new(move |it, what, proceed| store.perform(it, what, proceed)),
             limits,
         )
     }
 
-    pub(crate) fn start_with(perform: Perform, limits: Limits) -> io::Result<Self> {
+    pub(crate) fn start_with(
+        pacer: Arc<Pacer>,
+        perform: Perform,
+        limits: Limits,
+    ) -> io::Result<Self> {
         let (sender, messages) = channel();
         let pools = limits.0.map(|limits| Pool {
             limits,
@@ -146,7 +152,7 @@ impl Workers {
         let _blocked = uring::Signals::block()?;
         let thread = std::thread::Builder::new().name("remote".to_owned());
         thread.spawn(move || dispatch(pools, &messages))?;
-        Ok(Self(sender))
+        Ok(Self(sender, pacer))
     }
 }
 
@@ -154,6 +160,14 @@ impl RemoteStorage for Workers {
     fn submit(&self, segment: RemoteSegment, operation: RemoteOperation, done: RemoteCallback) {
         let job = Job { segment, operation, status: Arc::default() };
         self.0.send(Message::Submit(job, done)).expect("the dispatcher outlives its handle");
+    }
+
+    fn oldest_upload(&self) -> Option<Duration> {
+        self.1.oldest()
+    }
+
+    fn limit_uploads(&self, rate: Option<u64>) {
+        self.1.set_rate(rate);
     }
 
     fn resize(&self, threads: RemoteThreads) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::{Effect, Effects, Event, Instant, Lane, Machine, Now, ShardId, SocketEffect};
-use api::{FileEffect, FileOutcome};
+use api::{FileEffect, FileOutcome, IoSample, Space};
 use base::{Duration, LogLevels};
 use uring::{Completion, Operation, Ring, Wait};
 
@@ -82,6 +82,9 @@ pub(crate) struct Core<M> {
     load: LoadMeter,
     /// When the machines next learn the busy time.
     sample_at: Instant,
+    io_sample: IoSample,
+    measure_memory: fn() -> Option<Space>,
+    disks: Arc<Disks>,
     is_stop_delivered: bool,
 }
 
@@ -114,7 +117,8 @@ impl<M: Send + 'static> Core<M> {
         let spinner = Spinner::new(settings.spin, ring.polls_cheaply());
         let urgent = shards.iter().position(|shard| Some(*shard) == settings.urgent_shard);
         let urgent = urgent.map(|index| index as MachineId);
-        let files = Files::new(settings, (Arc::clone(&shared), disks), links.thread(), urgent);
+        let node = (Arc::clone(&shared), Arc::clone(&disks));
+        let files = Files::new(settings, node, links.thread(), urgent);
         Self {
             remote: Remote::new(settings.remote_storage.clone(), eventfd),
             network: Network::new(settings, machines.len(), Arc::clone(&shared), links.thread()),
@@ -137,6 +141,9 @@ impl<M: Send + 'static> Core<M> {
             monitor: settings.monitor.clone(),
             load: LoadMeter::default(),
             sample_at: Instant::ZERO,
+            io_sample: IoSample::default(),
+            measure_memory: settings.measure_memory,
+            disks,
             is_stop_delivered: false,
         }
     }
@@ -164,6 +171,7 @@ impl<M: Send + 'static> Core<M> {
         }
         if now.mono >= self.sample_at {
             self.sample_busy_time(now.mono);
+            self.schedule_io(now.mono);
         }
         self.collect_events(now);
         self.start_turn(now);
@@ -192,6 +200,21 @@ impl<M: Send + 'static> Core<M> {
         self.sample_at = now + api::BUSY_SAMPLE_INTERVAL;
         let total = Duration::from_nanos(self.counters.busy_nanos.read());
         self.machines.iter_mut().for_each(|hosted| hosted.machine.sample_busy_time(now, total));
+    }
+
+    #[cold]
+    fn schedule_io(&mut self, now: Instant) {
+        let sample = &mut self.io_sample;
+        sample.disks.clear();
+        sample.disks.extend(self.disks.samples());
+        sample.cold_reads = self.network.cold_reads.take_sample();
+        sample.oldest_upload = self.remote.oldest_upload();
+        sample.memory = self.shards.contains(&ShardId(0)).then(self.measure_memory).flatten();
+        for rates in self.machines.iter_mut().filter_map(|it| it.machine.schedule_io(now, sample)) {
+            self.disks.limit_removals(&rates.removals);
+            self.network.cold_reads.set_rate(rates.cold_reads);
+            self.remote.limit_uploads(rates.uploads);
+        }
     }
 
     /// Whether the next turn may skip polling for input, because it only finishes writes and sends.
@@ -259,7 +282,7 @@ impl<M: Send + 'static> Core<M> {
         self.take_disk_jobs(now.mono);
         let mut ctx = Context { ring: &mut self.ring, events: &mut self.events, now: now.mono };
         self.network.poll_setup(&mut ctx);
-        self.network.pace_cold_reads(now.mono, || self.shared.file_written_bytes());
+        self.network.pace_cold_reads(now.mono);
         if !self.links.is_empty() || !self.handed_over.is_empty() {
             self.take_incoming(now.mono);
         }

@@ -1,4 +1,4 @@
-//! The files and directories of one core, which must not wait for a disk (decision 0046).
+//! The files and directories of one core, which must not wait for a disk (decision 0075).
 //!
 //! Only cached reads and warm appends are inline. The node's disk threads do everything else.
 //!
@@ -62,7 +62,7 @@ pub(crate) struct Prefetch {
     pub(crate) file: Arc<OpenFile>,
     pub(crate) position: u64,
     pub(crate) length: usize,
-    pub(crate) advice: [Option<RangeAdvice>; 2],
+    pub(crate) advice: Option<RangeAdvice>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -248,7 +248,7 @@ impl Files {
                 (QueueKind::WriteBacks, Box::new(write_back))
             }
             FileEffect::Advise { position, length, advice, .. } => {
-                (QueueKind::Reads, advise(open, [Some(RangeAdvice { position, length, advice })]))
+                (QueueKind::Reads, advise(open, RangeAdvice { position, length, advice }))
             }
             other => unreachable!("{other:?} is a path operation"),
         };
@@ -576,7 +576,7 @@ impl Files {
     ) -> io::Result<()> {
         let queue = DiskQueue { owner, disk: file.disk(), kind: QueueKind::Reads };
         self.workers.queues.check_room(queue)?;
-        let advise = advice.iter().any(Option::is_some).then(|| advise(Arc::clone(&file), advice));
+        let advise = advice.map(|advice| advise(Arc::clone(&file), advice));
         let mut buffer = BytesMut::with_capacity(length);
         let read: Job = Box::new(move |shared| {
             let result = despite_shortages(shared, || file.read(&mut buffer, position, length));
@@ -605,11 +605,9 @@ impl Files {
     }
 }
 
-fn advise<const N: usize>(file: Arc<OpenFile>, advice: [Option<RangeAdvice>; N]) -> Job {
+fn advise(file: Arc<OpenFile>, RangeAdvice { position, length, advice }: RangeAdvice) -> Job {
     Box::new(move |_| {
-        for RangeAdvice { position, length, advice } in advice.into_iter().flatten() {
-            file.advise(position, length, advice);
-        }
+        file.advise(position, length, advice);
         JobResult::None
     })
 }

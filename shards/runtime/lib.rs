@@ -36,6 +36,7 @@ mod tls_workers;
 mod transport;
 
 pub use affinity::confine;
+pub use api::Space;
 pub use counters::{Counters, CountersSnapshot};
 pub use current_shard::current_shard;
 pub use monitor::{Monitor, ShardStatus, ThreadStatus};

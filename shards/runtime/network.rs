@@ -65,7 +65,7 @@ pub(crate) struct Network {
     to_send: VecDeque<ConnectionKey>,
     /// Connections that wait for a share of a turn's budget of file bytes.
     to_send_files: VecDeque<ConnectionKey>,
-    cold_reads: ColdReadPacer,
+    pub(crate) cold_reads: ColdReadPacer,
     scratch: Scratch,
     counters: Arc<Counters>,
     shared: Arc<Shared>,
@@ -94,7 +94,7 @@ impl Network {
             to_receive: VecDeque::new(),
             to_send: VecDeque::new(),
             to_send_files: VecDeque::new(),
-            cold_reads: ColdReadPacer::new(settings.cold_read_rate_min),
+            cold_reads: ColdReadPacer::default(),
             scratch: Scratch::default(),
             counters: shared.counters(thread),
             shared,
@@ -718,13 +718,13 @@ impl Network {
         }
     }
 
-    /// Begins each turn. `written_bytes` is the running total of the node's writes to files.
+    /// Begins each turn.
     #[inline]
-    pub(crate) fn pace_cold_reads(&mut self, now: Instant, written_bytes: impl FnOnce() -> u64) {
+    pub(crate) fn pace_cold_reads(&mut self, now: Instant) {
         if self.cold_reads.is_idle() {
             return;
         }
-        self.cold_reads.on_turn(now, written_bytes);
+        self.cold_reads.on_turn(now);
         while let Some((owner, socket)) = self.cold_reads.next_resumed(now) {
             if let Some(connection) = self.connection(owner, socket) {
                 connection.sending = SendState::Ready;
@@ -814,8 +814,7 @@ impl Network {
             }
             Ok(SendStatus::Cold(range)) => {
                 counters.cold_ranges.add(1);
-                let drops_behind = range.is_known_miss() && self.cold_reads.is_limiting();
-                let prefetch = connection.queue.prefetch(range, drops_behind);
+                let prefetch = connection.queue.prefetch(range);
                 connection.sending = SendState::AwaitingFile;
                 if let Err(error) = files.prefetch((owner, socket), prefetch, now) {
                     self.fail(owner, socket, "read a file for", &error, ctx);

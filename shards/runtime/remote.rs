@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use api::{
     Event, RemoteEffect, RemoteError, RemoteErrorKind, RemoteEvent, RemoteStorage, RemoteThreads,
 };
+use base::Duration;
 use uring::EventFd;
 
 use crate::context::{Events, MachineId};
@@ -49,6 +50,14 @@ impl Remote {
         if let Some(storage) = &self.storage {
             storage.resize(threads);
         }
+    }
+
+    pub(crate) fn oldest_upload(&self) -> Option<Duration> {
+        self.storage.as_ref()?.oldest_upload()
+    }
+
+    pub(crate) fn limit_uploads(&self, rate: Option<u64>) {
+        self.storage.iter().for_each(|storage| storage.limit_uploads(rate));
     }
 
     pub(crate) fn take_completed<M>(&mut self, events: &mut Events<M>) {

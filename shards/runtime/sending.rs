@@ -25,8 +25,6 @@ const RESIDENT_WINDOW_BYTES: u64 = 1 << 20;
 const READ_BYTES_MAX: usize = 128 << 10;
 /// The readahead after a cache miss. It keeps the disk busy; more would delay other requests.
 const READAHEAD_BYTES: u64 = 2 << 20;
-/// A limited reader leaves this much behind it in the page cache, for others that follow it.
-const KEPT_BEHIND_BYTES: u64 = 32 << 20;
 /// The bytes that a TLS connection may encrypt at once. The rest needs the turn's file budget.
 const IMMEDIATE_TLS_BYTES: usize = 2 * RECORD_BYTES;
 
@@ -294,13 +292,11 @@ impl SendQueue {
         Ok(None)
     }
 
-    /// The read that [`Self::on_prefetched`] awaits, and advice that is not awaited. With
-    /// `drops_behind`, that also frees the pages that a sequential reader has passed.
-    pub(crate) fn prefetch(&mut self, range: ColdRange, drops_behind: bool) -> Prefetch {
+    /// The read that [`Self::on_prefetched`] awaits, and advice that is not awaited.
+    pub(crate) fn prefetch(&mut self, range: ColdRange) -> Prefetch {
         let ColdRange { file, position, length } = range;
-        let ahead = read_ahead(position, &mut self.readahead_until);
-        let behind = drop_behind(position).filter(|_| drops_behind && ahead.is_some());
-        Prefetch { file, position, length, advice: [ahead, behind] }
+        let advice = read_ahead(position, &mut self.readahead_until);
+        Prefetch { file, position, length, advice }
     }
 
     /// Handles a completed read of the first slice. Fails if the file is shorter than the slice.
@@ -432,21 +428,12 @@ fn read_ahead(position: u64, readahead_until: &mut u64) -> Option<RangeAdvice> {
     Some(RangeAdvice { position, length: READAHEAD_BYTES, advice: Advice::WillNeed })
 }
 
-/// Consecutive readaheads are at most twice their length apart, so these ranges leave no gap.
-fn drop_behind(position: u64) -> Option<RangeAdvice> {
-    let end = position.checked_sub(KEPT_BEHIND_BYTES).filter(|end| *end > 0)?;
-    let length = end.min(2 * READAHEAD_BYTES);
-    Some(RangeAdvice { position: end - length, length, advice: Advice::DontNeed })
-}
-
 fn unexpected_eof() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "unexpected end of file")
 }
 
 #[cfg(test)]
 mod tests {
-    use uring::OpenCount;
-
     use super::*;
 
     #[test]
@@ -469,26 +456,5 @@ mod tests {
         let half = READAHEAD_BYTES / 2;
         let again = half + step;
         assert_eq!(requested_at, [0, again, 2 * again, 3 * again, 1 << 30, 0]);
-    }
-
-    #[test]
-    fn a_limited_reader_drops_all_that_is_far_behind_it() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let file = OpenFile::open(&dir.path().join("f"), true, &OpenCount::default());
-        let file = Arc::new(file.expect("opens"));
-        for (drops_behind, expected) in [(false, 0), (true, 8 * READAHEAD_BYTES)] {
-            let (mut queue, mut dropped_to) = (SendQueue::default(), 0);
-            for miss in (0..=KEPT_BEHIND_BYTES / READAHEAD_BYTES + 8).map(|n| n * READAHEAD_BYTES) {
-                let prefetch = queue.prefetch(ColdRange::at(&file, miss, 1), drops_behind);
-                for advice in prefetch.advice.into_iter().flatten() {
-                    if let RangeAdvice { position, length, advice: Advice::DontNeed } = advice {
-                        // A length of 0 would mean the whole file.
-                        assert!(position <= dropped_to && length > 0);
-                        dropped_to = position + length;
-                    }
-                }
-            }
-            assert_eq!(dropped_to, expected);
-        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{RemoteStorage, ShardId};
+use api::{RemoteStorage, ShardId, Space};
 use base::{Duration, LogLevels};
 use uring::{Backend, SocketBuffers};
 
@@ -32,8 +32,6 @@ pub struct Settings {
     pub receive_bytes_max: usize,
     /// A core's budget of file bytes to send per turn. A larger one saves CPU and adds latency.
     pub send_file_turn_bytes: usize,
-    /// While cold reads delay producers, each connection still gets this many bytes per second.
-    pub cold_read_rate_min: u64,
     /// Directories that may be on disks of their own. A slow one does not delay the others.
     pub disks: Vec<std::path::PathBuf>,
     /// The disk threads that these directories share equally. Each has a few in any case.
@@ -56,6 +54,8 @@ pub struct Settings {
     /// Returns the calling thread's free memory to the kernel. A core calls it every few seconds,
     /// when it has nothing else to do.
     pub release_memory: fn(),
+    /// Gives [`api::IoSample::memory`] to the core of shard 0. It must not wait.
+    pub measure_memory: fn() -> Option<Space>,
     /// The CPUs of each NUMA node. Without several nodes, memory is not placed.
     pub numa_nodes: Vec<Vec<usize>>,
     /// Prepares the allocator for the threads of a NUMA node. It is called once on a CPU of each
@@ -76,7 +76,6 @@ impl Default for Settings {
             receive_chunk_bytes: 512 << 10,
             receive_bytes_max: 32 << 20,
             send_file_turn_bytes: 256 << 10,
-            cold_read_rate_min: 64 << 20,
             disks: Vec::new(),
             disk_threads_max: 144,
             urgent_shard: None,
@@ -87,6 +86,7 @@ impl Default for Settings {
             remote_storage: None,
             set_log_levels: |_| {},
             release_memory: || {},
+            measure_memory: || None,
             numa_nodes: Vec::new(),
             reserve_local_memory: || {},
             monitor: None,

@@ -124,11 +124,6 @@ impl Shared {
         threads.map(|thread| (thread.name.clone(), thread.counters.read())).collect()
     }
 
-    /// The bytes that all cores have written to files.
-    pub(crate) fn file_written_bytes(&self) -> u64 {
-        self.threads.iter().map(|thread| thread.counters.file_written_bytes.read()).sum()
-    }
-
     /// Publishes the handle with which other threads wake this one.
     pub(crate) fn set_ring(&self, thread: usize, handle: Arc<RingHandle>) {
         self.threads[thread].ring.set(handle).expect("a thread makes its ring once");

@@ -8,6 +8,7 @@
 //! Depends on `api`, `base` and `bytes`. It uses no real time, I/O or threads, and knows nothing of
 //! Kafka: clients, workloads and checkers are in the crate `sim`.
 
+mod background;
 mod content;
 mod disk;
 mod fault;

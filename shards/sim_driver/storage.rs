@@ -11,6 +11,7 @@ use api::{
 use base::{Instant, Map, Random, ShardId, Token};
 use bytes::Bytes;
 
+use crate::background::Background;
 use crate::disk::{Disk, Inode, OpenFile, error, no_space};
 use crate::fault::{
     Crash, CrashPoint, Delay, DirectoryFault, DiskFaults, DriverBug, Moment, Survivors, occurs,
@@ -87,6 +88,7 @@ pub(crate) struct Storage {
     /// A crash that is due, and the effect that it interrupts.
     due_crash: Option<(CrashPoint, Option<FileEffect<Token>>)>,
     pub(crate) disk: Disk,
+    pub(crate) background: Background,
     pub(crate) truncations: Truncations,
     pub(crate) faults: DiskFaults,
     pub(crate) planted: Option<DriverBug>,
@@ -110,6 +112,7 @@ impl Storage {
             observer: None,
             due_crash: None,
             disk: Disk::new(capacity_bytes),
+            background: Background::default(),
             truncations: Truncations::default(),
             faults,
             planted: None,
@@ -216,6 +219,11 @@ impl Storage {
                 self.steps.push(at, Step { shard, action: Action::Perform(effect) });
             }
             FileEffect::Advise { .. } => {}
+            FileEffect::Discard { ref path, .. } => {
+                let bytes = self.disk.peek(path).map_or(0, <[u8]>::len);
+                self.background.pending_removal_bytes += bytes as u64;
+                self.submit_directory_op(now, shard, effect);
+            }
             other => self.submit_directory_op(now, shard, other),
         }
     }
@@ -249,6 +257,7 @@ impl Storage {
         }
         let inode = self.open(&slice.file, false, 0).ok()?.inode;
         let bytes = self.disk.read(inode, slice.position, slice.length as usize);
+        self.background.read_bytes += bytes.len() as u64;
         Some((inode, Bytes::copy_from_slice(bytes)))
     }
 
@@ -272,6 +281,7 @@ impl Storage {
     ) {
         (self.recording, self.due_crash) = (None, None);
         self.truncations.crashed();
+        self.background = Background::default();
         self.truncation_counts.clear();
         let pending = self.steps.take_all();
         if let Some(effect) = interrupted {

@@ -483,6 +483,15 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         }
     }
 
+    fn schedule_io(&mut self, node: NodeId, core: usize, now: Instant, turn_delay: Duration) {
+        let Node { process, storage, .. } = &mut self.nodes[node];
+        let sample = storage.background.sample(self.now, turn_delay);
+        let own = process.iter_mut().flat_map(|it| &mut it.shards).filter(|it| it.core == core);
+        for rates in own.filter_map(|it| it.machine.schedule_io(now, &sample)) {
+            storage.background.set_rates(rates);
+        }
+    }
+
     fn is_current(&self, node: NodeId, number: u64) -> bool {
         self.nodes[node].process.as_ref().is_some_and(|process| process.number == number)
     }
@@ -529,6 +538,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
             state.sample_at = now.mono + api::BUSY_SAMPLE_INTERVAL;
             let own = self.process(node).shards.iter_mut().filter(|it| it.core == core);
             own.for_each(|it| it.machine.sample_busy_time(now.mono, total));
+            self.schedule_io(node, core, now.mono, busy);
         }
         let mut stepped = Vec::new();
         for (shard, input) in inbox {
@@ -632,6 +642,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 self.object_store.on_submitted(from.node, &effect);
                 let (at, process) =
                     (self.now + self.object_store.latency(), self.process(from.node).number);
+                let at = self.nodes[from.node].storage.background.pace(&effect.operation, at);
                 self.queue.push(at, Item::Remote { from, process, effect });
             }
             Effect::SetRemoteThreads(it) => self.object_store.on_resized(from.node, it),

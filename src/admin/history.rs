@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::{Duration, SortedMap};
-use telemetry::{ApiReport, Latency, REPORT_INTERVAL, RemoteTimes, Stage, TopicCounters};
+use telemetry::{ApiReport, DiskWork, Latency, REPORT_INTERVAL, RemoteTimes, Stage, TopicCounters};
 
 use crate::Sample;
 
@@ -170,6 +170,13 @@ impl History {
             (name, Rates::between(before.get(name).copied().unwrap_or_default(), now, seconds))
         };
         Some(latest.sample.node.topics().into_iter().map(rates).collect::<SortedMap<_, _>>())
+    }
+
+    /// The work in a log directory before and after the last interval, and its length in seconds.
+    pub(crate) fn disk_work(&self, index: usize, now: &Sample) -> Option<([DiskWork; 2], f64)> {
+        let (previous, latest) = (self.previous.as_ref()?, self.current(now)?);
+        let work = |it: &Recorded| it.sample.node.log_dirs().nth(index).map(|(_, work)| work);
+        Some(([work(previous)?, work(latest)?], latest.seconds_since(previous)))
     }
 
     /// The latest record, unless it is too old to describe `now`.

@@ -137,4 +137,5 @@ fn complete(cx: &Context<'_>, sources: Sources<'_>, report: &mut DataReport) {
         LogDirReport { path: directory.path.clone(), is_online, is_full }
     });
     report.log_dirs = directories.collect();
+    report.disks = sources.replicas.log_manager().disk_work(cx.setup);
 }

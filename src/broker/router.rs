@@ -51,7 +51,7 @@ const DELETION_CHECKPOINT: Token = Token::from_bits(1);
 #[derive(Debug)]
 pub(super) struct Router {
     pub(super) handlers: Handlers,
-    replicas: ReplicaManager,
+    pub(crate) replicas: ReplicaManager,
     shares: SharePartitions,
     coordinators: Coordinators,
     markers: MarkerChannel,

@@ -1,6 +1,6 @@
 //! A data shard as a machine: its steps, turns and wake-ups.
 
-use api::{Effect, Effects, Event, FileOutcome, Machine, SocketId, Token};
+use api::{Effect, Effects, Event, FileOutcome, IoRates, IoSample, Machine, SocketId, Token};
 use base::{Duration, Instant, Now, Random};
 use broker_core::context::Context;
 use broker_core::files::Files;
@@ -128,6 +128,10 @@ impl Machine for Shard {
 
     fn sample_busy_time(&mut self, now: Instant, total: Duration) {
         self.router.sample_busy_time(now, total);
+    }
+
+    fn schedule_io(&mut self, now: Instant, sample: &IoSample) -> Option<&IoRates> {
+        Some(self.router.replicas.schedule_io(&self.setup, now, sample))
     }
 
     fn held(&self) -> Vec<(&'static str, u64)> {

@@ -1,5 +1,6 @@
 //! The budgets of a node, which its data shards share. `docs/contributing/resources.md` lists them.
 
+mod disk_load;
 mod logs;
 
 use base::{Burst, Duration, SharedMemory, SharedRate};

@@ -54,8 +54,6 @@ pub enum ReplicaStep {
         future: Token,
         step: MoveStep,
     },
-    /// Flushes the write cache of the disk of the log directory with this index.
-    CacheFlush(u16),
 }
 
 /// A file effect of a move between log directories.

@@ -1,4 +1,5 @@
-//! Drops a follower's writes from the page cache, if no fetch reads its log (decision 0050).
+//! Drops a follower's writes from the page cache, if memory is short and no fetch reads its log
+//! (decision 0075).
 
 use std::ops::Range;
 
@@ -18,6 +19,7 @@ const STEP_BYTES: Tunable = Tunable::new("eviction step", 100, 2 << 20);
 pub(crate) struct Eviction {
     /// The segment and file position below which everything is evicted or is to stay.
     next: (Offset, u32),
+    pub(crate) is_memory_short: bool,
 }
 
 impl Eviction {
@@ -34,6 +36,10 @@ impl Eviction {
         (segment, clean_to): (Offset, u32),
         out: &mut LogEffects,
     ) {
+        if !self.is_memory_short {
+            // Otherwise all logs would drop their whole segments at the start of a shortage.
+            return self.keep_cached(segments);
+        }
         let (_, start) = self.next.max((segment, 0));
         let (kept, step) = (KEPT_BYTES.get(segments.tuning()), STEP_BYTES.get(segments.tuning()));
         let end = clean_to.saturating_sub(kept) / step * step;

@@ -23,8 +23,14 @@ impl Limit {
 
     /// The lowest value among the process's cgroups and their ancestors, if any has one.
     pub(crate) fn lowest(self) -> Option<u64> {
+        self.all().into_iter().map(|(value, _)| value).min()
+    }
+
+    /// Each of those values, with its file.
+    pub(crate) fn all(self) -> Vec<(u64, PathBuf)> {
         let files = self.files(&fs::read_to_string(OWN_CGROUPS).unwrap_or_default());
-        files.iter().filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok()).min()
+        let read = |path| Some((fs::read_to_string(&path).ok()?.trim().parse().ok()?, path));
+        files.into_iter().filter_map(read).collect()
     }
 
     fn files(self, cgroups: &str) -> Vec<PathBuf> {

@@ -19,11 +19,6 @@ pub(crate) fn backend(config: &BrokerConfig) -> Option<Backend> {
     config.simple.corelane_io_backend.as_deref().and_then(Backend::from_name)
 }
 
-/// `corelane.cold.read.min.rate`, in bytes per second.
-pub(crate) fn cold_read_rate_min(config: &BrokerConfig) -> u64 {
-    config.simple.corelane_cold_read_min_rate.unsigned_abs()
-}
-
 /// The sizes that are configured explicitly. Kafka's default of 100 KiB does not apply: any fixed
 /// size turns off the kernel's autotuning, and caps a connection at a buffer per round trip.
 pub(crate) fn socket_buffers(config: &BrokerConfig) -> SocketBuffers {
@@ -68,13 +63,6 @@ mod tests {
         assert_eq!(backend(&parse("").unwrap()), None);
         let error = named("uring").unwrap_err().to_string();
         assert!(error.contains("corelane.io.backend") && error.contains("io_uring"), "{error}");
-    }
-
-    /// The tests of the runtime's pacer show the effect of this rate.
-    #[test]
-    fn the_minimum_rate_of_cold_reads_reaches_the_runtime() {
-        let rate = |text| cold_read_rate_min(&parse(text).unwrap());
-        assert_eq!([rate(""), rate("corelane.cold.read.min.rate=5000000")], [64 << 20, 5_000_000]);
     }
 
     #[test]

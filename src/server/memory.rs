@@ -1,8 +1,13 @@
-//! Derives memory budgets from the host's memory and the cgroup limits.
+//! Derives memory budgets from the host's memory and the cgroup limits, and measures its use.
+#![allow(clippy::disallowed_methods)] // It reads the files of the kernel.
 
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use config::SimpleSettings;
+use runtime::Space;
 
 use crate::cgroups::Limit;
 
@@ -57,6 +62,51 @@ fn default_budget(memory_bytes: u64, data_shards: u64) -> u64 {
     BUDGET_BYTES.max(BUDGET_BYTES_PER_SHARD * data_shards).min(memory_bytes / BUDGET_SHARE)
 }
 
+/// The function that measures the free memory. Its files are opened now, and stay open.
+pub(crate) fn meter() -> fn() -> Option<Space> {
+    static METER: LazyLock<Option<Meter>> =
+        LazyLock::new(|| Meter::open(MEMINFO.as_ref(), Limit::MEMORY.all()));
+    LazyLock::force(&METER);
+    || METER.as_ref()?.measure()
+}
+
+struct Meter {
+    meminfo: File,
+    total_bytes: u64,
+    /// Each limit that is below the host's memory, and the file with its cgroup's usage.
+    cgroups: Vec<(u64, File)>,
+}
+
+impl Meter {
+    fn open(meminfo: &Path, mut limits: Vec<(u64, PathBuf)>) -> Option<Self> {
+        let meminfo = File::open(meminfo).ok()?;
+        let machine_bytes = read_number(&meminfo, parse_mem_total)?;
+        limits.retain(|(limit, _)| *limit < machine_bytes);
+        let cgroups = limits.iter().filter_map(|(limit, path)| {
+            let open = |name| File::open(path.with_file_name(name)).ok();
+            Some((*limit, open("memory.current").or_else(|| open("memory.usage_in_bytes"))?))
+        });
+        let total_bytes = limits.iter().map(|(limit, _)| *limit).fold(machine_bytes, u64::min);
+        Some(Self { meminfo, total_bytes, cgroups: cgroups.collect() })
+    }
+
+    fn measure(&self) -> Option<Space> {
+        let mut usable_bytes = read_number(&self.meminfo, |text| parse_bytes(text, "MemFree:"))?;
+        for (limit, usage) in &self.cgroups {
+            let used = read_number(usage, |text| text.trim().parse().ok())?;
+            usable_bytes = usable_bytes.min(limit.saturating_sub(used));
+        }
+        Some(Space { total_bytes: self.total_bytes, usable_bytes })
+    }
+}
+
+/// Parses the first lines of a file.
+fn read_number(file: &File, parse: fn(&str) -> Option<u64>) -> Option<u64> {
+    let mut start = [0; 128];
+    let length = file.read_at(&mut start, 0).ok()?;
+    parse(str::from_utf8(&start[..length]).ok()?)
+}
+
 /// The lowest of the host's memory and the cgroup limits.
 fn memory_bytes() -> u64 {
     machine_bytes().into_iter().chain(Limit::MEMORY.lowest()).min().unwrap_or(ASSUMED_BYTES)
@@ -67,7 +117,11 @@ fn machine_bytes() -> Option<u64> {
 }
 
 fn parse_mem_total(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    parse_bytes(meminfo, "MemTotal:")
+}
+
+fn parse_bytes(meminfo: &str, key: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix(key))?;
     let kibibytes: u64 = line.trim().strip_suffix(" kB")?.trim().parse().ok()?;
     kibibytes.checked_mul(1024)
 }
@@ -81,6 +135,21 @@ mod tests {
         for (memory_mb, shards, budget_mb) in [(512, 2, 128), (24_000, 2, 256), (24_000, 32, 1024)]
         {
             assert_eq!(default_budget(memory_mb << 20, shards), budget_mb << 20);
+        }
+    }
+
+    #[test]
+    fn free_memory_is_the_least_that_the_host_and_the_cgroups_leave() {
+        for usage in ["memory.current", "memory.usage_in_bytes"] {
+            let directory = tempfile::tempdir().unwrap();
+            let path = |name| directory.path().join(name);
+            fs::write(path("meminfo"), "MemTotal:  8 kB\nMemFree:  2 kB\n").unwrap();
+            fs::write(path(usage), "").unwrap();
+            let meter = Meter::open(&path("meminfo"), vec![(5_000, path("limit"))]).unwrap();
+            for (used, usable_bytes) in [("10\n", 2_048), ("4900\n", 100), ("5001\n", 0)] {
+                fs::write(path(usage), used).unwrap();
+                assert_eq!(meter.measure(), Some(Space { total_bytes: 5_000, usable_bytes }));
+            }
         }
     }
 

@@ -96,7 +96,7 @@ fn runtime_settings(config: &BrokerConfig, layout: &Layout, descriptors: Descrip
         backend: io_settings::backend(config),
         socket_buffers: io_settings::socket_buffers(config),
         receive_bytes_max: io_settings::receive_bytes_max(layout.event_loops()),
-        cold_read_rate_min: io_settings::cold_read_rate_min(config),
+        measure_memory: memory::meter(),
         set_log_levels: output::set_log_levels,
         release_memory: host::allocator::release,
         numa_nodes: layout.numa_nodes.clone(),

@@ -63,6 +63,8 @@ pub struct DataReport {
     pub dead_letters: DeadLetterCounts,
     /// The node's log directories. Every shard reports all of them.
     pub log_dirs: Vec<LogDirReport>,
+    /// Its disk work in each of them.
+    pub disks: Vec<DiskWork>,
     /// None without `remote.log.storage.system.enable`.
     pub tiering: Option<TieringReport>,
 }
@@ -405,4 +407,36 @@ pub struct LogDirReport {
     pub is_online: bool,
     /// Whether it takes no records for lack of space.
     pub is_full: bool,
+}
+
+summable! {
+    /// The work in one log directory. Only shard 0 reports what is measured for the whole node.
+    DiskWork {
+        /// The recent rate of appends.
+        write_bytes_per_second,
+        /// Appended bytes that are not written back.
+        dirty_bytes,
+        /// The dirty bytes at which appends wait.
+        dirty_limit_bytes,
+        /// Completed write-backs.
+        write_backs,
+        /// Time in write-backs.
+        write_back_micros,
+        /// Completed syncs of files and directories.
+        syncs,
+        /// Time in syncs.
+        sync_micros,
+        /// Logs whose appends wait for the disk.
+        blocked_logs,
+        /// Time with such logs, summed over the shards.
+        blocked_micros,
+        /// Logs that wait to seal or delete a segment.
+        deferred_seals,
+        /// Logs that are being compacted.
+        compactions_running,
+        /// Completed compactions.
+        compactions,
+        /// Bytes of deleted files that are being freed.
+        pending_removal_bytes,
+    }
 }

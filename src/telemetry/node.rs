@@ -8,8 +8,8 @@ use base::{CompactSort, Map, NodeId, Offset, PartitionIndex, SortedMap};
 use metadata::Image;
 
 use crate::{
-    ApiReport, BrokerState, CommittedOffset, DataReport, PartitionReport, QuorumReport,
-    ReplicaCounts, ServerReport, SlowRequest, TopicCounters,
+    ApiReport, BrokerState, CommittedOffset, DataReport, DiskWork, LogDirReport, PartitionReport,
+    QuorumReport, ReplicaCounts, ServerReport, SlowRequest, TopicCounters,
 };
 
 /// The latest report of each shard that has published one.
@@ -22,6 +22,16 @@ pub struct NodeReport {
 }
 
 impl NodeReport {
+    /// Each log directory, with the work of all shards in it.
+    pub fn log_dirs(&self) -> impl Iterator<Item = (&LogDirReport, DiskWork)> {
+        let directories = self.data.iter().take(1).flat_map(|shard| &shard.log_dirs);
+        directories.enumerate().map(|(index, directory)| {
+            let mut sum = DiskWork::default();
+            self.data.iter().filter_map(|shard| shard.disks.get(index)).for_each(|it| sum += *it);
+            (directory, sum)
+        })
+    }
+
     /// Sorts the reports that the driver holds by their type.
     pub fn new(reports: impl IntoIterator<Item = Arc<dyn Any + Send + Sync>>) -> Self {
         let mut node = Self::default();

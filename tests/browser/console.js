@@ -121,6 +121,7 @@ try {
       .locator(".legend-entry", { hasText: /^In[1-9]/ })
       .waitFor();
   }
+  await page.getByRole("columnheader", { name: "Write-backs" }).waitFor();
   await page.locator("path.line.amber").first().waitFor({ state: "attached" });
   assert.deepEqual(problems, []);
 

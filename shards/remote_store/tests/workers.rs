@@ -38,7 +38,7 @@ impl Fixture {
             let _ = report.send((segment.id, hold));
             steps.iter().try_for_each(|()| proceed()).map(|()| RemoteOutcome::Deleted)
         });
-        Self { workers: Workers::start_with(perform, limits).unwrap(), started }
+        Self { workers: Workers::start_with(Arc::default(), perform, limits).unwrap(), started }
     }
 
     /// Returns a function that awaits the outcome.

@@ -5,7 +5,10 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use api::DiskSample;
+use base::Duration;
 use uring::{JobQueue, ThreadPool};
 
 use super::reclaimer::Reclaimer;
@@ -30,6 +33,26 @@ pub(crate) struct Disks {
 struct Disk {
     pool: ThreadPool,
     reclaimer: Arc<Reclaimer>,
+    syncs: Arc<Tally>,
+    write_backs: Arc<Tally>,
+}
+
+/// The number of completed operations, and their total time.
+#[derive(Default)]
+pub(super) struct Tally {
+    count: AtomicU64,
+    nanos: AtomicU64,
+}
+
+impl Tally {
+    pub(super) fn add(&self, time: Duration) {
+        self.count.fetch_add(1, Relaxed);
+        self.nanos.fetch_add(time.as_nanos() as u64, Relaxed);
+    }
+
+    fn read(&self) -> (u64, Duration) {
+        (self.count.load(Relaxed), Duration::from_nanos(self.nanos.load(Relaxed)))
+    }
 }
 
 impl Disks {
@@ -39,7 +62,7 @@ impl Disks {
         let disk = |_| {
             let pool = start(disk_limits(settings, shards))?;
             let reclaimer = Arc::new(Reclaimer::new(pool.queue(QueueKind::Reclaims as usize)));
-            Ok(Disk { pool, reclaimer })
+            Ok(Disk { pool, reclaimer, syncs: Arc::default(), write_backs: Arc::default() })
         };
         Ok(Self {
             disks: (0..=settings.disks.len()).map(disk).collect::<io::Result<_>>()?,
@@ -65,6 +88,28 @@ impl Disks {
 
     pub(super) fn reclaimer(&self, disk: Option<usize>) -> Arc<Reclaimer> {
         Arc::clone(&self.disk(disk).reclaimer)
+    }
+
+    /// Where operations of this kind are counted, if they are.
+    pub(super) fn tally(&self, disk: Option<usize>, kind: QueueKind) -> Option<Arc<Tally>> {
+        match kind {
+            QueueKind::Syncs => Some(Arc::clone(&self.disk(disk).syncs)),
+            QueueKind::WriteBacks => Some(Arc::clone(&self.disk(disk).write_backs)),
+            _ => None,
+        }
+    }
+
+    /// In the order of [`Settings::disks`].
+    pub(crate) fn samples(&self) -> impl Iterator<Item = DiskSample> {
+        self.disks[..self.disks.len() - 1].iter().map(|disk| DiskSample {
+            syncs: disk.syncs.read(),
+            write_backs: disk.write_backs.read(),
+            pending_removal_bytes: disk.reclaimer.pending_bytes(),
+        })
+    }
+
+    pub(crate) fn limit_removals(&self, rates: &[Option<u64>]) {
+        self.disks.iter().zip(rates).for_each(|(disk, rate)| disk.reclaimer.set_rate(*rate));
     }
 
     pub(super) fn progress(&self) -> Arc<Progress> {

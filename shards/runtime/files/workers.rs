@@ -119,13 +119,19 @@ impl Workers {
     fn start(&mut self, queue: DiskQueue, job: Job) {
         self.jobs_in_flight += 1;
         let inbox = Arc::clone(&self.inbox);
+        let tally = self.disks.tally(queue.disk, queue.kind);
         let run = move || {
             let Inbox { sender, is_notified, shared, thread } = &*inbox;
             if queue.kind == QueueKind::Reads && shared.is_terminated() {
                 return;
             }
+            let timed = tally.map(|tally| (tally, shared.clock().mono()));
+            let result = job(shared);
+            if let Some((tally, started)) = timed {
+                tally.add(shared.clock().mono().since(started));
+            }
             // The core may have ended meanwhile.
-            let _ = sender.send((queue, job(shared)));
+            let _ = sender.send((queue, result));
             if !is_notified.swap(true, Ordering::AcqRel) {
                 shared.eventfd(*thread).notify();
             }

@@ -285,19 +285,28 @@ fn discarded_files_of_any_size_disappear_and_a_reader_keeps_its_data() {
 }
 
 #[test]
-fn discarded_files_are_freed_as_fast_as_the_node_writes() {
-    let ((node, [discarding, disk]), dir) = (start_shards(Settings::default()), disk_dir());
-    let (path, active) = (dir.path().join("log"), FileRef::new(dir.path().join("active")));
-    fs::create_dir(&path).expect("makes");
-    fs::File::create(path.join("segment")).and_then(|it| it.set_len(40 << 20)).expect("grows");
+fn discarded_files_are_freed_at_the_scheduled_rate() {
+    let ((disk, machine), dir) = (Shard::new(), disk_dir());
+    let ((sender, samples), (lift, lifted)) = (channel(), channel::<()>());
+    let scheduler = fixture::scheduler(move |sample| {
+        let _ = sender.send(sample.disks[0]);
+        let is_limited = lifted.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty);
+        api::IoRates { removals: vec![is_limited.then_some(1)], ..Default::default() }
+    });
+    let settings = Settings { disks: vec![dir.path().into()], ..Settings::default() };
+    let (node, path) = (start(vec![vec![machine, scheduler]], settings), dir.path().join("a"));
+    // A process that another test is starting could inherit a descriptor of this one.
+    let created = Command::new("truncate").arg("-s300M").arg(&path).status();
+    assert!(created.expect("runs").success());
+    let sync = FileEffect::SyncDirectory { token: TOKEN, directory: dir.path().into() };
+    disk.perform(sync).done().expect("syncs");
     let discard = FileEffect::Discard { token: TOKEN, path: path.clone(), files: Vec::new() };
-    discarding.perform(discard).done().expect("discards");
-    // Its 30 s have not passed by then, and the writes never pause.
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
-    while path.exists() {
-        disk.write(&active, 0, &[7; 256 << 10]).expect("writes");
-        assert!(std::time::Instant::now() < deadline, "the directory stays");
-    }
+    disk.perform(discard).done().expect("discards");
+    let samples = || std::iter::repeat_with(|| next(&samples)).take(300);
+    let held = samples().filter(|it| it.pending_removal_bytes > 100 << 20).nth(3);
+    assert_eq!(held.expect("the file waits").syncs.0, 1);
+    drop(lift);
+    assert!(samples().any(|it| it.pending_removal_bytes == 0) && !path.exists());
     stop(node);
 }
 

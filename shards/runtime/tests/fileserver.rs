@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use api::{CloseReason, Event, FileEffect, FileRef, FileSlice, Part, SocketEffect, Token};
+use api::{CloseReason, Event, FileRef, FileSlice, Part, SocketEffect};
 use bytes::Bytes;
 use fixture::{connect, listener_with, machine, next, secure, start, stop};
 use runtime::{Node, Settings};
@@ -172,23 +172,26 @@ fn tls_sends_slices_without_sendfile() {
 }
 
 #[test]
-fn cold_reads_of_a_delayed_core_with_writes_are_postponed_and_complete() {
+fn cold_reads_of_a_delayed_core_are_postponed_and_complete() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let (path, content) = (dir.path().join("a.log"), content());
     std::fs::write(&path, &content).expect("writes");
     let (mut listen, address) = listener_with(1, None);
-    let (cold, written) = (FileRef::new(&path), FileRef::new(dir.path().join("b.log")));
+    let cold = FileRef::new(&path);
     let serve = machine(move |now, event, effects| match event {
         Event::Received { socket, bytes } => {
             thread::sleep(Duration::from_millis(10));
-            let (file, parts) = (written.clone(), vec![Bytes::from(vec![0; 256 << 10])]);
-            effects.file(FileEffect::Write { token: Token::NONE, file, position: 0, parts });
             effects.socket(SocketEffect::Send { socket, parts: response(bytes[0], &cold) });
         }
         Event::Sent { .. } | Event::Closed { .. } | Event::File { .. } => {}
         event => listen(now, event, effects),
     });
-    let node = start(vec![vec![serve]], Settings { cold_read_rate_min: 1, ..Settings::default() });
+    let mut is_late = false;
+    let scheduler = fixture::scheduler(move |sample| {
+        is_late |= sample.cold_reads.is_some_and(|it| it.turn_delay > Duration::from_millis(5));
+        api::IoRates { cold_reads: is_late.then_some(8 << 20), ..Default::default() }
+    });
+    let node = start(vec![vec![serve, scheduler]], Settings::default());
     let (mut stream, started) = (connect(next(&address)), Instant::now());
     while total(&node, |counters| counters.cold_reads_postponed) < 3 {
         assert!(started.elapsed() < Duration::from_secs(30), "no read was postponed");

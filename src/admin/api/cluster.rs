@@ -4,7 +4,7 @@ use balancer::records::{PLAN_RESOURCE, PlanStatus, VALUE_KEY, maintenance_resour
 use base::{HostPort, Map, NodeId};
 use metadata::{Image, Resource, ResourceType, ids_of};
 use serde_json::{Value, json};
-use telemetry::{ClusterCounts, RaftReport};
+use telemetry::{ClusterCounts, DiskWork, RaftReport};
 
 use super::millis;
 use crate::{History, Probe, Sample};
@@ -28,11 +28,6 @@ pub(super) fn node(sample: &Sample, history: &History) -> Value {
         })
     });
     let servers = || sample.node.servers();
-    let log_dirs = sample.node.data.iter().take(1).flat_map(|shard| &shard.log_dirs);
-    let log_dirs =
-        log_dirs.map(|it| {
-json!({ "path": it.path.to_string_lossy(), "online": it.is_online, "full": it.is_full })
-});
     json!({
         "node_id": identity.node_id.0,
         "cluster_id": identity.cluster_id,
@@ -45,9 +40,37 @@ json!({ "path": it.path.to_string_lossy(), "online": it.is_online, "full": it.is
         "memory_budget_bytes": servers().map(|it| it.memory.limit_bytes).sum::<u64>(),
         "memory_used_bytes": servers().map(|it| it.memory.used_bytes).sum::<u64>(),
         "log_size_bytes": sample.node.replicas().size_bytes,
-        "log_dirs": Value::from_iter(log_dirs),
+        "log_dirs": log_dirs(sample, history),
         "threads": Value::from_iter(threads),
     })
+}
+
+fn log_dirs(sample: &Sample, history: &History) -> Value {
+    Value::from_iter(sample.node.log_dirs().enumerate().map(|(index, (directory, work))| {
+        let interval = history.disk_work(index, sample);
+        let rate = |of: fn(&DiskWork) -> u64| {
+            interval.map(|([old, new], seconds)| of(&new).saturating_sub(of(&old)) as f64 / seconds)
+        };
+        let mean_ms =
+            |count: Option<f64>, micros| Some(rate(micros)? / count.filter(|it| *it > 0.0)? / 1e3);
+        let (write_backs, syncs) = (rate(|it| it.write_backs), rate(|it| it.syncs));
+        json!({
+            "path": directory.path.to_string_lossy(),
+            "online": directory.is_online,
+            "full": directory.is_full,
+            "write_backs_per_second": write_backs,
+            "write_back_mean_ms": mean_ms(write_backs, |it| it.write_back_micros),
+            "syncs_per_second": syncs,
+            "sync_mean_ms": mean_ms(syncs, |it| it.sync_micros),
+            "write_bytes_per_second": work.write_bytes_per_second,
+            "dirty_bytes": work.dirty_bytes,
+            "dirty_limit_bytes": work.dirty_limit_bytes,
+            "blocked_logs": work.blocked_logs,
+            "deferred_seals": work.deferred_seals,
+            "compactions_running": work.compactions_running,
+            "pending_removal_bytes": work.pending_removal_bytes,
+        })
+    }))
 }
 
 pub(super) fn cluster(sample: &Sample) -> Value {

@@ -19,6 +19,24 @@
  */
 
 /**
+ * @typedef {object} LogDir
+ * @property {string} path
+ * @property {boolean} online
+ * @property {boolean} full
+ * @property {number | null} write_backs_per_second
+ * @property {number | null} write_back_mean_ms
+ * @property {number | null} syncs_per_second
+ * @property {number | null} sync_mean_ms
+ * @property {number} write_bytes_per_second
+ * @property {number} dirty_bytes
+ * @property {number} dirty_limit_bytes
+ * @property {number} blocked_logs
+ * @property {number} deferred_seals
+ * @property {number} compactions_running
+ * @property {number} pending_removal_bytes
+ */
+
+/**
  * @typedef {object} NodeInfo
  * @property {number} node_id
  * @property {string} cluster_id
@@ -31,7 +49,7 @@
  * @property {number} memory_budget_bytes
  * @property {number} memory_used_bytes
  * @property {number} log_size_bytes
- * @property {{path: string, online: boolean, full: boolean}[]} log_dirs
+ * @property {LogDir[]} log_dirs
  * @property {Thread[]} threads
  */
 

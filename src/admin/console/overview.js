@@ -62,6 +62,7 @@ export async function overview(node, cluster, health) {
     chartCard([`${own} produce latency`, "each second"], points, LATENCY, duration),
     card("Cores and memory", `node ${node.node_id}, load in the last 10 s`, 6, cores(node)),
     card("Produce stages", `node ${node.node_id}, mean of the ${window}`, 6, stages(produce)),
+    ...diskCards(node),
     slowRequestsCard(first(slow)),
   ];
 }
@@ -196,6 +197,25 @@ function cores(node) {
   const stalls = node.threads.reduce((sum, it) => sum + it.stalls, 0);
   const note = element("div", "note", `Stalls of 50 ms or more since start: ${count(stalls)}`);
   return element("div", "meters", memory, ...threads, note);
+}
+
+/** @param {NodeInfo} node */
+function diskCards({ node_id: id, log_dirs: items }) {
+  /** @type {(perSecond: number | null, meanMs: number | null) => string} */
+  const calls = (perSecond, meanMs) =>
+    meanMs === null ? rate(perSecond) : `${rate(perSecond)}, ${duration(meanMs)} each`;
+  const content = table({ items }, "", [
+    ["Log directory", (it) => it.path + (it.online ? (it.full ? " (full)" : "") : " (offline)")],
+    ["Appends", (it) => byteRate(it.write_bytes_per_second), "number"],
+    ["Dirty", (it) => `${bytes(it.dirty_bytes)} of ${bytes(it.dirty_limit_bytes)}`, "number"],
+    ["Write-backs", (it) => calls(it.write_backs_per_second, it.write_back_mean_ms), "number"],
+    ["Syncs", (it) => calls(it.syncs_per_second, it.sync_mean_ms), "number"],
+    ["Blocked logs", (it) => count(it.blocked_logs), "number"],
+    ["Deferred seals", (it) => count(it.deferred_seals), "number"],
+    ["Compactions", (it) => count(it.compactions_running), "number"],
+    ["Pending removal", (it) => bytes(it.pending_removal_bytes), "number"],
+  ]);
+  return items.length > 0 ? [card("Disks", `node ${id}, last 1 s`, 12, content)] : [];
 }
 
 /** @param {Api | undefined} produce */

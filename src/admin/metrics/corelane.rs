@@ -1,8 +1,8 @@
 //! The metrics that Kafka lacks, and those of the process.
 
 use telemetry::{
-    BusyPartition, CommittedOffset, DataReport, FollowerConnection, GroupReport, ServerReport,
-    ShardLoad,
+    BusyPartition, CommittedOffset, DataReport, DiskWork, FollowerConnection, GroupReport,
+    ServerReport, ShardLoad,
 };
 
 use super::exposition::{Definition, Exposition, Labels, labels, partition_labels};
@@ -15,6 +15,28 @@ const SERVER: [Definition<ServerReport>; 4] = [
     ("memory_used_bytes", "What the shard's clients hold.", |it| it.memory.used_bytes),
     ("waiting_connections", "Connections waiting for it.", |it| it.memory.waiting_connections),
     ("requests_in_flight", "Admitted requests.", |it| it.requests_in_flight),
+];
+
+const DISK: [Definition<DiskWork>; 10] = [
+    ("write_bytes_per_second", "The recent rate of appends.", |it| it.write_bytes_per_second),
+    ("dirty_bytes", "Appended bytes that are not written back.", |it| it.dirty_bytes),
+    ("dirty_limit_bytes", "The dirty bytes at which appends wait.", |it| it.dirty_limit_bytes),
+    ("write_backs_total", "Completed write-backs.", |it| it.write_backs),
+    ("syncs_total", "Completed syncs of files and directories.", |it| it.syncs),
+    ("blocked_logs", "Logs whose appends wait for the disk.", |it| it.blocked_logs),
+    ("deferred_seals", "Logs that wait to seal or delete a segment.", |it| it.deferred_seals),
+    ("compactions_running", "Logs that are being compacted.", |it| it.compactions_running),
+    ("compactions_total", "Completed compactions.", |it| it.compactions),
+    ("pending_removal_bytes", "Bytes of deleted files that are being freed.", |it| {
+        it.pending_removal_bytes
+    }),
+];
+const DISK_MICROS: [Definition<DiskWork>; 3] = [
+    ("write_back_seconds_total", "Time in write-backs.", |it| it.write_back_micros),
+    ("sync_seconds_total", "Time in syncs.", |it| it.sync_micros),
+    ("blocked_seconds_total", "Time with such logs, summed over the shards.", |it| {
+        it.blocked_micros
+    }),
 ];
 
 pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History, process: &Process) {
@@ -148,6 +170,14 @@ fn disks(out: &mut Exposition, sample: &Sample) {
     let each = sample.node.data.iter().take(1).flat_map(|shard| &shard.log_dirs);
     let each = each.map(|it| (labels([("path", &it.path.display())]), flag(it.is_full)));
     out.family("corelane_log_dir_full", "1 if it takes no records for lack of space.", each);
+    for (definitions, divisor) in [(&DISK[..], 1.0), (&DISK_MICROS, 1e6)] {
+        for (name, help, value) in definitions {
+            let each = sample.node.log_dirs().map(|(it, work)| {
+                (labels([("path", &it.path.display())]), value(&work) as f64 / divisor)
+            });
+            out.family(&format!("corelane_log_dir_{name}"), help, each);
+        }
+    }
 }
 
 fn quorum_lag(out: &mut Exposition, sample: &Sample) {

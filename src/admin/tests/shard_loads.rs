@@ -1,6 +1,6 @@
 //! The load of each shard, its busiest partitions and its moves.
 
-use telemetry::{BusyPartition, ShardLoad};
+use telemetry::{BusyPartition, DiskWork, ShardLoad};
 
 use super::*;
 
@@ -55,4 +55,32 @@ fn the_console_gets_the_load_and_the_busiest_partitions_of_each_shard() {
     ]);
     let expected = json!([["data", 0.25, []], ["data", 0.75, hottest], ["quorum", 0.125, []]]);
     assert_eq!(Value::from_iter(loads), expected);
+}
+
+#[test]
+fn the_disk_work_of_all_shards_is_summed_for_the_metrics_and_the_console() {
+    let working = |seconds: u32| {
+        let (mut sample, syncs) = (loaded(seconds), u64::from(seconds) * 10);
+        let work =
+            DiskWork { dirty_bytes: 7, syncs, sync_micros: syncs * 5_000, ..DiskWork::default() };
+        for shard in sample.node.data.iter_mut().map(Arc::make_mut) {
+            let directory =
+                |path: &str| LogDirReport { path: path.into(), is_online: true, is_full: false };
+            shard.log_dirs = ["/a", "/b"].map(directory).into();
+            shard.disks = vec![DiskWork::default(), work];
+        }
+        sample
+    };
+    let mut history = History::default();
+    (1..=3).for_each(|second| history.record(working(second)));
+    let expected = [
+        r#"corelane_log_dir_dirty_bytes{path="/a"} 0"#,
+        r#"corelane_log_dir_dirty_bytes{path="/b"} 14"#,
+        r#"corelane_log_dir_sync_seconds_total{path="/b"} 0.3"#,
+    ];
+    assert_lines(&body("/metrics", &working(3), &history), &expected);
+    let node = api("node", &working(3), &history);
+    let each = node["log_dirs"].as_array().unwrap().iter();
+    let each = each.map(|it| json!([it["syncs_per_second"], it["sync_mean_ms"]]));
+    assert_eq!(Value::from_iter(each), json!([[0.0, null], [20.0, 5.0]]));
 }

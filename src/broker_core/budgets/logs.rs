@@ -3,9 +3,11 @@
 //! A shard has a small part of each disk's budgets for itself, and borrows the rest. So it always
 //! makes progress, and the end of its own work is the time to ask for more.
 
-use base::{Burst, Duration, Loan, SharedMemory, SharedRate};
+use api::Space;
+use base::{Burst, Duration, Loan, Locked, SharedMemory, SharedRate};
 
 use super::Resources;
+use super::disk_load::DiskLoad;
 
 /// The limit on tails, batch positions and index blocks.
 const CACHE_BYTES_MAX: usize = 256 << 20;
@@ -22,6 +24,8 @@ pub(crate) struct LogBudgets {
     pub(crate) cleaner_memory: SharedMemory,
     /// `log.cleaner.io.max.bytes.per.second`.
     pub(crate) cleaner_rate: SharedRate,
+    /// The latest measurement of the node's memory.
+    pub(crate) memory: Locked<Option<Space>>,
     /// By the index of the log directory.
     pub(crate) disks: Vec<DiskBudgets>,
     /// The cap on dirty bytes per log directory, as it was given.
@@ -35,6 +39,7 @@ pub(crate) struct LogBudgets {
 /// What the shards can borrow for one log directory.
 #[derive(Debug)]
 pub(crate) struct DiskBudgets {
+    pub(crate) load: Locked<DiskLoad>,
     pub(crate) dirty_bytes: SharedMemory,
     /// These are [`Slots`].
     pub(crate) creations: SharedMemory,
@@ -50,11 +55,16 @@ impl LogBudgets {
         Self::of(data_shards, log_directories, dirty_bytes_max, cache_bytes)
     }
 
+    pub(crate) fn dirty_cap_bytes(&self) -> u64 {
+        self.dirty_bytes_max.max(DIRTY_BYTES_MIN)
+    }
+
     /// The cleaners set their limits themselves.
     pub(crate) fn of(shards: u16, disks: usize, dirty_bytes_max: u64, cache_bytes: usize) -> Self {
         let (shards, cap) = (u64::from(shards.max(1)), dirty_bytes_max.max(DIRTY_BYTES_MIN));
         let own_dirty_bytes = cap / shards / OWN_DIRTY_DIVISOR;
         let disk = |_| DiskBudgets {
+            load: Locked::default(),
             dirty_bytes: SharedMemory::new((cap - shards * own_dirty_bytes) as usize),
             creations: SharedMemory::new(30),
             recoveries: SharedMemory::new(63),
@@ -65,6 +75,7 @@ impl LogBudgets {
             caches: SharedMemory::new(cache_bytes),
             cleaner_memory: SharedMemory::new(0),
             cleaner_rate: SharedRate::new(Burst::Saved(Duration::ZERO)),
+            memory: Locked::default(),
             disks: (0..disks).map(disk).collect(),
             dirty_bytes_max,
             even_dirty_bytes: cap / shards,

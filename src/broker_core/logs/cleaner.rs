@@ -8,6 +8,7 @@ use api::Tunable;
 use base::{Instant, MemoryWaiter, Random, SharedRate, Token};
 use commitlog::{Cleanable, CleaningLimits};
 use config::SimpleSettings;
+use telemetry::DiskWork;
 
 use super::log_set::LogSet;
 use crate::context::Context;
@@ -33,6 +34,8 @@ pub(super) struct Cleaner {
     /// Whether its compaction was aborted for new limits.
     is_restarting: bool,
     scan: Option<Scan>,
+    /// The completed compactions by log directory.
+    completed: Vec<u64>,
     random: Random,
 }
 
@@ -64,6 +67,7 @@ impl Cleaner {
             latest: None,
             is_restarting: false,
             scan: None,
+            completed: vec![0; budgets.disks.len()],
             random,
         }
     }
@@ -95,7 +99,8 @@ impl Cleaner {
     }
 
     /// A compaction has ended. Unless it has failed, the next one does not wait for the backoff.
-    pub(super) fn on_cleaned(&mut self, logs: &LogSet, has_progressed: bool) {
+    pub(super) fn on_cleaned(&mut self, logs: &LogSet, directory: u16, has_progressed: bool) {
+        self.completed[usize::from(directory)] += u64::from(has_progressed);
         if has_progressed || self.is_restarting {
             self.start(logs);
         }
@@ -106,6 +111,13 @@ impl Cleaner {
         let latest = self.latest.and_then(|token| logs.get(token));
         if self.is_enabled && !latest.is_some_and(|log| log.is_cleaning()) {
             self.scan.get_or_insert_default();
+        }
+    }
+
+    pub(super) fn report(&self, logs: &LogSet, disks: &mut [DiskWork]) {
+        disks.iter_mut().zip(&self.completed).for_each(|(disk, count)| disk.compactions = *count);
+        if let Some(log) = self.latest.and_then(|token| logs.get(token)) {
+            disks[usize::from(log.directory())].compactions_running = log.is_cleaning().into();
         }
     }
 

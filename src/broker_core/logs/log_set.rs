@@ -5,23 +5,20 @@ use std::ops::{Index, IndexMut};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::{FileEffect, FileOutcome, Tunable, Tuning};
+use api::{FileEffect, FileOutcome, IoRates, IoSample, Tunable, Tuning};
 use base::{
-    Duration, Instant, Map, Now, RecentMap, SharedMemory, Slab, SortedMap, SortedSet, Timers,
-    Token, TopicPartition,
+    Duration, Instant, Map, Now, RecentMap, Slab, SortedMap, SortedSet, Timers, Token,
+    TopicPartition,
 };
 use commitlog::{Log, LogConfig, LogEffects, LogEvent, LogParams, LogState, LogStep};
 use intercom::{DiskSpace, PartitionKey};
 
-use super::cache_flush::CacheFlush;
 use super::config::PartitionConfig;
-use super::election_pause::ElectionPause;
 use super::managed_log::{ManagedLog, StoredLog};
-use super::pacer::Pacer;
-use super::write_back::WriteBack;
-use crate::budgets::{DiskBudgets, LogBudgets};
+use super::scheduler::{Scheduler, WriteBack};
 use crate::context::Context;
 use crate::files::{FileStep, ReplicaStep};
+use crate::setup::Setup;
 
 /// Partitions of one shard.
 const PARTITIONS_MAX: usize = 1 << 20;
@@ -31,12 +28,6 @@ const EXTRA_LOGS_MAX: usize = 1 << 16;
 const TIMERS_PER_TURN: Tunable = Tunable::new("log timers", 1, 64);
 /// Logs that stop waiting for the disk in one turn. Each then has a write.
 const RESUMED_PER_TURN: Tunable = Tunable::new("resumed logs", 1, 256);
-/// Logs of one log directory that a shard creates at a time, if the node has slots for them.
-const CREATIONS_MAX: Tunable = Tunable::new("log creations", 1, 16);
-/// The same for logs that it recovers. Each holds a read of up to 1 MiB.
-const RECOVERIES_MAX: Tunable = Tunable::new("log recoveries", 1, 64);
-/// The same for logs that seal or delete a segment, unless that is urgent.
-const MAINTAINED_MAX: Tunable = Tunable::new("maintained logs", 1, 2);
 /// How long requests wait for a log while logs queue to be opened.
 const QUEUED_OPENING_WAIT: Duration = Duration::from_millis(50);
 /// How long they wait for it otherwise. Only a struggling disk takes so long.
@@ -61,7 +52,7 @@ enum Timer {
     Log(Token),
     /// `flush.ms` has passed.
     Flush(Token),
-    /// An [`ElectionPause`] ends, or paced work is due. The turn's flush resumes the work.
+    /// The pause for an election ends, or paced work is due. The turn's flush resumes the work.
     Resume,
 }
 
@@ -86,17 +77,12 @@ pub struct LogSet {
     unsynced: VecDeque<Token>,
     /// Logs to flush at the end of the turn.
     unflushed: Vec<Token>,
-    write_back: WriteBack,
+    pub(super) scheduler: Scheduler,
     /// Whether [`Self::resume_blocked`] has stopped at its limit.
     may_resume_more: bool,
     /// The log directories that are short of space.
     short: Map<u16, DiskSpace>,
-    cache_flush: Option<CacheFlush>,
-    election_pause: ElectionPause,
     tuning: Tuning,
-    creations: Pacer<LogEffects>,
-    recoveries: Pacer<LogEffects>,
-    maintenance: Pacer<()>,
     timers: Timers<Timer>,
     /// The earliest [`Timer::Log`] of each log.
     deadlines: Map<Token, Instant>,
@@ -122,16 +108,9 @@ impl IndexMut<Token> for LogSet {
 
 /// Membership.
 impl LogSet {
-    pub(super) fn new(
-        budgets: &LogBudgets,
-        cache_flush: Option<CacheFlush>,
-        tuning: Tuning,
-    ) -> Self {
-        let slots = |of: fn(&DiskBudgets) -> &SharedMemory| {
-            budgets.disks.iter().map(of).cloned().collect::<Vec<_>>()
-        };
+    pub(super) fn new(setup: &Setup) -> Self {
         Self {
-            tuning,
+            tuning: setup.tuning,
             logs: Slab::new(PARTITIONS_MAX + EXTRA_LOGS_MAX),
             current: RecentMap::default(),
 
@@ -141,14 +120,9 @@ impl LogSet {
             are_configs_current: false,
             unsynced: VecDeque::new(),
             unflushed: Vec::new(),
-            write_back: WriteBack::new(budgets, tuning),
+            scheduler: Scheduler::new(setup),
             may_resume_more: false,
             short: Map::default(),
-            cache_flush,
-            election_pause: ElectionPause::default(),
-            creations: Pacer::new(CREATIONS_MAX.count(tuning), slots(|it| &it.creations)),
-            recoveries: Pacer::new(RECOVERIES_MAX.count(tuning), slots(|it| &it.recoveries)),
-            maintenance: Pacer::new(MAINTAINED_MAX.count(tuning), slots(|it| &it.maintenance)),
             timers: Timers::default(),
             deadlines: Map::default(),
             events: VecDeque::new(),
@@ -177,8 +151,8 @@ impl LogSet {
             ManagedLog::new(log, key, directory, config, stored)
         });
         match stored {
-            StoredLog::Existing(..) => self.recoveries.push(directory, token, effects),
-            StoredLog::Absent => self.creations.push(directory, token, effects),
+            StoredLog::Existing(..) => self.scheduler.recoveries.push(directory, token, effects),
+            StoredLog::Absent => self.scheduler.creations.push(directory, token, effects),
             StoredLog::Offline => {}
         }
         self.start_opening(cx);
@@ -314,14 +288,14 @@ impl LogSet {
     pub(super) fn remove(&mut self, token: Token) {
         if let Some(log) = self.logs.remove(token) {
             log.withdraw();
-            self.write_back.update(log.directory(), token, 0, false);
+            self.scheduler.write_back.update(log.directory(), token, 0, false);
         }
     }
 
     /// Removes a current log without file operations in flight, for another shard to adopt.
     pub(super) fn release(&mut self, token: Token) -> Box<ManagedLog> {
         self.current.remove(&self[token].key());
-        self.write_back.forget(self[token].directory(), token);
+        self.scheduler.write_back.forget(self[token].directory(), token);
         self.deadlines.remove(&token);
         self.logs.remove(token).expect("a log in use exists")
     }
@@ -342,7 +316,7 @@ impl LogSet {
     /// Gives a partition the files of its future replica, and schedules the old ones for deletion.
     pub(super) fn promote(&mut self, cx: &mut Context<'_>, source: Token, future: Token) {
         for token in [source, future] {
-            self.write_back.forget(self[token].directory(), token);
+            self.scheduler.write_back.forget(self[token].directory(), token);
             self.deadlines.remove(&token);
         }
         let mut old = self.logs.remove(future).expect("the future replica exists");
@@ -371,7 +345,7 @@ impl LogSet {
         let log = self.logs.get_mut(token).expect("a log in use exists");
         let result = operation(log, cx.now, &mut self.new_effects, &mut self.new_events);
         if log.take_maintenance_request() {
-            self.maintenance.push(log.directory(), token, ());
+            self.scheduler.maintenance.push(log.directory(), token, ());
             self.schedule_flush(token);
         }
         submit(cx, token, &mut self.new_effects);
@@ -436,9 +410,9 @@ impl LogSet {
                 self.unsynced.push_back(token);
             }
             if log.take_maintenance_request() {
-                self.maintenance.push(log.directory(), token, ());
+                self.scheduler.maintenance.push(log.directory(), token, ());
             }
-            self.write_back.update(
+            self.scheduler.write_back.update(
                 log.directory(),
                 token,
                 log.dirty_bytes(),
@@ -450,37 +424,30 @@ impl LogSet {
             submit(cx, token, &mut self.new_effects);
         }
         self.unflushed.clear();
-        let is_paused = self.election_pause.is_active(cx.now.mono);
-        let paused = self.cache_flush.as_ref().filter(|_| is_paused).map(CacheFlush::directory);
-        let wake_at = |at| _ = self.timers.set(at, Timer::Resume);
-        self.write_back.start_due(cx.now.mono, paused, wake_at, |token| {
+        let paused = self.scheduler.election_pause.directory_at(cx.now.mono);
+        self.scheduler.write_back.start_due(cx.now.mono, paused, |token| {
             let Some(log) = self.logs.get_mut(token) else { return false };
+            log.set_memory_short(self.scheduler.is_memory_short);
             log.write_back(&mut self.new_effects);
             submit(cx, token, &mut self.new_effects);
             log.is_writing_back()
         });
-        if !self.creations.is_empty() || !self.recoveries.is_empty() {
+        if !self.scheduler.creations.is_empty() || !self.scheduler.recoveries.is_empty() {
             let is_opening = |token| {
                 self.logs.get(token).is_some_and(|log| !log.has_opened() && log.is_loading())
             };
-            self.creations.retain_running(is_opening);
-            self.recoveries.retain_running(is_opening);
+            self.scheduler.creations.retain_running(is_opening);
+            self.scheduler.recoveries.retain_running(is_opening);
             self.start_opening(cx);
         }
-        if !self.maintenance.is_empty() {
+        if !self.scheduler.maintenance.is_empty() {
             self.start_maintenance(cx);
-        }
-        if let Some(flush) = &mut self.cache_flush
-            && let Some(file) = flush.poll(self.write_back.traffic_bytes(flush.directory()))
-        {
-            let token = ReplicaStep::CacheFlush(flush.directory());
-            cx.files.file(cx.effects, FileEffect::Sync { token, file }, FileStep::Replica);
         }
     }
 
     #[inline(never)]
     fn start_opening(&mut self, cx: &mut Context<'_>) {
-        for pacer in [&mut self.creations, &mut self.recoveries] {
+        for pacer in [&mut self.scheduler.creations, &mut self.scheduler.recoveries] {
             while let Some((token, mut effects)) = pacer.pop() {
                 submit(cx, token, &mut effects);
             }
@@ -491,14 +458,9 @@ impl LogSet {
     fn start_maintenance(&mut self, cx: &mut Context<'_>) {
         loop {
             let is_running = |it| self.logs.get(it).is_some_and(|log| log.is_maintaining());
-            self.maintenance.retain_running(is_running);
-            let (now, timers) = (cx.now.mono, &mut self.timers);
-            // A directory that is short of space must not wait for its deletions.
-            let is_busy = |it| self.write_back.is_busy(it, now) && !self.short.contains_key(&it);
-            let wake_at = |at| _ = timers.set(at, Timer::Resume);
-            let Some((token, ())) = self.maintenance.pop_spaced(now, is_busy, wake_at) else {
-                break;
-            };
+            self.scheduler.maintenance.retain_running(is_running);
+            let wake_at = |at| _ = self.timers.set(at, Timer::Resume);
+            let Some(token) = self.scheduler.next_maintained(cx.now.mono, wake_at) else { break };
             if self.get(token).is_some() {
                 self.run(cx, token, |log, now, effects, _| log.maintain(now, effects));
             }
@@ -507,7 +469,7 @@ impl LogSet {
 
     /// Starts no further creation. Returns the logs whose creation is running, and is cancelled.
     pub(super) fn stop_creations(&mut self) -> (Vec<Token>, SortedSet<Token>) {
-        let (mut running, cancelled) = self.creations.stop();
+        let (mut running, cancelled) = self.scheduler.creations.stop();
         // They have no files, so they leave nothing to recover.
         cancelled.iter().for_each(|token| self.set_loading(*token, false));
         running.retain(|token| self.is_current(*token));
@@ -515,15 +477,11 @@ impl LogSet {
         (running, cancelled.into_iter().collect())
     }
 
-    /// See [`ElectionPause`].
+    /// Pauses write-back in the directory of the metadata log.
     pub(crate) fn set_electing(&mut self, now: Instant, is_electing: bool) {
-        if let Some(until) = self.election_pause.set_electing(now, is_electing) {
+        if let Some(until) = self.scheduler.election_pause.set_electing(now, is_electing) {
             self.timers.set(until, Timer::Resume);
         }
-    }
-
-    pub(super) fn on_cache_flushed(&mut self) {
-        self.cache_flush.iter_mut().for_each(CacheFlush::on_flushed);
     }
 
     pub(super) fn needs_flush(&self) -> bool {
@@ -586,7 +544,8 @@ impl LogSet {
     #[inline]
     fn next_overdue(&self) -> Option<(Token, Instant)> {
         let &(token, since) = self.awaited.front()?;
-        let has_queue = self.creations.has_waiting() || self.recoveries.has_waiting();
+        let has_queue =
+            self.scheduler.creations.has_waiting() || self.scheduler.recoveries.has_waiting();
         Some((token, since + if has_queue { QUEUED_OPENING_WAIT } else { OPENING_WAIT_MAX }))
     }
 
@@ -601,8 +560,17 @@ impl LogSet {
 
 /// Backpressure.
 impl LogSet {
+    pub(crate) fn schedule_io(
+        &mut self,
+        setup: &Setup,
+        now: Instant,
+        sample: &IoSample,
+    ) -> &IoRates {
+        self.scheduler.on_sample(setup, now, sample, |it| !self.short.contains_key(&it))
+    }
+
     pub(crate) fn write_back(&self) -> &WriteBack {
-        &self.write_back
+        &self.scheduler.write_back
     }
 
     #[inline]
@@ -630,40 +598,47 @@ impl LogSet {
     #[inline]
     pub(crate) fn count_dirty_bytes(&mut self, token: Token) {
         let Some(log) = self.logs.get(token) else { return };
-        self.write_back.update(log.directory(), token, log.dirty_bytes(), log.is_writing_back());
+        self.scheduler.write_back.update(
+            log.directory(),
+            token,
+            log.dirty_bytes(),
+            log.is_writing_back(),
+        );
     }
 
     /// Registers the log for [`Self::resume_blocked`].
     pub(crate) fn wait_for_disk(&mut self, token: Token) {
-        self.write_back.block(self[token].directory(), token);
+        self.scheduler.write_back.block(self[token].directory(), token);
     }
 
     pub(crate) fn cancel_disk_wait(&mut self, token: Token) {
-        self.write_back.unblock(self[token].directory(), token);
+        self.scheduler.write_back.unblock(self[token].directory(), token);
     }
 
     /// Calls `resume` at most once for each waiting log, while its directory has room.
     pub(crate) fn resume_blocked(&mut self, mut resume: impl FnMut(&mut Self, Token)) {
         self.may_resume_more = false;
-        if !self.write_back.has_backlog() {
+        if !self.scheduler.write_back.has_backlog() {
             return;
         }
         for index in 0..self.unflushed.len() {
             self.count_dirty_bytes(self.unflushed[index]);
         }
-        for (directory, count) in self.write_back.blocked_counts() {
+        for (directory, count) in self.scheduler.write_back.blocked_counts() {
             for index in 1..=count.min(RESUMED_PER_TURN.count(self.tuning)) {
-                let Some(token) = self.write_back.next_unblocked(directory) else { break };
+                let Some(token) = self.scheduler.write_back.next_unblocked(directory) else {
+                    break;
+                };
                 resume(self, token);
                 self.may_resume_more |= index == RESUMED_PER_TURN.count(self.tuning);
             }
         }
-        self.write_back.refresh_backlog();
+        self.scheduler.write_back.refresh_backlog();
     }
 
     /// Whether [`Self::resume_blocked`] has anything to do.
     pub(crate) fn may_have_blocked(&self) -> bool {
-        self.may_resume_more || self.write_back.has_backlog()
+        self.may_resume_more || self.scheduler.write_back.has_backlog()
     }
 }
 

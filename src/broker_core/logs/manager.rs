@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::{FileOutcome, IoError, IoErrorKind};
+use api::{FileOutcome, IoError};
 use base::{
     Instant, Loan, LogRateLimiter, Map, MemoryWaiter, Offset, Random, SortedSet, Token, Uuid,
 };
@@ -13,8 +13,8 @@ use config::SimpleSettings;
 use intercom::{DiskSpace, LogPosition, LogSize, PartitionKey};
 use protocol::ErrorCode;
 use replica::OutOfRangeAction;
+use telemetry::DiskWork;
 
-use super::cache_flush::CacheFlush;
 use super::cleaner::Cleaner;
 use super::config::PartitionConfig;
 use super::future_replica::{FutureReplicas, MoveEvent};
@@ -125,7 +125,7 @@ pub struct LogManager {
 impl LogManager {
     pub(crate) fn new(setup: &Setup, random: &Random) -> Self {
         Self {
-            logs: LogSet::new(&setup.budgets.logs, CacheFlush::of(setup), setup.tuning),
+            logs: LogSet::new(setup),
             cleaner: Cleaner::new(setup, random.fork("cleaning")),
             retention: Retention::new(setup),
             futures: FutureReplicas::new(random.fork("moves")),
@@ -383,6 +383,13 @@ impl LogManager {
         current.chain(futures).chain(self.departing.clone()).collect()
     }
 
+    /// By log directory.
+    pub fn disk_work(&self, setup: &Setup) -> Vec<DiskWork> {
+        let mut disks = self.logs.scheduler.report(setup);
+        self.cleaner.report(&self.logs, &mut disks);
+        disks
+    }
+
     pub fn logs_per_directory(&self, directories: usize) -> Vec<usize> {
         let mut counts = vec![0; directories];
         for (_, log) in self.logs.iter() {
@@ -466,13 +473,6 @@ impl LogManager {
                 }
             }
             ReplicaStep::Log(..) => {}
-            ReplicaStep::CacheFlush(directory) => match done.done() {
-                Err(error) if error.kind == IoErrorKind::Other => {
-                    self.on_directory_error(cx, directory, error.to_string());
-                }
-                // A file that cannot be opened says nothing about the records.
-                _ => self.logs.on_cache_flushed(),
-            },
             ReplicaStep::Move { source, future, step } => {
                 self.futures.on_file(cx, &mut self.logs, (source, future), step, done);
             }
@@ -605,7 +605,7 @@ impl LogManager {
             LogEvent::Moved => self.futures.on_source_renamed(cx, &mut self.logs, token),
             LogEvent::Cleaned { moved } => {
                 self.events.extend(moved.then_some(ReplicaEvent::Cleaned));
-                self.cleaner.on_cleaned(&self.logs, moved);
+                self.cleaner.on_cleaned(&self.logs, directory, moved);
             }
             LogEvent::Closed { .. } => {
                 self.on_closed(token);
@@ -763,7 +763,7 @@ mod tests {
     fn one_io_error_takes_the_directory_offline_and_is_reported_once() {
         let mut test = TestLogs::new();
         let tokens = [0, 1].map(|index| test.open(index, config(&[])));
-        test.shard.error = Some(IoErrorKind::Other);
+        test.shard.error = Some(api::IoErrorKind::Other);
         test.commit(tokens[0]);
         assert_eq!(tokens.map(|it| test.manager.logs[it].state()), [LogState::Failed; 2]);
         let mut events = test.manager.take_events();
@@ -775,9 +775,7 @@ mod tests {
     fn an_election_pauses_write_back_only_in_the_metadata_directory() {
         for (metadata_directory, during_election) in [(0, 0), (1, 1)] {
             let mut test = TestLogs::new();
-            let flush = CacheFlush::new(metadata_directory, "/0".as_ref());
-            let budgets = &test.shard.cx().setup.budgets.logs;
-            test.manager.logs = LogSet::new(budgets, Some(flush), api::Tuning::DEFAULT);
+            test.manager.logs.scheduler.election_pause.directory = Some(metadata_directory);
             let token = test.open(0, config(&[]));
             test.shard.stalled = Some(Vec::new());
             let write_backs = |test: &TestLogs| test.shard.stalled.iter().flatten().count();
@@ -844,7 +842,7 @@ mod tests {
         let mut test = TestLogs::new();
         let token = test.open(0, config(&[]));
         test.commit(token);
-        test.shard.error = Some(IoErrorKind::Other);
+        test.shard.error = Some(api::IoErrorKind::Other);
         test.manager.close_all(&mut test.shard.cx());
         test.settle();
         assert!(test.manager.take_events().contains(&ReplicaEvent::AllClosed));

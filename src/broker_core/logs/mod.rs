@@ -4,23 +4,20 @@
 //! is what other components borrow to read and append. Nothing here knows of leaders or requests.
 
 mod batches;
-mod cache_flush;
 mod cleaner;
 mod config;
-mod election_pause;
 mod future_replica;
 mod group_commit;
 mod log_set;
 mod managed_log;
 mod manager;
-mod pacer;
 mod retention;
+mod scheduler;
 mod table;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod time_slices;
 mod truncations;
-mod write_back;
 
 pub use self::config::PartitionConfig;
 pub(crate) use batches::{Batches, InvalidBatches};

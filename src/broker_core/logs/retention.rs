@@ -5,7 +5,7 @@ use api::Tunable;
 use base::{Duration, Instant, SharedMemory, SortedSet, Token};
 
 use super::log_set::LogSet;
-use super::pacer::Pacer;
+use super::scheduler::Pacer;
 use crate::context::Context;
 use crate::setup::Setup;
 

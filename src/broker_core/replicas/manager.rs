@@ -9,7 +9,7 @@ mod verification;
 
 use std::sync::Arc;
 
-use api::FileOutcome;
+use api::{FileOutcome, IoRates, IoSample};
 use base::{Instant, Offset, Random, Token, TopicId, Uuid};
 use bytes::Bytes;
 use commitlog::{Checkpoints, LogState, Read, ReadRequest};
@@ -175,6 +175,11 @@ impl ReplicaManager {
         while let Some(id) = self.subscriptions.next_woken() {
             self.serve_session(cx, id);
         }
+    }
+
+    /// See [`api::Machine::schedule_io`].
+    pub fn schedule_io(&mut self, setup: &Setup, now: Instant, sample: &IoSample) -> &IoRates {
+        self.storage.logs_mut().schedule_io(setup, now, sample)
     }
 
     /// Gives the disk of the metadata log to an election of the quorum.

@@ -324,6 +324,11 @@ impl Log {
         self.continue_write_back(out);
     }
 
+    /// While memory is short, a follower drops what it has written back from the page cache.
+    pub fn set_memory_short(&mut self, is_short: bool) {
+        self.eviction.is_memory_short = is_short;
+    }
+
     fn continue_write_back(&mut self, out: &mut LogEffects) {
         // A truncation would wait for it, and a renamed log may change owners.
         if self.lifecycle.is_idle() {

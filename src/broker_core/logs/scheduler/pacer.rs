@@ -14,7 +14,7 @@ const SPREAD: Duration = Duration::from_secs(3);
 
 /// Holds what each log's work starts with. A log adds its next work only once the last has begun.
 #[derive(Debug)]
-pub(super) struct Pacer<T> {
+pub(crate) struct Pacer<T> {
     running_max: usize,
     /// The node's slots for this work, by log directory.
     shared: Vec<SharedMemory>,
@@ -59,11 +59,11 @@ impl<T> Queue<T> {
 }
 
 impl<T> Pacer<T> {
-    pub(super) fn new(running_max: usize, shared: Vec<SharedMemory>) -> Self {
+    pub(crate) fn new(running_max: usize, shared: Vec<SharedMemory>) -> Self {
         Self { running_max, shared, by_directory: SortedMap::new() }
     }
 
-    pub(super) fn push(&mut self, directory: u16, log: Token, work: T) {
+    pub(crate) fn push(&mut self, directory: u16, log: Token, work: T) {
         let shared = &self.shared[usize::from(directory)];
         let queue = self.by_directory.entry(directory).or_insert_with(|| Queue::new(shared));
         queue.waiting.push_back((log, work));
@@ -71,7 +71,7 @@ impl<T> Pacer<T> {
     }
 
     /// Cancels the waiting work. Returns the running logs and the cancelled ones.
-    pub(super) fn stop(&mut self) -> (Vec<Token>, Vec<Token>) {
+    pub(crate) fn stop(&mut self) -> (Vec<Token>, Vec<Token>) {
         let (mut running, mut cancelled) = (Vec::new(), Vec::new());
         for queue in self.by_directory.values_mut() {
             running.extend(&queue.running);
@@ -81,7 +81,7 @@ impl<T> Pacer<T> {
     }
 
     /// Frees the places of the logs whose work has ended.
-    pub(super) fn retain_running(&mut self, is_running: impl Fn(Token) -> bool) {
+    pub(crate) fn retain_running(&mut self, is_running: impl Fn(Token) -> bool) {
         self.by_directory.retain(|_, queue| {
             queue.running.retain(|log| is_running(*log));
             queue.slots.release_beyond(queue.running.len());
@@ -90,13 +90,13 @@ impl<T> Pacer<T> {
     }
 
     /// The work that may start now, oldest first. It then counts as running.
-    pub(super) fn pop(&mut self) -> Option<(Token, T)> {
+    pub(crate) fn pop(&mut self) -> Option<(Token, T)> {
         self.ready().find_map(|(_, queue)| queue.start())
     }
 
     /// Like [`Self::pop`], but spaces out the work of a directory that `is_busy`, so that appends
     /// find its queue short. It must be called again at each time that it passes to `wake_at`.
-    pub(super) fn pop_spaced(
+    pub(crate) fn pop_spaced(
         &mut self,
         now: Instant,
         is_busy: impl Fn(u16) -> bool,
@@ -115,11 +115,15 @@ impl<T> Pacer<T> {
         queues.filter(move |(_, it)| it.running.len() < running_max && !it.waiting.is_empty())
     }
 
-    pub(super) fn has_waiting(&self) -> bool {
+    pub(super) fn waiting(&self, directory: u16) -> usize {
+        self.by_directory.get(&directory).map_or(0, |queue| queue.waiting.len())
+    }
+
+    pub(crate) fn has_waiting(&self) -> bool {
         self.by_directory.values().any(|queue| !queue.waiting.is_empty())
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.by_directory.is_empty()
     }
 }

@@ -1,4 +1,4 @@
-//! Paces write-back, and applies disk backpressure (decision 0046).
+//! Paces write-back, and applies disk backpressure (decision 0075).
 //!
 //! A log is written back as it grows, so that the disk gets a steady stream instead of bursts. If
 //! the disk falls behind, dirty bytes are capped per log directory, and the shards borrow them. A
@@ -10,8 +10,8 @@ use std::collections::VecDeque;
 use api::{Tunable, Tuning};
 use base::{Duration, Instant, Loan, SharedMemory, SortedSet, Token};
 
-use super::table::LogTable;
 use crate::budgets::{DiskBudgets, LogBudgets};
+use crate::logs::table::LogTable;
 
 /// A shard's concurrent write-backs per directory. Few, so that the disk gets long sequential runs.
 const WRITE_BACKS_MAX: Tunable = Tunable::new("write-backs", 1, 4);
@@ -26,18 +26,6 @@ const RUN_BYTES_MIN: u64 = 32 << 10;
 /// A follower that catches up waits at this many dirty bytes, long before producers would.
 const CATCH_UP_BYTES_MAX: u64 = 4 << 20;
 const RUNS_PER_CAP_MIN: u64 = 1024;
-/// How long a directory counts as busy after a write-back has started.
-const BUSY_FOR: Duration = Duration::from_secs(1);
-/// Due logs wait while write-back is this far ahead of the directory's appends. Logs with similar
-/// traffic would otherwise become due together, again and again.
-const AHEAD_BYTES_MAX: u64 = 256 << 10;
-/// Write-back may exceed the rate of appends by this fraction.
-const SURPLUS_DIVISOR: u64 = 8;
-/// The longest such wait, in case the appends slow down.
-const WAIT_MAX: Duration = Duration::from_millis(500);
-/// A log with this many dirty bytes suspends the wait, because it may be blocking the appends.
-const OVERDUE_BYTES: u64 = 3 * RUN_BYTES;
-const _: () = assert!(OVERDUE_BYTES <= CATCH_UP_BYTES_MAX);
 
 /// The dirty-byte accounting of one shard.
 #[derive(Debug)]
@@ -59,20 +47,12 @@ pub(crate) struct WriteBack {
 struct Disk {
     dirty_bytes: u64,
     allowance: Allowance,
-    /// The running total of bytes that became dirty or clean.
-    traffic_bytes: u64,
-    /// The bytes of started write-backs that later appends have not yet matched.
-    ahead_bytes: u64,
-    /// See [`WriteBack::is_busy`].
-    busy_until: Instant,
-    /// The number of logs with [`OVERDUE_BYTES`].
-    overdue: u32,
+    /// Since the last sample.
+    appended_bytes: u64,
     /// Dirty logs, oldest first.
     dirty: VecDeque<Token>,
-    /// Logs whose write-back is due, oldest first, and when each stops waiting for its turn.
-    due: VecDeque<(Token, Instant)>,
-    /// The latest time that was passed to the `wake_at` of [`WriteBack::start_due`].
-    wake_at: Instant,
+    /// Logs whose write-back is due, oldest first.
+    due: VecDeque<Token>,
     in_flight: SortedSet<Token>,
     /// Logs whose queued appends wait for this disk, in arrival order.
     blocked: VecDeque<Token>,
@@ -120,13 +100,9 @@ impl Disk {
         Self {
             dirty_bytes: 0,
             allowance: Allowance { bytes: own_bytes, own_bytes, step_bytes, loan, shared },
-            traffic_bytes: 0,
-            ahead_bytes: 0,
-            busy_until: Instant::ZERO,
-            overdue: 0,
+            appended_bytes: 0,
             dirty: VecDeque::new(),
             due: VecDeque::new(),
-            wake_at: Instant::ZERO,
             in_flight: SortedSet::new(),
             blocked: VecDeque::new(),
         }
@@ -144,27 +120,7 @@ impl Disk {
     fn count(&mut self, before: u64, after: u64) {
         self.dirty_bytes = self.dirty_bytes + after - before;
         self.allowance.follow(self.dirty_bytes);
-        self.traffic_bytes += after.abs_diff(before);
-        let appended = after.saturating_sub(before);
-        self.ahead_bytes = self.ahead_bytes.saturating_sub(appended + appended / SURPLUS_DIVISOR);
-        self.overdue += u32::from(after >= OVERDUE_BYTES);
-        self.overdue -= u32::from(before >= OVERDUE_BYTES);
-    }
-
-    fn next_to_start(
-        &mut self,
-        now: Instant,
-        is_urgent: bool,
-        running_max: usize,
-    ) -> Option<Token> {
-        if self.in_flight.len() >= running_max {
-            None
-        } else if is_urgent {
-            self.dirty.pop_front()
-        } else {
-            let is_next = self.ahead_bytes < AHEAD_BYTES_MAX || self.overdue > 0;
-            self.due.pop_front_if(|(_, until)| is_next || *until <= now).map(|(log, _)| log)
-        }
+        self.appended_bytes += after.saturating_sub(before);
     }
 }
 
@@ -180,7 +136,7 @@ struct Account {
 }
 
 impl WriteBack {
-    pub(super) fn new(budgets: &LogBudgets, tuning: Tuning) -> Self {
+    pub(crate) fn new(budgets: &LogBudgets, tuning: Tuning) -> Self {
         Self {
             disks: budgets.disks.iter().map(|it| Disk::new(it, budgets.own_dirty_bytes)).collect(),
             accounts: LogTable::default(),
@@ -192,17 +148,20 @@ impl WriteBack {
         }
     }
 
-    pub(super) fn has_backlog(&self) -> bool {
+    pub(crate) fn has_backlog(&self) -> bool {
         self.has_backlog
     }
 
-    pub(super) fn traffic_bytes(&self, directory: u16) -> u64 {
-        self.disks.get(usize::from(directory)).map_or(0, |disk| disk.traffic_bytes)
+    pub(super) fn take_appended_bytes(&mut self, directory: u16) -> u64 {
+        std::mem::take(&mut self.disks[usize::from(directory)].appended_bytes)
     }
 
-    /// Whether the directory takes enough appends to be written back continuously.
-    pub(super) fn is_busy(&self, directory: u16, now: Instant) -> bool {
-        self.disks.get(usize::from(directory)).is_some_and(|disk| now < disk.busy_until)
+    pub(super) fn dirty_bytes(&self, directory: u16) -> u64 {
+        self.disks[usize::from(directory)].dirty_bytes
+    }
+
+    pub(super) fn blocked_logs(&self, directory: u16) -> usize {
+        self.disks[usize::from(directory)].blocked.len()
     }
 
     /// Whether the shard has all the dirty bytes that it can get in the directory.
@@ -230,37 +189,37 @@ impl WriteBack {
         self.has_backlog && self.disks.get(usize::from(directory)).is_some_and(is_over)
     }
 
-    pub(super) fn block(&mut self, directory: u16, log: Token) {
+    pub(crate) fn block(&mut self, directory: u16, log: Token) {
         self.disks[usize::from(directory)].blocked.push_back(log);
         self.has_backlog = true;
     }
 
-    pub(super) fn unblock(&mut self, directory: u16, log: Token) {
+    pub(crate) fn unblock(&mut self, directory: u16, log: Token) {
         if let Some(disk) = self.disks.get_mut(usize::from(directory)) {
             disk.blocked.retain(|other| *other != log);
         }
     }
 
     /// The number of blocked logs in each directory.
-    pub(super) fn blocked_counts(&self) -> Vec<(u16, usize)> {
+    pub(crate) fn blocked_counts(&self) -> Vec<(u16, usize)> {
         (0..).zip(&self.disks).map(|(directory, disk)| (directory, disk.blocked.len())).collect()
     }
 
     /// Takes the log that has waited longest, unless the directory is still full.
-    pub(super) fn next_unblocked(&mut self, directory: u16) -> Option<Token> {
+    pub(crate) fn next_unblocked(&mut self, directory: u16) -> Option<Token> {
         if self.is_full(directory) {
             return None;
         }
         self.disks.get_mut(usize::from(directory))?.blocked.pop_front()
     }
 
-    pub(super) fn refresh_backlog(&mut self) {
+    pub(crate) fn refresh_backlog(&mut self) {
         self.has_backlog = self.disks.iter().any(Disk::is_behind);
     }
 
     /// Records how many dirty bytes a log has now.
     #[inline(always)]
-    pub(super) fn update(&mut self, directory: u16, log: Token, bytes: u64, is_in_flight: bool) {
+    pub(crate) fn update(&mut self, directory: u16, log: Token, bytes: u64, is_in_flight: bool) {
         let account = self.accounts.get_or_default(log);
         let disk = &mut self.disks[usize::from(directory)];
         let before = std::mem::replace(&mut account.dirty_bytes, bytes);
@@ -278,27 +237,26 @@ impl WriteBack {
             && !is_in_flight
             && !std::mem::replace(&mut account.is_due, true)
         {
-            disk.due.push_back((log, self.now + WAIT_MAX));
+            disk.due.push_back(log);
         }
         self.has_backlog |= disk.is_full();
     }
 
     /// Closes the account of a log that moves to another directory.
-    pub(super) fn forget(&mut self, directory: u16, log: Token) {
+    pub(crate) fn forget(&mut self, directory: u16, log: Token) {
         self.update(directory, log, 0, false);
         self.accounts.remove(log);
         let disk = &mut self.disks[usize::from(directory)];
         disk.dirty.retain(|other| *other != log);
-        disk.due.retain(|(other, _)| *other != log);
+        disk.due.retain(|other| *other != log);
     }
 
     /// Calls `start` for each log that is due, except in the `paused` directory. It returns whether
-    /// a write-back is in flight. A further call must follow at each time passed to `wake_at`.
-    pub(super) fn start_due(
+    /// a write-back is in flight.
+    pub(crate) fn start_due(
         &mut self,
         now: Instant,
         paused: Option<u16>,
-        mut wake_at: impl FnMut(Instant),
         mut start: impl FnMut(Token) -> bool,
     ) {
         self.now = now;
@@ -307,21 +265,16 @@ impl WriteBack {
                 continue;
             }
             let is_urgent = disk.dirty_bytes >= self.urgent_bytes || disk.is_full();
-            while let Some(log) = disk.next_to_start(now, is_urgent, self.write_backs_max) {
+            let queue = if is_urgent { &mut disk.dirty } else { &mut disk.due };
+            while disk.in_flight.len() < self.write_backs_max
+                && let Some(log) = queue.pop_front()
+            {
                 let Some(account) = self.accounts.get_mut(log) else { continue };
                 *(if is_urgent { &mut account.is_listed } else { &mut account.is_due }) = false;
                 if start(log) {
                     account.next_at = now + INTERVAL;
                     disk.in_flight.insert(log);
-                    disk.busy_until = now + BUSY_FOR;
-                    disk.ahead_bytes = disk.ahead_bytes.min(AHEAD_BYTES_MAX) + account.dirty_bytes;
                 }
-            }
-            if let Some(&(_, until)) = disk.due.front()
-                && (disk.wake_at..until).contains(&now)
-            {
-                disk.wake_at = until;
-                wake_at(until);
             }
         }
     }
@@ -392,7 +345,7 @@ mod tests {
 
     fn started(disks: &mut WriteBack, now: Instant) -> Vec<usize> {
         let mut started = Vec::new();
-        disks.start_due(now, None, drop, |log| {
+        disks.start_due(now, None, |log| {
             started.push(log.index());
             true
         });
@@ -408,49 +361,6 @@ mod tests {
         assert_eq!(started(&mut disks, Instant::ZERO), [0, 1, 2, 3]);
         disks.update(0, log(2), 0, false);
         assert_eq!(started(&mut disks, Instant::ZERO), [4]);
-    }
-
-    #[test]
-    fn logs_with_equal_traffic_are_not_written_back_together() {
-        const BATCH: u64 = 16 << 10;
-        let (mut disks, mut dirty) = (single(2 << 30), [0; 12]);
-        let mut starts = Vec::new();
-        // Each round appends a batch to every log. Only their size makes them due.
-        for round in 0..1000 {
-            for (index, bytes) in (0..).zip(&mut dirty) {
-                *bytes += BATCH;
-                disks.update(0, log(index), *bytes, false);
-            }
-            for index in started(&mut disks, Instant::ZERO) {
-                // The first ones wait for their turns. After that, the logs are out of step.
-                let max = if round < 700 { OVERDUE_BYTES } else { RUN_BYTES + AHEAD_BYTES_MAX };
-                assert!(dirty[index] < max, "round {round}: {}", dirty[index]);
-                starts.extend((dirty[index] >= RUN_BYTES).then_some(round));
-                dirty[index] = 0;
-                disks.update(0, log(index as u64), 0, false);
-            }
-        }
-        assert!(starts.len() > 150 && starts.windows(2).all(|it| it[1] - it[0] >= 3), "{starts:?}");
-    }
-
-    #[test]
-    fn a_due_log_waits_at_most_half_a_second_for_further_appends() {
-        let (mut disks, mut timers) = (single(MAX), Vec::new());
-        (0..3).for_each(|index| disks.update(0, log(index), RUN_BYTES, false));
-        (0..2).for_each(|_| disks.start_due(Instant::ZERO, None, |at| timers.push(at), |_| true));
-        assert_eq!(timers, [Instant::ZERO + Duration::from_millis(500)]);
-        assert_eq!(started(&mut disks, timers[0]), [1, 2]);
-    }
-
-    #[test]
-    fn an_overdue_log_does_not_wait_for_further_appends() {
-        let mut disks = single(MAX);
-        (0..3).for_each(|index| disks.update(0, log(index), OVERDUE_BYTES - 1, false));
-        assert!(!disks.is_busy(0, Instant::ZERO));
-        assert_eq!(started(&mut disks, Instant::ZERO), [0]);
-        disks.update(0, log(2), OVERDUE_BYTES, false);
-        assert_eq!(started(&mut disks, Instant::ZERO), [1, 2]);
-        assert_eq!([0, 1].map(|it| disks.is_busy(0, Instant::ZERO + BUSY_FOR * it)), [true, false]);
     }
 
     #[test]

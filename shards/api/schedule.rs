@@ -1,0 +1,49 @@
+//! What a driver measures for the disk scheduler, and the rates that it enforces (decision 0075).
+
+use base::Duration;
+
+use crate::Space;
+
+/// The measurements of one core.
+#[derive(Clone, Debug, Default)]
+pub struct IoSample {
+    /// By log directory, for the whole node.
+    pub disks: Vec<DiskSample>,
+    /// `None` unless the core's sends have recently missed the page cache.
+    pub cold_reads: Option<ColdReads>,
+    /// The age of the oldest segment that the node is copying to remote storage, if there is one.
+    pub oldest_upload: Option<Duration>,
+    /// The node's memory, of which the page cache counts as used. Only one core measures it.
+    pub memory: Option<Space>,
+}
+
+/// The work of one log directory since the node's start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DiskSample {
+    /// Completed syncs of files and directories, and their total time.
+    pub syncs: (u64, Duration),
+    /// The same for write-backs.
+    pub write_backs: (u64, Duration),
+    /// The bytes of discarded files that are not freed yet.
+    pub pending_removal_bytes: u64,
+}
+
+/// A core's sends from the disk since the previous sample.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ColdReads {
+    /// The bytes of all its connections.
+    pub bytes: u64,
+    /// The longest time by which a turn was late.
+    pub turn_delay: Duration,
+}
+
+/// Limits in bytes per second, which are positive. `None` is no limit.
+#[derive(Clone, Debug, Default)]
+pub struct IoRates {
+    /// For freeing discarded files, by log directory.
+    pub removals: Vec<Option<u64>>,
+    /// For the sends from the disk of each of the core's connections.
+    pub cold_reads: Option<u64>,
+    /// For the bytes that the node's copies to remote storage read and send.
+    pub uploads: Option<u64>,
+}

@@ -1,0 +1,63 @@
+//! What the disk scheduler learns of a simulated process, and the checks of the rates that it sets.
+//!
+//! Copies take the time that their rate demands. Discarded files disappear at once, as small ones
+//! do in production, but their bytes stay pending until the rate has paid for them. There is no
+//! page cache, so all file reads for sends count as cold, and none is postponed.
+
+use api::{ColdReads, DiskSample, IoRates, IoSample, RemoteOperation, Space};
+use base::{Duration, Instant};
+
+/// The longest time that a rate may need for the pending removals.
+const REMOVAL_SECONDS_MAX: u64 = 30;
+
+/// The node has one disk, which is reported as its first log directory.
+#[derive(Debug, Default)]
+pub(crate) struct Background {
+    pub(crate) pending_removal_bytes: u64,
+    pub(crate) read_bytes: u64,
+    /// The age of each running copy's segment, and the end of the copy.
+    uploads: Vec<(Duration, Instant)>,
+    rates: IoRates,
+    sampled_at: Instant,
+}
+
+impl Background {
+    pub(crate) fn sample(&mut self, now: Instant, turn_delay: Duration) -> IoSample {
+        let seconds = now.since(std::mem::replace(&mut self.sampled_at, now)).as_secs_f64();
+        let freed = self.removal_rate().map_or(u64::MAX, |it| (it as f64 * seconds).ceil() as u64);
+        self.pending_removal_bytes = self.pending_removal_bytes.saturating_sub(freed);
+        self.uploads.retain(|(_, end)| now < *end);
+        let (pending_removal_bytes, bytes) =
+            (self.pending_removal_bytes, std::mem::take(&mut self.read_bytes));
+        // Memory is short in every other second.
+        let usable_bytes = now.since(Instant::ZERO).as_secs() % 2 * 100;
+        IoSample {
+            disks: vec![DiskSample { pending_removal_bytes, ..DiskSample::default() }],
+            cold_reads: (bytes > 0).then_some(ColdReads { bytes, turn_delay }),
+            oldest_upload: self.uploads.iter().map(|(age, _)| *age).max(),
+            memory: Some(Space { total_bytes: 100, usable_bytes }),
+        }
+    }
+
+    pub(crate) fn set_rates(&mut self, rates: &IoRates) {
+        self.rates.clone_from(rates);
+        let mut all = rates.removals.iter().chain([&rates.cold_reads, &rates.uploads]);
+        assert!(all.all(|it| *it != Some(0)), "background work starves: {rates:?}");
+        let needed = self.pending_removal_bytes / REMOVAL_SECONDS_MAX;
+        assert!(self.removal_rate().is_none_or(|it| it >= needed), "removals lag: {rates:?}");
+    }
+
+    /// When an operation takes effect that would do so `at` this time without a limit.
+    pub(crate) fn pace(&mut self, operation: &RemoteOperation, at: Instant) -> Instant {
+        let RemoteOperation::Copy(upload) = operation else { return at };
+        let seconds =
+            self.rates.uploads.map_or(0.0, |it| 2.0 * upload.log.len() as f64 / it as f64);
+        let end = at + Duration::from_secs_f64(seconds);
+        self.uploads.push((upload.description.age(), end));
+        end
+    }
+
+    fn removal_rate(&self) -> Option<u64> {
+        *self.rates.removals.first()?
+    }
+}
