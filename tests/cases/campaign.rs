@@ -343,7 +343,7 @@ impl PowerLosses {
         PowerLosses { broker, load, random: Random::new(seed) }
     }
 
-    /// The disk freezes after at most so many mutations. A batch causes a few.
+    /// The disk freezes after at most this number of mutations. A batch causes a few.
     fn lose_power_under_load(&mut self, mutations_max: u64) {
         let PowerLosses { broker, load, random } = self;
         let mutations = 1 + random.below(mutations_max);

@@ -1,4 +1,4 @@
-//! Tells the replay of a journal from appends, and checks that it restores no removed batch.
+//! Distinguishes journal replays from appends, and checks that they restore no removed batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::files::{FileStep, ReplicaStep};
 use crate::setup::Setup;
 
-/// The journal is used once so many logs wait at the same time.
+/// The journal is used once this number of logs wait at the same time.
 pub const JOURNALED_LOGS_MIN: Tunable = Tunable::new("journaled logs", 1, 4);
 /// A choice for or against the journal holds for this time.
 pub(super) const CHOICE_PERIOD: Duration = Duration::from_secs(1);

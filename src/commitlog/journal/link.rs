@@ -54,7 +54,7 @@ pub(crate) enum LinkProgress {
 
 /// The marker.
 impl JournalLink {
-    /// Whether so many unsynced bytes fit in an entry.
+    /// Whether the unsynced `bytes` fit in an entry.
     pub(crate) fn is_small(segments: &Segments, bytes: u64) -> bool {
         bytes <= u64::from(ENTRY_BYTES_MAX.get(segments.tuning()))
     }

@@ -88,7 +88,7 @@ impl Replay {
     }
 
     /// Takes an outcome. After [`IoErrorKind::NoSpace`], nothing is in flight, and
-    /// [`Self::advance`] repeats what was refused.
+    /// [`Self::advance`] retries the refused effects.
     pub(crate) fn on_file(&mut self, step: ReplayStep, outcome: FileOutcome) -> IoResult<()> {
         self.in_flight -= 1;
         let result = match self.stage {

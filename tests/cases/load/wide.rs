@@ -37,7 +37,7 @@ impl WideTopic {
         WideTopic::existing(broker, partitions, 0)
     }
 
-    /// The topic after so many rounds, all of them acknowledged.
+    /// The topic after this number of rounds, all of them acknowledged.
     pub(crate) fn existing(broker: &Broker, partitions: i32, rounds: i64) -> WideTopic {
         WideTopic {
             client: NodeClient::new(broker.port()),
