@@ -236,10 +236,14 @@ impl TestLogs {
         self.commit_value(token, b"value");
     }
 
-    /// A log that has just rolled, in a directory that is being written back.
+    /// A log that has just rolled, in a directory that is busy.
     pub(crate) fn open_busy(&mut self) -> Token {
         let token = self.open(0, config(&[("segment.bytes", "1048576")]));
-        (0..2).for_each(|_| self.commit_value(token, &vec![0; 600_000]));
+        for _ in 0..2 {
+            self.commit_value(token, &vec![0; 600_000]);
+            let TestShard { setup, now, .. } = &self.shard;
+            self.manager.logs_mut().schedule_io(setup, now.mono, &api::IoSample::default());
+        }
         token
     }
 

@@ -485,6 +485,7 @@ fn a_coordinator_reloads_only_if_a_rollback_keeps_an_unreported_append() {
             test.complete(written);
         };
         write(&mut test, None);
+        test.replicas.end_of_turn(&mut test.shard.cx());
         let _sync_in_flight = test.shard.perform_io();
         test.events();
         write(&mut test, Some(IoErrorKind::NoSpace));
