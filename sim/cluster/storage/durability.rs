@@ -9,7 +9,7 @@ use records::BatchHeader;
 use sim_driver::World;
 
 use super::ledger::Ledger;
-use super::model::{Content, headers};
+use super::model::{Content, headers, identity};
 use super::script::{TOPICS, nodes, replica_directories};
 use crate::excuses::Excuse;
 use crate::journal;
@@ -95,10 +95,6 @@ pub(super) fn has_active_snapshot(world: &World<Message>, node: usize, topic: us
     replica_directories(topic)
         .iter()
         .any(|it| world.peek_disk(node).peek(&it.join(&name)).is_some())
-}
-
-pub(super) fn identity(header: &BatchHeader) -> (i64, u32) {
-    (header.base_offset.0, header.crc)
 }
 
 /// Includes segments and directories with the suffix of a compaction, a move or a deletion.

@@ -29,6 +29,11 @@ pub(super) fn headers(mut segment: &[u8]) -> impl Iterator<Item = BatchHeader> {
     })
 }
 
+/// Identifies a stored batch.
+pub(super) fn identity(header: &BatchHeader) -> (i64, u32) {
+    (header.base_offset.0, header.crc)
+}
+
 /// Identifies a batch across retries. Every record has it in a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct BatchId {
@@ -501,7 +506,13 @@ impl Model {
         let writer = |it: &Content| (it.producer(), it.header.producer_epoch);
         let is_forgotten = self.forgotten.contains(&id)
             && (writer(earlier) != writer(batch) || earlier.id != Some(id));
-        let is_deleted = !self.replicas[node].known.contains(&index)
+        // Another leader has stored the previous batch again, so this one is next in sequence.
+        let mut batches = self.ancestors(parent).map(|it| &self.entries[it].batch);
+        let is_rewound = batches.find(|it| writer(it) == writer(batch)).is_some_and(|last| {
+            let next_sequence = last.header.base_sequence + last.header.last_offset_delta + 1;
+            last.base() > earlier.base() && next_sequence == batch.header.base_sequence
+        }) && !self.caches(node, id);
+        let is_deleted = (is_rewound || !self.replicas[node].known.contains(&index))
             && self.is_deletable(index, earlier.base(), rules);
         let is_excused = rules.excuses.apply_if(Excuse::UncachedBatch, is_forgotten)
             || rules.excuses.apply_if(Excuse::DeletedBatch, is_deleted);

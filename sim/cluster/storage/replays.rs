@@ -8,8 +8,7 @@ use base::Token;
 use sim_driver::Disk;
 
 use super::DIRECTORIES;
-use super::durability::identity;
-use super::model::headers;
+use super::model::{headers, identity};
 use crate::violation::{Violation, ensure};
 
 /// The state of one broker's disk.

@@ -11,6 +11,7 @@ use sim_driver::Crash;
 use super::bucket::Bucket;
 use super::durability;
 use super::ledger::{Depth, Ledger};
+use super::model::identity;
 use super::observer::Observer;
 use super::script::{BROKERS, Setup, TOPICS};
 use crate::cluster::actors::Clients;
@@ -115,7 +116,7 @@ impl Workload<Message> for Storage {
                     }
                     let durable = durability::durable_batches(&env.world, node, topic);
                     ledger.retain_copied(node, topic, |batch| {
-                        durable.contains(&durability::identity(&batch.header))
+                        durable.contains(&identity(&batch.header))
                     });
                 }
             }
