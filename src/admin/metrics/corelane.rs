@@ -34,9 +34,11 @@ const DISK: [Definition<DiskWork>; 10] = [
 const DISK_MICROS: [Definition<DiskWork>; 3] = [
     ("write_back_seconds_total", "Time in write-backs.", |it| it.write_back_micros),
     ("sync_seconds_total", "Time in syncs.", |it| it.sync_micros),
-    ("blocked_seconds_total", "Time with such logs, summed over the shards.", |it| {
-        it.blocked_micros
-    }),
+    (
+        "blocked_seconds_total",
+        "Time in which appends waited for the disk, summed over the shards.",
+        |it| it.blocked_micros,
+    ),
 ];
 
 pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History, process: &Process) {
