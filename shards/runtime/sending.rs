@@ -11,7 +11,6 @@ use api::{Advice, FileRef, Instant};
 use bytes::{Buf, Bytes, BytesMut};
 use uring::{OpenFile, Residency, Socket};
 
-pub(crate) use self::gather::GatheredPart;
 pub(crate) use self::pacing::{ColdProgress, ColdReadPacer};
 use crate::counters::Counters;
 use crate::files::{Prefetch, RangeAdvice, handle_to_send};

@@ -279,7 +279,9 @@ impl Storage {
         survivors: Survivors,
         interrupted: Option<FileEffect<Token>>,
     ) {
-        (self.recording, self.due_crash) = (None, None);
+        // The changes of a process that has stopped can still be taken.
+        self.recording.iter_mut().for_each(|recording| recording.point = None);
+        self.due_crash = None;
         self.truncations.crashed();
         self.background = Background::default();
         self.truncation_counts.clear();

@@ -35,7 +35,8 @@ fn check(replicas: &[usize], steps: &[Vec<Step>], fault: PlantedFault, rule: &st
 #[test]
 fn acknowledged_records_return_from_the_journal() {
     let outage = [write(REPLICATED), vec![Crash(0, PowerLoss), Start(0)]].concat();
-    let counts = check(&[0], &vec![outage; 4], PlantedFault::SkipJournalSync, "unsynced record");
+    // A power loss can keep unsynced data, and so leave nothing to restore.
+    let counts = check(&[0], &vec![outage; 12], PlantedFault::SkipJournalSync, "unsynced record");
     assert!(counts.restored_writes > 0);
 }
 

@@ -5,30 +5,16 @@
 //! The followers of a partition get the same slices in one turn, so these are read only once.
 
 use std::io;
-use std::sync::Arc;
 
-use uring::{OpenFile, Socket};
+use uring::Socket;
 
 use super::{Budget, Pending, SendQueue};
-use crate::scratch::Scratch;
+use crate::scratch::{GatheredPart, Scratch};
 
 /// Larger parts are not copied.
 const PART_BYTES_MAX: usize = 64 << 10;
 const GATHERED_BYTES_MAX: usize = 120 << 10;
 const PARTS_MAX: usize = 64;
-
-/// A part in the buffer of the last send.
-pub(crate) struct GatheredPart {
-    length: usize,
-    /// The file and the position of a slice.
-    source: Option<(Arc<OpenFile>, u64)>,
-}
-
-impl GatheredPart {
-    fn key(&self) -> (usize, Option<(*const OpenFile, u64)>) {
-        (self.length, self.source.as_ref().map(|(file, position)| (Arc::as_ptr(file), *position)))
-    }
-}
 
 impl SendQueue {
     /// Whether this budget reaches a slice that is not copied, and another part.
@@ -133,8 +119,10 @@ fn length_of(part: &Pending) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use bytes::BytesMut;
-    use uring::OpenCount;
+    use uring::{OpenCount, OpenFile};
 
     use super::*;
     use crate::counters::Counters;

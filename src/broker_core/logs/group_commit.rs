@@ -21,7 +21,7 @@ use crate::setup::Setup;
 /// The journal is used once this number of logs wait at the same time.
 pub const JOURNALED_LOGS_MIN: Tunable = Tunable::new("journaled logs", 1, 4);
 /// A choice for or against the journal holds for this time.
-pub(super) const CHOICE_PERIOD: Duration = Duration::from_secs(1);
+const CHOICE_PERIOD: Duration = Duration::from_secs(1);
 /// The shards divide this space for journals in each log directory.
 const DIRECTORY_JOURNAL_BYTES: u64 = 1 << 30;
 /// The limit for one journal.

@@ -3,12 +3,14 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use base::{Instant, Now, Offset};
+use base::{Duration, Instant, Now, Offset};
 use commitlog::{Checkpoints, Durability, Log, LogEffects, LogState};
 use intercom::{DiskSpace, LogPosition, PartitionKey, Registration};
 
 use super::config::PartitionConfig;
-use super::group_commit::CHOICE_PERIOD;
+
+/// A move that has not asked again within this time has been cancelled.
+const AVOID_JOURNAL_FOR: Duration = Duration::from_secs(1);
 
 /// What exists of a log before it is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -380,7 +382,7 @@ impl ManagedLog {
     }
 
     pub(super) fn avoid_journal(&mut self, now: Now, effects: &mut LogEffects) {
-        self.flush.avoids_journal_until = now.mono + CHOICE_PERIOD;
+        self.flush.avoids_journal_until = now.mono + AVOID_JOURNAL_FOR;
         self.log.leave_journal(effects);
     }
 

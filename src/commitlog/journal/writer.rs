@@ -91,8 +91,8 @@ impl Journal {
         self.tail = position;
     }
 
-    /// Keeps the file from filling a disk. Call it before the first entry of each block, because the
-    /// length of a lap changes only while no block of the previous lap is needed.
+    /// Keeps the file from filling a disk. Call it before the first entry of each block, because
+    /// the length of a lap changes only while no block of the previous lap is needed.
     pub fn set_may_grow(&mut self, may_grow: bool) {
         if self.tail >= self.lap_start {
             let least = self.capacity_max / if may_grow { 1 } else { LEAST_CAPACITY_DIVISOR };
