@@ -20,23 +20,27 @@ fn write(producer: usize) -> Vec<Step> {
 /// Requires that the steps pass, and that they violate `rule` with the fault.
 #[track_caller]
 fn check(replicas: &[usize], steps: &[Vec<Step>], fault: PlantedFault, rule: &str) -> Counts {
-    let run = |planted| {
+    let run = |seed, planted| {
         let producers = vec![(0, ProducerKind::Plain), (0, ProducerKind::LeaderOnly)];
         let setup = Setup { producers, is_synced: true, is_journaled: true, ..Setup::default() };
         let create = vec![Step::Admin(0, Admin::Create(replicas.to_vec(), Vec::new()))];
-        let options = Options { planted, ..Options::default() };
+        let options = Options { seed, planted, ..Options::default() };
         run_script(setup, [create, steps.concat()].concat(), options).outcome
     };
-    let violation = run(Some(fault)).expect_err("the fault is found").to_string();
+    let violation = run(0, Some(fault)).expect_err("the fault is found").to_string();
     assert!(violation.contains(rule), "{violation}");
-    run(None).unwrap_or_else(|violation| panic!("{violation}"))
+    // The seed selects the size of the journal. With the smallest, segments are synced at once.
+    let mut counts = Counts::default();
+    for seed in 0..4 {
+        counts.add(run(seed, None).unwrap_or_else(|violation| panic!("seed {seed}: {violation}")));
+    }
+    counts
 }
 
 #[test]
 fn acknowledged_records_return_from_the_journal() {
     let outage = [write(REPLICATED), vec![Crash(0, PowerLoss), Start(0)]].concat();
-    // A power loss can keep unsynced data, and so leave nothing to restore.
-    let counts = check(&[0], &vec![outage; 12], PlantedFault::SkipJournalSync, "unsynced record");
+    let counts = check(&[0], &vec![outage; 4], PlantedFault::SkipJournalSync, "unsynced record");
     assert!(counts.restored_writes > 0);
 }
 
