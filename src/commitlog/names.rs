@@ -78,10 +78,13 @@ pub fn parse_directory_name(name: &str) -> DirectoryName {
     parse_log(name).map_or(DirectoryName::Other, DirectoryName::Log)
 }
 
+/// A log's path is built from its partition, so only that spelling counts: `backup-01` is no log.
 fn parse_log(name: &str) -> Option<TopicPartition> {
-    let (topic, partition) = name.rsplit_once('-')?;
-    let is_number = !partition.is_empty() && partition.bytes().all(|byte| byte.is_ascii_digit());
-    let partition = partition.parse().ok().filter(|_| is_number && !topic.is_empty())?;
+    let (topic, digits) = name.rsplit_once('-').filter(|(topic, _)| !topic.is_empty())?;
+    let partition: i32 = digits.parse().ok()?;
+    if digits.starts_with(['+', '0']) && digits != "0" {
+        return None;
+    }
     Some(TopicPartition { topic: Arc::from(topic), partition: PartitionIndex(partition) })
 }
 
@@ -163,6 +166,8 @@ mod tests {
             ("-1", DirectoryName::Other),
             ("orders-x", DirectoryName::Other),
             ("orders-+1", DirectoryName::Other),
+            ("backup-01", DirectoryName::Other),
+            ("orders-00", DirectoryName::Other),
             ("orders-0.0123456789abcdef0123456789abcdef-delete", DirectoryName::Deleted),
             ("a.b-3.0123456789abcdef0123456789abcdef-future", future("a.b", 3)),
             ("orders.0123456789abcdef0123456789abcdef-future", DirectoryName::Other),

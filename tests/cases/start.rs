@@ -153,3 +153,25 @@ fn a_hangup_under_nohup_is_ignored() {
     };
     assert_eq!(["SigIgn:", "SigBlk:"].map(has_hangup), [true, false]);
 }
+
+#[test]
+fn a_directory_whose_number_has_a_leading_zero_is_left_alone() {
+    // Kafka takes it for a log.
+    if target() == Target::Kafka {
+        return;
+    }
+    let mut broker = Broker::start(&[]);
+    broker.client().create_topic_with_values("orders", &["first"]);
+    broker.stop();
+    let copies = ["backup-01", "orders-00"].map(|name| broker.data().join(name));
+    for copy in &copies {
+        fs::create_dir(copy).unwrap();
+        fs::write(copy.join("00000000000000000000.log"), "kept").unwrap();
+    }
+    broker.start_and_wait();
+    assert_eq!(broker.client().end_offsets("orders"), [1]);
+    broker.stop();
+    for copy in copies {
+        assert_eq!(fs::read_to_string(copy.join("00000000000000000000.log")).unwrap(), "kept");
+    }
+}

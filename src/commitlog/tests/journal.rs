@@ -88,7 +88,7 @@ fn a_replay_restores_a_short_torn_or_missing_segment() {
 fn copies_of_a_log_do_not_take_its_entries() {
     let mut disk = after_power_loss(&journaled().0);
     for (path, content) in disk.files.clone() {
-        for copy in ["a-01", "t-0-20261231"] {
+        for copy in ["a-1", "t-0-20261231"] {
             disk.files.insert(path.to_str().unwrap().replace("t-0", copy).into(), content.clone());
         }
     }
