@@ -83,6 +83,11 @@ impl StoreSettings {
         Self::new(Options::new("", &Vec::from_iter(pairs)))
     }
 
+    /// The root of a store that is a directory.
+    pub fn directory(&self) -> Option<&str> {
+        self.options.get("storage.root").filter(|_| matches!(self.provider, Provider::Directory))
+    }
+
     /// The settings that are unknown or unsafe.
     pub fn warnings(&self) -> Vec<String> {
         let is_known = |key: &str| {

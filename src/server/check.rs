@@ -3,6 +3,7 @@
 mod certificates;
 pub(crate) mod cluster;
 mod storage;
+mod systemd;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -17,24 +18,25 @@ use rustix::net::{self, AddressFamily, SocketType};
 use crate::configuration::{self, Warn};
 use crate::listeners::admin_address;
 use crate::start::{self, Prepared};
-use crate::{io_settings, output};
+use crate::{directories, io_settings, output};
 
 const MIB: usize = 1 << 20;
 
 /// `clients` are files with the certificate chains of clients.
 pub(crate) fn run(file: &Path, settings: &[String], clients: &[PathBuf]) -> Result<(), String> {
-    check(|warn| configuration::load(file, settings, warn), clients)
+    check(|warn| configuration::load(file, settings, warn), Some(file), clients)
 }
 
 /// Checks the node of the configuration that `load` returns.
 pub(crate) fn check_node(
     load: impl FnOnce(Warn<'_>) -> Result<BrokerConfig, String>,
 ) -> Result<(), String> {
-    check(load, &[])
+    check(load, None, &[])
 }
 
 fn check(
     load: impl FnOnce(Warn<'_>) -> Result<BrokerConfig, String>,
+    file: Option<&Path>,
     clients: &[PathBuf],
 ) -> Result<(), String> {
     // Loading stores and logins can log warnings.
@@ -59,6 +61,12 @@ fn check(
     }
     kernel(&config, prepared.as_ref().map_or(1, |it| it.layout.event_loops()), &mut report);
     let is_running = storage::check(&config, &mut report);
+    if let Some(file) = file {
+        let store = prepared.as_ref().ok().and_then(|it| it.store.as_ref());
+        let mut paths = directories::paths(&config);
+        paths.extend(store.and_then(|it| it.settings().directory()).map(PathBuf::from));
+        systemd::check(file, &paths, &mut report);
+    }
     if let Ok(prepared) = &prepared {
         listeners(&prepared.plan, is_running, &mut report);
         prepared.store.iter().for_each(|store| object_store(store, &mut report));

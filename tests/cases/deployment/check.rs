@@ -139,6 +139,39 @@ fn check_distinguishes_a_port_conflict_from_the_running_node() {
 }
 
 #[test]
+fn check_names_the_directories_that_the_unit_of_its_file_cannot_write() {
+    let work_dir = WorkDir::new(
+        "metadata.log.dir=metadata\nremote.log.storage.system.enable=true\n\
+         rsm.config.storage.root=tiered",
+    );
+    let path = work_dir.directory.path().canonicalize().unwrap();
+    for directory in ["tiered", "corelane.service.d"] {
+        fs::create_dir(path.join(directory)).unwrap();
+    }
+    let packaged = xtask::workspace_root().join("deploy/systemd/corelane.service");
+    fs::copy(packaged, path.join("corelane.service")).unwrap();
+    let check = |drop_in: &str| {
+        let text = format!("[Service]\nPrivateTmp=no\nProtectHome=read-only\n{drop_in}");
+        fs::write(path.join("corelane.service.d/override.conf"), text).unwrap();
+        Running::start(work_dir.command("check file").env("SYSTEMD_UNIT_PATH", &path)).finish()
+    };
+    assert!(!check("").ok().stdout.contains("corelane.service"), "it starts another file");
+
+    let root = path.display();
+    // ProtectSystem does not cover a temporary directory in /dev/shm.
+    let mut drop_in = format!(
+        "ExecStart=\nExecStart=/usr/bin/corelane start {root}/file\nWorkingDirectory={root}\n\
+         ReadOnlyPaths=/dev/shm\n"
+    );
+    for directory in ["data", "metadata", "tiered"] {
+        let remedy = format!("ReadWritePaths={root}/{directory}");
+        check(&drop_in).fails().says(&format!("Add {remedy} (`systemctl edit corelane.service`"));
+        drop_in = format!("{drop_in}{remedy}\n");
+    }
+    check(&drop_in).ok().says(&format!("corelane.service leaves {root}/data writable"));
+}
+
+#[test]
 fn denied_io_uring_is_an_error_only_if_it_is_required() {
     let work_dir = WorkDir::new("");
     let check = |more: &[&str]| {
