@@ -185,9 +185,12 @@ fn a_rotated_certificate_is_served_and_a_damaged_one_is_not() {
     };
     let first = rotate();
     let own = [("ssl.keystore.type", "PEM"), ("ssl.keystore.location", store.to_str().unwrap())];
-    let tls = ReloadingTls::load(properties(own), Duration::ZERO).unwrap();
+    let registry = Arc::new(tls::Registry::default());
+    let tls = ReloadingTls::load(properties(own), Arc::clone(&registry)).unwrap();
     let address = start(Limits::default(), Some(tls));
     let request_trusting = |certificate: &str| {
+        registry.reload_changed();
+        registry.reload_changed();
         let trust = [("ssl.truststore.type", "PEM"), ("ssl.truststore.certificates", certificate)];
         let config = tls::client_config(&properties(trust)).unwrap();
         let session = rustls::ClientConnection::new(config, "localhost".try_into().unwrap());

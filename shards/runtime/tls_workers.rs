@@ -5,9 +5,10 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread::Builder;
+use std::time::{Duration, Instant};
 
 use tls::Registry;
 
@@ -19,6 +20,8 @@ const STEPS_MAX: usize = 1 << 17;
 const UPDATES_MAX: usize = 256;
 /// A worker gets about a tenth of a CPU that a shard keeps busy, and all of an idle one.
 const NICENESS: i32 = 10;
+/// Between two looks at the store files. A change applies at the second look.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Work for a thread. It gets no registry if it is rejected because a queue is full.
 pub(crate) type Job = Box<dyn FnOnce(Option<&Registry>) + Send>;
@@ -63,7 +66,7 @@ impl TlsWorkers {
             })?;
         }
         let (updates, pending) = sync_channel::<Job>(UPDATES_MAX);
-        let load = move || pending.into_iter().for_each(|job| job(Some(&registry)));
+        let load = move || load_stores(&registry, &pending);
         Builder::new().name("tls-stores".to_owned()).spawn(load)?;
         Ok(Self { steps, queued_steps, updates })
     }
@@ -81,6 +84,23 @@ impl TlsWorkers {
         use std::sync::mpsc::TrySendError::{Disconnected, Full};
         if let Err(Full(job) | Disconnected(job)) = self.updates.try_send(job) {
             job(None);
+        }
+    }
+}
+
+/// Runs updates and reloads changed files, until all senders are gone.
+#[allow(clippy::disallowed_methods, reason = "the thread runs no machine")]
+fn load_stores(registry: &Registry, updates: &Receiver<Job>) {
+    let mut reloaded = Instant::now();
+    loop {
+        match updates.recv_timeout(RELOAD_INTERVAL.saturating_sub(reloaded.elapsed())) {
+            Ok(job) => job(Some(registry)),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+        if reloaded.elapsed() >= RELOAD_INTERVAL {
+            registry.reload_changed();
+            reloaded = Instant::now();
         }
     }
 }

@@ -29,7 +29,7 @@ pub(crate) struct Certificate {
     x509: X509,
     fields: Fields,
     /// The first and the last second of its validity.
-    valid: [i64; 2],
+    pub(crate) valid: [i64; 2],
 }
 
 /// The fields that OpenSSL's binding does not expose. yasna can overflow on a forged length, so it

@@ -68,16 +68,16 @@ pub fn client_config_with(
 /// # Errors
 /// A setting is invalid, or a store cannot be loaded.
 pub fn server_config(properties: &Properties) -> Result<Arc<ServerConfig>, ConfigError> {
-    let listener = TlsListener {
-        name: Arc::default(),
-        inbound: true,
-        outbound: false,
-        identifies_clients: false,
-        properties: properties.clone(),
-    };
+    let listener = server_listener("", properties.clone());
     let context =
         Context::load(&listener, &SystemProperties::from_environment().map_err(Setting)?)?;
     Ok(context.server.expect("an inbound listener has a server side"))
+}
+
+/// The settings of a server that does not speak Kafka's protocol.
+pub(crate) fn server_listener(name: &str, properties: Properties) -> TlsListener {
+    let name = name.into();
+    TlsListener { name, inbound: true, outbound: false, identifies_clients: false, properties }
 }
 
 impl Context {
@@ -108,6 +108,11 @@ impl Context {
     /// If the listener's settings are not valid for a client.
     pub fn client(&self) -> Result<Arc<ClientConfig>, ConfigError> {
         self.client.clone()
+    }
+
+    /// The configuration of inbound connections, for a blocking server.
+    pub fn server(&self) -> Option<Arc<ServerConfig>> {
+        self.server.clone()
     }
 
     /// Whether the listener requests client certificates.
@@ -164,6 +169,32 @@ impl Context {
 
     /// Checks that replacing `old` does not lock out clients or other nodes (KIP-226, KIP-978).
     pub(crate) fn check_replaces(&self, old: &Self) -> Result<(), String> {
+        self.check_keeps_names(old)?;
+        // Assume that the other nodes still have the old settings, unless those already fail.
+        if self.listener.outbound && old.check_trusts(old).is_ok() {
+            let both_ways = old.check_trusts(self).and_then(|()| self.check_trusts(old));
+            both_ways.map_err(|cause| format!("connections between nodes would fail: {cause}"))?;
+        }
+        Ok(())
+    }
+
+    /// Loads the same settings from the current files. Unlike in a dynamic update, the old and the
+    /// new stores need not trust each other: the files of the other nodes change too.
+    pub(crate) fn renewed(&self) -> Result<Self, String> {
+        let java = SystemProperties::from_environment()?;
+        let new = Self::load(&self.listener, &java).map_err(|error| error.to_string())?;
+        // An expired certificate has no peers left to lock out.
+        if self.leaf().is_some_and(|leaf| leaf.check_validity(UnixTime::now()).is_ok()) {
+            new.check_keeps_names(self)?;
+        }
+        if self.listener.outbound && self.check_trusts(self).is_ok() {
+            let trusted = new.check_trusts(&new);
+            trusted.map_err(|cause| format!("connections between nodes would fail: {cause}"))?;
+        }
+        Ok(new)
+    }
+
+    fn check_keeps_names(&self, old: &Self) -> Result<(), String> {
         let allows = |key| is(&self.listener.properties, key, "true");
         if let (Some(old), Some(new)) = (old.leaf(), self.leaf()) {
             if old.subject().to_string() != new.subject().to_string()
@@ -178,12 +209,14 @@ impl Context {
                 return Err(format!("{new} cannot drop {lost} without ssl.allow.san.changes"));
             }
         }
-        // Assume that the other nodes still have the old settings, unless those already fail.
-        if self.listener.outbound && old.check_trusts(old).is_ok() {
-            let both_ways = old.check_trusts(self).and_then(|()| self.check_trusts(old));
-            both_ways.map_err(|cause| format!("connections between nodes would fail: {cause}"))?;
-        }
         Ok(())
+    }
+
+    /// The first and the last valid second of the presented certificate that expires first.
+    pub(crate) fn validity(&self) -> Option<[i64; 2]> {
+        let Identity { leaf, issuers, .. } = self.identity.as_ref()?;
+        let issuers = issuers.iter().filter_map(|der| Certificate::parse(der).ok());
+        std::iter::once(leaf.valid).chain(issuers.map(|it| it.valid)).min_by_key(|[_, last]| *last)
     }
 
     /// Logs the certificate in use.

@@ -21,6 +21,8 @@ mod names;
 mod option_tests;
 mod properties;
 mod registry;
+#[cfg(test)]
+mod reload_tests;
 mod session;
 mod signature;
 mod stores;
@@ -28,11 +30,12 @@ mod stores;
 mod tests;
 mod trust;
 mod verifier;
+mod watch;
 
 pub use context::{Context, client_config, client_config_with, server_config};
 pub use error::{ConfigError, RegistryError, SessionError};
 pub use https::{TlsConnector, TlsTransport};
 pub use java::SystemProperties;
 pub use properties::check_supported;
-pub use registry::Registry;
+pub use registry::{Registry, StoreStatus};
 pub use session::Session;

@@ -19,7 +19,7 @@ use crate::{ConfigError, Context, Registry, Session, SessionError, SystemPropert
 pub(crate) type Edit = fn(&mut CertificateParams);
 const LEAF: Edit = |_| {};
 pub(crate) const CA: Edit = |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-const EXPIRED: Edit = |params| params.not_after = date_time_ymd(2001, 1, 1);
+pub(crate) const EXPIRED: Edit = |params| params.not_after = date_time_ymd(2001, 1, 1);
 const CONSTRAINED: Edit = |params| {
     let permitted_subtrees = vec![GeneralSubtree::DnsName("other".into())];
     params.name_constraints =
@@ -28,8 +28,8 @@ const CONSTRAINED: Edit = |params| {
 pub(crate) const REQUIRED: (&str, &str) = ("ssl.client.auth", "required");
 
 pub(crate) struct Identity {
-    issuer: Issuer<'static, KeyPair>,
-    certificate: rcgen::Certificate,
+    pub(crate) issuer: Issuer<'static, KeyPair>,
+    pub(crate) certificate: rcgen::Certificate,
 }
 
 /// `names` is a common name, followed by alternative names.

@@ -29,7 +29,7 @@ pub use api::health::cluster_health;
 pub use api::lookup::{Brokers, Lookup};
 pub use health::Probe;
 pub use history::{History, TopicRates};
-pub use process::Process;
+pub use process::{Disk, Process, TlsStores};
 pub use routes::{Route, View};
 pub use sample::{Identity, Sample, Thread};
 pub use settings::Settings;

@@ -1,6 +1,9 @@
-//! The process's own figures, from the text of `/proc/self`.
+//! The figures that no shard reports: those of `/proc/self`, the disks and the TLS stores.
 
-/// What the kernel reports of the process. A figure is absent if its file could not be read.
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The state of the process. A figure is absent if its file could not be read.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Process {
     pub(crate) cpu_seconds: Option<f64>,
@@ -11,6 +14,32 @@ pub struct Process {
     pub(crate) open_files_max: Option<f64>,
     pub(crate) disk_read_bytes: Option<f64>,
     pub(crate) disk_write_bytes: Option<f64>,
+    /// The log and metadata directories that could be measured.
+    pub disks: Vec<Disk>,
+    /// The listeners that use TLS in either direction.
+    pub tls: Vec<TlsStores>,
+}
+
+/// The file system of a directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Disk {
+    /// The directory, as it is configured.
+    pub path: PathBuf,
+    /// The capacity.
+    pub total_bytes: u64,
+    /// What an unprivileged process can still write.
+    pub usable_bytes: u64,
+}
+
+/// The stores of one listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsStores {
+    /// The listener's name.
+    pub listener: Arc<str>,
+    /// The first and the last valid second of its certificate, since 1970, if it has one.
+    pub validity: Option<[i64; 2]>,
+    /// Whether the files have changed and cannot be used.
+    pub has_reload_failed: bool,
 }
 
 /// `USER_HZ`, the unit of times in `/proc`.
@@ -34,6 +63,7 @@ impl Process {
             open_files_max: number(&limits, "Max open files"),
             disk_read_bytes: number(&io, "read_bytes:"),
             disk_write_bytes: number(&io, "write_bytes:"),
+            ..Self::default()
         }
     }
 }
@@ -65,6 +95,7 @@ mod tests {
             open_files_max: Some(1024.0),
             disk_read_bytes: Some(3.0),
             disk_write_bytes: Some(4.0),
+            ..Process::default()
         };
         assert_eq!(Process::parse(read, Some(6)), expected);
         assert_eq!(Process::parse(|_| String::new(), None), Process::default());

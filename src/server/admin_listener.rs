@@ -6,13 +6,16 @@
 )]
 
 mod broker_client;
+mod disks;
 
 use std::fs;
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
-use admin::{ClusterView, History, Identity, Process, Route, Sample, Thread, TopicRates, View};
+use admin::{
+    ClusterView, History, Identity, Process, Route, Sample, Thread, TlsStores, TopicRates, View,
+};
 use httpd::{Limits, ReloadingTls, Throttle, ThrottleLimits};
 use inspect::Collector;
 use node::NodePlan;
@@ -20,11 +23,11 @@ use runtime::Monitor;
 use telemetry::NodeReport;
 
 use self::broker_client::BrokerClient;
-use crate::{build_info, listeners};
+use self::disks::Disks;
+use crate::{build_info, directories, listeners};
 
 /// Shorter than the interval of the shards' reports, so that the history misses none.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(400);
-const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 /// Every page shows the health, so it does not wait for a hung broker.
 const HEALTH_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Cluster pages are costly and lookups and searches wait for brokers. Each kind has its own queue,
@@ -48,11 +51,15 @@ pub(crate) fn start(plan: &NodePlan, tls: Arc<tls::Registry>) -> Result<Option<M
         started_ms: wall_ms(),
         min_isr: min_isr.and_then(|it| it.parse().ok()).unwrap_or(1),
     };
+    let disks = Disks::watch(directories::paths(config))
+        .map_err(|error| format!("corelane.admin.listener: cannot start a thread: {error}"))?;
     let observer = Arc::new(Observer {
         identity: Arc::new(identity),
         started: Instant::now(),
         monitor: Monitor::default(),
         history: Mutex::default(),
+        tls: Arc::clone(&tls),
+        disks,
     });
     let brokers = BrokerClient::new(plan, tls, observer.monitor.clone());
     listen(settings, &observer, brokers)
@@ -65,7 +72,7 @@ fn listen(
     observer: &Arc<Observer>,
     brokers: BrokerClient,
 ) -> Result<(), String> {
-    let load = |properties| ReloadingTls::load(properties, TLS_RELOAD_INTERVAL);
+    let load = |properties| ReloadingTls::load(properties, Arc::clone(&observer.tls));
     let tls = settings.tls.clone().map(load).transpose()?;
     let address = listeners::resolve(&settings.address.host, settings.address.port)?;
     let (port, socket) = TcpListener::bind(address)
@@ -94,6 +101,7 @@ fn handler(
             Route::Fixed(response) => Some(response),
             Route::Probe(probe) => Some(probe.respond(&observer.sample())),
             Route::View(view) => {
+                let process = || observer.process();
                 views.run(|| view.render(&observer.sample(), &observer.history(), process))
             }
             Route::Cluster(view) => match collector.snapshot() {
@@ -122,6 +130,8 @@ struct Observer {
     started: Instant,
     monitor: Monitor,
     history: Mutex<History>,
+    tls: Arc<tls::Registry>,
+    disks: Disks,
 }
 
 impl Observer {
@@ -140,6 +150,18 @@ impl Observer {
 
     fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock().expect("the history lock is not poisoned")
+    }
+
+    fn process(&self) -> Process {
+        let read =
+            |name: &str| fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
+        let open_files = fs::read_dir("/proc/self/fd").map(Iterator::count).ok();
+        let mut process = Process::parse(read, open_files);
+        process.disks = self.disks.latest();
+        for tls::StoreStatus { listener, validity, has_reload_failed } in self.tls.statuses() {
+            process.tls.push(TlsStores { listener, validity, has_reload_failed });
+        }
+        process
     }
 
     fn sample(&self) -> Sample {
@@ -162,11 +184,6 @@ impl Observer {
             node: NodeReport::new(shards.into_iter().filter_map(|shard| shard.report)),
         }
     }
-}
-
-fn process() -> Process {
-    let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
-    Process::parse(read, fs::read_dir("/proc/self/fd").map(Iterator::count).ok())
 }
 
 fn wall_ms() -> i64 {

@@ -42,6 +42,14 @@ enum Format {
 /// The name of a setting, and its value.
 type Setting<'a> = (&'static str, Option<&'a str>);
 
+/// The files that a listener's stores come from.
+pub(crate) fn paths(properties: &Properties, java: &SystemProperties) -> Vec<String> {
+    let [inline, location] = TRUST_STORE_KEYS.map(|key| get(properties, key));
+    let default = java.get("javax.net.ssl.trustStore").filter(|_| inline.is_none());
+    let paths = [get(properties, "ssl.keystore.location"), location.or(default)];
+    paths.into_iter().flatten().map(str::to_owned).collect()
+}
+
 /// The certificates of `ssl.truststore.*`, if there is a trust store.
 pub(crate) fn trust_store(properties: &Properties) -> Result<Option<Vec<Certificate>>, String> {
     let [inline, location] = TRUST_STORE_KEYS;

@@ -6,6 +6,7 @@ mod exposition;
 mod groups;
 mod kafka;
 mod moves;
+mod outlook;
 mod share;
 mod tiering;
 
@@ -41,5 +42,6 @@ pub(crate) fn render(sample: &Sample, history: &History, process: &Process) -> S
     let mut out = Exposition::default();
     kafka::write(&mut out, sample, history, process);
     corelane::write(&mut out, sample, history, process);
+    outlook::write(&mut out, sample, process);
     out.finish()
 }

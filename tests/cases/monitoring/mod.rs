@@ -4,6 +4,7 @@ mod blocked;
 mod cluster_view;
 mod console;
 mod listener;
+mod outlook;
 mod prometheus;
 mod stages;
 

@@ -12,6 +12,9 @@ use tempfile::TempDir;
 
 use super::{HOSTILE, Monitored, TOPIC, is_kafka, json};
 
+/// These nodes have no TLS listener, so `outlook` looks for the metrics with this prefix.
+pub(super) const TLS_PREFIX: &str = "corelane_tls_";
+
 #[test]
 fn the_rules_are_valid_and_pass_their_tests() {
     for line in ["check config prometheus.yml", "test rules alerts_test.yml"] {
@@ -46,7 +49,9 @@ fn three_nodes_fill_the_dashboard_and_a_killed_one_fires_alerts() {
             prometheus.values(&query).iter().any(|value| value.is_finite())
         });
     }
-    for metric in metrics_in(&read("prometheus/alerts.yml")) {
+    for metric in
+        metrics_in(&read("prometheus/alerts.yml")).filter(|it| !it.starts_with(TLS_PREFIX))
+    {
         await_that(&format!("{metric} exists"), || !prometheus.values(metric).is_empty());
     }
 
@@ -152,12 +157,12 @@ fn dashboard_queries() -> Vec<String> {
     queries
 }
 
-fn metrics_in(rules: &str) -> impl Iterator<Item = &str> {
+pub(super) fn metrics_in(rules: &str) -> impl Iterator<Item = &str> {
     let words = rules.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     words.filter(|word| ["kafka_", "corelane_", "process_"].iter().any(|it| word.starts_with(it)))
 }
 
-fn read(file: &str) -> String {
+pub(super) fn read(file: &str) -> String {
     fs::read_to_string(deploy(file)).expect("a file of deploy/")
 }
 

@@ -1,6 +1,7 @@
 //! TLS listeners with real stores and real clients.
 
 mod chains;
+mod renewal;
 mod stores;
 mod updates;
 
@@ -33,6 +34,12 @@ fn prepare(common: &str, listeners: &[String]) -> (Broker, Vec<u16>) {
     });
     broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
     (broker, ports)
+}
+
+/// The settings for a copy of `broker.p12`, so that a new certificate does not reload it.
+fn copied_store(files: &Certificates) -> String {
+    std::fs::copy(files.path("broker.p12"), files.path("copy.p12")).expect("it was issued");
+    files.properties("copy")
 }
 
 /// Whether OpenSSL's client completes a handshake. In TLS 1.2 that includes its own login.
@@ -164,7 +171,7 @@ fn kafka_configs_replaces_a_key_store_unless_it_is_bad() {
         "config.providers=file\nssl.keystore.password=${{file:{secrets}:store}}\n\
          config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider"
     );
-    let (mut broker, ports) = start(&(files.properties("broker") + &provided), &[String::new()]);
+    let (mut broker, ports) = start(&(copied_store(&files) + &provided), &[String::new()]);
     let client = files.write("client", &(files.properties("admin") + "security.protocol=SSL"));
     let configs = |line: &str| -> Finished {
         let line = format!("configs --bootstrap-server {{}} --command-config {client} {line}");
@@ -183,17 +190,22 @@ fn kafka_configs_replaces_a_key_store_unless_it_is_bad() {
     // The second round changes only the file.
     for _ in 0..2 {
         files.issue("broker", "ca");
-        std::fs::copy(files.path("broker.p12"), files.path("new.p12")).unwrap();
         assert!(!files.is_served("broker", ports[0]));
+        std::fs::copy(files.path("broker.p12"), files.path("new.p12")).unwrap();
         load("new.p12").ok();
         await_that("the new certificate is served", || files.is_served("broker", ports[0]));
     }
     let described =
         configs("--broker 1 --describe --all").ok().says("l0.ssl.keystore.password=null");
     if target() == Target::Corelane {
+        await_that("the start and both commands have loaded the store", || {
+            let log = broker.log_text();
+            let unasked = log.matches("the TLS store files have changed").count();
+            log.matches("loaded TLS settings").count() >= unasked + 3
+        });
         assert!(!(described.stdout + &broker.log_text()).contains(STORE_PASSWORD));
         broker.stop();
-        broker.edit_properties(|before| before.replace("broker.p12", "admin.p12"));
+        broker.edit_properties(|before| before.replace("copy.p12", "admin.p12"));
         broker.start_and_wait();
         await_that("the dynamic config is restored", || files.is_served("broker", ports[0]));
         broker.stop();

@@ -6,7 +6,7 @@ use client::{ConfigResource, requests};
 use protocol::ErrorCode;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-use super::{check, handshake, start};
+use super::{check, copied_store, handshake, start};
 use crate::listeners::{replicated_bytes, start_with_tls_listener, write_to_leader};
 
 /// Sets configs of one listener of broker `id`. Returns whether the change is accepted.
@@ -55,7 +55,7 @@ fn each_form_of_key_store_is_replaced() {
     }
     let files = Certificates::generate();
     files.issue("broker", "ca");
-    let (broker, ports) = start("", &[files.properties("broker"), inline(&files)]);
+    let (broker, ports) = start("", &[copied_store(&files), inline(&files)]);
     // The last config of each change is one that it cannot do without.
     let replace = |index: usize, configs: &[(&str, &str)]| {
         let listener = (1, &*format!("l{index}"));
