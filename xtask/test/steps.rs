@@ -127,6 +127,8 @@ fn clippy(root: &Path) -> Result<(), String> {
 fn shellcheck(root: &Path) -> Result<(), String> {
     let mut command = Command::new("shellcheck");
     command.args(["postinst", "postrm", "prerm"]).current_dir(root.join("deploy/debian"));
+    let scripts = ["check-removal", "rack", "safe-stop"];
+    command.args(scripts.map(|name| format!("../helm/corelane/scripts/{name}.sh")));
     succeed(&mut command, "shellcheck")
 }
 

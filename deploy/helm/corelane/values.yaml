@@ -7,11 +7,36 @@ image:
   # Such as [{name: registry}].
   pullSecrets: []
 
-# Every node is a broker. Its id is the index of its pod.
+# The number of brokers. A broker's id is the index of its pod.
 # Run `corelane cluster decommission` before lowering this (docs/scaling.md).
 replicas: 3
-# How many of the nodes, counted from the first, are also controllers. Fixed after the first install.
+# Refuses to lower `replicas` while the removed brokers hold data. `auto` covers Helm's upgrades and
+# rollbacks, `always` also renders the hook under `helm template` (Argo CD), and `never` omits it.
+removalCheck: auto
+# The number of controllers: the first brokers, unless dedicated. Fixed after the first install.
 controllers: 3
+
+# Runs the controllers in pods of their own, with ids from 9000.
+dedicatedControllers:
+  # Fixed after the first install.
+  enabled: false
+  # Overrides `config`.
+  config: {}
+  storage:
+    size: 10Gi
+    # Defaults to storage.className.
+    className: ""
+  resources:
+    requests:
+      cpu: 1
+      memory: 2Gi
+    limits:
+      cpu: 1
+      memory: 2Gi
+  # These two default to those of the brokers.
+  nodeSelector: {}
+  tolerations: []
+  topologySpreadConstraints: []
 
 # Fixed after the first install. Defaults to an id derived from the namespace and release name.
 clusterId: ""
@@ -26,6 +51,9 @@ env: []
 extraArgs: []
 # A Secret to mount at /etc/kafka/secrets, for key stores.
 secretName: ""
+# Further volumes and mounts, in a pod's format.
+extraVolumes: []
+extraVolumeMounts: []
 # text or json.
 logFormat: json
 
@@ -47,9 +75,38 @@ external:
   annotations: {}
 
 storage:
+  # Of each data volume. After you raise a size, run the commands that Helm prints.
   size: 100Gi
   # Defaults to the cluster's default class.
   className: ""
+  # The data volumes of each broker. To raise it later, see docs/kubernetes.md.
+  volumes: 1
+  # With a size, the metadata log gets its own volume. Choose at the first install.
+  metadata:
+    size: ""
+    # Defaults to storage.className.
+    className: ""
+
+# Sets broker.rack to a label of the pod's machine, and spreads the pods over that label.
+rack:
+  enabled: false
+  nodeLabel: topology.kubernetes.io/zone
+  # A ClusterRole that lets the service account get nodes. Without it, grant that yourself.
+  createRole: true
+
+serviceAccount:
+  # `rack` also creates one, unless you name an existing account.
+  create: false
+  name: ""
+  # For a cloud identity, such as eks.amazonaws.com/role-arn.
+  annotations: {}
+
+# For the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  labels: {}
+  # Further fields of its endpoint, such as interval, basicAuth and tlsConfig.
+  endpoint: {}
 
 # The CPU limit sets the number of shards. The memory limit includes the page cache.
 # The limits on tasks, locked memory and open files are the machine's (docs/install.md).
@@ -66,14 +123,24 @@ resources:
 # `type: Localhost` and `localhostProfile: corelane.json`.
 seccompProfile:
   type: RuntimeDefault
+# Leaves the user, group and fsGroup (1000) to the platform, as OpenShift requires.
+arbitraryUser: false
+# Overrides fields of the pods' security context, such as runAsUser.
+podSecurityContext: {}
 
 # `required` keeps the nodes on different machines. `preferred` also fits a smaller cluster.
 antiAffinity: preferred
 nodeSelector: {}
 tolerations: []
 topologySpreadConstraints: []
+priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
+# For the pods, and for every object except the volume claims.
+commonLabels: {}
 
-# The pause between two restarts of a rolling update, in which the restarted node catches up.
+# How long a restarted node runs before the next one stops. It must cover the DNS caches.
 minReadySeconds: 30
-terminationGracePeriodSeconds: 120
+# A deleted pod keeps serving until it can stop safely, but no longer than this. The last 120 s, or
+# half if that is less, are for the shutdown.
+terminationGracePeriodSeconds: 1800

@@ -1,8 +1,9 @@
-//! The image, the Compose file and the chart under Podman. See `docs/contributing/campaigns.md`.
+//! The image, the Compose file and the chart under Podman, and the chart on Kubernetes.
+//! See `docs/contributing/campaigns.md`.
 
 mod restarts;
 
-use blackbox::{TestClient, await_that};
+use blackbox::{Program, TestClient, await_that, corelane, python};
 use serde_json::{Value, json};
 
 use self::restarts::{Node, restart_each_under_load};
@@ -10,6 +11,18 @@ use super::kubernetes::{Pod, Release, SECRET};
 use super::podman::{IMAGE, NETWORK, Podman};
 use super::{RUNNING, compose_services, deploy, items, text};
 use crate::campaign::log_progress;
+use crate::mixed::versions_campaign::{PREVIOUS_RELEASE, released};
+
+#[test]
+#[ignore = "a campaign"]
+fn kubernetes() {
+    let Program::Corelane(previous) = released(PREVIOUS_RELEASE) else {
+        panic!("a release is a Corelane binary")
+    };
+    let mut command = python("kubernetes_campaign");
+    command.arg(corelane()).arg(PREVIOUS_RELEASE).arg(previous);
+    assert!(command.status().unwrap().success(), "the Kubernetes campaign failed");
+}
 
 #[test]
 #[ignore = "a campaign"]

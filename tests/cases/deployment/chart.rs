@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::kubernetes::{Release, SECRET, helm};
+use super::items;
+use super::kubernetes::{Release, SECRET, helm, selects};
 use super::loopback::assert_forms_a_cluster;
 
 fn secret(name: &str, is_optional: bool) -> Value {
@@ -18,6 +19,24 @@ fn external(key: &str, value: Value) -> Value {
     values
 }
 
+fn production() -> Value {
+    json!({
+        "dedicatedControllers": {"enabled": true},
+        "storage": {"volumes": 2, "metadata": {"size": "5Gi"}},
+        "rack": {"enabled": true},
+        "serviceAccount": {"create": true, "annotations": {"role": "events"}},
+        "serviceMonitor": {"enabled": true},
+        "extraVolumes": [{"name": "logins", "secret": {"secretName": "logins"}}],
+        "extraVolumeMounts": [{"name": "logins", "mountPath": "/logins"}],
+        "commonLabels": {"team": "shop"},
+        "podLabels": {"tier": "data"},
+        "priorityClassName": "high",
+        "arbitraryUser": true,
+        "podSecurityContext": {"runAsGroup": 0},
+        "removalCheck": "always",
+    })
+}
+
 #[test]
 #[ignore = "needs helm"]
 fn the_chart_passes_lint_and_rejects_bad_values() {
@@ -25,6 +44,7 @@ fn the_chart_passes_lint_and_rejects_bad_values() {
     helm("lint --strict", &none).ok();
     let options = "--set secretName=stores,antiAffinity=required,storage.className=a";
     helm(&format!("lint --strict {options}"), &external("annotations", json!({"a": "b"}))).ok();
+    helm("lint --strict", &production()).ok();
     // The values of a release from before external access.
     helm("template --set external=null", &none).ok();
     helm("template --set replicas=2", &none).fails().says("replicas must be at least controllers");
@@ -35,6 +55,13 @@ fn the_chart_passes_lint_and_rejects_bad_values() {
         ("image.repo=a", "repo"),
         ("image.pullSecrets={a}", "pullSecrets"),
         (r"config.node\.id=5", "remove node.id"),
+        (r"rack.enabled=true,config.broker\.rack=a", "remove broker.rack"),
+        ("rack.enabled=true,extraArgs={--config=a}", "properties file"),
+        (r"storage.volumes=2,config.log\.dirs=/a", "remove log.dirs"),
+        ("storage.size=1GB", "not a size"),
+        (r"podLabels.app\.kubernetes\.io/name=a", "sets the label"),
+        ("serviceAccount.annotations.a=b", "needs serviceAccount.create"),
+        ("dedicatedControllers.enabled=true,env[0].name=KAFKA_LISTENERS", "remove KAFKA_LISTENERS"),
     ] {
         helm(&format!("template --set {setting}"), &none).fails().says(expected);
     }
@@ -46,7 +73,7 @@ fn the_chart_passes_lint_and_rejects_bad_values() {
 #[test]
 #[ignore = "needs helm"]
 fn the_rendered_nodes_form_a_cluster() {
-    for (values, count) in [(json!({}), 3), (json!({"replicas": 4}), 4)] {
+    for (values, count) in [(json!({}), 3), (json!({"replicas": 4}), 4), (production(), 6)] {
         let release = Release::render(&values);
         let set = &release.stateful_set()["spec"];
         let mut services = release.of_kind("Service").into_iter();
@@ -149,4 +176,97 @@ fn incomplete_external_access_is_rejected() {
     let mut values = external("type", json!("NodePort"));
     values["config"] = json!({"listener.security.protocol.map": "external:PLAINTEXT"});
     helm("template", &values).fails().says("remove EXTERNAL");
+}
+
+/// `helm upgrade --reuse-values` lacks the newer keys, and cannot change the immutable fields.
+#[test]
+#[ignore = "needs helm"]
+fn the_values_of_80138bd9_render_the_same_objects() {
+    let newer = "arbitraryUser commonLabels dedicatedControllers extraVolumeMounts extraVolumes \
+                 podLabels podSecurityContext priorityClassName rack removalCheck serviceAccount \
+                 serviceMonitor";
+    let mut values = json!({"storage": {"volumes": null, "metadata": null}});
+    for key in newer.split(' ') {
+        values[key] = Value::Null;
+    }
+    assert_eq!(helm("template", &values).ok().stdout, helm("template", &json!({})).ok().stdout);
+
+    let id = "5L6g3nShT-eMCtK--X86sw";
+    let release = Release::render(&json!({"clusterId": id}));
+    let set = &release.stateful_set()["spec"];
+    let annotations = json!({"corelane/controllers": "3", "corelane/cluster-id": id});
+    let claim = json!({
+        "metadata": {"name": "data", "annotations": annotations},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "100Gi"}}},
+    });
+    assert_eq!(set["volumeClaimTemplates"], json!([claim]));
+    let labels =
+        json!({"app.kubernetes.io/name": "corelane", "app.kubernetes.io/instance": "events"});
+    assert_eq!(set["selector"], json!({"matchLabels": labels}));
+    assert!(release.of_kind("Job").is_empty());
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn the_stop_hook_leaves_time_for_the_shutdown() {
+    for (grace, wait) in [(1800, "--wait=1680"), (120, "--wait=60")] {
+        let values = json!({"terminationGracePeriodSeconds": grace, "minReadySeconds": 7});
+        let release = Release::render(&values);
+        let hook = &release.pod_spec()["containers"][0]["lifecycle"]["preStop"];
+        assert!(items(&hook["exec"]["command"]).ends_with(&[json!(wait), json!("--settle=7")]));
+        assert_eq!(release.probe_paths()[2], "/readyz?in-sync");
+    }
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn production_values_reach_every_pod() {
+    let release = Release::render(&production());
+    for owner in [release.of_kind("StatefulSet"), release.of_kind("Job")].concat() {
+        let pod = &owner["spec"]["template"];
+        assert!(selects(&json!({"team": "shop", "tier": "data"}), &pod["metadata"]["labels"]));
+        let spec = &pod["spec"];
+        assert_eq!(spec["priorityClassName"], "high");
+        assert_eq!(spec["securityContext"]["runAsGroup"], 0);
+        assert!(spec["securityContext"]["runAsUser"].is_null());
+        for list in [&spec["volumes"], &spec["containers"][0]["volumeMounts"]] {
+            assert!(items(list).iter().any(|it| it["name"] == "logins"), "{list}");
+        }
+    }
+    let account = &release.of_kind("ServiceAccount")[0]["metadata"];
+    assert_eq!(account["annotations"]["role"], "events");
+    assert_eq!(release.pod_spec()["serviceAccountName"], account["name"]);
+    let pods = release.pods();
+    for (index, name, expected) in [
+        (0, "KAFKA_LOG_DIRS", "/var/lib/kafka/data/logs,/var/lib/kafka/data-1/logs"),
+        (0, "KAFKA_METADATA_LOG_DIR", "/var/lib/kafka/metadata/logs"),
+        (5, "KAFKA_NODE_ID", "9002"),
+        (5, "KAFKA_LISTENERS", "CONTROLLER://:9093"),
+    ] {
+        assert_eq!(pods[index].container.variables[name], expected);
+    }
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn selectors_keep_brokers_controllers_and_the_removal_check_apart() {
+    let release = Release::render(&production());
+    let owners = [release.of_kind("StatefulSet"), release.of_kind("Job")].concat();
+    assert_eq!(owners.len(), 3);
+    let selected = |selector: &Value| {
+        let labels = owners.iter().map(|it| &it["spec"]["template"]["metadata"]["labels"]);
+        labels.map(|it| selects(selector, it)).collect::<Vec<_>>()
+    };
+    let (brokers, controllers) = ([true, false, false], [false, true, false]);
+    let (services, budgets) = (release.of_kind("Service"), release.of_kind("PodDisruptionBudget"));
+    let found: Vec<_> = services.iter().map(|it| selected(&it["spec"]["selector"])).collect();
+    assert_eq!(found, [brokers, brokers, controllers]);
+    let found: Vec<_> =
+        budgets.iter().map(|it| selected(&it["spec"]["selector"]["matchLabels"])).collect();
+    assert_eq!(found, [brokers, controllers]);
+    let monitored = &release.of_kind("ServiceMonitor")[0]["spec"]["selector"]["matchLabels"];
+    for service in services {
+        let lists_unready = service["spec"]["publishNotReadyAddresses"].as_bool() == Some(true);
+        assert_eq!(selects(monitored, &service["metadata"]["labels"]), lists_unready);
+    }
 }

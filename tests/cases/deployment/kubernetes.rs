@@ -39,6 +39,7 @@ impl Release {
         self.0.iter().filter(|object| object["kind"] == kind).collect()
     }
 
+    /// That of the brokers.
     pub(super) fn stateful_set(&self) -> &Value {
         self.of_kind("StatefulSet")[0]
     }
@@ -53,37 +54,38 @@ impl Release {
         probes.map(|probe| text(&container[probe]["httpGet"]["path"]))
     }
 
+    /// The brokers, and then any dedicated controllers.
     pub(super) fn pods(&self) -> Vec<Pod> {
-        let replicas = self.stateful_set()["spec"]["replicas"].as_i64().unwrap();
-        (0..replicas).map(|index| self.pod(index)).collect()
+        let mut pods = Vec::new();
+        for set in self.of_kind("StatefulSet") {
+            let replicas = set["spec"]["replicas"].as_i64().unwrap();
+            pods.extend((0..replicas).map(|index| Self::pod(set, index)));
+        }
+        pods
     }
 
     /// Each node port whose Service selects the pod, and the container port behind it.
     pub(super) fn node_ports(&self, pod: &Pod) -> Vec<(u16, u16)> {
-        let selects = |service: &&Value| {
-            let selector = service["spec"]["selector"].as_object().unwrap();
-            selector.iter().all(|(label, value)| pod.labels[label] == *value)
-        };
+        let has_pod = |service: &&Value| selects(&service["spec"]["selector"], &pod.labels);
         let number = |value: &Value| u16::try_from(value.as_u64()?).ok();
         let forwarded = |port: &Value| {
             let mut targets = items(&self.pod_spec()["containers"][0]["ports"]).iter();
             let target = targets.find(|it| it["name"] == port["targetPort"]).expect("a named port");
             Some((number(&port["nodePort"])?, number(&target["containerPort"])?))
         };
-        let services = self.of_kind("Service").into_iter().filter(selects);
+        let services = self.of_kind("Service").into_iter().filter(has_pod);
         services
             .flat_map(|service| items(&service["spec"]["ports"]))
             .filter_map(forwarded)
             .collect()
     }
 
-    fn pod(&self, index: i64) -> Pod {
-        let set = self.stateful_set();
+    fn pod(set: &Value, index: i64) -> Pod {
         let name = format!("{}-{index}", text(&set["metadata"]["name"]));
         let mut labels = set["spec"]["template"]["metadata"]["labels"].clone();
         labels["apps.kubernetes.io/pod-index"] = json!(index.to_string());
         labels["statefulset.kubernetes.io/pod-name"] = json!(name);
-        let spec = &self.pod_spec()["containers"][0];
+        let spec = &set["spec"]["template"]["spec"]["containers"][0];
         let mut variables = BTreeMap::new();
         for variable in items(&spec["env"]) {
             let source = &variable["valueFrom"];
@@ -102,6 +104,10 @@ impl Release {
             items(&spec["args"]).iter().map(|it| expand(&text(it), &variables)).collect();
         Pod { name, labels, container: Container { host, arguments, variables } }
     }
+}
+
+pub(super) fn selects(selector: &Value, labels: &Value) -> bool {
+    selector.as_object().unwrap().iter().all(|(label, value)| labels[label] == *value)
 }
 
 /// Replaces `$(NAME)` if the variable is defined, and `$$` with `$`.

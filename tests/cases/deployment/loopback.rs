@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::{RUNNING, confined, start_node};
 
-const VOLUME: &str = "/var/lib/kafka/data";
+const VOLUMES: &str = "/var/lib/kafka";
 const ADDRESSES: [&str; 4] = [
     "KAFKA_ADVERTISED_LISTENERS",
     "KAFKA_CONTROLLER_QUORUM_VOTERS",
@@ -54,7 +54,7 @@ impl Ports {
         for (name, value) in &container.variables {
             match ADDRESSES.contains(&name.as_str()) {
                 true => command.env(name, self.localize(&container.host, value)),
-                false => command.env(name, value.replace(VOLUME, &volume)),
+                false => command.env(name, value.replace(VOLUMES, &volume)),
             };
         }
         start_node(&command)
@@ -75,7 +75,9 @@ pub(super) fn assert_forms_a_cluster(containers: &[Container], probes: &[&str]) 
     let (volumes, mut ports) = (TempDir::new().unwrap(), Ports::default());
     let mut nodes: Vec<_> = containers.iter().map(|it| ports.start(it, volumes.path())).collect();
     for (node, container) in nodes.iter_mut().zip(containers) {
-        node.wait_for(RUNNING);
+        let roles = container.variables.get("KAFKA_PROCESS_ROLES");
+        let is_broker = roles.is_none_or(|roles| roles.contains("broker"));
+        node.wait_for(if is_broker { RUNNING } else { "I/O backend" });
         let log = node.stdout();
         assert!(log.contains("io_uring") && !log.contains("epoll"), "{log}");
         assert!(!log.contains("ignoring"), "{log}");

@@ -14,7 +14,7 @@ const KAFKA_3_9: Program = Program::Kafka("3.9.2");
 const KAFKA_4_0: Program = Program::Kafka("4.0.2");
 const FIRST_RELEASE: &str = "ced499e";
 /// It replicates only with plain Fetch requests.
-const PREVIOUS_RELEASE: &str = "80138bd9";
+pub(crate) const PREVIOUS_RELEASE: &str = "80138bd9";
 const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=4096\n";
 
 #[test]
@@ -109,7 +109,7 @@ fn forwards_newer_requests(broker: &Broker) {
 }
 
 /// A debug build of a release, made from this repository's history on first use.
-fn released(commit: &str) -> Program {
+pub(crate) fn released(commit: &str) -> Program {
     let root = xtask::workspace_root();
     let source = root.join("target/releases").join(commit);
     let binary = source.join("target/debug/corelane");

@@ -4,13 +4,22 @@ keeps the text, which could become a password. So the configs that refer to `env
 others precede it, and every reference is checked.
 */}}
 {{- define "corelane.env" -}}
-{{- $fields := dict "POD_NAME" "metadata.name" "KAFKA_NODE_ID" "metadata.labels['apps.kubernetes.io/pod-index']" -}}
+{{- $index := ternary "KAFKA_NODE_ID" "POD_INDEX" .pool.isBroker -}}
+{{- $fields := dict "POD_NAME" "metadata.name" $index "metadata.labels['apps.kubernetes.io/pod-index']" -}}
+{{- $early := list -}}
+{{- if .pool.isCheck -}}
+{{- /* The removal check uses the credentials of the first broker. */ -}}
+{{- $fields = dict -}}
+{{- $early = list (dict "name" "POD_NAME" "value" (printf "%s-0" .pool.name)) (dict "name" $index "value" "0") -}}
+{{- end -}}
 {{- if include "corelane.hasExternal" . -}}
 {{- $_ := set $fields "HOST_IP" "status.hostIP" -}}
 {{- end -}}
-{{- $early := list -}}
 {{- range $name, $path := $fields -}}
 {{- $early = append $early (dict "name" $name "valueFrom" (dict "fieldRef" (dict "fieldPath" $path))) -}}
+{{- end -}}
+{{- if not .pool.isBroker -}}
+{{- $early = append $early (dict "name" "KAFKA_NODE_ID" "value" (printf "%s$(POD_INDEX)" (include "corelane.controllerIdPrefix" .))) -}}
 {{- end -}}
 {{- $early = append $early (dict "name" "CLUSTER_ID" "value" (include "corelane.clusterId" .)) -}}
 {{- $early = append $early (dict "name" "CORELANE_LOG_FORMAT" "value" .Values.logFormat) -}}

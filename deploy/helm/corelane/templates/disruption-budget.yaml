@@ -1,7 +1,10 @@
+{{- range $pool := include "corelane.pools" . | fromYamlArray }}
+{{- with set (omit $ "pool") "pool" $pool }}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ include "corelane.name" . }}
+  name: {{ $pool.name }}
   labels:
     {{- include "corelane.labels" . | nindent 4 }}
 spec:
@@ -9,3 +12,5 @@ spec:
   selector:
     matchLabels:
       {{- include "corelane.selector" . | nindent 6 }}
+{{- end }}
+{{- end }}

@@ -1,16 +1,21 @@
-{{- $name := include "corelane.name" . }}
-{{- $hasTls := eq (get .Values.config "corelane.admin.tls.enable" | toString | lower) "true" }}
-{{- $tag := .Values.image.tag | default .Chart.AppVersion }}
-{{- $scheme := ternary "HTTPS" "HTTP" $hasTls }}
+{{- include "corelane.checkLayout" . }}
+{{- $scheme := include "corelane.adminScheme" . | upper }}
+{{- $zoneLabel := (.Values.rack).nodeLabel | default "topology.kubernetes.io/zone" }}
+{{- $grace := int .Values.terminationGracePeriodSeconds }}
+{{- range $pool := include "corelane.pools" . | fromYamlArray }}
+{{- with set (omit $ "pool") "pool" $pool }}
+{{- include "corelane.checkMetadataDirectory" . }}
+{{- $hasRack := and $pool.isBroker (.Values.rack).enabled }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
+  name: {{ $pool.name }}
   labels:
     {{- include "corelane.labels" . | nindent 4 }}
 spec:
-  serviceName: {{ $name }}-nodes
-  replicas: {{ int .Values.replicas }}
+  serviceName: {{ $pool.name }}-nodes
+  replicas: {{ int $pool.replicas }}
   # No node becomes ready before a majority of the controllers runs.
   podManagementPolicy: Parallel
   minReadySeconds: {{ int .Values.minReadySeconds }}
@@ -19,23 +24,13 @@ spec:
       {{- include "corelane.selector" . | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "corelane.labels" . | nindent 8 }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "corelane.podMetadata" . | nindent 6 }}
     spec:
-      automountServiceAccountToken: false
-      # A Service named kafka would add KAFKA_* variables.
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 1000
-        runAsGroup: 1000
-        fsGroup: 1000
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {{- toYaml .Values.seccompProfile | nindent 10 }}
+      {{- include "corelane.podSpec" . | nindent 6 }}
+      {{- with include "corelane.account" . }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
+      terminationGracePeriodSeconds: {{ $grace }}
       affinity:
         podAntiAffinity:
           {{- if eq .Values.antiAffinity "required" }}
@@ -51,73 +46,96 @@ spec:
                 labelSelector:
                   matchLabels: {{- include "corelane.selector" . | nindent 20 }}
           {{- end }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- if $pool.topologySpreadConstraints }}
+      topologySpreadConstraints: {{- toYaml $pool.topologySpreadConstraints | nindent 8 }}
+      {{- else if (.Values.rack).enabled }}
+      topologySpreadConstraints:
+        - topologyKey: {{ $zoneLabel | quote }}
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "corelane.selector" . | nindent 14 }}
       {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.topologySpreadConstraints }}
-      topologySpreadConstraints: {{- toYaml . | nindent 8 }}
+      {{- if $hasRack }}
+      initContainers:
+        - name: rack
+          {{- include "corelane.container" . | nindent 10 }}
+          command: {{ include "corelane.command" (list . "rack") }}
+          args: [{{ $zoneLabel | quote }}]
+          env:
+            - {name: MACHINE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+          # The same as the node's, which keeps the pod's quality of service class.
+          resources: {{- toYaml $pool.resources | nindent 12 }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          volumeMounts:
+            - {name: rack, mountPath: /mnt/shared/config}
+            - {name: api-access, mountPath: /var/run/api-access, readOnly: true}
       {{- end }}
       containers:
         - name: corelane
-          image: "{{ .Values.image.repository }}:{{ include "corelane.text" $tag }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "corelane.container" . | nindent 10 }}
           args: {{ include "corelane.args" . }}
           env: {{- include "corelane.env" . | nindent 12 }}
           ports:
+            {{- if $pool.isBroker }}
             - {name: client, containerPort: 9092}
+            {{- end }}
             - {name: controller, containerPort: 9093}
             - {name: admin, containerPort: 9404}
-            {{- if include "corelane.hasExternal" . }}
+            {{- if and $pool.isBroker (include "corelane.hasExternal" .) }}
             - {name: external, containerPort: 9094}
             {{- end }}
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - bash
+                  - -c
+                  - {{ .Files.Get "scripts/safe-stop.sh" | quote }}
+                  - safe-stop
+                  # The rest of the grace period is for the shutdown.
+                  - --wait={{ sub $grace (min 120 (div $grace 2)) }}
+                  - --settle={{ int .Values.minReadySeconds }}
+          # A failed probe also runs the hook, which must not keep a hung node for long.
           startupProbe:
             httpGet: {path: /healthz, port: admin, scheme: {{ $scheme }}}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 150
+            terminationGracePeriodSeconds: 60
           livenessProbe:
             httpGet: {path: /healthz, port: admin, scheme: {{ $scheme }}}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: 60
           readinessProbe:
-            httpGet: {path: /readyz, port: admin, scheme: {{ $scheme }}}
-            periodSeconds: 5
+            httpGet: {path: "/readyz?in-sync", port: admin, scheme: {{ $scheme }}}
+            periodSeconds: 2
             timeoutSeconds: 3
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+            failureThreshold: 5
+          resources: {{- toYaml $pool.resources | nindent 12 }}
           volumeMounts:
-            - {name: data, mountPath: /var/lib/kafka/data}
-      {{- with .Values.secretName }}
-            - {name: secrets, mountPath: /etc/kafka/secrets, readOnly: true}
+            {{- range $pool.volumes }}
+            - {name: {{ .name }}, mountPath: /var/lib/kafka/{{ .name }}}
+            {{- end }}
+            {{- if $hasRack }}
+            - {name: rack, mountPath: /mnt/shared/config, readOnly: true}
+            {{- end }}
+            {{- with include "corelane.mounts" . }}{{ trim . | nindent 12 }}{{ end }}
+      {{- if or $hasRack (include "corelane.volumes" .) }}
       volumes:
-        - name: secrets
-          secret:
-            secretName: {{ . | quote }}
+        {{- with include "corelane.volumes" . }}{{ trim . | nindent 8 }}{{ end }}
+        {{- if $hasRack }}
+        - {name: rack, emptyDir: {medium: Memory}}
+        - name: api-access
+          projected:
+            sources:
+              - serviceAccountToken: {path: token, expirationSeconds: 600}
+              - configMap: {name: kube-root-ca.crt}
+        {{- end }}
       {{- end }}
   volumeClaimTemplates:
-    - metadata:
-        name: data
-        # The template is immutable, so Kubernetes rejects a change of these. New, empty voters
-        # could otherwise form a majority and replace the metadata.
-        annotations:
-          corelane/controllers: {{ int .Values.controllers | quote }}
-          corelane/cluster-id: {{ include "corelane.clusterId" . | quote }}
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
-        storageClassName: {{ . | quote }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ .Values.storage.size | quote }}
+    {{- include "corelane.claimTemplates" . | trim | nindent 4 }}
+{{- end }}
+{{- end }}
