@@ -49,7 +49,7 @@ pub struct Target {
 
 impl ConnectionOptions {
     /// Whether any of the options is on the command line.
-    fn is_given(&self) -> bool {
+    pub fn is_given(&self) -> bool {
         !self.bootstrap_server.is_empty() || self.command_config.is_some() || self.profile.is_some()
     }
 

@@ -7,6 +7,7 @@ mod maintenance;
 mod quorum;
 mod reassign;
 mod rebalance;
+pub(crate) mod safe_stop;
 mod status;
 mod voters;
 
@@ -19,6 +20,17 @@ use crate::session::{Partition, Session};
 const INTERRUPTIONS: &str = "Ctrl-C reverts the running moves and removes the throttles. If the \
     terminal hangs up, the command continues. After any interruption, repeat it to resume.";
 
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    #[command(flatten)]
+    WithSession(Action),
+    /// Waits until a node can stop without an outage, and reserves its turn. Does not stop it.
+    #[command(after_help = "Exit status: 0 if the node may stop, 3 if it still may not after \
+        --wait, otherwise 1.")]
+    SafeStop(safe_stop::SafeStop),
+}
+
+// The commands that need a broker. A doc comment would replace the description of `cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {
     /// Shows the health of brokers, partitions and the quorum.

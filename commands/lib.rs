@@ -5,7 +5,8 @@
 //! `plan` confirms changes. Depends on `client` for connections, routing and retries, and on
 //! `inspect` and `cluster_state` for the queries and the rules of health and lag that the console
 //! shares. It uses only the Kafka protocol, never a node's files or admin listener. Only
-//! `topic restore` also reads a properties file and uses the object store.
+//! `topic restore` also reads a properties file and uses the object store, and `cluster safe-stop`
+//! can take the credentials of a node on this host.
 #![allow(clippy::disallowed_methods, reason = "commands read clocks and files, and wait")]
 
 mod acl;
@@ -38,6 +39,7 @@ use base::SortedMap;
 use clap::{Args, Subcommand};
 use client::{ConnectionOptions, Result, error, session};
 
+pub use crate::cluster::safe_stop::{LocalNode, StopSupport, check_removal};
 use crate::report::{Format, Report};
 use crate::session::Session;
 
@@ -63,7 +65,7 @@ pub enum Command {
     /// Lists, describes and aborts transactions.
     Txn(WithActions<txn::Action>),
     /// Shows a cluster's health and quorum, and changes its configs, leaders and replicas.
-    Cluster(WithActions<cluster::Action>),
+    Cluster(WithActions<cluster::Command>),
     /// Creates, lists and deletes ACLs.
     Acl(WithActions<acl::Action>),
     /// Creates, lists and deletes SCRAM users.
@@ -76,10 +78,12 @@ pub enum Command {
 
 impl Command {
     /// Runs the command and prints its result or error.
-    pub fn run(&self, read: ReadProperties) -> ExitCode {
+    pub fn run(&self, read: ReadProperties, stop: StopSupport) -> ExitCode {
         let detaching = match self {
             Self::Topic(it) if it.action.detaches() => Some(&it.common),
-            Self::Cluster(it) if it.action.detaches() => Some(&it.common),
+            Self::Cluster(WithActions { action: cluster::Command::WithSession(it), common }) => {
+                it.detaches().then_some(common)
+            }
             _ => None,
         };
         if let Some(common) = detaching
@@ -93,7 +97,13 @@ impl Command {
             Self::Consume(it) => it.common.run(&|session| it.options.run(session, it.common.json)),
             Self::Group(it) => it.common.run(&|session| it.action.run(session)),
             Self::Txn(it) => it.common.run(&|session| it.action.run(session)),
-            Self::Cluster(it) => it.common.run(&|session| it.action.run(session)),
+            Self::Cluster(WithActions { action, common }) => match action {
+                cluster::Command::WithSession(it) => common.run(&|session| it.run(session)),
+                cluster::Command::SafeStop(it) => {
+                    let timeout = Duration::from_secs(common.timeout);
+                    print(it.run(&common.connection, timeout, stop), common.json)
+                }
+            },
             Self::Acl(it) => it.common.run(&|session| it.action.run(session)),
             Self::User(it) => it.common.run(&|session| it.action.run(session)),
             Self::Quota(it) => it.common.run(&|session| it.action.run(session)),

@@ -18,6 +18,7 @@ mod recovery;
 mod remote_metadata;
 mod remote_objects;
 mod remote_reads;
+mod safe_stops;
 mod sample;
 mod small_files;
 mod snapshots;
@@ -57,6 +58,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "remote-objects", run: remote_objects::fuzz_remote_object },
     Target { name: "remote-reads", run: remote_reads::fuzz_remote_read },
     Target { name: "heartbeat-fields", run: heartbeats::fuzz_field },
+    Target { name: "safe-stop-fields", run: safe_stops::fuzz_field },
     Target { name: "logins", run: logins::fuzz_login },
     Target { name: "sasl-texts", run: logins::fuzz_text },
     Target { name: "logs", run: fuzz_log_recovery },

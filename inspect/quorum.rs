@@ -8,6 +8,7 @@ use client::error::{check, single, unavailable};
 use client::session::Route;
 use client::{Result, Session, requests};
 use cluster_state::VOTER_LAG_MS_MAX;
+use protocol::DescribeQuorumResponse;
 use protocol::describe_quorum_response::{Node, PartitionData, ReplicaState};
 
 /// How long a voter may take to catch up. An idle one fetches twice a second.
@@ -28,15 +29,18 @@ pub struct Quorum {
 impl Quorum {
     /// A voter is lagging if it has not caught up within the last seconds.
     pub fn describe(session: &mut Session) -> Result<Self> {
-        let mut quorum = session.query(Route::Any, &requests::describe_quorum(), &|response| {
-            check(response.error_code, &response.error_message)?;
-            let mut state = single(single(response.topics)?.partitions)?;
-            check(state.error_code, &state.error_message)?;
-            for replicas in [&mut state.current_voters, &mut state.observers] {
-                replicas.compact_sort_by_key(|it| it.replica_id);
-            }
-            Ok(Self { state, nodes: response.nodes, lagging: Vec::new() })
-        })?;
+        session.query(Route::Any, &requests::describe_quorum(), &Self::of_response)
+    }
+
+    /// Like [`Self::describe`], from the leader's response.
+    pub fn of_response(response: DescribeQuorumResponse) -> Result<Self> {
+        check(response.error_code, &response.error_message)?;
+        let mut state = single(single(response.topics)?.partitions)?;
+        check(state.error_code, &state.error_message)?;
+        for replicas in [&mut state.current_voters, &mut state.observers] {
+            replicas.compact_sort_by_key(|it| it.replica_id);
+        }
+        let mut quorum = Self { state, nodes: response.nodes, lagging: Vec::new() };
         quorum.lagging = quorum.followers_where(|caught_up_ms| {
             quorum.age_ms(caught_up_ms).is_none_or(|age| age > VOTER_LAG_MS_MAX)
         });
@@ -46,13 +50,18 @@ impl Quorum {
     /// A voter is lagging unless it catches up again now, because one that has just crashed looks
     /// caught up. This takes up to a few seconds.
     pub fn confirm(session: &mut Session) -> Result<Self> {
+        Self::confirm_with(&mut || Self::describe(session))
+    }
+
+    /// Like [`Self::confirm`], for a caller with its own connection.
+    pub fn confirm_with(describe: &mut dyn FnMut() -> Result<Self>) -> Result<Self> {
         let deadline = Instant::now() + CATCH_UP_TIME_MAX;
-        let first = Self::describe(session)?.state;
+        let first = describe()?.state;
         // The leader reports its own clock as its caught-up time.
         let leader = first.current_voters.iter().find(|it| it.replica_id == first.leader_id);
         let since_ms = leader.map_or(i64::MAX, |it| it.last_caught_up_timestamp);
         loop {
-            let mut quorum = Self::describe(session)?;
+            let mut quorum = describe()?;
             if quorum.state.leader_epoch != first.leader_epoch {
                 return Err(unavailable("the leader changed during the check"));
             }

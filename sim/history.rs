@@ -258,6 +258,8 @@ pub struct Counts {
     pub dead_letters: u64,
     /// Reassignments by the continuous balancer.
     pub balancing_moves: u64,
+    /// Nodes that stopped with a permission.
+    pub safe_stops: u64,
     /// Operations of the object store.
     pub store: sim_driver::StoreCounts,
     /// The storage events that met on one partition.
@@ -297,6 +299,7 @@ impl Counts {
         self.share_archived += other.share_archived;
         self.dead_letters += other.dead_letters;
         self.balancing_moves += other.balancing_moves;
+        self.safe_stops += other.safe_stops;
         self.store.copies += other.store.copies;
         self.store.reads += other.store.reads;
         self.store.snapshot_reads += other.store.snapshot_reads;
@@ -314,7 +317,7 @@ impl fmt::Display for Counts {
         let Self { start_advances, topics_deleted, session_fetches, .. } = self;
         let Self { generations, commits, compacted, moves, snapshots, .. } = self;
         let Self { transactions, transactions_committed, .. } = self;
-        let Self { partitions_assigned, tasks_assigned, balancing_moves, .. } = self;
+        let Self { partitions_assigned, tasks_assigned, balancing_moves, safe_stops, .. } = self;
         let Self { share_acknowledged, share_redelivered, share_archived, dead_letters, .. } = self;
         write!(
             formatter,
@@ -326,7 +329,7 @@ impl fmt::Display for Counts {
              {partitions_assigned} partitions and {tasks_assigned} tasks assigned, \
              {share_acknowledged} share records acknowledged, {share_redelivered} redelivered \
              and {share_archived} archived, {dead_letters} dead letters, \
-             {balancing_moves} balancing moves, \
+             {balancing_moves} balancing moves, {safe_stops} safe stops, \
              {snapshots} snapshots compared, {crashes} crashes, {power_losses} power losses"
         )
     }

@@ -57,6 +57,9 @@ struct Arguments {
     /// Run clusters that balance themselves while brokers come and go.
     #[arg(long, group = "workload")]
     balance: bool,
+    /// Run clusters whose nodes all ask for a safe stop at once.
+    #[arg(long, group = "workload")]
+    restarts: bool,
     /// Run only the cluster seeds with this focus.
     #[arg(long, requires = "cluster", conflicts_with = "seed")]
     focus: Option<Focus>,
@@ -84,6 +87,8 @@ impl Arguments {
             Some(Focus::Journal)
         } else if self.balance {
             Some(Focus::Balance)
+        } else if self.restarts {
+            Some(Focus::Restarts)
         } else if self.tiering {
             Some(Focus::Tiering)
         } else {
@@ -243,6 +248,7 @@ fn show(seed: u64, arguments: &Arguments) {
         Some(Focus::Journal) => " --journal",
         Some(Focus::Tiering) => " --tiering",
         Some(Focus::Balance) => " --balance",
+        Some(Focus::Restarts) => " --restarts",
         Some(_) => " --cluster",
         None => "",
     };

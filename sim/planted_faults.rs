@@ -63,6 +63,8 @@ pub enum PlantedFault {
     BalancesDuringRestart,
     /// The balancer exceeds its limit on moves.
     TooManyMoves,
+    /// A node may stop without a recorded permission, as after a plain check.
+    StopReservesNoTurn,
 }
 
 impl PlantedFault {

@@ -17,6 +17,7 @@ mod load;
 mod logs;
 mod plan;
 pub(crate) mod requests;
+mod restarts;
 mod stages;
 pub mod storage;
 mod traffic;
@@ -41,6 +42,7 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
     match focus {
         Focus::Transactions => transactions::run(plan, options),
         Focus::Balance => balance::run(options),
+        Focus::Restarts => restarts::run(options),
         Focus::Groups => groups::run(plan, options),
         Focus::Storage | Focus::Journal | Focus::Tiering => storage::run(focus, options),
         _ => ClusterRun::of(plan, options, ()).run(|run| {
@@ -57,6 +59,7 @@ pub fn describe(focus: Focus, seed: u64) -> String {
     match focus {
         Focus::Storage | Focus::Journal | Focus::Tiering => storage::describe(focus, seed),
         Focus::Balance => balance::describe(seed),
+        Focus::Restarts => format!("{:?}", Plan::for_restarts(&Random::new(seed))),
         _ => format!("{:?}", Plan::draw(&Random::new(seed), focus)),
     }
 }

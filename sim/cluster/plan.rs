@@ -2,6 +2,7 @@
 
 mod balance;
 mod groups;
+mod restarts;
 mod storage;
 
 use base::{Duration, Random};
@@ -50,6 +51,9 @@ pub enum Focus {
     /// Continuous balancing while brokers come and go, also with its own seeds.
     #[value(skip)]
     Balance,
+    /// All nodes ask for a safe stop at once, also with its own seeds.
+    #[value(skip)]
+    Restarts,
 }
 
 impl Focus {

@@ -21,6 +21,8 @@ pub enum Probe {
     /// `/readyz`: the node applies metadata. A broker is running, unfenced and has disk space; a
     /// controller-only node is in contact with the leader.
     Readiness,
+    /// `/readyz?in-sync`: the node is ready, and its broker has rejoined its ISRs.
+    InSync,
 }
 
 impl Probe {
@@ -52,11 +54,15 @@ impl Probe {
         let raft = sample.node.quorum.as_ref().and_then(|quorum| quorum.raft.as_ref());
         let has_leader = raft.is_some_and(|raft| raft.has_live_leader);
         let is_fenced = image.broker(sample.identity.node_id).is_none_or(|broker| broker.fenced);
+        let has_rejoined = sample.node.quorum.as_ref().is_some_and(|it| it.has_rejoined_isrs);
         match sample.node.broker_state() {
             None => (!has_leader).then_some("the quorum has no leader"),
             Some(BrokerState::Starting) => Some("starting"),
             Some(BrokerState::Recovery) => Some("recovering"),
-            Some(BrokerState::Running) => is_fenced.then_some("fenced"),
+            Some(BrokerState::Running) if is_fenced => Some("fenced"),
+            Some(BrokerState::Running) => {
+                (self == Self::InSync && !has_rejoined).then_some("catching up")
+            }
             Some(BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown) => {
                 Some("shutting down")
             }

@@ -70,6 +70,7 @@ impl Route {
         }
         let path = match request.uri().path() {
             "/healthz" => return Self::Probe(Probe::Liveness),
+            "/readyz" if has_key(request.uri(), "in-sync") => return Self::Probe(Probe::InSync),
             "/readyz" => return Self::Probe(Probe::Readiness),
             path => path,
         };
@@ -105,6 +106,11 @@ impl Route {
             },
         })
     }
+}
+
+/// Whether the query has this parameter, with or without a value.
+fn has_key(uri: &Uri, key: &str) -> bool {
+    uri.query().unwrap_or_default().split('&').any(|it| it.split('=').next() == Some(key))
 }
 
 impl View {

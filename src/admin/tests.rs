@@ -2,6 +2,7 @@ mod cluster_view;
 mod followers;
 mod health;
 mod moves;
+mod outlook;
 mod shard_loads;
 mod tiering;
 
@@ -271,6 +272,8 @@ fn probes_follow_the_node() {
         change(&mut sample);
         assert_eq!(Probe::Liveness.respond(&sample).status().is_success(), is_live, "{index}");
         assert_eq!(Probe::Readiness.failure(&sample), not_ready, "{index}");
+        let catching_up = sample.node.broker_state().map(|_| "catching up");
+        assert_eq!(Probe::InSync.failure(&sample), not_ready.or(catching_up), "{index}");
     }
 }
 

@@ -32,6 +32,7 @@ mod placement;
 mod producer_ids;
 mod quotas;
 mod reassignments;
+pub mod safe_stop;
 mod scram;
 mod sessions;
 mod tokens;

@@ -74,6 +74,12 @@ impl Sessions {
         self.by_broker.get(&broker).is_some_and(|session| session.has_exited)
     }
 
+    /// The last heartbeat of a broker that appears to run.
+    pub(crate) fn last_heartbeat(&self, now: Instant, id: NodeId, epoch: i64) -> Option<Instant> {
+        let session = self.by_broker.get(&id).filter(|session| !session.has_exited)?;
+        self.is_alive(now, id, epoch).then_some(session.last_heartbeat)
+    }
+
     pub(crate) fn mark_exited(&mut self, broker: NodeId, epoch: i64) {
         if let Some(session) = self.by_broker.get_mut(&broker) {
             session.has_exited |= session.epoch == epoch;

@@ -16,6 +16,7 @@ mod families;
 mod frame;
 mod messages;
 mod metadata;
+pub mod safe_stop;
 mod throttle;
 
 /// The `client_software_name` of Corelane nodes, and a feature that they advertise only to each

@@ -1,7 +1,8 @@
-//! The metadata log's and the balancer's parts of the quorum shard's report.
+//! The metadata log's, the broker's and the balancer's parts of the quorum shard's report.
 
 use base::{NodeId, Now, PartitionIndex};
 use controller::balancing::Balancer;
+use controller::safe_stop::has_rejoined_isrs;
 use metadata::{Image, LeaderRecovery, Record};
 use raft::{Progress, Raft};
 use telemetry::{BalancerReport, MoveReport, RaftReport, ReplicaProgress};
@@ -45,6 +46,22 @@ pub(crate) fn raft(now: Now, node: NodeId, raft: &Raft) -> RaftReport {
     }
 }
 
+/// Remembers that this node's broker has rejoined its ISRs, until it is fenced. Otherwise a burst
+/// of writes could make all brokers unready at once.
+#[derive(Debug, Default)]
+pub(crate) struct Rejoining {
+    is_done: bool,
+}
+
+impl Rejoining {
+    /// `epoch` tells this process's registration from that of its predecessor.
+    pub(crate) fn update(&mut self, image: &Image, node: NodeId, epoch: Option<i64>) -> bool {
+        let broker = image.broker(node).filter(|it| it.is_active() && Some(it.epoch) == epoch);
+        self.is_done = broker.is_some_and(|it| self.is_done || has_rejoined_isrs(image, it));
+        self.is_done
+    }
+}
+
 /// None while the continuous mode is off.
 pub(crate) fn balancer(balancer: &Balancer) -> Option<BalancerReport> {
     let (state, progress) = balancer.status()?;
@@ -82,9 +99,32 @@ pub(crate) fn is_unclean_election(image: &Image, record: &Record) -> bool {
 mod tests {
     use base::Uuid;
     use metadata::LEADER_UNCHANGED;
-    use protocol::{PartitionChangeRecord, PartitionRecord, TopicRecord};
+    use protocol::{PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord};
 
     use super::*;
+
+    #[test]
+    fn a_broker_that_has_rejoined_stays_so_until_it_is_fenced() {
+        let (mut rejoining, topic_id) = (Rejoining::default(), Uuid([7; 16]));
+        for case @ (broker_epoch, fenced, in_sync, expected) in [
+            (4, false, 1, false),
+            (5, false, 2, false),
+            (5, false, 1, true),
+            (5, false, 2, true),
+            (5, true, 2, false),
+            (5, false, 2, false),
+        ] {
+            let (leader, replicas, isr) = (in_sync, vec![1, 2], vec![in_sync]);
+            let first = PartitionRecord { topic_id, partition_id: 0, ..Default::default() };
+            let image = crate::testing::image_of([
+                RegisterBrokerRecord { broker_id: 1, broker_epoch, fenced, ..Default::default() }
+                    .into(),
+                TopicRecord { name: "t".into(), topic_id, ..Default::default() }.into(),
+                PartitionRecord { leader, replicas, isr, ..first }.into(),
+            ]);
+            assert_eq!(rejoining.update(&image, NodeId(1), Some(5)), expected, "{case:?}");
+        }
+    }
 
     #[test]
     fn an_election_is_unclean_if_it_starts_or_restarts_a_recovery() {

@@ -25,7 +25,7 @@ use crate::params::{QuorumParams, allows_tiering};
 use crate::publisher::Publisher;
 use crate::raft_driver::peers::{ControllerPeers, PeerUpdate};
 use crate::raft_driver::{RaftDriver, RaftEvent};
-use crate::report;
+use crate::report::{self, Rejoining};
 use crate::request::{ControllerRequest, PendingRequest, Purpose, Requester};
 use crate::tls_reloader::TlsReloader;
 
@@ -47,6 +47,7 @@ pub struct Quorum {
     publisher: Publisher,
     tls: TlsReloader,
     reports: Schedule,
+    rejoining: Rejoining,
 }
 
 impl Machine for Quorum {
@@ -133,6 +134,7 @@ impl Quorum {
             publisher: Publisher::new(&params),
             tls: TlsReloader::new(&params.config),
             reports: Schedule::new(params.report_interval),
+            rejoining: Rejoining::default(),
         }
     }
 
@@ -621,6 +623,9 @@ impl Quorum {
             controller: self.params.config.roles.controller.then_some(controller),
             balancer: self.active.as_mut().and_then(|it| report::balancer(it.balancer())),
             is_metadata_stalled: self.stalls_at().is_some_and(|at| at <= now.mono),
+            has_rejoined_isrs: self.publisher.image().is_some_and(|image| {
+                self.rejoining.update(image, self.params.node, self.broker.valid_epoch())
+            }),
             server: self.listeners.report(now),
         }
     }

@@ -150,6 +150,11 @@ pub(crate) struct ContainerOptions {
     /// Only check the node, as `corelane check` does.
     #[arg(long)]
     pub(crate) check: bool,
+    /// Only check that the brokers with this or a higher id have no replicas. Asks the active
+    /// controller with this node's credentials.
+    #[arg(long, value_name = "ID", conflicts_with = "check")]
+    #[arg(value_parser = clap::value_parser!(i32).range(0..))]
+    pub(crate) check_removal: Option<i32>,
     #[command(flatten, next_help_heading = "Formatting")]
     pub(crate) bootstrap: BootstrapOptions,
 }

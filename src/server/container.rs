@@ -12,7 +12,7 @@ use self::bitnami::Bitnami;
 use self::environment::Environment;
 use crate::cli::{BootstrapOptions, ContainerOptions};
 use crate::configuration::{self, Warn};
-use crate::{check, directories, format, output, start};
+use crate::{check, directories, format, local_node, output, start};
 
 /// Where Kafka's image takes a properties file.
 const MOUNTED_FILE: &str = "/mnt/shared/config/server.properties";
@@ -28,6 +28,11 @@ struct Formatting {
 }
 
 pub(crate) fn run(options: &ContainerOptions) -> Result<(), String> {
+    if let Some(first) = options.check_removal {
+        commands::check_removal(local_node::of(&config(options)?)?, first)?;
+        output::print_line(&format!("The brokers from id {first} on have no replicas."));
+        return Ok(());
+    }
     let mut environment = Environment::from_process()?;
     if options.check {
         return check::check_node(|warn| Ok(load(options, &mut environment, warn)?.0));
@@ -57,6 +62,11 @@ pub(crate) fn run(options: &ContainerOptions) -> Result<(), String> {
             directories.cluster_id
         )),
     }
+}
+
+/// The configuration that these options and the environment give a node, without its warnings.
+pub(crate) fn config(options: &ContainerOptions) -> Result<BrokerConfig, String> {
+    Ok(load(options, &mut Environment::from_process()?, &mut drop)?.0)
 }
 
 fn stored_cluster_id(config: &BrokerConfig) -> Option<String> {

@@ -17,6 +17,7 @@ mod format;
 mod io_settings;
 mod layout;
 mod listeners;
+mod local_node;
 mod log_queue;
 mod loggers;
 mod manuals;
@@ -25,6 +26,7 @@ mod output;
 mod panic;
 mod providers;
 mod remote;
+mod safe_stop;
 mod shell;
 mod start;
 mod systemd;
@@ -51,7 +53,9 @@ pub fn run() -> ExitCode {
         cli::Command::Format(options) => format::run(&options),
         cli::Command::RandomUuid => format::random_uuid(),
         cli::Command::MetadataShell(options) => shell::run(&options),
-        cli::Command::Client(command) => return command.run(configuration::read_resolved),
+        cli::Command::Client(command) => {
+            return command.run(configuration::read_resolved, safe_stop::SUPPORT);
+        }
         cli::Command::Bench(options) => loadgen::command::run(&options),
         cli::Command::Completions { shell } => manuals::completions(shell),
         cli::Command::ManPages { directory } => manuals::man_pages(&directory),

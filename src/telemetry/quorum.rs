@@ -22,6 +22,8 @@ pub struct QuorumReport {
     pub balancer: Option<BalancerReport>,
     /// Whether its metadata log has stopped, for lack of space or on a hung disk.
     pub is_metadata_stalled: bool,
+    /// Whether the node's broker has been in all of its ISRs since it was last unfenced.
+    pub has_rejoined_isrs: bool,
     /// The controller listeners.
     pub server: ServerReport,
 }

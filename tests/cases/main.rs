@@ -54,6 +54,7 @@ mod registration;
 mod rejection;
 mod repair;
 mod replication;
+mod safe_stop;
 mod sasl;
 mod secured_cluster;
 mod separate_roles;

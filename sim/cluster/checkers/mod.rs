@@ -9,4 +9,5 @@ pub(crate) mod quiet;
 pub(crate) mod replicas;
 pub(crate) mod resources;
 pub(crate) mod share;
+pub(crate) mod stops;
 pub(crate) mod transactions;

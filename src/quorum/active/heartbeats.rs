@@ -122,6 +122,10 @@ impl Heartbeats {
         controller::fence_exited_broker(params, image, &mut self.sessions, broker)
     }
 
+    pub(super) fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
     pub(super) fn check_interval(&self) -> Duration {
         self.sessions.check_interval()
     }

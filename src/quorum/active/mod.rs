@@ -8,8 +8,10 @@ mod periodic;
 use api::{Tunable, Tuning};
 use base::{Instant, NodeId, Now, Offset, Uuid, millis};
 use controller::balancing::Balancer;
-use controller::{Activation, MutationQuotas, Params, Proposal};
+use controller::safe_stop::{ClusterView, SafeStops};
+use controller::{Activation, ApiError, MutationQuotas, Params, Proposal};
 use metadata::{Draft, Image, VersionedRecord};
+use protocol::safe_stop::{StopRequest, StopResponse};
 use protocol::{ControllerRegistrationRequest, NoOpRecord};
 
 use crate::raft_driver::RaftDriver;
@@ -80,6 +82,7 @@ pub(crate) struct ActiveController {
     schedule: Schedule,
     mutation_quotas: MutationQuotas,
     balancer: Balancer,
+    stops: SafeStops,
 }
 
 impl ActiveController {
@@ -120,6 +123,7 @@ impl ActiveController {
             heartbeats,
             mutation_quotas: MutationQuotas::new(&config.simple),
             balancer: Balancer::new(now.mono, params, driver.timeline().applied(), activation_end),
+            stops: SafeStops::default(),
         }
     }
 
@@ -138,6 +142,25 @@ impl ActiveController {
 
     pub(crate) fn mutation_quotas(&mut self) -> &mut MutationQuotas {
         &mut self.mutation_quotas
+    }
+
+    /// Decides whether a node may stop.
+    pub(crate) fn request_stop(
+        &mut self,
+        now: Now,
+        params: &Params,
+        driver: &RaftDriver,
+        request: &StopRequest,
+    ) -> Result<Proposal<StopResponse>, ApiError> {
+        let (voters, _) = driver.raft().progress(now).unwrap_or_default();
+        let voters = Vec::from_iter(voters.into_iter().map(|voter| {
+            let is_self = voter.key.id == params.node;
+            let caught_up = if is_self { Some(now) } else { voter.last_caught_up };
+            (voter.key.id, caught_up.map(|at| at.mono))
+        }));
+        let (image, sessions) = (driver.timeline().applied(), self.heartbeats.sessions());
+        let view = ClusterView { now: now.mono, params, image, sessions, voters: &voters };
+        self.stops.handle(view, request)
     }
 
     /// Appends a handler's records and holds its response until they commit. A response without
@@ -279,7 +302,11 @@ impl ActiveController {
                 let record = VersionedRecord { record: NoOpRecord::default().into(), version: 0 };
                 Proposal::new(vec![record], false)
             }
-            Task::FenceStaleBroker => self.heartbeats.fence_stale_broker(now.mono, params, image),
+            Task::FenceStaleBroker => {
+                let mut proposal = self.heartbeats.fence_stale_broker(now.mono, params, image);
+                proposal.records.extend(self.stops.expire(now.mono, image));
+                proposal
+            }
             Task::BalanceLeaders => controller::balance_leaders(params, image),
             Task::ElectUncleanLeaders => controller::elect_unclean_leaders(params, image),
             Task::RemoveExpiredTokens => controller::remove_expired_tokens(image, now.wall_ms),

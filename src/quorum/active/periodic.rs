@@ -10,7 +10,7 @@ const CONTINUATION_DELAY: Duration = Duration::from_millis(10);
 pub(super) enum Task {
     /// Advances an idle log, so that followers can measure their lag.
     WriteNoOp,
-    /// Fences one broker whose session has expired.
+    /// Fences one broker whose session has expired, and removes expired permissions to stop.
     FenceStaleBroker,
     /// Elects preferred leaders.
     BalanceLeaders,

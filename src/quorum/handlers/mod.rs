@@ -225,7 +225,8 @@ fn dispatch(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> Result<Outcome, 
             _,
             Handler::Write(handle)
             | Handler::WriteTokens(handle)
-            | Handler::WriteOrNode { write: handle, .. },
+            | Handler::WriteOrNode { write: handle, .. }
+            | Handler::WriteOrRead { write: handle, .. },
         ) => handle(cx, frame).map(Outcome::Decision),
         (api, Handler::Raft(codec)) if api.is_forwarded() => {
             // Reject a malformed request here, where the error cannot close a broker's connection.

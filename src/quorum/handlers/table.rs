@@ -1,6 +1,6 @@
 //! The controller's API table: one descriptor and one handler per API.
 
-use acl::Access;
+use acl::{Access, Operation};
 use api::Tunable;
 use base::{Random, Uuid};
 use controller::{
@@ -9,9 +9,10 @@ use controller::{
 };
 use metadata::{Image, ResourceType, Responder};
 use network::{ApiDescriptor, apis};
+use protocol::safe_stop::StopRequest;
 use protocol::{
     ApiVersionsRequest, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, ErrorCode,
+    DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeQuorumRequest, ErrorCode,
     IncrementalAlterConfigsRequest, Request, RequestFrame, encode_response,
 };
 
@@ -21,7 +22,9 @@ use crate::active::RECORDS_PER_TURN;
 use crate::active::decision::Decision;
 use crate::raft_driver::wire::{self, Codec};
 use crate::request::{ResponseFrame, codec_error, decode, encode};
-use Handler::{Envelope, Node, Raft, Read, Write, WriteAcls, WriteOrNode, WriteTokens};
+use Handler::{
+    Envelope, Node, Raft, Read, Write, WriteAcls, WriteOrNode, WriteOrRead, WriteTokens,
+};
 
 /// A created topic's result lists about this many configs.
 const ELEMENTS_PER_TOPIC: usize = 32;
@@ -43,6 +46,8 @@ pub(super) enum Handler {
     Write(WriteFn),
     /// `Node` for the requests that `is_for_node` selects, otherwise `Write`.
     WriteOrNode { write: WriteFn, node: LocalFn, is_for_node: fn(&RequestFrame) -> bool },
+    /// `Write` on the active controller, otherwise `Read`.
+    WriteOrRead { write: WriteFn, read: LocalFn },
     /// `Write` on a node with an authorizer, otherwise `Read`.
     WriteAcls { write: WriteFn, disabled: LocalFn },
     /// `Write`, but a standby also rejects a client that may not manage delegation tokens.
@@ -57,7 +62,7 @@ impl Handler {
     /// The function to run if the request needs no active controller.
     pub(super) fn local(self, has_authorizer: bool) -> Option<LocalFn> {
         match self {
-            Node(handle) | Read(handle) => Some(handle),
+            Node(handle) | Read(handle) | WriteOrRead { read: handle, .. } => Some(handle),
             WriteAcls { disabled, .. } if !has_authorizer => Some(disabled),
             _ => None,
         }
@@ -159,7 +164,10 @@ pub(super) static APIS: &[Entry] = &[
     (&apis::END_QUORUM_EPOCH, Raft(wire::END_EPOCH)),
     (
         &apis::DESCRIBE_QUORUM,
-        Read(|cx, frame| read(frame, |request| describe::quorum(cx, request, frame.version))),
+        WriteOrRead {
+            write: describe_quorum,
+            read: |cx, frame| read(frame, |request| describe::quorum(cx, request, frame.version)),
+        },
     ),
     (
         &apis::ALTER_PARTITION,
@@ -250,6 +258,25 @@ fn describe_configs(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> Response
     let own = OwnConfig { node: cx.params.node, layers, log_levels: cx.log_levels };
     read_authorized(cx.access, cx.image, frame, |request| {
         controller::describe_configs(&own, cx.image, request, &mut Default::default())
+    })
+}
+
+/// Also decides the request for a safe stop that DescribeQuorum can carry.
+fn describe_quorum(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
+    try_write(frame, |request: &DescribeQuorumRequest| {
+        let mut response = describe::quorum(&cx.local(), request, frame.version);
+        if !StopRequest::is_in(&request.unknown_tags) {
+            return Ok(Proposal::no_records(response));
+        }
+        let is_node = cx.access().quiet().allows_cluster(Operation::ClusterAction);
+        if !is_node && !cx.access().allows_cluster(Operation::Alter) {
+            return Err(ApiError::plain(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+        }
+        let stop = StopRequest::read(&request.unknown_tags);
+        let stop = stop.ok_or_else(|| ApiError::plain(ErrorCode::INVALID_REQUEST))?;
+        let proposal = cx.active.request_stop(cx.now, cx.params, cx.driver, &stop)?;
+        proposal.response.write(&mut response.unknown_tags);
+        Ok(Proposal::new(proposal.records, response))
     })
 }
 

@@ -5,6 +5,8 @@
 
 use base::{CompactSort, PartitionIndex};
 use config::key::{self, Type};
+use controller::balancing::PLAN_RESOURCE;
+use controller::safe_stop::PERMISSIONS_RESOURCE;
 use metadata::{Change, Image, Partition, Resource, ResourceType, Topic, TopicChange, ids_of};
 
 /// A change that operators look for in the log.
@@ -83,8 +85,10 @@ pub(super) fn between<'a>(
     for resource in new.configs_changed_since(old) {
         let is_logged = match resource.resource_type {
             ResourceType::Topic => new.topic_id(&resource.name).is_some(),
-            // A command updates its progress every few seconds.
-            ResourceType::ClientMetrics => &*resource.name != controller::balancing::PLAN_RESOURCE,
+            // A command updates its progress every few seconds, and the controller logs stops.
+            ResourceType::ClientMetrics => {
+                ![PLAN_RESOURCE, PERMISSIONS_RESOURCE].contains(&&*resource.name)
+            }
             _ => true,
         };
         if is_logged {

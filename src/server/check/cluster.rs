@@ -19,10 +19,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use client::{ClientSettings, Target};
+use protocol::safe_stop::StopResponse;
 
 use self::collect::Collector;
 use self::facts::{Facts, QueryError, QueryResult};
 use self::findings::{Findings, Verdict};
+use self::stopping::Outages;
 use crate::cli::ClusterCheckOptions;
 use crate::output;
 
@@ -50,7 +52,7 @@ pub(crate) fn run(options: &ClusterCheckOptions) -> ExitCode {
         if findings.verdict() != Verdict::NotYet || Instant::now() >= deadline {
             return finish(&findings, &conclusion(&facts, options.node, findings.verdict()));
         }
-        let obstacle = findings.first_obstacle();
+        let obstacle = findings.obstacle_messages().next();
         if let Some(obstacle) = obstacle.as_ref().filter(|_| obstacle != reported) {
             output::progress(&format!("waiting   {obstacle}"));
         }
@@ -59,12 +61,27 @@ pub(crate) fn run(options: &ClusterCheckOptions) -> ExitCode {
     }
 }
 
+/// Checks a node for `cluster safe-stop`, under a controller that gives no permissions.
+pub(crate) fn check_stop(brokers: &Target, id: i32) -> client::Result<StopResponse> {
+    let collector = Collector { brokers: brokers.clone(), controllers: None };
+    let facts = collect_within(&collector, brokers.settings.timeout() * TIMEOUTS_PER_CHECK);
+    let mut findings = Findings::default();
+    if let Some(facts) = findings.require("cluster", &facts) {
+        stopping::check(facts, id, Outages::Warn, &mut findings);
+    }
+    let obstacles = findings.obstacle_messages().collect::<Vec<_>>();
+    match findings.verdict() {
+        Verdict::No => Err(client::error::fatal(obstacles.join("; "))),
+        _ => Ok(StopResponse::new(obstacles, findings.warning_messages().collect())),
+    }
+}
+
 fn decide(facts: &QueryResult<Facts>, node: Option<i32>) -> Findings {
     let mut findings = Findings::default();
     if let Some(facts) = findings.require("cluster", facts) {
         migration::describe(facts, &mut findings);
         match node {
-            Some(id) => stopping::check(facts, id, &mut findings),
+            Some(id) => stopping::check(facts, id, Outages::Block, &mut findings),
             None => migration::check(facts, &mut findings),
         }
     }

@@ -104,8 +104,12 @@ impl Findings {
         self.0.iter().filter(|it| it.verdict != Verdict::Yes).count()
     }
 
-    pub(super) fn first_obstacle(&self) -> Option<String> {
-        self.0.iter().find(|it| it.verdict != Verdict::Yes).map(Finding::message)
+    pub(super) fn obstacle_messages(&self) -> impl Iterator<Item = String> {
+        self.0.iter().filter(|it| it.verdict != Verdict::Yes).map(Finding::message)
+    }
+
+    pub(super) fn warning_messages(&self) -> impl Iterator<Item = String> {
+        self.0.iter().filter(|it| it.kind == Kind::Warning).map(Finding::message)
     }
 
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {

@@ -19,7 +19,23 @@ enum Impact {
     TooFewReplicas,
 }
 
-pub(super) fn check(facts: &Facts, id: i32, findings: &mut Findings) {
+/// How to report an outage that no wait can avoid.
+#[derive(Clone, Copy)]
+pub(super) enum Outages {
+    Block,
+    Warn,
+}
+
+impl Outages {
+    fn report(self, part: &'static str, text: String, findings: &mut Findings) {
+        match self {
+            Self::Block => findings.blocker(part, text),
+            Self::Warn => findings.warning(part, text),
+        }
+    }
+}
+
+pub(super) fn check(facts: &Facts, id: i32, outages: Outages, findings: &mut Findings) {
     if facts.uses_zookeeper() {
         return findings.blocker("cluster", ZOOKEEPER);
     }
@@ -41,7 +57,7 @@ pub(super) fn check(facts: &Facts, id: i32, findings: &mut Findings) {
             _ => {}
         }
     }
-    check_quorum(facts, quorum, id, findings);
+    check_quorum(facts, quorum, id, outages, findings);
     match node {
         Some(Node::Broker(process)) => {
             let obstacles = findings.obstacles();
@@ -55,7 +71,7 @@ pub(super) fn check(facts: &Facts, id: i32, findings: &mut Findings) {
             for (other, process) in facts.processes().filter(|(other, _)| *other != id) {
                 findings.require(other, &process.configs);
             }
-            check_partitions(facts, id, findings);
+            check_partitions(facts, id, outages, findings);
             if findings.obstacles() == obstacles {
                 findings.ok("partitions", "all keep min.insync.replicas without the node");
             }
@@ -64,7 +80,13 @@ pub(super) fn check(facts: &Facts, id: i32, findings: &mut Findings) {
     }
 }
 
-fn check_quorum(facts: &Facts, quorum: &Quorum, id: i32, findings: &mut Findings) {
+fn check_quorum(
+    facts: &Facts,
+    quorum: &Quorum,
+    id: i32,
+    outages: Outages,
+    findings: &mut Findings,
+) {
     if quorum.voters.iter().all(|it| it.id != id) {
         return findings.ok("quorum", "the node is not a voter");
     }
@@ -79,7 +101,7 @@ fn check_quorum(facts: &Facts, quorum: &Quorum, id: i32, findings: &mut Findings
         findings.ok("quorum", format!("{remain}{role}"));
     } else if quorum.voters.len() <= needed {
         let text = format!("{remain}, which is no majority. Add voters, or accept the outage");
-        findings.blocker("quorum", text);
+        outages.report("quorum", text, findings);
     } else {
         let lagging: Vec<_> = lagging.iter().map(|it| it.id).collect();
         let lagging = counted(&lagging, "voter");
@@ -94,7 +116,7 @@ fn topic_errors(facts: &Facts, id: i32) -> impl Iterator<Item = (&String, &Query
     topics.filter_map(|(name, topic)| Some((name, topic.configs.as_ref().err()?)))
 }
 
-fn check_partitions(facts: &Facts, id: i32, findings: &mut Findings) {
+fn check_partitions(facts: &Facts, id: i32, outages: Outages, findings: &mut Findings) {
     let mut impacts = Vec::new();
     for (name, topic) in facts.topics.iter().filter(|(_, topic)| topic.configs.is_ok()) {
         for partition in topic.partitions.iter().filter(|it| it.replicas.contains(&id)) {
@@ -112,7 +134,7 @@ fn check_partitions(facts: &Facts, id: i32, findings: &mut Findings) {
             "{names} would go offline or below min.insync.replicas even with every other replica \
              in sync. Add replicas, or accept the outage"
         );
-        findings.blocker("partitions", text);
+        outages.report("partitions", text, findings);
     }
     for (impact, result) in
         [(Impact::Offline, "go offline"), (Impact::UnderMinIsr, "be below min.insync.replicas")]

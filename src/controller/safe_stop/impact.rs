@@ -1,0 +1,229 @@
+//! What the stop of one node would do to the partitions and the quorum.
+
+use base::{NodeId, PartitionIndex, SortedMap, SortedSet};
+use metadata::{Broker, Image, Partition, ResourceType, Topic};
+use protocol::safe_stop::{StopRequest, StopResponse};
+
+use crate::Params;
+
+const MIN_ISR: &str = "min.insync.replicas";
+/// A response names at most this many partitions of each kind.
+const PARTITIONS_NAMED_MAX: usize = 5;
+/// It names at most this many nodes.
+const NODES_NAMED_MAX: usize = 10;
+
+/// Why another node cannot stand in for the one that stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Absence {
+    Stopping,
+    Down,
+    Settling,
+    OutOfSync,
+}
+
+/// Which nodes can be relied on.
+#[derive(Debug)]
+pub(super) struct Survivors {
+    pub(super) brokers: SortedMap<NodeId, Result<(), Absence>>,
+    pub(super) voters: SortedMap<NodeId, Result<(), Absence>>,
+    /// The brokers that can still join ISRs, including those that may stop.
+    pub(super) running_brokers: SortedSet<NodeId>,
+}
+
+/// A number of partitions, and the first of them.
+#[derive(Debug, Default)]
+struct Tally {
+    count: usize,
+    names: Vec<String>,
+}
+
+struct Impact<'a> {
+    node: NodeId,
+    survivors: &'a Survivors,
+    offline: Tally,
+    below_min_isr: Tally,
+    never_safe: Tally,
+    /// The nodes that the stop waits for.
+    awaited: SortedMap<NodeId, Absence>,
+    obstacles: Vec<String>,
+    warnings: Vec<String>,
+}
+
+/// Visits every partition once.
+pub(super) fn of_stop(
+    params: &Params,
+    image: &Image,
+    survivors: &Survivors,
+    request: &StopRequest,
+) -> StopResponse {
+    let node = NodeId(request.node);
+    let (offline, below_min_isr, never_safe, awaited, obstacles, warnings) = Default::default();
+    let mut impact = Impact {
+        node,
+        survivors,
+        offline,
+        below_min_isr,
+        never_safe,
+        awaited,
+        obstacles,
+        warnings,
+    };
+    impact.add_quorum(image);
+    let Some(broker) = image.broker(node) else { return impact.into_response() };
+    let is_running = survivors.running_brokers.contains(&node);
+    // A running replica can join the ISR before the stop, and the partition may be waiting for it.
+    let is_affected = |it: &Partition| {
+        it.leader != NodeId::NONE
+            && (it.isr.contains(&node) || is_running && has_online_replica(broker, it))
+    };
+    let default = default_min_isr(params, image, request);
+    for topic in image.topics().values() {
+        let mut min_isr = None;
+        for (index, partition) in topic.partitions.iter().filter(|(_, it)| is_affected(it)) {
+            let own = || dynamic_min_isr(image, ResourceType::Topic, &topic.name);
+            let min_isr = *min_isr.get_or_insert_with(|| own().unwrap_or(default).max(1));
+            impact.add_partition((topic, *index), partition, min_isr);
+        }
+    }
+    impact.into_response()
+}
+
+/// Finds the brokers from the id `first` on that have replicas, registered or not.
+pub(super) fn of_removal(image: &Image, first: NodeId) -> StopResponse {
+    let mut held = SortedMap::<NodeId, Tally>::new();
+    for topic in image.topics().values() {
+        for (index, partition) in topic.partitions.iter() {
+            for broker in partition.replicas.iter().filter(|it| **it >= first) {
+                held.entry(*broker).or_default().add((topic, *index));
+            }
+        }
+    }
+    let lines = held.iter().take(NODES_NAMED_MAX).filter_map(|(broker, tally)| {
+        Some(format!("broker {broker} has replicas of {}", tally.describe()?))
+    });
+    StopResponse::new(lines.collect(), Vec::new())
+}
+
+pub(super) fn has_online_replica(broker: &Broker, partition: &Partition) -> bool {
+    partition.directory_of(broker.id).is_some_and(|it| broker.has_online_directory(it))
+}
+
+/// Any replica can become the leader and apply its own default, so the highest one counts.
+fn default_min_isr(params: &Params, image: &Image, request: &StopRequest) -> usize {
+    let of_broker = |name: &str| dynamic_min_isr(image, ResourceType::Broker, name);
+    let shared = of_broker("").unwrap_or_else(|| {
+        let own = params.config.settings().get(MIN_ISR).and_then(config::Value::to_text);
+        own.and_then(|it| it.parse().ok()).unwrap_or(1).max(request.min_isr as usize)
+    });
+    image.brokers().keys().filter_map(|id| of_broker(&id.to_string())).fold(shared, usize::max)
+}
+
+fn dynamic_min_isr(image: &Image, kind: ResourceType, name: &str) -> Option<usize> {
+    image.configs_of(kind, name)?.get(MIN_ISR)?.trim().parse().ok()
+}
+
+impl Impact<'_> {
+    fn add_quorum(&mut self, image: &Image) {
+        let (node, Survivors { voters, brokers, .. }) = (self.node, self.survivors);
+        let (majority, is_voter) = (voters.len() / 2 + 1, voters.contains_key(&node));
+        let others = || voters.iter().filter(|(id, _)| **id != node);
+        if voters.len() > majority {
+            let remaining = others().filter(|(_, presence)| presence.is_ok()).count();
+            if is_voter && remaining < majority {
+                let all = voters.len();
+                self.obstacles.push(format!("only {remaining} of {all} voters would remain"));
+                self.awaited.extend(others().filter_map(|(id, it)| Some((*id, it.err()?))));
+            }
+            return;
+        }
+        // The quorum needs every voter, and a broker needs the quorum to hand over its partitions.
+        let serves = |id: NodeId| image.broker(id).is_some_and(|broker| !broker.fenced);
+        let brokers = brokers.iter().filter(|(id, _)| is_voter && **id != node && serves(**id));
+        let conflicts = brokers.chain(others().filter(|_| serves(node)));
+        let conflicts = conflicts.filter(|(_, presence)| **presence == Err(Absence::Stopping));
+        self.awaited.extend(conflicts.map(|(id, _)| (*id, Absence::Stopping)));
+        if !self.awaited.is_empty() {
+            self.obstacles.push("a broker would shut down without an active controller".to_owned());
+        }
+        if is_voter {
+            let warning = "the quorum has too few voters to stay available without this node";
+            self.warnings.push(warning.to_owned());
+        }
+    }
+
+    fn add_partition(&mut self, name: (&Topic, PartitionIndex), it: &Partition, min_isr: usize) {
+        if it.replicas.len() <= min_isr {
+            self.never_safe.add(name);
+        }
+        let mut shortage = self.shortage(&it.replicas, &|id| it.isr.contains(id), min_isr);
+        // The reassignment can complete while the node is away, and drop in-sync replicas.
+        if !it.removing_replicas.is_empty() && !it.removing_replicas.contains(&self.node) {
+            let mut target = it.replicas.clone();
+            target.retain(|id| !it.removing_replicas.contains(id));
+            let is_in_sync = |id: &NodeId| it.isr.contains(id) || it.adding_replicas.contains(id);
+            shortage = shortage.or(self.shortage(&target, &is_in_sync, min_isr));
+        }
+        match shortage {
+            Some(0) => self.offline.add(name),
+            Some(_) => self.below_min_isr.add(name),
+            None => {}
+        }
+    }
+
+    /// The number of in-sync replicas that would remain, if waiting could make it sufficient.
+    fn shortage(
+        &mut self,
+        replicas: &[NodeId],
+        is_in_sync: &dyn Fn(&NodeId) -> bool,
+        min_isr: usize,
+    ) -> Option<usize> {
+        let (node, brokers) = (self.node, &self.survivors.brokers);
+        let absence = |id: &NodeId| match brokers.get(id).unwrap_or(&Err(Absence::Down)) {
+            Ok(()) => (!is_in_sync(id)).then_some((*id, Absence::OutOfSync)),
+            Err(absence) => Some((*id, *absence)),
+        };
+        let others = replicas.iter().filter(|id| **id != node);
+        let remaining = others.clone().filter(|id| absence(id).is_none()).count();
+        // A partition that cannot stay writable can still stay readable, unless it has one replica.
+        let needed = if replicas.len() > min_isr { min_isr } else { (replicas.len() > 1).into() };
+        (remaining < needed).then(|| {
+            self.awaited.extend(others.filter_map(absence));
+            remaining
+        })
+    }
+
+    fn into_response(mut self) -> StopResponse {
+        let line = |tally: &Tally, text| Some(format!("{} {text}", tally.describe()?));
+        self.obstacles.extend(line(&self.offline, "would lose the last in-sync replica"));
+        self.obstacles.extend(line(&self.below_min_isr, "would be below min.insync.replicas"));
+        let outage = "will be unavailable for writes, for lack of replicas";
+        self.warnings.extend(line(&self.never_safe, outage));
+        for (node, absence) in self.awaited.iter().take(NODES_NAMED_MAX) {
+            let state = match absence {
+                Absence::Stopping => "is stopping, or has not restarted yet",
+                Absence::Down => "is down, fenced or behind",
+                Absence::Settling => "has not been running for the settle time",
+                Absence::OutOfSync => "is out of sync",
+            };
+            self.obstacles.push(format!("node {node} {state}"));
+        }
+        StopResponse::new(self.obstacles, self.warnings)
+    }
+}
+
+impl Tally {
+    fn add(&mut self, (topic, index): (&Topic, PartitionIndex)) {
+        self.count += 1;
+        if self.names.len() < PARTITIONS_NAMED_MAX {
+            self.names.push(format!("{}-{index}", topic.name));
+        }
+    }
+
+    /// `None` if it is empty.
+    fn describe(&self) -> Option<String> {
+        let Self { count, names } = self;
+        let noun = if *count == 1 { "partition" } else { "partitions" };
+        let more = if *count > names.len() { ", …" } else { "" };
+        (*count > 0).then(|| format!("{count} {noun} ({}{more})", names.join(", ")))
+    }
+}

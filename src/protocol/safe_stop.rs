@@ -1,0 +1,141 @@
+//! The tagged field of DescribeQuorum by which a node gets the permission to stop (decision 0077).
+//!
+//! Brokers forward it to the active controller. Kafka and earlier releases ignore it, so their
+//! responses lack the field.
+
+use base::wire::{DecodeError, Reader, UnknownTags, Writer};
+
+/// The tag in both the request and the response. Another format needs another tag.
+const TAG: u32 = 10_004;
+/// The most lines that a response can have.
+const LINES_MAX: usize = 64;
+
+/// What a [`StopRequest`] asks for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StopMode {
+    /// The permission to stop the node.
+    #[default]
+    Permit,
+    /// Whether that permission would be given.
+    DryRun,
+    /// Whether all brokers with this or a higher id are without replicas.
+    Removal,
+}
+
+/// The field of a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StopRequest {
+    /// The node id.
+    pub node: i32,
+    /// The question.
+    pub mode: StopMode,
+    /// How long another node must have been registered before it counts.
+    pub settle_seconds: u32,
+    /// The brokers' static `min.insync.replicas`, which a dedicated controller may lack, or 0.
+    pub min_isr: u32,
+}
+
+/// The controller's decision.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StopVerdict {
+    /// There are obstacles. Ask again.
+    #[default]
+    Unsafe,
+    /// There are none, but the other nodes have yet to show that they run. Ask again soon.
+    Confirming,
+    /// The node may stop.
+    Safe,
+}
+
+/// The field of a response.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StopResponse {
+    /// The decision.
+    pub verdict: StopVerdict,
+    /// How long an unused permission lasts, or 0 if none was given.
+    pub expires_in_ms: u32,
+    /// What the stop waits for.
+    pub obstacles: Vec<String>,
+    /// The outages that no wait can avoid.
+    pub warnings: Vec<String>,
+}
+
+impl StopRequest {
+    /// Whether a request has the field, valid or not.
+    pub fn is_in(tags: &UnknownTags) -> bool {
+        field(tags).is_some()
+    }
+
+    /// `None` if the field is absent or invalid.
+    pub fn read(tags: &UnknownTags) -> Option<Self> {
+        let reader = &mut field(tags)?;
+        Some(Self {
+            node: reader.i32().ok()?,
+            mode: variant(reader, [StopMode::Permit, StopMode::DryRun, StopMode::Removal])?,
+            settle_seconds: reader.unsigned_varint().ok()?,
+            min_isr: reader.unsigned_varint().ok()?,
+        })
+    }
+
+    /// Adds the field.
+    pub fn write(&self, tags: &mut UnknownTags) {
+        let mut writer = Writer::with_capacity(16);
+        writer.i32(self.node);
+        for number in [self.mode as u32, self.settle_seconds, self.min_isr] {
+            writer.unsigned_varint(number);
+        }
+        add_field(tags, writer);
+    }
+}
+
+impl StopResponse {
+    /// A response that is safe unless there are obstacles, and gives no permission.
+    pub fn new(obstacles: Vec<String>, warnings: Vec<String>) -> Self {
+        let verdict = if obstacles.is_empty() { StopVerdict::Safe } else { StopVerdict::Unsafe };
+        Self { verdict, expires_in_ms: 0, obstacles, warnings }
+    }
+
+    /// `None` if the field is absent or invalid.
+    pub fn read(tags: &UnknownTags) -> Option<Self> {
+        use StopVerdict::{Confirming, Safe, Unsafe};
+        let reader = &mut field(tags)?;
+        Some(Self {
+            verdict: variant(reader, [Unsafe, Confirming, Safe])?,
+            expires_in_ms: reader.unsigned_varint().ok()?,
+            obstacles: lines(reader).ok()?,
+            warnings: lines(reader).ok()?,
+        })
+    }
+
+    /// Adds the field. Each line must be shorter than 32 KiB.
+    pub fn write(&self, tags: &mut UnknownTags) {
+        let mut writer = Writer::with_capacity(256);
+        writer.unsigned_varint(self.verdict as u32);
+        writer.unsigned_varint(self.expires_in_ms);
+        for lines in [&self.obstacles, &self.warnings] {
+            writer.array(lines.len(), true, "lines");
+            lines.iter().for_each(|line| writer.string(line, true, "line"));
+        }
+        add_field(tags, writer);
+    }
+}
+
+fn field(tags: &UnknownTags) -> Option<Reader> {
+    let mut reader = Reader::new(tags.0.iter().find(|it| it.0 == TAG)?.1.clone());
+    reader.limit_elements(LINES_MAX);
+    Some(reader)
+}
+
+fn add_field(tags: &mut UnknownTags, writer: Writer) {
+    tags.0.push((TAG, writer.into_bytes().expect("the lines are short")));
+}
+
+/// `all` has the variants in the order of their declaration.
+fn variant<T: Copy>(reader: &mut Reader, all: [T; 3]) -> Option<T> {
+    all.get(reader.unsigned_varint().ok()? as usize).copied()
+}
+
+fn lines(reader: &mut Reader) -> Result<Vec<String>, DecodeError> {
+    let count = reader.array(true, "lines")?;
+    (0..count).map(|_| Ok(reader.string(true, "line")?.to_string())).collect()
+}

@@ -1,0 +1,46 @@
+//! Lets a command connect with the addresses and credentials of a node's configuration.
+
+use client::{ClientSettings, Target, join_address};
+use commands::LocalNode;
+use config::{BrokerConfig, Listener};
+
+const CLIENT_ID: &str = "corelane-safe-stop";
+
+/// Loads the node's stores and logins.
+pub(crate) fn of(config: &BrokerConfig) -> Result<LocalNode, String> {
+    let sasl = login::node(config).map_err(|it| it.to_string())?;
+    let stores = tls::Registry::load(config::tls_listeners(config)).map_err(|it| it.to_string())?;
+    let target = |bootstrap, listener, login| {
+        let tls = config::outbound_tls(listener).map(|name| {
+            let context =
+                stores.get(&name).ok_or(format!("listener {name} has no TLS settings"))?;
+            context.client().map_err(|error| error.to_string())
+        });
+        let settings = ClientSettings::with_security(tls.transpose()?, login);
+        Ok::<_, String>(Target { bootstrap, settings: settings.with_default_client_id(CLIENT_ID) })
+    };
+    let own = addresses(&config.advertised_controller_listeners, &config.controller_listener.0);
+    let voters = config.quorum_voters.iter().map(|voter| &voter.endpoint);
+    let quorum = voters.chain(&config.quorum_bootstrap_servers);
+    let mut others = Vec::from_iter(quorum.map(|it| join_address(&it.host, it.port.into())));
+    others.retain(|address| !own.contains(address));
+    let controllers = [own, others.clone()].concat();
+    let broker = config.roles.broker.then(|| {
+        let listener = &config.inter_broker_listener;
+        let own = addresses(&config.advertised_listeners, &listener.0);
+        target(own, listener, sasl.inter_broker.clone())
+    });
+    let min_isr = config.settings().get(inspect::MIN_ISR).and_then(config::Value::to_text);
+    Ok(LocalNode {
+        id: config.node_id.0,
+        controllers: target(controllers, &config.controller_listener, sasl.controller.clone())?,
+        other_controllers: others,
+        broker: broker.transpose()?,
+        min_isr: min_isr.and_then(|it| it.parse().ok()).unwrap_or(0),
+    })
+}
+
+fn addresses(listeners: &[Listener], name: &str) -> Vec<String> {
+    let named = listeners.iter().filter(|listener| listener.name == name);
+    named.map(|listener| join_address(&listener.host, listener.port.into())).collect()
+}

@@ -1,0 +1,28 @@
+//! The server's part of `corelane cluster safe-stop`.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+use clap::Parser;
+use commands::{LocalNode, StopSupport};
+
+use crate::cli::{Cli, Command};
+use crate::{check, configuration, container, local_node};
+
+pub(crate) const SUPPORT: StopSupport =
+    StopSupport { node_of_process, plain_check: check::cluster::check_stop };
+
+/// Loads the configuration as the process did, from its command line.
+#[allow(clippy::disallowed_methods, reason = "no machine runs in this process")]
+fn node_of_process(pid: u32) -> Result<LocalNode, String> {
+    let line = std::fs::read(format!("/proc/{pid}/cmdline"))
+        .map_err(|error| format!("cannot read the command line of process {pid}: {error}"))?;
+    let words = line.strip_suffix(&[0]).unwrap_or(&line).split(|byte| *byte == 0);
+    // The node has logged the warnings.
+    let config = match Cli::try_parse_from(words.map(OsStr::from_bytes)).map(|it| it.command) {
+        Ok(Command::Start(it)) => configuration::load(&it.file, &it.settings, &mut drop)?,
+        Ok(Command::Container(it)) => container::config(&it)?,
+        _ => return Err(format!("process {pid} is not `corelane start` or `corelane container`")),
+    };
+    local_node::of(&config)
+}
