@@ -19,10 +19,12 @@ pub fn spawn_dependent(command: &mut Command) -> io::Result<Child> {
     let parent = std::process::id();
     let die_with_parent = move || {
         set_parent_process_death_signal(Some(Signal::KILL))?;
+        // SAFETY: no handler is installed. `terminate` must work even if the parent ignores this.
+        unsafe { libc::signal(libc::SIGTERM, libc::SIG_DFL) };
         // A parent that died before the call sends no signal.
         if parent_id() == parent { Ok(()) } else { Err(Errno::SRCH.into()) }
     };
-    // SAFETY: the closure makes two system calls, and neither allocates nor takes a lock.
+    // SAFETY: the closure makes three system calls, and neither allocates nor takes a lock.
     unsafe { command.pre_exec(die_with_parent) }.spawn()
 }
 

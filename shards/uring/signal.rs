@@ -10,8 +10,8 @@ use crate::error::{checked, retry};
 use crate::eventfd::EventFd;
 
 /// Blocks SIGTERM, SIGINT and SIGHUP in the creating thread, and in the threads that it then
-/// starts. An ignored SIGHUP, as under `nohup`, stays ignored. SIGXFSZ is ignored, so that a write
-/// beyond `ulimit -f` fails like one to a full disk instead of killing the process.
+/// starts. An ignored SIGHUP or SIGTERM stays ignored. SIGXFSZ is ignored, so that a write beyond
+/// `ulimit -f` fails like one to a full disk instead of killing the process.
 #[derive(Debug)]
 pub struct Signals {
     descriptor: OwnedFd,
@@ -38,13 +38,15 @@ impl Signals {
             let mut blocked: libc::sigset_t = mem::zeroed();
             let mut previous_mask: libc::sigset_t = mem::zeroed();
             libc::sigemptyset(&mut blocked);
-            libc::sigaddset(&mut blocked, libc::SIGTERM);
+            // A shell ignores SIGINT for every background job of a script, which may still send it.
             libc::sigaddset(&mut blocked, libc::SIGINT);
             // The kernel queues a blocked signal even if it is ignored.
-            let mut on_hangup: libc::sigaction = mem::zeroed();
-            checked(libc::sigaction(libc::SIGHUP, std::ptr::null(), &mut on_hangup) as isize)?;
-            if on_hangup.sa_sigaction != libc::SIG_IGN {
-                libc::sigaddset(&mut blocked, libc::SIGHUP);
+            for signal in [libc::SIGHUP, libc::SIGTERM] {
+                let mut action: libc::sigaction = mem::zeroed();
+                checked(libc::sigaction(signal, std::ptr::null(), &mut action) as isize)?;
+                if action.sa_sigaction != libc::SIG_IGN {
+                    libc::sigaddset(&mut blocked, signal);
+                }
             }
             let code = libc::pthread_sigmask(libc::SIG_BLOCK, &blocked, &mut previous_mask);
             if code != 0 {

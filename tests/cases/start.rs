@@ -138,20 +138,24 @@ fn unwritable_stderr_does_not_stop_the_broker() {
 }
 
 #[test]
-fn a_hangup_under_nohup_is_ignored() {
+fn signals_that_were_ignored_at_startup_stay_ignored() {
     let mut broker = Broker::prepare(&[]);
-    broker.wrap(&["nohup"]);
+    broker.wrap(&["nohup", "env", "--ignore-signal=INT,TERM"]);
     broker.format(&format!("--cluster-id {}", blackbox::CLUSTER_ID)).ok();
     broker.start_and_wait();
     broker.signal("HUP");
+    broker.signal("TERM");
     broker.client().create_topic("still-works", 1, &[]);
     // The kernel has discarded the signal if it is ignored and not blocked.
     let status = fs::read_to_string(format!("/proc/{}/status", broker.pid())).unwrap();
-    let has_hangup = |field| {
+    let both = 1 | 1 << 14;
+    let signals = |field| {
         let mask = status.lines().find_map(|it| it.strip_prefix(field)).unwrap();
-        u64::from_str_radix(mask.trim(), 16).unwrap() & 1 == 1
+        u64::from_str_radix(mask.trim(), 16).unwrap() & both
     };
-    assert_eq!(["SigIgn:", "SigBlk:"].map(has_hangup), [true, false]);
+    assert_eq!(["SigIgn:", "SigBlk:"].map(signals), [both, 0]);
+    broker.signal("INT");
+    broker.await_exit();
 }
 
 #[test]
