@@ -10,8 +10,14 @@ use crate::mutate;
 pub(crate) fn fuzz_field(random: &mut Random) -> bool {
     let mut tags = UnknownTags::default();
     if random.chance(50) {
-        StopRequest { node: 3, mode: StopMode::Removal, settle_seconds: 300, min_isr: 2 }
-            .write(&mut tags);
+        StopRequest {
+            cluster_id: "id".to_owned(),
+            node: 3,
+            mode: StopMode::Removal,
+            settle_seconds: 300,
+            min_isr: 2,
+        }
+        .write(&mut tags);
     } else {
         let lines = vec!["a line".to_owned(); random.below(3) as usize];
         StopResponse::new(lines.clone(), lines).write(&mut tags);

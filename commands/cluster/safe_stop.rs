@@ -30,12 +30,14 @@ const PLAIN_CHECK: &str = "the active controller runs Kafka or an earlier releas
 pub struct LocalNode {
     /// `node.id`.
     pub id: i32,
+    /// Empty if it is unknown.
+    pub cluster_id: String,
     /// The controller listeners.
     pub controllers: Target,
-    /// Those addresses without the node's own.
-    pub other_controllers: Vec<String>,
+    /// Addresses that all lose their DNS names only if the cluster is deleted. May be empty.
+    pub cluster_names: Vec<String>,
     /// Its inter-broker listener, if it is a broker.
-    pub broker: Option<Target>,
+    pub broker: Option<Result<Target>>,
     /// Its static `min.insync.replicas`.
     pub min_isr: u32,
 }
@@ -75,9 +77,9 @@ struct Inquiry {
     request: StopRequest,
     channel: Channel,
     /// For the plain check. A dedicated controller has no credentials for brokers.
-    brokers: Option<Target>,
+    brokers: Option<Result<Target>>,
     /// Empty without `--pid`.
-    other_controllers: Vec<String>,
+    cluster_names: Vec<String>,
     support: StopSupport,
     /// Whether the last response came from a plain check.
     is_plain: bool,
@@ -127,12 +129,12 @@ impl SafeStop {
             }
         };
         let mode = if self.dry_run { StopMode::DryRun } else { StopMode::Permit };
-        let (settle_seconds, min_isr) = (self.settle, node.min_isr);
+        let (cluster_id, settle_seconds, min_isr) = (node.cluster_id, self.settle, node.min_isr);
         Ok(Inquiry {
-            request: StopRequest { node: node.id, mode, settle_seconds, min_isr },
+            request: StopRequest { cluster_id, node: node.id, mode, settle_seconds, min_isr },
             channel: Channel::new(timed(node.controllers)),
-            brokers: node.broker.map(timed),
-            other_controllers: node.other_controllers,
+            brokers: node.broker.map(|it| it.map(timed)),
+            cluster_names: node.cluster_names,
             support,
             is_plain: false,
         })
@@ -143,6 +145,10 @@ impl SafeStop {
         let (start, wait) = (Instant::now(), Duration::from_secs(self.wait.into()));
         let (mut shown, mut cluster_seen_at) = (Vec::new(), start);
         loop {
+            // systemd restarts a node only after this command, and the quorum may need the node.
+            if self.pid.is_some_and(has_exited) {
+                return Ok(StopResponse::new(Vec::new(), vec!["the node has exited".to_owned()]));
+            }
             let (response, is_decided) = match inquiry.ask() {
                 Ok(it) if it.verdict == StopVerdict::Safe => return Ok(it),
                 Ok(it) => (it.clone(), it.verdict == StopVerdict::Unsafe),
@@ -165,7 +171,7 @@ impl SafeStop {
             if is_confirming || !inquiry.is_cluster_deleted() {
                 cluster_seen_at = Instant::now();
             } else if cluster_seen_at.elapsed() >= timeout {
-                return Err(fatal("no other controller's name exists; was the cluster deleted?"));
+                return Err(fatal("the cluster's DNS names no longer exist; was it deleted?"));
             }
             if !is_confirming && response.obstacles != shown {
                 terminal::note(&format!("Waiting: {}", response.obstacles.join("; ")));
@@ -182,7 +188,12 @@ pub fn check_removal(node: LocalNode, first: i32) -> Result<()> {
     let Target { bootstrap, settings } = node.controllers;
     let settings = settings.with_timeout(REQUEST_TIMEOUT_MIN);
     let mut channel = Channel::new(Target { bootstrap, settings });
-    let request = StopRequest { node: first, mode: StopMode::Removal, ..StopRequest::default() };
+    let request = StopRequest {
+        cluster_id: node.cluster_id,
+        node: first,
+        mode: StopMode::Removal,
+        ..StopRequest::default()
+    };
     let mut backoff = Backoff::new(REMOVAL_CHECK_TIMEOUT);
     let cause = loop {
         match channel.ask(&request) {
@@ -195,6 +206,12 @@ pub fn check_removal(node: LocalNode, first: i32) -> Result<()> {
         }
     };
     Err(fatal(format!("the brokers from id {first} on cannot be removed: {cause}")))
+}
+
+/// A process that is not reaped yet has an empty command line.
+fn has_exited(pid: u32) -> bool {
+    let line = std::fs::read(format!("/proc/{pid}/cmdline"));
+    line.map_or_else(|error| error.kind() == std::io::ErrorKind::NotFound, |it| it.is_empty())
 }
 
 /// Uses every broker as a path to the controller, because the bootstrap server may stop first.
@@ -219,8 +236,9 @@ fn through_brokers(id: i32, mut target: Target, timeout: Duration) -> Result<Loc
             Err(error) => terminal::note(&format!("Warning: cannot read {MIN_ISR}: {error}")),
         }
     }
-    let (controllers, broker) = (target.clone(), Some(target));
-    Ok(LocalNode { id, controllers, other_controllers: Vec::new(), broker, min_isr })
+    let (controllers, broker) = (target.clone(), Some(Ok(target)));
+    let cluster_id = session.metadata.cluster_id.as_deref().unwrap_or_default().to_owned();
+    Ok(LocalNode { id, cluster_id, controllers, cluster_names: Vec::new(), broker, min_isr })
 }
 
 impl Inquiry {
@@ -234,14 +252,14 @@ impl Inquiry {
             terminal::note(&format!("Warning: {PLAIN_CHECK}"));
         }
         match &self.brokers {
-            Some(brokers) => (self.support.plain_check)(brokers, self.request.node),
+            Some(brokers) => (self.support.plain_check)(&brokers.clone()?, self.request.node),
             None => self.check_quorum(),
         }
     }
 
     /// The plain check of a node that has no partitions.
     fn check_quorum(&mut self) -> Result<StopResponse> {
-        let request = StopRequest { mode: StopMode::DryRun, ..self.request };
+        let request = StopRequest { mode: StopMode::DryRun, ..self.request.clone() };
         let quorum = Quorum::confirm_with(&mut || Ok(self.channel.ask(&request)?.0))?;
         let voters = Vec::from_iter(quorum.state.current_voters.iter().map(|it| it.replica_id));
         let counts = |id: &&i32| **id != request.node && !quorum.lagging.contains(id);
@@ -255,7 +273,7 @@ impl Inquiry {
 
     /// After a Helm release is uninstalled, the nodes that have stopped never return.
     fn is_cluster_deleted(&self) -> bool {
-        let others = &self.other_controllers;
-        !others.is_empty() && others.iter().all(|address| is_unknown_name(address))
+        let names = &self.cluster_names;
+        !names.is_empty() && names.iter().all(|address| is_unknown_name(address))
     }
 }

@@ -23,8 +23,10 @@ pub enum StopMode {
 }
 
 /// The field of a request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StopRequest {
+    /// The node's cluster, or empty if it is unknown. A stale address can lead to another.
+    pub cluster_id: String,
     /// The node id.
     pub node: i32,
     /// The question.
@@ -70,6 +72,7 @@ impl StopRequest {
     pub fn read(tags: &UnknownTags) -> Option<Self> {
         let reader = &mut field(tags)?;
         Some(Self {
+            cluster_id: reader.string(true, "cluster id").ok()?.to_string(),
             node: reader.i32().ok()?,
             mode: variant(reader, [StopMode::Permit, StopMode::DryRun, StopMode::Removal])?,
             settle_seconds: reader.unsigned_varint().ok()?,
@@ -79,7 +82,8 @@ impl StopRequest {
 
     /// Adds the field.
     pub fn write(&self, tags: &mut UnknownTags) {
-        let mut writer = Writer::with_capacity(16);
+        let mut writer = Writer::with_capacity(64);
+        writer.string(&self.cluster_id, true, "cluster id");
         writer.i32(self.node);
         for number in [self.mode as u32, self.settle_seconds, self.min_isr] {
             writer.unsigned_varint(number);

@@ -29,7 +29,12 @@ struct Formatting {
 
 pub(crate) fn run(options: &ContainerOptions) -> Result<(), String> {
     if let Some(first) = options.check_removal {
-        commands::check_removal(local_node::of(&config(options)?)?, first)?;
+        let mut node = local_node::of(&config(options)?)?;
+        // A hook has no volume.
+        if node.cluster_id.is_empty() {
+            node.cluster_id = std::env::var("CLUSTER_ID").unwrap_or_default();
+        }
+        commands::check_removal(node, first)?;
         output::print_line(&format!("The brokers from id {first} on have no replicas."));
         return Ok(());
     }
@@ -47,7 +52,7 @@ pub(crate) fn run(options: &ContainerOptions) -> Result<(), String> {
     if formatting.options.ignore_formatted
         || (formatting.is_enabled && directories::are_new(config)?)
     {
-        let fallback = stored_cluster_id(config).or(formatting.cluster_id);
+        let fallback = directories::stored_cluster_id(config).or(formatting.cluster_id);
         let cluster_id = cluster_id.or(fallback.as_deref()).unwrap_or(DEFAULT_CLUSTER_ID);
         for line in format::with_options(config, cluster_id, &formatting.options)? {
             tracing::info!("{line}");
@@ -67,11 +72,6 @@ pub(crate) fn run(options: &ContainerOptions) -> Result<(), String> {
 /// The configuration that these options and the environment give a node, without its warnings.
 pub(crate) fn config(options: &ContainerOptions) -> Result<BrokerConfig, String> {
     Ok(load(options, &mut Environment::from_process()?, &mut drop)?.0)
-}
-
-fn stored_cluster_id(config: &BrokerConfig) -> Option<String> {
-    let paths = directories::paths(config);
-    paths.iter().find_map(|path| Some(directories::read_if_formatted(path).ok()??.cluster_id))
 }
 
 fn load(

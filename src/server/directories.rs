@@ -172,6 +172,11 @@ pub(crate) fn paths(config: &BrokerConfig) -> Vec<PathBuf> {
     paths
 }
 
+/// The cluster id of the first formatted directory.
+pub(crate) fn stored_cluster_id(config: &BrokerConfig) -> Option<String> {
+    paths(config).iter().find_map(|path| Some(read_if_formatted(path).ok()??.cluster_id))
+}
+
 /// A directory's `meta.properties`, or `None` if it is not formatted.
 pub(crate) fn read_if_formatted(path: &Path) -> Result<Option<MetaProperties>, String> {
     Ok(try_to_read(path)?)

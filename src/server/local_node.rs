@@ -4,14 +4,19 @@ use client::{ClientSettings, Target, join_address};
 use commands::LocalNode;
 use config::{BrokerConfig, Listener};
 
+use crate::directories;
+
 const CLIENT_ID: &str = "corelane-safe-stop";
 
 /// Loads the node's stores and logins.
 pub(crate) fn of(config: &BrokerConfig) -> Result<LocalNode, String> {
     let sasl = login::node(config).map_err(|it| it.to_string())?;
-    let stores = tls::Registry::load(config::tls_listeners(config)).map_err(|it| it.to_string())?;
     let target = |bootstrap, listener, login| {
+        // A bad store of another listener must not prevent the request.
         let tls = config::outbound_tls(listener).map(|name| {
+            let mut listeners = config::tls_listeners(config);
+            listeners.retain(|listener| listener.name == name);
+            let stores = tls::Registry::load(listeners).map_err(|it| it.to_string())?;
             let context =
                 stores.get(&name).ok_or(format!("listener {name} has no TLS settings"))?;
             context.client().map_err(|error| error.to_string())
@@ -28,16 +33,30 @@ pub(crate) fn of(config: &BrokerConfig) -> Result<LocalNode, String> {
     let broker = config.roles.broker.then(|| {
         let listener = &config.inter_broker_listener;
         let own = addresses(&config.advertised_listeners, &listener.0);
-        target(own, listener, sasl.inter_broker.clone())
+        target(own, listener, sasl.inter_broker.clone()).map_err(client::error::fatal)
     });
     let min_isr = config.settings().get(inspect::MIN_ISR).and_then(config::Value::to_text);
     Ok(LocalNode {
         id: config.node_id.0,
+        cluster_id: directories::stored_cluster_id(config).unwrap_or_default(),
         controllers: target(controllers, &config.controller_listener, sasl.controller.clone())?,
-        other_controllers: others,
-        broker: broker.transpose()?,
+        cluster_names: cluster_names(config, others),
+        broker,
         min_isr: min_isr.and_then(|it| it.parse().ok()).unwrap_or(0),
     })
+}
+
+/// The other controllers' names also vanish while their pods are replaced. The domain of this
+/// node's own name does not: on Kubernetes it is the headless Service, which lists this pod.
+fn cluster_names(config: &BrokerConfig, mut other_controllers: Vec<String>) -> Vec<String> {
+    let mut own = config.advertised_controller_listeners.iter().chain(&config.advertised_listeners);
+    match own.next().and_then(|listener| listener.host.split_once('.')) {
+        Some((_, domain)) if !other_controllers.is_empty() => {
+            other_controllers.push(join_address(domain, 0));
+            other_controllers
+        }
+        _ => Vec::new(),
+    }
 }
 
 fn addresses(listeners: &[Listener], name: &str) -> Vec<String> {

@@ -6,6 +6,8 @@ use std::process::Command;
 use blackbox::{
     Broker, CLUSTER_ID, Certificates, Cluster, Finished, Running, Target, await_that, corelane,
 };
+use protocol::ErrorCode;
+use protocol::safe_stop::StopRequest;
 
 use crate::monitoring::{add_admin_listener, get};
 
@@ -96,6 +98,18 @@ fn the_second_probe_and_the_next_stop_wait_for_the_isr() {
     let removal = |id| start(&format!("container -c {} --check-removal {id}", file.display()));
     removal(3).finish().fails().says("broker 3 has replicas of 1 partition (orders-0)");
     removal(4).finish().ok();
+
+    let mut request = client::requests::describe_quorum();
+    StopRequest { cluster_id: "other".into(), ..Default::default() }
+        .write(&mut request.unknown_tags);
+    assert_eq!(cluster.client().call(&request).error_code, ErrorCode::INCONSISTENT_CLUSTER_ID);
+
+    // Node 2 has the turn, so this hook ends only with its node.
+    let hook = exec_stop(Some(cluster.node(1).pid()));
+    cluster.node(101).await_log("node 2 is stopping");
+    cluster.node(101).kill();
+    cluster.node(1).kill();
+    hook.finish().ok().says("the node has exited");
 }
 
 #[test]
@@ -128,6 +142,7 @@ fn a_kafka_controller_gets_a_plain_check_and_loads_a_recorded_permission() {
     let mut cluster = Cluster::start(1, 3, SETTINGS);
     cluster.client().create_assigned_topic("orders", &[&[1, 2, 3]], &[]);
     cluster.client().create_assigned_topic("single", &[&[1]], &[]);
+    cluster.client().create_assigned_topic("two", &[&[1, 3]], &[]);
     safe_stop(&format!("--pid {}", cluster.node(101).pid()), 0);
     let controller = cluster.node(101);
     controller.stop();
@@ -136,8 +151,9 @@ fn a_kafka_controller_gets_a_plain_check_and_loads_a_recorded_permission() {
     controller.await_log("Kafka Server started");
     safe_stop(&format!("--pid {}", cluster.node(1).pid()), 0)
         .says("a plain check that reserves no turn")
-        .says("(single-0) would go offline");
+        .says("(single-0, two-0) would go offline");
     cluster.node(3).stop();
     safe_stop(&format!("1 -b {} --wait 0", cluster.node(2).address()), NOT_YET)
-        .says("(orders-0) would be below min.insync.replicas");
+        .says("(orders-0) would be below min.insync.replicas")
+        .says("(two-0) would go offline. Wait");
 }

@@ -2,7 +2,7 @@
 
 use std::net::ToSocketAddrs;
 
-use client::{Client, ClientSettings, Error, Result, Target, join_address, requests};
+use client::{Client, ClientSettings, Error, ErrorKind, Result, Target, join_address, requests};
 use inspect::Quorum;
 use protocol::safe_stop::{StopRequest, StopResponse};
 use protocol::{DescribeQuorumResponse, ErrorCode, MetadataRequest};
@@ -61,9 +61,10 @@ impl Channel {
             self.add_voters(&response);
         }
         let decision = StopResponse::read(&response.unknown_tags);
-        let quorum = Quorum::of_response(response).map_err(|error| {
-            let is_standby = has_code(&error, ErrorCode::NOT_LEADER_OR_FOLLOWER);
-            if is_standby { unavailable("a standby") } else { error }
+        let quorum = Quorum::of_response(response).map_err(|error| match error.kind() {
+            ErrorKind::Kafka(ErrorCode::NOT_LEADER_OR_FOLLOWER) => unavailable("a standby"),
+            ErrorKind::Kafka(ErrorCode::INCONSISTENT_CLUSTER_ID) => unavailable("another cluster"),
+            _ => error,
         })?;
         self.connection = Some(client);
         Ok((quorum, decision))

@@ -184,8 +184,8 @@ impl Impact<'_> {
         };
         let others = replicas.iter().filter(|id| **id != node);
         let remaining = others.clone().filter(|id| absence(id).is_none()).count();
-        // A partition that cannot stay writable can still stay readable, unless it has one replica.
-        let needed = if replicas.len() > min_isr { min_isr } else { (replicas.len() > 1).into() };
+        // A partition that cannot stay writable still keeps all its other replicas.
+        let needed = min_isr.min(replicas.len().saturating_sub(1));
         (remaining < needed).then(|| {
             self.awaited.extend(others.filter_map(absence));
             remaining

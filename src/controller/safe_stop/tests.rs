@@ -84,7 +84,7 @@ impl Cluster {
         let Self { now, params, image, sessions, voters, stops, request, .. } = self;
         let view = ClusterView { now: *now, params, image, sessions, voters };
         let Proposal { records, response } =
-            match stops.handle(view, &StopRequest { node, ..*request }) {
+            match stops.handle(view, &StopRequest { node, ..request.clone() }) {
                 Ok(proposal) => proposal,
                 Err(error) => return error.code.name().to_owned(),
             };
@@ -160,6 +160,13 @@ fn the_highest_default_applies_unless_the_topic_has_a_minimum_isr() {
         });
         assert_eq!(cluster.may_stop(1), value == "1", "{kind:?} {name}");
     }
+}
+
+#[test]
+fn a_minimum_isr_that_needs_all_replicas_still_lets_only_one_stop() {
+    let mut cluster = Cluster::new(partition(ALL, ALL), &[9]);
+    cluster.request.min_isr = 3;
+    assert_eq!([1, 2].map(|it| cluster.may_stop(it)), [true, false]);
 }
 
 #[test]

@@ -6,6 +6,7 @@
 
 mod context;
 mod describe;
+mod safe_stop;
 mod table;
 #[cfg(test)]
 mod tests;

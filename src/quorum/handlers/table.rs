@@ -1,6 +1,6 @@
 //! The controller's API table: one descriptor and one handler per API.
 
-use acl::{Access, Operation};
+use acl::Access;
 use api::Tunable;
 use base::{Random, Uuid};
 use controller::{
@@ -9,15 +9,14 @@ use controller::{
 };
 use metadata::{Image, ResourceType, Responder};
 use network::{ApiDescriptor, apis};
-use protocol::safe_stop::StopRequest;
 use protocol::{
     ApiVersionsRequest, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeQuorumRequest, ErrorCode,
+    DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, ErrorCode,
     IncrementalAlterConfigsRequest, Request, RequestFrame, encode_response,
 };
 
 use super::context::{LocalContext, WriteContext};
-use super::describe;
+use super::{describe, safe_stop};
 use crate::active::RECORDS_PER_TURN;
 use crate::active::decision::Decision;
 use crate::raft_driver::wire::{self, Codec};
@@ -165,8 +164,8 @@ pub(super) static APIS: &[Entry] = &[
     (
         &apis::DESCRIBE_QUORUM,
         WriteOrRead {
-            write: describe_quorum,
-            read: |cx, frame| read(frame, |request| describe::quorum(cx, request, frame.version)),
+            write: |cx, frame| try_write(frame, |it| safe_stop::as_active(cx, it, frame.version)),
+            read: |cx, frame| read(frame, |it| safe_stop::as_standby(cx, it, frame.version)),
         },
     ),
     (
@@ -258,25 +257,6 @@ fn describe_configs(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> Response
     let own = OwnConfig { node: cx.params.node, layers, log_levels: cx.log_levels };
     read_authorized(cx.access, cx.image, frame, |request| {
         controller::describe_configs(&own, cx.image, request, &mut Default::default())
-    })
-}
-
-/// Also decides the request for a safe stop that DescribeQuorum can carry.
-fn describe_quorum(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
-    try_write(frame, |request: &DescribeQuorumRequest| {
-        let mut response = describe::quorum(&cx.local(), request, frame.version);
-        if !StopRequest::is_in(&request.unknown_tags) {
-            return Ok(Proposal::no_records(response));
-        }
-        let is_node = cx.access().quiet().allows_cluster(Operation::ClusterAction);
-        if !is_node && !cx.access().allows_cluster(Operation::Alter) {
-            return Err(ApiError::plain(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
-        }
-        let stop = StopRequest::read(&request.unknown_tags);
-        let stop = stop.ok_or_else(|| ApiError::plain(ErrorCode::INVALID_REQUEST))?;
-        let proposal = cx.active.request_stop(cx.now, cx.params, cx.driver, &stop)?;
-        proposal.response.write(&mut response.unknown_tags);
-        Ok(Proposal::new(proposal.records, response))
     })
 }
 

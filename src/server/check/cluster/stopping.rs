@@ -120,8 +120,14 @@ fn check_partitions(facts: &Facts, id: i32, outages: Outages, findings: &mut Fin
     let mut impacts = Vec::new();
     for (name, topic) in facts.topics.iter().filter(|(_, topic)| topic.configs.is_ok()) {
         for partition in topic.partitions.iter().filter(|it| it.replicas.contains(&id)) {
-            let impact = impact(facts, partition, facts.replication(topic, partition), id);
-            impacts.push((impact, name, partition.index));
+            let mut add =
+                |now| impacts.push((impact(facts, partition, now, id), name, partition.index));
+            let now = facts.replication(topic, partition);
+            add(now);
+            // Where that outage is accepted, the partition must still keep its other replicas.
+            if matches!(outages, Outages::Warn) && (2..=now.required()).contains(&now.replicas) {
+                add(Replication { min_isr: now.replicas - 1, ..now });
+            }
         }
     }
     let with = |wanted: Impact| {

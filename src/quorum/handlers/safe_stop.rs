@@ -1,0 +1,58 @@
+//! DescribeQuorum, with the request for a safe stop that it can carry (decision 0077).
+
+use acl::Operation;
+use controller::{ApiError, Proposal};
+use protocol::safe_stop::StopRequest;
+use protocol::{DescribeQuorumRequest, DescribeQuorumResponse, ErrorCode};
+
+use super::context::{LocalContext, WriteContext};
+use super::describe;
+
+pub(super) fn as_active(
+    cx: &mut WriteContext<'_>,
+    request: &DescribeQuorumRequest,
+    version: i16,
+) -> Result<Proposal<DescribeQuorumResponse>, ApiError> {
+    let mut response = describe::quorum(&cx.local(), request, version);
+    let Some(stop) = validated(&cx.local(), request).map_err(ApiError::plain)? else {
+        return Ok(Proposal::no_records(response));
+    };
+    let proposal = cx.active.request_stop(cx.now, cx.params, cx.driver, &stop)?;
+    proposal.response.write(&mut response.unknown_tags);
+    Ok(Proposal::new(proposal.records, response))
+}
+
+/// A new leader can describe the quorum before it is active. Without an error, the client would
+/// take it for a controller that gives no permissions.
+pub(super) fn as_standby(
+    cx: &LocalContext<'_>,
+    request: &DescribeQuorumRequest,
+    version: i16,
+) -> DescribeQuorumResponse {
+    let response = describe::quorum(cx, request, version);
+    match validated(cx, request) {
+        Ok(None) => response,
+        Ok(Some(_)) => {
+            DescribeQuorumResponse { error_code: ErrorCode::NOT_LEADER_OR_FOLLOWER, ..response }
+        }
+        Err(error_code) => DescribeQuorumResponse { error_code, ..Default::default() },
+    }
+}
+
+fn validated(
+    cx: &LocalContext<'_>,
+    request: &DescribeQuorumRequest,
+) -> Result<Option<StopRequest>, ErrorCode> {
+    if !StopRequest::is_in(&request.unknown_tags) {
+        return Ok(None);
+    }
+    let stop = StopRequest::read(&request.unknown_tags).ok_or(ErrorCode::INVALID_REQUEST)?;
+    if !stop.cluster_id.is_empty() && stop.cluster_id != cx.params.cluster_id {
+        return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
+    }
+    let is_node = cx.access.quiet().allows_cluster(Operation::ClusterAction);
+    match is_node || cx.access.allows_cluster(Operation::Alter) {
+        true => Ok(Some(stop)),
+        false => Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
+    }
+}
