@@ -26,7 +26,7 @@ pub(crate) enum Command {
     WithSession(Action),
     /// Waits until a node can stop without an outage, and reserves its turn. Does not stop it.
     #[command(after_help = "Exit status: 0 if the node may stop, 3 if it still may not after \
-        --wait, otherwise 1.")]
+        --wait, 1 after an error.")]
     SafeStop(safe_stop::SafeStop),
 }
 

@@ -61,7 +61,7 @@ pub(crate) struct SafeStop {
     /// Needs its user, working directory and variables.
     #[arg(long)]
     pid: Option<u32>,
-    /// How long to wait. With 0, ask whether the node may stop now.
+    /// How long to wait. With 0, take the turn only if the node may stop now.
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
     wait: u32,
     /// Rely only on nodes that have run for this long, so that DNS caches have their addresses.

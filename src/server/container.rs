@@ -52,7 +52,8 @@ pub(crate) fn run(options: &ContainerOptions) -> Result<(), String> {
     if formatting.options.ignore_formatted
         || (formatting.is_enabled && directories::are_new(config)?)
     {
-        let fallback = directories::stored_cluster_id(config).or(formatting.cluster_id);
+        let fallback =
+            directories::stored_ids(config).map(|it| it.cluster_id).or(formatting.cluster_id);
         let cluster_id = cluster_id.or(fallback.as_deref()).unwrap_or(DEFAULT_CLUSTER_ID);
         for line in format::with_options(config, cluster_id, &formatting.options)? {
             tracing::info!("{line}");

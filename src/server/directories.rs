@@ -172,9 +172,9 @@ pub(crate) fn paths(config: &BrokerConfig) -> Vec<PathBuf> {
     paths
 }
 
-/// The cluster id of the first formatted directory.
-pub(crate) fn stored_cluster_id(config: &BrokerConfig) -> Option<String> {
-    paths(config).iter().find_map(|path| Some(read_if_formatted(path).ok()??.cluster_id))
+/// The ids in the first formatted directory.
+pub(crate) fn stored_ids(config: &BrokerConfig) -> Option<MetaProperties> {
+    paths(config).iter().find_map(|path| read_if_formatted(path).ok()?)
 }
 
 /// A directory's `meta.properties`, or `None` if it is not formatted.

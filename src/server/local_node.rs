@@ -10,6 +10,10 @@ const CLIENT_ID: &str = "corelane-safe-stop";
 
 /// Loads the node's stores and logins.
 pub(crate) fn of(config: &BrokerConfig) -> Result<LocalNode, String> {
+    let stored = directories::stored_ids(config);
+    if let Some(id) = stored.as_ref().map(|it| it.node_id).filter(|id| *id != config.node_id) {
+        return Err(format!("node.id is {}, but the data belongs to node {id}", config.node_id));
+    }
     let sasl = login::node(config).map_err(|it| it.to_string())?;
     let target = |bootstrap, listener, login| {
         // A bad store of another listener must not prevent the request.
@@ -38,7 +42,7 @@ pub(crate) fn of(config: &BrokerConfig) -> Result<LocalNode, String> {
     let min_isr = config.settings().get(inspect::MIN_ISR).and_then(config::Value::to_text);
     Ok(LocalNode {
         id: config.node_id.0,
-        cluster_id: directories::stored_cluster_id(config).unwrap_or_default(),
+        cluster_id: stored.map(|it| it.cluster_id).unwrap_or_default(),
         controllers: target(controllers, &config.controller_listener, sasl.controller.clone())?,
         cluster_names: cluster_names(config, others),
         broker,
@@ -51,7 +55,7 @@ pub(crate) fn of(config: &BrokerConfig) -> Result<LocalNode, String> {
 fn cluster_names(config: &BrokerConfig, mut other_controllers: Vec<String>) -> Vec<String> {
     let mut own = config.advertised_controller_listeners.iter().chain(&config.advertised_listeners);
     match own.next().and_then(|listener| listener.host.split_once('.')) {
-        Some((_, domain)) if !other_controllers.is_empty() => {
+        Some((_, domain)) if !other_controllers.is_empty() || domain.contains(".svc.") => {
             other_controllers.push(join_address(domain, 0));
             other_controllers
         }

@@ -135,6 +135,8 @@ fn a_node_asks_with_its_own_certificate_and_a_client_needs_alter() {
     safe_stop(&format!("1 -b {address}"), 1).says("permission denied");
     safe_stop(&format!("--pid {}", node.pid()), 0).says("too few voters");
     safe_stop(&format!("--pid {}", std::process::id()), 1).says("is not `corelane start`");
+    node.edit_properties(|it| it.replace("node.id=1", "node.id=2").replace("=1@", "=2@"));
+    safe_stop(&format!("--pid {}", node.pid()), 1).says("the data belongs to node 1");
 }
 
 #[test]

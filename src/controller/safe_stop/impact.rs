@@ -200,7 +200,7 @@ impl Impact<'_> {
         self.warnings.extend(line(&self.never_safe, outage));
         for (node, absence) in self.awaited.iter().take(NODES_NAMED_MAX) {
             let state = match absence {
-                Absence::Stopping => "is stopping, or has not restarted yet",
+                Absence::Stopping => "is stopping or may stop, and has not restarted yet",
                 Absence::Down => "is down, fenced or behind",
                 Absence::Settling => "has not been running for the settle time",
                 Absence::OutOfSync => "is out of sync",
