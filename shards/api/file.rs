@@ -60,6 +60,7 @@ impl FileRef {
     }
 
     /// For drivers: the open handle, if there is one.
+    #[inline]
     pub fn handle(&self) -> Option<Handle> {
         self.with(|slot| slot.handle.clone())
     }
@@ -111,6 +112,7 @@ impl FileRef {
         WeakFileRef(Arc::downgrade(&self.0))
     }
 
+    #[inline]
     fn with<R>(&self, f: impl FnOnce(&mut Slot) -> R) -> R {
         f(&mut self.0.slot.lock().expect("the FileRef lock is not poisoned"))
     }

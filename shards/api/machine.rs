@@ -1,7 +1,7 @@
 //! The state machine trait that every shard implements.
 
-use crate::{Effects, Event, IoRates, IoSample, SocketId};
-use base::{Duration, Instant, Now};
+use crate::{Effects, Event, FileOutcome, IoRates, IoSample, SocketId};
+use base::{Duration, Instant, Now, Token};
 
 /// The least time between two calls of [`Machine::sample_busy_time`].
 pub const BUSY_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -15,6 +15,14 @@ pub trait Machine {
     /// Handles one event. The first is [`Event::Started`]. After [`Event::Stop`], the machine must
     /// eventually emit [`crate::Effect::Stopped`].
     fn step(&mut self, now: Now, event: Event<Self::Message>, effects: &mut Effects<Self::Message>);
+
+    /// Handles the outcomes of writes that have succeeded, in order. A driver may call it instead
+    /// of one [`Machine::step`] for each, so both must have the same result.
+    fn step_written(&mut self, now: Now, tokens: &[Token], effects: &mut Effects<Self::Message>) {
+        for &token in tokens {
+            self.step(now, Event::File { token, outcome: FileOutcome::Done(Ok(())) }, effects);
+        }
+    }
 
     /// Called once after a turn's last `step`, to coalesce output into one write per partition and
     /// one send per connection.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::{Effect, Effects, Event, Instant, Lane, Machine, Now, ShardId, SocketEffect};
-use api::{FileEffect, FileOutcome, IoSample, Space};
+use api::{FileEffect, FileOutcome, IoSample, Space, Token};
 use base::{Duration, LogLevels};
 use uring::{Completion, Operation, Ring, Wait};
 
@@ -36,6 +36,8 @@ struct HostedMachine<M> {
     shard: ShardId,
     machine: Box<dyn Machine<Message = M>>,
     effects: Effects<M>,
+    /// Its inline writes that have succeeded. They precede all queued events.
+    written: Vec<Token>,
     wake_at: Instant,
     /// The machine handled an event in this turn.
     stepped: bool,
@@ -107,6 +109,7 @@ impl<M: Send + 'static> Core<M> {
                 shard,
                 machine,
                 effects: Effects::new(),
+                written: Vec::new(),
                 wake_at: Instant::FAR_FUTURE,
                 stepped: false,
                 is_timed: false,
@@ -223,7 +226,7 @@ impl<M: Send + 'static> Core<M> {
         let is_result = |(_, event): &(MachineId, Event<M>)| {
             matches!(event, Event::Sent { .. } | Event::File { outcome: FileOutcome::Done(_), .. })
         };
-        !self.events.is_empty()
+        self.has_events()
             && self.events.iter().all(is_result)
             && !self.network.is_busy()
             && self.machines.iter().all(|hosted| hosted.wake_at > now)
@@ -233,6 +236,9 @@ impl<M: Send + 'static> Core<M> {
     fn start_turn(&mut self, now: Now) {
         self.counters.turns.add(1);
         self.load.start_turn(now.mono, &self.counters);
+        for hosted in self.machines.iter_mut().filter(|hosted| !hosted.written.is_empty()) {
+            step_written(hosted, &self.counters, now);
+        }
         if !self.events.is_empty() {
             for (owner, event) in self.events.drain(..) {
                 step(&mut self.machines, &self.counters, owner, now, event);
@@ -371,7 +377,12 @@ impl<M: Send + 'static> Core<M> {
             for effect in effects {
                 match effect {
                     Effect::File(FileEffect::Write { token, file, position, parts }) => {
-                        self.files.perform_write((owner, token), file, position, parts, &mut ctx);
+                        let write = (owner, token);
+                        match self.files.perform_write(write, file, position, parts, &mut ctx) {
+                            true if ctx.events.is_empty() => hosted.written.push(token),
+                            true => ctx.done(owner, token, Ok(())),
+                            false => {}
+                        }
                     }
                     Effect::File(effect) => self.files.perform(owner, effect, &mut ctx),
                     // This only queues the data, so the turn's writes and messages still go first.
@@ -539,8 +550,12 @@ impl<M: Send + 'static> Core<M> {
         self.ring.has_completions() || !self.links.is_empty()
     }
 
+    fn has_events(&self) -> bool {
+        !self.events.is_empty() || self.machines.iter().any(|hosted| !hosted.written.is_empty())
+    }
+
     fn is_busy(&self) -> bool {
-        !self.events.is_empty() || !self.handed_over.is_empty() || self.network.is_busy()
+        self.has_events() || !self.handed_over.is_empty() || self.network.is_busy()
     }
 
     /// The earliest timer of the machines, the network and the lane backlogs.
@@ -586,6 +601,16 @@ fn step<M: Send + 'static>(
         hosted.stepped = true;
         as_shard(hosted.shard, || hosted.machine.step(now, event, &mut hosted.effects));
     }
+}
+
+fn step_written<M: Send + 'static>(hosted: &mut HostedMachine<M>, counters: &Counters, now: Now) {
+    let HostedMachine { shard, machine, effects, written, stepped, stopped, .. } = hosted;
+    if !*stopped {
+        counters.events.add(written.len() as u64);
+        *stepped = true;
+        as_shard(*shard, || machine.step_written(now, written, effects));
+    }
+    written.clear();
 }
 
 #[cold]

@@ -8,6 +8,7 @@ pub(crate) struct Counter(AtomicU64);
 
 impl Counter {
     /// There is only one writer, so this needs no atomic read-modify-write.
+    #[inline]
     pub(crate) fn add(&self, more: u64) {
         let sum = self.0.load(Ordering::Relaxed).wrapping_add(more);
         self.0.store(sum, Ordering::Relaxed);

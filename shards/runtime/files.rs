@@ -40,7 +40,7 @@ const WARM_FOR: Duration = Duration::from_secs(1);
 /// How often the queues are checked for a slow disk.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// An inline write is slow after this fraction of [`Settings::slow_disk`].
-const SLOW_WRITE_DIVISOR: u128 = 5;
+const SLOW_WRITE_DIVISOR: u32 = 5;
 /// A disk that has completed nothing for this long is logged, at most this often.
 const STALL_WARNING: Duration = Duration::from_secs(10);
 
@@ -86,6 +86,7 @@ pub(crate) struct Files {
     busy: Map<usize, BusyFile>,
     open_files: Arc<OpenFiles>,
     slow_disk: Duration,
+    slow_write: Duration,
     /// Whether other threads compete for the CPU.
     is_contended: bool,
     check_at: Instant,
@@ -100,7 +101,7 @@ impl<M> Context<'_, M> {
         self.events.push((owner, Event::File { token, outcome }));
     }
 
-    fn done(&mut self, owner: MachineId, token: Token, result: IoResult<()>) {
+    pub(crate) fn done(&mut self, owner: MachineId, token: Token, result: IoResult<()>) {
         self.complete(owner, token, FileOutcome::Done(result));
     }
 }
@@ -118,6 +119,7 @@ impl Files {
             busy: Map::default(),
             open_files: Arc::clone(&shared.open_files),
             slow_disk: settings.slow_disk,
+            slow_write: settings.slow_disk / SLOW_WRITE_DIVISOR,
             is_contended: false,
             check_at: Instant::ZERO,
             warn_at: Instant::ZERO,
@@ -132,7 +134,8 @@ impl Files {
         self.is_contended = is_contended;
     }
 
-    /// [`Self::perform`] for a write, which usually finds its file open and idle.
+    /// [`Self::perform`] for a write, which usually finds its file open and idle. Returns true if
+    /// it has succeeded already. The caller then delivers that outcome.
     #[inline(always)]
     pub(crate) fn perform_write<M>(
         &mut self,
@@ -141,7 +144,7 @@ impl Files {
         position: u64,
         parts: Vec<Bytes>,
         ctx: &mut Context<'_, M>,
-    ) {
+    ) -> bool {
         if (self.busy.is_empty() || !self.busy.contains_key(&file.identity()))
             && let Some(open) = handle(&file, ctx.now)
             && open.check_writable().is_ok()
@@ -149,6 +152,7 @@ impl Files {
             return self.write((owner, token), (file, open), position, parts, ctx);
         }
         self.perform(owner, FileEffect::Write { token, file, position, parts }, ctx);
+        false
     }
 
     /// Performs an effect, or queues it behind those on its file that it must not overtake.
@@ -217,7 +221,10 @@ impl Files {
                 return self.read(owner, token, Read { file, open, position, length }, ctx);
             }
             FileEffect::Write { token, file, position, parts } => {
-                return self.write((owner, token), (file, open), position, parts, ctx);
+                if self.write((owner, token), (file, open), position, parts, ctx) {
+                    ctx.done(owner, token, Ok(()));
+                }
+                return;
             }
             FileEffect::Allocate { token, file, position, length } => {
                 let allocate = move || open.allocate(position, length).map(|()| 0);
@@ -256,7 +263,8 @@ impl Files {
     }
 
     /// Writes inline, unless there is a sign that the write would wait for the disk. ext4 has no
-    /// buffered write that refuses to wait.
+    /// buffered write that refuses to wait. The result is that of [`Self::perform_write`].
+    #[inline(always)]
     fn write<M>(
         &mut self,
         (owner, token): (MachineId, Token),
@@ -264,7 +272,7 @@ impl Files {
         position: u64,
         parts: Vec<Bytes>,
         ctx: &mut Context<'_, M>,
-    ) {
+    ) -> bool {
         let (disk, written_at) = (open.disk(), open.touch_written(ctx.now.as_nanos()));
         let is_warm = |at| {
             ctx.now.since(Instant::from_nanos(at)) < WARM_FOR
@@ -274,22 +282,30 @@ impl Files {
             || self.workers.queues.is_slow(disk, ctx.now)
             || !written_at.is_some_and(is_warm)
         {
-            return self.write_on_thread((owner, token), (file, open), position, parts, ctx.now);
+            self.write_on_thread((owner, token), (file, open), position, parts, ctx.now);
+            return false;
         }
         let switches = self.workers.queues.watch_write(disk, ctx.now);
         let started = self.clock.mono();
         let result = open.write(&parts, position);
         let ended = self.clock.mono();
-        let took = ended.since(started);
-        if took.as_nanos() * SLOW_WRITE_DIVISOR >= self.slow_disk.as_nanos() {
-            let may_be_preempted = self.is_contended && took < self.slow_disk;
+        if ended >= started + self.slow_write {
+            let may_be_preempted = self.is_contended && ended.since(started) < self.slow_disk;
             self.workers.queues.on_long_write(disk, ended, may_be_preempted, switches);
         }
-        if result.as_ref().is_err_and(is_shortage) {
-            return self.write_on_thread((owner, token), (file, open), position, parts, ctx.now);
+        match result {
+            Ok(bytes) => {
+                self.counters.file_written_bytes.add(bytes);
+                return true;
+            }
+            Err(error) if is_shortage(&error) => {
+                self.write_on_thread((owner, token), (file, open), position, parts, ctx.now);
+            }
+            Err(error) => {
+                ctx.done(owner, token, Err(io_error(WRITE, file.path().display(), &error)));
+            }
         }
-        let result = result.map_err(|error| io_error(WRITE, file.path().display(), &error));
-        ctx.done(owner, token, result.map(|bytes| self.counters.file_written_bytes.add(bytes)));
+        false
     }
 
     #[inline(never)]
@@ -625,7 +641,7 @@ fn unsendable(file: &FileRef, error: &io::Error) -> io::Error {
     io::Error::other(io_error(READ, file.path().display(), error))
 }
 
-#[inline]
+#[inline(always)]
 fn handle(file: &FileRef, now: Instant) -> Option<Arc<OpenFile>> {
     let open: Arc<OpenFile> = file.handle()?.downcast().expect("only this driver opens files");
     open.touch(now.as_nanos());

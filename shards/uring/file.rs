@@ -116,6 +116,7 @@ impl OpenFile {
     }
 
     /// Records a write at `now`, and returns the time of the previous one.
+    #[inline]
     pub fn touch_written(&self, now: u64) -> Option<u64> {
         let before = self.written_at.load(Ordering::Relaxed);
         self.written_at.store(now, Ordering::Relaxed);
@@ -140,6 +141,7 @@ impl OpenFile {
     }
 
     /// Records a use at `now`, so that the least recently used files can be closed.
+    #[inline]
     pub fn touch(&self, now: u64) {
         self.used_at.store(now, Ordering::Relaxed);
     }

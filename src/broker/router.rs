@@ -201,7 +201,7 @@ impl Router {
     }
 
     /// Delivers the shard's messages to itself and starts admitted requests until neither is left.
-    #[inline]
+    #[inline(always)]
     pub(super) fn drain(&mut self, cx: &mut Context<'_>) {
         self.route_replica_events(cx);
         if cx.mail.has_local() || self.handlers.has_input() {

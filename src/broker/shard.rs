@@ -57,7 +57,6 @@ impl Shard {
         router.drain(cx);
     }
 
-    /// A wide request has one of these events for each partition.
     #[inline(never)]
     fn on_file(
         &mut self,
@@ -103,6 +102,16 @@ impl Machine for Shard {
                 if !self.router.handlers.sent(now.mono, socket, bytes) => {}
             Event::File { token, outcome } => self.on_file(now, token, outcome, effects),
             event => self.on_event(now, event, effects),
+        }
+    }
+
+    /// A wide request has a write for each partition.
+    fn step_written(&mut self, now: Now, tokens: &[Token], effects: &mut Effects<Message>) {
+        self.has_turn_work = true;
+        let (router, cx) = &mut self.split(now, effects);
+        for &token in tokens {
+            router.on_file(cx, token, FileOutcome::Done(Ok(())));
+            router.drain(cx);
         }
     }
 

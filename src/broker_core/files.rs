@@ -111,7 +111,7 @@ impl Files {
     ///
     /// # Panics
     /// If the driver completed an effect twice.
-    #[inline]
+    #[inline(always)]
     pub fn done(&mut self, token: Token) -> FileStep {
         self.steps.remove(token).expect("the driver completes a file effect once")
     }
