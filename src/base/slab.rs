@@ -76,7 +76,7 @@ impl<T> Slab<T> {
     }
 
     /// Inserts `value`, or returns it if the slab is full.
-    #[inline]
+    #[inline(always)]
     pub fn insert(&mut self, value: T) -> Result<Token, T> {
         if let Some(index) = self.free.pop() {
             let entry = &mut self.entries[index as usize];
@@ -98,7 +98,7 @@ impl<T> Slab<T> {
     /// # Panics
     /// If the slab is full.
     #[track_caller]
-    #[inline]
+    #[inline(always)]
     pub fn must_insert(&mut self, value: T, invariant: &str) -> Token {
         let Ok(token) = self.insert(value) else { panic!("the slab is full: {invariant}") };
         token

@@ -1,6 +1,6 @@
 //! Maps the tokens of file effects in flight to the components that issued them.
 
-use api::{Effects, FileEffect};
+use api::{Effects, FileEffect, FileOutcome};
 use base::{Slab, Token};
 use commitlog::{DirectoryStep, JournalStep, LogStep};
 use intercom::{Message, PartitionKey};
@@ -54,6 +54,17 @@ pub enum ReplicaStep {
         future: Token,
         step: MoveStep,
     },
+}
+
+impl ReplicaStep {
+    /// The log whose appended batches are written, if that is what `outcome` says.
+    #[inline(always)]
+    pub(crate) fn written_log(self, outcome: &FileOutcome) -> Option<Token> {
+        match (self, outcome) {
+            (Self::Log(log, step), FileOutcome::Done(Ok(()))) if step.is_write() => Some(log),
+            _ => None,
+        }
+    }
 }
 
 /// A file effect of a move between log directories.

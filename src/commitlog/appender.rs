@@ -69,7 +69,8 @@ impl AppendBatch {
 #[derive(Debug, Default)]
 pub(crate) struct Appender {
     queued: VecDeque<Write>,
-    in_flight: Option<Write>,
+    /// Whether the first of them is in flight. Its parts have then left with the effect.
+    is_writing: bool,
     unwritten_bytes: usize,
     rollback: Option<Rollback>,
     /// Effects in flight that create a segment's files.
@@ -116,21 +117,20 @@ impl Appender {
     }
 
     pub(crate) fn is_in_flight(&self) -> bool {
-        self.in_flight.is_some() || self.rollback.is_some() || self.creating > 0
+        self.is_writing || self.rollback.is_some() || self.creating > 0
     }
 
     /// Whether the segment may be sealed. Its index files are created and filled through different
     /// file references, which are not ordered, so the creation must have finished.
     pub(crate) fn has_finished(&self, segment: Offset) -> bool {
-        let mut writes = self.in_flight.iter().chain(&self.queued);
-        self.creating == 0 && writes.all(|write| write.start.segment != segment)
+        self.creating == 0 && self.queued.iter().all(|write| write.start.segment != segment)
     }
 
     /// The index entries of the written batches of the active segment. `None` until its files are
     /// created, for the reason given at [`Self::has_finished`].
     pub(crate) fn written_entries(&self, segments: &Segments) -> Option<EntryCounts> {
         let active = segments.active();
-        let entries = match self.in_flight.as_ref().or(self.queued.front()) {
+        let entries = match self.queued.front() {
             Some(next) if next.start.segment != active.base => return None,
             Some(next) => next.start.index.entries(),
             None => segments.active_index().entries(),
@@ -142,9 +142,7 @@ impl Appender {
     pub(crate) fn can_write(&self, segments: &Segments) -> bool {
         // A segment that starts beyond a gap gets its files once the previous one is sealed.
         let is_ready = |write: &Write| write.start.segment <= segments.written_end();
-        self.in_flight.is_none()
-            && self.rollback.is_none()
-            && self.queued.front().is_some_and(is_ready)
+        !self.is_writing && self.rollback.is_none() && self.queued.front().is_some_and(is_ready)
     }
 
     /// Queues a batch of `bytes` for the end of the active segment.
@@ -156,11 +154,13 @@ impl Appender {
         bytes: u32,
     ) {
         let segment = segments.active().base;
-        let fits = self.queued.back().is_some_and(|write| {
-            write.start.segment == segment
-                && write.bytes.saturating_add(bytes) <= WRITE_BYTES_MAX.get(segments.tuning())
-                && write.parts.len() + 2 <= WRITE_PARTS_MAX.count(segments.tuning())
-        });
+        let has_unissued = self.queued.len() > usize::from(self.is_writing);
+        let fits = has_unissued
+            && self.queued.back().is_some_and(|write| {
+                write.start.segment == segment
+                    && write.bytes.saturating_add(bytes) <= WRITE_BYTES_MAX.get(segments.tuning())
+                    && write.parts.len() + 2 <= WRITE_PARTS_MAX.count(segments.tuning())
+            });
         let (first_offset, next_offset) = (header.base_offset, header.next_offset());
         if !fits {
             let (start, parts) = (segments.savepoint(), Vec::with_capacity(4));
@@ -187,7 +187,7 @@ impl Appender {
     }
 
     pub(crate) fn next_write(&self) -> Option<&Write> {
-        self.queued.front()
+        self.queued.get(usize::from(self.is_writing))
     }
 
     /// Issues the oldest queued write. [`Self::can_write`] must hold.
@@ -198,11 +198,11 @@ impl Appender {
         segment_bytes: u32,
         out: &mut LogEffects,
     ) {
-        let Some(mut write) = self.queued.pop_front() else { return };
+        let Some(write) = self.queued.front_mut() else { return };
         let index = segments.index_from(write.start.segment);
         let (file, position) = (segments.log_of(&segments[index]), u64::from(write.start.position));
         if !segments[index].has_files {
-            self.create_files(segments, index, out);
+            self.creating += create_files(segments, index, out);
         }
         self.preallocation.record_write(now.mono, write.bytes);
         let end = position + u64::from(write.bytes);
@@ -214,12 +214,13 @@ impl Appender {
         }
         let parts = std::mem::take(&mut write.parts);
         out.push(FileEffect::Write { token: LogStep(Step::Write), file, position, parts });
-        self.in_flight = Some(write);
+        self.is_writing = true;
     }
 
     /// Completes the write in flight, and returns the new written end offset.
+    #[inline(always)]
     pub(crate) fn on_written(&mut self, segments: &mut Segments) -> Option<Offset> {
-        let Write { start, next_offset, bytes, .. } = self.in_flight.take()?;
+        let Write { start, next_offset, bytes, .. } = self.take_in_flight()?;
         segments.set_written(next_offset, start.segment, start.position + bytes);
         self.unwritten_bytes -= bytes as usize;
         Some(next_offset)
@@ -227,12 +228,17 @@ impl Appender {
 
     /// Discards the queue, and returns the write that has failed.
     pub(crate) fn on_write_failed(&mut self) -> Option<Write> {
-        let write = self.in_flight.take()?;
+        let write = self.take_in_flight()?;
         self.queued.clear();
         self.unwritten_bytes = 0;
         self.preallocation = Preallocation::default();
         self.preallocation.set_refused(true);
         Some(write)
+    }
+
+    #[inline(always)]
+    fn take_in_flight(&mut self) -> Option<Write> {
+        if std::mem::take(&mut self.is_writing) { self.queued.pop_front() } else { None }
     }
 
     /// Removes the bytes that a failed write has left after the end of the active segment.
@@ -266,8 +272,7 @@ impl Appender {
         index: usize,
         out: &mut LogEffects,
     ) {
-        let (segment, directory) = segments.edit(index);
-        self.creating += segment.create_files(directory, LogStep(Step::CreateSegment), out);
+        self.creating += create_files(segments, index, out);
     }
 
     pub(crate) fn on_file_created(&mut self) {
@@ -305,6 +310,13 @@ impl Appender {
             trim_active(segments, Step::Allocate, out);
         }
     }
+}
+
+/// Returns the number of effects.
+#[cold]
+fn create_files(segments: &mut Segments, index: usize, out: &mut LogEffects) -> u32 {
+    let (segment, directory) = segments.edit(index);
+    segment.create_files(directory, LogStep(Step::CreateSegment), out)
 }
 
 fn trim_active(segments: &Segments, step: Step, out: &mut LogEffects) {

@@ -184,6 +184,7 @@ impl Producers {
     }
 
     /// The batches below `end` are written, and can no longer be rolled back.
+    #[inline(always)]
     pub(crate) fn written(&mut self, end: Offset) {
         while self.unwritten.pop_front_if(|change| change.next <= end).is_some() {}
     }

@@ -16,6 +16,14 @@ pub type LogEffects = Vec<FileEffect<LogStep>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogStep(pub(crate) Step);
 
+impl LogStep {
+    /// Whether its effect writes appended batches.
+    #[inline]
+    pub fn is_write(self) -> bool {
+        matches!(self.0, Step::Write)
+    }
+}
+
 /// An offset in a step is the base offset of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {

@@ -355,33 +355,37 @@ impl LogSet {
         result
     }
 
-    /// Passes an outcome to its log. Returns true if that has only completed a write and
-    /// `takes_written` is set. Its event is then not queued.
-    #[inline]
+    /// Passes an outcome to its log.
     pub(super) fn on_file(
         &mut self,
         cx: &mut Context<'_>,
         (token, step): (Token, LogStep),
         outcome: FileOutcome,
-        takes_written: bool,
-    ) -> bool {
-        let takes_written = takes_written && self.events.is_empty();
-        let (is_taken, is_settled) = self.run(cx, token, |log, now, effects, events| {
+    ) {
+        self.run(cx, token, |log, now, effects, events| {
             log.on_file(now, step, outcome, effects, events);
-            let is_taken = takes_written && matches!(events[..], [LogEvent::Written { .. }]);
-            if is_taken {
-                events.pop();
-            }
-            let is_idle = effects.is_empty() && !log.needs_flush() && log.sync_need().is_none();
-            (is_taken, is_taken && is_idle && log.is_open())
         });
-        if is_settled {
-            // Only written bytes can be written back.
-            self.count_dirty_bytes(token);
-        } else {
-            self.schedule_flush(token);
+        self.schedule_flush(token);
+    }
+
+    /// See [`Log::try_complete_write`].
+    #[inline(always)]
+    pub(super) fn try_complete_write(&mut self, cx: &mut Context<'_>, token: Token) -> bool {
+        let Some(log) = self.logs.get_mut(token) else { return false };
+        if !self.events.is_empty() || !log.try_complete_write(&mut self.new_effects) {
+            return false;
         }
-        is_taken
+        if log.take_maintenance_request() {
+            self.scheduler.maintenance.push(log.directory(), token, ());
+        } else if self.new_effects.is_empty() && !log.needs_flush() && log.sync_need().is_none() {
+            // Only written bytes can be written back.
+            let (bytes, is_in_flight) = (log.dirty_bytes(), log.is_writing_back());
+            self.scheduler.write_back.update(log.directory(), token, bytes, is_in_flight);
+            return true;
+        }
+        submit(cx, token, &mut self.new_effects);
+        self.schedule_flush(token);
+        true
     }
 
     #[inline(never)]
@@ -392,6 +396,7 @@ impl LogSet {
     }
 
     /// Flushes the log at the end of the turn.
+    #[inline(always)]
     pub(crate) fn schedule_flush(&mut self, token: Token) {
         if self.unflushed.last() != Some(&token) {
             self.unflushed.push(token);
@@ -421,7 +426,7 @@ impl LogSet {
             if log.next_timer().is_some() {
                 self.set_timer(token);
             }
-            submit(cx, token, &mut self.new_effects);
+            submit_flush(cx, token, &mut self.new_effects);
         }
         self.unflushed.clear();
         let paused = self.scheduler.election_pause.directory_at(cx.now.mono);
@@ -649,16 +654,21 @@ fn submit(cx: &mut Context<'_>, token: Token, effects: &mut LogEffects) {
     }
 }
 
-#[inline(never)]
-fn submit_all(cx: &mut Context<'_>, token: Token, effects: &mut LogEffects) {
-    let name = |step| FileStep::Replica(ReplicaStep::Log(token, step));
-    // With the variant known, the usual effect is built in place.
+/// [`submit`] for what is usually one write. With the variant known, its effect is built in place.
+#[inline(always)]
+fn submit_flush(cx: &mut Context<'_>, log: Token, effects: &mut LogEffects) {
     if let [FileEffect::Write { .. }] = effects[..]
         && let Some(FileEffect::Write { token, file, position, parts }) = effects.pop()
     {
-        let token = cx.files.register(name(token));
+        let token = cx.files.register(FileStep::Replica(ReplicaStep::Log(log, token)));
         return cx.effects.file(FileEffect::Write { token, file, position, parts });
     }
+    submit(cx, log, effects);
+}
+
+#[inline(never)]
+fn submit_all(cx: &mut Context<'_>, token: Token, effects: &mut LogEffects) {
+    let name = |step| FileStep::Replica(ReplicaStep::Log(token, step));
     for effect in effects.drain(..) {
         cx.files.file(cx.effects, effect, name);
     }

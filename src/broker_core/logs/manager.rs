@@ -447,20 +447,17 @@ impl LogManager {
 
 /// Events.
 impl LogManager {
-    /// Returns the log of a [`LogUpdate::Flushed`] that needs no queue, because it is the only one.
-    #[inline]
-    pub(crate) fn on_file(
-        &mut self,
-        cx: &mut Context<'_>,
-        step: ReplicaStep,
-        done: FileOutcome,
-    ) -> Option<Token> {
+    /// Takes a successful write, if the only update is a [`LogUpdate::Flushed`]. The caller then
+    /// applies that without the queue. Otherwise the outcome is for [`Self::on_file`].
+    #[inline(always)]
+    pub(crate) fn try_complete_write(&mut self, cx: &mut Context<'_>, token: Token) -> bool {
+        self.updates.is_empty() && self.futures.is_idle() && self.logs.try_complete_write(cx, token)
+    }
+
+    pub(crate) fn on_file(&mut self, cx: &mut Context<'_>, step: ReplicaStep, done: FileOutcome) {
         match step {
             ReplicaStep::Log(token, step) if self.logs.get(token).is_some() => {
-                let is_plain = self.updates.is_empty() && self.futures.is_idle();
-                if self.logs.on_file(cx, (token, step), done, is_plain) {
-                    return Some(token);
-                }
+                self.logs.on_file(cx, (token, step), done);
                 if self.logs[token].batches_to_search() > 0 && self.searching.insert(token) {
                     self.searches.push(token);
                 }
@@ -477,7 +474,6 @@ impl LogManager {
                 self.futures.on_file(cx, &mut self.logs, (source, future), step, done);
             }
         }
-        None
     }
 
     pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {

@@ -269,8 +269,12 @@ impl TestLogs {
         let completions = self.shard.perform_io();
         let had_io = !completions.is_empty();
         for (step, outcome) in completions {
-            let flushed = self.manager.on_file(&mut self.shard.cx(), step, outcome);
-            self.updates.extend(flushed.map(|_| LogUpdate::Flushed));
+            let (cx, written) = (&mut self.shard.cx(), step.written_log(&outcome));
+            if written.is_some_and(|log| self.manager.try_complete_write(cx, log)) {
+                self.updates.push(LogUpdate::Flushed);
+            } else {
+                self.manager.on_file(cx, step, outcome);
+            }
             self.collect_updates();
         }
         had_io

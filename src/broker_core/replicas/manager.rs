@@ -125,15 +125,29 @@ impl ReplicaManager {
         }
     }
 
+    #[inline(always)]
     pub fn on_file(&mut self, cx: &mut Context<'_>, step: ReplicaStep, done: FileOutcome) {
+        if !step.written_log(&done).is_some_and(|log| self.try_complete_write(cx, log)) {
+            self.on_outcome(cx, step, done);
+        }
+    }
+
+    fn try_complete_write(&mut self, cx: &mut Context<'_>, token: Token) -> bool {
+        if !self.storage.try_complete_write(cx, token) {
+            return false;
+        }
+        if self.partitions.get(token).is_some() {
+            self.on_flushed(cx, token);
+        }
+        self.apply_log_updates(cx);
+        true
+    }
+
+    fn on_outcome(&mut self, cx: &mut Context<'_>, step: ReplicaStep, done: FileOutcome) {
         if let FileOutcome::Read(Ok(bytes)) = &done {
             self.count_read(step, bytes.len());
         }
-        if let Some(token) = self.storage.on_file(cx, step, done)
-            && self.partitions.get(token).is_some()
-        {
-            self.on_flushed(cx, token);
-        }
+        self.storage.on_file(cx, step, done);
         self.apply_log_updates(cx);
     }
 

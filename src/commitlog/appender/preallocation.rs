@@ -21,8 +21,8 @@ pub(super) struct Preallocation {
 impl Preallocation {
     pub(super) fn record_write(&mut self, now: Instant, bytes: u32) {
         self.window_bytes += u64::from(bytes);
-        let elapsed = now.since(self.window_start);
-        if elapsed >= RATE_WINDOW {
+        if now >= self.window_start + RATE_WINDOW {
+            let elapsed = now.since(self.window_start);
             let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
             self.bytes_per_s = self.window_bytes.saturating_mul(1000) / elapsed_ms;
             (self.window_start, self.window_bytes) = (now, 0);

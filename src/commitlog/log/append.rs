@@ -199,35 +199,47 @@ impl Log {
         Ok(())
     }
 
-    #[inline(always)]
+    /// [`Log::on_file`] for a successful [write](crate::LogStep::is_write), with true in place of
+    /// [`LogEvent::Written`]. It declines, with false, if other events could follow.
+    pub fn try_complete_write(&mut self, out: &mut LogEffects) -> bool {
+        self.lifecycle.is_idle() && self.complete_write(out).is_some()
+    }
+
     pub(super) fn on_written(
         &mut self,
         result: IoResult<()>,
         out: &mut LogEffects,
         events: &mut Vec<LogEvent>,
     ) -> Handled {
-        if let Err(cause) = result {
-            let Some(write) = self.appender.on_write_failed() else { return Ok(()) };
-            if cause.kind != IoErrorKind::NoSpace {
-                return Err(cause.into());
-            }
-            self.roll_back(&write.start, out);
-            events.push(LogEvent::RolledBack { from: write.first_offset, cause });
-        } else {
-            let Some(end_offset) = self.appender.on_written(&mut self.segments) else {
-                return Ok(());
-            };
-            self.producers.written(end_offset);
-            events.push(LogEvent::Written { end_offset });
-            self.assert_offsets();
-            self.write_aborted(out);
-            self.write_index(out);
-            self.limit_caches();
+        let Err(cause) = result else {
+            let written = self.complete_write(out);
+            events.extend(written.map(|end_offset| LogEvent::Written { end_offset }));
+            return Ok(());
+        };
+        let Some(write) = self.appender.on_write_failed() else { return Ok(()) };
+        if cause.kind != IoErrorKind::NoSpace {
+            return Err(cause.into());
         }
-        // Also after a rollback: a sync of earlier records must not wait for the next append.
+        self.roll_back(&write.start, out);
+        events.push(LogEvent::RolledBack { from: write.first_offset, cause });
+        // A sync of earlier records must not wait for the next append.
         self.seal_next(out);
         self.sync(out);
         Ok(())
+    }
+
+    /// Returns the new written end offset, unless no write is in flight.
+    #[inline(always)]
+    fn complete_write(&mut self, out: &mut LogEffects) -> Option<Offset> {
+        let end_offset = self.appender.on_written(&mut self.segments)?;
+        self.producers.written(end_offset);
+        self.assert_offsets();
+        self.write_aborted(out);
+        self.write_index(out);
+        self.limit_caches();
+        self.seal_next(out);
+        self.sync(out);
+        Some(end_offset)
     }
 
     /// Discards every unwritten batch, after a write has failed on a full disk.

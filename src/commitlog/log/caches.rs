@@ -31,7 +31,7 @@ impl Log {
     }
 
     /// Follows everything that adds to a cache.
-    #[inline]
+    #[inline(always)]
     pub(super) fn limit_caches(&mut self) {
         if !self.cache_allowance.covers(self.cache_bytes()) {
             self.trim_caches();

@@ -117,6 +117,7 @@ impl Disk {
     }
 
     /// Records a change in the dirty bytes of one log.
+    #[inline(always)]
     fn count(&mut self, before: u64, after: u64) {
         self.dirty_bytes = self.dirty_bytes + after - before;
         self.allowance.follow(self.dirty_bytes);
