@@ -54,15 +54,32 @@ impl AppendBatch {
         self.received.len()
     }
 
-    /// The bytes after the header.
-    pub(crate) fn record_bytes(&self) -> Bytes {
-        self.received.slice(HEADER_BYTES..)
+    pub(crate) fn bytes(&self) -> BatchBytes<'_> {
+        BatchBytes {
+            received: &self.received,
+            stamped: (!self.is_unchanged).then_some(&self.header),
+        }
     }
 
     /// The header as it is stored.
     #[inline]
     pub fn header(&self) -> BatchHeader {
         BatchHeader::read(&self.header)
+    }
+}
+
+/// The borrowed bytes of a batch to append.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BatchBytes<'a> {
+    pub(crate) received: &'a Bytes,
+    /// Replaces the received header.
+    pub(crate) stamped: Option<&'a [u8; HEADER_BYTES]>,
+}
+
+impl BatchBytes<'_> {
+    /// The bytes after the header.
+    pub(crate) fn records(self) -> Bytes {
+        self.received.slice(HEADER_BYTES..)
     }
 }
 
@@ -108,6 +125,7 @@ impl Appender {
         self.unwritten_bytes
     }
 
+    #[inline]
     pub(crate) fn accepts_batches(&self) -> bool {
         self.rollback.is_none() && self.unwritten_bytes < UNWRITTEN_BYTES_MAX
     }
@@ -150,7 +168,7 @@ impl Appender {
         &mut self,
         segments: &Segments,
         tail: &mut Tail,
-        (batch, header): (&AppendBatch, &BatchHeader),
+        (batch, header): (BatchBytes<'_>, &BatchHeader),
         bytes: u32,
     ) {
         let segment = segments.active().base;
@@ -162,24 +180,25 @@ impl Appender {
                     && write.parts.len() + 2 <= WRITE_PARTS_MAX.count(segments.tuning())
             });
         let (first_offset, next_offset) = (header.base_offset, header.next_offset());
-        if !fits {
-            let (start, parts) = (segments.savepoint(), Vec::with_capacity(4));
-            self.queued.push_back(Write { start, first_offset, next_offset, bytes: 0, parts });
-        }
-        let write = self.queued.back_mut().expect("a write is queued");
+        let write = if fits {
+            self.queued.back_mut().expect("a write is queued")
+        } else {
+            let (parts, start) = (Vec::with_capacity(4), segments.savepoint());
+            self.queued.push_back_mut(Write { start, first_offset, next_offset, bytes: 0, parts })
+        };
         if bytes as usize <= TAIL_BATCH_BYTES_MAX.count(segments.tuning())
-            && (!batch.is_unchanged || tail.has_reader())
+            && (batch.stamped.is_some() || tail.has_reader())
         {
-            let whole = tail.join(&batch.header, &batch.received[HEADER_BYTES..]);
+            let whole = tail.copy(batch.received, batch.stamped);
             tail.push(first_offset, next_offset, whole.clone(), segments.tuning());
             write.parts.push(whole);
-        } else if batch.is_unchanged {
+        } else if let Some(stamped) = batch.stamped {
             tail.clear();
-            write.parts.push(batch.received.clone());
+            write.parts.push(Bytes::copy_from_slice(stamped));
+            write.parts.push(batch.records());
         } else {
             tail.clear();
-            write.parts.push(Bytes::copy_from_slice(&batch.header));
-            write.parts.push(batch.record_bytes());
+            write.parts.push(batch.received.clone());
         }
         write.bytes += bytes;
         write.next_offset = next_offset;

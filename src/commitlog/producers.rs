@@ -271,6 +271,7 @@ impl Producers {
         self.entries.get(&producer_id).and_then(Entry::transaction_start)
     }
 
+    #[inline(always)]
     fn apply(
         &mut self,
         written_ms: i64,
@@ -284,10 +285,7 @@ impl Producers {
         let is_known = known.is_some();
         let entry = match known {
             Some(entry) => entry,
-            None => {
-                self.make_room();
-                self.entries.entry(header.producer_id).or_default()
-            }
+            None => self.add(header.producer_id),
         };
         let begun = entry.transaction_start();
         let before = entry.append(header, records);
@@ -298,6 +296,12 @@ impl Producers {
             .then(|| self.transactions.change(header, records, begun, begins))
             .flatten();
         Some((before, aborted))
+    }
+
+    #[cold]
+    fn add(&mut self, id: ProducerId) -> &mut Entry {
+        self.make_room();
+        self.entries.entry(id).or_default()
     }
 
     /// Makes room for one more producer.

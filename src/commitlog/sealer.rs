@@ -48,6 +48,7 @@ impl Sealer {
         self.queue.push_back(Unsealed { rolled, snapshot, stage: Stage::Waiting });
     }
 
+    #[inline]
     pub(crate) fn is_behind(&self, segments: &Segments) -> bool {
         self.queue.len() >= UNSEALED_MAX.count(segments.tuning())
     }

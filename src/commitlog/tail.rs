@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use api::{Part, Tunable, Tuning};
 use base::Offset;
 use bytes::{Bytes, BytesMut};
+use records::HEADER_BYTES;
 
 /// The cache size per log. Each batch is a copy, so that it pins no receive buffer.
 pub(crate) const TAIL_BYTES_MAX: usize = 32 << 10;
@@ -49,19 +50,22 @@ impl Tail {
         self.reader_bytes > 0
     }
 
-    /// Joins a batch's header and records for [`Self::push`].
-    pub(crate) fn join(&mut self, header: &[u8], records: &[u8]) -> Bytes {
-        let size = header.len() + records.len();
+    /// Copies a batch for [`Self::push`], with `header` in place of its own.
+    pub(crate) fn copy(&mut self, batch: &[u8], header: Option<&[u8; HEADER_BYTES]>) -> Bytes {
+        let size = batch.len();
         if size > SHARED_BATCH_BYTES_MAX {
-            return [header, records].concat().into();
+            let header = header.map_or(&[][..], |it| it.as_slice());
+            return [header, &batch[header.len()..]].concat().into();
         }
         if self.block.capacity() < size {
             // A log that is rarely written reserves little.
             let batches = (self.bytes.min(BLOCK_BYTES_MAX) / size).max(1);
             self.block = BytesMut::with_capacity(batches * size);
         }
-        self.block.extend_from_slice(header);
-        self.block.extend_from_slice(records);
+        self.block.extend_from_slice(batch);
+        if let Some(header) = header {
+            self.block[..HEADER_BYTES].copy_from_slice(header);
+        }
         self.block.split().freeze()
     }
 
@@ -180,8 +184,14 @@ mod tests {
     #[test]
     fn a_large_batch_does_not_abandon_the_block_of_the_small_ones() {
         let mut tail = Tail { bytes: TAIL_BYTES_MAX, ..Tail::default() };
-        let [first, large, second] = [100, 3950, 100].map(|size| tail.join(b"h", &vec![7; size]));
-        assert_eq!((&large[..2], large.len()), (&b"h\x07"[..], 3951));
+        let copy = |size| tail.copy(&vec![7; size], Some(&[1; HEADER_BYTES]));
+        let [first, large, second] = [100, 3950, 100].map(copy);
+        for (batch, size) in [(&first, 100), (&large, 3950)] {
+            assert_eq!(
+                batch.to_vec(),
+                [vec![1; HEADER_BYTES], vec![7; size - HEADER_BYTES]].concat()
+            );
+        }
         assert_eq!(first.as_ptr_range().end, second.as_ptr());
     }
 }

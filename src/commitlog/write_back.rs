@@ -34,7 +34,7 @@ impl WriteBack {
         Self { segment, started_to: bytes, clean_to: u64::from(bytes), ..Self::default() }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn dirty_bytes(&self, segments: &Segments) -> u64 {
         (self.active_start + u64::from(segments.active().bytes)).saturating_sub(self.clean_to)
     }

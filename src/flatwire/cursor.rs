@@ -125,8 +125,9 @@ impl<'a> Cursor<'a> {
 
     #[inline(always)]
     fn compact_length(&mut self) -> Option<i64> {
-        let (value, bytes) = match *self.rest.first()? {
-            byte @ ..0x80 => (byte.into(), 1),
+        let (value, bytes) = match *self.rest {
+            [byte @ 0..0x80, ..] => (u32::from(byte), 1),
+            [low, high @ 1..0x80, ..] => (u32::from(low & 0x7f) | (u32::from(high) << 7), 2),
             _ => long_varint(self.rest)?,
         };
         self.rest = self.rest.get(bytes..)?;

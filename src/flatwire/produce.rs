@@ -183,7 +183,7 @@ impl Produce {
 }
 
 fn row(index: i32, appended: &Appended) -> PartitionProduceResponse {
-    let errors = appended.record_errors.iter();
+    let errors = appended.details.iter().flat_map(|it| &it.record_errors);
     let record_errors = errors.map(|(batch_index, message)| BatchIndexAndErrorMessage {
         batch_index: *batch_index,
         batch_index_error_message: Some(message.as_str().into()),
@@ -196,7 +196,7 @@ fn row(index: i32, appended: &Appended) -> PartitionProduceResponse {
         log_append_time_ms: appended.log_append_time_ms,
         log_start_offset: appended.log_start_offset.0,
         record_errors: record_errors.collect(),
-        error_message: appended.message.as_deref().map(Into::into),
+        error_message: appended.details.as_ref().map(|it| it.message.as_str().into()),
         ..Default::default()
     }
 }

@@ -57,14 +57,21 @@ pub struct AppendResult {
 pub struct Appended {
     /// The partition's error code.
     pub error: ErrorCode,
-    /// An error message for the client.
-    pub message: Option<String>,
     /// The offset of the first record; −1 with an error.
     pub base_offset: Offset,
     /// The broker's timestamp; −1 unless the topic uses LogAppendTime.
     pub log_append_time_ms: i64,
     /// The log start offset; −1 with an error.
     pub log_start_offset: Offset,
+    /// Boxed, because a result is moved often and rarely has any.
+    pub details: Option<Box<AppendErrorDetails>>,
+}
+
+/// What a client is told about a failed append besides its error code.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AppendErrorDetails {
+    /// The error message.
+    pub message: String,
     /// The invalid records: index in the batch, and error message.
     pub record_errors: Vec<(i32, String)>,
 }
@@ -72,13 +79,13 @@ pub struct Appended {
 impl Appended {
     /// A failed append.
     pub fn rejected(error: ErrorCode, message: Option<String>) -> Self {
+        let details = |message| Box::new(AppendErrorDetails { message, record_errors: Vec::new() });
         Self {
             error,
-            message,
             base_offset: Offset(-1),
             log_append_time_ms: -1,
             log_start_offset: Offset(-1),
-            record_errors: Vec::new(),
+            details: message.map(details),
         }
     }
 }

@@ -82,7 +82,7 @@ impl Batch {
 
     /// The header with the fields that the leader assigns. [`Batch::record_bytes`] follow it
     /// unchanged.
-    #[inline]
+    #[inline(always)]
     pub fn stamp(&self, stamp: &Stamp) -> [u8; HEADER_BYTES] {
         let current = (self.header.timestamp_type(), self.header.max_timestamp);
         let wanted = match stamp.max_timestamp {

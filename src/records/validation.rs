@@ -52,7 +52,7 @@ pub struct CheckedRecords {
 /// The only batch of a partition in Produce v3+. As in Kafka, a trailing partial batch is ignored.
 #[inline]
 pub fn single_batch(bytes: &Bytes, zstd_allowed: bool) -> Result<Batch, BatchError> {
-    let batch = Batch::read(bytes)?.ok_or(BatchError::NoBatch)?;
+    let Some(batch) = Batch::read(bytes)? else { return Err(BatchError::NoBatch) };
     if !zstd_allowed && batch.header().codec() == Ok(Codec::Zstd) {
         return Err(BatchError::ZstdNotAllowed);
     }

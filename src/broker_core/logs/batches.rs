@@ -36,7 +36,6 @@ impl Batches {
         bytes: &Bytes,
         log_end: Offset,
     ) -> Result<Self, InvalidBatches> {
-        let corrupt = |error: BatchError| InvalidBatches::Corrupt(error.to_string());
         let mut parsed = Self { batches, bytes: 0, next_bytes: 0 };
         let mut next = log_end;
         loop {
@@ -54,18 +53,30 @@ impl Batches {
                     None => return Ok(Self { next_bytes: declared_size(rest), ..parsed }),
                 },
             };
-            batch.check_crc().map_err(corrupt)?;
-            if batch.header().base_offset < next {
-                return Err(match parsed.batches.is_empty() {
-                    true => InvalidBatches::BelowLogEnd,
-                    false => InvalidBatches::Corrupt("a batch overlaps the previous one".into()),
-                });
-            }
+            Self::check(&batch, next, parsed.batches.is_empty())?;
             next = batch.header().next_offset();
             parsed.batches.push(AppendBatch::copied(&batch));
             parsed.bytes += u32::try_from(size).expect("a segment is below 2 GB");
         }
     }
+
+    /// Checks the CRC of one batch, and that it starts at `next` or later.
+    #[inline(always)]
+    pub(crate) fn check(batch: &Batch, next: Offset, is_first: bool) -> Result<(), InvalidBatches> {
+        batch.check_crc().map_err(corrupt)?;
+        if batch.header().base_offset >= next {
+            Ok(())
+        } else if is_first {
+            Err(InvalidBatches::BelowLogEnd)
+        } else {
+            Err(InvalidBatches::Corrupt("a batch overlaps the previous one".into()))
+        }
+    }
+}
+
+#[cold]
+fn corrupt(error: BatchError) -> InvalidBatches {
+    InvalidBatches::Corrupt(error.to_string())
 }
 
 fn declared_size(bytes: &[u8]) -> u32 {

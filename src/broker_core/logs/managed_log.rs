@@ -160,6 +160,7 @@ impl ManagedLog {
     }
 
     /// Whether requests must wait: the log is opening, truncating or paused.
+    #[inline]
     pub(crate) fn is_loading(&self) -> bool {
         self.is_paused
             || (self.is_truncating() && self.state() != LogState::Failed)
@@ -286,6 +287,7 @@ impl ManagedLog {
     }
 
     /// Also updates the last stable offset.
+    #[inline(always)]
     pub(crate) fn set_high_watermark(&mut self, offset: Offset) {
         self.high_watermark = offset;
         let unstable = self.log.first_unstable_offset(offset);
@@ -297,6 +299,7 @@ impl ManagedLog {
 impl ManagedLog {
     /// Counts the records just appended from `base_offset` on, and returns the durability that
     /// their acknowledgement needs.
+    #[inline(always)]
     pub(crate) fn count_appended(&mut self, base_offset: Offset) -> Durability {
         let end = self.end_offset();
         // A rollback may have removed the awaited records.

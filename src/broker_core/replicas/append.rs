@@ -92,6 +92,7 @@ impl Appender {
     }
 
     /// Appends or queues a batch for a partition that this broker leads.
+    #[inline(always)]
     pub(super) fn append(
         &mut self,
         now: Now,

@@ -3,15 +3,15 @@
 
 use base::{LeaderEpoch, Map, Now, Offset, Spares, Token};
 use bytes::Bytes;
-use commitlog::{AppendBatch, LogState};
+use commitlog::{AppendBatch, AppendError, LogState};
 use flatwire::{FollowerPosition, LeaderData};
 use intercom::DiskSpace;
-use records::StoredBatch;
+use records::{Batch, StoredBatch};
 use replica::{EpochEnd, OutOfRangeAction};
 
 use super::partition::Partition;
 use crate::context::Context;
-use crate::logs::{Batches, InvalidBatches, LogSet, LogTable};
+use crate::logs::{Batches, InvalidBatches, LogSet, LogTable, ManagedLog};
 
 /// What the followed partitions have received and not yet applied.
 #[derive(Debug, Default)]
@@ -269,19 +269,53 @@ fn append(
     }
     let log = &mut logs[token];
     let end = log.end_offset();
-    let batches = Batches::parse_into(spares.take(), records, end)?.batches;
+    if let Ok(Some(batch)) = Batch::read(records)
+        && batch.size() == records.len()
+    {
+        Batches::check(&batch, end, true)?;
+        check_epoch(batch.header().leader_epoch, fetch_epoch)?;
+        log.append_one_copied(now, &batch).map_err(refused)?;
+    } else {
+        append_all(now, log, fetch_epoch, records, spares)?;
+    }
+    if log.end_offset() > end {
+        log.count_appended(end);
+        logs.schedule_flush(token);
+    }
+    Ok(())
+}
+
+/// Appends the complete batches among `records`, or none if one is invalid.
+#[inline(never)]
+fn append_all(
+    now: Now,
+    log: &mut ManagedLog,
+    fetch_epoch: LeaderEpoch,
+    records: &Bytes,
+    spares: &mut Spares<AppendBatch>,
+) -> Result<(), InvalidBatches> {
+    let batches = Batches::parse_into(spares.take(), records, log.end_offset())?.batches;
     let epochs = batches.iter().map(|batch| batch.header().leader_epoch);
     let Some(epoch) = epochs.max() else { return Ok(()) };
+    check_epoch(epoch, fetch_epoch)?;
+    log.append_copied(now, &batches).map_err(refused)?;
+    spares.recycle(batches);
+    Ok(())
+}
+
+#[inline(always)]
+fn check_epoch(epoch: LeaderEpoch, fetch_epoch: LeaderEpoch) -> Result<(), InvalidBatches> {
     if epoch > fetch_epoch {
         // The leader was deposed and its log changed while it sent the response (KAFKA-18723).
         let error = format!("a batch has leader epoch {epoch}, later than that of the fetch");
         return Err(InvalidBatches::Corrupt(error));
     }
-    log.append_copied(now, &batches).map_err(|it| InvalidBatches::Corrupt(it.to_string()))?;
-    spares.recycle(batches);
-    log.count_appended(end);
-    logs.schedule_flush(token);
     Ok(())
+}
+
+#[cold]
+fn refused(error: AppendError) -> InvalidBatches {
+    InvalidBatches::Corrupt(error.to_string())
 }
 
 #[cfg(test)]

@@ -302,11 +302,15 @@ impl ReplicaManager {
     #[inline(always)]
     fn verify_and_append(&mut self, cx: &mut Context<'_>, batch: ClientBatch) {
         let (logs, produces) = (self.storage.logs(), &mut self.produces);
-        let leader = self.partitions.leader(logs, batch.part.key);
+        let token = match self.partitions.leader(logs, batch.part.key) {
+            Ok(token) => token,
+            Err(error) => return produces.reject(cx, batch.slot, error),
+        };
+        if batch.part.transaction.is_none() {
+            return self.append_batch(cx, token, batch);
+        }
         let guards = self.partitions.guards_mut();
-        if let Ok(token) = leader.map_err(|error| produces.reject(cx, batch.slot, error))
-            && let Some(batch) = self.verifier.admit(cx, logs, guards, produces, token, batch)
-        {
+        if let Some(batch) = self.verifier.admit(cx, logs, guards, produces, token, batch) {
             self.append_batch(cx, token, batch);
         }
     }

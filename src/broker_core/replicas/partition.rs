@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use base::{Duration, LeaderEpoch, NodeId, Now, Offset};
-use commitlog::{AppendBatch, AppendError, EarlierBatch, LogState, ProducerError};
+use commitlog::{AppendError, EarlierBatch, LogState, ProducerError};
 use intercom::{Appended, WriteMarker};
 use protocol::ErrorCode;
 use records::{Batch, MaxTimestamp, Stamp, TimestampType};
@@ -352,6 +352,7 @@ impl Partition {
     }
 
     /// Assigns offsets and appends, without checking producer state.
+    #[inline(always)]
     pub(super) fn append(
         &mut self,
         now: Now,
@@ -362,8 +363,7 @@ impl Partition {
     ) -> Result<(), ErrorCode> {
         let base_offset = log.end_offset();
         let stamp = Stamp { base_offset, leader_epoch: self.leader_epoch, max_timestamp };
-        let batches = [AppendBatch::stamped(batch.stamp(&stamp), batch)];
-        log.append(now, &batches).map_err(|error| match error {
+        log.append_stamped(now, batch, &stamp).map_err(|error| match error {
             AppendError::TooLarge { .. } => ErrorCode::RECORD_LIST_TOO_LARGE,
             AppendError::Busy => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             AppendError::NotOpen => ErrorCode::KAFKA_STORAGE_ERROR,
@@ -538,11 +538,10 @@ impl Partition {
 fn result(log: &ManagedLog, ack: &PendingAck, error: ErrorCode) -> Appended {
     Appended {
         error,
-        message: None,
         base_offset: ack.base_offset,
         log_append_time_ms: ack.log_append_time_ms,
         log_start_offset: log.log_start_offset(),
-        record_errors: Vec::new(),
+        details: None,
     }
 }
 

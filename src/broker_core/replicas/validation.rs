@@ -3,7 +3,7 @@
 
 use base::{Now, TopicPartition};
 use bytes::Bytes;
-use intercom::Appended;
+use intercom::{AppendErrorDetails, Appended};
 use protocol::ErrorCode;
 use records::{
     Batch, BatchError, CheckedRecords, Codec, Compression, Decoders, MaxTimestamp, Rebuild,
@@ -169,7 +169,8 @@ pub(super) fn rejection(partition: &TopicPartition, error: &BatchError) -> Appen
     let index = |index: u32| i32::try_from(index).unwrap_or(i32::MAX);
     let messages = errors.first.iter().map(|it| (index(it.index), it.reason.message(&name)));
     let record_errors = messages.collect();
-    Appended { record_errors, ..Appended::rejected(code, Some(errors.message(&name))) }
+    let details = AppendErrorDetails { message: errors.message(&name), record_errors };
+    Appended { details: Some(Box::new(details)), ..Appended::rejected(code, None) }
 }
 
 fn max_timestamp(config: &PartitionConfig, now: Now, checked: &CheckedRecords) -> MaxTimestamp {

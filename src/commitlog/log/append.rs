@@ -3,15 +3,19 @@
 use api::{IoErrorKind, IoResult};
 use base::{Duration, LeaderEpoch, Now, Offset};
 use bytes::Bytes;
+use records::{Batch, BatchHeader, Stamp};
 
 use super::{Handled, Log};
 use crate::aborted_writer::AbortedProgress;
-use crate::appender::AppendBatch;
+use crate::appender::{AppendBatch, BatchBytes};
 use crate::index;
 use crate::index_writer::IndexWriter;
 use crate::lifecycle::LogState;
 use crate::segments::{Rolled, Savepoint};
 use crate::step::{LogEffects, LogEvent, ignore_missing};
+
+/// The producer state needs only the records of a control batch.
+static NO_RECORDS: Bytes = Bytes::new();
 
 /// The offsets of appended batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,34 +77,68 @@ impl Log {
         self.append_up_to(now, batches, u32::MAX)
     }
 
+    /// [`Log::append`] for one batch, which gets the fields of `stamp`.
+    ///
+    /// # Errors
+    /// See [`AppendError`].
+    #[inline(always)]
+    pub fn append_stamped(
+        &mut self,
+        now: Now,
+        batch: &Batch,
+        stamp: &Stamp,
+    ) -> Result<(), AppendError> {
+        self.check_accepting()?;
+        let stamped = batch.stamp(stamp);
+        let header = BatchHeader::read(&stamped);
+        check_size(&header, batch.size(), self.config.segment_bytes)?;
+        let bytes = BatchBytes { received: batch.bytes(), stamped: Some(&stamped) };
+        self.append_one(now, &header, bytes);
+        self.eviction.keep_cached(&self.segments);
+        Ok(())
+    }
+
+    /// [`Log::append_copied`] for one batch.
+    ///
+    /// # Errors
+    /// See [`AppendError`].
+    #[inline(always)]
+    pub fn append_one_copied(&mut self, now: Now, batch: &Batch) -> Result<(), AppendError> {
+        self.check_accepting()?;
+        check_size(batch.header(), batch.size(), u32::MAX)?;
+        self.append_one(now, batch.header(), BatchBytes { received: batch.bytes(), stamped: None });
+        Ok(())
+    }
+
     fn append_up_to(
         &mut self,
         now: Now,
         batches: &[AppendBatch],
         segment_bytes: u32,
     ) -> Result<AppendInfo, AppendError> {
-        if !self.lifecycle.is_idle() || !self.appender.accepts_batches() {
-            let is_open = self.state() == LogState::Open;
-            return Err(if is_open { AppendError::Busy } else { AppendError::NotOpen });
-        }
+        self.check_accepting()?;
         for batch in batches {
-            let bytes = batch.size();
-            let claimed = batch.header().batch_bytes();
-            assert_eq!(claimed, Some(bytes), "the header has the length of its batch");
-            if bytes > segment_bytes as usize {
-                return Err(AppendError::TooLarge { bytes, segment_bytes });
-            }
+            check_size(&batch.header(), batch.size(), segment_bytes)?;
         }
         let first = batches.first().map(|batch| batch.header().base_offset);
         let base_offset = first.unwrap_or(self.end_offset());
         for batch in batches {
-            self.append_one(now, batch);
+            self.append_one(now, &batch.header(), batch.bytes());
         }
         Ok(AppendInfo { base_offset, last_offset: Offset(self.end_offset().0 - 1) })
     }
 
-    fn append_one(&mut self, now: Now, batch: &AppendBatch) {
-        let (header, end) = (batch.header(), self.end_offset());
+    #[inline(always)]
+    fn check_accepting(&self) -> Result<(), AppendError> {
+        if self.lifecycle.is_idle() && self.appender.accepts_batches() {
+            return Ok(());
+        }
+        Err(if self.state() == LogState::Open { AppendError::Busy } else { AppendError::NotOpen })
+    }
+
+    #[inline(never)]
+    fn append_one(&mut self, now: Now, header: &BatchHeader, batch: BatchBytes<'_>) {
+        let end = self.end_offset();
         assert!(
             header.base_offset >= end && header.last_offset() >= header.base_offset,
             "{} appends {} to {} at log end {end}",
@@ -109,18 +147,18 @@ impl Log {
             header.last_offset()
         );
         self.epochs.on_append(header.leader_epoch, header.base_offset);
-        let bytes = u32::try_from(batch.size()).expect("a segment is below 2 GB");
-        if self.segments.must_roll(now, &self.config, &header, bytes) {
+        let bytes = u32::try_from(batch.received.len()).expect("a segment is below 2 GB");
+        if self.segments.must_roll(now, &self.config, header, bytes) {
             // A gap in copied batches stays inside a segment, where recovery expects no contiguity.
             let fits = index::fits(end, header.last_offset());
             self.roll(now, if fits { end } else { header.base_offset });
         }
-        let marker = if header.is_control() { batch.record_bytes() } else { Bytes::new() };
-        if let Some(aborted) = self.producers.append(now.wall_ms, &header, &marker) {
+        let marker = if header.is_control() { &batch.records() } else { &NO_RECORDS };
+        if let Some(aborted) = self.producers.append(now.wall_ms, header, marker) {
             self.aborted.insert(aborted);
         }
-        self.appender.push(&self.segments, &mut self.tail, (batch, &header), bytes);
-        self.segments.append(&header, bytes, self.config.index_interval_bytes);
+        self.appender.push(&self.segments, &mut self.tail, (batch, header), bytes);
+        self.segments.append(header, bytes, self.config.index_interval_bytes);
     }
 
     #[inline(never)]
@@ -544,4 +582,13 @@ impl Log {
         self.seal_next(out);
         Ok(())
     }
+}
+
+#[inline(always)]
+fn check_size(header: &BatchHeader, bytes: usize, segment_bytes: u32) -> Result<(), AppendError> {
+    assert_eq!(header.batch_bytes(), Some(bytes), "the header has the length of its batch");
+    if bytes > segment_bytes as usize {
+        return Err(AppendError::TooLarge { bytes, segment_bytes });
+    }
+    Ok(())
 }

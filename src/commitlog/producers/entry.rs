@@ -217,6 +217,7 @@ impl Entry {
     }
 
     /// Applies a batch without validation.
+    #[inline(always)]
     pub(super) fn append(&mut self, header: &BatchHeader, records: &Bytes) -> Before {
         if header.is_control() {
             let before = Before::Entry(Box::new(*self));
@@ -305,6 +306,7 @@ impl Entry {
         }
     }
 
+    #[inline(always)]
     fn push(&mut self, span: Span) {
         if usize::from(self.count) == BATCHES_MAX {
             self.batches.copy_within(1.., 0);

@@ -72,10 +72,12 @@ impl Transactions {
     /// Those with earlier markers are forgotten.
     #[inline]
     pub(super) fn first_unstable(&mut self, up_to: Offset) -> Option<Offset> {
-        if !self.ended.is_empty() {
-            while self.ended.first_key_value().is_some_and(|(first, _)| *first < up_to) {
-                self.ended.pop_first();
-            }
+        if self.open.is_empty() && self.ended.is_empty() { None } else { self.find_unstable(up_to) }
+    }
+
+    fn find_unstable(&mut self, up_to: Offset) -> Option<Offset> {
+        while self.ended.first_key_value().is_some_and(|(first, _)| *first < up_to) {
+            self.ended.pop_first();
         }
         let ended = self.ended.values().min().copied();
         let open = self.open.first().map(|(offset, _)| *offset);
