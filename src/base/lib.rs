@@ -42,7 +42,7 @@ pub use map::{Map, Set};
 pub use principal::{AUDIT_LOGGER, Principal};
 pub use random::Random;
 pub use rate::{Burst, RateMeter};
-pub use recent::RecentMap;
+pub use recent::{Bookmark, RecentMap};
 pub use shared::{Loan, Locked, MemoryAccount, MemoryWaiter, RateWaiter, SharedMemory, SharedRate};
 pub use slab::{Slab, Token};
 pub use sorted::{SortedMap, SortedSet};

@@ -15,6 +15,21 @@ pub struct RecentMap<K, V> {
     hints: Hints,
 }
 
+/// A key with its likely index in a [`RecentMap`], which spares the hash. A wrong index costs only
+/// time.
+#[derive(Clone, Copy, Debug)]
+pub struct Bookmark<K> {
+    /// The key.
+    pub key: K,
+    index: usize,
+}
+
+impl<K> From<K> for Bookmark<K> {
+    fn from(key: K) -> Self {
+        Self { key, index: 0 }
+    }
+}
+
 impl<K, V> Default for RecentMap<K, V> {
     fn default() -> Self {
         Self { entries: Vec::new(), indexes: Map::default(), hints: Hints::default() }
@@ -46,6 +61,31 @@ impl<K: Copy + Eq + Hash, V> RecentMap<K, V> {
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let index = self.find(key);
         self.entries.get_mut(index).map(|(_, value)| value)
+    }
+
+    /// A bookmark for a key, which need not be in the map.
+    #[inline(always)]
+    pub fn bookmark(&self, key: K) -> Bookmark<K> {
+        Bookmark { key, index: self.hints.guess(&key) }
+    }
+
+    /// The value of a bookmark's key.
+    #[inline(always)]
+    pub fn marked(&self, mark: &Bookmark<K>) -> Option<&V> {
+        match self.entries.get(mark.index) {
+            Some((key, value)) if *key == mark.key => Some(value),
+            _ => self.entries.get(self.look_up(mark.key)).map(|(_, value)| value),
+        }
+    }
+
+    /// The value of a bookmark's key. It corrects the bookmark's index.
+    #[inline(always)]
+    pub fn marked_mut(&mut self, mark: &mut Bookmark<K>) -> Option<&mut V> {
+        if self.entries.get(mark.index).is_some_and(|(key, _)| *key == mark.key) {
+            return Some(&mut self.entries[mark.index].1);
+        }
+        mark.index = self.look_up(mark.key);
+        self.entries.get_mut(mark.index).map(|(_, value)| value)
     }
 
     /// The index of a key for [`Self::at`]. A removal changes it.
@@ -171,6 +211,21 @@ impl<K: Copy + Eq + Hash, V> Index<&K> for RecentMap<K, V> {
 mod tests {
     use super::*;
     use crate::random::Random;
+
+    #[test]
+    fn a_bookmark_follows_its_key_when_entries_move() {
+        let mut map = RecentMap::<u32, u32>::default();
+        for key in 0..3 {
+            map.insert(key, key * 10);
+        }
+        let (mut removed, mut moved) = (map.bookmark(0), map.bookmark(2));
+        map.remove(&0);
+        map.insert(3, 30);
+        assert_eq!((map.marked(&removed), map.marked(&moved)), (None, Some(&20)));
+        assert_eq!(map.marked_mut(&mut removed), None);
+        assert_eq!(map.marked_mut(&mut moved), Some(&mut 20));
+        assert_eq!(Some(moved.index), map.index_of(&2));
+    }
 
     #[test]
     fn it_agrees_with_a_plain_map() {

@@ -34,6 +34,11 @@ impl Token {
     pub const fn index(self) -> usize {
         self.index as usize
     }
+
+    /// Tells the tokens of one slot apart.
+    pub const fn generation(self) -> u32 {
+        self.generation
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -114,6 +114,7 @@ impl Throttle {
     }
 
     /// Counts catch-up traffic of the partition, if it is throttled.
+    #[inline]
     pub(crate) fn record(&self, now: Instant, key: PartitionKey, bytes: usize) {
         if self.applies_to(key) && bytes > 0 {
             self.quota.rate.record(now, bytes);

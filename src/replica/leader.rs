@@ -339,7 +339,7 @@ impl Leader {
     /// are caught up (`maybeIncrementLeaderHW`). `None` below the minimum ISR size. `leader_end` is
     /// the offset that the leader itself acknowledges. The result can decrease, so keep the
     /// maximum.
-    #[inline]
+    #[inline(always)]
     pub fn high_watermark(
         &self,
         now: Instant,
@@ -350,13 +350,11 @@ impl Leader {
         if !self.is_isr_complete() {
             return self.partial_high_watermark(now, leader_end, isr_min, is_eligible);
         }
-        let mut lowest = leader_end;
-        for (_, follower) in &self.followers.0 {
-            if follower.end < lowest {
-                lowest = follower.end;
-            }
-        }
-        Some(lowest)
+        Some(match &self.followers.0[..] {
+            // With the usual three replicas, the start of an unrolled loop would cost most.
+            [(_, first), (_, second)] => leader_end.min(first.end).min(second.end),
+            all => all.iter().map(|(_, it)| it.end).fold(leader_end, Offset::min),
+        })
     }
 
     #[inline(never)]

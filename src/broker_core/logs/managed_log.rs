@@ -331,7 +331,11 @@ impl ManagedLog {
     }
 
     /// The offset that a follower may acknowledge while it goes on appending.
+    #[inline(always)]
     pub(crate) fn acknowledgeable_end(&self) -> Offset {
+        if !self.awaits_sync_beyond(self.flushed_end_offset()) {
+            return self.stored_end();
+        }
         let durable = self.durable_end_offset();
         match self.flush.awaited_end.min(self.end_offset()) > durable {
             true => durable.min(self.written_end_offset()),

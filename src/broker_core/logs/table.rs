@@ -17,12 +17,12 @@ impl<T> Default for LogTable<T> {
 impl<T> LogTable<T> {
     pub(crate) fn get(&self, log: Token) -> Option<&T> {
         let (token, value) = self.0.get(log.index())?.as_ref()?;
-        (*token == log).then_some(value)
+        (token.generation() == log.generation()).then_some(value)
     }
 
     pub(crate) fn get_mut(&mut self, log: Token) -> Option<&mut T> {
         let (token, value) = self.0.get_mut(log.index())?.as_mut()?;
-        (*token == log).then_some(value)
+        (token.generation() == log.generation()).then_some(value)
     }
 
     /// `log` must exist: its entry replaces that of an earlier log with the same index.
@@ -32,17 +32,18 @@ impl<T> LogTable<T> {
         T: Default,
     {
         if self.get(log).is_none() {
-            self.put(log, T::default());
+            return self.put(log, T::default());
         }
-        self.get_mut(log).expect("the entry was just added")
+        self.get_mut(log).expect("the entry was just found")
     }
 
+    #[cold]
     #[inline(never)]
-    fn put(&mut self, log: Token, value: T) {
+    fn put(&mut self, log: Token, value: T) -> &mut T {
         if self.0.len() <= log.index() {
             self.0.resize_with(log.index() + 1, || None);
         }
-        self.0[log.index()] = Some((log, value));
+        &mut self.0[log.index()].insert((log, value)).1
     }
 
     pub(crate) fn remove(&mut self, log: Token) -> Option<T> {

@@ -99,6 +99,7 @@ impl CoordinatorFeed {
     }
 
     /// Queues the event if the partition has a coordinator.
+    #[inline]
     pub(super) fn publish(&mut self, token: Token, event: PartitionEvent) {
         if let Some(Some((key, _))) = self.elected.get(token) {
             self.events.push_back((*key, event));

@@ -4,7 +4,7 @@
 //! visit only the others, the *active* ones. A new position activates a partition, and so does
 //! [`Subscriptions::wake_log`], which must follow every change that a read can see.
 
-use base::{Instant, RecentMap, Set, ShardId, SortedMap, Token};
+use base::{Bookmark, Instant, RecentMap, Set, ShardId, SortedMap, Token};
 use intercom::{
     FetchMode, FetchPartition, Fetched, Follower, Reply, SentOffsets, SessionFetch,
     SessionPartition, SessionReport, SessionSlot,
@@ -24,6 +24,9 @@ pub(super) struct SubscriptionId {
     pub(super) session: i32,
 }
 
+/// A partition among the entries of its subscription.
+type Slot = Bookmark<SessionSlot>;
+
 /// The partitions of subscriptions that wait for the next change of each log.
 type Watchers = LogTable<Vec<Watcher>>;
 
@@ -33,7 +36,7 @@ struct Watcher {
     /// Where the subscription was last found. A log's subscriptions are visited in turns, so two
     /// that share a hint of the map would miss it every time.
     index: usize,
-    slot: SessionSlot,
+    slot: Slot,
 }
 
 /// The session caches of the home shards limit their number and size.
@@ -54,7 +57,7 @@ struct Subscription {
     mode: FetchMode,
     entries: RecentMap<SessionSlot, Entry>,
     /// May also list removed partitions.
-    active: Vec<SessionSlot>,
+    active: Vec<Slot>,
     state: State,
     is_woken: bool,
     /// Whether the latest request stays open after a response.
@@ -131,26 +134,27 @@ impl Subscriptions {
         it.mode = mode;
         let mut has_settled = false;
         for &(slot, partition) in &changes {
+            let slot = it.entries.bookmark(slot);
             match (it.activate(partitions, slot), partition) {
                 (Some(entry), Some(partition)) => has_settled |= entry.update(partition),
                 (Some(entry), None) => {
                     entry.watch(&mut self.watchers, Watcher { id, index: 0, slot }, None);
-                    it.entries.remove(&slot);
+                    it.entries.remove(&slot.key);
                 }
                 (None, Some(partition)) => {
                     let entry = Entry { partition, watched: None, is_active: true, unsent: None };
-                    it.entries.insert(slot, entry);
-                    it.active.push(slot);
+                    it.entries.insert(slot.key, entry);
+                    it.active.push(it.entries.bookmark(slot.key));
                 }
                 (None, None) => {}
             }
         }
         cx.mail.spares.session_changes.recycle(changes);
         if has_settled {
-            it.active.retain(|slot| it.entries.get(slot).is_some_and(|entry| entry.is_active));
+            it.active.retain(|slot| it.entries.marked(slot).is_some_and(|entry| entry.is_active));
         }
         if it.entries.len() < it.active.capacity() / 4 {
-            it.active.retain(|slot| it.entries.contains_key(slot));
+            it.active.retain(|slot| it.entries.contains_key(&slot.key));
             it.active.shrink_to_fit();
         }
         id
@@ -169,7 +173,11 @@ impl Subscriptions {
         it.fail_request(cx);
         it.activate_all(partitions);
         for (&slot, entry) in it.entries.iter_mut() {
-            entry.watch(&mut self.watchers, Watcher { id, index: it.index, slot }, None);
+            entry.watch(
+                &mut self.watchers,
+                Watcher { id, index: it.index, slot: slot.into() },
+                None,
+            );
         }
     }
 
@@ -271,7 +279,7 @@ impl Subscriptions {
     /// The positions of the active partitions.
     pub(super) fn active(&self, id: SubscriptionId) -> impl Iterator<Item = FetchPartition> {
         self.all.get(&id).into_iter().flat_map(|it| {
-            it.active.iter().filter_map(|slot| Some(it.entries.get(slot)?.partition.part))
+            it.active.iter().filter_map(|slot| Some(it.entries.marked(slot)?.partition.part))
         })
     }
 
@@ -291,7 +299,7 @@ impl Subscriptions {
         let follower = it.mode.follower?;
         positions.reserve(it.active.len());
         for slot in &it.active {
-            if let Some(entry) = it.entries.get(slot) {
+            if let Some(entry) = it.entries.marked(slot) {
                 positions.push(entry.partition.part);
             }
         }
@@ -314,8 +322,8 @@ impl Subscriptions {
             return false;
         };
         let mut is_settling = false;
-        for slot in &it.active {
-            if let Some(entry) = it.entries.get_mut(slot) {
+        for slot in &mut it.active {
+            if let Some(entry) = it.entries.marked_mut(slot) {
                 let SessionPartition { part, known, .. } = &entry.partition;
                 is_settling |= known.is_some_and(|known| known.high_watermark < part.offset);
                 if entry.watched.is_none() {
@@ -363,11 +371,11 @@ impl Subscriptions {
         let (mut budget, mut bytes_available) = (it.mode.bytes_max, 0_u32);
         let mut kept = 0;
         for index in 0..it.active.len() {
-            let slot = it.active[index];
-            let Some(entry) = it.entries.get_mut(&slot) else { continue };
+            let mut slot = it.active[index];
+            let Some(entry) = it.entries.marked_mut(&mut slot) else { continue };
             let part = &entry.partition.part;
             let log = logs.find(part.key);
-            let (_, fetched) = results.push_mut((slot, Fetched::rejected(ErrorCode::NONE)));
+            let (_, fetched) = results.push_mut((slot.key, Fetched::rejected(ErrorCode::NONE)));
             if let Err(on) =
                 reader.read_partition(cx, logs, partitions, (&it.mode, part, log), budget, fetched)
             {
@@ -430,10 +438,10 @@ impl Subscription {
 
     /// Most requests leave them in order.
     fn sort_active(&mut self) {
-        let rank = |slot: &SessionSlot| self.entries.get(slot).map(|it| it.partition.rank);
+        let rank = |slot: &Slot| self.entries.marked(slot).map(|it| it.partition.rank);
         if !self.active.iter().map(rank).is_sorted_by(|left, right| left < right) {
             self.active.sort_by_cached_key(rank);
-            self.active.dedup();
+            self.active.dedup_by_key(|slot| slot.key);
         }
     }
 
@@ -453,8 +461,8 @@ impl Subscription {
 
     /// Also credits a follower with the fetches that skipped the partition while it was idle.
     #[inline(always)]
-    fn activate(&mut self, partitions: &mut Partitions, slot: SessionSlot) -> Option<&mut Entry> {
-        let entry = self.entries.get_mut(&slot)?;
+    fn activate(&mut self, partitions: &mut Partitions, mut slot: Slot) -> Option<&mut Entry> {
+        let entry = self.entries.marked_mut(&mut slot)?;
         if !std::mem::replace(&mut entry.is_active, true) {
             self.active.push(slot);
             if let (Some(follower), Some(log)) = (self.mode.follower, entry.watched)
@@ -470,6 +478,7 @@ impl Subscription {
     #[inline(never)]
     fn activate_all(&mut self, partitions: &mut Partitions) {
         for slot in self.entries.keys().copied().collect::<Vec<_>>() {
+            let slot = self.entries.bookmark(slot);
             self.activate(partitions, slot).expect("it was just listed").unsent = None;
         }
     }
@@ -530,7 +539,8 @@ impl Entry {
     #[cold]
     fn rewatch(&mut self, all: &mut Watchers, me: Watcher, log: Option<Token>) {
         if let Some(watchers) = self.watched.and_then(|old| all.get_mut(old))
-            && let Some(index) = watchers.iter().position(|it| (it.id, it.slot) == (me.id, me.slot))
+            && let Some(index) =
+                watchers.iter().position(|it| (it.id, it.slot.key) == (me.id, me.slot.key))
         {
             watchers.swap_remove(index);
             if watchers.len() < watchers.capacity() / 4 {

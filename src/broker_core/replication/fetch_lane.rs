@@ -115,7 +115,7 @@ impl FetchLane {
     }
 
     /// The next Fetch waits for what a response has brought for this partition.
-    #[inline]
+    #[inline(always)]
     pub(super) fn await_flush(&mut self, now: Instant, key: PartitionKey) {
         self.appended_at = now;
         if let Some(stream) = &mut self.stream {

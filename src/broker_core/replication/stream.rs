@@ -204,24 +204,29 @@ impl Stream {
     /// Returns whether there are any. It must be called in every turn that applies a result.
     #[inline]
     pub(super) fn poll(&mut self, logs: &impl StreamedLogs, stale: &mut StaleKeys) -> bool {
-        let mut has_progress = false;
-        self.storing.retain_mut(|Storing { key, end, is_new }| {
-            if std::mem::take(is_new) || logs.is_storing(*key, *end) {
-                return true;
+        let (mut kept, mut has_progress) = (0, false);
+        for index in 0..self.storing.len() {
+            let Storing { key, mut end, is_new } = self.storing[index];
+            if !is_new && !logs.is_storing(key, end) {
+                has_progress = true;
+                let Some(cursor) = self.cursors.get_mut(&key) else {
+                    stale.insert(key);
+                    continue;
+                };
+                if !std::mem::replace(&mut cursor.is_stored, true) {
+                    self.stored.push(key);
+                }
+                self.awaited -= usize::from(cursor.awaited_by.take() == Some(self.requests));
+                let stored = std::mem::replace(&mut end, cursor.expected.offset);
+                cursor.is_listed = end > stored && logs.is_storing(key, end);
+                if !cursor.is_listed {
+                    continue;
+                }
             }
-            has_progress = true;
-            let Some(cursor) = self.cursors.get_mut(key) else {
-                stale.insert(*key);
-                return false;
-            };
-            if !std::mem::replace(&mut cursor.is_stored, true) {
-                self.stored.push(*key);
-            }
-            self.awaited -= usize::from(cursor.awaited_by.take() == Some(self.requests));
-            let stored = std::mem::replace(end, cursor.expected.offset);
-            cursor.is_listed = *end > stored && logs.is_storing(*key, *end);
-            cursor.is_listed
-        });
+            self.storing[kept] = Storing { key, end, is_new: false };
+            kept += 1;
+        }
+        self.storing.truncate(kept);
         self.has_changes |= has_progress;
         has_progress
     }
@@ -285,18 +290,22 @@ impl Stream {
         logs: &impl StreamedLogs,
         positions: &mut Vec<(PartitionKey, Option<FollowerPosition>)>,
     ) {
-        let others = stale.sorted();
-        self.stored.retain(|key| {
-            let Some(cursor) = self.cursors.get_mut(key) else { return true };
+        let (others, mut unacknowledged) = (stale.sorted(), Vec::new());
+        for &key in &self.stored {
+            let Some(cursor) = self.cursors.get_mut(&key) else {
+                unacknowledged.push(key);
+                continue;
+            };
             cursor.is_stored = false;
-            if others.binary_search(key).is_ok() {
-                return false;
+            if others.binary_search(&key).is_err() {
+                match cursor.acknowledge(key, logs) {
+                    None => unacknowledged.push(key),
+                    position => positions.push((key, position)),
+                }
             }
-            let position = cursor.acknowledge(*key, logs);
-            positions.extend(position.map(|it| (*key, Some(it))));
-            position.is_none()
-        });
-        stale.extend(self.stored.drain(..));
+        }
+        self.stored.clear();
+        stale.extend(unacknowledged);
     }
 
     /// Acknowledges a partition's records, or starts it at its log end.
