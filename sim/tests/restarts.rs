@@ -1,8 +1,10 @@
 //! Safe stops on simulated clusters.
 
+use protocol::MetadataRequest;
 use sim::cluster::{Focus, run_with};
 use sim::planted_faults::PlantedFault;
 use sim::runner::Options;
+use sim::scripted::Cluster;
 
 /// `cargo xtask sim --restarts` runs more.
 const SEEDS: u64 = 6;
@@ -26,4 +28,19 @@ fn checks_that_reserve_no_turn_cause_an_outage() {
     let found = (0..SEEDS).find_map(|seed| run_with(Focus::Restarts, options(seed)).outcome.err());
     let violation = found.expect("the planted fault is found");
     assert!(violation.0.starts_with("permitted stops leave"), "{violation}");
+}
+
+#[test]
+fn metadata_lists_the_registered_brokers_while_all_are_fenced() {
+    // The session expires between two heartbeats.
+    let configs =
+        [("broker.heartbeat.interval.ms", "60000"), ("broker.session.timeout.ms", "3000")];
+    let mut cluster = Cluster::with_brokers(2, &configs);
+    cluster.create_topic("orders", &[0, 1], &[]);
+    cluster.wait_until("all are fenced", |it| it.image().alive_brokers().count() == 0);
+    cluster.run_ms(100);
+    let response = cluster.call(0, &MetadataRequest { topics: None, ..Default::default() });
+    assert_eq!((response.brokers.len(), response.controller_id), (2, -1));
+    let partition = &response.topics[0].partitions[0];
+    assert_eq!((partition.leader_id, &partition.offline_replicas), (-1, &vec![1, 2]));
 }

@@ -57,11 +57,12 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         }
         Remaining::Requested(entries.into_iter())
     });
+    let is_alive = |id: &i32| view.image.broker(NodeId(*id)).is_some_and(|broker| !broker.fenced);
     let mut topics = Topics {
         image: Arc::clone(&view.image),
         remaining,
         unfinished: None,
-        reachable: response.brokers.iter().map(|broker| broker.node_id).collect(),
+        reachable: response.brokers.iter().map(|broker| broker.node_id).filter(is_alive).collect(),
         version: frame.version,
         includes_operations: request.include_topic_authorized_operations,
     };
@@ -112,7 +113,9 @@ fn without_topics(exchange: &Exchange<'_>, image: &Image) -> MetadataResponse {
     };
     let listener = exchange.listener();
     response.controller_id = image.controller_for_clients().0;
-    for broker in image.alive_brokers() {
+    // After an empty list, librdkafka drops all its brokers and may never connect again.
+    let are_all_fenced = image.alive_brokers().next().is_none();
+    for broker in image.brokers().values().filter(|broker| !broker.fenced || are_all_fenced) {
         let Some(endpoint) = broker.endpoint(listener) else { continue };
         response.brokers.push(MetadataResponseBroker {
             node_id: broker.id.0,
