@@ -24,5 +24,5 @@ def await_that(description, condition, timeout_s=480):
                 return
         except OSError as error:
             cause = error
-        time.sleep(1)
+        time.sleep(2)
     raise AssertionError(f"waited {timeout_s} s until {description}") from cause

@@ -49,7 +49,7 @@ def production(release):
         with load.during("growing the volumes", SAFE_WAIT_S):
             grow_volumes(release)
         release.refuses("replicas=2", "removal-check")
-        release.report(release.kubectl(f"logs job/{NAME}-removal-check"))
+        assert "broker 2 has replicas" in release.kubectl(f"logs job/{NAME}-removal-check")
         assert release.running_pod_ids() == pods
 
 

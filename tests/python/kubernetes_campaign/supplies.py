@@ -16,6 +16,7 @@ IMAGES = CACHE / "images.tar"
 PREVIOUS_SOURCE = CACHE / "previous"
 BASE_IMAGE = "localhost/base:latest"
 REPOSITORY = "localhost/corelane"
+IMAGE_PATH = "/usr/local/bin:/usr/sbin:/usr/bin"
 CNI_PLUGINS = "/usr/lib/cni"
 
 
@@ -54,7 +55,8 @@ def build_images(binary, commit, previous_binary):
         excluded = ["--exclude=*.deb", "--exclude=sources.list", "--exclude=./usr/share/locale"]
         run("tar", *excluded, "-cf", scratch / "base.tar", "-C", base_tree(), ".")
         # It also serves as the sandbox of every pod.
-        run(*podman, "import", '--change=CMD ["sleep", "inf"]', scratch / "base.tar", BASE_IMAGE)
+        changes = ['--change=CMD ["sleep", "inf"]', f"--change=ENV PATH={IMAGE_PATH}"]
+        run(*podman, "import", *changes, scratch / "base.tar", BASE_IMAGE)
         builds = {
             f"{REPOSITORY}:current": (ROOT, binary),
             f"{REPOSITORY}:previous": (PREVIOUS_SOURCE, previous_binary),
