@@ -8,7 +8,8 @@ corelane cluster safe-stop --pid 1 "$@" 2>&1 | while IFS= read -r line; do
     if [[ $CORELANE_LOG_FORMAT == json ]]; then
         line=${line//[[:cntrl:]]/ }
         line=${line//\\/"\\\\"}
-        printf '{"timestamp":"%s","level":"INFO","fields":{"message":"%s"},"target":"safe-stop"}\n' \
+        printf \
+            '{"timestamp":"%s","level":"INFO","fields":{"message":"%s"},"target":"safe-stop"}\n' \
             "$now" "${line//\"/\\\"}"
     else
         printf '%s  INFO safe-stop: %s\n' "$now" "$line"
