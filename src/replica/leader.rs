@@ -82,7 +82,7 @@ struct Follower {
     /// keeps both while the records up to that offset are in flight.
     fetched_at: Instant,
     leader_end: Offset,
-    /// When the follower last had the leader's whole log. Reset when it leaves the ISR.
+    /// When the follower last had the leader's whole log. Reset when it leaves the ISR or restarts.
     caught_up_at: Option<Instant>,
 }
 
@@ -96,6 +96,11 @@ impl Follower {
             leader_end: Offset(i64::MAX),
             caught_up_at,
         }
+    }
+
+    /// A follower outside the ISR must not hold back the high watermark when it returns far behind.
+    fn forget_catching_up(&mut self) {
+        (self.caught_up_at, self.leader_end) = (None, Offset(i64::MAX));
     }
 
     /// Whether this is its last recorded Fetch, and the leader's log ended there at that time.
@@ -195,9 +200,8 @@ impl Leader {
     fn apply_metadata(&mut self, now: Instant, partition: &Partition) {
         self.partition_epoch = partition.partition_epoch;
         for node in self.isr.iter().filter(|node| !partition.isr.contains(node)) {
-            // A removed follower must not hold back the high watermark when it returns far behind.
             if let Some(follower) = self.followers.get_mut(node) {
-                (follower.caught_up_at, follower.leader_end) = (None, Offset(i64::MAX));
+                follower.forget_catching_up();
             }
         }
         self.isr.clone_from(&partition.isr);
@@ -285,8 +289,14 @@ impl Leader {
         leader_end: Offset,
     ) -> Result<bool, InvalidFollower> {
         let follower = self.followers.get_mut(&fetch.node).ok_or(InvalidFollower::Unknown)?;
-        if fetch.broker_epoch != NO_BROKER_EPOCH && fetch.broker_epoch < follower.broker_epoch {
-            return Err(InvalidFollower::Stale);
+        if fetch.broker_epoch != follower.broker_epoch {
+            if fetch.broker_epoch != NO_BROKER_EPOCH && fetch.broker_epoch < follower.broker_epoch {
+                return Err(InvalidFollower::Stale);
+            }
+            // The previous process kept fetching during its controlled shutdown, outside the ISR.
+            if !self.isr.contains(&fetch.node) {
+                follower.forget_catching_up();
+            }
         }
         let caught_up_at = if fetch.offset >= leader_end {
             Some(now)
@@ -687,6 +697,21 @@ mod tests {
         leader.update(at(100), &partition(8, &[1, 2]));
         assert_eq!(leader.propose(at(130), Offset(20)), None);
         assert_eq!(isr_of(leader.propose(at(131), Offset(20))), Some(vec![1]));
+    }
+
+    #[test]
+    fn a_restarted_follower_does_not_inherit_that_its_predecessor_was_caught_up() {
+        let mut leader = leader(&[1, 2, 3]);
+        leader.update(at(1), &partition(8, &[1, 2]));
+        fetch(&mut leader, 2, 3, 20, 20);
+        fetch(&mut leader, 3, 2, 900, 900);
+        let (node, offset, log_start) = (NodeId(3), Offset(20), Offset(0));
+        for (broker_epoch, expected) in [(100, 20), (101, 900)] {
+            let fetch = FollowerFetch { node, broker_epoch, offset, sent: offset, log_start };
+            leader.record_fetch(at(3), fetch, Offset(900)).unwrap();
+            let high_watermark = leader.high_watermark(at(3), Offset(900), 2, |_, _| true);
+            assert_eq!(high_watermark, Some(Offset(expected)));
+        }
     }
 
     #[test]
