@@ -7,7 +7,8 @@ applies() {
     for name in $names; do
         getent ahosts "$name" >/dev/null && return
     done
-    [[ -z $names ]]
+    # A failure of DNS does not show that they are gone.
+    [[ -z $names ]] || ! getent ahosts kubernetes.default.svc >/dev/null
 }
 if ! applies; then
     echo "This change removes no running broker."
