@@ -96,7 +96,8 @@ impl SafeStops {
             StopVerdict::Safe => {}
             verdict => {
                 if verdict == StopVerdict::Unsafe && inquiry.next_log_at <= now {
-                    tracing::info!(%node, reasons = ?response.obstacles, "a node must not stop yet");
+                    let reasons = &response.obstacles;
+                    tracing::info!(%node, ?reasons, "a node must not stop yet");
                     inquiry.next_log_at = now + LOG_INTERVAL;
                 }
                 self.inquiries.insert(node, Inquiry { asked_at: now, ..inquiry });

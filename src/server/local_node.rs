@@ -1,8 +1,11 @@
 //! Lets a command connect with the addresses and credentials of a node's configuration.
 
+use std::sync::Arc;
+
 use client::{ClientSettings, Target, join_address};
 use commands::LocalNode;
-use config::{BrokerConfig, Listener};
+use config::{BrokerConfig, Listener, SecurityProtocol};
+use sasl::ClientMechanism;
 
 use crate::directories;
 
@@ -17,15 +20,10 @@ pub(crate) fn of(config: &BrokerConfig) -> Result<LocalNode, String> {
     let sasl = login::node(config).map_err(|it| it.to_string())?;
     let target = |bootstrap, listener, login| {
         // A bad store of another listener must not prevent the request.
-        let tls = config::outbound_tls(listener).map(|name| {
-            let mut listeners = config::tls_listeners(config);
-            listeners.retain(|listener| listener.name == name);
-            let stores = tls::Registry::load(listeners).map_err(|it| it.to_string())?;
-            let context =
-                stores.get(&name).ok_or(format!("listener {name} has no TLS settings"))?;
-            context.client().map_err(|error| error.to_string())
-        });
-        let settings = ClientSettings::with_security(tls.transpose()?, login);
+        let mut listeners = config::tls_listeners(config);
+        listeners.retain(|it| Some(&it.name) == config::outbound_tls(listener).as_ref());
+        let stores = tls::Registry::load(listeners).map_err(|it| it.to_string())?;
+        let settings = client_settings(&stores, listener, login)?;
         Ok::<_, String>(Target { bootstrap, settings: settings.with_default_client_id(CLIENT_ID) })
     };
     let own = addresses(&config.advertised_controller_listeners, &config.controller_listener.0);
@@ -48,6 +46,19 @@ pub(crate) fn of(config: &BrokerConfig) -> Result<LocalNode, String> {
         broker,
         min_isr: min_isr.and_then(|it| it.parse().ok()).unwrap_or(0),
     })
+}
+
+/// The settings with which the node connects to others through this listener.
+pub(crate) fn client_settings(
+    stores: &tls::Registry,
+    listener: &(String, SecurityProtocol),
+    login: Option<Arc<dyn ClientMechanism>>,
+) -> Result<ClientSettings, String> {
+    let tls = config::outbound_tls(listener).map(|name| {
+        let context = stores.get(&name).ok_or(format!("listener {name} has no TLS settings"))?;
+        context.client().map_err(|error| error.to_string())
+    });
+    Ok(ClientSettings::with_security(tls.transpose()?, login))
 }
 
 /// The other controllers' names also vanish while their pods are replaced. The domain of this

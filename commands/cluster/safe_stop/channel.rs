@@ -41,7 +41,7 @@ impl Channel {
             }
             self.addresses.rotate_left(1);
         }
-        // One address may be stale, and lead to a stranger that rejects the credentials.
+        // One address may be stale, and lead to another server that rejects the credentials.
         match errors.first().filter(|_| !errors.iter().any(Error::is_retriable)) {
             Some(error) => Err(error.clone()),
             None => {

@@ -16,6 +16,8 @@ use runtime::Monitor;
 use sasl::ClientMechanism;
 use telemetry::NodeReport;
 
+use crate::local_node::client_settings;
+
 const CLIENT_ID: &str = "corelane-console";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -96,12 +98,7 @@ impl BrokerClient {
 
     /// Reads the registry each time, because the stores can be replaced while the node runs.
     fn inter_broker_settings(&self) -> Result<ClientSettings, String> {
-        let tls = config::outbound_tls(&self.config.inter_broker_listener).map(|name| {
-            let context =
-                self.tls.get(&name).ok_or(format!("listener {name} has no TLS settings"))?;
-            context.client().map_err(|error| error.to_string())
-        });
-        Ok(ClientSettings::with_security(tls.transpose()?, self.sasl.clone()))
+        client_settings(&self.tls, &self.config.inter_broker_listener, self.sasl.clone())
     }
 
     fn connect(&self, id: NodeId) -> Result<Client, String> {

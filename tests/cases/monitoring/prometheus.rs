@@ -49,9 +49,8 @@ fn three_nodes_fill_the_dashboard_and_a_killed_one_fires_alerts() {
             prometheus.values(&query).iter().any(|value| value.is_finite())
         });
     }
-    for metric in
-        metrics_in(&read("prometheus/alerts.yml")).filter(|it| !it.starts_with(TLS_PREFIX))
-    {
+    let alerts = read("prometheus/alerts.yml");
+    for metric in metrics_in(&alerts).filter(|it| !it.starts_with(TLS_PREFIX)) {
         await_that(&format!("{metric} exists"), || !prometheus.values(metric).is_empty());
     }
 
