@@ -72,9 +72,13 @@ pub(super) fn of_stop(
     let Some(broker) = image.broker(node) else { return impact.into_response() };
     let is_running = survivors.running_brokers.contains(&node);
     // A running replica can join the ISR before the stop, and the partition may be waiting for it.
+    // So can one that is still starting, which therefore waits for the other replicas' turns.
+    let has_turn =
+        |id: &NodeId| *id != node && survivors.brokers.get(id) == Some(&Err(Absence::Stopping));
     let is_affected = |it: &Partition| {
-        it.leader != NodeId::NONE
-            && (it.isr.contains(&node) || is_running && has_online_replica(broker, it))
+        let is_led = it.leader != NodeId::NONE;
+        let may_join = || is_led && is_running || it.replicas.iter().any(has_turn);
+        is_led && it.isr.contains(&node) || has_online_replica(broker, it) && may_join()
     };
     let default = default_min_isr(params, image, request);
     for topic in image.topics().values() {

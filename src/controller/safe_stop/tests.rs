@@ -220,6 +220,17 @@ fn the_registration_of_a_starting_broker_does_not_end_its_permission() {
 }
 
 #[test]
+fn a_fenced_broker_waits_for_the_turn_of_another_replica() {
+    let mut cluster = Cluster::new(partition(ALL, ALL), &[9]);
+    assert!(cluster.may_stop(2));
+    cluster.change_broker(1, |it| it.fenced = true);
+    cluster.apply(partition(ALL, &[2, 3]));
+    assert!(!cluster.may_stop(1));
+    cluster.pass(60);
+    assert!(cluster.may_stop(1));
+}
+
+#[test]
 fn the_number_of_permissions_is_limited() {
     let mut cluster = Cluster::new(partition(ALL, ALL), ALL);
     for node in 1_000..1_500 {
