@@ -191,7 +191,8 @@ def scaling(release):
         with load.during("adding a volume", SAFE_WAIT_S):
             release.kubectl(f"delete statefulset {NAME} --cascade=orphan")
             release.upgrade("storage.volumes=2", "extraArgs={--ignore-formatted}")
-            release.kubectl("delete pods --selector=app.kubernetes.io/name=corelane --wait=false")
+            for index in range(3):
+                release.kubectl(f"delete pod {NAME}-{index}")
         for pod in release.pods():
             release.kubectl(f"exec {pod} -- test -f /var/lib/kafka/data-1/logs/meta.properties")
 
