@@ -95,9 +95,9 @@ impl Cluster {
     }
 
     fn ask(&mut self, node: i32) -> String {
-        self.ask_once(node);
+        let first = self.ask_once(node);
         self.pass(1);
-        self.ask_once(node)
+        if first.starts_with("Safe") { first } else { self.ask_once(node) }
     }
 
     fn may_stop(&mut self, node: i32) -> bool {
