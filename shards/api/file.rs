@@ -27,14 +27,29 @@ struct Slot {
     path: Arc<Path>,
     handle: Option<Handle>,
     is_revoked: bool,
+    is_write_through: bool,
 }
 
 impl FileRef {
     /// Names the file at `path`. Nothing is opened or created yet.
     #[allow(clippy::disallowed_types)] // See `FileNode`.
     pub fn new(path: impl Into<PathBuf>) -> Self {
-        let slot = Slot { path: Arc::from(path.into()), handle: None, is_revoked: false };
+        let path = Arc::from(path.into());
+        let slot = Slot { path, handle: None, is_revoked: false, is_write_through: false };
         Self(Arc::new(FileNode { slot: std::sync::Mutex::new(slot) }))
+    }
+
+    /// Names a file that is only written, with a `Sync` after each `Write` for which requests wait.
+    /// A driver may bypass the page cache, and make the data durable with the `Write`.
+    pub fn write_through(path: impl Into<PathBuf>) -> Self {
+        let file = Self::new(path);
+        file.with(|slot| slot.is_write_through = true);
+        file
+    }
+
+    /// For drivers: whether it was created by [`Self::write_through`].
+    pub fn is_write_through(&self) -> bool {
+        self.with(|slot| slot.is_write_through)
     }
 
     /// The file's current path.

@@ -15,6 +15,8 @@ pub struct IoSample {
     pub oldest_upload: Option<Duration>,
     /// The node's memory, of which the page cache counts as used. Only one core measures it.
     pub memory: Option<Space>,
+    /// Whether other threads keep the core waiting for a CPU much of the time (decision 0060).
+    pub is_cpu_saturated: bool,
 }
 
 /// The work of one log directory since the node's start.

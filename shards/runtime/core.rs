@@ -194,6 +194,7 @@ impl<M: Send + 'static> Core<M> {
         if let Some(pressure) = affinity.adjust(now.mono) {
             self.spinner.record_pressure(pressure);
             self.files.set_contended(pressure.is_contended);
+            self.io_sample.is_cpu_saturated = pressure.is_saturated;
         }
         Ok(())
     }

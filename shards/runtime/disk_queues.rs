@@ -164,6 +164,15 @@ impl<T> DiskQueues<T> {
         Some(operation)
     }
 
+    /// Like [`Self::admit`], but an operation that has to wait is the next to start.
+    pub(crate) fn admit_first(&mut self, key: DiskQueue, operation: T, now: Instant) -> Option<T> {
+        let admitted = self.admit(key, operation, now);
+        if admitted.is_none() {
+            self.queues.entry(key).or_default().waiting.rotate_right(1);
+        }
+        admitted
+    }
+
     /// Records a completion, and returns the waiting operation that may now start.
     pub(crate) fn complete(&mut self, key: DiskQueue, now: Instant) -> Option<T> {
         let queue = self.queues.get_mut(&key).expect("the operation was admitted");
@@ -251,6 +260,16 @@ mod tests {
 
     fn queues_of<T>(disks: &[&str]) -> DiskQueues<T> {
         DiskQueues::new(disks.iter().map(Into::into).collect(), Progress::new(disks.len()).into())
+    }
+
+    #[test]
+    fn an_urgent_sync_overtakes_those_that_wait() {
+        let mut queues = DiskQueues::new(Vec::new(), Arc::new(Progress::new(0)));
+        let key = DiskQueue { owner: 0, disk: None, kind: QueueKind::Syncs };
+        (0..100).for_each(|number| _ = queues.admit(key, number, Instant::ZERO));
+        assert_eq!(queues.admit_first(key, 100, Instant::ZERO), None);
+        let started = [(); 3].map(|()| queues.complete(key, Instant::ZERO));
+        assert_eq!(started, [100, SYNCS_MAX, SYNCS_MAX + 1].map(Some));
     }
 
     #[test]

@@ -234,6 +234,11 @@ impl Files {
                 let truncate = move || open.truncate(length).map(|()| 0);
                 (QueueKind::Resizes, self.modification(token, file, TRUNCATE, truncate))
             }
+            // Each of its writes has included a sync.
+            FileEffect::Sync { token, .. } if open.is_write_through() => {
+                self.counters.syncs.add(1);
+                return ctx.done(owner, token, Ok(()));
+            }
             FileEffect::Sync { token, file } => {
                 let sync = move |_: &Shared| {
                     let result =
@@ -279,6 +284,7 @@ impl Files {
                 || !open.needs_read_before_write(position)
         };
         if open.is_remote()
+            || open.is_write_through()
             || self.workers.queues.is_slow(disk, ctx.now)
             || !written_at.is_some_and(is_warm)
         {
@@ -318,6 +324,12 @@ impl Files {
         now: Instant,
     ) {
         let queue = DiskQueue { owner, disk: open.disk(), kind: QueueKind::Writes };
+        if open.is_write_through() {
+            self.busy_mut(&file).is_blocked = true;
+            let job = jobs::write_through(token, (file, open), position, parts);
+            let syncs = DiskQueue { kind: QueueKind::Syncs, ..queue };
+            return self.workers.submit_first(syncs, job, now);
+        }
         let job = self.modification(token, file, WRITE, move || open.write(&parts, position));
         self.workers.submit(queue, job, now);
     }

@@ -29,13 +29,14 @@ impl Background {
         self.uploads.retain(|(_, end)| now < *end);
         let (pending_removal_bytes, bytes) =
             (self.pending_removal_bytes, std::mem::take(&mut self.read_bytes));
-        // Memory is short in every other second.
-        let usable_bytes = now.since(Instant::ZERO).as_secs() % 2 * 100;
+        // Memory is short in every other second, and the CPUs are saturated in every third.
+        let second = now.since(Instant::ZERO).as_secs();
         IoSample {
             disks: vec![DiskSample { pending_removal_bytes, ..DiskSample::default() }],
             cold_reads: (bytes > 0).then_some(ColdReads { bytes, turn_delay }),
             oldest_upload: self.uploads.iter().map(|(age, _)| *age).max(),
-            memory: Some(Space { total_bytes: 100, usable_bytes }),
+            memory: Some(Space { total_bytes: 100, usable_bytes: second % 2 * 100 }),
+            is_cpu_saturated: second % 3 == 2,
         }
     }
 

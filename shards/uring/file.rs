@@ -34,6 +34,9 @@ pub(crate) static PAGE_BYTES: LazyLock<u64> = LazyLock::new(|| {
 /// units of at least this size.
 const PROBE_STRIDE_BYTES: u64 = 64 << 10;
 
+/// The buffer alignment that `O_DIRECT` requires.
+const DIRECT_ALIGNMENT: usize = 4096;
+
 /// The `statfs` types of FUSE, NFS, SMB (three versions), Ceph and 9P. A write or `fstat` there can
 /// wait for a server.
 const REMOTE_FILE_SYSTEMS: [u32; 7] =
@@ -52,6 +55,7 @@ pub struct OpenFile {
     file: ManuallyDrop<File>,
     writable: bool,
     is_remote: bool,
+    is_write_through: bool,
     disk: Option<usize>,
     /// The queue that closes the file, unless a thread of the same pool drops it.
     close_queue: Option<JobQueue>,
@@ -96,6 +100,7 @@ impl OpenFile {
             file,
             writable,
             is_remote,
+            is_write_through: false,
             disk: None,
             close_queue: None,
             written_at,
@@ -230,6 +235,40 @@ impl OpenFile {
             self.write_vectored::<IOV_SHORT>(parts, position)
         } else {
             self.write_vectored::<IOV_MAX>(parts, position)
+        }
+    }
+
+    /// Bypasses the page cache if the file system is local and permits it. Afterwards the file must
+    /// not be read, and must be written with [`Self::write_direct`].
+    pub fn set_write_through(&mut self) {
+        self.is_write_through = true;
+        if !self.is_remote {
+            // A failure affects only speed.
+            let _ = fcntl_setfl(&*self.file, OFlags::DIRECT);
+        }
+    }
+
+    /// Whether [`Self::set_write_through`] was called.
+    pub fn is_write_through(&self) -> bool {
+        self.is_write_through
+    }
+
+    /// Like [`Self::write`]. The file returns to the page cache if its disk rejects the alignment.
+    ///
+    /// # Errors
+    /// As [`Self::write`].
+    pub fn write_direct(&self, parts: &[Bytes], position: u64) -> io::Result<u64> {
+        let length: usize = parts.iter().map(Bytes::len).sum();
+        let mut buffer: Vec<u8> = Vec::with_capacity(length + DIRECT_ALIGNMENT);
+        let padding = buffer.as_ptr().addr().wrapping_neg() % DIRECT_ALIGNMENT;
+        buffer.resize(padding, 0);
+        parts.iter().for_each(|part| buffer.extend_from_slice(part));
+        match self.write(&[Bytes::from(buffer).slice(padding..)], position) {
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
+                fcntl_setfl(&*self.file, OFlags::empty())?;
+                self.write(parts, position)
+            }
+            result => result,
         }
     }
 

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::{FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult, SocketId, Token};
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use uring::{JobQueue, OpenFile, io_error};
 
-use super::Read;
 use super::shortages::despite_shortages;
+use super::{Read, SYNC, WRITE};
 use crate::disk_queues::QueueKind;
 use crate::shared::Shared;
 
@@ -55,10 +55,14 @@ pub(super) struct Open {
 impl Open {
     pub(super) fn perform(&self, file: &FileRef, shared: &Shared) -> io::Result<Opened> {
         let (mut is_new, count) = (false, shared.open_files.count());
+        let is_write_through = file.is_write_through();
         let handle = file.handle_or_open(|path| {
             let mut open = despite_shortages(shared, || OpenFile::open(path, self.create, count))?;
             open.set_disk(self.disk, self.close_queue.clone());
             open.disable_readahead();
+            if is_write_through {
+                open.set_write_through();
+            }
             is_new = true;
             io::Result::Ok(Arc::new(open) as _)
         })?;
@@ -139,6 +143,23 @@ pub(super) fn remove(
     };
     // A removal must follow earlier opens and renames, but is too slow for their serial queue.
     Box::new(move |_| JobResult::Then(QueueKind::Removals, Box::new(remove)))
+}
+
+/// Writes and syncs a [`FileRef::write_through`] file, which saves a second handover to a thread.
+pub(super) fn write_through(
+    token: Token,
+    (file, open): (FileRef, Arc<OpenFile>),
+    position: u64,
+    parts: Vec<Bytes>,
+) -> Job {
+    Box::new(move |shared| {
+        let path = file.path();
+        let written = despite_shortages(shared, || open.write_direct(&parts, position));
+        let result = written.map_err(failed(WRITE, &path)).and_then(|bytes| {
+            open.sync().map(|()| bytes).map_err(|error| sync_error(SYNC, &path, &error))
+        });
+        JobResult::Modified(token, file, result)
+    })
 }
 
 /// A failed sync or write-back. Its pages are no longer dirty, even if only space or memory was

@@ -63,6 +63,13 @@ impl Workers {
         }
     }
 
+    /// Like [`Self::submit`], but ahead of the jobs that wait for room.
+    pub(super) fn submit_first(&mut self, queue: DiskQueue, job: Job, now: Instant) {
+        if let Some(job) = self.queues.admit_first(queue, job, now) {
+            self.start(queue, job);
+        }
+    }
+
     /// The result of a job. This also starts the next one that waits in its queue.
     #[inline]
     pub(super) fn next_result(&mut self, now: Instant) -> Option<(DiskQueue, JobResult)> {

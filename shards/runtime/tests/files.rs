@@ -115,6 +115,23 @@ fn kind<R: std::fmt::Debug>(result: Result<R, api::IoError>) -> IoErrorKind {
 }
 
 #[test]
+fn a_write_through_file_bypasses_the_page_cache_and_accepts_any_alignment() {
+    let (disk, dir) = (Disk::start(), disk_dir());
+    let path = dir.path().join("journal");
+    let file = FileRef::write_through(&path);
+    let parts = vec![Bytes::from(vec![1; 100]), Bytes::from(vec![2; 65_436])];
+    let mut expected = parts.concat();
+    let write = FileEffect::Write { token: TOKEN, file: file.clone(), position: 0, parts };
+    disk.perform(write).done().expect("writes");
+    disk.perform(FileEffect::Sync { token: TOKEN, file: file.clone() }).done().expect("syncs");
+    let open = uring::OpenFile::open(&path, false, &Default::default()).expect("opens");
+    assert_eq!(open.residency(0, 65_536), uring::Residency::Cold);
+    disk.write(&file, 7, b"odd").expect("writes");
+    expected[7..10].copy_from_slice(b"odd");
+    assert!(fs::read(&path).expect("reads") == expected);
+}
+
+#[test]
 fn reads_return_written_data_up_to_eof_and_after_a_reopen() {
     let (disk, dir) = (Disk::start(), disk_dir());
     let path = dir.path().join("a.log");

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use api::{FileEffect, IoErrorKind, IoResult, Tunable, Tuning};
+use api::{FileEffect, IoErrorKind, IoResult, IoSample, Tunable, Tuning};
 use base::{Duration, Instant, Random, Set, Token};
 use commitlog::{Journal, JournalStep, MarkerId, PendingEntry, SyncNeed};
 use intercom::DiskSpace;
@@ -31,6 +31,11 @@ const SYNCING_LOGS_MAX: Tunable = Tunable::new("syncing logs", 1, 16);
 /// The used parts of a journal at which its logs are synced one at a time, and many at a time.
 const BACKGROUND_PERCENT: u64 = 50;
 const URGENT_PERCENT: u64 = 80;
+/// The least time between rounds while the CPUs are saturated. Each round causes thread switches
+/// and acknowledgements, which then delay the records more than waiting for a larger round does.
+const SATURATED_ROUND_INTERVAL: Duration = Duration::from_millis(5);
+/// Followers then wait until this long after the start of a round, to confirm records only once.
+const SATURATED_CONFIRMATION_WAIT: Duration = Duration::from_millis(25);
 
 /// The group commit of one shard, by log directory.
 #[derive(Debug)]
@@ -38,6 +43,7 @@ pub(super) struct GroupCommit {
     directories: Vec<DirectoryCommit>,
     /// Whether any log has ever needed it.
     is_used: bool,
+    is_cpu_saturated: bool,
 }
 
 #[derive(Debug)]
@@ -55,6 +61,9 @@ struct DirectoryCommit {
     /// Those that precede `needed`, and whose logs are being synced.
     releasing: Vec<(u64, Token)>,
     crowded_until: Instant,
+    round_started_at: Option<Instant>,
+    /// When the round starts for which logs are waiting, if it is postponed.
+    postponed_until: Option<Instant>,
     /// The journal is not used until this time, because the disk has refused a write.
     refused_until: Instant,
     has_failed: bool,
@@ -78,13 +87,15 @@ impl GroupCommit {
                 needed: VecDeque::new(),
                 releasing: Vec::new(),
                 crowded_until: Instant::ZERO,
+                round_started_at: None,
+                postponed_until: None,
                 refused_until: Instant::ZERO,
                 has_failed: false,
                 // Marker ids must differ between shards.
                 random: Random::new(random.next_u64().wrapping_add(setup.shard.0.into())),
                 tuning: setup.tuning,
             });
-        Self { directories: directories.collect(), is_used: false }
+        Self { directories: directories.collect(), is_used: false, is_cpu_saturated: false }
     }
 
     /// Starts the rounds and syncs that are due, at the end of a turn.
@@ -98,8 +109,30 @@ impl GroupCommit {
         }
         if self.is_used {
             let online = self.directories.iter_mut().filter(|it| !it.has_failed);
-            online.for_each(|directory| directory.advance(cx, logs));
+            online.for_each(|directory| directory.advance(cx, logs, self.is_cpu_saturated));
         }
+    }
+
+    pub(super) fn on_sample(&mut self, sample: &IoSample) {
+        self.is_cpu_saturated = sample.is_cpu_saturated;
+    }
+
+    #[inline]
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        if !self.is_used {
+            return None;
+        }
+        self.directories.iter().filter_map(|it| it.postponed_until).min()
+    }
+
+    /// See [`crate::replicas::StreamedLogs::confirmation_deadline`]. It ends if rounds stall.
+    #[inline]
+    pub(super) fn confirmation_deadline(&self) -> Option<Instant> {
+        if !self.is_cpu_saturated {
+            return None;
+        }
+        let started_at = self.directories.iter().filter_map(|it| it.round_started_at).max();
+        started_at.map(|at| at + SATURATED_CONFIRMATION_WAIT)
     }
 
     /// Takes the outcome of a journal's effect. An error must fail the log directory.
@@ -128,7 +161,7 @@ impl GroupCommit {
     /// Leaves the journal as it is, for the next start.
     pub(super) fn fail_directory(&mut self, directory: u16) {
         if let Some(directory) = self.directories.get_mut(usize::from(directory)) {
-            directory.has_failed = true;
+            (directory.has_failed, directory.postponed_until) = (true, None);
         }
     }
 }
@@ -143,8 +176,9 @@ impl DirectoryCommit {
     }
 
     #[inline(never)]
-    fn advance(&mut self, cx: &mut Context<'_>, logs: &mut LogSet) {
+    fn advance(&mut self, cx: &mut Context<'_>, logs: &mut LogSet, is_cpu_saturated: bool) {
         let (now, index) = (cx.now.mono, self.index);
+        self.postponed_until = None;
         let has_space = self.refused_until <= now && !logs.space(index).is_full();
         self.release_space(cx, logs, has_space);
         if self.queued.is_empty() {
@@ -157,8 +191,12 @@ impl DirectoryCommit {
         let uses_journal = has_space && now < self.crowded_until;
         if !uses_journal {
             self.for_sync.append(&mut self.for_round);
-        } else if !self.journal.is_busy() {
-            self.start_round(cx, logs);
+        } else if !self.journal.is_busy() && !self.for_round.is_empty() {
+            let due_at = self.round_started_at.map(|at| at + SATURATED_ROUND_INTERVAL);
+            self.postponed_until = due_at.filter(|at| is_cpu_saturated && now < *at);
+            if self.postponed_until.is_none() {
+                self.start_round(cx, logs);
+            }
         }
         while self.syncing.len() < SYNCING_LOGS_MAX.count(self.tuning)
             && let Some(token) = self.for_sync.pop_front()
@@ -202,6 +240,8 @@ impl DirectoryCommit {
                 None => _ = self.queued.remove(&token),
             }
         }
+        // The rest of a full block follows at once, so that the interval limits no throughput.
+        self.round_started_at = self.for_round.is_empty().then_some(cx.now.mono);
         let write = self.journal.write();
         self.submit(cx, write);
     }

@@ -173,6 +173,22 @@ impl LogManager {
         self.group_commit.advance(cx, &mut self.logs);
     }
 
+    /// See [`api::Machine::schedule_io`].
+    pub(crate) fn schedule_io(
+        &mut self,
+        setup: &Setup,
+        now: Instant,
+        sample: &api::IoSample,
+    ) -> &api::IoRates {
+        self.group_commit.on_sample(sample);
+        self.logs.schedule_io(setup, now, sample)
+    }
+
+    #[inline]
+    pub(crate) fn confirmation_deadline(&self) -> Option<Instant> {
+        self.group_commit.confirmation_deadline()
+    }
+
     pub(crate) fn set_config(&mut self, key: PartitionKey, config: &Arc<PartitionConfig>) {
         let Some(token) = self.logs.find(key) else { return };
         for token in [token].into_iter().chain(self.futures.future_of(token)) {
@@ -441,7 +457,8 @@ impl LogManager {
     pub(crate) fn next_timer(&self) -> Option<Instant> {
         let (retention, cleaner) = (self.retention.next_timer(), self.cleaner.next_timer());
         let (futures, windows) = (self.futures.next_timer(), self.windows.retry_at());
-        Instant::earliest([self.logs.next_timer(), futures, retention, cleaner, windows])
+        let rounds = self.group_commit.next_timer();
+        Instant::earliest([self.logs.next_timer(), futures, retention, cleaner, windows, rounds])
     }
 }
 

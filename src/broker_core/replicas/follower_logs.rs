@@ -54,6 +54,9 @@ pub trait StreamedLogs: FollowerLogs {
         expected: FollowerPosition,
     ) -> Option<FollowerPosition>;
 
+    /// Until when a stream may wait for syncs before it confirms a response, beyond the usual time.
+    fn confirmation_deadline(&self) -> Option<base::Instant>;
+
     /// Whether the log is truncating, or its disk is behind.
     fn is_blocked(&self, key: PartitionKey) -> bool;
 

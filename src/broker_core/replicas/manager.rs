@@ -193,7 +193,7 @@ impl ReplicaManager {
 
     /// See [`api::Machine::schedule_io`].
     pub fn schedule_io(&mut self, setup: &Setup, now: Instant, sample: &IoSample) -> &IoRates {
-        self.storage.logs_mut().schedule_io(setup, now, sample)
+        self.storage.schedule_io(setup, now, sample)
     }
 
     /// Gives the disk of the metadata log to an election of the quorum.

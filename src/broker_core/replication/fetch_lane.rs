@@ -220,7 +220,7 @@ impl FetchLane {
     /// Updates the session and fills `response`. Returns false if the whole Fetch failed.
     pub(super) fn complete(
         &mut self,
-        now: Instant,
+        (now, confirmation_deadline): (Instant, Option<Instant>),
         (id, broker): (RequestId, NodeId),
         result: Result<PeerResponse, PeerError>,
         backoff: Duration,
@@ -240,7 +240,9 @@ impl FetchLane {
         match result.map(|it| response.decode(it.body(), it.version).map(|()| response.error)) {
             Ok(Ok(ErrorCode::NONE)) => {
                 if let Some(stream) = &mut self.stream {
-                    stream.on_response(now, sequence, bytes, FLUSH_WAIT_MAX);
+                    let wait = confirmation_deadline
+                        .map_or(FLUSH_WAIT_MAX, |at| at.max(self.flush_deadline).since(now));
+                    stream.on_response(now, sequence, bytes, wait);
                     response.partitions.retain(|it| !stream.is_stale(it.key, sequence));
                 } else {
                     self.session.on_response(response.session_id);

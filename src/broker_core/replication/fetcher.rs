@@ -401,7 +401,8 @@ impl ReplicaFetcher {
         let Some(lane) = self.leaders.get_mut(&broker).map(|it| it.lane(channel)) else { return };
         let mut response =
             ReplicaResponse { partitions: self.spare_partitions.take(), ..Default::default() };
-        if !lane.complete(cx.now.mono, (id, broker), result, self.backoff, &mut response) {
+        let times = (cx.now.mono, logs.confirmation_deadline());
+        if !lane.complete(times, (id, broker), result, self.backoff, &mut response) {
             return;
         }
         // The responses of a stream are applied in order.

@@ -170,7 +170,7 @@ impl Journal {
     }
 
     fn file(&mut self) -> FileRef {
-        let new = || FileRef::new(journal_path(&self.directory, self.shard));
+        let new = || FileRef::write_through(journal_path(&self.directory, self.shard));
         self.file.get_or_insert_with(new).clone()
     }
 }

@@ -104,6 +104,29 @@ fn the_syncs_in_flight_do_not_grow_with_the_partitions() {
 }
 
 #[test]
+fn rounds_keep_a_distance_only_while_the_cpus_are_saturated() {
+    let mut test = Test::warm(20);
+    let start = test.logs.shard.now.mono;
+    test.commit(10);
+    assert_eq!(test.logs.manager.confirmation_deadline(), None);
+    let sample = IoSample { is_cpu_saturated: true, ..IoSample::default() };
+    test.logs.manager.schedule_io(&test.logs.shard.setup, start, &sample);
+    (0..2).for_each(|_| test.write(30_000));
+    while test.step() {}
+    let due_at = start + SATURATED_ROUND_INTERVAL;
+    assert_eq!(
+        (test.durable_logs(), test.logs.manager.group_commit().next_timer()),
+        (0, Some(due_at))
+    );
+    test.logs.shard.now.mono = due_at;
+    test.step();
+    assert_eq!(test.finish(), syncs(2, 0, 1), "the rest of a full block does not wait");
+    assert_eq!(test.logs.manager.group_commit().next_timer(), None);
+    let deadline = test.logs.manager.confirmation_deadline();
+    assert_eq!(deadline, Some(due_at + SATURATED_CONFIRMATION_WAIT));
+}
+
+#[test]
 fn few_logs_and_large_writes_are_not_written_twice() {
     assert_eq!(Test::warm(3).commit(10), syncs(0, 3, 3));
     let mut test = Test::warm(20);

@@ -65,6 +65,10 @@ impl FollowerLogs for ReplicaManager {
 }
 
 impl StreamedLogs for ReplicaManager {
+    fn confirmation_deadline(&self) -> Option<base::Instant> {
+        self.storage.confirmation_deadline()
+    }
+
     fn acknowledgement(
         &self,
         key: PartitionKey,

@@ -77,6 +77,10 @@ impl FollowerLogs for Logs {
 
 /// Takes only results without records.
 impl StreamedLogs for Logs {
+    fn confirmation_deadline(&self) -> Option<Instant> {
+        None
+    }
+
     fn acknowledgement(&self, _: PartitionKey, _: FollowerPosition) -> Option<FollowerPosition> {
         self.streamed
     }
