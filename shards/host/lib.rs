@@ -1,13 +1,13 @@
 //! The binary's allocator, and the runtime's event loop instantiated for a node's message type.
 //!
 //! Every request passes through both. Compiling them here lets the command line be built without
-//! optimisation (decision 0039). Depends on: `runtime`, `intercom`. Deliberately absent: the state
-//! machines, so that a change to them does not recompile this crate.
+//! optimisation (decision 0039). Depends on: `runtime`, `shard_messages`. Deliberately absent: the
+//! state machines, so that a change to them does not recompile this crate.
 
 pub mod allocator;
 
-use intercom::Message;
 use runtime::{NodeSpec, RunError};
+use shard_messages::Message;
 
 /// [`runtime::run`] for a node's machines.
 ///

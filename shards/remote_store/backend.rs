@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use api::{RemoteError, RemoteErrorKind, RemoteResult};
 use bytes::Bytes;
+use io_api::{RemoteError, RemoteErrorKind, RemoteResult};
 
 /// The limit of a manifest, or of a response that is not a range of an object.
 pub(crate) const DOCUMENT_BYTES_MAX: u64 = 16 << 20;

@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use api::{RemoteError, RemoteResult};
 use bytes::Bytes;
+use io_api::{RemoteError, RemoteResult};
 use rustix::buffer::spare_capacity;
 use rustix::fs::{Access, OFlags, access, fcntl_setfl};
 

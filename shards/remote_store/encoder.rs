@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::ops::Range;
 
-use api::{RemoteIndex, RemoteResult, SegmentUpload};
+use io_api::{RemoteIndex, RemoteResult, SegmentUpload};
 use remote_format::{ChunkIndex, SEAL_BYTES};
 use ring::aead::NONCE_LEN;
 use zstd::bulk::Compressor;

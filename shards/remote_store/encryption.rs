@@ -1,8 +1,8 @@
 //! Envelope encryption: AES-256-GCM with a key for each segment, which an RSA key pair wraps.
 
-use api::RemoteResult;
 use base::SortedMap;
 use bytes::BytesMut;
+use io_api::RemoteResult;
 use openssl::error::ErrorStack;
 use openssl::md::Md;
 use openssl::pkey::{PKey, Private};

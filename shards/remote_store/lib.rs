@@ -4,7 +4,7 @@
 //! [`Store`] copies, reads and deletes segments, and blocks. [`Workers`] runs it on threads for the
 //! shards of a node.
 //!
-//! Depends on: `api`, `config`, `remote_format`, `tls`, and `object_store` for the providers'
+//! Depends on: `io_api`, `config`, `remote_format`, `tls`, and `object_store` for the providers'
 //! protocols. Deliberately absent: what to copy or delete, and a cache of records.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this crate does the I/O")]
 

@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use api::{RemoteIndex, RemoteResult, RemoteSegment};
 use base::Map;
 use bytes::{Bytes, BytesMut};
+use io_api::{RemoteIndex, RemoteResult, RemoteSegment};
 use remote_format::{Chunk, Manifest};
 
 use crate::backend::corrupt;

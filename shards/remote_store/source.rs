@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
-use api::{FileRef, FileSlice, Part, RemoteError, RemoteResult};
+use io_api::{FileRef, FileSlice, Part, RemoteError, RemoteResult};
 
 use crate::backend::{not_found, unavailable};
 

@@ -5,12 +5,12 @@ use std::io::Read;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-use api::{
+use base::{Map, TopicId};
+use bytes::Bytes;
+use io_api::{
     RemoteError, RemoteErrorKind, RemoteIndex, RemoteOperation, RemoteOutcome, RemoteResult,
     RemoteSegment, SegmentDescription, SegmentUpload,
 };
-use base::{Map, TopicId};
-use bytes::Bytes;
 use remote_format::names::{self, INDEXES, LOG, MANIFEST};
 use remote_format::{ChunkIndex, CustomMetadata, Manifest};
 

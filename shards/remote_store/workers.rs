@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use api::{
+use base::Uuid;
+use config::Pairs;
+use io_api::{
     DOWNLOADS_PER_READ, RemoteCallback, RemoteError, RemoteErrorKind, RemoteOperation,
     RemoteOutcome, RemoteResult, RemoteSegment, RemoteStorage, RemoteThreads, UPLOAD_DURATION_MAX,
 };
-use base::Uuid;
-use config::Pairs;
 use rustix::process::{getpriority_process, setpriority_process};
 
 use crate::backend::unavailable;

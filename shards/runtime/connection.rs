@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use api::Token;
+use io_api::Token;
 use uring::{OperationId, Socket};
 
 use crate::sending::{ColdProgress, SendQueue};

@@ -1,6 +1,6 @@
 //! The types that connect the event loop to its file and socket operations.
 
-use api::{Event, Instant, SocketId};
+use io_api::{Event, Instant, SocketId};
 use uring::Ring;
 
 /// The index of a machine on its thread.

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use api::{Effect, Effects, Event, Instant, Lane, Machine, Now, ShardId, SocketEffect};
-use api::{FileEffect, FileOutcome, IoSample, Space, Token};
 use base::{Duration, LogLevels};
+use io_api::{Effect, Effects, Event, Instant, Lane, Machine, Now, ShardId, SocketEffect};
+use io_api::{FileEffect, FileOutcome, IoSample, Space, Token};
 use uring::{Completion, Operation, Ring, Wait};
 
 use crate::affinity::Affinity;
@@ -201,7 +201,7 @@ impl<M: Send + 'static> Core<M> {
 
     #[cold]
     fn sample_busy_time(&mut self, now: Instant) {
-        self.sample_at = now + api::BUSY_SAMPLE_INTERVAL;
+        self.sample_at = now + io_api::BUSY_SAMPLE_INTERVAL;
         let total = Duration::from_nanos(self.counters.busy_nanos.read());
         self.machines.iter_mut().for_each(|hosted| hosted.machine.sample_busy_time(now, total));
     }

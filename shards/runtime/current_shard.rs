@@ -4,7 +4,7 @@
 
 use std::cell::Cell;
 
-use api::ShardId;
+use io_api::ShardId;
 
 thread_local! {
     static CURRENT: Cell<Option<ShardId>> = const { Cell::new(None) };

@@ -15,9 +15,9 @@ mod workers;
 use std::io;
 use std::sync::Arc;
 
-use api::{Event, FileEffect, FileOutcome, FileRef, IoResult, Token};
 use base::{Duration, Instant, Map};
 use bytes::{Bytes, BytesMut};
+use io_api::{Event, FileEffect, FileOutcome, FileRef, IoResult, Token};
 use uring::{OpenFile, io_error, is_shortage};
 
 pub(crate) use self::disks::Disks;
@@ -70,7 +70,7 @@ pub(crate) struct RangeAdvice {
     pub(crate) position: u64,
     /// 0 means up to the end of the file.
     pub(crate) length: u64,
-    pub(crate) advice: api::Advice,
+    pub(crate) advice: io_api::Advice,
 }
 
 struct Read {

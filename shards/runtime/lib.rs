@@ -4,7 +4,7 @@
 //! and runs until all have stopped. Reads, appends and sends that hit the page cache are inline.
 //! Operations that may wait for a disk run on the node's disk threads.
 //!
-//! Depends on: `api`, `base`, `uring` (the kernel), `mesh` (between cores), `tls`. Deliberately
+//! Depends on: `io_api`, `base`, `uring` (the kernel), `mesh` (between cores), `tls`. Deliberately
 //! absent: anything specific to Kafka, and `unsafe`.
 
 mod affinity;
@@ -36,9 +36,9 @@ mod tls_workers;
 mod transport;
 
 pub use affinity::confine;
-pub use api::Space;
 pub use counters::{Counters, CountersSnapshot};
 pub use current_shard::current_shard;
+pub use io_api::Space;
 pub use monitor::{Monitor, ShardStatus, ThreadStatus};
 pub use node::{MachineFactory, Node, NodeSpec, ThreadSpec, cores, helper_threads, run};
 pub use settings::Settings;

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use api::{Event, Lane, ShardId};
 use base::CompactSort;
+use io_api::{Event, Lane, ShardId};
 use mesh::{Full, LaneReceiver, LaneSender, Senders, SlotReceiver, SlotSender, lane, slot};
 use uring::Socket;
 

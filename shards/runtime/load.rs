@@ -1,7 +1,7 @@
 //! Measures a core's busy time, from the clock readings that its loop takes anyway.
 
-use api::Instant;
 use base::Duration;
+use io_api::Instant;
 
 use crate::counters::Counters;
 

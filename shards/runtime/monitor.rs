@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock, PoisonError};
 
-use api::{Instant, Report, ShardId};
 use base::Duration;
+use io_api::{Instant, Report, ShardId};
 
 use crate::counters::CountersSnapshot;
 use crate::shared::Shared;
@@ -32,7 +32,7 @@ pub struct ShardStatus {
     pub shard: ShardId,
     /// The time since the report, or since the node's start if there is none.
     pub age: Duration,
-    /// Its latest [`api::Effect::Report`].
+    /// Its latest [`io_api::Effect::Report`].
     pub report: Option<Report>,
 }
 

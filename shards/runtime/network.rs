@@ -8,10 +8,10 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use api::{CloseReason, Event, Instant, IoError, IoErrorKind, Part, SocketEffect};
-use api::{SocketId, Token};
 use base::{Duration, Slab};
 use bytes::{Bytes, BytesMut};
+use io_api::{CloseReason, Event, Instant, IoError, IoErrorKind, Part, SocketEffect};
+use io_api::{SocketId, Token};
 use uring::{ChunkPool, Completion, Listener, Operation, OperationId, Ring, Socket};
 use uring::{SocketBuffers, io_error};
 

@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
-use api::{Machine, ShardId};
 use base::{CompactSort, Duration, SharedMemory};
+use io_api::{Machine, ShardId};
 use uring::{Backend, Ring, Signals, ThreadPool, WakeReason};
 
 use crate::affinity::{Affinity, neighbours, run_on};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use api::{FileRef, WeakFileRef};
 use base::{CompactSort, Locked};
+use io_api::{FileRef, WeakFileRef};
 use uring::{JobQueue, OpenCount, OpenFile, deferring_closes};
 
 /// Data files may use this fraction of the open file limit.

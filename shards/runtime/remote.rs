@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use api::{
+use base::Duration;
+use io_api::{
     Event, RemoteEffect, RemoteError, RemoteErrorKind, RemoteEvent, RemoteStorage, RemoteThreads,
 };
-use base::Duration;
 use uring::EventFd;
 
 use crate::context::{Events, MachineId};

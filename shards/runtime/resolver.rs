@@ -5,8 +5,8 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use api::Token;
 use base::{HostPort, Locked, SortedMap};
+use io_api::Token;
 use uring::{EventFd, JobQueue, ThreadPool};
 
 use crate::context::MachineId;

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use api::{Advice, FileRef, Instant};
 use bytes::{Buf, Bytes, BytesMut};
+use io_api::{Advice, FileRef, Instant};
 use uring::{OpenFile, Residency, Socket};
 
 pub(crate) use self::pacing::{ColdProgress, ColdReadPacer};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use api::{RemoteStorage, ShardId, Space};
 use base::{Duration, LogLevels};
+use io_api::{RemoteStorage, ShardId, Space};
 use uring::{Backend, SocketBuffers};
 
 use crate::monitor::Monitor;
@@ -47,14 +47,14 @@ pub struct Settings {
     pub tls: Option<TlsWorkers>,
     /// A connection whose TLS handshake takes longer is closed.
     pub handshake_timeout: Duration,
-    /// Performs [`api::Effect::Remote`]. Without it, those operations fail.
+    /// Performs [`io_api::Effect::Remote`]. Without it, those operations fail.
     pub remote_storage: Option<Arc<dyn RemoteStorage>>,
-    /// Performs [`api::Effect::SetLogLevels`].
+    /// Performs [`io_api::Effect::SetLogLevels`].
     pub set_log_levels: fn(&LogLevels),
     /// Returns the calling thread's free memory to the kernel. A core calls it every few seconds,
     /// when it has nothing else to do.
     pub release_memory: fn(),
-    /// Gives [`api::IoSample::memory`] to the core of shard 0. It must not wait.
+    /// Gives [`io_api::IoSample::memory`] to the core of shard 0. It must not wait.
     pub measure_memory: fn() -> Option<Space>,
     /// The CPUs of each NUMA node. Without several nodes, memory is not placed.
     pub numa_nodes: Vec<Vec<usize>>,

@@ -18,7 +18,7 @@ pub enum RunError {
     /// No I/O backend is usable.
     #[error("{0}")]
     BackendUnavailable(#[from] uring::BackendUnavailable),
-    /// A machine emitted [`api::Effect::Fail`].
+    /// A machine emitted [`io_api::Effect::Fail`].
     #[error("{message}")]
     Failed {
         /// The machine's error message.

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use api::{Instant, SocketId, TlsUpdate, Token};
 use base::{Duration, LogRateLimiter};
+use io_api::{Instant, SocketId, TlsUpdate, Token};
 use tls::Registry;
 use uring::{EventFd, Socket};
 

@@ -4,8 +4,8 @@
 //! do in production, but their bytes stay pending until the rate has paid for them. There is no
 //! page cache, so all file reads for sends count as cold, and none is postponed.
 
-use api::{ColdReads, DiskSample, IoRates, IoSample, RemoteOperation, Space};
 use base::{Duration, Instant};
+use io_api::{ColdReads, DiskSample, IoRates, IoSample, RemoteOperation, Space};
 
 /// The longest time that a rate may need for the pending removals.
 const REMOVAL_SECONDS_MAX: u64 = 30;

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use api::{DirectoryEntry, IoError, IoErrorKind, IoResult, Space};
 use base::Random;
+use io_api::{DirectoryEntry, IoError, IoErrorKind, IoResult, Space};
 
 use crate::content::{Content, Flushed};
 use crate::fault::Survivors;

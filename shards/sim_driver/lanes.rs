@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use api::Lane;
 use base::{Duration, Instant, ShardId};
+use io_api::Lane;
 
 /// The extra latency of a message whose lane is full.
 const BACKLOG_DELAY: Duration = Duration::from_micros(200);

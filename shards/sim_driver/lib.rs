@@ -1,12 +1,12 @@
-//! The simulated driver of [`api::Machine`]: a deterministic counterpart of `shards/runtime`.
+//! The simulated driver of [`io_api::Machine`]: a deterministic counterpart of `shards/runtime`.
 //!
 //! A [`World`] has nodes, each with state machines, cores, clocks and a disk, and client sockets
 //! that the caller operates. Only the lowest layer is simulated: file bytes, syncs, packets, timers
 //! and mesh slots. One seed determines all latencies and faults, and [`Trace::hash`] shows whether
 //! two runs were identical.
 //!
-//! Depends on `api`, `base` and `bytes`. It uses no real time, I/O or threads, and knows nothing of
-//! Kafka: clients, workloads and checkers are in the crate `sim`.
+//! Depends on `io_api`, `base` and `bytes`. It uses no real time, I/O or threads, and knows nothing
+//! of Kafka: clients, workloads and checkers are in the crate `sim`.
 
 mod background;
 mod content;

@@ -7,9 +7,9 @@ use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use api::{CloseReason, FileSlice, IoError, IoErrorKind, IoResult, Part, SocketId};
 use base::{HostPort, Instant, Random, ShardId, Slab, Token};
 use bytes::Bytes;
+use io_api::{CloseReason, FileSlice, IoError, IoErrorKind, IoResult, Part, SocketId};
 
 use crate::fault::{NetworkFaults, occurs};
 use crate::queue::Queue;

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::{
+use base::{Duration, Random, Uuid};
+use bytes::Bytes;
+use io_api::{
     Part, RemoteEffect, RemoteError, RemoteErrorKind, RemoteIndex, RemoteOperation, RemoteOutcome,
     RemoteResult, RemoteSegment, RemoteThreads, SegmentUpload,
 };
-use base::{Duration, Random, Uuid};
-use bytes::Bytes;
 
 use crate::fault::{Delay, DriverBug};
 use crate::storage::Storage;

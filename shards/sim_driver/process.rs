@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use api::{Effects, Event, Lane, Machine, Report, SocketId};
 use base::{Duration, Instant, ShardId};
+use io_api::{Effects, Event, Lane, Machine, Report, SocketId};
 
 use crate::fault::Crash;
 use crate::lanes::Lanes;

@@ -5,11 +5,11 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::{
-    FileEffect, FileOutcome, FileRef, FileSlice, IoError, IoErrorKind, IoResult, Space, WeakFileRef,
-};
 use base::{Instant, Map, Random, ShardId, Token};
 use bytes::Bytes;
+use io_api::{
+    FileEffect, FileOutcome, FileRef, FileSlice, IoError, IoErrorKind, IoResult, Space, WeakFileRef,
+};
 
 use crate::background::Background;
 use crate::disk::{Disk, Inode, OpenFile, error, no_space};

@@ -5,11 +5,11 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use api::{
-    CloseReason, Effect, Event, FileEffect, Lane, RemoteEffect, RemoteEvent, Report, SocketEffect,
-};
 use base::{Duration, Instant, Now, Random, ShardId, Token};
 use bytes::Bytes;
+use io_api::{
+    CloseReason, Effect, Event, FileEffect, Lane, RemoteEffect, RemoteEvent, Report, SocketEffect,
+};
 
 use crate::disk::Disk;
 use crate::fault::{Crash, CrashPoint, DirectoryFault, DriverBug, FaultPlan, Survivors, occurs};
@@ -260,7 +260,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.network.delay_connection(self.now + duration);
     }
 
-    /// The gauges of [`api::Machine::held`] that are not zero, for each machine of a node.
+    /// The gauges of [`io_api::Machine::held`] that are not zero, for each machine of a node.
     pub fn held(&self, node: NodeId) -> Vec<(ShardId, &'static str, u64)> {
         let shards = self.nodes[node].process.iter().flat_map(|process| &process.shards);
         let gauges = shards.zip(0..).flat_map(|(shard, id)| {
@@ -535,7 +535,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         let total = state.busy_time;
         state.busy_time += busy;
         if now.mono >= state.sample_at {
-            state.sample_at = now.mono + api::BUSY_SAMPLE_INTERVAL;
+            state.sample_at = now.mono + io_api::BUSY_SAMPLE_INTERVAL;
             let own = self.process(node).shards.iter_mut().filter(|it| it.core == core);
             own.for_each(|it| it.machine.sample_busy_time(now.mono, total));
             self.schedule_io(node, core, now.mono, busy);
@@ -825,7 +825,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 let socket = socket.index();
                 trace.note(now, format_args!("n{node}.{shard} < received on {socket}"), bytes);
             }
-            Event::File { token, outcome: api::FileOutcome::Read(Ok(bytes)) } => {
+            Event::File { token, outcome: io_api::FileOutcome::Read(Ok(bytes)) } => {
                 let token = token.to_bits();
                 trace.note(now, format_args!("n{node}.{shard} < read for {token:x}"), bytes);
             }
@@ -846,7 +846,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 trace.note(now, format_args!("n{node}.{shard} > send on {socket}"), &[]);
                 for part in parts {
                     match part {
-                        api::Part::Bytes(bytes) => trace.note(now, format_args!("  ."), bytes),
+                        io_api::Part::Bytes(bytes) => trace.note(now, format_args!("  ."), bytes),
                         file => trace.note(now, format_args!("  . {file:?}"), &[]),
                     }
                 }

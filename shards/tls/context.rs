@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use api::TlsListener;
+use io_api::TlsListener;
 use rustls::client::{Resumption, UnbufferedClientConnection};
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection};

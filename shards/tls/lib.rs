@@ -2,9 +2,9 @@
 //! certificate verification, principal mapping, and sessions that hold no buffer while they are
 //! idle.
 //!
-//! Depends on: `api`, `config` and `text_file` for files, rustls for the protocol, and OpenSSL for
-//! certificates and keys. Deliberately absent: sockets and threads, which are in `runtime`. Loading
-//! reads files, so it never runs on a core.
+//! Depends on: `io_api`, `config` and `text_file` for files, rustls for the protocol, and OpenSSL
+//! for certificates and keys. Deliberately absent: sockets and threads, which are in `runtime`.
+//! Loading reads files, so it never runs on a core.
 #![deny(clippy::indexing_slicing)]
 
 mod algorithms;

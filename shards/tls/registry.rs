@@ -3,8 +3,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use api::{TlsListener, TlsUpdate, TlsUpdateMode};
 use base::SortedMap;
+use io_api::{TlsListener, TlsUpdate, TlsUpdateMode};
 
 use crate::context::{Context, server_listener};
 use crate::error::{ConfigError, RegistryError};

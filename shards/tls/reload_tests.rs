@@ -4,7 +4,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use api::{TlsListener, TlsUpdate, TlsUpdateMode};
+use io_api::{TlsListener, TlsUpdate, TlsUpdateMode};
 use rcgen::date_time_ymd;
 use tempfile::TempDir;
 

@@ -1,7 +1,7 @@
 //! Handshakes in memory. Stores written by keytool and OpenSSL are in the black-box tests.
 
-use api::{TlsListener, TlsUpdate, TlsUpdateMode};
 use bytes::BytesMut;
+use io_api::{TlsListener, TlsUpdate, TlsUpdateMode};
 use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose,

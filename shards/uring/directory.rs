@@ -8,7 +8,7 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use api::{DirectoryEntry, Space};
+use io_api::{DirectoryEntry, Space};
 
 use crate::error::checked;
 

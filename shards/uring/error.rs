@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io;
 
-use api::{IoError, IoErrorKind};
+use io_api::{IoError, IoErrorKind};
 
 /// An error for `action`, a verb phrase, on the path or address `subject`.
 pub fn io_error(action: &'static str, subject: impl Display, cause: &io::Error) -> IoError {

@@ -346,10 +346,10 @@ impl OpenFile {
     }
 
     /// `posix_fadvise`, which can block. A `length` of 0 means up to the end of the file.
-    pub fn advise(&self, position: u64, length: u64, advice: api::Advice) {
+    pub fn advise(&self, position: u64, length: u64, advice: io_api::Advice) {
         let advice = match advice {
-            api::Advice::WillNeed => Advice::WillNeed,
-            api::Advice::DontNeed => Advice::DontNeed,
+            io_api::Advice::WillNeed => Advice::WillNeed,
+            io_api::Advice::DontNeed => Advice::DontNeed,
         };
         // A failure affects only latency.
         let _ = fadvise(&*self.file, position, NonZeroU64::new(length), advice);

@@ -5,7 +5,7 @@
 //! non-blocking, and reads use `RWF_NOWAIT`. Calls that can wait for a disk belong on a
 //! [`ThreadPool`].
 //!
-//! Depends on: `api` for error and directory types, `base`, `io-uring`, `rustix`, `libc`.
+//! Depends on: `io_api` for error and directory types, `base`, `io-uring`, `rustix`, `libc`.
 //! Deliberately absent: state machines and policy. Only this crate and `mesh` may use `unsafe`.
 
 mod child;

@@ -3,10 +3,10 @@
 use acl::Operation::{Read, Write};
 use acl::Resource::{Group, TransactionalId};
 use base::{PartitionIndex, TopicPartition};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::send_one;
-use broker_core::topics::OFFSETS_TOPIC;
+use broker_replicas::topics::OFFSETS_TOPIC;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::fan_out::send_one;
 use network::descriptor;
 use protocol::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, DecodeError, RequestFrame};
 use txn::{AddPartitions, Producer, TransactionVersion};

@@ -6,10 +6,10 @@ use acl::CLUSTER_NAME;
 use acl::Operation::{ClusterAction, Write};
 use acl::Resource::{Cluster, Topic, TransactionalId};
 use base::{PartitionIndex, TopicPartition};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::fan_out;
-use broker_core::topics::is_internal;
+use broker_replicas::topics::is_internal;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::fan_out::fan_out;
 use network::{Class, RequestError, descriptor};
 use protocol::add_partitions_to_txn_request::AddPartitionsToTxnTransaction as Transaction;
 use protocol::add_partitions_to_txn_response::{

@@ -2,18 +2,18 @@
 //! static configuration. Its quorum shard applies log levels, and the controller the rest.
 
 use ::metadata::{Image, ResourceType};
-use api::TlsListener;
 use base::{CompactSort, Duration, ShardId};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::{Continuation, Exchange, ReplyTo};
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use config::Operation;
 use controller::ApiError;
-use intercom::typed::ToQuorum;
+use io_api::TlsListener;
 use protocol::{
     AlterConfigsRequest, DecodeError, ErrorCode, IncrementalAlterConfigsRequest, RequestFrame,
     alter_configs_request, alter_configs_response, incremental_alter_configs_request,
     incremental_alter_configs_response,
 };
+use shard_messages::typed::ToQuorum;
 
 use crate::forwarded;
 

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use base::{PartitionIndex, ShardId, SortedMap, TopicPartition, Uuid};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::{Continuation, Exchange, ReplyTo};
-use broker_core::topics::is_valid_name;
+use broker_replicas::topics::is_valid_name;
 use broker_services::log_dirs::PREFERRED_DIRS_MAX;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use commitlog::future_directory_name;
-use intercom::ReplicaMove;
 use network::{RequestError, descriptor};
 use protocol::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
@@ -17,6 +16,7 @@ use protocol::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, DecodeError, ErrorCode, RequestFrame,
     Str,
 };
+use shard_messages::ReplicaMove;
 
 /// A topic name of up to this length leaves room for any future replica's suffix.
 const SHORT_NAME_BYTES: usize = 200;

@@ -1,7 +1,7 @@
 //! ApiVersions: the broker's APIs and the cluster's features.
 
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
 use metadata::Responder;
 use network::Sender;
 use protocol::{ApiVersionsRequest, DecodeError, RequestFrame, STREAMING_TAG};

@@ -1,7 +1,7 @@
 //! SASL requests on a connection that expects none. `network::Server` answers all others.
 
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
 use network::apis;
 use protocol::{DecodeError, RequestFrame};
 

@@ -1,16 +1,16 @@
 //! ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848).
 
 use acl::{Operation, Resource};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
 use group::GroupRequest;
-use intercom::typed::{DescribeConsumerGroup, TypedRequest};
 use network::descriptor;
 use protocol::consumer_group_describe_response::DescribedGroup;
 use protocol::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
     DecodeError, ErrorCode, RequestFrame, Str,
 };
+use shard_messages::typed::{DescribeConsumerGroup, TypedRequest};
 
 use crate::group_descriptions::{Description, describe_error, describe_slice};
 use crate::group_lists::{Details, for_each_slice};

@@ -3,14 +3,14 @@
 use acl::Operation::Delete;
 use acl::Resource::Topic;
 use base::{Offset, PartitionIndex};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::fan_out_topics;
-use broker_core::topics::is_internal;
-use intercom::DeleteRecords;
+use broker_replicas::topics::is_internal;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::fan_out::fan_out_topics;
 use network::{RequestError, descriptor};
 use protocol::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use protocol::{DecodeError, DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, RequestFrame};
+use shard_messages::DeleteRecords;
 
 pub(crate) const API: Api = Api {
     descriptor: descriptor!(

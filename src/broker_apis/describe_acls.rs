@@ -1,8 +1,8 @@
 //! DescribeAcls, from this broker's image.
 
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::stages::next_stage;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::stages::next_stage;
 use controller::{AclRequest, NO_AUTHORIZER};
 use protocol::{DecodeError, DescribeAclsRequest, ErrorCode, RequestFrame};
 

@@ -1,7 +1,7 @@
 //! DescribeCluster: the brokers, optionally with fenced ones (KIP-700, KIP-1073).
 
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
 use protocol::describe_cluster_response::DescribeClusterBroker;
 use protocol::{
     DecodeError, DescribeClusterRequest, DescribeClusterResponse, ErrorCode, RequestFrame, Str,

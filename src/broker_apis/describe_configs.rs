@@ -1,9 +1,9 @@
 //! DescribeConfigs, by the configuration of this node. Tools request all topics at once.
 
-use api::Tunable;
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
 use controller::{DescribeBudget, OwnConfig, PerResource};
+use io_api::Tunable;
 use protocol::describe_configs_request::DescribeConfigsResource;
 use protocol::{DecodeError, DescribeConfigsRequest, RequestFrame};
 

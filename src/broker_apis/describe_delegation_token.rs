@@ -1,7 +1,7 @@
 //! DescribeDelegationToken. The other token requests are forwarded.
 
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
 use controller::Tokens;
 use network::descriptor;
 use protocol::{DecodeError, DescribeDelegationTokenRequest, RequestFrame};

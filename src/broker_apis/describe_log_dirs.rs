@@ -2,15 +2,13 @@
 
 mod traffic;
 
-use api::Space;
 use base::{CompactSort, PartitionIndex, ShardId, SortedMap, SortedSet};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::{Continuation, Exchange};
-use broker::handlers::stages::next_stage;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::{Continuation, Exchange};
+use broker_shard::handlers::stages::next_stage;
 use bytes::Bytes;
 use cluster_state::{CopyStatus, LogDir, Traffic};
-use intercom::LogSize;
-use intercom::typed::LogSizes;
+use io_api::Space;
 use network::descriptor;
 use protocol::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -19,6 +17,8 @@ use protocol::{
     DecodeError, DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode, RequestFrame, Str,
     UnknownTags,
 };
+use shard_messages::LogSize;
+use shard_messages::typed::LogSizes;
 use telemetry::TieredPartition;
 
 const FLEXIBLE_VERSION_MIN: i16 = 2;

@@ -3,15 +3,15 @@
 use acl::Operation::Read;
 use acl::Resource::Topic;
 use base::{PartitionIndex, SortedMap, SortedSet};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::fan_out_topics;
-use intercom::{ActiveProducer, DescribeProducers};
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::fan_out::fan_out_topics;
 use network::{RequestError, descriptor};
 use protocol::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use protocol::{
     DecodeError, DescribeProducersRequest, DescribeProducersResponse, ErrorCode, RequestFrame, Str,
 };
+use shard_messages::{ActiveProducer, DescribeProducers};
 
 pub(crate) const API: Api = Api {
     descriptor: descriptor!(

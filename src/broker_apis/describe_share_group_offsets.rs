@@ -3,15 +3,13 @@
 //! leaders return the end offsets for the lag.
 
 use acl::{Operation, Resource};
-use api::Tunable;
 use base::{LeaderEpoch, Offset, PartitionIndex, SortedMap, SortedSet};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::fan_out;
 use broker_services::cluster::{Destination, Route};
 use broker_services::share::LATEST;
-use intercom::typed::{ListSharePartitions, ToShareGroup};
-use intercom::{ListOffset, RemotePartition};
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::fan_out::fan_out;
+use io_api::Tunable;
 use network::{RequestError, descriptor};
 use protocol::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup as RequestedGroup, DescribeShareGroupOffsetsRequestTopic,
@@ -25,6 +23,8 @@ use protocol::{
     DecodeError, DescribeShareGroupOffsetsRequest as Request,
     DescribeShareGroupOffsetsResponse as Response, ErrorCode, RequestFrame, Str,
 };
+use shard_messages::typed::{ListSharePartitions, ToShareGroup};
+use shard_messages::{ListOffset, RemotePartition};
 use share_state::ShareKey;
 
 use crate::group_routing::{GroupRoute, send_all};

@@ -4,9 +4,9 @@ use ::metadata::{Image, Partition, Topic};
 use acl::Operation::Describe;
 use acl::{Access, Resource};
 use base::{CompactSort, PartitionIndex};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker_core::topics;
+use broker_replicas::topics;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
 use network::{RequestError, descriptor};
 use protocol::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,

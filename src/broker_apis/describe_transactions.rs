@@ -2,10 +2,10 @@
 
 use acl::Operation::Describe;
 use acl::Resource::{Topic, TransactionalId};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::fan_out;
-use broker_core::topics::TRANSACTIONS_TOPIC;
+use broker_replicas::topics::TRANSACTIONS_TOPIC;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::fan_out::fan_out;
 use network::{RequestError, descriptor};
 use protocol::describe_transactions_response::TransactionState;
 use protocol::{

@@ -2,8 +2,8 @@
 
 use acl::Operation::Write;
 use acl::Resource::TransactionalId;
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
 use network::descriptor;
 use protocol::{DecodeError, EndTxnRequest, EndTxnResponse, ErrorCode, RequestFrame};
 use txn::{EndTxn, Producer, Request, TransactionVersion};

@@ -4,16 +4,16 @@
 use acl::Operation::{ClusterAction, Describe};
 use acl::{Access, Resource};
 use base::{Duration, PartitionIndex};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::{Continuation, Exchange};
-use broker_core::topics::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
-use intercom::typed::NoRequest;
+use broker_replicas::topics::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::{Continuation, Exchange};
 use network::descriptor;
 use protocol::find_coordinator_response::Coordinator;
 use protocol::{
     DecodeError, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, RequestFrame, Str,
     static_str,
 };
+use shard_messages::typed::NoRequest;
 use share_state::ShareKey;
 
 use crate::slices::{ENTRIES_PER_SLICE, Slices};

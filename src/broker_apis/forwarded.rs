@@ -1,11 +1,11 @@
 //! Forwarding to the active controller, through this node's quorum shard.
 
-use broker::handlers::exchange::Exchange;
-use broker::handlers::stages::next_stage;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::stages::next_stage;
 use bytes::Bytes;
-use intercom::typed::ToQuorum;
 use network::PeerResponse;
 use protocol::{DecodeError, RequestFrame};
+use shard_messages::typed::ToQuorum;
 
 /// About the size of a short entry in a response.
 const ENTRY_BYTES: usize = 8;

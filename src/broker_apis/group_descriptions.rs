@@ -2,11 +2,11 @@
 
 use acl::{Operation, Resource};
 use base::SortedSet;
-use broker::handlers::exchange::Exchange;
+use broker_shard::handlers::exchange::Exchange;
 use group::GroupRequest;
-use intercom::typed::TypedRequest;
 use network::ErrorCodes;
 use protocol::{ErrorCode, Str, static_str};
+use shard_messages::typed::TypedRequest;
 
 use crate::group_lists::{Details, GroupSlices};
 use crate::group_routing::{GroupRoute, send_all};

@@ -1,7 +1,7 @@
 //! The slices of a request that lists group ids.
 
 use base::SortedSet;
-use broker::handlers::exchange::Exchange;
+use broker_shard::handlers::exchange::Exchange;
 use protocol::Str;
 
 use crate::slices::{ENTRIES_PER_SLICE, Slices};

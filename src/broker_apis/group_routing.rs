@@ -4,15 +4,15 @@ use std::marker::PhantomData;
 
 use acl::{Operation, Resource};
 use base::PartitionIndex;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::{Route, fan_out};
-use broker::handlers::stages::next_stage;
-use broker_core::topics::OFFSETS_TOPIC;
+use broker_replicas::topics::OFFSETS_TOPIC;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::fan_out::{Route, fan_out};
+use broker_shard::handlers::stages::next_stage;
 use group::{GroupEnvelope, GroupReply, GroupRequest};
-use intercom::CoordinatorRequest;
-use intercom::typed::TypedRequest;
 use network::RequestError;
 use protocol::{ErrorCode, Str};
+use shard_messages::CoordinatorRequest;
+use shard_messages::typed::TypedRequest;
 
 /// A request of type `Q` with its coordinator's shard, or its reply if it has failed already.
 pub(crate) struct GroupRoute<Q>(Route<CoordinatorRequest<GroupEnvelope>>, PhantomData<Q>);

@@ -2,12 +2,11 @@
 //! offsets topic.
 
 use acl::{Operation, Resource};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::stages::next_stage;
-use broker_core::topics::OFFSETS_TOPIC;
+use broker_replicas::topics::OFFSETS_TOPIC;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::stages::next_stage;
 use group::OffsetCommit;
-use intercom::typed::FetchOffsets;
 use network::{RequestError, descriptor};
 use protocol::list_groups_response::ListedGroup;
 use protocol::offset_fetch_request::OffsetFetchRequestGroup;
@@ -17,6 +16,7 @@ use protocol::{
     ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest, OffsetDeleteRequest,
     OffsetFetchRequest, RequestFrame, Str, SyncGroupRequest,
 };
+use shard_messages::typed::FetchOffsets;
 
 use crate::group_lists::{Details, GroupSlices, for_each_slice};
 use crate::group_routing::{GroupRoute, error_reply, send_all, send_to_group};

@@ -1,8 +1,8 @@
 //! APIs that only read the metadata image.
 
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::stages::next_stage;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::stages::next_stage;
 use metadata::Image;
 use network::{ErrorCodes, RequestError, descriptor};
 use protocol::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;

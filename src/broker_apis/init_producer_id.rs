@@ -3,8 +3,8 @@
 use acl::Operation::{IdempotentWrite, Write};
 use acl::Resource::{Cluster, Topic, TransactionalId};
 use acl::{Access, CLUSTER_NAME};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
 use network::descriptor;
 use protocol::{
     DecodeError, ErrorCode, InitProducerIdRequest, InitProducerIdResponse, RequestFrame,

@@ -46,7 +46,7 @@ mod transactions;
 mod txn_offset_commit;
 mod write_txn_markers;
 
-use broker::handlers::apis::{Api, ApiTable, fetch, produce};
+use broker_shard::handlers::apis::{Api, ApiTable, fetch, produce};
 
 /// Every API that a broker serves.
 pub static APIS: ApiTable = ApiTable { handled: HANDLED, forward: forwarded::handle };

@@ -2,10 +2,10 @@
 
 use acl::Operation::Describe;
 use acl::Resource::TransactionalId;
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::fan_out;
-use broker_core::topics::TRANSACTIONS_TOPIC;
+use broker_replicas::topics::TRANSACTIONS_TOPIC;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::fan_out::fan_out;
 use network::descriptor;
 use protocol::{
     DecodeError, ErrorCode, ListTransactionsRequest, ListTransactionsResponse, RequestFrame,

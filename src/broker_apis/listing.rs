@@ -4,14 +4,14 @@
 
 use std::rc::Rc;
 
-use api::Tunable;
 use base::wire::Structure;
-use broker::handlers::exchange::{Continuation, Exchange};
-use broker::handlers::stages::TURN_PAUSE;
+use broker_shard::handlers::exchange::{Continuation, Exchange};
+use broker_shard::handlers::stages::TURN_PAUSE;
 use bytes::Bytes;
-use intercom::typed::NoRequest;
+use io_api::Tunable;
 use network::{ErrorCodes, RequestContext};
 use protocol::{EncodeError, Encoded, Writer, encode_response};
+use shard_messages::typed::NoRequest;
 
 use crate::slices::{EmptyFrame, LENGTH_PREFIX_BYTES};
 

@@ -8,9 +8,9 @@ use ::metadata::{Image, Partition};
 use acl::Operation::Describe;
 use acl::{Access, Resource};
 use base::{NodeId, PartitionIndex, SortedSet, TopicId};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker_core::topics::{is_internal, is_valid_name};
+use broker_replicas::topics::{is_internal, is_valid_name};
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
 use network::{RequestError, descriptor};
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::metadata_response::{

@@ -2,7 +2,7 @@
 
 use acl::Operation::{Describe, Read};
 use acl::Resource::Topic;
-use broker::handlers::exchange::Exchange;
+use broker_shard::handlers::exchange::Exchange;
 use protocol::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use protocol::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use protocol::offset_fetch_response::{OffsetFetchResponseGroup, OffsetFetchResponsePartitions};

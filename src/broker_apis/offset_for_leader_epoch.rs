@@ -3,15 +3,15 @@
 use acl::Operation::{ClusterAction, Describe};
 use acl::Resource::Topic;
 use base::{LeaderEpoch, PartitionIndex};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::fan_out_topics;
-use intercom::{EpochEnd, FindEpochEnd};
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::fan_out::fan_out_topics;
 use network::{RequestError, descriptor};
 use protocol::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use protocol::{
     DecodeError, ErrorCode, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, RequestFrame,
 };
+use shard_messages::{EpochEnd, FindEpochEnd};
 
 pub(crate) const API: Api = Api {
     descriptor: descriptor!(

@@ -3,20 +3,20 @@
 
 use std::vec::IntoIter;
 
-use api::Tunable;
 use base::{PartitionIndex, TopicId};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::{Route, fan_out};
-use broker::handlers::stages::next_stage;
 use broker_services::share::state_partition;
-use intercom::CoordinatorRequest;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::fan_out::{Route, fan_out};
+use broker_shard::handlers::stages::next_stage;
+use io_api::Tunable;
 use network::{ErrorCodes, RequestError, descriptor};
 use protocol::{
     DecodeError, DeleteShareGroupStateRequest, ErrorCode, InitializeShareGroupStateRequest,
     ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, RequestFrame,
     WriteShareGroupStateRequest,
 };
+use shard_messages::CoordinatorRequest;
 use share_state::{Request, Response, SHARE_STATE_TOPIC, StateApi};
 
 /// A slice waits for the commit of the previous one, so it is larger than most requests.

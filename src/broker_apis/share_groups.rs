@@ -2,10 +2,9 @@
 //! (KIP-932).
 
 use acl::{Operation, Resource};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
 use group::GroupRequest;
-use intercom::typed::{DescribeShareGroup, ToShareGroup, TypedRequest};
 use network::descriptor;
 use protocol::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
@@ -17,6 +16,7 @@ use protocol::{
     RequestFrame, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
     ShareGroupHeartbeatRequest, Str,
 };
+use shard_messages::typed::{DescribeShareGroup, ToShareGroup, TypedRequest};
 
 use crate::group_descriptions::{Description, describe_error, describe_slice};
 use crate::group_lists::{Details, for_each_slice};

@@ -5,13 +5,13 @@
 
 use std::vec::IntoIter;
 
-use api::{Part, Tunable};
-use broker::handlers::exchange::{Continuation, Exchange};
-use broker::handlers::stages::TURN_PAUSE;
+use broker_shard::handlers::exchange::{Continuation, Exchange};
+use broker_shard::handlers::stages::TURN_PAUSE;
 use bytes::Bytes;
-use intercom::typed::NoRequest;
+use io_api::{Part, Tunable};
 use network::{ErrorCodes, RequestContext};
 use protocol::{EncodeError, Encoded, Reader, Writer, encode_response};
+use shard_messages::typed::NoRequest;
 
 /// The usual length of a slice.
 pub(crate) const ENTRIES_PER_SLICE: Tunable = Tunable::new("request entries", 1, 256);

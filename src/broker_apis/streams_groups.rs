@@ -2,11 +2,10 @@
 
 use acl::{Operation, Resource};
 use base::millis;
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker_core::topics;
+use broker_replicas::topics;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
 use group::{GroupRequest, StreamsHeartbeatReply, StreamsStatus, abbreviate};
-use intercom::typed::{DescribeStreamsGroup, TypedRequest};
 use network::descriptor;
 use protocol::create_topics_request::CreatableTopic;
 use protocol::streams_group_describe_response::DescribedGroup;
@@ -14,6 +13,7 @@ use protocol::{
     DecodeError, ErrorCode, RequestFrame, Str, StreamsGroupDescribeRequest,
     StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
 };
+use shard_messages::typed::{DescribeStreamsGroup, TypedRequest};
 
 use crate::group_descriptions::{Description, describe_error, describe_slice};
 use crate::group_lists::{Details, for_each_slice};

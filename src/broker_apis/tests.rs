@@ -2,15 +2,14 @@
 
 mod listings;
 
-use api::{Effect, Part, SocketEffect, SocketId};
 use base::{Duration, Instant, ProducerId, Random, Token, Uuid};
-use broker::handlers::{Handlers, NodeState};
-use broker_core::context::Context;
-use broker_core::fixture::{Fixture, TOPIC, key};
-use broker_core::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use broker_replicas::context::Context;
+use broker_replicas::fixture::{Fixture, TOPIC, key};
+use broker_replicas::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use broker_shard::handlers::{Handlers, NodeState};
 use bytes::Bytes;
 use config::{BrokerConfig, Layers};
-use intercom::{ProducerIdBlock, QuorumReply, QuorumRequest, Reply, Request};
+use io_api::{Effect, Part, SocketEffect, SocketId};
 use network::PeerResponse;
 use protocol::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use protocol::describe_configs_request::DescribeConfigsResource;
@@ -18,6 +17,7 @@ use protocol::{
     AddPartitionsToTxnRequest, DescribeConfigsRequest, DescribeLogDirsRequest, EndTxnRequest,
     ErrorCode, FindCoordinatorRequest, InitProducerIdRequest, ListTransactionsRequest,
 };
+use shard_messages::{ProducerIdBlock, QuorumReply, QuorumRequest, Reply, Request};
 use txn::{Producer, Response};
 
 use crate::APIS;
@@ -197,7 +197,7 @@ fn a_listing_covers_every_led_partition_or_fails() {
         harness.reply(Reply::Transaction(vec![Response::List(Err(code))]));
         assert_eq!(harness.response::<ListTransactionsRequest>().error_code, loading);
     }
-    let followed = intercom::PartitionKey { topic: Uuid([2; 16]), ..key(0) };
+    let followed = shard_messages::PartitionKey { topic: Uuid([2; 16]), ..key(0) };
     harness.fixture.set_replicas(followed, &[2, 1]);
     harness.send(2, &ListTransactionsRequest::default());
     assert_eq!(harness.response::<ListTransactionsRequest>().error_code, ErrorCode::NONE);
@@ -255,7 +255,7 @@ fn a_long_list_of_groups_is_served_in_slices_in_every_version() {
     let repeated = [&ids[..], &ids[..10]].concat();
     macro_rules! check {
         ($api:ident from $first:literal, $list:ident: $entries:expr, $results:ident.$id:ident) => {
-            for version in protocol::$api::VERSIONS.filter(|it| *it >= $first) {
+            for version in protocol::$io_api::VERSIONS.filter(|it| *it >= $first) {
                 let request = protocol::$api { $list: $entries, ..Default::default() };
                 let results = sliced(version, &request).$results;
                 assert!(results.iter().map(|it| &it.$id).eq(&ids), "{}", stringify!($api));

@@ -1,15 +1,15 @@
 //! What the transaction APIs share: routing to the coordinator and producer id allocation.
 
 use base::{Duration, Instant, PartitionIndex, ProducerId, ShardId};
-use broker::handlers::exchange::{Continuation, Exchange};
-use broker::handlers::fan_out::send_one;
-use broker_core::producer_ids::Allocation;
-use broker_core::topics::TRANSACTIONS_TOPIC;
-use intercom::CoordinatorRequest;
-use intercom::typed::{
+use broker_replicas::producer_ids::Allocation;
+use broker_replicas::topics::TRANSACTIONS_TOPIC;
+use broker_shard::handlers::exchange::{Continuation, Exchange};
+use broker_shard::handlers::fan_out::send_one;
+use protocol::{ErrorCode, Str};
+use shard_messages::CoordinatorRequest;
+use shard_messages::typed::{
     AllocateProducerIds, NoRequest, ProducerReply, ProducerRequest, ToQuorum, TypedRequest,
 };
-use protocol::{ErrorCode, Str};
 use txn::{Producer, Request};
 
 /// How often a request looks for the block of producer ids that another has requested.

@@ -3,8 +3,8 @@
 use acl::Operation::{Read, Write};
 use acl::Resource::{Group, TransactionalId};
 use base::{ProducerEpoch, ProducerId};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
 use group::{OffsetCommit, OffsetTransaction};
 use network::descriptor;
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};

@@ -1,10 +1,9 @@
 //! WriteTxnMarkers: each partition's owner appends a commit or abort marker and replicates it.
 
 use base::{PartitionIndex, ProducerEpoch, ProducerId, SortedMap};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::fan_out_topics;
-use intercom::WriteMarker;
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::fan_out::fan_out_topics;
 use network::{RequestError, descriptor};
 use protocol::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
@@ -12,6 +11,7 @@ use protocol::write_txn_markers_response::{
 use protocol::{
     DecodeError, ErrorCode, RequestFrame, Str, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
+use shard_messages::WriteMarker;
 
 pub(crate) const API: Api = Api {
     descriptor: descriptor!(

@@ -3,8 +3,8 @@
 //! An entry follows the write of its marker, so a rollback never has to remove one. It is not
 //! synced: recovery rebuilds the file, and sealing rewrites it.
 
-use api::{FileEffect, FileRef, IoErrorKind, IoResult};
 use base::Offset;
+use io_api::{FileEffect, FileRef, IoErrorKind, IoResult};
 
 use crate::aborted::{self, Aborted, ENTRY_BYTES};
 use crate::names;

@@ -7,9 +7,9 @@ mod preallocation;
 
 use std::collections::VecDeque;
 
-use api::{FileEffect, Tunable};
 use base::{Duration, Now, Offset};
 use bytes::Bytes;
+use io_api::{FileEffect, Tunable};
 use records::{Batch, BatchHeader, HEADER_BYTES};
 
 use crate::index::EntryCounts;

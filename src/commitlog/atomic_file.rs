@@ -3,8 +3,8 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use api::{FileEffect, FileRef, IoError, IoResult};
 use bytes::Bytes;
+use io_api::{FileEffect, FileRef, IoError, IoResult};
 
 use crate::names;
 

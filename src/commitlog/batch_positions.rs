@@ -4,7 +4,7 @@
 //! of every batch. Older positions are thinned out, which bounds the memory and still leaves a next
 //! one for a sequential reader.
 
-use api::{Tunable, Tuning};
+use io_api::{Tunable, Tuning};
 
 /// The newest positions are all kept, for tail readers and the high watermark.
 const DENSE_MAX: Tunable = Tunable::new("dense positions", 1, 256);

@@ -1,8 +1,8 @@
 //! Limits the memory that only speeds up the reads of a log: its tail, its batch positions and a
 //! block of an index. A log has a little of its own, and borrows the rest (decision 0063).
 
-use api::{Tunable, Tuning};
 use base::{Loan, SharedMemory};
+use io_api::{Tunable, Tuning};
 
 /// Enough for the positions of the newest batches, and for a short tail.
 const OWN_BYTES: Tunable = Tunable::new("own cache memory of a log", 64, 8 << 10);

@@ -16,9 +16,9 @@ mod selection;
 mod tests;
 mod transactions;
 
-use api::{FileEffect, FileOutcome, IoError, IoResult};
 use base::{Instant, Loan, Now, Offset, SharedRate};
 use bytes::Bytes;
+use io_api::{FileEffect, FileOutcome, IoError, IoResult};
 use records::{BatchHeader, HEADER_BYTES};
 
 use crate::aborted::Aborted;

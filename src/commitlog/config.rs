@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use api::Tuning;
 use base::{Duration, Offset, TopicId, TopicPartition};
+use io_api::Tuning;
 
 /// The effective topic configs of a log.
 #[derive(Clone, Debug, PartialEq)]

@@ -7,8 +7,8 @@
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
-use api::{FileEffect, FileRef, IoErrorKind, IoResult};
 use base::{Instant, Offset, Set, TopicPartition};
+use io_api::{FileEffect, FileRef, IoErrorKind, IoResult};
 
 use crate::names::{self, DirectoryName};
 use crate::segment::mark_file_deleted;

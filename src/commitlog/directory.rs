@@ -4,10 +4,10 @@
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
-use api::{
+use base::{Offset, SortedMap, TopicId, TopicPartition};
+use io_api::{
     DirectoryEntry, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, Tunable, Tuning,
 };
-use base::{Offset, SortedMap, TopicId, TopicPartition};
 
 use crate::atomic_file::AtomicFile;
 use crate::checkpoint_format;

@@ -11,8 +11,8 @@
 use std::ops::Deref;
 use std::path::Path;
 
-use api::{FileEffect, FileRef, IoErrorKind, IoResult};
 use base::{LeaderEpoch, Offset};
+use io_api::{FileEffect, FileRef, IoErrorKind, IoResult};
 
 use crate::atomic_file::AtomicFile;
 use crate::epochs::Epochs;

@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 
-use api::{Advice, FileEffect, Tunable};
 use base::Offset;
+use io_api::{Advice, FileEffect, Tunable};
 
 use crate::segment::Segment;
 use crate::segments::Segments;

@@ -5,8 +5,8 @@
 
 use std::path::Path;
 
-use api::{FileEffect, FileRef, IoErrorKind, IoResult, Tunable};
 use base::Offset;
+use io_api::{FileEffect, FileRef, IoErrorKind, IoResult, Tunable};
 
 use crate::index::{EntryCounts, IndexPart, SegmentIndex};
 use crate::names;

@@ -5,9 +5,9 @@
 //! reads and writes the checkpoints. A [`Journal`] makes many logs durable with one sync.
 //! `docs/contributing/data_format.md` specifies the files.
 //!
-//! Depends on: `base`, `records`, and `api` for file effects. Deliberately absent: I/O (the owner
-//! performs the effects and returns their outcomes), the wire protocol, the high watermark and
-//! everything else that involves other replicas.
+//! Depends on: `base`, `records`, and `io_api` for file effects. Deliberately absent: I/O (the
+//! owner performs the effects and returns their outcomes), the wire protocol, the high watermark
+//! and everything else that involves other replicas.
 
 mod aborted;
 mod aborted_writer;

@@ -13,8 +13,8 @@ mod operations;
 mod read;
 mod tiering;
 
-use api::{FileOutcome, IoError, IoErrorKind};
 use base::{Instant, LeaderEpoch, Now, Offset, TopicId, TopicPartition};
+use io_api::{FileOutcome, IoError, IoErrorKind};
 
 use crate::aborted::Aborted;
 use crate::aborted_writer::AbortedWriter;

@@ -1,7 +1,7 @@
 //! Plans reads by offset, from the tail cache or as a slice of a segment file.
 
-use api::{FileSlice, Part};
 use base::Offset;
+use io_api::{FileSlice, Part};
 use records::BatchHeader;
 
 use crate::index::{self, OffsetEntry};

@@ -19,9 +19,9 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::path::PathBuf;
 
-use api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult};
 use base::{Now, Offset};
 use bytes::Bytes;
+use io_api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult};
 use records::BatchHeader;
 
 use crate::aborted::{self, Aborted};

@@ -1,8 +1,8 @@
 //! The state from which a log continues when its earlier records are only in remote storage.
 
-use api::FileRef;
 use base::{LeaderEpoch, Offset};
 use bytes::Bytes;
+use io_api::FileRef;
 use records::NO_SEQUENCE;
 
 use crate::epochs::Epochs;

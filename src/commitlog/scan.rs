@@ -2,9 +2,9 @@
 
 use std::ops::ControlFlow;
 
-use api::{Tunable, Tuning};
 use bytes::{Bytes, BytesMut};
 use crc_fast::Digest;
+use io_api::{Tunable, Tuning};
 use records::{BatchHeader, HEADER_BYTES, LEGACY_HEADER_BYTES, MAGIC};
 
 /// The size of a read that validates CRCs.

@@ -3,8 +3,8 @@
 
 use std::collections::VecDeque;
 
-use api::{IoResult, Tunable};
 use base::Offset;
+use io_api::{IoResult, Tunable};
 
 use crate::aborted::Aborted;
 use crate::atomic_file::AtomicFile;

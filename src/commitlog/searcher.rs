@@ -9,9 +9,9 @@ mod walk;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use api::{FileEffect, FileRef, IoResult, Tunable, Tuning};
 use base::{Offset, Slab, Token};
 use bytes::Bytes;
+use io_api::{FileEffect, FileRef, IoResult, Tunable, Tuning};
 use records::{BatchHeader, HEADER_BYTES};
 
 use crate::index::{self, OffsetEntry};

@@ -3,9 +3,9 @@
 use std::cell::OnceCell;
 use std::path::Path;
 
-use api::{DirectoryEntry, FileEffect, FileRef};
 use base::Offset;
 use bytes::Bytes;
+use io_api::{DirectoryEntry, FileEffect, FileRef};
 
 use crate::aborted::{self, AbortedTransaction};
 use crate::batch_positions::BatchPositions;

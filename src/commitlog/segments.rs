@@ -13,8 +13,8 @@ use std::cmp::Ordering;
 use std::ops::{Deref, RangeInclusive};
 use std::path::{Path, PathBuf};
 
-use api::{FileRef, Tuning};
 use base::{Now, Offset, Random, TopicPartition};
+use io_api::{FileRef, Tuning};
 use records::BatchHeader;
 
 use crate::batch_positions::BatchPosition;

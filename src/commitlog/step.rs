@@ -1,7 +1,7 @@
 //! The tokens of a log's file effects, and the events that it reports.
 
-use api::{FileEffect, IoError, IoErrorKind, IoResult};
 use base::{Duration, LeaderEpoch, Offset, Token};
+use io_api::{FileEffect, IoError, IoErrorKind, IoResult};
 
 use crate::recovery_case::Cases;
 

@@ -2,8 +2,8 @@
 //!
 //! A segment has one sync in flight at most, because the kernel reports an error to only one.
 
-use api::{FileEffect, IoResult};
 use base::Offset;
+use io_api::{FileEffect, IoResult};
 
 use crate::appender::Appender;
 use crate::journal::{Journal, JournalLink, LinkProgress, MarkerId};

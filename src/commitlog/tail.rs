@@ -4,9 +4,9 @@
 
 use std::collections::VecDeque;
 
-use api::{Part, Tunable, Tuning};
 use base::Offset;
 use bytes::{Bytes, BytesMut};
+use io_api::{Part, Tunable, Tuning};
 use records::HEADER_BYTES;
 
 /// The cache size per log. Each batch is a copy, so that it pins no receive buffer.

@@ -15,9 +15,9 @@ mod slices;
 mod tiering;
 mod truncation;
 
-use api::{FileEffect, FileSlice, IoErrorKind, Part};
 use base::{Duration, Instant, LeaderEpoch, Now, Offset, Uuid};
 use bytes::Bytes;
+use io_api::{FileEffect, FileSlice, IoErrorKind, Part};
 use proptest::prelude::*;
 use records::{Batch, BatchBuilder, Batches, Compression, NewRecord};
 
@@ -984,7 +984,7 @@ fn deletion_waits_for_effects_in_flight() {
     bench.run();
     assert_eq!(bench.events.last(), Some(&LogEvent::Renamed));
     let mut log = crate::Log::open(harness::params(fixture_config()), clean(), &mut out);
-    let failed = api::FileOutcome::Listed(Err(harness::io_error(IoErrorKind::Other)));
+    let failed = io_api::FileOutcome::Listed(Err(harness::io_error(IoErrorKind::Other)));
     log.on_file(
         bench.now,
         crate::step::LogStep(crate::step::Step::Recovery),

@@ -5,9 +5,9 @@
 
 use std::ops::ControlFlow;
 
-use api::{FileEffect, IoErrorKind, IoResult};
 use base::{LeaderEpoch, Now, Offset};
 use bytes::Bytes;
+use io_api::{FileEffect, IoErrorKind, IoResult};
 use records::NO_TIMESTAMP;
 
 use crate::epochs::Runs;

@@ -4,8 +4,8 @@
 //! proceeds in small chunks, one at a time, because the thread that writes pages back competes with
 //! the shards for a core, and a sync of another file waits for the chunks in the disk's queue.
 
-use api::{FileEffect, Tunable};
 use base::Offset;
+use io_api::{FileEffect, Tunable};
 
 use crate::segments::{Savepoint, Segments, total_bytes};
 use crate::step::{LogEffects, LogStep, Step};

@@ -1,7 +1,7 @@
 //! Parses, validates, alters and describes the configs of brokers, topics, groups and client
 //! metrics. Every key of Apache Kafka 4.4.0 is known, with its type, default and validation.
 //!
-//! Depends on `base` and `api`. Deliberately absent: file I/O, wire types, cluster metadata,
+//! Depends on `base` and `io_api`. Deliberately absent: file I/O, wire types, cluster metadata,
 //! Kafka's documentation strings, and Java plugins, whose class names are rejected.
 //!
 //! `cargo xtask config-keys` extracts the key tables (`keys/*.txt`) from Kafka's classes.

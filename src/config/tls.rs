@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use api::TlsListener;
 use base::SortedMap;
+use io_api::TlsListener;
 
 use crate::alter::{self, Altered, Scope};
 use crate::broker::BrokerConfig;
@@ -39,7 +39,7 @@ pub fn admin_tls_properties(config: &BrokerConfig) -> SortedMap<String, String> 
     settings(config, "corelane_admin", SecurityProtocol::SaslSsl).properties
 }
 
-/// The `tls` of [`api::SocketEffect::Connect`] for the controller or inter-broker listener.
+/// The `tls` of [`io_api::SocketEffect::Connect`] for the controller or inter-broker listener.
 pub fn outbound_tls((name, protocol): &(String, SecurityProtocol)) -> Option<Arc<str>> {
     protocol.uses_tls().then(|| name.as_str().into())
 }

@@ -1,7 +1,7 @@
 //! ElectLeaders (`ReplicationControlManager.electLeaders`).
 
-use api::Tunable;
 use base::{NodeId, PartitionIndex};
+use io_api::Tunable;
 use metadata::{Image, Partition, Topic, VersionedRecord};
 use protocol::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use protocol::{ElectLeadersRequest, ElectLeadersResponse, ErrorCode};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use api::Tuning;
 use base::{NodeId, SortedMap};
 use config::{BrokerConfig, Layers, Pairs};
+use io_api::Tuning;
 use metadata::{Image, Resource, ResourceType};
 
 /// The most records per request (`QuorumController.MAX_RECORDS_PER_USER_OP`).

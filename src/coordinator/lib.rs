@@ -6,8 +6,8 @@
 //! watermark, and rolls back writes that the log rejects. Reads do not wait: [`Uncommitted`] gives
 //! them committed state.
 //!
-//! Depends on `api`, `base` and `records`. Deliberately absent: wire types, the meaning of records,
-//! and all I/O. The broker's coordinator host reads and appends.
+//! Depends on `io_api`, `base` and `records`. Deliberately absent: wire types, the meaning of
+//! records, and all I/O. The broker's coordinator host reads and appends.
 
 mod deferred;
 mod outbox;
@@ -18,7 +18,7 @@ mod state_machine;
 mod uncommitted;
 mod writer;
 
-pub use api::Tunable;
+pub use io_api::Tunable;
 pub use outbox::Output;
 pub use position::Position;
 pub use replay::LoadError;

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::Tuning;
 use base::{Duration, Instant, LeaderEpoch, Now, Offset, Token};
 use bytes::Bytes;
+use io_api::Tuning;
 
 use crate::outbox::{Outbox, Output};
 use crate::replay::{LoadError, replay_batches};

@@ -1,8 +1,8 @@
 //! The interface between the runtime and a coordinator's state machine.
 
-use api::Tunable;
 use base::wire::DecodeError;
 use base::{Instant, LeaderEpoch, Now, Offset, ProducerId, Token};
+use io_api::Tunable;
 
 use crate::outbox::Outbox;
 use crate::position::Position;

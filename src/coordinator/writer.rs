@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use api::Tuning;
 use base::{Blocks, Duration, Now, Offset, ProducerEpoch, ProducerId, Spares};
 use bytes::Bytes;
+use io_api::Tuning;
 use records::{BatchBuilder, Compression, NewRecord};
 
 use crate::position::Position;

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use api::{IoErrorKind, IoResult};
 use base::{Duration, Instant};
+use io_api::{IoErrorKind, IoResult};
 
 /// How long an address may be in use before startup fails. The kernel releases the sockets of a
 /// killed process a moment after the process has exited.

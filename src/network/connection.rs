@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::{Effects, Part, SocketEffect, SocketId};
 use base::{Duration, Instant, Token};
 use bytes::{BufMut, Bytes, BytesMut};
+use io_api::{Effects, Part, SocketEffect, SocketId};
 use sasl::ServerSession;
 
 use crate::arrivals::Arrivals;

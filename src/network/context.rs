@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use acl::Caller;
-use api::SocketId;
 use base::{Instant, Principal};
+use io_api::SocketId;
 use protocol::Str;
 
 use crate::descriptor::ApiDescriptor;

@@ -16,8 +16,8 @@ mod tests;
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 
-use api::{Effects, IoResult, SocketEffect, SocketId};
 use base::{Duration, Instant, LogRateLimiter, SortedMap, Timers};
+use io_api::{Effects, IoResult, SocketEffect, SocketId};
 use quota::{
     AddressQuotas, BrokerConnections, ConnectionChange, ConnectionLimits, Limit, Meter, Rejection,
     Standing, Window,

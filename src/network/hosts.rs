@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use api::{Effects, IoResult, SocketEffect};
 use base::{Duration, HostPort, Instant, SortedMap, Token};
+use io_api::{Effects, IoResult, SocketEffect};
 
 /// The token of the one lookup in flight. Listener numbers are below it.
 pub const HOST_LOOKUP: Token = Token::from_bits(1 << 16);

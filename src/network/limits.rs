@@ -1,6 +1,6 @@
 //! The limits of a server that only delay work.
 
-use api::{Tunable, Tuning};
+use io_api::{Tunable, Tuning};
 
 /// What a connection buffers when the read-ahead memory is used up: enough to classify a request.
 pub(crate) const READ_AHEAD_BYTES_MIN: usize = 512;

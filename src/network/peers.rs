@@ -8,9 +8,9 @@ use std::fmt::{self, Debug, Display};
 use std::hash::Hash;
 use std::sync::Arc;
 
-use api::{CloseReason, Effects, IoErrorKind, IoResult, Part, SocketEffect, SocketId};
 use base::{Duration, HostPort, Instant, Random, RecentMap, Slab, Token};
 use bytes::Bytes;
+use io_api::{CloseReason, Effects, IoErrorKind, IoResult, Part, SocketEffect, SocketId};
 use protocol::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, Message, Reader, Request,
     SOFTWARE_NAME, Str, encode_request, read_response_header, static_str,

@@ -14,12 +14,12 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use api::{Effects, Part, SocketEffect, SocketId, Tuning};
 use base::{
     Blocks, CompactSort, Duration, Instant, Map, Now, Principal, RecentMap, ShardId, Slab, TimerId,
     Timers, Token,
 };
 use bytes::Bytes;
+use io_api::{Effects, Part, SocketEffect, SocketId, Tuning};
 use metadata::Image;
 use protocol::{ApiKey, RequestFrame};
 use quota::{ClientQuotas, ConnectionChange, NodeUsage, Window};
@@ -205,7 +205,7 @@ impl<S: Default> Server<S> {
         self.apis.set_authorizer(authorizer);
     }
 
-    /// For [`api::Machine::held`].
+    /// For [`io_api::Machine::held`].
     pub fn held(&self) -> Vec<(&'static str, u64)> {
         let requests = self.requests.iter().filter(|(_, it)| it.account.class != Class::Cluster);
         vec![
@@ -218,7 +218,7 @@ impl<S: Default> Server<S> {
         ]
     }
 
-    /// For [`api::Machine::receive_window`]. Sockets that are not the server's have no limit.
+    /// For [`io_api::Machine::receive_window`]. Sockets that are not the server's have no limit.
     pub fn receive_window(&self, socket: SocketId) -> usize {
         let connection = self.by_socket.get(&socket).and_then(|it| self.connections.get(*it));
         connection.map_or(usize::MAX, |connection| connection.receive_window(&self.budget))

@@ -1,7 +1,7 @@
 //! What a request counts against its client's quotas, and its throttle time (KIP-219).
 
-use api::Part;
 use base::{Duration, Instant, Random};
+use io_api::Part;
 use protocol::{ApiKey, Str};
 use quota::{ClientQuotas, Kind};
 

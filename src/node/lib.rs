@@ -1,22 +1,23 @@
 //! Builds a node's state machines, the data shards and the quorum shard, from a [`NodePlan`]. The
 //! server and the simulator both use it, so they run the same machines (decision 0005).
 //!
-//! Depends on: `broker`, `quorum`, `config`. Deliberately absent: files, threads, CPU placement.
+//! Depends on: `broker_shard`, `quorum`, `config`. Deliberately absent: files, threads, CPU
+//! placement.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::{Machine, Tuning};
 use base::{Duration, LogLevels, Random, ShardId, Uuid};
-use broker::{Budgets, Resources, Setup, Shard};
 use broker_apis::APIS;
+use broker_shard::{Budgets, Resources, Setup, Shard};
 use config::{BrokerConfig, RemoteMetadataTopic};
+use io_api::{Machine, Tuning};
 use quorum::{Quorum, QuorumParams};
 
-pub use broker::LogDirectorySetup;
-pub use intercom::{ListenerSetup, Message};
+pub use broker_shard::LogDirectorySetup;
 pub use metadata::{DIRECTORY_LOST, SecurityProtocol};
 pub use quorum::{OfflineLog, OfflineRead, SnapshotId, format};
+pub use shard_messages::{ListenerSetup, Message};
 
 /// A node's startup parameters, derived from its configuration, directories and host.
 #[derive(Clone, Debug)]

@@ -20,11 +20,11 @@ mod tests;
 
 use std::sync::Arc;
 
-use api::{Effects, IoErrorKind, IoResult, SocketEffect, SocketId};
 use base::{Duration, HostPort, Instant, NodeId, SortedMap, Token, millis};
 use config::BrokerConfig;
-use intercom::Message;
+use io_api::{Effects, IoErrorKind, IoResult, SocketEffect, SocketId};
 use metadata::{Broker, Image};
+use shard_messages::Message;
 
 /// The time that a suspect has to reconnect and send a heartbeat, with one retry.
 const REFUSED_GRACE: Duration = Duration::from_millis(150);

@@ -3,14 +3,14 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use api::{Effect, Effects, IoResult, SocketEffect, SocketId};
 use base::{Instant, Now, ShardId, Timers, Token};
 use bytes::Bytes;
-use intercom::{ListenerSetup, Message, QuorumRequest};
+use io_api::{Effect, Effects, IoResult, SocketEffect, SocketId};
 use metadata::Image;
 use network::{ApiDescriptor, Bound, ConnectionGate, Role, Server, ServerSettings};
 use protocol::RequestFrame;
 use quota::ConnectionConfig;
+use shard_messages::{ListenerSetup, Message, QuorumRequest};
 
 use crate::params::QuorumParams;
 use crate::request::{PendingRequest, Requester, ResponseFrame};

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::Tuning;
 use base::{Duration, LogLevels, Random, Uuid};
 use config::BrokerConfig;
-use intercom::ListenerSetup;
+use io_api::Tuning;
+use shard_messages::ListenerSetup;
 
 /// Startup parameters of the quorum shard.
 #[derive(Clone, Debug)]

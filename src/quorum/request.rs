@@ -5,9 +5,9 @@ use std::fmt::{Debug, Display};
 use acl::Caller;
 use base::{Duration, Instant, ShardId, Token};
 use bytes::Bytes;
-use intercom::QuorumRequest;
 use network::PeerRequest;
 use protocol::{ApiKey, Request, RequestFrame, encode_response};
+use shard_messages::QuorumRequest;
 
 /// How long a request waits for the active controller, retries included.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

@@ -5,11 +5,11 @@ mod tests;
 
 use std::sync::Arc;
 
-use api::{Effect, Effects, Event, Machine, SocketId};
 use base::{Instant, Now, ShardId, Uuid, millis};
-use intercom::{Message, QuorumReply, QuorumRequest, Reply, Request};
+use io_api::{Effect, Effects, Event, Machine, SocketId};
 use network::{PeerError, PeerResponse};
 use protocol::RequestFrame;
+use shard_messages::{Message, QuorumReply, QuorumRequest, Reply, Request};
 use telemetry::{ControllerReport, QuorumReport, Schedule};
 
 use crate::active::ActiveController;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use base::{Duration, Instant, Now, Random, ShardId, Token, Uuid};
 use config::{BrokerConfig, Pairs};
-use intercom::QuorumRequest;
 use metadata::{Image, METADATA_VERSION, MetadataVersion, Record};
 use network::{PeerError, PeerResponse, PeerVersions};
 use protocol::api_versions_response::ApiVersion;
 use protocol::{ApiKey, FeatureLevelRecord, Request, RequestFrame, encode_response};
+use shard_messages::QuorumRequest;
 
 use crate::QuorumParams;
 use crate::format::{Controllers, FormatRequest};
@@ -67,7 +67,7 @@ pub(crate) fn params() -> QuorumParams {
     QuorumParams {
         connections_max: None,
         report_interval: None,
-        tuning: api::Tuning::DEFAULT,
+        tuning: io_api::Tuning::DEFAULT,
         sasl: Default::default(),
         listeners: Arc::new([]),
         cluster_id: CLUSTER.to_owned(),

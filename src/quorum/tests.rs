@@ -6,11 +6,10 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use api::{Effect, Effects, Event, Machine};
 use base::{Duration, Instant, NodeId, Now, Random, ShardId, Token, Uuid};
 use bytes::Bytes;
 use config::BrokerConfig;
-use intercom::{Endpoint, Message, Published, QuorumReply, QuorumRequest, Reply, Request};
+use io_api::{Effect, Effects, Event, Machine};
 use metadata::{Record, SecurityProtocol, VersionedRecord};
 use protocol::create_topics_request::CreatableTopic;
 use protocol::describe_quorum_request::{PartitionData, TopicData};
@@ -19,6 +18,7 @@ use protocol::{
     RequestFrame, UnregisterBrokerRequest,
 };
 use records::Batches;
+use shard_messages::{Endpoint, Message, Published, QuorumReply, QuorumRequest, Reply, Request};
 use sim_driver::{
     Crash, DirectoryFault, Exit, FaultPlan, PinnedMachine, World, WorldEvent, WorldOptions,
 };
@@ -314,7 +314,7 @@ fn a_new_log_matches_kafkas() {
         assert_eq!(topic.partitions.len(), 3);
         assert_eq!(published.kraft_version, 1);
         for partition in topic.partitions.keys() {
-            let key = intercom::PartitionKey { topic: topic.id, partition: *partition };
+            let key = shard_messages::PartitionKey { topic: topic.id, partition: *partition };
             assert_eq!(published.placement.owner(key), Some(ShardId(0)));
         }
         assert!(matches!(received.replies[0], QuorumReply::BrokerReady(Ok(_))));
@@ -438,7 +438,8 @@ fn new_replicas_are_placed_in_usable_directories() {
     cluster.run_for(Duration::from_millis(50));
     let published = received.borrow_mut().published.pop().expect("a published image");
     let topic = published.image.topic_id("orders").expect("the topic exists");
-    let key = |index| intercom::PartitionKey { topic, partition: base::PartitionIndex(index) };
+    let key =
+        |index| shard_messages::PartitionKey { topic, partition: base::PartitionIndex(index) };
     let chosen = [0, 1].map(|index| published.placement.directory(key(index)));
     assert_eq!(chosen, [Some(usable), Some(cluster.directory_id)]);
 }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use api::{Effect, Effects, SocketEffect, TlsListener, TlsUpdate, TlsUpdateMode};
 use base::Token;
 use config::BrokerConfig;
-use intercom::Message;
+use io_api::{Effect, Effects, SocketEffect, TlsListener, TlsUpdate, TlsUpdateMode};
 use metadata::{Configs, Image, Resource, ResourceType};
+use shard_messages::Message;
 
 #[derive(Debug)]
 pub(crate) struct TlsReloader {

@@ -1,7 +1,7 @@
 //! The objects of a remote segment, in the layout of Aiven's tiered storage plugin: their names,
 //! the manifest and the custom metadata (decision 0055).
 //!
-//! Depends on: `api`, `base`. Deliberately absent: the stores and the ciphers, which are in
+//! Depends on: `io_api`, `base`. Deliberately absent: the stores and the ciphers, which are in
 //! `remote_store`.
 #![deny(clippy::indexing_slicing)]
 

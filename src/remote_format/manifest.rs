@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use api::{RemoteIndex, RemoteSegment, SegmentDescription};
 use base::{LeaderEpoch, NodeId, Offset};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use io_api::{RemoteIndex, RemoteSegment, SegmentDescription};
 use serde_json::{Map, Value, json};
 
 use crate::chunks::ChunkIndex;

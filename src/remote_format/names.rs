@@ -1,7 +1,7 @@
 //! Object keys: `PREFIX` `TOPIC-ID/PARTITION/OFFSET-SEGMENT` `SUFFIX`.
 
-use api::RemoteSegment;
 use base::{Offset, PartitionIndex, TopicId};
+use io_api::RemoteSegment;
 
 /// The suffix of the record batches.
 pub const LOG: &str = ".log";

@@ -1,7 +1,7 @@
 //! The formats against what the plugin writes, and their round trips.
 
-use api::{RemoteIndex, RemoteSegment};
 use base::{LeaderEpoch, Offset, PartitionIndex, Uuid};
+use io_api::{RemoteIndex, RemoteSegment};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::Value;

@@ -13,11 +13,11 @@ use std::net::TcpListener;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
-use admin::{
+use cluster_query::Collector;
+use console::{
     ClusterView, History, Identity, Process, Route, Sample, Thread, TlsStores, TopicRates, View,
 };
 use httpd::{Limits, ReloadingTls, Throttle, ThrottleLimits};
-use inspect::Collector;
 use node::NodePlan;
 use runtime::Monitor;
 use telemetry::NodeReport;
@@ -39,8 +39,8 @@ const CONSOLE_LIMITS: ThrottleLimits =
 /// is off.
 pub(crate) fn start(plan: &NodePlan, tls: Arc<tls::Registry>) -> Result<Option<Monitor>, String> {
     let config = &plan.config;
-    let Some(settings) = admin::Settings::read(config)? else { return Ok(None) };
-    let min_isr = config.settings().get(inspect::MIN_ISR).and_then(config::Value::to_text);
+    let Some(settings) = console::Settings::read(config)? else { return Ok(None) };
+    let min_isr = config.settings().get(cluster_query::MIN_ISR).and_then(config::Value::to_text);
     let identity = Identity {
         node_id: config.node_id,
         cluster_id: plan.cluster_id.to_string(),
@@ -68,7 +68,7 @@ pub(crate) fn start(plan: &NodePlan, tls: Arc<tls::Registry>) -> Result<Option<M
 }
 
 fn listen(
-    settings: admin::Settings,
+    settings: console::Settings,
     observer: &Arc<Observer>,
     brokers: BrokerClient,
 ) -> Result<(), String> {
@@ -88,7 +88,7 @@ fn listen(
 }
 
 fn handler(
-    settings: admin::Settings,
+    settings: console::Settings,
     observer: Arc<Observer>,
     brokers: BrokerClient,
 ) -> httpd::Handler {
@@ -114,7 +114,7 @@ fn handler(
             },
             Route::Health => {
                 let snapshot = collector.snapshot_within(HEALTH_SNAPSHOT_TIMEOUT);
-                pages.run(|| admin::cluster_health(snapshot.as_deref(), &observer.sample()))
+                pages.run(|| console::cluster_health(snapshot.as_deref(), &observer.sample()))
             }
             Route::Lookup(lookup) => {
                 let queue = if lookup.is_search() { &searches } else { &lookups };

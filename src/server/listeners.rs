@@ -24,7 +24,7 @@ pub(crate) fn listeners(config: &BrokerConfig) -> Result<Listeners, String> {
 
 /// The address of the admin listener, if it is on. Also validates its other settings and its store.
 pub(crate) fn admin_address(config: &BrokerConfig) -> Result<Option<SocketAddr>, String> {
-    let Some(settings) = admin::Settings::read(config)? else { return Ok(None) };
+    let Some(settings) = console::Settings::read(config)? else { return Ok(None) };
     let tls = settings.tls.as_ref().map(tls::server_config).transpose();
     let tls = tls.map_err(|error| error.to_string());
     let address = tls.and_then(|_| resolve(&settings.address.host, settings.address.port));

@@ -37,7 +37,7 @@ pub(crate) fn of(config: &BrokerConfig) -> Result<LocalNode, String> {
         let own = addresses(&config.advertised_listeners, &listener.0);
         target(own, listener, sasl.inter_broker.clone()).map_err(client::error::fatal)
     });
-    let min_isr = config.settings().get(inspect::MIN_ISR).and_then(config::Value::to_text);
+    let min_isr = config.settings().get(cluster_query::MIN_ISR).and_then(config::Value::to_text);
     Ok(LocalNode {
         id: config.node_id.0,
         cluster_id: stored.map(|it| it.cluster_id).unwrap_or_default(),

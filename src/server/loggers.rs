@@ -119,11 +119,11 @@ mod tests {
     fn the_crates_of_the_broker_share_its_logger() {
         let filter = filter(&levels(&[("broker::logs", Debug), ("broker::strays", Debug)]));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
-            assert!(tracing::enabled!(target: "broker_core::logs::manager", Level::DEBUG));
+            assert!(tracing::enabled!(target: "broker_replicas::logs::manager", Level::DEBUG));
             assert!(tracing::enabled!(target: "broker_services::log_dirs::strays", Level::DEBUG));
-            assert!(!tracing::enabled!(target: "broker_core::replicas", Level::DEBUG));
+            assert!(!tracing::enabled!(target: "broker_replicas::replicas", Level::DEBUG));
         });
-        assert_eq!(name("broker_core"), "broker");
+        assert_eq!(name("broker_replicas"), "broker");
     }
 
     #[test]
@@ -136,7 +136,8 @@ mod tests {
     fn logs(module: &str) -> bool {
         let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
         let path = module.replace("corelane::", "server::").replace("::", "/");
-        let parts = ["broker_core/", "broker_services/"].map(|it| path.replacen("broker/", it, 1));
+        let parts = ["broker_replicas/", "broker_services/", "broker_shard/"]
+            .map(|it| path.replacen("broker/", it, 1));
         let paths = parts.iter().chain([&path]).map(|path| format!("src/{path}"));
         let files = paths.chain([format!("shards/{path}")]).flat_map(|path| {
             [".rs", "/mod.rs", "/lib.rs"].map(|end| format!("{root}/{path}{end}"))

@@ -53,7 +53,7 @@ mod tests {
     use std::os::unix::process::ExitStatusExt;
     use std::process::{Child, Command, Stdio};
 
-    use api::{Effects, Event, Machine, Now, ShardId};
+    use io_api::{Effects, Event, Machine, Now, ShardId};
     use runtime::{MachineFactory, NodeSpec, Settings, ThreadSpec};
     use rustix::process::Signal;
     use serde_json::Value;

@@ -9,8 +9,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::{Tunable, Tuning};
 use base::{Duration, Instant, Offset, PartitionIndex, ShardId, SortedMap, SortedSet};
+use io_api::{Tunable, Tuning};
 
 use crate::host::{Answer, Asker, Host, Query};
 use crate::mirror::{Subscription, Subscriptions, Update};

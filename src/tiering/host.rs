@@ -1,8 +1,8 @@
 //! What the [`RemoteLogManager`](crate::RemoteLogManager) needs from the shard that runs it.
 
-use api::{RemoteOperation, RemoteSegment, SegmentUpload, Tuning};
 use base::{Duration, LeaderEpoch, Now, Offset, PartitionIndex, ShardId, Token, TopicId};
 use bytes::Bytes;
+use io_api::{RemoteOperation, RemoteSegment, SegmentUpload, Tuning};
 
 use crate::lineage::Lineage;
 use crate::mirror::{Subscriptions, Update};

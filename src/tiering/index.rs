@@ -5,8 +5,8 @@
 
 use std::cmp::Reverse;
 
-use api::RemoteSegment;
 use base::{LeaderEpoch, Offset, Uuid};
+use io_api::RemoteSegment;
 
 use crate::lineage::Lineage;
 use crate::record::Change;

@@ -7,11 +7,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::{RemoteOutcome, RemoteResult, Tunable};
 use base::{
     Duration, Instant, LogRateLimiter, Map, Offset, Random, Set, ShardId, SortedMap, Token,
     TopicId, Uuid,
 };
+use io_api::{RemoteOutcome, RemoteResult, Tunable};
 use telemetry::{CopyDelay, Latency, RemoteCounters, RemoteSizes, TieringReport};
 
 use crate::budgets::{CopyQuota, TaskBudgets};

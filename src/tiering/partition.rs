@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use api::RemoteSegment;
 use base::{Duration, Instant, LeaderEpoch, Offset, Random, Uuid};
+use io_api::RemoteSegment;
 use telemetry::{CopyDelay, RemoteSizes};
 
 use crate::host::{Candidate, Host, Replica, Settings};

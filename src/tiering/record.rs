@@ -2,9 +2,9 @@
 //!
 //! Kafka stops reading the topic at a record that it does not know, so there are no others.
 
-use api::SegmentDescription;
 use base::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, Uuid};
 use bytes::Bytes;
+use io_api::SegmentDescription;
 use protocol::remote_log_segment_metadata_record as added;
 use protocol::remote_log_segment_metadata_update_record as updated;
 use protocol::remote_partition_delete_metadata_record as deleted;

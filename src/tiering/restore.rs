@@ -33,8 +33,8 @@ pub fn restored_offsets(index: &SegmentIndex) -> Option<Range<Offset>> {
 
 #[cfg(test)]
 mod tests {
-    use api::SegmentDescription;
     use base::{NodeId, PartitionIndex};
+    use io_api::SegmentDescription;
 
     use super::*;
     use crate::{Change, PartitionId, Segment, SegmentState};

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use api::SegmentDescription;
 use base::{LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 use bytes::Bytes;
+use io_api::SegmentDescription;
 
 /// Identifies a partition.
 pub type Key = (TopicId, PartitionIndex);

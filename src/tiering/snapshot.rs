@@ -7,9 +7,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::{Tunable, Tuning};
 use base::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, Uuid};
 use bytes::{Buf, BufMut, Bytes};
+use io_api::{Tunable, Tuning};
 use records::{BatchBuilder, Compression, NewRecord};
 
 use crate::index::SegmentIndex;

@@ -9,11 +9,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::{
+use base::{Duration, Instant, LeaderEpoch, Loan, Map, Set, Slab, Token, Uuid};
+use io_api::{
     RemoteError, RemoteErrorKind, RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment,
     SegmentUpload, Tunable, UPLOAD_DURATION_MAX,
 };
-use base::{Duration, Instant, LeaderEpoch, Loan, Map, Set, Slab, Token, Uuid};
 use records::HEADER_BYTES;
 use telemetry::CopyDelay;
 

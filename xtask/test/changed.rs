@@ -11,7 +11,7 @@ use crate::tree::Tree;
 const TABLE: &str = "xtask/test/coverage.txt";
 /// The package of the black-box tests, and the directory of its modules.
 const BLACKBOX: &str = "blackbox";
-const CASES: &str = "tests/cases/";
+const CASES: &str = "tests/blackbox/cases/";
 
 type Names = BTreeSet<String>;
 
@@ -180,7 +180,7 @@ mod tests {
             ("src/group", "group", "base = 1", ""),
             ("src/server", "server", "log = 1\ngroup = 1", ""),
             ("tests/fake", "fake", "", ""),
-            ("tests", "blackbox", "base = 1", "fake = 1"),
+            ("tests/blackbox", "blackbox", "base = 1", "fake = 1"),
         ] {
             let manifest = format!(
                 "[package]\nname = '{name}'\n[dependencies]\n{dependencies}\n\
@@ -188,10 +188,10 @@ mod tests {
             );
             tree.insert(&format!("{directory}/Cargo.toml"), &manifest);
         }
-        tree.insert("tests/cases/main.rs", "");
-        tree.insert("tests/cases/logs.rs", "");
-        tree.insert("tests/cases/groups/mod.rs", "use crate::{\n    logs,\n};");
-        tree.insert("tests/cases/smoke.rs", "fn f() { crate::groups::join(logs); }");
+        tree.insert("tests/blackbox/cases/main.rs", "");
+        tree.insert("tests/blackbox/cases/logs.rs", "");
+        tree.insert("tests/blackbox/cases/groups/mod.rs", "use crate::{\n    logs,\n};");
+        tree.insert("tests/blackbox/cases/smoke.rs", "fn f() { crate::groups::join(logs); }");
         let table = "static: /docs\ncrate log: /docs/recovery.md\n\
                      cases logs: log\ncases groups: group /deploy\ncases smoke: server";
         tree.insert(TABLE, table);
@@ -207,12 +207,12 @@ mod tests {
             ("src/log/lib.rs", "log server", "logs smoke"),
             ("src/base/lib.rs", "base blackbox group log server", "groups logs smoke"),
             ("tests/fake/lib.rs", "fake log", ""),
-            ("tests/cases/smoke.rs", "", "smoke"),
-            ("tests/cases/groups/table.txt", "", "groups smoke"),
-            ("tests/cases/logs.rs", "", "groups logs smoke"),
-            ("tests/cases/deleted.rs", "", ""),
-            ("tests/cases/main.rs", "blackbox", "groups logs smoke"),
-            ("tests/golden/output.txt", "blackbox", "groups logs smoke"),
+            ("tests/blackbox/cases/smoke.rs", "", "smoke"),
+            ("tests/blackbox/cases/groups/table.txt", "", "groups smoke"),
+            ("tests/blackbox/cases/logs.rs", "", "groups logs smoke"),
+            ("tests/blackbox/cases/deleted.rs", "", ""),
+            ("tests/blackbox/cases/main.rs", "blackbox", "groups logs smoke"),
+            ("tests/blackbox/golden/output.txt", "blackbox", "groups logs smoke"),
             ("docs/install.md", "", ""),
             ("docs/recovery.md deploy/unit", "log", "groups"),
             ("docs.txt", all, "groups logs smoke"),

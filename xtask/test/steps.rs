@@ -139,15 +139,15 @@ fn ruff(root: &Path) -> Result<(), String> {
     // The installer's library is in an environment of its own, if it was needed at all.
     let mut command = Command::new(root.join("target/python/bin/mypy"));
     command.args(["--strict", "--ignore-missing-imports", "--cache-dir=target/mypy"]);
-    succeed(command.arg("harness/python").current_dir(root), "mypy")
+    succeed(command.arg("tests/harness/python").current_dir(root), "mypy")
 }
 
 fn javascript(root: &Path) -> Result<(), String> {
-    let (package, mut npm) = (root.join("tests/browser"), Command::new("npm"));
+    let (package, mut npm) = (root.join("tests/blackbox/browser"), Command::new("npm"));
     npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]).current_dir(&package);
     succeed(&mut npm, "npm ci")?;
     for (tool, arguments) in
-        [("biome", ["ci", "--error-on-warnings"]), ("tsc", ["--project", "src/admin/console"])]
+        [("biome", ["ci", "--error-on-warnings"]), ("tsc", ["--project", "src/console/web"])]
     {
         let mut command = Command::new(package.join("node_modules/.bin").join(tool));
         succeed(command.args(arguments).current_dir(root), tool)?;
@@ -200,7 +200,7 @@ fn loom(root: &Path) -> Result<(), String> {
 
 /// Recreates `target/python` if the requirements have changed.
 fn python(root: &Path) -> Result<(), String> {
-    let list = root.join("tests/python/requirements.txt");
+    let list = root.join("tests/blackbox/python/requirements.txt");
     let directory = root.join("target/python");
     let done = directory.join("requirements.txt");
     let wanted = fs::read(&list).map_err(|error| format!("reading {}: {error}", list.display()))?;
@@ -211,7 +211,7 @@ fn python(root: &Path) -> Result<(), String> {
     succeed(venv.args(["-m", "venv", "--clear"]).arg(&directory), "python3 -m venv target/python")?;
     let mut pip = Command::new(directory.join("bin/python"));
     pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r"]).arg(&list);
-    succeed(&mut pip, "pip install -r tests/python/requirements.txt")?;
+    succeed(&mut pip, "pip install -r tests/blackbox/python/requirements.txt")?;
     fs::write(&done, wanted).map_err(|error| format!("writing {}: {error}", done.display()))
 }
 

@@ -18,7 +18,7 @@ const FILES_SKIPPED: &[&str] = &[
     "xtask/testdata/",
     "Cargo.lock",
     "LICENSE",
-    "tests/browser/package-lock.json",
+    "tests/blackbox/browser/package-lock.json",
 ];
 
 #[derive(Default)]

@@ -3,8 +3,8 @@
 
 use std::error::Error;
 
-use api::{RemoteError, RemoteErrorKind};
 use http::StatusCode;
+use io_api::{RemoteError, RemoteErrorKind};
 use object_store::RetryError;
 use object_store::client::HttpError;
 

@@ -19,9 +19,9 @@ mod uploads;
 use std::ops::Range;
 use std::sync::Arc;
 
-use api::{RemoteErrorKind, RemoteResult};
 use bytes::{Bytes, BytesMut};
 use http::{StatusCode, Uri};
+use io_api::{RemoteErrorKind, RemoteResult};
 use object_store::list::{PaginatedListOptions, PaginatedListResult, PaginatedListStore};
 use object_store::multipart::MultipartStore;
 use object_store::path::Path;

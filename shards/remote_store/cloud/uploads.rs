@@ -3,8 +3,8 @@
 
 use std::sync::Once;
 
-use api::RemoteResult;
 use http::Method;
+use io_api::RemoteResult;
 use object_store::path::Path;
 use serde::Deserialize;
 

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use api::{FileRef, FileSlice, RemoteOperation};
+use io_api::{FileRef, FileSlice, RemoteOperation};
 use remote_format::CustomMetadata;
 use tempfile::{TempDir, tempdir};
 

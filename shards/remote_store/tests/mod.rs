@@ -10,10 +10,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use api::RemoteErrorKind::{self, Busy, Corrupt, Denied, NotFound, Unavailable};
-use api::{Part, RemoteIndex, RemoteResult, RemoteSegment, SegmentDescription, SegmentUpload};
 use base::{LeaderEpoch, NodeId, Offset, PartitionIndex, Random, Uuid};
 use bytes::Bytes;
+use io_api::RemoteErrorKind::{self, Busy, Corrupt, Denied, NotFound, Unavailable};
+use io_api::{Part, RemoteIndex, RemoteResult, RemoteSegment, SegmentDescription, SegmentUpload};
 use openssl::pkey::{PKey, Private};
 use openssl::rsa::Rsa;
 use remote_format::names::{self, INDEXES, LOG, MANIFEST};

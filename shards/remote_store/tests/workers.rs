@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use api::RemoteOperation::{self, Delete, Open};
-use api::{RemoteOutcome, RemoteStorage as _, RemoteThreads};
+use io_api::RemoteOperation::{self, Delete, Open};
+use io_api::{RemoteOutcome, RemoteStorage as _, RemoteThreads};
 
 use super::*;
 use crate::workers::Perform;

@@ -7,8 +7,8 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use api::DiskSample;
 use base::Duration;
+use io_api::DiskSample;
 use uring::{JobQueue, ThreadPool};
 
 use super::reclaimer::Reclaimer;

@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::{FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult, SocketId, Token};
 use bytes::{Bytes, BytesMut};
+use io_api::{FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult, SocketId, Token};
 use uring::{JobQueue, OpenFile, io_error};
 
 use super::shortages::despite_shortages;

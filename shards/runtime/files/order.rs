@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use api::{FileEffect, IoResult, Token};
+use io_api::{FileEffect, IoResult, Token};
 
 use crate::context::MachineId;
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use api::IoErrorKind;
+use io_api::IoErrorKind;
 use uring::{io_error, is_shortage};
 
 use crate::shared::Shared;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{CloseReason, Event, SocketId};
+use io_api::{CloseReason, Event, SocketId};
 use uring::Operation;
 
 use super::{Context, Network};

@@ -140,7 +140,8 @@ mod tests {
         // A file system without `RWF_NOWAIT` leaves every slice to `sendfile`.
         let can_copy = files[0].read_cached(&mut BytesMut::with_capacity(1), 0, 1).is_ok();
         let (mut scratch, counters) = (Scratch::default(), &Counters::default());
-        let budget = Budget { file_bytes: 100, sent_bytes: 0, counters, now: api::Instant::ZERO };
+        let budget =
+            Budget { file_bytes: 100, sent_bytes: 0, counters, now: io_api::Instant::ZERO };
         // Capital letters are those of the last send.
         for (header, file, position, left, expected) in [
             ("1", 0, 0, 2, "1ab1"),

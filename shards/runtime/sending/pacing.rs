@@ -1,8 +1,8 @@
 //! Limits each connection's sends from the disk to the rate that the scheduler sets, and measures
 //! how late the core's turns are meanwhile (decision 0075).
 
-use api::ColdReads;
 use base::{Duration, Instant, Timers};
+use io_api::ColdReads;
 
 use crate::context::ConnectionKey;
 
@@ -109,7 +109,7 @@ impl ColdReadPacer {
 
 #[cfg(test)]
 mod tests {
-    use api::{SocketId, Token};
+    use io_api::{SocketId, Token};
 
     use super::*;
 

@@ -9,9 +9,9 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 
-use api::{Event, FileRef, FileSlice, Part, SocketEffect};
 use bytes::Bytes;
 use fixture::{listener, machine, next, start, stop, with_few_descriptors};
+use io_api::{Event, FileRef, FileSlice, Part, SocketEffect};
 use runtime::{Node, Settings};
 
 /// More than the socket buffers of both sides take.
@@ -35,7 +35,7 @@ fn server(files: &[FileRef]) -> (Node, SocketAddr) {
     let length = (RESPONSE_BYTES / files.len()) as u32;
     let slice = |file: &FileRef| Part::File(FileSlice { file: file.clone(), position: 0, length });
     let slices: Vec<Part> = files.iter().map(slice).collect();
-    let serve = move |event: &Event<u64>, effects: &mut api::Effects<u64>| {
+    let serve = move |event: &Event<u64>, effects: &mut io_api::Effects<u64>| {
         fixture::echo(event, effects);
         if let Event::Received { socket, bytes } = event
             && *bytes == Bytes::from_static(b"F")

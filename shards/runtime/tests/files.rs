@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use api::{Advice, Event, FileEffect, FileOutcome, FileRef, IoErrorKind, Token};
 use bytes::Bytes;
 use fixture::{machine, next, start, stop};
+use io_api::{Advice, Event, FileEffect, FileOutcome, FileRef, IoErrorKind, Token};
 use runtime::{MachineFactory, Node, Settings};
 
 /// A node with one [`Shard`].
@@ -70,7 +70,7 @@ impl Shard {
             for batch in requested.try_iter() {
                 batch.into_iter().for_each(|effect| effects.file(effect));
             }
-            effects.push(api::Effect::WakeAt(now.mono + base::Duration::from_millis(1)));
+            effects.push(io_api::Effect::WakeAt(now.mono + base::Duration::from_millis(1)));
         });
         (Self { requests, outcomes }, script)
     }
@@ -86,11 +86,11 @@ impl Shard {
         outcome
     }
 
-    fn write(&self, file: &FileRef, position: u64, bytes: &[u8]) -> Result<(), api::IoError> {
+    fn write(&self, file: &FileRef, position: u64, bytes: &[u8]) -> Result<(), io_api::IoError> {
         self.perform(write(file, position, bytes)).done()
     }
 
-    fn read(&self, file: &FileRef, position: u64, length: u32) -> Result<Bytes, api::IoError> {
+    fn read(&self, file: &FileRef, position: u64, length: u32) -> Result<Bytes, io_api::IoError> {
         let file = file.clone();
         self.perform(FileEffect::Read { token: TOKEN, file, position, length }).read()
     }
@@ -110,7 +110,7 @@ fn disk_dir() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory")
 }
 
-fn kind<R: std::fmt::Debug>(result: Result<R, api::IoError>) -> IoErrorKind {
+fn kind<R: std::fmt::Debug>(result: Result<R, io_api::IoError>) -> IoErrorKind {
     result.expect_err("is refused").kind
 }
 
@@ -308,7 +308,7 @@ fn discarded_files_are_freed_at_the_scheduled_rate() {
     let scheduler = fixture::scheduler(move |sample| {
         let _ = sender.send(sample.disks[0]);
         let is_limited = lifted.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty);
-        api::IoRates { removals: vec![is_limited.then_some(1)], ..Default::default() }
+        io_api::IoRates { removals: vec![is_limited.then_some(1)], ..Default::default() }
     });
     let settings = Settings { disks: vec![dir.path().into()], ..Settings::default() };
     let (node, path) = (start(vec![vec![machine, scheduler]], settings), dir.path().join("a"));
@@ -707,7 +707,8 @@ fn stalled_disk_of_many_shards() {
     const SHARDS: usize = 24;
     let ([stalled, healthy], token) = ([disk_dir(), disk_dir()], TOKEN);
     let disks = vec![stalled.path().into(), healthy.path().into()];
-    let settings = Settings { disks, urgent_shard: Some(api::ShardId(0)), ..Settings::default() };
+    let settings =
+        Settings { disks, urgent_shard: Some(io_api::ShardId(0)), ..Settings::default() };
     let (node, [urgent, shards @ ..]) = start_shards::<SHARDS>(settings);
     // Opening a pipe waits for its writer.
     let pipe = stalled.path().join("pipe");

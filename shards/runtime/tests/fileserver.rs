@@ -12,9 +12,9 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use api::{CloseReason, Event, FileRef, FileSlice, Part, SocketEffect};
 use bytes::Bytes;
 use fixture::{connect, listener_with, machine, next, secure, start, stop};
+use io_api::{CloseReason, Event, FileRef, FileSlice, Part, SocketEffect};
 use runtime::{Node, Settings};
 
 const FILE_BYTES: usize = 24 << 20;
@@ -53,7 +53,7 @@ fn server(path: &Path, tls: bool) -> (Node, SocketAddr, Receiver<Event<u64>>) {
     let file = FileRef::new(path);
     let (sender, events) = channel();
     let serve = {
-        move |event: &Event<u64>, effects: &mut api::Effects<u64>| {
+        move |event: &Event<u64>, effects: &mut io_api::Effects<u64>| {
             if let Event::Received { socket, bytes } = event {
                 for request in bytes {
                     let parts = response(*request, &file);
@@ -189,7 +189,7 @@ fn cold_reads_of_a_delayed_core_are_postponed_and_complete() {
     let mut is_late = false;
     let scheduler = fixture::scheduler(move |sample| {
         is_late |= sample.cold_reads.is_some_and(|it| it.turn_delay > Duration::from_millis(5));
-        api::IoRates { cold_reads: is_late.then_some(8 << 20), ..Default::default() }
+        io_api::IoRates { cold_reads: is_late.then_some(8 << 20), ..Default::default() }
     });
     let node = start(vec![vec![serve, scheduler]], Settings::default());
     let (mut stream, started) = (connect(next(&address)), Instant::now());

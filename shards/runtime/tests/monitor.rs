@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use api::{Effect, Effects, Event, ShardId};
 use fixture::{machine, next, start, stop};
+use io_api::{Effect, Effects, Event, ShardId};
 use runtime::{Monitor, Settings};
 
 const STALL: Duration = Duration::from_millis(60);

@@ -10,8 +10,8 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
 
-use api::{Effect, Effects, Event, Instant, ShardId};
 use fixture::{TIMEOUT, listener, machine, next, start, stop};
+use io_api::{Effect, Effects, Event, Instant, ShardId};
 use runtime::{Backend, MachineFactory, Node, NodeSpec, RunError, Settings, ThreadSpec, cores};
 
 /// Both machines on one thread, and each on its own.
@@ -150,11 +150,15 @@ fn a_connection_that_moves_after_every_read_loses_no_byte() {
     let (sender, ended) = channel();
     let mover = |to| {
         let (sender, mut stream) = (sender.clone(), Vec::new());
-        move |event: &mut Event<u64>, effects: &mut api::Effects<u64>| match event {
+        move |event: &mut Event<u64>, effects: &mut io_api::Effects<u64>| match event {
             Event::Received { socket, bytes } => {
                 stream.extend_from_slice(bytes);
                 let state = Box::new(std::mem::take(&mut stream));
-                effects.socket(api::SocketEffect::Move { socket: *socket, to: ShardId(to), state });
+                effects.socket(io_api::SocketEffect::Move {
+                    socket: *socket,
+                    to: ShardId(to),
+                    state,
+                });
             }
             Event::Moved { state, .. } => stream.append(state.downcast_mut().unwrap()),
             Event::Closed { .. } => sender.send(stream.clone()).unwrap(),
@@ -181,7 +185,7 @@ fn a_connection_handed_to_a_full_shard_is_reported_as_closed() {
     let (sender, events) = channel();
     let first = machine(move |now, event, effects| match event {
         Event::Accepted { socket, .. } => {
-            effects.socket(api::SocketEffect::HandOver { socket, to: ShardId(1), listener: 3 });
+            effects.socket(io_api::SocketEffect::HandOver { socket, to: ShardId(1), listener: 3 });
         }
         event => listen(now, event, effects),
     });
@@ -208,7 +212,7 @@ fn connections_are_handed_to_another_thread_and_stay_there() {
         Event::Opened { .. } => panic!("connection {event:?} belongs to shard 1"),
         Event::Accepted { socket, .. } => {
             let to = ShardId(1);
-            effects.socket(api::SocketEffect::HandOver { socket, to, listener: 3 });
+            effects.socket(io_api::SocketEffect::HandOver { socket, to, listener: 3 });
         }
         event => listen(now, event, effects),
     });

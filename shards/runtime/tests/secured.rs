@@ -8,9 +8,9 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, channel};
 
-use api::{CloseReason, Event, Part, SocketEffect, Token};
 use base::{Duration, HostPort};
 use fixture::{echo, listener_with, machine, next, secure, start, stop};
+use io_api::{CloseReason, Event, Part, SocketEffect, Token};
 use runtime::{Node, Settings};
 
 /// An echo server that reports principals and close reasons.

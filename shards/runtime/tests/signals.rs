@@ -8,8 +8,8 @@ mod fixture;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, ExitCode, Stdio};
 
-use api::{Effect, Effects, Event, ShardId};
 use fixture::machine;
+use io_api::{Effect, Effects, Event, ShardId};
 use runtime::{Backend, NodeSpec, RunError, Settings, ThreadSpec, run};
 
 fn main() -> ExitCode {

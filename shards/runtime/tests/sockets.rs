@@ -10,10 +10,10 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
-use api::{CloseReason, Effects, Event, IoErrorKind, Part, SocketEffect, SocketId, Token};
 use base::HostPort;
 use bytes::Bytes;
 use fixture::{LISTENER, TIMEOUT, connect, listener, machine, next, start, stop};
+use io_api::{CloseReason, Effects, Event, IoErrorKind, Part, SocketEffect, SocketId, Token};
 use runtime::{Node, Settings, SocketBuffers};
 
 /// A node with one listening machine, which calls `react` and forwards socket events to the test.

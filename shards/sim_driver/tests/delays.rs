@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use api::{Effects, Event, Machine, Part, SocketEffect, SocketId};
 use base::{Duration, HostPort, Instant, Now, ShardId, Token};
+use io_api::{Effects, Event, Machine, Part, SocketEffect, SocketId};
 use sim_driver::{Direction, FaultPlan, PinnedMachine, Route, World, WorldOptions};
 
 const PORT: u16 = 9092;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use api::{
-    Effect, Effects, Event, FileEffect, FileRef, FileSlice, Machine, Part, SocketEffect, SocketId,
-};
 use base::{Instant, Now, Random, ShardId, Token};
 use bytes::Bytes;
+use io_api::{
+    Effect, Effects, Event, FileEffect, FileRef, FileSlice, Machine, Part, SocketEffect, SocketId,
+};
 use sim_driver::{
     ClientSocket, Crash, DriverBug, Exit, FaultPlan, PinnedMachine, World, WorldEvent, WorldOptions,
 };
@@ -55,7 +55,7 @@ impl Machine for Frontend {
             Event::Listening { result: Ok(_), .. } => {}
             Event::Listening { result: Err(error), .. } => {
                 // The port of a crashed process stays bound briefly.
-                assert_eq!(error.kind, api::IoErrorKind::AddressInUse);
+                assert_eq!(error.kind, io_api::IoErrorKind::AddressInUse);
                 effects.push(Effect::WakeAt(now.mono + base::Duration::from_millis(10)));
             }
             Event::Accepted { socket, .. } => {
@@ -111,7 +111,7 @@ impl Log {
         }
     }
 
-    fn file_event(&mut self, outcome: api::FileOutcome, effects: &mut Effects<Message>) {
+    fn file_event(&mut self, outcome: io_api::FileOutcome, effects: &mut Effects<Message>) {
         let token = Token::NONE;
         let file = self.file.clone();
         let directory = |path: &str| FileEffect::SyncDirectory { token, directory: path.into() };
@@ -345,11 +345,11 @@ impl Machine for FileServer {
                 let token = Token::NONE;
                 effects.file(FileEffect::Read { token, file, position: 0, length: 1 });
             }
-            Event::File { outcome: api::FileOutcome::Read(_), .. } => {
+            Event::File { outcome: io_api::FileOutcome::Read(_), .. } => {
                 let path = "/data/payload".into();
                 effects.file(FileEffect::Remove { token: Token::NONE, path, files: Vec::new() });
             }
-            Event::Closed { reason, .. } => assert_eq!(reason, api::CloseReason::Requested),
+            Event::Closed { reason, .. } => assert_eq!(reason, io_api::CloseReason::Requested),
             Event::Stop => effects.push(Effect::Stopped),
             _ => {}
         }

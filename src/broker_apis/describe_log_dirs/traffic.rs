@@ -1,10 +1,10 @@
 //! The broker's recent traffic, which a tagged field requests instead of the directories.
 
 use base::{ShardId, SortedMap};
-use broker::handlers::exchange::{Continuation, Exchange};
+use broker_shard::handlers::exchange::{Continuation, Exchange};
 use cluster_state::{Traffic, TrafficRates};
-use intercom::typed::RecentTraffic;
 use protocol::{DescribeLogDirsRequest, DescribeLogDirsResponse, UnknownTags};
+use shard_messages::typed::RecentTraffic;
 use telemetry::{TRAFFIC_INTERVAL_MS, TrafficCounters, TrafficSample};
 
 #[derive(Debug, Default)]

@@ -5,12 +5,12 @@
 //! has records, all of them watch their partitions.
 
 use base::{Instant, ShardId, SortedMap, SortedSet};
-use broker::handlers::exchange::{Continuation, Exchange};
-use intercom::{
+use broker_shard::handlers::exchange::{Continuation, Exchange};
+use protocol::ErrorCode;
+use shard_messages::{
     AcknowledgeFailure, PartitionKey, ShareAction, ShareDemand, ShareMember, ShareRecords,
     ShareReply,
 };
-use protocol::ErrorCode;
 use share_partition::{Acknowledgements, Budget};
 
 use super::response::Response;

@@ -7,18 +7,18 @@ use std::sync::Arc;
 
 use acl::Operation;
 use base::{Instant, PartitionIndex, ShardId, SortedMap, TopicId};
-use broker::handlers::apis::Api;
-use broker::handlers::exchange::{Continuation, Exchange};
-use broker::handlers::share_sessions::{FINAL_EPOCH, INITIAL_EPOCH};
+use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::exchange::{Continuation, Exchange};
+use broker_shard::handlers::share_sessions::{FINAL_EPOCH, INITIAL_EPOCH};
 use delivery::{Delivery, Wait};
-use intercom::typed::NoRequest;
-use intercom::{AcknowledgeFailure, PartitionKey, ShareMember};
 use network::descriptor;
 use protocol::{
     DecodeError, ErrorCode, RequestFrame, ShareAcknowledgeRequest, ShareFetchRequest,
     ShareFetchResponse, Str,
 };
 use response::Response;
+use shard_messages::typed::NoRequest;
+use shard_messages::{AcknowledgeFailure, PartitionKey, ShareMember};
 use share_partition::{AcknowledgeError, Acknowledgements, Budget};
 use telemetry::TopicCounters;
 

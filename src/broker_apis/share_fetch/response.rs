@@ -1,17 +1,17 @@
 //! Builds the response to ShareFetch or ShareAcknowledge.
 
-use api::Part;
 use base::SortedMap;
-use broker::handlers::exchange::Exchange;
-use broker::handlers::leader_hints;
-use broker::handlers::stages::next_stage;
 use broker_services::share::GroupSettings;
-use intercom::{AcknowledgeFailure, PartitionKey, ShareRecords};
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::leader_hints;
+use broker_shard::handlers::stages::next_stage;
+use io_api::Part;
 use protocol::{
     ErrorCode, Records, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest,
     ShareFetchResponse, Str, share_acknowledge_response as acknowledge,
     share_fetch_response as fetch,
 };
+use shard_messages::{AcknowledgeFailure, PartitionKey, ShareRecords};
 use share_partition::{AcknowledgeError, AcquiredRecords};
 use telemetry::TopicCounters;
 

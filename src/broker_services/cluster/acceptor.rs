@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
-use api::{Effect, IoResult, SocketEffect, SocketId};
 use base::{Instant, ShardId, Token};
-use broker_core::context::Context;
-use broker_core::setup::Setup;
-use intercom::{ConnectionNotice, Endpoint, Message, Request};
+use broker_replicas::context::Context;
+use broker_replicas::setup::Setup;
+use io_api::{Effect, IoResult, SocketEffect, SocketId};
 use network::ConnectionGate;
 use quota::{ConnectionChange, ConnectionConfig};
+use shard_messages::{ConnectionNotice, Endpoint, Message, Request};
 
 use super::listeners::{Listeners, number_of};
 
@@ -200,7 +200,7 @@ impl Acceptor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use broker_core::fixture::Fixture;
+    use broker_replicas::fixture::Fixture;
 
     const LISTENER: Token = Token::from_bits(0);
 

@@ -1,10 +1,10 @@
 //! Reports the log directory of each replica to the controller (KIP-858, `AssignmentsManager`).
 
-use api::Tunable;
 use base::{SortedMap, Uuid};
-use broker_core::context::Context;
-use intercom::{PartitionKey, QuorumRequest};
+use broker_replicas::context::Context;
+use io_api::Tunable;
 use metadata::RESERVED_DIRECTORIES;
+use shard_messages::{PartitionKey, QuorumRequest};
 
 /// Assignments per request. The controller writes them as one batch.
 const BATCH_SIZE_MAX: Tunable = Tunable::new("directory assignments", 1, 2_000);
@@ -81,7 +81,7 @@ fn assigned_directory(cx: &Context<'_>, key: PartitionKey) -> Option<Uuid> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use broker_core::fixture::{DIRECTORY_IDS, Fixture, key};
+    use broker_replicas::fixture::{DIRECTORY_IDS, Fixture, key};
 
     #[test]
     fn assignments_wait_for_the_registration() {

@@ -7,10 +7,10 @@
 //!
 //! All offsets are those of the metadata log.
 
-use api::Effect;
 use base::Offset;
-use broker_core::context::Context;
-use intercom::Message;
+use broker_replicas::context::Context;
+use io_api::Effect;
+use shard_messages::Message;
 
 /// How far this shard's deletions have settled.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ impl DeletionTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use broker_core::fixture::Fixture;
+    use broker_replicas::fixture::Fixture;
 
     #[test]
     fn a_deletion_settles_after_the_rename_and_a_checkpoint() {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use base::NodeId;
 use base::{SortedMap, SortedSet};
-use broker_core::logs::PartitionConfig;
-use broker_core::setup::Setup;
+use broker_replicas::logs::PartitionConfig;
+use broker_replicas::setup::Setup;
 use config::{BrokerConfig, Layers, Pairs};
 use metadata::{Image, Resource, ResourceType};
 
@@ -94,7 +94,7 @@ fn overrides(image: &Image, resource: &Resource) -> Pairs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use broker_core::fixture::Fixture;
+    use broker_replicas::fixture::Fixture;
 
     #[test]
     fn the_move_rate_prefers_this_brokers_override() {

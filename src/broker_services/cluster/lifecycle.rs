@@ -11,11 +11,11 @@
 //!
 //! Only the primary shard registers and checkpoints. The other shards skip those stages.
 
-use api::Effect;
 use base::{ShardId, Token, Uuid};
-use broker_core::context::Context;
-use broker_core::setup::Setup;
-use intercom::{Endpoint, QuorumRequest, Request};
+use broker_replicas::context::Context;
+use broker_replicas::setup::Setup;
+use io_api::Effect;
+use shard_messages::{Endpoint, QuorumRequest, Request};
 use telemetry::BrokerState;
 
 use crate::log_dirs::LogDirs;
@@ -168,7 +168,7 @@ impl Lifecycle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use broker_core::fixture::Fixture;
+    use broker_replicas::fixture::Fixture;
 
     #[test]
     fn running_needs_both_the_registration_and_an_unfenced_image() {

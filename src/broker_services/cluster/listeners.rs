@@ -3,15 +3,15 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use api::{IoErrorKind, IoResult, SocketEffect};
 use base::{HostPort, Instant, ShardId, SortedMap, Timers, Token};
-use broker_core::context::Context;
-use broker_core::setup::Setup;
+use broker_replicas::context::Context;
+use broker_replicas::setup::Setup;
 use config::{BrokerConfig, Listener};
-use intercom::{ConnectionNotice, Endpoint, Request};
+use io_api::{IoErrorKind, IoResult, SocketEffect};
 use metadata::SecurityProtocol;
 use network::Bound;
 use sasl::ListenerSasl;
+use shard_messages::{ConnectionNotice, Endpoint, Request};
 
 #[derive(Debug)]
 struct Slot {

@@ -5,13 +5,13 @@
 
 use std::collections::VecDeque;
 
-use api::Tunable;
 use base::{Duration, Instant, Map, NodeId, PartitionIndex, ShardId, SortedMap, Token};
-use broker_core::context::Context;
-use broker_core::inter_broker::{Channel, InterBrokerClient, RequestId};
+use broker_replicas::context::Context;
+use broker_replicas::inter_broker::{Channel, InterBrokerClient, RequestId};
 use config::BrokerConfig;
-use intercom::{PartitionKey, Request};
+use io_api::Tunable;
 use network::{PeerRequest, PeerResponse};
+use shard_messages::{PartitionKey, Request};
 
 /// Items per request. It keeps a request's memory charge at the receiver below 1 MiB.
 pub const BATCH_ITEMS_MAX: usize = 256;

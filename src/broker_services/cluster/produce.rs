@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::{CompactSort, Set, Token};
-use broker_core::inter_broker::Channel;
+use broker_replicas::inter_broker::Channel;
 use bytes::Bytes;
-use intercom::{AppendPartition, AppendRequest, PartitionKey, Request};
 use network::{PeerRequest, PeerResponse};
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{ErrorCode, ProduceRequest, Records};
+use shard_messages::{AppendPartition, AppendRequest, PartitionKey, Request};
 
 use super::outbox::{Destination, Item};
 

@@ -9,14 +9,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::Tunable;
 use base::{
     Map, NodeId, Offset, PartitionIndex, ShardId, SortedMap, SortedSet, TopicId, TopicPartition,
 };
-use broker_core::logs::PartitionConfig;
-use broker_core::setup::Setup;
-use intercom::{PartitionKey, Published};
+use broker_replicas::logs::PartitionConfig;
+use broker_replicas::setup::Setup;
+use io_api::Tunable;
 use metadata::{Change, Configs, Image, Partition, Resource, ResourceType, Topic, TopicChange};
+use shard_messages::{PartitionKey, Published};
 
 use super::dynamic_config::DynamicConfig;
 
@@ -363,7 +363,7 @@ mod tests {
     use protocol::RegisterBrokerRecord;
 
     use super::*;
-    use broker_core::fixture::{Fixture, TOPIC, key};
+    use broker_replicas::fixture::{Fixture, TOPIC, key};
 
     /// Publishes the image that `edit` makes, while the shard hosts the partitions `hosted`.
     fn publish(

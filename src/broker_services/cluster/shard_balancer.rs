@@ -2,7 +2,7 @@
 //! (decision 0067). It runs on the primary shard. All loads are shares of one core.
 
 use base::{Duration, Instant, Map, ShardId, Token};
-use intercom::{BusyReport, PartitionKey};
+use shard_messages::{BusyReport, PartitionKey};
 
 /// A shard below this load delays no request.
 const BUSY_MIN: f32 = 0.1;
@@ -133,7 +133,7 @@ impl ShardBalancer {
 #[cfg(test)]
 mod tests {
     use base::Random;
-    use broker_core::fixture::key;
+    use broker_replicas::fixture::key;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! How the group coordinator is configured and hosted.
 
 use base::{Duration, Random, TopicPartition};
-use broker_core::topics::OFFSETS_TOPIC;
+use broker_replicas::topics::OFFSETS_TOPIC;
 use config::BrokerConfig;
 use coordinator::WriteConfig;
 use group::{

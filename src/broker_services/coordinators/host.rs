@@ -6,19 +6,19 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::vec::IntoIter;
 
-use api::{Tunable, Tuning};
 use base::{
     Duration, Instant, LeaderEpoch, Now, Random, SortedMap, SortedSet, TimerId, Timers, Token,
     TopicPartition,
 };
-use broker_core::mail::Requester;
-use broker_core::replicas::PartitionEvent;
+use broker_replicas::mail::Requester;
+use broker_replicas::replicas::PartitionEvent;
 use bytes::Bytes;
 use coordinator::{
     Coordinator, CoordinatorError, Output, Phase, RECORD_WORK, StateMachine, WriteConfig,
 };
-use intercom::{CoordinatorRequest, PartitionKey};
+use io_api::{Tunable, Tuning};
 use metadata::Image;
+use shard_messages::{CoordinatorRequest, PartitionKey};
 use telemetry::CoordinatorCounts;
 
 use super::loader::{Loader, Progress};

@@ -1,7 +1,7 @@
 //! When coordinators load and unload, on real replicas.
 
-use broker_core::fixture::Fixture;
-use broker_core::logs::testing::{TestShard, config, key, new_log, requester, state};
+use broker_replicas::fixture::Fixture;
+use broker_replicas::logs::testing::{TestShard, config, key, new_log, requester, state};
 use protocol::RegisterBrokerRecord;
 
 use super::*;

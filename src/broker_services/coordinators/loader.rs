@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
-use api::{Part, Tunable, Tuning};
 use base::Offset;
-use broker_core::replicas::{CoordinatorLog, LoadRead};
+use broker_replicas::replicas::{CoordinatorLog, LoadRead};
 use bytes::{Bytes, BytesMut};
-use intercom::PartitionKey;
+use io_api::{Part, Tunable, Tuning};
+use shard_messages::PartitionKey;
 
 use super::log::Logs;
 

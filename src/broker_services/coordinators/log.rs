@@ -1,13 +1,13 @@
 //! The coordinators' access to their partitions.
 
-use api::{FileEffect, FileSlice};
 use base::Offset;
-use broker_core::context::Context;
-use broker_core::files::FileStep;
-use broker_core::replicas::{CoordinatorLog, LoadRead, ReplicaManager, VerificationGuard};
+use broker_replicas::context::Context;
+use broker_replicas::files::FileStep;
+use broker_replicas::replicas::{CoordinatorLog, LoadRead, ReplicaManager, VerificationGuard};
 use coordinator::Append;
-use intercom::PartitionKey;
+use io_api::{FileEffect, FileSlice};
 use protocol::ErrorCode;
+use shard_messages::PartitionKey;
 
 /// The bytes that take about as long to append as one unit of a coordinator's work.
 const BYTES_PER_WORK: usize = 128;

@@ -2,12 +2,12 @@
 //! includes the group's partition or, under transaction version 2, has added it (KIP-890).
 
 use base::{Duration, Instant, Slab, TimerId, Timers, Token, TopicPartition};
-use broker_core::mail::Requester;
-use broker_core::replicas::{Verification, VerificationGuard};
-use broker_core::topics::OFFSETS_TOPIC;
+use broker_replicas::mail::Requester;
+use broker_replicas::replicas::{Verification, VerificationGuard};
+use broker_replicas::topics::OFFSETS_TOPIC;
 use group::{GroupEnvelope, GroupRequest, OffsetTransaction};
-use intercom::{CoordinatorRequest, PartitionKey};
 use protocol::ErrorCode;
+use shard_messages::{CoordinatorRequest, PartitionKey};
 
 /// From this version on, clients send no AddOffsetsToTxn.
 const VERSION_IMPLICIT_ADD: i16 = 5;

@@ -4,7 +4,7 @@
 //! wait for memory. They borrow from a budget of their own, and are refused if it has no room.
 
 use base::{Loan, Map, SharedMemory};
-use broker_core::mail::Requester;
+use broker_replicas::mail::Requester;
 use group::{GroupEnvelope, GroupRequest};
 
 /// The bookkeeping of a request, and of each of its protocols or assignments.

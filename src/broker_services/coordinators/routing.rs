@@ -4,8 +4,8 @@
 //! reply leaves when every part has its response.
 
 use base::{Slab, Token};
-use broker_core::mail::Requester;
-use broker_core::part_results::PartResults;
+use broker_replicas::mail::Requester;
+use broker_replicas::part_results::PartResults;
 
 /// The requests that wait for coordinators with responses of type `R`.
 #[derive(Debug)]

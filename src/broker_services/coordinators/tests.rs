@@ -2,21 +2,21 @@
 
 use std::collections::VecDeque;
 
-use api::{FileSlice, Part};
 use base::{
     Duration, Instant, LeaderEpoch, Now, Offset, PartitionIndex, Random, ShardId, Token,
     TopicPartition, Uuid,
 };
-use broker_core::mail::Requester;
-use broker_core::replicas::{CoordinatorLog, LoadRead, PartitionEvent};
+use broker_replicas::mail::Requester;
+use broker_replicas::replicas::{CoordinatorLog, LoadRead, PartitionEvent};
 use bytes::Bytes;
 use coordinator::{
     Append, CoordinatorError, KeyValue, Position, ReplayError, Replayed, StateMachine, Turn,
     WriteConfig,
 };
-use intercom::{CoordinatorRequest, PartitionKey};
+use io_api::{FileSlice, Part};
 use metadata::Image;
 use protocol::ErrorCode;
+use shard_messages::{CoordinatorRequest, PartitionKey};
 use telemetry::CoordinatorCounts;
 
 use super::host::{Host, HostOutput, Hosted};
@@ -161,7 +161,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let (host, now) = (
-            Host::new((), Random::new(1), 3, api::Tuning::DEFAULT),
+            Host::new((), Random::new(1), 3, io_api::Tuning::DEFAULT),
             Now { mono: Instant::ZERO, wall_ms: 1 },
         );
         Self { host, log: FakeLog::default(), now, replies: Vec::new(), actions: Vec::new() }
@@ -369,7 +369,7 @@ fn a_changed_batch_size_limit_applies_without_a_reload() {
 #[test]
 fn a_large_request_takes_several_turns_and_lets_others_pass() {
     let mut fixture = Fixture {
-        host: Host::new((), Random::new(1), 1 << 16, api::Tuning::DEFAULT),
+        host: Host::new((), Random::new(1), 1 << 16, io_api::Tuning::DEFAULT),
         ..Fixture::new()
     };
     fixture.request(&vec![OTHER; 3 * WORK_PER_TURN.default_count() / PART_WORK]);

@@ -6,9 +6,9 @@
 //! because the old files would be wrong after a truncation.
 
 use base::{Duration, Instant, Offset, ShardId, SortedMap, SortedSet, TopicPartition};
-use broker_core::mail::Requester;
+use broker_replicas::mail::Requester;
 use commitlog::CheckpointKind;
-use intercom::CheckpointReport;
+use shard_messages::CheckpointReport;
 
 use super::ledger::Ledger;
 
@@ -228,11 +228,11 @@ mod tests {
     #[test]
     fn a_log_that_no_shard_reports_keeps_its_entry() {
         let mut rounds = CheckpointRounds::new(1);
-        let log = intercom::LogPosition {
-            registration: intercom::Registration::default(),
+        let log = shard_messages::LogPosition {
+            registration: shard_messages::Registration::default(),
             report: 0,
             directory: 0,
-            partition: broker_core::fixture::name(0),
+            partition: broker_replicas::fixture::name(0),
             recovery_point: Offset(5),
             log_start_offset: Offset(5),
             high_watermark: Offset(5),

@@ -1,9 +1,9 @@
 //! Joins the listing of a log directory with its checkpoints.
 
 use base::{Map, Offset, SortedMap, TopicId, TopicPartition};
-use broker_core::topics::METADATA_TOPIC;
+use broker_replicas::topics::METADATA_TOPIC;
 use commitlog::FoundDirectory;
-use intercom::{DiskSpace, FoundFuture, FoundLog, LogDirectory};
+use shard_messages::{DiskSpace, FoundFuture, FoundLog, LogDirectory};
 
 /// The logs of a directory, each with its checkpointed offsets.
 pub(super) fn inventory(found: &FoundDirectory) -> LogDirectory {

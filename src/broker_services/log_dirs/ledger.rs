@@ -5,7 +5,7 @@
 
 use base::{Offset, SortedMap, SortedSet, TopicPartition};
 use commitlog::CheckpointKind;
-use intercom::LogPosition;
+use shard_messages::LogPosition;
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
@@ -82,8 +82,8 @@ fn offset(kind: CheckpointKind, position: &LogPosition) -> Option<Offset> {
 
 #[cfg(test)]
 mod tests {
-    use broker_core::fixture::name;
-    use intercom::Registration;
+    use broker_replicas::fixture::name;
+    use shard_messages::Registration;
 
     use super::*;
 

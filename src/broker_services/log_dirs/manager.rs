@@ -5,15 +5,17 @@
 
 use std::sync::Arc;
 
-use api::{Effect, FileEffect, FileOutcome};
 use base::{Duration, Instant, Random, ShardId, SortedMap, SortedSet, Token};
-use broker_core::context::Context;
-use broker_core::files::{FileStep, ReserveStep};
-use broker_core::mail::Requester;
-use broker_core::setup::Setup;
-use broker_core::topics::METADATA_TOPIC;
+use broker_replicas::context::Context;
+use broker_replicas::files::{FileStep, ReserveStep};
+use broker_replicas::mail::Requester;
+use broker_replicas::setup::Setup;
+use broker_replicas::topics::METADATA_TOPIC;
 use commitlog::{CheckpointKind, Directory, DirectoryEvent, DirectoryStep};
-use intercom::{CheckpointReport, DiskSpace, LogDirectory, Message, Published, Reply, Request};
+use io_api::{Effect, FileEffect, FileOutcome};
+use shard_messages::{
+    CheckpointReport, DiskSpace, LogDirectory, Message, Published, Reply, Request,
+};
 
 use super::checkpoints::CheckpointRounds;
 use super::inventory::inventory;
@@ -496,7 +498,7 @@ fn with_files<R>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use broker_core::fixture::{Fixture, TOPIC, key, name};
+    use broker_replicas::fixture::{Fixture, TOPIC, key, name};
 
     #[test]
     fn a_replica_that_is_removed_while_strays_are_renamed_is_a_stray_too() {

@@ -13,10 +13,10 @@
 
 use std::path::PathBuf;
 
-use api::{FileEffect, FileOutcome, FileRef, Space};
 use base::{Duration, Instant};
-use broker_core::files::ReserveStep;
-use intercom::DiskSpace;
+use broker_replicas::files::ReserveStep;
+use io_api::{FileEffect, FileOutcome, FileRef, Space};
+use shard_messages::DiskSpace;
 
 /// The default reserve is a hundredth of the file system, up to this.
 const DEFAULT_RESERVE_BYTES_MAX: u64 = 1 << 30;

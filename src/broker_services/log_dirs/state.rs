@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use base::{Offset, SortedMap, SortedSet, TopicPartition, Uuid};
-use broker_core::logs::StoredLog;
-use broker_core::setup::{LogDirectorySetup, Setup};
+use broker_replicas::logs::StoredLog;
+use broker_replicas::setup::{LogDirectorySetup, Setup};
 use commitlog::Checkpoints;
 use config::BrokerConfig;
-use intercom::{FoundLog, LogDirectory};
+use shard_messages::{FoundLog, LogDirectory};
 
 /// Partitions whose preferred directory is remembered until they exist. Further ones are ignored.
 pub const PREFERRED_DIRS_MAX: usize = 10_000;
@@ -226,7 +226,7 @@ fn checkpoints(directory: &LogDirectory, log: &FoundLog) -> Checkpoints {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use broker_core::fixture::{DIRECTORY_IDS, Fixture, name};
+    use broker_replicas::fixture::{DIRECTORY_IDS, Fixture, name};
 
     fn log_dirs(settings: &str, offline: [bool; 2]) -> LogDirs {
         let setup = Fixture::new(settings).setup;
@@ -259,7 +259,7 @@ mod tests {
     #[test]
     fn a_new_log_avoids_a_full_directory() {
         let mut dirs = log_dirs("", [false; 2]);
-        let full = LogDirectory { space: intercom::DiskSpace::Full, ..Default::default() };
+        let full = LogDirectory { space: shard_messages::DiskSpace::Full, ..Default::default() };
         dirs.update([LogDirectory::default(), full].into());
         assert_eq!(dirs.choose(Some(DIRECTORY_IDS[1]), |_| vec![5, 2]), 0);
     }

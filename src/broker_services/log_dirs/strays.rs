@@ -20,11 +20,11 @@
 //! failed while it was being created.
 
 use base::{Map, NodeId, Random, SortedMap, SortedSet, TopicId, TopicPartition, Uuid};
-use broker_core::setup::LogDirectorySetup;
-use broker_core::topics::METADATA_TOPIC;
+use broker_replicas::setup::LogDirectorySetup;
+use broker_replicas::topics::METADATA_TOPIC;
 use commitlog::{Renaming, deleted_directory_name, stray_directory_name};
-use intercom::{FoundLog, LogDirectory};
 use metadata::{DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, Partition};
+use shard_messages::{FoundLog, LogDirectory};
 
 /// What to do before logs are opened.
 pub(super) struct Plan {
@@ -298,8 +298,8 @@ mod tests {
     use std::sync::Arc;
 
     use base::PartitionIndex;
-    use intercom::FoundFuture;
     use protocol::{PartitionRecord, TopicRecord};
+    use shard_messages::FoundFuture;
 
     use super::*;
 

@@ -14,17 +14,17 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use api::{Tunable, Tuning};
 use base::{Duration, Instant, Offset, Slab, SortedMap, Timers, Token};
-use broker_core::context::Context;
-use broker_core::inter_broker::{Channel, InterBrokerClient};
+use broker_replicas::context::Context;
+use broker_replicas::inter_broker::{Channel, InterBrokerClient};
 use bytes::Bytes;
 use config::BrokerConfig;
-use intercom::typed::TypedRequest;
-use intercom::{AppendRequest, AppendResult, FetchParams, Fetched, Reply};
+use io_api::{Tunable, Tuning};
 use metadata::Image;
 use protocol::ErrorCode;
 use protocol::create_topics_request::CreatableTopic;
+use shard_messages::typed::TypedRequest;
+use shard_messages::{AppendRequest, AppendResult, FetchParams, Fetched, Reply};
 use share_partition::DeadLetterCause;
 use share_state::{ShareKey, share_version};
 use telemetry::DeadLetterCounts;

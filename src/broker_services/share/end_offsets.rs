@@ -1,12 +1,12 @@
 //! Asks other brokers for the high watermarks from which the lag of share partitions is computed.
 
 use base::{Duration, NodeId, Offset, Set, SortedMap, SortedSet};
-use broker_core::context::Context;
-use broker_core::inter_broker::{Channel, InterBrokerClient, RequestId};
-use broker_core::mail::Requester;
-use intercom::{RemotePartition, Reply};
+use broker_replicas::context::Context;
+use broker_replicas::inter_broker::{Channel, InterBrokerClient, RequestId};
+use broker_replicas::mail::Requester;
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{ErrorCode, ListOffsetsRequest, Str};
+use shard_messages::{RemotePartition, Reply};
 
 /// The ListOffsets timestamp that asks for the high watermark.
 pub const LATEST: i64 = -1;

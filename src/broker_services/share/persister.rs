@@ -18,12 +18,12 @@ mod tests;
 use std::collections::VecDeque;
 
 use base::{Duration, Instant, PartitionIndex, SortedMap, Timers, Token};
-use broker_core::context::Context;
-use broker_core::inter_broker::InterBrokerClient;
-use broker_core::mail::Requester;
-use broker_core::setup::Setup;
-use intercom::Reply;
+use broker_replicas::context::Context;
+use broker_replicas::inter_broker::InterBrokerClient;
+use broker_replicas::mail::Requester;
+use broker_replicas::setup::Setup;
 use protocol::ErrorCode;
+use shard_messages::Reply;
 use share_state::{Operation, Request, Response, SHARE_STATE_TOPIC, ShareKey};
 
 use self::attempt::{Attempt, QueuedRequest};

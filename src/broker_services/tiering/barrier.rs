@@ -4,9 +4,9 @@
 //! producer ids: Kafka's controller also grants that to any broker, and the image shows it.
 
 use base::{Duration, Instant, ProducerId, Token};
-use broker_core::context::Context;
-use intercom::typed::{AllocateProducerIds, TypedRequest};
-use intercom::{QuorumRequest, Reply};
+use broker_replicas::context::Context;
+use shard_messages::typed::{AllocateProducerIds, TypedRequest};
+use shard_messages::{QuorumRequest, Reply};
 
 /// How long the image may lag behind the controller's response.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,9 +45,9 @@ impl Barrier {
 
 #[cfg(test)]
 mod tests {
-    use broker_core::fixture::Fixture;
-    use intercom::{ProducerIdBlock, QuorumReply};
+    use broker_replicas::fixture::Fixture;
     use protocol::{ErrorCode, ProducerIdsRecord};
+    use shard_messages::{ProducerIdBlock, QuorumReply};
 
     use super::*;
 

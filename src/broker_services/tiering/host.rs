@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
-use api::{RemoteOperation, RemoteSegment};
 use base::{Now, Offset, PartitionIndex, ShardId, Token, TopicId};
-use broker_core::context::Context;
-use broker_core::replicas::{TierLogs, TierReplica};
-use broker_core::topics::is_valid_name;
+use broker_replicas::context::Context;
+use broker_replicas::replicas::{TierLogs, TierReplica};
+use broker_replicas::topics::is_valid_name;
 use bytes::Bytes;
 use commitlog::NextSegment;
-use intercom::{LogDirectory, PartitionKey, TieringNotice};
+use io_api::{RemoteOperation, RemoteSegment};
+use shard_messages::{LogDirectory, PartitionKey, TieringNotice};
 use tiering::{
     Asker, Candidate, Host, Key, Lineage, METADATA_TOPIC, PartitionId, Query, Record, Replica,
     Subscriptions, Update,

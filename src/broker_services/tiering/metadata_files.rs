@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
-use api::{FileEffect, FileOutcome, FileSlice, IoErrorKind, Part};
 use base::{Slab, Token};
-use broker_core::context::Context;
-use broker_core::files::{FileStep, TieringStep};
+use broker_replicas::context::Context;
+use broker_replicas::files::{FileStep, TieringStep};
 use bytes::Bytes;
 use commitlog::AtomicFile;
+use io_api::{FileEffect, FileOutcome, FileSlice, IoErrorKind, Part};
 use tiering::{Answer, Asker, Completion};
 
 #[derive(Debug)]

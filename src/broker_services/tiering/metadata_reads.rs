@@ -2,14 +2,14 @@
 
 use std::collections::VecDeque;
 
-use api::Tunable;
 use base::{LeaderEpoch, Offset, Set};
-use broker_core::inter_broker::Channel;
+use broker_replicas::inter_broker::Channel;
 use bytes::Bytes;
-use intercom::{FetchMode, FetchParams, FetchPartition, ListOffset, PartitionKey, Request};
+use io_api::Tunable;
 use network::{PeerRequest, PeerResponse};
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{ErrorCode, FetchRequest, ListOffsetsRequest, Records, fetch_request};
+use shard_messages::{FetchMode, FetchParams, FetchPartition, ListOffset, PartitionKey, Request};
 use tiering::{Answer, Asker, METADATA_TOPIC, Query};
 
 use crate::cluster::{Destination, Item};

@@ -6,20 +6,20 @@
 
 use std::path::PathBuf;
 
-use api::{FileOutcome, FileRef, FileSlice, Part, Tunable};
 use base::{Duration, Instant, LeaderEpoch, Map, Offset, PartitionIndex, ShardId, Token, TopicId};
-use broker_core::context::Context;
-use broker_core::files::TieringStep;
-use broker_core::inter_broker::{Channel, InterBrokerClient};
+use broker_replicas::context::Context;
+use broker_replicas::files::TieringStep;
+use broker_replicas::inter_broker::{Channel, InterBrokerClient};
 use bytes::Bytes;
 use config::RemoteMetadataTopic;
-use intercom::typed::TypedRequest;
-use intercom::{
+use io_api::{FileOutcome, FileRef, FileSlice, Part, Tunable};
+use protocol::ErrorCode;
+use records::{BatchBuilder, Compression, NewRecord};
+use shard_messages::typed::TypedRequest;
+use shard_messages::{
     AppendRequest, FetchParams, ListOffset, Operation, PartitionKey, PartitionOperation, Reply,
     TieringNotice,
 };
-use protocol::ErrorCode;
-use records::{BatchBuilder, Compression, NewRecord};
 use tiering::{Answer, Asker, Completion, METADATA_TOPIC, Query, Record, metadata_partition};
 
 use super::metadata_files::MetadataFiles;

@@ -11,16 +11,18 @@ mod rebuild;
 mod restore;
 mod status;
 
-use api::{DOWNLOADS_PER_READ, Effect, FileOutcome, RemoteEvent, RemoteThreads, Tunable, Tuning};
 use base::{Instant, Random, ShardId, Token, millis};
-use broker_core::context::Context;
-use broker_core::files::TieringStep;
-use broker_core::inter_broker::InterBrokerClient;
-use broker_core::replicas::ReplicaManager;
-use broker_core::setup::Setup;
+use broker_replicas::context::Context;
+use broker_replicas::files::TieringStep;
+use broker_replicas::inter_broker::InterBrokerClient;
+use broker_replicas::replicas::ReplicaManager;
+use broker_replicas::setup::Setup;
 use config::{RemoteMetadataTopic, SimpleSettings};
-use intercom::{LogDirectory, PartitionKey, Reply, Request, TieringNotice};
+use io_api::{
+    DOWNLOADS_PER_READ, Effect, FileOutcome, RemoteEvent, RemoteThreads, Tunable, Tuning,
+};
 use metadata::{Image, ResourceType, Topic, TopicChange, Unsupported};
+use shard_messages::{LogDirectory, PartitionKey, Reply, Request, TieringNotice};
 use telemetry::StoreHealth;
 pub use tiering::Handover as TieringHandover;
 use tiering::{Completion, PartitionId, RemoteLogManager, SegmentIndex, Settings};

@@ -8,16 +8,16 @@ mod attempt;
 #[cfg(test)]
 mod tests;
 
-use api::{RemoteOperation, RemoteOutcome, RemoteResult, Tunable};
 use base::{Duration, LeaderEpoch, LogRateLimiter, Offset, SortedMap, Token, TopicId, millis};
-use broker_core::context::Context;
-use broker_core::inter_broker::{Channel, Completion, InterBrokerClient, RequestId};
-use broker_core::replicas::{RebuildRequest, TierLogs};
-use broker_core::replication::{list_offsets_request, listed_offset};
-use intercom::PartitionKey;
+use broker_replicas::context::Context;
+use broker_replicas::inter_broker::{Channel, Completion, InterBrokerClient, RequestId};
+use broker_replicas::replicas::{RebuildRequest, TierLogs};
+use broker_replicas::replication::{list_offsets_request, listed_offset};
+use io_api::{RemoteOperation, RemoteOutcome, RemoteResult, Tunable};
 use network::{PeerRequest, PeerResponse};
 use protocol::OffsetForLeaderEpochRequest;
 use protocol::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use shard_messages::PartitionKey;
 use telemetry::RemoteCounters;
 use tiering::SegmentIndex;
 

@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use api::{RemoteError, RemoteIndex, RemoteOperation, Tunable};
 use base::{Duration, Instant, Offset, SortedMap, SortedSet, Token};
-use broker_core::context::Context;
-use broker_core::replicas::{TierLogs, TierReplica};
+use broker_replicas::context::Context;
+use broker_replicas::replicas::{TierLogs, TierReplica};
 use commitlog::RestartPoint;
-use intercom::PartitionKey;
+use io_api::{RemoteError, RemoteIndex, RemoteOperation, Tunable};
+use shard_messages::PartitionKey;
 use tiering::RemoteLogManager;
 use tiering::restore::{EPOCH, restored_offsets};
 

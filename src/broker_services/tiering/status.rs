@@ -1,9 +1,9 @@
 //! What tiered storage reports about itself.
 
-use api::{RemoteErrorKind, RemoteEvent, Tunable};
 use base::Offset;
-use broker_core::replicas::ReplicaManager;
-use intercom::PartitionKey;
+use broker_replicas::replicas::ReplicaManager;
+use io_api::{RemoteErrorKind, RemoteEvent, Tunable};
+use shard_messages::PartitionKey;
 use telemetry::{CopyDelay, RemoteSizes, StoreFailure, TieredPartition, TieringReport};
 use tiering::Status;
 

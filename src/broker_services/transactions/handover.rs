@@ -6,14 +6,14 @@
 //! new coordinator holds its requests until the previous one responds with NOT_COORDINATOR.
 
 use base::{CompactSort, Duration, Instant, NodeId, PartitionIndex, SortedMap, SortedSet};
-use broker_core::context::Context;
-use broker_core::inter_broker::{Channel, InterBrokerClient, RequestId};
-use intercom::PartitionKey;
+use broker_replicas::context::Context;
+use broker_replicas::inter_broker::{Channel, InterBrokerClient, RequestId};
 use metadata::Image;
 use protocol::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use protocol::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ErrorCode, Str};
+use shard_messages::PartitionKey;
 use txn::{Producer, TRANSACTION_STATE_TOPIC};
 
 use crate::cluster::BATCH_ITEMS_MAX;

@@ -12,14 +12,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::Tunable;
 use base::{CompactSort, Duration, Instant, Map, Timers, Token, TopicPartition};
-use broker_core::context::Context;
-use broker_core::inter_broker::{Channel, InterBrokerClient};
-use intercom::{OperationOutput, PartitionKey, Request, WriteMarker};
+use broker_replicas::context::Context;
+use broker_replicas::inter_broker::{Channel, InterBrokerClient};
+use io_api::Tunable;
 use network::{PeerRequest, PeerResponse};
 use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use protocol::{ErrorCode, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use shard_messages::{OperationOutput, PartitionKey, Request, WriteMarker};
 use txn::{MarkersWritten, WriteMarkers};
 
 use crate::cluster::{Item, Outbox, Route};

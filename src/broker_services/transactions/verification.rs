@@ -7,18 +7,18 @@
 
 use std::collections::VecDeque;
 
-use api::Tunable;
 use base::{CompactSort, Duration, Instant, PartitionIndex, SortedMap, Token, TopicPartition};
-use broker_core::context::Context;
-use broker_core::inter_broker::{Channel, InterBrokerClient};
-use broker_core::replicas::Verification;
-use intercom::typed::TypedRequest;
-use intercom::{CoordinatorRequest, PartitionKey, Request};
+use broker_replicas::context::Context;
+use broker_replicas::inter_broker::{Channel, InterBrokerClient};
+use broker_replicas::replicas::Verification;
+use io_api::Tunable;
 use network::{PeerRequest, PeerResponse};
 use protocol::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use protocol::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ErrorCode};
+use shard_messages::typed::TypedRequest;
+use shard_messages::{CoordinatorRequest, PartitionKey, Request};
 use txn::{AddPartitions, Producer, TRANSACTION_STATE_TOPIC, TransactionVersion};
 
 use crate::cluster::{Destination, Item, Outbox, Route};

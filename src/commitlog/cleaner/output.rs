@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use api::{FileEffect, FileRef};
 use base::Offset;
 use bytes::{Bytes, BytesMut};
+use io_api::{FileEffect, FileRef};
 use records::BatchHeader;
 
 use crate::aborted::{self, AbortedTransaction};

@@ -17,9 +17,9 @@
 
 use std::ops::Range;
 
-use api::{FileEffect, FileOutcome, FileRef, IoErrorKind, Tunable};
 use base::{Duration, Instant, Now, Offset};
 use bytes::Bytes;
+use io_api::{FileEffect, FileOutcome, FileRef, IoErrorKind, Tunable};
 
 use super::scan::{Cursor, Output, Scan};
 use super::{CleanedSegment, CleanerContext, CleanerError, CleaningLimits, LastRecord, selection};

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use api::Tunable;
 use base::{Map, Now, Offset, ProducerId};
 use bytes::Bytes;
+use io_api::Tunable;
 use records::{Batch, BatchHeader, HEADER_BYTES, StoredBatch};
 
 use super::{

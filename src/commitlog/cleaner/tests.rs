@@ -4,9 +4,9 @@ mod transactions;
 
 use std::collections::BTreeMap;
 
-use api::IoErrorKind;
 use base::{Duration, LeaderEpoch, Now, Offset, ProducerEpoch, ProducerId, Uuid};
 use bytes::Bytes;
+use io_api::IoErrorKind;
 use proptest::prelude::*;
 use records::{
     BatchBuilder, Compression, GZIP_LEVEL_DEFAULT, HEADER_BYTES, NewRecord, ZSTD_LEVEL_DEFAULT,

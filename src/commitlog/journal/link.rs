@@ -1,9 +1,9 @@
 //! The state of a segment that has a marker: the marker's creation and removal, the batches that
 //! await an entry, and the entries that the segment still needs.
 
-use api::{FileEffect, FileRef, IoError, IoErrorKind, IoResult, Tunable};
 use base::Offset;
 use bytes::Bytes;
+use io_api::{FileEffect, FileRef, IoError, IoErrorKind, IoResult, Tunable};
 
 use super::format::{JournalEntry, MarkerId, marker_path};
 use crate::segments::Segments;

@@ -7,9 +7,9 @@
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
-use api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult};
-use api::{IoError, Tunable, Tuning};
 use base::{SortedMap, SortedSet};
+use io_api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult};
+use io_api::{IoError, Tunable, Tuning};
 
 use super::format::{MarkerId, PAGE_BYTES, journal_entries, parse_marker_name};
 use crate::names;

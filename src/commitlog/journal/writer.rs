@@ -5,8 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
-use api::{FileEffect, FileRef, IoError, IoErrorKind, IoResult};
 use base::ShardId;
+use io_api::{FileEffect, FileRef, IoError, IoErrorKind, IoResult};
 
 use super::format::{Block, JournalEntry, PAGE_BYTES, journal_path};
 

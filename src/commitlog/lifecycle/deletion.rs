@@ -5,8 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
-use api::{FileEffect, FileRef, IoErrorKind, IoResult};
 use base::{Duration, Instant, Now};
+use io_api::{FileEffect, FileRef, IoErrorKind, IoResult};
 
 use crate::deleter::SegmentDeleter;
 use crate::segments::Segments;

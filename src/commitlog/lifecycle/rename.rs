@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use api::{FileEffect, IoErrorKind, IoResult};
+use io_api::{FileEffect, IoErrorKind, IoResult};
 
 use crate::deleter::SegmentDeleter;
 use crate::segments::Segments;

@@ -10,8 +10,8 @@
 //! A full disk can refuse any step. A file that it cannot rename is unlinked at once, and any other
 //! step is repeated later.
 
-use api::{FileEffect, FileRef, IoError, IoErrorKind, IoResult};
 use base::{Duration, Instant, Now, Offset};
+use io_api::{FileEffect, FileRef, IoError, IoErrorKind, IoResult};
 
 use crate::deleter::SegmentDeleter;
 use crate::names;

@@ -1,8 +1,8 @@
 //! Routes the write path: append, write, sync, write-back and sealing.
 
-use api::{IoErrorKind, IoResult};
 use base::{Duration, LeaderEpoch, Now, Offset};
 use bytes::Bytes;
+use io_api::{IoErrorKind, IoResult};
 use records::{Batch, BatchHeader, Stamp};
 
 use super::{Handled, Log};

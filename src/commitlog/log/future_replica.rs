@@ -7,8 +7,8 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-use api::FileRef;
 use base::{LeaderEpoch, Now, Offset};
+use io_api::FileRef;
 
 use super::Log;
 use crate::epochs::Epochs;

@@ -1,8 +1,8 @@
 //! Lets the owner of many logs choose how each becomes durable: through a journal that they share,
 //! or by a sync of its segment.
 
-use api::IoResult;
 use base::{Now, Offset};
+use io_api::IoResult;
 
 use super::{Handled, Log};
 use crate::journal::{Journal, JournalLink, LinkProgress, MarkerId};

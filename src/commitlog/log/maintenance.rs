@@ -1,7 +1,7 @@
 //! Routes background work on an open log: retention, segment deletion and compaction.
 
-use api::{FileOutcome, IoErrorKind, IoResult};
 use base::{Instant, Now, Offset};
+use io_api::{FileOutcome, IoErrorKind, IoResult};
 
 use super::{Handled, Log};
 use crate::cleaner::{Cleanable, Cleaner, CleanerContext, CleanerError, CleaningLimits};

@@ -1,7 +1,7 @@
 //! Drives the operations of `lifecycle.rs`: recovery, truncation, renaming, closing and deletion.
 
-use api::{FileOutcome, IoResult};
 use base::{Now, Offset, Uuid};
+use io_api::{FileOutcome, IoResult};
 
 use super::{Handled, Log};
 use crate::aborted_writer::AbortedWriter;

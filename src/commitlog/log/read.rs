@@ -1,8 +1,8 @@
 //! Routes reads and searches, and answers queries about epochs, producers and transactions.
 
-use api::FileRef;
 use base::{LeaderEpoch, Offset, ProducerId};
 use bytes::Bytes;
+use io_api::FileRef;
 use records::BatchHeader;
 
 use super::Log;

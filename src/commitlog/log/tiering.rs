@@ -3,9 +3,9 @@
 //! The records from the log start offset up to the local log start offset are only in remote
 //! storage. The log keeps their leader epochs, and the producer snapshot at its first segment.
 
-use api::{FileRef, FileSlice, IoResult, Part, SegmentDescription, SegmentUpload};
 use base::{LeaderEpoch, NodeId, Now, Offset};
 use bytes::Bytes;
+use io_api::{FileRef, FileSlice, IoResult, Part, SegmentDescription, SegmentUpload};
 
 use super::{Handled, Log};
 use crate::config::Tiering;

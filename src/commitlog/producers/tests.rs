@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use api::IoErrorKind;
 use base::{Offset, ProducerEpoch, ProducerId};
 use bytes::Bytes;
+use io_api::IoErrorKind;
 use proptest::prelude::*;
 use records::{Batch, BatchBuilder, BatchHeader, Compression, NewRecord};
 

@@ -1,7 +1,7 @@
 //! The last stage of recovery: removes obsolete files, syncs, and returns the log's state.
 
-use api::{FileEffect, IoResult};
 use base::{Now, Offset};
+use io_api::{FileEffect, IoResult};
 
 use super::{Last, Mode, Out, Progress, Recovered, Recovery, STEP, Stage};
 use crate::atomic_file::AtomicFile;

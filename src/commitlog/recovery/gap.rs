@@ -3,9 +3,9 @@
 //! `cleanup.policy` is no evidence: it can change, and a compacted log can lose batches too. A gap
 //! is legitimate if the segment before it is known to be complete.
 
-use api::{IoErrorKind, IoResult};
 use base::Now;
 use bytes::Bytes;
+use io_api::{IoErrorKind, IoResult};
 
 use super::walk::Walk;
 use super::{INDEX_BYTES_MAX, Out, Progress, Recovery, Stage};

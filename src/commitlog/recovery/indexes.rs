@@ -3,9 +3,9 @@
 //! After a clean shutdown only their ends are read. While the segment is walked, new entries go to
 //! the files. That is safe because every start after a crash recovers the last segment.
 
-use api::{FileEffect, FileOutcome, FileRef, IoResult, Tunable};
 use base::Now;
 use bytes::Bytes;
+use io_api::{FileEffect, FileOutcome, FileRef, IoResult, Tunable};
 
 use super::walk::Walk;
 use super::{INDEX_BYTES_MAX, Out, Progress, Recovery, STEP, Stage, found_bytes};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::{DirectoryEntry, FileEffect, IoResult};
 use base::{Now, Offset, Uuid};
+use io_api::{DirectoryEntry, FileEffect, IoResult};
 
 use super::{Mode, Out, Progress, Recovery, STEP, Stage};
 use crate::atomic_file::AtomicFile;

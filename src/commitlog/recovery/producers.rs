@@ -5,8 +5,8 @@
 
 use std::ops::ControlFlow;
 
-use api::{FileEffect, FileOutcome, FileRef, IoResult};
 use base::{Now, Offset};
+use io_api::{FileEffect, FileOutcome, FileRef, IoResult};
 
 use super::{Out, Progress, Recovery, STEP, Stage, found_bytes};
 use crate::atomic_file::AtomicFile;

@@ -3,9 +3,9 @@
 //! The point's epochs and snapshot are durable before its segment is created. A crash before that
 //! leaves a log without segments, which opens empty at its start offset and discards both.
 
-use api::{FileEffect, FileOutcome, IoResult};
 use base::{Now, Offset};
 use bytes::Bytes;
+use io_api::{FileEffect, FileOutcome, IoResult};
 
 use super::{Mode, Out, Progress, Recovery, STEP, Stage, found_bytes};
 use crate::atomic_file::AtomicFile;

@@ -16,8 +16,8 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
-use api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoResult, Tuning};
 use base::Offset;
+use io_api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoResult, Tuning};
 
 use super::{INDEX_BYTES_MAX, Out, STEP, done_or_missing, found_bytes};
 use crate::index::SegmentIndex;

@@ -2,8 +2,8 @@
 
 use std::ops::ControlFlow;
 
-use api::FileRef;
 use base::{LeaderEpoch, Offset};
+use io_api::FileRef;
 
 use super::rebuild::Rebuild;
 use crate::batch_positions::{BatchPosition, BatchPositions};

@@ -1,6 +1,6 @@
 //! Binary search in an index file for the last entry up to a key.
 
-use api::{FileRef, Tunable};
+use io_api::{FileRef, Tunable};
 
 use super::Next;
 use crate::index::{OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry};

@@ -1,7 +1,7 @@
 //! Finds the first batch that ends at or after an offset.
 
-use api::Tunable;
 use base::Offset;
+use io_api::Tunable;
 
 use super::cache::PositionCache;
 use super::index_search::IndexSearch;

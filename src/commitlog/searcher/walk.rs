@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use api::Tuning;
+use io_api::Tuning;
 use records::BatchHeader;
 
 use super::Next;

@@ -30,7 +30,7 @@ fn evicted_of(
             bench.log.on_file(bench.now, step, outcome, &mut bench.out, &mut bench.events);
         }
         ranges.extend(bench.out.drain(..).map(|effect| match effect {
-            FileEffect::Advise { position, length, advice: api::Advice::DontNeed, .. } => {
+            FileEffect::Advise { position, length, advice: io_api::Advice::DontNeed, .. } => {
                 (position >> 20, (position + length) >> 20)
             }
             other => panic!("{other:?}"),

@@ -5,11 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::{
-    DirectoryEntry, FileEffect, FileOutcome, FileSlice, IoError, IoErrorKind, IoResult, Part,
-};
 use base::{Instant, Now, Offset, PartitionIndex, TopicPartition, Uuid};
 use bytes::Bytes;
+use io_api::{
+    DirectoryEntry, FileEffect, FileOutcome, FileSlice, IoError, IoErrorKind, IoResult, Part,
+};
 use records::{Batch, BatchBuilder, Batches, Compression, HEADER_BYTES, NewRecord};
 
 use crate::{

@@ -1,7 +1,7 @@
 //! The indexes of the active segment, of which only the newest entries are in memory.
 
-use api::Tuning;
 use base::Random;
+use io_api::Tuning;
 
 use super::*;
 use crate::index::SegmentIndex;

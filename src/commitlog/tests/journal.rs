@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use api::{IoErrorKind, Tuning};
 use base::{Offset, ShardId};
+use io_api::{IoErrorKind, Tuning};
 
 use super::harness::{Bench, Disk};
 use crate::{Checkpoints, Directory, DirectoryEvent, Journal, LogConfig, MarkerId, SyncNeed};

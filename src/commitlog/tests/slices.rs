@@ -1,8 +1,8 @@
 //! File slices stay valid while the log changes; `segments.rs` has the rules.
 
-use api::{FileSlice, Part};
 use base::{Offset, Uuid};
 use bytes::Bytes;
+use io_api::{FileSlice, Part};
 use proptest::prelude::*;
 
 use crate::tests::harness::Bench;

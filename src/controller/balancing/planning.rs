@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use api::{Tunable, Tuning};
 use balancer::execution::Task;
 use balancer::{Goals, Move, Plan, Planner, SLICE_WORK, Space};
 use base::{NodeId, PartitionIndex, SortedMap, SortedSet, TopicPartition, Uuid};
+use io_api::{Tunable, Tuning};
 use metadata::{Broker, Image, Partition, Topic};
 
 use super::cluster::{Cluster, state};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use api::Tuning;
 use balancer::execution::Limits;
 use base::{Duration, millis};
 use config::Pairs;
+use io_api::Tuning;
 use metadata::{Configs, Image, ResourceType};
 
 use crate::Params;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use api::{Tunable, Tuning};
 use balancer::execution::{ClusterView, Execution, MoveFacts, Stall};
 use base::{
     Duration, Instant, NodeId, PartitionIndex, Set, SortedSet, TopicId, TopicPartition, Uuid,
 };
+use io_api::{Tunable, Tuning};
 use metadata::{Image, Partition, Topic};
 
 use super::cluster::Cluster;

@@ -26,7 +26,7 @@ pub(crate) fn params() -> Params {
         cluster_id: "4L6g3nShT-eMCtK--X86sw".to_owned(),
         node: NodeId(1),
         config: Arc::new(BrokerConfig::from_pairs(pairs).expect("the settings are valid")),
-        tuning: api::Tuning::DEFAULT,
+        tuning: io_api::Tuning::DEFAULT,
     }
 }
 

@@ -1,4 +1,4 @@
-use api::{Effect, Effects, SocketEffect, SocketId};
+use io_api::{Effect, Effects, SocketEffect, SocketId};
 use protocol::{ApiKey, ProduceRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest};
 use sasl::{EnabledMechanism, ListenerSasl, ServerExchange, ServerMechanism, ServerStep};
 
@@ -29,7 +29,7 @@ fn server() -> Server<()> {
         apis: vec![&PRODUCE],
         listeners: vec!["L".into()],
         memory: crate::RequestMemory::new(32 << 20, 1),
-        tuning: api::Tuning::DEFAULT,
+        tuning: io_api::Tuning::DEFAULT,
         request_bytes_max: 1 << 20,
         idle_ms_max: 0,
         warn: |_, _, _, _| {},

@@ -1,5 +1,5 @@
-use api::{Effect, IoError, IoErrorKind};
 use base::Token;
+use io_api::{Effect, IoError, IoErrorKind};
 
 use super::*;
 

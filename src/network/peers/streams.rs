@@ -3,9 +3,9 @@
 
 use std::hash::Hash;
 
-use api::{Effects, Part, SocketEffect};
 use base::{Duration, Instant};
 use bytes::Bytes;
+use io_api::{Effects, Part, SocketEffect};
 use protocol::{ApiKey, Reader};
 
 use super::{Link, Peer, Peers, Sent};

@@ -1,7 +1,7 @@
 mod streams;
 
 use super::*;
-use api::{Effect, IoError};
+use io_api::{Effect, IoError};
 use protocol::api_versions_response::ApiVersion;
 use protocol::{DescribeClusterRequest, DescribeClusterResponse, RequestFrame};
 use protocol::{VoteRequest, encode_response};

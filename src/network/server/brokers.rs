@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use api::Effects;
 use base::{Duration, Instant, NodeId, Token};
+use io_api::Effects;
 use metadata::{Broker, Image, SharedMap};
 use protocol::RequestFrame;
 use quota::{ConnectionChange, Standing};

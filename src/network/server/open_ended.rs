@@ -1,8 +1,8 @@
 //! Requests with any number of responses, which the next request of their connection ends. The
 //! Fetch of a streaming follower is one (decision 0068).
 
-use api::Part;
 use base::{Instant, Token};
+use io_api::Part;
 
 use super::Server;
 

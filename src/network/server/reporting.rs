@@ -1,7 +1,7 @@
 //! What a server measures for its machine's report.
 
-use api::Part;
 use base::{Now, Token};
+use io_api::Part;
 use metadata::Image;
 use protocol::ErrorCode;
 use telemetry::{AppendTimes, ListenerReport, MemoryReport, ServerReport};

@@ -3,8 +3,8 @@ mod brokers;
 mod moving;
 mod reporting;
 
-use api::Effect;
 use base::{Random, SortedMap};
+use io_api::Effect;
 use protocol::{
     AddPartitionsToTxnRequest, ApiVersionsRequest, CreateTopicsRequest, CreateTopicsResponse,
     EndTxnRequest, FetchRequest, HeartbeatRequest, LeaveGroupRequest, MetadataRequest,

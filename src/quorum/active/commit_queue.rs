@@ -60,8 +60,8 @@ impl CommitQueue {
 
 #[cfg(test)]
 mod tests {
-    use intercom::QuorumRequest;
     use protocol::BrokerHeartbeatRequest;
+    use shard_messages::QuorumRequest;
 
     use super::*;
     use crate::request::{ControllerRequest, Purpose};

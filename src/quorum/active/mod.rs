@@ -5,11 +5,11 @@ pub(crate) mod decision;
 pub(crate) mod heartbeats;
 mod periodic;
 
-use api::{Tunable, Tuning};
 use base::{Instant, NodeId, Now, Offset, Uuid, millis};
 use controller::balancing::Balancer;
 use controller::safe_stop::{ClusterView, SafeStops};
 use controller::{Activation, ApiError, MutationQuotas, Params, Proposal};
+use io_api::{Tunable, Tuning};
 use metadata::{Draft, Image, VersionedRecord};
 use protocol::safe_stop::{StopRequest, StopResponse};
 use protocol::{ControllerRegistrationRequest, NoOpRecord};

@@ -4,13 +4,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::{Effects, FileEffect, FileOutcome};
 use base::{Duration, Instant, NodeId, ShardId, SortedSet, Token, TopicPartition, Uuid};
 use controller::balancing::messages::{
     DirectoryUsage, Instructions, LOGS_PER_PAGE, LogUsage, Page,
 };
-use intercom::{LogSize, Message, PartitionKey, Placement, ReplicaMove, Request};
+use io_api::{Effects, FileEffect, FileOutcome};
 use metadata::Image;
+use shard_messages::{LogSize, Message, PartitionKey, Placement, ReplicaMove, Request};
 
 use crate::params::QuorumParams;
 
@@ -175,8 +175,8 @@ impl DiskUsage {
 
 #[cfg(test)]
 mod tests {
-    use api::Effect;
     use base::PartitionIndex;
+    use io_api::Effect;
     use protocol::RegisterBrokerRecord;
 
     use super::*;

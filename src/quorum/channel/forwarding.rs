@@ -4,7 +4,6 @@
 
 use acl::Caller;
 use base::{Instant, NodeId, ProducerId, Token, Uuid};
-use intercom::{PartitionKey, ProducerIdBlock, QuorumReply, QuorumRequest};
 use network::{PeerError, PeerRequest, PeerResponse, ResponseError};
 use protocol::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
 use protocol::{
@@ -12,6 +11,7 @@ use protocol::{
     AssignReplicasToDirsRequest, CreateTopicsRequest, EnvelopeRequest, ErrorCode, Message as _,
     RequestFrame,
 };
+use shard_messages::{PartitionKey, ProducerIdBlock, QuorumReply, QuorumRequest};
 
 use super::queue::RequestQueue;
 use super::translation;
@@ -198,7 +198,7 @@ mod tests {
         body: QuorumRequest,
         response: Result<PeerResponse, PeerError>,
     ) -> Option<QuorumReply> {
-        let mut queue = RequestQueue::new(api::Tuning::DEFAULT);
+        let mut queue = RequestQueue::new(io_api::Tuning::DEFAULT);
         let (purpose, _) = start(&mut queue, pending(body), NodeId(1), Some(7)).into_remote();
         let Purpose::Forwarded(traffic, slot) = purpose else { panic!("{purpose:?}") };
         let done = finish(&mut queue, at_ms(0), traffic, slot, response);
@@ -244,7 +244,7 @@ mod tests {
         assert!(matches!(attempt(own(), result(ErrorCode::NONE)), Some(QuorumReply::Api(Ok(_)))));
         assert!(attempt(own(), result(ErrorCode::NOT_CONTROLLER)).is_none());
 
-        let mut queue = RequestQueue::new(api::Tuning::DEFAULT);
+        let mut queue = RequestQueue::new(io_api::Tuning::DEFAULT);
         let (purpose, sent) = start(&mut queue, pending(own()), NodeId(1), Some(7)).into_remote();
         assert_eq!(format!("{sent:?}"), "PeerRequest(CreateTopics)");
         let Purpose::Forwarded(traffic, slot) = purpose else { panic!("{purpose:?}") };

@@ -23,11 +23,11 @@ use std::sync::Arc;
 use base::{Duration, Instant, Uuid, millis};
 use config::BrokerConfig;
 use controller::balancing::messages::{Instructions, Page};
-use intercom::{Endpoint, QuorumReply};
 use metadata::Image;
 use network::{PeerError, PeerResponse};
 use protocol::broker_registration_request::{Feature, Listener};
 use protocol::{BrokerHeartbeatRequest, BrokerRegistrationRequest, ErrorCode};
+use shard_messages::{Endpoint, QuorumReply};
 
 use crate::params::QuorumParams;
 use crate::request::{ControllerRequest, Purpose, Requester};

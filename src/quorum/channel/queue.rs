@@ -5,10 +5,10 @@
 
 use std::collections::VecDeque;
 
-use api::{Tunable, Tuning};
 use base::{Duration, Instant, Set, Slab, Token};
-use intercom::QuorumRequest;
+use io_api::{Tunable, Tuning};
 use network::PEER_REQUESTS_MAX;
+use shard_messages::QuorumRequest;
 
 use crate::handlers;
 use crate::request::{PendingRequest, Purpose, REQUEST_TIMEOUT, Requester, Traffic};

@@ -1,4 +1,4 @@
-use api::{Effect, IoError};
+use io_api::{Effect, IoError};
 use protocol::RegisterBrokerRecord;
 use protocol::register_broker_record::BrokerEndpoint;
 

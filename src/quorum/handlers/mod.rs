@@ -16,9 +16,9 @@ use std::sync::Arc;
 use acl::{Access, AuditLog, Authorizer, Caller};
 use base::{LogLevels, Now, Random};
 use controller::{Params, Proposal, Route};
-use intercom::QuorumRequest;
 use network::{ApiDescriptor, RequestContext};
 use protocol::{ErrorCode, RequestFrame};
+use shard_messages::QuorumRequest;
 
 use crate::active::decision::Decision;
 use crate::active::{ActiveController, RECORDS_PER_TURN};

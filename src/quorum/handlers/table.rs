@@ -1,12 +1,12 @@
 //! The controller's API table: one descriptor and one handler per API.
 
 use acl::Access;
-use api::Tunable;
 use base::{Random, Uuid};
 use controller::{
     AclCreations, AclRequest, ApiError, MutationQuota, OwnConfig, Params, PerResource, Proposal,
     QuorumVersion, QuotaChanges, Route, Tokens,
 };
+use io_api::Tunable;
 use metadata::{Image, ResourceType, Responder};
 use network::{ApiDescriptor, apis};
 use protocol::{

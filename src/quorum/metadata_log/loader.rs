@@ -9,14 +9,14 @@
 use std::fmt::Display;
 use std::path::PathBuf;
 
-use api::Effects;
 use base::{NodeId, Now, Offset, Uuid};
 use bytes::Bytes;
-use intercom::Message;
+use io_api::Effects;
 use metadata::{Timeline, VersionedRecord};
 use raft::snapshot::{Snapshot, SnapshotId};
 use raft::{ElectionState, Output, Raft, RaftError};
 use records::Batches;
+use shard_messages::Message;
 
 use super::replay::{self, InvalidMetadata};
 use super::snapshots::Snapshots;

@@ -6,14 +6,14 @@
 
 use std::sync::Arc;
 
-use api::{Effects, FileEffect, FileRef, IoError, IoResult, Tunable};
 use base::{Duration, Instant, LeaderEpoch, Now, SortedMap, millis};
 use bytes::Bytes;
 use config::SimpleSettings;
-use intercom::Message;
+use io_api::{Effects, FileEffect, FileRef, IoError, IoResult, Tunable};
 use metadata::{Image, ImageRecords, VersionedRecord};
 use raft::Raft;
 use raft::snapshot::{Snapshot, SnapshotId, SnapshotWriter};
+use shard_messages::Message;
 
 use super::store::{Installed, PARTIAL_SUFFIX, SnapshotStep, Store};
 

@@ -6,11 +6,11 @@ mod placement;
 use std::sync::Arc;
 
 use acl::Authorizer;
-use api::{Effect, Effects};
 use base::{LogLevels, Offset, ShardId, Token, Uuid};
-use intercom::{Message, MoveNotice, Published, Request};
+use io_api::{Effect, Effects};
 use metadata::{Image, TopicChange};
 use raft::Raft;
+use shard_messages::{Message, MoveNotice, Published, Request};
 
 use crate::params::QuorumParams;
 use changes::Event;
@@ -47,7 +47,7 @@ impl Publisher {
         self.image.clone()
     }
 
-    pub(crate) fn placement(&self) -> &intercom::Placement {
+    pub(crate) fn placement(&self) -> &shard_messages::Placement {
         self.placer.placement()
     }
 

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use base::{NodeId, Offset, ShardId, SortedMap, SortedSet, TopicId, Uuid};
-use intercom::{PartitionKey, Placement, ShardMove};
 use metadata::{Image, Topic, TopicChange};
+use shard_messages::{PartitionKey, Placement, ShardMove};
 
 #[derive(Debug)]
 pub(super) struct ShardPlacer {

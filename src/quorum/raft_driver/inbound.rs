@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::Effects;
 use base::{Slab, Token};
 use bytes::Bytes;
 use config::BrokerConfig;
-use intercom::Message;
+use io_api::Effects;
 use protocol::{ErrorCode, RequestFrame};
 use raft::{FetchContent, Rejection, Reply, ReplyBody, RequestId, SnapshotContent};
+use shard_messages::Message;
 
 use super::wire::Codec;
 use crate::envelope;

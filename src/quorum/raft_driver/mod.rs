@@ -13,12 +13,12 @@ pub(crate) mod wire;
 
 use std::collections::VecDeque;
 
-use api::{Effect, Effects, FileOutcome, Tuning};
 use base::{Duration, Instant, NodeId, Now, Offset, Token};
 use controller::ApiError;
-use intercom::Message;
+use io_api::{Effect, Effects, FileOutcome, Tuning};
 use metadata::{Timeline, VersionedRecord};
 use raft::{ElectionWritten, Output, Peer, Raft, Reply, RequestId};
+use shard_messages::Message;
 
 use crate::metadata_log::loader::Loader;
 use crate::metadata_log::replay::{self, InvalidBatch};

@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
-use api::{CloseReason, Effects, IoResult, SocketId};
 use base::{Duration, HostPort, Instant, NodeId, Random, Token};
 use bytes::Bytes;
 use config::BrokerConfig;
-use intercom::Message;
+use io_api::{CloseReason, Effects, IoResult, SocketId};
 use network::{PeerError, PeerEvent, PeerResponse, PeerSettings, Peers};
 use raft::{LeaderInfo, Peer, Raft, Rejection, Reply, RequestId};
+use shard_messages::Message;
 
 use super::wire;
 use crate::params::controller_listener;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use api::Tuning;
 use base::{Uuid, millis};
 use commitlog::LogConfig;
 use config::{BrokerConfig, SimpleSettings};
+use io_api::Tuning;
 use raft::{ReplicaKey, Timing, Voter, VoterEndpoint, VoterSet};
 
 use crate::params::{QuorumParams, controller_listener};

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use base::{Map, NodeId};
 use client::{Client, ClientSettings, join_address};
+use cluster_query::{Endpoint, MIN_ISR, Searches, Target};
 use cluster_state::{PartitionId, RecordPage, TopicConfig};
 use config::BrokerConfig;
-use inspect::{Endpoint, MIN_ISR, Searches, Target};
 use metadata::{Broker, Image, Resource, SecurityProtocol};
 use node::NodePlan;
 use record_search::{SearchPage, SearchRequest, SearchedTopic};
@@ -107,9 +107,9 @@ impl BrokerClient {
     }
 }
 
-impl admin::Brokers for BrokerClient {
+impl console::Brokers for BrokerClient {
     fn configs(&self, broker: NodeId, topic: &str) -> Result<Vec<TopicConfig>, String> {
-        Ok(inspect::topic_configs(&mut self.connect(broker)?, topic)?)
+        Ok(cluster_query::topic_configs(&mut self.connect(broker)?, topic)?)
     }
 
     fn records(
@@ -118,7 +118,7 @@ impl admin::Brokers for BrokerClient {
         id: &PartitionId,
         offset: Option<i64>,
     ) -> Result<RecordPage, String> {
-        Ok(inspect::browse(&mut self.connect(leader)?, id, offset)?)
+        Ok(cluster_query::browse(&mut self.connect(leader)?, id, offset)?)
     }
 
     fn search(&self, topic: &SearchedTopic, request: &SearchRequest) -> Option<SearchPage> {

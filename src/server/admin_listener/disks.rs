@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use admin::Disk;
+use console::Disk;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 

@@ -44,7 +44,7 @@ impl AdminPorts {
 
 /// The address of a node's console, if it has one with a known port.
 pub(super) fn url(config: &BrokerConfig) -> Result<Option<String>, String> {
-    let settings = admin::Settings::read(config)?.filter(|it| it.address.port != 0);
+    let settings = console::Settings::read(config)?.filter(|it| it.address.port != 0);
     Ok(settings.map(|it| it.url(it.address.port)))
 }
 

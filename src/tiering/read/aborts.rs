@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::{RemoteIndex, Tunable};
 use base::Offset;
+use io_api::{RemoteIndex, Tunable};
 
 use super::cache::Block;
 use super::catalog::Failure;

@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-use api::{RemoteEffect, RemoteErrorKind, RemoteIndex, RemoteOperation, RemoteOutcome};
-use api::{RemoteResult, RemoteSegment};
 use base::{Duration, Instant, Loan, Offset, Set, SharedMemory, Slab, Token, Uuid};
 use bytes::Bytes;
+use io_api::{RemoteEffect, RemoteErrorKind, RemoteIndex, RemoteOperation, RemoteOutcome};
+use io_api::{RemoteResult, RemoteSegment};
 
 use super::catalog::{Failure, Span};
 use super::indexes::{ABORT_ENTRY_BYTES, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES, check_aborts};

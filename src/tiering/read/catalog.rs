@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::ops::Range;
 use std::sync::Arc;
 
-use api::{RemoteError, RemoteErrorKind, RemoteSegment};
 use base::{Instant, LeaderEpoch, Offset, Token, Uuid};
+use io_api::{RemoteError, RemoteErrorKind, RemoteSegment};
 
 use crate::index::{Located, SegmentIndex};
 use crate::lineage::Lineage;

@@ -1,9 +1,9 @@
 //! Follows one reader through a log. Readers have no identity: a read continues the cursor that
 //! has reached its offset.
 
-use api::Tunable;
 use base::{Duration, Instant, Offset, Token};
 use bytes::Bytes;
+use io_api::Tunable;
 
 use super::aborts::Aborts;
 use super::catalog::{Failure, FailureKind};

@@ -13,9 +13,9 @@
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
-use api::{RemoteIndex, Tuning};
 use base::{Instant, Offset, SharedMemory, Token};
 use bytes::Bytes;
+use io_api::{RemoteIndex, Tuning};
 
 use super::cache::{Block, Cache, Content, Priority, Task};
 use super::catalog::{Catalog, Failure, Span};

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::{RemoteIndex, Tunable};
 use base::Offset;
+use io_api::{RemoteIndex, Tunable};
 
 use super::cache::{Block, Content, Priority};
 use super::catalog::{Failure, Span};

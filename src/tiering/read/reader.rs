@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::{RemoteEffect, RemoteEvent, RemoteOutcome, Tunable, Tuning};
 use base::{Duration, Instant, Map, Slab, Token};
+use io_api::{RemoteEffect, RemoteEvent, RemoteOutcome, Tunable, Tuning};
 use records::RecordSearch;
 use telemetry::{Latency, RemoteReads};
 

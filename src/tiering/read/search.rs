@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use api::{RemoteIndex, Tunable};
 use base::{LeaderEpoch, Map, Offset, Token};
+use io_api::{RemoteIndex, Tunable};
 use records::{BatchError, BatchHeader, NO_TIMESTAMP, RecordSearch, SearchStep, StoredBatch};
 
 use super::cache::Block;

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use api::{RemoteIndex, Tunable};
 use base::Offset;
+use io_api::{RemoteIndex, Tunable};
 
 use super::cache::{Content, Priority};
 use super::catalog::Failure;

@@ -1,8 +1,8 @@
 //! Copies, retention and sweeping, with failures and competing leaders.
 
-use api::RemoteErrorKind;
 use base::{Instant, LeaderEpoch, Offset, PartitionIndex, Random, Uuid};
 use bytes::Bytes;
+use io_api::RemoteErrorKind;
 use telemetry::CopyDelay;
 
 use super::world::{KEY, Node, epochs, partition, settings};

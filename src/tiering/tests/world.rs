@@ -3,15 +3,15 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use api::{
-    Part, RemoteError, RemoteErrorKind, RemoteOperation, RemoteOutcome, RemoteSegment,
-    SegmentDescription, SegmentUpload,
-};
 use base::{
     Duration, Instant, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, Random, ShardId,
     SortedMap, Token, TopicId, Uuid,
 };
 use bytes::Bytes;
+use io_api::{
+    Part, RemoteError, RemoteErrorKind, RemoteOperation, RemoteOutcome, RemoteSegment,
+    SegmentDescription, SegmentUpload,
+};
 use records::{Batch, BatchBuilder, Compression, NewRecord};
 
 use crate::*;
@@ -40,7 +40,7 @@ pub(crate) fn description(end: i64, entries: &[(i32, i64)]) -> SegmentDescriptio
 pub(super) fn settings() -> Settings {
     Settings {
         has_catalog: true,
-        tuning: api::Tuning::DEFAULT,
+        tuning: io_api::Tuning::DEFAULT,
         metadata_partitions: 1,
         task_interval: Duration::from_secs(1),
         backoff_min: Duration::from_secs(1),

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use base::{Offset, Token};
-use broker_core::context::Context;
+use broker_replicas::context::Context;
 use bytes::Bytes;
 use records::{BatchBuilder, Compression, HEADER_BYTES, NewRecord, RecordHeader};
 use share_state::ShareKey;

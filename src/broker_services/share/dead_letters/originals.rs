@@ -4,14 +4,14 @@
 
 use std::collections::VecDeque;
 
-use api::{FileEffect, FileSlice, Part, Tunable};
 use base::{Duration, Instant, LeaderEpoch, Offset, Token};
-use broker_core::context::Context;
-use broker_core::files::FileStep;
+use broker_replicas::context::Context;
+use broker_replicas::files::FileStep;
 use bytes::{Bytes, BytesMut};
-use intercom::{FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, Request};
+use io_api::{FileEffect, FileSlice, Part, Tunable};
 use protocol::ErrorCode;
 use records::{Batches, RecordReader};
+use shard_messages::{FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, Request};
 use share_state::ShareKey;
 
 /// The size of a read. It includes the first batch even if that is larger.

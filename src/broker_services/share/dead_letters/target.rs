@@ -35,7 +35,7 @@ impl Target {
         let topic = topic_name(image, &key.group).ok_or("the group has no dead-letter topic")?;
         let (resource, existing) = (Resource::topic(topic), image.topic_by_name(topic));
         let prefix = config.simple.dead_letter_topic_prefix.as_deref().unwrap_or_default();
-        if topic.starts_with("__") || !broker_core::topics::is_valid_name(topic) {
+        if topic.starts_with("__") || !broker_replicas::topics::is_valid_name(topic) {
             return Err("the name of the dead-letter topic is invalid or reserved");
         } else if !topic.starts_with(prefix) {
             return Err("the topic's name lacks errors.deadletterqueue.topic.name.prefix");

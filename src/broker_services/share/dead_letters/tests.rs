@@ -1,10 +1,10 @@
-use api::Part;
 use base::{PartitionIndex, Uuid};
-use broker_core::fixture::{Fixture, Network, SentRequest, TOPIC};
-use intercom::{AppendResult, Appended, Fetched, Request};
+use broker_replicas::fixture::{Fixture, Network, SentRequest, TOPIC};
+use io_api::Part;
 use protocol::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use protocol::{ConfigRecord, FeatureLevelRecord, ProduceRequest, ProduceResponse, Records};
 use records::{BatchBuilder, Batches, Codec, NewRecord};
+use shard_messages::{AppendResult, Appended, Fetched, Request};
 
 use super::originals::{Originals, Seek};
 use super::*;

@@ -3,10 +3,10 @@
 //! Records are acquired by offset but sent as whole batches, so the owner needs the batch headers.
 //! It reads them once, ahead of the consumers, and responses then use file slices as Fetch does.
 
-use api::{FileSlice, Part};
 use base::{Offset, ProducerId, SortedMap};
 use bytes::Bytes;
 use commitlog::Log;
+use io_api::{FileSlice, Part};
 use protocol::ErrorCode;
 use records::{BatchHeader, MAGIC};
 use share_partition::LogBatch;

@@ -1,11 +1,11 @@
 //! Requests whose acknowledgements wait for writes to the share coordinator.
 
 use base::Map;
-use broker_core::context::Context;
-use broker_core::mail::Requester;
-use broker_core::part_results::PartResults;
-use intercom::{AcknowledgeFailure, PartitionKey, Reply, ShareReply};
+use broker_replicas::context::Context;
+use broker_replicas::mail::Requester;
+use broker_replicas::part_results::PartResults;
 use protocol::ErrorCode;
+use shard_messages::{AcknowledgeFailure, PartitionKey, Reply, ShareReply};
 
 /// A partition's result; `None` while its write is pending.
 pub(super) type Outcome = Option<Result<(), AcknowledgeFailure>>;

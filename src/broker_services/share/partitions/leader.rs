@@ -2,15 +2,15 @@
 
 use std::collections::VecDeque;
 
-use api::IoResult;
 use base::{Duration, Instant, LeaderEpoch, Token};
-use broker_core::context::Context;
-use broker_core::replicas::ShareLogs;
+use broker_replicas::context::Context;
+use broker_replicas::replicas::ShareLogs;
 use bytes::Bytes;
 use commitlog::Ticket;
 use config::OffsetReset;
-use intercom::{AcknowledgeFailure, PartitionKey, ShareRecords};
+use io_api::IoResult;
 use protocol::ErrorCode;
+use shard_messages::{AcknowledgeFailure, PartitionKey, ShareRecords};
 use share_partition::{
     Acknowledgements, Budget, DeadLetter, Member, SharePartition, StateBatch, StateWrite,
     StoredState, WriteId,

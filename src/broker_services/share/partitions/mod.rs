@@ -14,18 +14,18 @@ mod watches;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::{FileOutcome, Tunable, Tuning};
 use base::{Duration, Instant, Map, Slab, SortedMap, TimerId, Timers, Token};
-use broker_core::context::Context;
-use broker_core::mail::Requester;
-use broker_core::replicas::ShareLogs;
+use broker_replicas::context::Context;
+use broker_replicas::mail::Requester;
+use broker_replicas::replicas::ShareLogs;
 use confirmations::{Confirmations, Slot};
-use intercom::{
-    AcknowledgeFailure, PartitionKey, Reply, ShareAction, ShareDemand, ShareMember, ShareReply,
-};
+use io_api::{FileOutcome, Tunable, Tuning};
 use leader::Leader;
 use protocol::{ErrorCode, Str};
 use reader::Reads;
+use shard_messages::{
+    AcknowledgeFailure, PartitionKey, Reply, ShareAction, ShareDemand, ShareMember, ShareReply,
+};
 use share_partition::{Acknowledgements, Budget, DeadLetter, Member};
 use share_state::{Response, ShareKey};
 use telemetry::{DataReport, LedSharePartition, SharePartitionsReport};

@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
-use api::{FileEffect, FileSlice, IoResult, Part, Tunable, Tuning};
 use base::{Offset, Token};
-use broker_core::context::Context;
-use broker_core::files::FileStep;
-use broker_core::replicas::{ShareLogs, remote_error_code};
+use broker_replicas::context::Context;
+use broker_replicas::files::FileStep;
+use broker_replicas::replicas::{ShareLogs, remote_error_code};
 use bytes::Bytes;
 use commitlog::{Read, ReadError, ReadRequest};
+use io_api::{FileEffect, FileSlice, IoResult, Part, Tunable, Tuning};
 use protocol::ErrorCode;
 use records::HEADER_BYTES;
 use tiering::read::Read as RemoteRead;

@@ -1,12 +1,12 @@
 //! Share partitions on real replicas.
 
 use base::{Offset, Random};
-use broker_core::logs::testing::{
+use broker_replicas::logs::testing::{
     TestShard, append_request, batch, config, key, new_log, requester, state,
 };
-use broker_core::replicas::ReplicaManager;
-use broker_core::replicas::testing::TieredShard;
-use intercom::Request;
+use broker_replicas::replicas::ReplicaManager;
+use broker_replicas::replicas::testing::TieredShard;
+use shard_messages::Request;
 use share_state::{State, StateBatch};
 
 use super::*;
@@ -50,7 +50,7 @@ fn a_restored_dead_letter_waits_for_a_current_high_watermark() {
     shares.on_response(&mut shard.cx(), id.to_bits(), Ok(stored));
 
     let persister = &mut Persister::new(shard.cx().setup);
-    let writer = &mut DeadLetterWriter::new(api::Tuning::DEFAULT);
+    let writer = &mut DeadLetterWriter::new(io_api::Tuning::DEFAULT);
     for (in_sync, submitted) in [(&[1, 2][..], 0), (&[1], 1)] {
         replicas.update_partition(&mut shard.cx(), key(0), &state(in_sync, 1, 2));
         settle(shard, replicas);
@@ -114,7 +114,7 @@ fn a_group_starts_in_remote_storage_and_skips_what_either_tier_has_aborted() {
     ] {
         let (mut test, mut shares) = (TieredShard::new(), SharePartitions::default());
         let persister = &mut Persister::new(test.shard.cx().setup);
-        let writer = &mut DeadLetterWriter::new(api::Tuning::DEFAULT);
+        let writer = &mut DeadLetterWriter::new(io_api::Tuning::DEFAULT);
         let member = ShareMember { group: "g".into(), id: "m".into() };
         let (cx, logs) = (&mut test.shard.cx(), &mut test.replicas.share_logs());
         shares.handle(cx, logs, requester(1), (member.clone(), ShareAction::OpenSession));

@@ -1,7 +1,7 @@
 //! ShareFetch requests that wait for records, in the order of their arrival.
 
 use base::{Map, SortedMap, Token};
-use broker_core::mail::Requester;
+use broker_replicas::mail::Requester;
 
 #[derive(Debug)]
 struct Watch {
@@ -90,7 +90,7 @@ impl Watches {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use broker_core::logs::testing::requester;
+    use broker_replicas::logs::testing::requester;
 
     #[test]
     fn a_change_counts_only_its_own_partition() {

@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 use std::mem::discriminant;
 
 use base::{CompactSort, Duration, Map, PartitionIndex, TopicId, millis};
-use broker_core::inter_broker::Channel;
+use broker_replicas::inter_broker::Channel;
 use config::BrokerConfig;
-use intercom::{CoordinatorRequest, PartitionKey};
 use network::{PeerRequest, PeerResponse};
 use protocol::{
     DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
     ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest,
 };
+use shard_messages::{CoordinatorRequest, PartitionKey};
 use share_state::{Operation, Request, Response, StateApi};
 
 use super::submissions::Slot;
@@ -93,12 +93,12 @@ impl Item for Attempt {
         batch
     }
 
-    fn local_request(batch: &mut [Self]) -> intercom::Request {
+    fn local_request(batch: &mut [Self]) -> shard_messages::Request {
         let part = |it: &Self| CoordinatorRequest {
             key: it.coordinator,
             request: it.queued.request.clone(),
         };
-        intercom::Request::ShareState(batch.iter().map(part).collect())
+        shard_messages::Request::ShareState(batch.iter().map(part).collect())
     }
 
     fn remote_request(batch: &mut [Self]) -> PeerRequest {

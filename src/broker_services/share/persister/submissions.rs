@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use api::{Tunable, Tuning};
 use base::{Duration, Instant, Slab, Token};
-use broker_core::mail::Requester;
-use broker_core::part_results::PartResults;
+use broker_replicas::mail::Requester;
+use broker_replicas::part_results::PartResults;
+use io_api::{Tunable, Tuning};
 use protocol::ErrorCode;
 use share_state::{Operation, Request, Response};
 

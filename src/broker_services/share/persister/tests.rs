@@ -1,7 +1,7 @@
 use base::{LeaderEpoch, Offset, ShardId, Uuid};
-use broker_core::fixture::{Fixture, Network, SentRequest, TOPIC};
-use intercom::PartitionKey;
+use broker_replicas::fixture::{Fixture, Network, SentRequest, TOPIC};
 use protocol::{ReadShareGroupStateRequest, WriteShareGroupStateRequest};
+use shard_messages::PartitionKey;
 use share_state::{State, StateApi, StateBatch, Write};
 
 use super::*;
@@ -161,7 +161,8 @@ fn a_missing_topic_is_requested_and_a_local_coordinator_is_reached_over_the_mesh
     harness.fixture.create_topic(SHARE_STATE_TOPIC, STATE_TOPIC, &[1]);
     harness.persister.on_metadata(&harness.fixture.cx());
     assert!(harness.turn().is_empty());
-    let (_, id, intercom::Request::ShareState(parts)) = harness.fixture.requests().remove(0) else {
+    let (_, id, shard_messages::Request::ShareState(parts)) = harness.fixture.requests().remove(0)
+    else {
         panic!("another request");
     };
     assert_eq!(parts[0].key, PartitionKey { topic: STATE_TOPIC, partition: PartitionIndex(0) });

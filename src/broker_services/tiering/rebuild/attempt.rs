@@ -9,10 +9,10 @@
 
 use std::collections::VecDeque;
 
-use api::{RemoteIndex, RemoteSegment};
 use base::{Duration, Instant, LeaderEpoch, Offset};
 use bytes::Bytes;
 use commitlog::{RestartPoint, parse_epochs};
+use io_api::{RemoteIndex, RemoteSegment};
 use tiering::{Segment, SegmentIndex};
 
 const EARLIEST_TIMESTAMP: i64 = -2;

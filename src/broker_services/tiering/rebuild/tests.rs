@@ -1,6 +1,6 @@
-use api::{RemoteIndex, SegmentDescription};
 use base::{Duration, Instant, LeaderEpoch, NodeId, Offset, PartitionIndex, Uuid};
 use bytes::Bytes;
+use io_api::{RemoteIndex, SegmentDescription};
 use tiering::{Change, PartitionId, Segment, SegmentIndex, SegmentState};
 
 use super::attempt::{Attempt, METADATA_WAIT_MAX, Step};

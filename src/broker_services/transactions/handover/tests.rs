@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use broker_core::fixture::{Fixture, Network, SentRequest, TOPIC, key};
+use broker_replicas::fixture::{Fixture, Network, SentRequest, TOPIC, key};
 use protocol::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
@@ -102,7 +102,7 @@ fn a_closed_connection_ends_the_wait() {
     let mut harness = Harness::new(2);
     let started = harness.elect(1);
     let sent = harness.probe();
-    let reason = api::CloseReason::PeerClosed;
+    let reason = io_api::CloseReason::PeerClosed;
     harness.network.client.on_closed(&mut harness.fixture.cx(), sent.socket, &reason);
     assert_eq!(harness.poll(), started);
 }

@@ -1,9 +1,9 @@
 use base::{LeaderEpoch, ShardId};
-use broker_core::fixture::{Fixture, Network, SentRequest, TOPIC, key, name};
-use intercom::OperationOutput;
+use broker_replicas::fixture::{Fixture, Network, SentRequest, TOPIC, key, name};
 use protocol::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
+use shard_messages::OperationOutput;
 use txn::{Producer, TransactionVersion};
 
 use super::*;

@@ -1,5 +1,5 @@
 use base::{ProducerEpoch, ProducerId, ShardId};
-use broker_core::fixture::{Fixture, Network, SentRequest, TOPIC, key, name};
+use broker_replicas::fixture::{Fixture, Network, SentRequest, TOPIC, key, name};
 use protocol::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };

@@ -3,7 +3,8 @@
 use super::*;
 use crate::consumer::record::{decode, encode};
 
-/// `__consumer_offsets-0` of Kafka 4.4.0 on rack `r1` after `tests/golden/consumer_groups.txt`.
+/// `__consumer_offsets-0` of Kafka 4.4.0 on rack `r1` after
+/// `tests/blackbox/golden/consumer_groups.txt`.
 const LOG: &[u8] = include_bytes!("../../testdata/kafka-consumer-groups.log");
 const KAFKAS_TOPIC_ID: u128 = 0x7115_8f7d_30ba_464d_8984_f98d_8192_32d3;
 

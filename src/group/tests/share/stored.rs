@@ -3,7 +3,7 @@
 use super::*;
 use crate::share::record::{decode, encode};
 
-/// `__consumer_offsets-0` of Kafka 4.4.0 after `tests/golden/share_membership.txt`.
+/// `__consumer_offsets-0` of Kafka 4.4.0 after `tests/blackbox/golden/share_membership.txt`.
 const LOG: &[u8] = include_bytes!("../../testdata/kafka-share-groups.log");
 
 /// The records of share groups in a log.

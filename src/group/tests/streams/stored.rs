@@ -3,7 +3,7 @@
 use super::*;
 use crate::streams::record::{decode, encode};
 
-/// `__consumer_offsets-0` of Kafka 4.4.0 after `tests/golden/streams_groups.txt`.
+/// `__consumer_offsets-0` of Kafka 4.4.0 after `tests/blackbox/golden/streams_groups.txt`.
 const LOG: &[u8] = include_bytes!("../../testdata/kafka-streams-groups.log");
 
 #[test]

@@ -5,10 +5,10 @@
 
 use std::path::PathBuf;
 
-use api::{Effects, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult};
 use bytes::Bytes;
-use intercom::Message;
+use io_api::{Effects, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult};
 use raft::snapshot::SnapshotId;
+use shard_messages::Message;
 
 use super::io::Io;
 use super::{Installed, PARTIAL_SUFFIX, Step, StoreEvent};

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use api::{Effects, IoErrorKind, IoResult};
 use base::Instant;
 use commitlog::AtomicFile;
-use intercom::Message;
+use io_api::{Effects, IoErrorKind, IoResult};
+use shard_messages::Message;
 
 use super::io::Io;
 use super::{DISK_FULL_BACKOFF, Step};

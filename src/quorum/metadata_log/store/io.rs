@@ -1,8 +1,8 @@
 //! The store's file operations in flight, and the events that it has not reported yet.
 
-use api::{Effects, FileEffect, FileRef, IoResult};
 use base::{Slab, Token};
-use intercom::Message;
+use io_api::{Effects, FileEffect, FileRef, IoResult};
+use shard_messages::Message;
 
 use super::{SnapshotStep, Step, StoreEvent};
 

@@ -13,7 +13,6 @@ mod tests;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
-use api::{Effects, FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult, Tunable, Tuning};
 use base::{
     Duration, Instant, LeaderEpoch, Now, Offset, PartitionIndex, Token, TopicPartition, Uuid,
 };
@@ -22,10 +21,11 @@ use commitlog::{
     AppendBatch, AppendError, AtomicFile, Checkpoints, Log, LogConfig, LogEvent, LogParams,
     LogState, LogStep, ReadRequest,
 };
-use intercom::Message;
+use io_api::{Effects, FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult, Tunable, Tuning};
 use metadata::Image;
 use raft::snapshot::{Snapshot, SnapshotId};
 use records::Batch;
+use shard_messages::Message;
 
 use download::{DownloadError, DownloadStep, SnapshotDownloader};
 use election::ElectionWrite;

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use api::{Effects, FileEffect, IoError, Part};
 use base::{Offset, Slab, Token};
 use bytes::Bytes;
 use commitlog::{Log, Read, ReadError, ReadRequest};
-use intercom::Message;
+use io_api::{Effects, FileEffect, IoError, Part};
 use records::Batches;
+use shard_messages::Message;
 
 use super::io::Io;
 use super::{Step, StoreEvent};

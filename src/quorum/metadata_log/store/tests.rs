@@ -5,14 +5,14 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use api::{Effect, Effects, Event, Machine};
 use base::{Duration, Instant, LeaderEpoch, Now, Offset, Token};
 use bytes::Bytes;
 use commitlog::LogConfig;
-use intercom::Message;
+use io_api::{Effect, Effects, Event, Machine};
 use metadata::VersionedRecord;
 use raft::snapshot::{Snapshot, SnapshotError, SnapshotId};
 use records::{Batch, BatchBuilder, Batches, Compression, NewRecord};
+use shard_messages::Message;
 use sim_driver::{
     Change, Crash, CrashPoint, DirectoryFault, Exit, FaultPlan, Moment, PinnedMachine, Survivors,
     World, WorldEvent, WorldOptions,

@@ -7,9 +7,9 @@ use std::time::Duration;
 use base::{SortedMap, SortedSet};
 use client::session::{Route, metadata_request};
 use client::{Client, ClientSettings, Error, ErrorKind, Session, Target, join_address};
+use cluster_query::{MIN_ISR, NodeState, Scope, Survey};
 use cluster_state::{BrokerHealth, Condition};
 use config::Source;
-use inspect::{MIN_ISR, NodeState, Scope, Survey};
 use loadgen::Software;
 use protocol::describe_configs_response::DescribeConfigsResult;
 use protocol::describe_log_dirs_response::DescribeLogDirsResult;
@@ -42,7 +42,7 @@ impl Collector {
         let features = session.on_any_broker(Client::api_versions).map_err(failed)?;
         let features = features.finalized_features.iter();
         let features = features.map(|it| (it.name.to_string(), it.max_version_level)).collect();
-        let quorum = Some(inspect::Quorum::confirm as fn(&mut Session) -> _);
+        let quorum = Some(cluster_query::Quorum::confirm as fn(&mut Session) -> _);
         let scope = Scope { quorum, logs: None, config_keys: None, topics: &|_| true };
         let mut survey = Survey::take(session, &scope).map_err(failed)?;
         let mut nodes = self.voters(&survey);
@@ -136,7 +136,7 @@ fn log_dirs(directories: &[DescribeLogDirsResult]) -> LogDirs {
     let topics = directories.iter().flat_map(|it| &it.topics);
     LogDirs {
         offline: paths(|it| it.error_code.is_error()),
-        full: paths(inspect::is_full),
+        full: paths(cluster_query::is_full),
         topics: topics.map(|it| it.name.to_string()).collect(),
     }
 }
@@ -158,7 +158,7 @@ fn hidden_topics(session: &mut Session, survey: &Survey) -> client::Result<Sorte
     Ok(hidden)
 }
 
-fn quorum(quorum: &inspect::Quorum) -> Quorum {
+fn quorum(quorum: &cluster_query::Quorum) -> Quorum {
     let voters = quorum.state.current_voters.iter().map(|it| it.replica_id);
     Quorum {
         leader: quorum.state.leader_id,

@@ -1,9 +1,9 @@
 //! The cluster state that a check collected, and the queries that failed.
 
 use base::{SortedMap, SortedSet};
+use cluster_query::MIN_ISR;
 use cluster_state::{Condition, Replication};
 use config::Pairs;
-use inspect::MIN_ISR;
 use loadgen::Software;
 
 pub(super) type QueryResult<T> = Result<T, QueryError>;

@@ -6,8 +6,8 @@ mod world;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use api::{RemoteErrorKind, RemoteIndex, Tuning};
 use base::{Duration, Instant, Offset, Random, SharedMemory, Token};
+use io_api::{RemoteErrorKind, RemoteIndex, Tuning};
 use records::{BatchBuilder, Compression, NewRecord};
 
 use self::model::{Log, Store};

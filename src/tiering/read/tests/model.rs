@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use api::{RemoteEffect, RemoteError, RemoteErrorKind, RemoteIndex, RemoteOperation};
-use api::{RemoteOutcome, RemoteResult, SegmentDescription};
 use base::{Instant, SortedMap, Token, Uuid};
 use base::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Random};
 use bytes::BufMut;
+use io_api::{RemoteEffect, RemoteError, RemoteErrorKind, RemoteIndex, RemoteOperation};
+use io_api::{RemoteOutcome, RemoteResult, SegmentDescription};
 use records::{Batch, BatchBuilder, Compression, NewRecord};
 
 use crate::read::{Abort, Catalog, Failure, Span};

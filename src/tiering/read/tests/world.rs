@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
-use api::{RemoteEffect, RemoteErrorKind, RemoteEvent, RemoteOutcome};
 use base::{Duration, Instant, Offset, Random, Timers, Token};
 use bytes::Bytes;
+use io_api::{RemoteEffect, RemoteErrorKind, RemoteEvent, RemoteOutcome};
 
 use super::model::Store;
 use crate::read::{
@@ -167,7 +167,7 @@ impl World {
         let mut result = self.store.perform(effect);
         for kind in [RemoteErrorKind::Busy, RemoteErrorKind::Unavailable] {
             if self.random.chance(self.fault_percent) {
-                result = Err(api::RemoteError::new(kind, "injected"));
+                result = Err(io_api::RemoteError::new(kind, "injected"));
             }
         }
         if let Ok(RemoteOutcome::Read(bytes)) = &mut result {

@@ -1,0 +1,675 @@
+//! The logs of a shard and their I/O: file effects, timers, and one write per log and turn.
+
+use std::collections::VecDeque;
+use std::ops::{Index, IndexMut};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use base::{
+    Duration, Instant, Map, Now, RecentMap, Slab, SortedMap, SortedSet, Timers, Token,
+    TopicPartition,
+};
+use commitlog::{Log, LogConfig, LogEffects, LogEvent, LogParams, LogState, LogStep};
+use io_api::{FileEffect, FileOutcome, IoRates, IoSample, Tunable, Tuning};
+use shard_messages::{DiskSpace, PartitionKey};
+
+use super::config::PartitionConfig;
+use super::managed_log::{ManagedLog, StoredLog};
+use super::scheduler::{Scheduler, WriteBack};
+use crate::context::Context;
+use crate::files::{FileStep, ReplicaStep};
+use crate::setup::Setup;
+
+/// Partitions of one shard.
+const PARTITIONS_MAX: usize = 1 << 20;
+/// Future replicas, and deleted logs that wait for `file.delete.delay.ms`. No move starts beyond.
+const EXTRA_LOGS_MAX: usize = 1 << 16;
+/// Timers that run in one turn. Each may remove or sync files.
+const TIMERS_PER_TURN: Tunable = Tunable::new("log timers", 1, 64);
+/// Logs that stop waiting for the disk in one turn. Each then has a write.
+const RESUMED_PER_TURN: Tunable = Tunable::new("resumed logs", 1, 256);
+/// How long requests wait for a log while logs queue to be opened.
+const QUEUED_OPENING_WAIT: Duration = Duration::from_millis(50);
+/// How long they wait for it otherwise. Only a struggling disk takes so long.
+const OPENING_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The log of a partition that is assigned to this shard.
+#[derive(Debug)]
+pub struct NewLog {
+    pub key: PartitionKey,
+    pub name: TopicPartition,
+    /// The index of its log directory.
+    pub directory: u16,
+    /// The partition's own directory.
+    pub path: PathBuf,
+    pub config: Arc<PartitionConfig>,
+    pub stored: StoredLog,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Timer {
+    /// Requested by the log itself.
+    Log(Token),
+    /// `flush.ms` has passed.
+    Flush(Token),
+    /// The pause for an election ends, or paced work is due. The turn's flush resumes the work.
+    Resume,
+}
+
+/// All logs of a shard. A partition's token stays the same when its log moves.
+#[derive(Debug)]
+pub struct LogSet {
+    /// Boxed, or growing the slab would copy megabytes in one turn.
+    logs: Slab<Box<ManagedLog>>,
+    /// Excludes future replicas and deleted logs.
+    current: RecentMap<PartitionKey, Token>,
+
+    /// Current logs that are opening, truncating or paused.
+    loading: SortedSet<Token>,
+    /// The logs that can become overdue, with the time at which each began to open. The first is
+    /// still opening.
+    awaited: VecDeque<(Token, Instant)>,
+    /// By log directory: the logs and future replicas that were opened from existing files.
+    opened_existing: SortedMap<u16, usize>,
+    /// False while the topic configs may be older than the logs.
+    are_configs_current: bool,
+    /// Logs that have had a [`Log::sync_need`] in this turn.
+    unsynced: VecDeque<Token>,
+    /// Logs to flush at the end of the turn.
+    unflushed: Vec<Token>,
+    pub(super) scheduler: Scheduler,
+    /// Whether [`Self::resume_blocked`] has stopped at its limit.
+    may_resume_more: bool,
+    /// The log directories that are short of space.
+    short: Map<u16, DiskSpace>,
+    tuning: Tuning,
+    timers: Timers<Timer>,
+    /// The earliest [`Timer::Log`] of each log.
+    deadlines: Map<Token, Instant>,
+    events: VecDeque<(Token, LogEvent)>,
+    /// Scratch buffers, empty between calls.
+    new_effects: LogEffects,
+    new_events: Vec<LogEvent>,
+}
+
+impl Index<Token> for LogSet {
+    type Output = ManagedLog;
+
+    fn index(&self, token: Token) -> &ManagedLog {
+        self.logs.get(token).expect("a log in use exists")
+    }
+}
+
+impl IndexMut<Token> for LogSet {
+    fn index_mut(&mut self, token: Token) -> &mut ManagedLog {
+        self.logs.get_mut(token).expect("a log in use exists")
+    }
+}
+
+/// Membership.
+impl LogSet {
+    pub(super) fn new(setup: &Setup) -> Self {
+        Self {
+            tuning: setup.tuning,
+            logs: Slab::new(PARTITIONS_MAX + EXTRA_LOGS_MAX),
+            current: RecentMap::default(),
+
+            loading: SortedSet::new(),
+            awaited: VecDeque::new(),
+            opened_existing: SortedMap::new(),
+            are_configs_current: false,
+            unsynced: VecDeque::new(),
+            unflushed: Vec::new(),
+            scheduler: Scheduler::new(setup),
+            may_resume_more: false,
+            short: Map::default(),
+            timers: Timers::default(),
+            deadlines: Map::default(),
+            events: VecDeque::new(),
+            new_effects: Vec::new(),
+            new_events: Vec::new(),
+        }
+    }
+
+    /// Starts to open or create the current log of a partition.
+    pub(crate) fn open(&mut self, cx: &mut Context<'_>, new: NewLog) -> Token {
+        let NewLog { key, name, directory, path, config, stored } = new;
+        let params = LogParams {
+            directory: path,
+            config: self.log_config(&config, &name),
+            partition: name,
+            topic_id: key.topic,
+            renames_strays: true,
+        };
+        let mut effects = LogEffects::new();
+        let token = self.insert(cx, |_| {
+            let log = match stored {
+                StoredLog::Existing(checkpoints, _) => Log::open(params, checkpoints, &mut effects),
+                StoredLog::Absent => Log::create(params, &mut effects),
+                StoredLog::Offline => Log::offline(params),
+            };
+            ManagedLog::new(log, key, directory, config, stored)
+        });
+        match stored {
+            StoredLog::Existing(..) => self.scheduler.recoveries.push(directory, token, effects),
+            StoredLog::Absent => self.scheduler.creations.push(directory, token, effects),
+            StoredLog::Offline => {}
+        }
+        self.start_opening(cx);
+        self.current.insert(key, token);
+        self.awaited.push_back((token, cx.now.mono));
+        self.set_loading(token, self[token].state() == LogState::Opening);
+        token
+    }
+
+    pub(super) fn log_config(&self, config: &PartitionConfig, name: &TopicPartition) -> LogConfig {
+        LogConfig { tuning: self.tuning, ..config.for_log(name, self.are_configs_current) }
+    }
+
+    pub(super) fn reconfigure(&mut self, token: Token, config: Arc<PartitionConfig>) {
+        let is_current = self.are_configs_current;
+        self[token].reconfigure(config, is_current);
+    }
+
+    /// Ends [`commitlog::Tiering::Unknown`].
+    pub(crate) fn on_configs_current(&mut self) {
+        if !std::mem::replace(&mut self.are_configs_current, true) {
+            for (_, log) in
+                self.logs.iter_mut().filter(|(_, log)| log.config().log.may_become_tiered)
+            {
+                log.reconfigure(Arc::clone(log.config()), true);
+            }
+        }
+    }
+
+    /// The current log of a partition.
+    #[inline]
+    pub fn find(&self, key: PartitionKey) -> Option<Token> {
+        self.current.get(&key).copied()
+    }
+
+    pub(crate) fn get(&self, token: Token) -> Option<&ManagedLog> {
+        self.logs.get(token).map(Box::as_ref)
+    }
+
+    pub(crate) fn is_current(&self, token: Token) -> bool {
+        self.get(token).is_some_and(|log| self.find(log.key()) == Some(token))
+    }
+
+    pub fn is_any_loading(&self) -> bool {
+        !self.loading.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Token, &ManagedLog)> {
+        self.logs.iter().map(|(token, log)| (token, &**log))
+    }
+
+    pub(super) fn current(&self) -> impl Iterator<Item = Token> {
+        self.current.values().copied()
+    }
+
+    pub(super) fn loading(&self) -> impl Iterator<Item = &ManagedLog> {
+        self.loading.iter().filter_map(|token| self.get(*token))
+    }
+
+    pub(super) fn opened_existing(&self) -> impl Iterator<Item = (u16, usize)> {
+        self.opened_existing.iter().map(|(directory, count)| (*directory, *count))
+    }
+
+    pub(super) fn set_loading(&mut self, token: Token, is_loading: bool) {
+        if is_loading {
+            self.loading.insert(token);
+        } else {
+            self.loading.remove(&token);
+            self.forget_opened();
+        }
+    }
+
+    fn forget_opened(&mut self) {
+        while let Some(&(token, _)) = self.awaited.front()
+            && (!self.loading.contains(&token)
+                || self.get(token).is_none_or(ManagedLog::has_opened))
+        {
+            self.awaited.pop_front();
+        }
+    }
+
+    /// Visits the current logs among `count` slots. Returns where the scan continues, if it does.
+    pub(super) fn scan(
+        &mut self,
+        from: usize,
+        count: usize,
+        mut visit: impl FnMut(&mut Self, Token),
+    ) -> Option<usize> {
+        let end = from.saturating_add(count).min(self.logs.slot_count());
+        for slot in from..end {
+            if let Some((token, _)) = self.logs.at(slot)
+                && self.is_current(token)
+            {
+                visit(self, token);
+            }
+        }
+        (end < self.logs.slot_count()).then_some(end)
+    }
+
+    pub(super) fn has_room_for_future(&self) -> bool {
+        self.logs.len() < self.current.len() + EXTRA_LOGS_MAX
+    }
+
+    /// Adds a log without making it current.
+    pub(super) fn insert(
+        &mut self,
+        cx: &mut Context<'_>,
+        open: impl FnOnce(&mut LogEffects) -> ManagedLog,
+    ) -> Token {
+        let mut log = open(&mut self.new_effects);
+        log.set_space(self.space(log.directory()));
+        log.pace_maintenance();
+        log.share_cache_memory(&cx.setup.budgets.logs.caches);
+        if log.is_opening_existing() {
+            *self.opened_existing.entry(log.directory()).or_default() += 1;
+        }
+        let token = self.logs.must_insert(Box::new(log), "logs are bounded");
+        submit(cx, token, &mut self.new_effects);
+        token
+    }
+
+    /// The log is no longer the current one of its partition.
+    pub(super) fn retire(&mut self, token: Token) {
+        self.current.remove(&self[token].key());
+        self.set_loading(token, false);
+    }
+
+    /// Queues [`LogEvent::Deleted`] for a log that will not report it itself.
+    pub(super) fn discard(&mut self, token: Token) {
+        self.events.push_back((token, LogEvent::Deleted));
+    }
+
+    pub(super) fn remove(&mut self, token: Token) {
+        if let Some(log) = self.logs.remove(token) {
+            log.withdraw();
+            self.scheduler.write_back.update(log.directory(), token, 0, false);
+        }
+    }
+
+    /// Removes a current log without file operations in flight, for another shard to adopt.
+    pub(super) fn release(&mut self, token: Token) -> Box<ManagedLog> {
+        self.current.remove(&self[token].key());
+        self.scheduler.write_back.forget(self[token].directory(), token);
+        self.deadlines.remove(&token);
+        self.logs.remove(token).expect("a log in use exists")
+    }
+
+    /// Makes a released log current. Its timers were left on the other shard.
+    pub(super) fn adopt(&mut self, mut log: Box<ManagedLog>) -> Token {
+        let (key, directory, sync_at) = (log.key(), log.directory(), log.sync_at());
+        log.set_space(self.space(directory));
+        let token = self.logs.must_insert(log, "logs are bounded");
+        assert!(self.current.insert(key, token).is_none(), "a partition has one owner");
+        if let Some(at) = sync_at {
+            self.timers.set(at, Timer::Flush(token));
+        }
+        self.schedule_flush(token);
+        token
+    }
+
+    /// Gives a partition the files of its future replica, and schedules the old ones for deletion.
+    pub(super) fn promote(&mut self, cx: &mut Context<'_>, source: Token, future: Token) {
+        for token in [source, future] {
+            self.scheduler.write_back.forget(self[token].directory(), token);
+            self.deadlines.remove(&token);
+        }
+        let mut old = self.logs.remove(future).expect("the future replica exists");
+        self.run(cx, source, |log, now, effects, _| {
+            log.swap_files(&mut old);
+            log.promote(now, &mut old, effects);
+            // Its request would be queued under the other token.
+            log.maintain(now, effects);
+        });
+        old.delete_renamed(cx.now);
+        let old = self.logs.must_insert(old, "its slot was just freed");
+        self.set_timer(old);
+        self.set_timer(source);
+    }
+}
+
+/// I/O.
+impl LogSet {
+    /// Runs an operation of a log, submits its file effects and queues its events.
+    pub(crate) fn run<R>(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        operation: impl FnOnce(&mut ManagedLog, Now, &mut LogEffects, &mut Vec<LogEvent>) -> R,
+    ) -> R {
+        let log = self.logs.get_mut(token).expect("a log in use exists");
+        let result = operation(log, cx.now, &mut self.new_effects, &mut self.new_events);
+        if log.take_maintenance_request() {
+            self.scheduler.maintenance.push(log.directory(), token, ());
+            self.schedule_flush(token);
+        }
+        submit(cx, token, &mut self.new_effects);
+        if !self.new_events.is_empty() {
+            self.queue_events(token);
+        }
+        result
+    }
+
+    /// Passes an outcome to its log.
+    pub(super) fn on_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        (token, step): (Token, LogStep),
+        outcome: FileOutcome,
+    ) {
+        self.run(cx, token, |log, now, effects, events| {
+            log.on_file(now, step, outcome, effects, events);
+        });
+        self.schedule_flush(token);
+    }
+
+    /// See [`Log::try_complete_write`].
+    #[inline(always)]
+    pub(super) fn try_complete_write(&mut self, cx: &mut Context<'_>, token: Token) -> bool {
+        let Some(log) = self.logs.get_mut(token) else { return false };
+        if !self.events.is_empty() || !log.try_complete_write(&mut self.new_effects) {
+            return false;
+        }
+        if log.take_maintenance_request() {
+            self.scheduler.maintenance.push(log.directory(), token, ());
+        } else if self.new_effects.is_empty() && !log.needs_flush() && log.sync_need().is_none() {
+            // Only written bytes can be written back.
+            let (bytes, is_in_flight) = (log.dirty_bytes(), log.is_writing_back());
+            self.scheduler.write_back.update(log.directory(), token, bytes, is_in_flight);
+            return true;
+        }
+        submit(cx, token, &mut self.new_effects);
+        self.schedule_flush(token);
+        true
+    }
+
+    #[inline(never)]
+    fn queue_events(&mut self, token: Token) {
+        for event in self.new_events.drain(..) {
+            self.events.push_back((token, event));
+        }
+    }
+
+    /// Flushes the log at the end of the turn.
+    #[inline(always)]
+    pub(crate) fn schedule_flush(&mut self, token: Token) {
+        if self.unflushed.last() != Some(&token) {
+            self.unflushed.push(token);
+        }
+    }
+
+    /// Issues one write per scheduled log, and the syncs and write-backs that are due.
+    pub(crate) fn flush(&mut self, cx: &mut Context<'_>) {
+        for index in 0..self.unflushed.len() {
+            let token = self.unflushed[index];
+            let Some(log) = self.logs.get_mut(token) else { continue };
+            if let Some(at) = log.flush(cx.now, &mut self.new_effects) {
+                self.timers.set(at, Timer::Flush(token));
+            }
+            if log.sync_need().is_some() {
+                self.unsynced.push_back(token);
+            }
+            if log.take_maintenance_request() {
+                self.scheduler.maintenance.push(log.directory(), token, ());
+            }
+            self.scheduler.write_back.update(
+                log.directory(),
+                token,
+                log.dirty_bytes(),
+                log.is_writing_back(),
+            );
+            if log.next_timer().is_some() {
+                self.set_timer(token);
+            }
+            submit_flush(cx, token, &mut self.new_effects);
+        }
+        self.unflushed.clear();
+        let paused = self.scheduler.election_pause.directory_at(cx.now.mono);
+        self.scheduler.write_back.start_due(cx.now.mono, paused, |token| {
+            let Some(log) = self.logs.get_mut(token) else { return false };
+            log.set_memory_short(self.scheduler.is_memory_short);
+            log.write_back(&mut self.new_effects);
+            submit(cx, token, &mut self.new_effects);
+            log.is_writing_back()
+        });
+        if !self.scheduler.creations.is_empty() || !self.scheduler.recoveries.is_empty() {
+            let is_opening = |token| {
+                self.logs.get(token).is_some_and(|log| !log.has_opened() && log.is_loading())
+            };
+            self.scheduler.creations.retain_running(is_opening);
+            self.scheduler.recoveries.retain_running(is_opening);
+            self.start_opening(cx);
+        }
+        if !self.scheduler.maintenance.is_empty() {
+            self.start_maintenance(cx);
+        }
+    }
+
+    #[inline(never)]
+    fn start_opening(&mut self, cx: &mut Context<'_>) {
+        for pacer in [&mut self.scheduler.creations, &mut self.scheduler.recoveries] {
+            while let Some((token, mut effects)) = pacer.pop() {
+                submit(cx, token, &mut effects);
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn start_maintenance(&mut self, cx: &mut Context<'_>) {
+        loop {
+            let is_running = |it| self.logs.get(it).is_some_and(|log| log.is_maintaining());
+            self.scheduler.maintenance.retain_running(is_running);
+            let wake_at = |at| _ = self.timers.set(at, Timer::Resume);
+            let Some(token) = self.scheduler.next_maintained(cx.now.mono, wake_at) else { break };
+            if self.get(token).is_some() {
+                self.run(cx, token, |log, now, effects, _| log.maintain(now, effects));
+            }
+        }
+    }
+
+    /// Starts no further creation. Returns the logs whose creation is running, and is cancelled.
+    pub(super) fn stop_creations(&mut self) -> (Vec<Token>, SortedSet<Token>) {
+        let (mut running, cancelled) = self.scheduler.creations.stop();
+        // They have no files, so they leave nothing to recover.
+        cancelled.iter().for_each(|token| self.set_loading(*token, false));
+        running.retain(|token| self.is_current(*token));
+        running.retain(|it| self[*it].state() == LogState::Opening && !self[*it].waits_for_space());
+        (running, cancelled.into_iter().collect())
+    }
+
+    /// Pauses write-back in the directory of the metadata log.
+    pub(crate) fn set_electing(&mut self, now: Instant, is_electing: bool) {
+        if let Some(until) = self.scheduler.election_pause.set_electing(now, is_electing) {
+            self.timers.set(until, Timer::Resume);
+        }
+    }
+
+    pub(super) fn needs_flush(&self) -> bool {
+        !self.unflushed.is_empty() || self.may_resume_more
+    }
+
+    #[inline]
+    pub(super) fn next_unsynced(&mut self) -> Option<Token> {
+        self.unsynced.pop_front()
+    }
+
+    /// Prepares a log for a move to another shard or log directory, which has another journal.
+    pub(crate) fn leave_journal(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.run(cx, token, |log, now, effects, _| log.avoid_journal(now, effects));
+    }
+
+    pub(super) fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
+    pub(super) fn next_event(&mut self) -> Option<(Token, LogEvent)> {
+        self.events.pop_front()
+    }
+
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        Instant::earliest([self.timers.next_at(), self.next_overdue().map(|(_, at)| at)])
+    }
+
+    /// Passes each log that has become [overdue](ManagedLog::is_overdue) to `on_overdue`.
+    pub(super) fn on_time(&mut self, cx: &mut Context<'_>, mut on_overdue: impl FnMut(Token)) {
+        for _ in 0..TIMERS_PER_TURN.count(self.tuning) {
+            let Some(timer) = self.timers.expired(cx.now.mono) else { break };
+            match timer {
+                Timer::Log(token) => {
+                    self.deadlines.remove(&token);
+                    if self.get(token).is_some() {
+                        self.run(cx, token, |log, now, effects, events| {
+                            log.on_timer(now, effects, events);
+                        });
+                        self.schedule_flush(token);
+                    }
+                }
+                Timer::Flush(token) if self.get(token).is_some() => {
+                    self.run(cx, token, |log, now, effects, _| log.on_flush_timer(now, effects));
+                }
+                Timer::Flush(_) | Timer::Resume => {}
+            }
+        }
+        for _ in 0..TIMERS_PER_TURN.count(self.tuning) {
+            let Some((token, _)) = self.next_overdue().filter(|it| it.1 <= cx.now.mono) else {
+                break;
+            };
+            self[token].set_overdue();
+            on_overdue(token);
+            self.awaited.pop_front();
+            self.forget_opened();
+        }
+    }
+
+    #[inline]
+    fn next_overdue(&self) -> Option<(Token, Instant)> {
+        let &(token, since) = self.awaited.front()?;
+        let has_queue =
+            self.scheduler.creations.has_waiting() || self.scheduler.recoveries.has_waiting();
+        Some((token, since + if has_queue { QUEUED_OPENING_WAIT } else { OPENING_WAIT_MAX }))
+    }
+
+    fn set_timer(&mut self, token: Token) {
+        let Some(at) = self[token].next_timer() else { return };
+        if self.deadlines.get(&token).is_none_or(|set| at < *set) {
+            self.deadlines.insert(token, at);
+            self.timers.set(at, Timer::Log(token));
+        }
+    }
+}
+
+/// Backpressure.
+impl LogSet {
+    pub(crate) fn schedule_io(
+        &mut self,
+        setup: &Setup,
+        now: Instant,
+        sample: &IoSample,
+    ) -> &IoRates {
+        self.scheduler.on_sample(setup, now, sample, |it| !self.short.contains_key(&it))
+    }
+
+    pub(crate) fn write_back(&self) -> &WriteBack {
+        &self.scheduler.write_back
+    }
+
+    #[inline]
+    pub fn space(&self, directory: u16) -> DiskSpace {
+        self.short.get(&directory).copied().unwrap_or_default()
+    }
+
+    /// Returns whether that is a change.
+    pub(super) fn set_space(&mut self, directory: u16, space: DiskSpace) -> bool {
+        let old = match space {
+            DiskSpace::Available => self.short.remove(&directory),
+            _ => self.short.insert(directory, space),
+        };
+        if old.unwrap_or_default() == space {
+            return false;
+        }
+        let affected = self.iter().filter(|(_, log)| log.directory() == directory);
+        for token in affected.map(|(token, _)| token).collect::<Vec<Token>>() {
+            self[token].set_space(space);
+            self.set_timer(token);
+        }
+        true
+    }
+
+    #[inline]
+    pub(crate) fn count_dirty_bytes(&mut self, token: Token) {
+        let Some(log) = self.logs.get(token) else { return };
+        self.scheduler.write_back.update(
+            log.directory(),
+            token,
+            log.dirty_bytes(),
+            log.is_writing_back(),
+        );
+    }
+
+    /// Registers the log for [`Self::resume_blocked`].
+    pub(crate) fn wait_for_disk(&mut self, token: Token) {
+        self.scheduler.write_back.block(self[token].directory(), token);
+    }
+
+    pub(crate) fn cancel_disk_wait(&mut self, token: Token) {
+        self.scheduler.write_back.unblock(self[token].directory(), token);
+    }
+
+    /// Calls `resume` at most once for each waiting log, while its directory has room.
+    pub(crate) fn resume_blocked(&mut self, mut resume: impl FnMut(&mut Self, Token)) {
+        self.may_resume_more = false;
+        if !self.scheduler.write_back.has_backlog() {
+            return;
+        }
+        for index in 0..self.unflushed.len() {
+            self.count_dirty_bytes(self.unflushed[index]);
+        }
+        for (directory, count) in self.scheduler.write_back.blocked_counts() {
+            for index in 1..=count.min(RESUMED_PER_TURN.count(self.tuning)) {
+                let Some(token) = self.scheduler.write_back.next_unblocked(directory) else {
+                    break;
+                };
+                resume(self, token);
+                self.may_resume_more |= index == RESUMED_PER_TURN.count(self.tuning);
+            }
+        }
+        self.scheduler.write_back.refresh_backlog();
+    }
+
+    /// Whether [`Self::resume_blocked`] has anything to do.
+    pub(crate) fn may_have_blocked(&self) -> bool {
+        self.may_resume_more || self.scheduler.write_back.has_backlog()
+    }
+}
+
+#[inline]
+fn submit(cx: &mut Context<'_>, token: Token, effects: &mut LogEffects) {
+    if !effects.is_empty() {
+        submit_all(cx, token, effects);
+    }
+}
+
+/// [`submit`] for what is usually one write. With the variant known, its effect is built in place.
+#[inline(always)]
+fn submit_flush(cx: &mut Context<'_>, log: Token, effects: &mut LogEffects) {
+    if let [FileEffect::Write { .. }] = effects[..]
+        && let Some(FileEffect::Write { token, file, position, parts }) = effects.pop()
+    {
+        let token = cx.files.register(FileStep::Replica(ReplicaStep::Log(log, token)));
+        return cx.effects.file(FileEffect::Write { token, file, position, parts });
+    }
+    submit(cx, log, effects);
+}
+
+#[inline(never)]
+fn submit_all(cx: &mut Context<'_>, token: Token, effects: &mut LogEffects) {
+    let name = |step| FileStep::Replica(ReplicaStep::Log(token, step));
+    for effect in effects.drain(..) {
+        cx.files.file(cx.effects, effect, name);
+    }
+}

@@ -1,0 +1,425 @@
+//! A log with what the broker adds to it: its location, flush policy and high watermark.
+
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+use base::{Duration, Instant, Now, Offset};
+use commitlog::{Checkpoints, Durability, Log, LogEffects, LogState};
+use shard_messages::{DiskSpace, LogPosition, PartitionKey, Registration};
+
+use super::config::PartitionConfig;
+
+/// A move that has not asked again within this time has been cancelled.
+const AVOID_JOURNAL_FOR: Duration = Duration::from_secs(1);
+
+/// What exists of a log before it is opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoredLog {
+    /// Its directory, with the checkpointed offsets and high watermark.
+    Existing(Checkpoints, Offset),
+    /// Nothing: the log is created.
+    Absent,
+    /// It is, or may be, in an offline log directory.
+    Offline,
+}
+
+/// Offsets beyond which appends are not acknowledged, because a future replica lacks them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct AckLimit {
+    pub(super) written: Offset,
+    pub(super) synced: Offset,
+}
+
+/// A current log, a future replica, or a log that is being deleted (`UnifiedLog`).
+#[derive(Debug)]
+pub struct ManagedLog {
+    log: Log,
+    key: PartitionKey,
+    directory: u16,
+    registration: Registration,
+    config: Arc<PartitionConfig>,
+    /// `None` once the log has opened.
+    stored: Option<StoredLog>,
+    high_watermark: Offset,
+    last_stable_offset: Offset,
+    flush: FlushState,
+    ack_limit: Option<AckLimit>,
+    is_paused: bool,
+    is_overdue: bool,
+    truncation: Option<CheckpointLimits>,
+    /// The highest offset that the checkpoints found at startup may still hold for this log. After
+    /// a clean shutdown that is its end.
+    stale_checkpoint: Offset,
+}
+
+/// The highest offsets that may be checkpointed while a truncation waits or runs.
+#[derive(Clone, Copy, Debug)]
+struct CheckpointLimits {
+    recovery_point: Offset,
+    others: Offset,
+}
+
+#[derive(Debug, Default)]
+struct FlushState {
+    /// Records appended since the last sync was requested.
+    unsynced_records: i64,
+    /// The end of the latest append whose acknowledgement needs a sync.
+    awaited_end: Offset,
+    /// The time of the `flush.ms` timer, if it is set.
+    sync_at: Option<Instant>,
+    /// Whether the next flush syncs regardless of the policy.
+    is_forced: bool,
+    /// Until this time the log syncs by itself, because it is about to move.
+    avoids_journal_until: Instant,
+}
+
+impl Deref for ManagedLog {
+    type Target = Log;
+
+    fn deref(&self) -> &Log {
+        &self.log
+    }
+}
+
+impl DerefMut for ManagedLog {
+    fn deref_mut(&mut self) -> &mut Log {
+        &mut self.log
+    }
+}
+
+impl ManagedLog {
+    pub(super) fn new(
+        log: Log,
+        key: PartitionKey,
+        directory: u16,
+        config: Arc<PartitionConfig>,
+        stored: StoredLog,
+    ) -> Self {
+        Self {
+            log,
+            key,
+            directory,
+            registration: Registration::default(),
+            config,
+            stored: Some(stored),
+            high_watermark: Offset(0),
+            last_stable_offset: Offset(0),
+            flush: FlushState::default(),
+            ack_limit: None,
+            is_paused: false,
+            is_overdue: false,
+            truncation: None,
+            stale_checkpoint: match stored {
+                StoredLog::Existing(found, high_watermark) => {
+                    let compacted_end = found.first_dirty.unwrap_or_default();
+                    found.recovery_point.max(high_watermark).max(compacted_end)
+                }
+                StoredLog::Absent | StoredLog::Offline => Offset(0),
+            },
+        }
+    }
+
+    pub fn key(&self) -> PartitionKey {
+        self.key
+    }
+
+    /// The index of its log directory.
+    pub fn directory(&self) -> u16 {
+        self.directory
+    }
+
+    pub fn config(&self) -> &Arc<PartitionConfig> {
+        &self.config
+    }
+
+    pub(super) fn reconfigure(&mut self, config: Arc<PartitionConfig>, is_current: bool) {
+        self.log.set_config(config.for_log(self.partition(), is_current));
+        if config.flush_after != self.config.flush_after {
+            self.flush.sync_at = None;
+        }
+        self.config = config;
+        self.count_unsynced_tail();
+    }
+
+    /// Takes the state of its log directory.
+    pub(super) fn set_space(&mut self, space: DiskSpace) {
+        self.log.set_needs_space(space.is_full());
+        self.log.set_may_preallocate(space == DiskSpace::Available);
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.state() == LogState::Open
+    }
+
+    pub(crate) fn has_opened(&self) -> bool {
+        self.stored.is_none()
+    }
+
+    pub(super) fn is_opening_existing(&self) -> bool {
+        matches!(self.stored, Some(StoredLog::Existing(..)))
+    }
+
+    /// Whether requests must wait: the log is opening, truncating or paused.
+    #[inline]
+    pub(crate) fn is_loading(&self) -> bool {
+        self.is_paused
+            || (self.is_truncating() && self.state() != LogState::Failed)
+            || (self.state() == LogState::Opening && !self.waits_for_space())
+    }
+
+    /// Whether it has been opening for so long that requests get an error instead of waiting. Their
+    /// responses would delay those for other partitions on the same connections.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.is_overdue && !self.has_opened()
+    }
+
+    pub(super) fn set_overdue(&mut self) {
+        self.is_overdue = true;
+    }
+
+    /// Whether a future replica is about to replace the log.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    pub(super) fn set_paused(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
+    }
+
+    pub(crate) fn is_truncating(&self) -> bool {
+        self.truncation.is_some()
+    }
+
+    /// Lowers the offsets to checkpoint for a truncation to `offset`. Returns whether the files may
+    /// hold higher ones, and so must be rewritten before the log changes.
+    pub(super) fn start_truncation(&mut self, offset: Offset) -> bool {
+        // Local retention must not pass the offset while the truncation waits.
+        self.set_highest_remote_offset(None);
+        let recovery_point = self.recovery_point_after_truncation(offset);
+        self.truncation = Some(CheckpointLimits { recovery_point, others: offset });
+        let compacted_end = self.first_dirty_offset().unwrap_or_default();
+        let current = [self.recovery_point(), self.log_start_offset(), self.high_watermark];
+        let highest = current.into_iter().fold(compacted_end, Offset::max);
+        let must_rewrite = highest.max(self.stale_checkpoint) > offset;
+        if must_rewrite {
+            self.stale_checkpoint = Offset(0);
+        }
+        must_rewrite
+    }
+
+    pub(super) fn on_truncated(&mut self) {
+        (self.truncation, self.flush.awaited_end) = (None, Offset(0));
+        self.on_loaded(self.high_watermark);
+    }
+
+    /// Starts from the checkpointed high watermark.
+    pub(super) fn on_opened(&mut self) {
+        let checkpointed = match self.stored.take() {
+            Some(StoredLog::Existing(_, high_watermark)) => high_watermark,
+            _ => Offset(0),
+        };
+        self.on_loaded(checkpointed);
+    }
+
+    fn on_loaded(&mut self, high_watermark: Offset) {
+        let (start, end) = (self.log_start_offset(), self.written_end_offset());
+        self.set_high_watermark(high_watermark.max(self.local_log_start_offset()).min(end));
+        self.count_unsynced_tail();
+        let offsets = [start, self.last_stable_offset(), self.high_watermark, end];
+        assert!(
+            offsets.is_sorted(),
+            "{}: log start, last stable offset, high watermark and log end are {offsets:?}",
+            self.partition()
+        );
+    }
+
+    /// Exchanges the files with those of a future replica that is complete and synced.
+    pub(super) fn swap_files(&mut self, future: &mut Self) {
+        std::mem::swap(&mut self.log, &mut future.log);
+        std::mem::swap(&mut self.directory, &mut future.directory);
+        std::mem::swap(&mut self.registration, &mut future.registration);
+        self.ack_limit = None;
+        self.flush.unsynced_records = 0;
+    }
+
+    /// Removes the log from the checkpoints, from their next write on.
+    pub(super) fn withdraw(&self) {
+        self.registration.withdraw();
+    }
+
+    /// The offsets to checkpoint. A log that has never opened keeps its previous ones, if any.
+    pub(super) fn position(&self) -> Option<LogPosition> {
+        let (recovery_point, log_start_offset, high_watermark) = match self.stored {
+            None => (self.recovery_point(), self.log_start_offset(), self.high_watermark),
+            Some(StoredLog::Existing(stored, high_watermark)) => {
+                (stored.recovery_point, stored.log_start_offset, high_watermark)
+            }
+            Some(StoredLog::Absent | StoredLog::Offline) => return None,
+        };
+        let limit = |offset: Offset| self.truncation.map_or(offset, |it| it.others.min(offset));
+        let highest_point = self.truncation.map_or(recovery_point, |it| it.recovery_point);
+        Some(LogPosition {
+            registration: self.registration.clone(),
+            report: self.registration.next_report(),
+            directory: self.directory,
+            partition: self.partition().clone(),
+            recovery_point: recovery_point.min(highest_point),
+            log_start_offset: limit(log_start_offset),
+            high_watermark: limit(high_watermark),
+            first_dirty: self.first_dirty_offset().map(limit),
+        })
+    }
+}
+
+/// Visibility.
+impl ManagedLog {
+    pub fn high_watermark(&self) -> Offset {
+        self.high_watermark
+    }
+
+    pub fn last_stable_offset(&self) -> Offset {
+        self.last_stable_offset.max(self.log_start_offset())
+    }
+
+    /// The end of what a consumer with this isolation level may read.
+    pub fn readable_end(&self, read_committed: bool) -> Offset {
+        if read_committed { self.last_stable_offset() } else { self.high_watermark }
+    }
+
+    /// Also updates the last stable offset.
+    #[inline(always)]
+    pub(crate) fn set_high_watermark(&mut self, offset: Offset) {
+        self.high_watermark = offset;
+        let unstable = self.log.first_unstable_offset(offset);
+        self.last_stable_offset = unstable.map_or(offset, |first| first.min(offset));
+    }
+}
+
+/// The flush policy (`flush.messages`, `flush.ms`).
+impl ManagedLog {
+    /// Counts the records just appended from `base_offset` on, and returns the durability that
+    /// their acknowledgement needs.
+    #[inline(always)]
+    pub(crate) fn count_appended(&mut self, base_offset: Offset) -> Durability {
+        let end = self.end_offset();
+        // A rollback may have removed the awaited records.
+        self.flush.awaited_end = self.flush.awaited_end.min(base_offset);
+        self.flush.unsynced_records += end.0 - base_offset.0;
+        self.require(end, self.flush.unsynced_records >= self.config.flush_messages)
+    }
+
+    /// The durability that the acknowledgement of an earlier batch needs.
+    pub(crate) fn require_stored(&mut self, end: Offset) -> Durability {
+        self.require(end, self.syncs_every_record())
+    }
+
+    /// Whether the log, and a future replica that is in step with it, have reached `durability`.
+    pub(crate) fn may_acknowledge(&self, durability: Durability) -> bool {
+        self.has_reached(durability)
+            && self.ack_limit.is_none_or(|limit| match durability {
+                Durability::Written(offset) => limit.written >= offset,
+                Durability::Synced(offset) => limit.synced >= offset,
+            })
+    }
+
+    /// The end of what is written and, under `flush.messages=1`, synced.
+    pub(crate) fn stored_end(&self) -> Offset {
+        match self.syncs_every_record() {
+            true => self.durable_end_offset(),
+            false => self.written_end_offset(),
+        }
+    }
+
+    /// The offset that a follower may acknowledge while it goes on appending.
+    #[inline(always)]
+    pub(crate) fn acknowledgeable_end(&self) -> Offset {
+        if !self.awaits_sync_beyond(self.flushed_end_offset()) {
+            return self.stored_end();
+        }
+        let durable = self.durable_end_offset();
+        match self.flush.awaited_end.min(self.end_offset()) > durable {
+            true => durable.min(self.written_end_offset()),
+            false => self.stored_end(),
+        }
+    }
+
+    /// Whether every append is written, and every sync that `flush.messages` made due has ended.
+    pub(crate) fn meets_flush_policy(&self) -> bool {
+        let end = self.end_offset();
+        self.stored_end() == end && self.flush.awaited_end.min(end) <= self.durable_end_offset()
+    }
+
+    pub(super) fn set_ack_limit(&mut self, limit: Option<AckLimit>) {
+        self.ack_limit = limit;
+    }
+
+    /// Whether an acknowledgement needs a sync beyond `offset`.
+    pub(super) fn awaits_sync_beyond(&self, offset: Offset) -> bool {
+        self.flush.awaited_end > offset
+    }
+
+    /// When [`Self::on_flush_timer`] is due.
+    pub(super) fn sync_at(&self) -> Option<Instant> {
+        self.flush.sync_at
+    }
+
+    pub(super) fn force_sync(&mut self) {
+        self.flush.is_forced = true;
+    }
+
+    /// Writes the turn's appends and syncs if that is due. Returns the time at which
+    /// [`Self::on_flush_timer`] must be called, if a new timer is needed.
+    pub(super) fn flush(&mut self, now: Now, effects: &mut LogEffects) -> Option<Instant> {
+        let is_forced = std::mem::take(&mut self.flush.is_forced);
+        if is_forced || self.flush.unsynced_records >= self.config.flush_messages {
+            self.flush.unsynced_records = 0;
+            if self.syncs_every_record() && self.flush.avoids_journal_until <= now.mono {
+                self.log.request_group_commit(effects);
+            } else {
+                self.log.request_sync(effects);
+            }
+        }
+        if self.log.needs_flush() {
+            self.log.flush_turn(now, effects);
+        }
+        let needs_timer = self.flush.unsynced_records > 0 && self.flush.sync_at.is_none();
+        let delay = self.config.flush_after.filter(|_| needs_timer)?;
+        self.flush.sync_at = Some(now.mono + delay);
+        self.flush.sync_at
+    }
+
+    pub(super) fn avoid_journal(&mut self, now: Now, effects: &mut LogEffects) {
+        self.flush.avoids_journal_until = now.mono + AVOID_JOURNAL_FOR;
+        self.log.leave_journal(effects);
+    }
+
+    /// Ignores a timer from before a change of `flush.ms`.
+    pub(super) fn on_flush_timer(&mut self, now: Now, effects: &mut LogEffects) {
+        if self.flush.sync_at.take_if(|at| *at <= now.mono).is_some() {
+            self.flush.unsynced_records = 0;
+            self.log.request_sync(effects);
+        }
+    }
+
+    fn require(&mut self, end: Offset, needs_sync: bool) -> Durability {
+        if !needs_sync {
+            return Durability::Written(end);
+        }
+        self.flush.awaited_end = self.flush.awaited_end.max(end);
+        // The policy can change before the end of the turn.
+        self.flush.is_forced = true;
+        Durability::Synced(end)
+    }
+
+    fn syncs_every_record(&self) -> bool {
+        self.config.flush_messages <= 1
+    }
+
+    /// Schedules a sync of records that no append has counted, such as recovered ones.
+    fn count_unsynced_tail(&mut self) {
+        if self.syncs_every_record() {
+            let unsynced = self.end_offset().0 - self.stored_end().0;
+            self.flush.unsynced_records = self.flush.unsynced_records.max(unsynced);
+        }
+    }
+}

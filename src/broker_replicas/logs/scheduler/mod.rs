@@ -1,0 +1,135 @@
+//! Decides when the work of each log directory may run, and how fast (decision 0075).
+//!
+//! The one estimate of a directory's load is the rate at which all shards append to it. With more
+//! than a trickle it is *busy*, and lower priorities yield. Drivers only measure and enforce.
+//!
+//! | Priority | Work | Rule |
+//! |---|---|---|
+//! | 1 | requested syncs, and the seals that they wait for | never delayed |
+//! | 2 | appends of in-sync followers | wait at 5/4 of the cap on dirty bytes |
+//! | 3 | appends of producers | wait at the cap |
+//! | 4 | write-back | follows the appends; pauses for an election |
+//! | 5 | appends of other followers | wait with producers, and at 4 MiB per log |
+//! | 6 | creations, recoveries | a few logs at a time |
+//! | 7 | seals, deletions | a few logs at a time; spread out while busy |
+//! | 8 | cold reads, uploads, removals | limited while busy, but faster than the appends |
+
+mod election_pause;
+mod pacer;
+mod rates;
+mod report;
+#[cfg(test)]
+mod tests;
+mod write_back;
+
+use base::{Duration, Instant, SharedMemory, Token};
+use commitlog::LogEffects;
+use io_api::{DiskSample, IoRates, IoSample, Tunable};
+
+use self::election_pause::ElectionPause;
+pub(super) use self::pacer::Pacer;
+pub(crate) use self::write_back::WriteBack;
+use crate::budgets::DiskBudgets;
+use crate::setup::Setup;
+
+/// Logs of one log directory that a shard creates at a time, if the node has slots for them.
+const CREATIONS_MAX: Tunable = Tunable::new("log creations", 1, 16);
+/// The same for logs that it recovers. Each holds a read of up to 1 MiB.
+const RECOVERIES_MAX: Tunable = Tunable::new("log recoveries", 1, 64);
+/// The same for logs that seal or delete a segment, unless that is urgent.
+const MAINTAINED_MAX: Tunable = Tunable::new("maintained logs", 1, 2);
+/// A directory that takes fewer bytes per second has no producers to protect.
+const BUSY_RATE_MIN: Tunable = Tunable::new("busy write rate", 1, 64 << 10);
+/// Memory is short once less than this fraction of it is free.
+const FREE_MEMORY_DIVISOR: u64 = 10;
+
+/// One shard's part of the schedulers of all log directories.
+#[derive(Debug)]
+pub(super) struct Scheduler {
+    pub(super) write_back: WriteBack,
+    pub(super) creations: Pacer<LogEffects>,
+    pub(super) recoveries: Pacer<LogEffects>,
+    pub(super) maintenance: Pacer<()>,
+    pub(super) election_pause: ElectionPause,
+    pub(super) is_memory_short: bool,
+    directories: Vec<Directory>,
+    rates: IoRates,
+    sampled_at: Instant,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Directory {
+    write_rate: u64,
+    /// Whether it is busy. One that is short of space must not wait for its deletions.
+    defers_work: bool,
+    blocked_time: Duration,
+    sample: DiskSample,
+}
+
+impl Scheduler {
+    pub(super) fn new(setup: &Setup) -> Self {
+        let (budgets, tuning) = (&setup.budgets.logs, setup.tuning);
+        let slots = |of: fn(&DiskBudgets) -> &SharedMemory| {
+            budgets.disks.iter().map(of).cloned().collect::<Vec<_>>()
+        };
+        Self {
+            write_back: WriteBack::new(budgets, tuning),
+            creations: Pacer::new(CREATIONS_MAX.count(tuning), slots(|it| &it.creations)),
+            recoveries: Pacer::new(RECOVERIES_MAX.count(tuning), slots(|it| &it.recoveries)),
+            maintenance: Pacer::new(MAINTAINED_MAX.count(tuning), slots(|it| &it.maintenance)),
+            election_pause: ElectionPause::of(setup),
+            is_memory_short: false,
+            directories: vec![Directory::default(); budgets.disks.len()],
+            rates: IoRates::default(),
+            sampled_at: Instant::ZERO,
+        }
+    }
+
+    /// Renews the estimate of the load, and everything that follows from it.
+    pub(super) fn on_sample(
+        &mut self,
+        setup: &Setup,
+        now: Instant,
+        sample: &IoSample,
+        has_space: impl Fn(u16) -> bool,
+    ) -> &IoRates {
+        let elapsed = now.since(std::mem::replace(&mut self.sampled_at, now));
+        let is_busy = |rate: &u64| *rate >= BUSY_RATE_MIN.get(setup.tuning).into();
+        self.rates.removals.clear();
+        for (index, it) in (0..).zip(&mut self.directories) {
+            it.sample = sample.disks.get(usize::from(index)).copied().unwrap_or_default();
+            it.blocked_time += elapsed * u32::from(self.write_back.blocked_logs(index) > 0);
+            setup.budgets.logs.disks[usize::from(index)].load.with(|load| {
+                it.write_rate = load.write_rate(now, self.write_back.take_appended_bytes(index));
+                it.defers_work = is_busy(&it.write_rate) && has_space(index);
+                let backlog = load.removal_backlog(it.sample.pending_removal_bytes);
+                let rate = it.defers_work.then(|| rates::removals(it.write_rate, backlog));
+                self.rates.removals.push(rate);
+            });
+        }
+        // Cold reads and uploads compete for the cores, which serve all directories.
+        let busy = Some(self.directories.iter().map(|it| it.write_rate).sum()).filter(is_busy);
+        let floor = setup.config.simple.corelane_cold_read_min_rate.unsigned_abs();
+        self.rates.cold_reads = busy.zip(sample.cold_reads).and_then(|(write_rate, reads)| {
+            rates::cold_reads(write_rate, self.rates.cold_reads, (reads, elapsed), floor)
+        });
+        self.rates.uploads = busy.and_then(|it| rates::uploads(it, sample.oldest_upload));
+        let memory = setup.budgets.logs.memory.with(|latest| {
+            *latest = sample.memory.or(*latest);
+            *latest
+        });
+        self.is_memory_short =
+            memory.is_some_and(|it| it.usable_bytes < it.total_bytes / FREE_MEMORY_DIVISOR);
+        &self.rates
+    }
+
+    /// The next log that may seal or delete a segment. See [`Pacer::pop_spaced`].
+    pub(super) fn next_maintained(
+        &mut self,
+        now: Instant,
+        wake_at: impl FnMut(Instant),
+    ) -> Option<Token> {
+        let is_busy = |it| self.directories[usize::from(it)].defers_work;
+        self.maintenance.pop_spaced(now, is_busy, wake_at).map(|(log, ())| log)
+    }
+}

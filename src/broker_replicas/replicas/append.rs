@@ -1,0 +1,400 @@
+//! The path of a produced batch into the log. A batch is normally appended as it arrives. It
+//! queues, in order, while the log is loading, the disk is behind or a validation is unfinished.
+
+use std::collections::VecDeque;
+
+use base::{Instant, Loan, Map, MemoryWaiter, Now, SortedSet, Token};
+use bytes::Bytes;
+use commitlog::ProducerError;
+use protocol::ErrorCode;
+use records::{BatchHeader, Decoders};
+use shard_messages::{AppendPartition, Appended, PartitionKey};
+
+use super::acks::{Slot, Waiter};
+use super::guards::{VerificationGuard, Writer};
+use super::partition::Partition;
+use super::partitions::Partitions;
+use super::produce_purgatory::{PartState, ProducePurgatory};
+use super::validation::{self, Validation};
+use crate::context::Context;
+use crate::logs::{
+    BYTES_PER_TURN, LogSet, ManagedLog, Slice, SliceQueue, VALIDATIONS_MAX, arrival_budget,
+};
+use crate::rejections::{BatchSequence, Rejections};
+use crate::setup::Setup;
+
+/// Unwritten bytes of one log at which producers wait. The rest of the log's own limit is left for
+/// the batch in progress and for coordinators.
+const UNWRITTEN_BYTES_MAX: usize = commitlog::UNWRITTEN_BYTES_MAX / 2;
+
+/// One partition of a Produce request.
+#[derive(Debug)]
+pub(super) struct ClientBatch {
+    pub(super) part: AppendPartition,
+    pub(super) slot: Slot,
+    /// Set if it may start a transaction in the log.
+    pub(super) guard: Option<VerificationGuard>,
+}
+
+impl ClientBatch {
+    /// The unvalidated header, if the batch belongs to a transaction.
+    pub(super) fn transactional_header(&self) -> Option<BatchHeader> {
+        self.part.transaction.as_ref()?;
+        self.part.records.first_chunk().map(BatchHeader::read).filter(is_transactional)
+    }
+
+    /// Copies the records, so that a waiting batch does not pin the core's receive chunk.
+    pub(super) fn unpinned(mut self) -> Self {
+        self.part.records = Bytes::copy_from_slice(&self.part.records);
+        self
+    }
+}
+
+/// Appends batches and reports their state to the [`ProducePurgatory`].
+#[derive(Debug)]
+pub(super) struct Appender {
+    /// Non-empty queues only. The home shards' memory budgets bound them: records stay charged
+    /// until they are written.
+    queues: Map<Token, Queue>,
+    /// Partitions whose first queued batch waits for validation time.
+    validating: SliceQueue<VALIDATIONS_MAX>,
+    /// Partitions whose queue waits until rolled segments are sealed. They delay no other.
+    sealing: SortedSet<Token>,
+    /// Partitions whose first batch waits for a large window of this size. They delay no other.
+    lacking_windows: VecDeque<(Token, usize)>,
+    /// The place of the first of them in the node's queue.
+    windows: MemoryWaiter,
+    /// Decompressed bytes that arriving requests may still use in this turn.
+    budget: usize,
+    decoders: Decoders,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    batches: VecDeque<ClientBatch>,
+    /// The suspended validation of the first batch.
+    validation: Option<Box<Validation>>,
+    /// The memory for its window, if that is large.
+    window: Option<Loan>,
+}
+
+impl Appender {
+    pub(super) fn new(setup: &Setup) -> Self {
+        Self {
+            queues: Map::default(),
+            validating: SliceQueue::default(),
+            sealing: SortedSet::new(),
+            lacking_windows: VecDeque::new(),
+            windows: setup.budgets.windows.waiter(),
+            budget: BYTES_PER_TURN,
+            decoders: Decoders::default(),
+        }
+    }
+
+    /// Appends or queues a batch for a partition that this broker leads.
+    #[inline(always)]
+    pub(super) fn append(
+        &mut self,
+        now: Now,
+        logs: &mut LogSet,
+        partitions: &mut Partitions,
+        rejections: &mut Rejections<PartitionKey>,
+        token: Token,
+        batch: ClientBatch,
+    ) -> PartState {
+        let log = &logs[token];
+        if log.is_loading() || self.queues.contains_key(&token) {
+            self.enqueue(token, batch);
+        } else if log.has_seal_backlog() {
+            self.enqueue(token, batch);
+            self.sealing.insert(token);
+        } else if logs.write_back().blocks_producers(log.directory()) || is_congested(log) {
+            self.enqueue(token, batch);
+            logs.wait_for_disk(token);
+        } else {
+            let (budget, decoders) = (&mut self.budget, &mut self.decoders);
+            match try_append(
+                now, logs, partitions, rejections, token, &batch, None, budget, decoders,
+            ) {
+                Ok(state) => return state,
+                Err(validation) => {
+                    // Beyond the limit, the validation starts again when its turn comes.
+                    let kept = self.validating.has_capacity().then_some(validation);
+                    self.enqueue(token, batch).validation = kept;
+                    self.validating.push(token);
+                }
+            }
+        }
+        PartState::Queued
+    }
+
+    /// Appends a partition's queued batches, as far as possible.
+    pub(super) fn resume(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &mut Partitions,
+        purgatory: &mut ProducePurgatory,
+        token: Token,
+    ) {
+        let granted = if self.validating.has_capacity() { self.budget } else { 0 };
+        let mut left = granted;
+        let slice = self.drain(cx, logs, partitions, purgatory, token, &mut left, false);
+        self.budget -= granted - left;
+        if slice != Slice::Finished {
+            self.validating.push(token);
+        }
+    }
+
+    /// Keeps a partition's queue but stops working on it until [`Self::resume`].
+    pub(super) fn suspend(&mut self, logs: &mut LogSet, token: Token) {
+        if let Some(queue) = self.queues.get_mut(&token) {
+            (queue.validation, queue.window) = (None, None);
+            self.lacking_windows.retain(|(other, _)| *other != token);
+            if self.lacking_windows.is_empty() {
+                self.windows.cancel();
+            }
+            self.validating.remove(token);
+            self.sealing.remove(&token);
+            logs.cancel_disk_wait(token);
+        }
+    }
+
+    /// Drops a partition's queued batches and returns their requests.
+    pub(super) fn discard(&mut self, logs: &mut LogSet, token: Token) -> Vec<Slot> {
+        self.suspend(logs, token);
+        let queue = self.queues.remove(&token).unwrap_or_default();
+        queue.batches.into_iter().map(|batch| batch.slot).collect()
+    }
+
+    /// Resumes queues whose disk has caught up, and gives validations their slice of the turn.
+    #[inline]
+    pub(super) fn end_of_turn(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &mut Partitions,
+        purgatory: &mut ProducePurgatory,
+    ) {
+        if logs.may_have_blocked() || !self.queues.is_empty() || self.has_work() {
+            self.run_queues(cx, logs, partitions, purgatory);
+        }
+        self.budget = arrival_budget(cx.setup.tuning);
+    }
+
+    pub(super) fn has_queue(&self, token: Token) -> bool {
+        self.queues.contains_key(&token)
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        !self.validating.is_empty()
+    }
+
+    #[inline]
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        self.windows.retry_at()
+    }
+
+    #[cfg(test)]
+    pub(super) fn decompression_windows(&self) -> usize {
+        let validations = self.queues.values().filter_map(|queue| queue.validation.as_ref());
+        validations.filter(|validation| validation.has_window()).count()
+    }
+
+    #[inline(never)]
+    fn run_queues(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &mut Partitions,
+        purgatory: &mut ProducePurgatory,
+    ) {
+        logs.resume_blocked(|logs, token| self.resume(cx, logs, partitions, purgatory, token));
+        if !self.sealing.is_empty() {
+            let sealed = self.sealing.iter().filter(|token| !logs[**token].has_seal_backlog());
+            for token in Vec::from_iter(sealed.copied()) {
+                self.sealing.remove(&token);
+                self.resume(cx, logs, partitions, purgatory, token);
+            }
+        }
+        let mut validating = std::mem::take(&mut self.validating);
+        validating.run(cx.setup.tuning, |token, budget, is_contended| {
+            self.drain(cx, logs, partitions, purgatory, token, budget, is_contended)
+        });
+        self.validating = validating;
+        self.borrow_windows(cx.now.mono);
+    }
+
+    fn borrow_windows(&mut self, now: Instant) {
+        while let Some(&(token, bytes)) = self.lacking_windows.front() {
+            if let Some(queue) = self.queues.get_mut(&token)
+                && !self.windows.cover(now, &mut queue.window, bytes)
+            {
+                return;
+            }
+            self.lacking_windows.pop_front();
+            self.validating.push(token);
+        }
+        self.windows.cancel();
+    }
+
+    fn enqueue(&mut self, token: Token, batch: ClientBatch) -> &mut Queue {
+        let queue = self.queues.entry(token).or_default();
+        queue.batches.push_back(batch.unpinned());
+        queue
+    }
+
+    fn drain(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &mut Partitions,
+        purgatory: &mut ProducePurgatory,
+        token: Token,
+        budget: &mut usize,
+        is_contended: bool,
+    ) -> Slice {
+        let queue = self.queues.get_mut(&token).filter(|_| !logs[token].is_loading());
+        let Some(queue) = queue else { return Slice::Finished };
+        let granted = *budget;
+        while let Some(batch) = queue.batches.front() {
+            // A batch that comes to wait for the disk returns its window.
+            let (log, started, window) =
+                (&logs[token], queue.validation.take(), queue.window.take());
+            if started.is_none() {
+                if is_contended && *budget < granted {
+                    return Slice::Yielded;
+                }
+                if log.has_seal_backlog() {
+                    self.sealing.insert(token);
+                    return Slice::Finished;
+                }
+                if logs.write_back().is_full(log.directory()) || is_congested(log) {
+                    logs.wait_for_disk(token);
+                    return Slice::Finished;
+                }
+            }
+            let (rejections, decoders) = (purgatory.rejections(), &mut self.decoders);
+            match try_append(
+                cx.now, logs, partitions, rejections, token, batch, started, budget, decoders,
+            ) {
+                Ok(state) => purgatory.update(cx, batch.slot, state),
+                Err(validation) => {
+                    let bytes = validation.large_window_bytes();
+                    queue.window = window.filter(|it| it.amount() >= bytes);
+                    if bytes > 0 && queue.window.is_none() {
+                        queue.window = self.windows.memory().try_borrow(bytes);
+                        if queue.window.is_none() {
+                            // The validation frees its memory, and starts again with the loan.
+                            self.lacking_windows.push_back((token, bytes));
+                            return Slice::Finished;
+                        }
+                    }
+                    queue.validation = Some(validation);
+                    return Slice::Suspended;
+                }
+            }
+            queue.batches.pop_front();
+            logs.count_dirty_bytes(token);
+        }
+        self.queues.remove(&token);
+        Slice::Finished
+    }
+}
+
+/// Validates and appends a batch. Returns the validation if the budget runs out.
+fn try_append(
+    now: Now,
+    logs: &mut LogSet,
+    partitions: &mut Partitions,
+    rejections: &mut Rejections<PartitionKey>,
+    token: Token,
+    ClientBatch { part, slot, guard }: &ClientBatch,
+    started: Option<Box<Validation>>,
+    budget: &mut usize,
+    decoders: &mut Decoders,
+) -> Result<PartState, Box<Validation>> {
+    let is_full = logs.space(logs[token].directory()).is_full();
+    let (log, partition) = (&mut logs[token], &partitions[token]);
+    let invalid = |error| Ok(PartState::Done(validation::rejection(log.partition(), &error)));
+    let mut validation = match started {
+        Some(validation) => *validation,
+        None if part.needs_all && partition.is_under_min_isr(log) => {
+            return Ok(PartState::Done(not_enough_replicas(partition, log)));
+        }
+        None => match Validation::start(log.config(), now, &part.records) {
+            Ok(validation) => validation,
+            Err(error) => return invalid(error),
+        },
+    };
+    let batch = match validation.advance(log.config(), now, budget, decoders) {
+        Ok(Some(max_timestamp)) => (validation.batch(), max_timestamp),
+        Ok(None) => return Err(Box::new(validation)),
+        Err(error) => return invalid(error),
+    };
+    let header = validation.batch().header();
+    let writer = is_transactional(header).then(|| Writer::of(token, header));
+    let verify = |writer| partitions.guards().check(log, writer, header.base_sequence, *guard);
+    let rejection = match writer.map_or(Ok(()), verify).map_err(|it| Appended::rejected(it, None)) {
+        Ok(()) if is_full => no_space(log, header),
+        Ok(()) if rejections.is_empty() => None,
+        Ok(()) => overtaking(now.mono, log, rejections, header),
+        Err(gap) if gap.error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {
+            overtaking(now.mono, log, rejections, header).or(Some(gap))
+        }
+        Err(rejection) => Some(rejection),
+    };
+    if let Some(rejection) = rejection {
+        return Ok(PartState::Done(rejection));
+    }
+    let (waiter, end_before) = (Waiter::Produce(*slot), log.end_offset());
+    let result = partitions[token].append_from_client(now, log, batch, waiter, part.needs_all);
+    if log.end_offset() > end_before {
+        writer.into_iter().for_each(|writer| partitions.guards_mut().release(writer));
+        if !rejections.is_empty()
+            && let Some(batch) = BatchSequence::of(header)
+        {
+            rejections.clear(now.mono, (log.key(), ()), batch);
+        }
+    }
+    let state = result.map_or(PartState::InLog(token, log.end_offset()), PartState::Done);
+    logs.schedule_flush(token);
+    Ok(state)
+}
+
+/// Refuses a batch behind a refused one, unless the log knows that it is in sequence.
+fn overtaking(
+    now: Instant,
+    log: &ManagedLog,
+    rejections: &Rejections<PartitionKey>,
+    header: &BatchHeader,
+) -> Option<Appended> {
+    let rejection = rejections.check(now, (log.key(), ()), BatchSequence::of(header)?)?;
+    match log.check_producer(header) {
+        Ok(None) if log.producer(header.producer_id).is_none() => Some(rejection),
+        Err(ProducerError::OutOfOrderSequence { .. }) => Some(rejection),
+        _ => None,
+    }
+}
+
+/// Refuses a batch on a full disk, unless it is the retry of one that is stored.
+fn no_space(log: &ManagedLog, header: &BatchHeader) -> Option<Appended> {
+    let message = || format!("the log directory of {} is full", log.partition());
+    let is_stored = matches!(log.check_producer(header), Ok(Some(_)));
+    (!is_stored).then(|| Appended::rejected(ErrorCode::KAFKA_STORAGE_ERROR, Some(message())))
+}
+
+fn is_transactional(header: &BatchHeader) -> bool {
+    header.is_transactional() && header.has_producer_id()
+}
+
+fn is_congested(log: &ManagedLog) -> bool {
+    log.unwritten_bytes() >= UNWRITTEN_BYTES_MAX
+}
+
+fn not_enough_replicas(partition: &Partition, log: &ManagedLog) -> Appended {
+    let in_sync = partition.followers().map_or(1, |leader| leader.isr().len());
+    let (name, min) = (log.partition(), log.config().isr_min);
+    let message = format!("{name} has {in_sync} in-sync replicas, but min.insync.replicas={min}");
+    Appended::rejected(ErrorCode::NOT_ENOUGH_REPLICAS, Some(message))
+}

@@ -1,0 +1,121 @@
+//! Work that cannot start until a log is ready, and is then retried from the beginning.
+
+use base::{Map, Set, ShardId, Token};
+use commitlog::Ticket;
+use protocol::ErrorCode;
+use shard_messages::{FetchParams, Fetched, Operation, PartitionKey, Reply};
+
+use super::PARKED_MAX;
+use crate::context::Context;
+use crate::mail::Requester;
+
+/// What a log has to finish first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Blocker {
+    /// It is opening, truncating or paused.
+    Loading,
+    /// This offset lookup.
+    Lookup(Ticket),
+    /// It cannot start another lookup now.
+    Busy,
+    /// It has moved to another shard, and this home shard does not know that yet.
+    Moved(ShardId),
+}
+
+#[derive(Debug)]
+pub(super) enum Retry {
+    Fetch(Requester, FetchParams),
+    Operations(Requester, Vec<(PartitionKey, Operation)>),
+    /// The re-read of a fetch in the fetch purgatory.
+    DelayedFetch(Token),
+    /// A read of the partition's coordinator.
+    CoordinatorLoad,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Deferred {
+    by_log: Map<Token, Vec<(Blocker, Retry)>>,
+    len: usize,
+}
+
+impl Deferred {
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn add(&mut self, cx: &mut Context<'_>, on: (Token, Blocker), retry: Retry) {
+        if self.len >= PARKED_MAX && !matches!(retry, Retry::CoordinatorLoad) {
+            return retry.reject(cx);
+        }
+        self.len += 1;
+        self.by_log.entry(on.0).or_default().push((on.1, retry));
+    }
+
+    /// Takes the work whose blocker is gone, in arrival order.
+    pub(super) fn take(&mut self, log: Token, is_gone: impl Fn(Blocker) -> bool) -> Vec<Retry> {
+        let Some(waiting) = self.by_log.get_mut(&log) else { return Vec::new() };
+        let ready = waiting.extract_if(.., |(blocker, _)| is_gone(*blocker));
+        let ready: Vec<Retry> = ready.map(|(_, retry)| retry).collect();
+        if waiting.is_empty() {
+            self.by_log.remove(&log);
+        }
+        self.len -= ready.len();
+        ready
+    }
+
+    pub(super) fn expire(&mut self, cx: &mut Context<'_>, expired: &Set<Requester>) {
+        let is_expired = |(_, retry): &mut (Blocker, Retry)| match retry {
+            Retry::Fetch(requester, _) | Retry::Operations(requester, _) => {
+                expired.contains(requester)
+            }
+            Retry::DelayedFetch(_) | Retry::CoordinatorLoad => false,
+        };
+        self.by_log.retain(|_, waiting| {
+            for (_, retry) in waiting.extract_if(.., is_expired) {
+                self.len -= 1;
+                retry.reject(cx);
+            }
+            !waiting.is_empty()
+        });
+    }
+}
+
+impl Retry {
+    fn reject(self, cx: &mut Context<'_>) {
+        // Consumers do not retry a fetch on REQUEST_TIMED_OUT.
+        let error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+        match self {
+            Self::Fetch(requester, params) => {
+                let partitions = params.partitions.iter().map(|_| Fetched::rejected(error));
+                cx.reply(requester, Reply::Fetch(partitions.collect()));
+            }
+            Self::Operations(requester, operations) => {
+                cx.reply(requester, Reply::Partitions(vec![Err(error); operations.len()]));
+            }
+            // The home shard completes a delayed fetch at its own deadline.
+            Self::DelayedFetch(_) | Self::CoordinatorLoad => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shard_messages::DescribeProducers;
+
+    use super::*;
+    use crate::logs::testing::{TestShard, key, requester};
+
+    #[test]
+    fn work_leaves_when_its_own_blocker_is_gone_or_it_expires() {
+        let (mut shard, mut deferred, log) = (TestShard::new(), Deferred::default(), Token::NONE);
+        for (id, blocker) in [(1, Blocker::Loading), (2, Blocker::Busy)] {
+            let retry = Retry::Operations(requester(id), vec![(key(0), DescribeProducers.into())]);
+            deferred.add(&mut shard.cx(), (log, blocker), retry);
+        }
+        let ready = deferred.take(log, |blocker| blocker == Blocker::Busy);
+        assert!(matches!(ready[..], [Retry::Operations(from, _)] if from == requester(2)));
+        deferred.expire(&mut shard.cx(), &Set::from_iter([requester(1)]));
+        assert_eq!(shard.outputs(), [Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)]);
+        assert_eq!((deferred.len(), deferred.by_log.len()), (0, 0));
+    }
+}

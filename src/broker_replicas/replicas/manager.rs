@@ -1,0 +1,974 @@
+//! Routes requests, metadata changes and log updates to the components that handle them.
+
+mod following;
+mod leading;
+mod remote_reads;
+mod shard_moves;
+mod tier_logs;
+mod verification;
+
+use std::sync::Arc;
+
+use base::{Instant, Offset, Random, Token, TopicId, Uuid};
+use bytes::Bytes;
+use commitlog::{Checkpoints, LogState, Read, ReadRequest};
+use io_api::{FileOutcome, IoRates, IoSample};
+use protocol::ErrorCode;
+use records::{Batch, MaxTimestamp};
+use shard_messages::{
+    AppendRequest, DiskSpace, FetchParams, FetchPartition, Operation, PartitionKey, Reply, Request,
+};
+use telemetry::{DataReport, TopicCounters};
+
+use super::acks::{Milestone, Slot, Waiter};
+use super::append::{Appender, ClientBatch};
+use super::append_backlog::AppendBacklog;
+use super::census::Census;
+use super::coordinator_feed::{CoordinatorFeed, CoordinatorLog, LoadRead, PartitionEvent};
+use super::deferred::{Blocker, Deferred, Retry};
+use super::diversion::{Diversion, Origin};
+use super::expiry::Expiry;
+use super::fetch_purgatory::FetchPurgatory;
+use super::follower::Followers;
+use super::guards::Writer;
+use super::isr::IsrChanges;
+use super::operations::{Operations, Slice, delete_records};
+use super::partitions::Partitions;
+use super::produce_purgatory::ProducePurgatory;
+use super::read::Reader;
+use super::share_feed::{ShareFeed, ShareLogs};
+use super::subscriptions::{SubscriptionId, Subscriptions};
+use super::tier_feed::TierFeed;
+use super::verifier::Verifier;
+use super::waiters::Waiters;
+use crate::context::Context;
+use crate::files::ReplicaStep;
+use crate::logs::{LogManager, LogSet, LogUpdate, NewLog, PartitionConfig, ReplicaEvent};
+use crate::mail::Requester;
+use crate::setup::Setup;
+use crate::topics::OFFSETS_TOPIC;
+
+pub use shard_moves::{Mobility, MovingReplica};
+pub use tier_logs::TierLogs;
+
+/// The partitions of a shard. Every method applies the log updates that it causes before it
+/// returns.
+#[derive(Debug)]
+pub struct ReplicaManager {
+    storage: LogManager,
+    partitions: Partitions,
+    backlog: AppendBacklog,
+    verifier: Verifier,
+    appender: Appender,
+    reader: Reader,
+    operations: Operations,
+    produces: ProducePurgatory,
+    fetches: FetchPurgatory,
+    subscriptions: Subscriptions,
+    deferred: Deferred,
+    diversion: Diversion,
+    expiry: Expiry,
+    isr_changes: IsrChanges,
+    followers: Followers,
+    feed: CoordinatorFeed,
+    share_feed: ShareFeed,
+    tier_feed: TierFeed,
+    census: Census,
+    /// A scratch buffer, empty between calls.
+    positions: Vec<FetchPartition>,
+}
+
+/// The shard's event loop.
+impl ReplicaManager {
+    pub fn new(setup: &Setup, random: &Random) -> Self {
+        Self {
+            storage: LogManager::new(setup, random),
+            partitions: Partitions::default(),
+            backlog: AppendBacklog::default(),
+            verifier: Verifier::new(setup.tuning),
+            appender: Appender::new(setup),
+            reader: Reader::new(setup),
+            operations: Operations::default(),
+            produces: ProducePurgatory::default(),
+            fetches: FetchPurgatory::default(),
+            subscriptions: Subscriptions::default(),
+            deferred: Deferred::default(),
+            diversion: Diversion::default(),
+            expiry: Expiry::default(),
+            isr_changes: IsrChanges::default(),
+            followers: Followers::default(),
+            feed: CoordinatorFeed::default(),
+            share_feed: ShareFeed::default(),
+            tier_feed: TierFeed::default(),
+            census: Census::new(setup.tuning),
+            positions: Vec::new(),
+        }
+    }
+
+    pub fn handle_request(&mut self, cx: &mut Context<'_>, from: Requester, body: Request) {
+        match body {
+            Request::Append(request) => self.append(cx, from, request),
+            Request::Fetch(params) => self.fetch(cx, from, params),
+            Request::Session(fetch) => {
+                let id = self.subscriptions.update(cx, &mut self.partitions, from, fetch);
+                self.serve_session(cx, id);
+            }
+            Request::CloseSession(session) => {
+                self.subscriptions.close(cx, &mut self.partitions, from.shard, session);
+            }
+            Request::Partitions(operations) => self.execute(cx, from, operations),
+            Request::CancelDelayedFetch(connection) => self.fetches.cancel(from.shard, connection),
+            Request::Expire => self.expiry.expire(cx.now.mono, from),
+            Request::LogSizes => cx.reply(from, Reply::LogSizes(self.storage.sizes())),
+            Request::RemoteRead => {}
+            other => base::unexpected(&other),
+        }
+    }
+
+    #[inline(always)]
+    pub fn on_file(&mut self, cx: &mut Context<'_>, step: ReplicaStep, done: FileOutcome) {
+        if !step.written_log(&done).is_some_and(|log| self.try_complete_write(cx, log)) {
+            self.on_outcome(cx, step, done);
+        }
+    }
+
+    fn try_complete_write(&mut self, cx: &mut Context<'_>, token: Token) -> bool {
+        if !self.storage.try_complete_write(cx, token) {
+            return false;
+        }
+        if self.partitions.get(token).is_some() {
+            self.on_flushed(cx, token);
+        }
+        self.apply_log_updates(cx);
+        true
+    }
+
+    fn on_outcome(&mut self, cx: &mut Context<'_>, step: ReplicaStep, done: FileOutcome) {
+        if let FileOutcome::Read(Ok(bytes)) = &done {
+            self.count_read(step, bytes.len());
+        }
+        self.storage.on_file(cx, step, done);
+        self.apply_log_updates(cx);
+    }
+
+    pub fn on_time(&mut self, cx: &mut Context<'_>) {
+        self.fetches.expire(cx.now.mono);
+        let slice = self.operations.next_slice(cx.setup.tuning);
+        self.run_operations(cx, slice);
+        self.storage.on_time(cx);
+        self.apply_log_updates(cx);
+        self.verifier.on_time(cx, &mut self.produces);
+        self.sweep(cx);
+    }
+
+    /// Runs background work, writes the turn's appends and completes delayed fetches.
+    pub fn end_of_turn(&mut self, cx: &mut Context<'_>) {
+        if !self.storage.moves().0.is_empty() {
+            self.advance_moves(cx);
+        }
+        self.operations.end_of_turn();
+        if !self.backlog.is_empty() {
+            let count = self.backlog.take_slice_len(cx.setup.tuning);
+            self.append_from_backlog(cx, count);
+        }
+        let logs = self.storage.logs_mut();
+        self.appender.end_of_turn(cx, logs, &mut self.partitions, &mut self.produces);
+        self.storage.advance_searches(cx);
+        self.apply_log_updates(cx);
+        self.storage.flush(cx);
+        let logs = self.storage.logs_mut();
+        if self.fetches.has_woken() {
+            self.fetches.complete_woken(cx, |cx, (fetch, home), params| {
+                let moved =
+                    self.diversion.blocks_fetch(home, params.partitions.iter().map(|it| it.key));
+                let read =
+                    moved.map_or_else(|| self.reader.read(cx, logs, &self.partitions, params), Err);
+                read.map_err(|on| self.deferred.add(cx, on, Retry::DelayedFetch(fetch))).ok()
+            });
+        }
+        while let Some(id) = self.subscriptions.next_woken() {
+            self.serve_session(cx, id);
+        }
+    }
+
+    /// See [`io_api::Machine::schedule_io`].
+    pub fn schedule_io(&mut self, setup: &Setup, now: Instant, sample: &IoSample) -> &IoRates {
+        self.storage.schedule_io(setup, now, sample)
+    }
+
+    /// Gives the disk of the metadata log to an election of the quorum.
+    pub fn set_electing(&mut self, now: Instant, is_electing: bool) {
+        self.storage.logs_mut().set_electing(now, is_electing);
+    }
+
+    /// Whether the next turn has work even if no event arrives.
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        self.appender.has_work()
+            || !self.backlog.is_empty()
+            || self.storage.has_work()
+            || self.operations.has_backlog()
+            || self.verifier.has_requests()
+            || self.fetches.has_woken()
+            || self.subscriptions.has_woken()
+            || self.share_feed.has_changes()
+    }
+
+    /// Whether there is something for the coordinators, transactions or share groups to take.
+    #[inline]
+    pub fn has_coordinator_work(&self) -> bool {
+        self.feed.has_events() || self.verifier.has_requests() || self.share_feed.has_changes()
+    }
+
+    #[inline]
+    pub fn next_timer(&self) -> Option<Instant> {
+        let timers = [
+            self.storage.next_timer(),
+            self.fetches.next_deadline(),
+            self.expiry.next_sweep(),
+            self.verifier.next_timer(),
+            self.appender.next_timer(),
+        ];
+        Instant::earliest(timers)
+    }
+
+    pub fn has_events(&self) -> bool {
+        self.storage.has_events()
+    }
+
+    pub fn take_events(&mut self) -> Vec<ReplicaEvent> {
+        self.storage.take_events()
+    }
+
+    /// Takes back the emptied vector of [`Self::take_events`].
+    pub fn recycle_events(&mut self, events: Vec<ReplicaEvent>) {
+        self.storage.recycle_events(events);
+    }
+
+    pub fn parked_requests(&self) -> usize {
+        self.produces.len()
+            + self.operations.parked()
+            + self.deferred.len()
+            + self.subscriptions.blocked()
+    }
+
+    /// Adds the next slice of replicas to a report. Returns true after the last.
+    pub fn report(
+        &mut self,
+        report: &mut DataReport,
+        count_traffic: impl FnMut(TopicId, TopicCounters),
+    ) -> bool {
+        self.census.advance(self.storage.logs(), &mut self.partitions, report, count_traffic)
+    }
+
+    #[cfg(test)]
+    pub(super) fn appender(&self) -> &Appender {
+        &self.appender
+    }
+
+    #[cfg(test)]
+    pub(super) fn subscriptions(&self) -> &Subscriptions {
+        &self.subscriptions
+    }
+}
+
+/// Requests.
+impl ReplicaManager {
+    #[inline(never)]
+    fn append(&mut self, cx: &mut Context<'_>, from: Requester, mut append: AppendRequest) {
+        let Some(request) = self.produces.park(cx, from, &append) else { return };
+        self.expiry.schedule(cx.now.mono);
+        let count = append.partitions.len();
+        cx.mail.charge_work(from.shard, count);
+        for (index, part) in append.partitions.drain(..).enumerate() {
+            let batch = ClientBatch { part, slot: Slot { request, index }, guard: None };
+            if self.diversion.concerns(batch.part.key) {
+                self.divert_append(cx, from, batch);
+            } else if let Some(batch) = self.backlog.admit(batch, count, cx.setup.tuning) {
+                self.verify_and_append(cx, batch);
+            }
+        }
+        cx.mail.spares.appends.recycle(append.partitions);
+    }
+
+    #[cold]
+    fn append_from_backlog(&mut self, cx: &mut Context<'_>, count: usize) {
+        for _ in 0..count {
+            let Some(batch) = self.backlog.pop() else { break };
+            self.verify_and_append(cx, batch);
+        }
+    }
+
+    #[inline(always)]
+    fn verify_and_append(&mut self, cx: &mut Context<'_>, batch: ClientBatch) {
+        let (logs, produces) = (self.storage.logs(), &mut self.produces);
+        let token = match self.partitions.leader(logs, batch.part.key) {
+            Ok(token) => token,
+            Err(error) => return produces.reject(cx, batch.slot, error),
+        };
+        if batch.part.transaction.is_none() {
+            return self.append_batch(cx, token, batch);
+        }
+        let guards = self.partitions.guards_mut();
+        if let Some(batch) = self.verifier.admit(cx, logs, guards, produces, token, batch) {
+            self.append_batch(cx, token, batch);
+        }
+    }
+
+    #[inline(always)]
+    fn append_batch(&mut self, cx: &mut Context<'_>, token: Token, batch: ClientBatch) {
+        let (logs, slot) = (self.storage.logs_mut(), batch.slot);
+        let (partitions, rejections) = (&mut self.partitions, self.produces.rejections());
+        let state = self.appender.append(cx.now, logs, partitions, rejections, token, batch);
+        self.produces.update(cx, slot, state);
+    }
+
+    #[inline(never)]
+    fn fetch(&mut self, cx: &mut Context<'_>, from: Requester, mut params: FetchParams) {
+        let keys = params.partitions.iter().map(|part| part.key);
+        let moved = self.diversion.blocks_fetch(from.shard, keys.clone());
+        if let Some(on) =
+            moved.or_else(|| self.first_blocking_fetch(keys, params.mode.follower.is_some()))
+        {
+            return self.deferred.add(cx, on, Retry::Fetch(from, params));
+        }
+        cx.mail.charge_work(from.shard, params.partitions.len());
+        if let Some(delay) = params.delay {
+            self.fetches.cancel(from.shard, delay.connection);
+        }
+        if let Some(follower) = params.mode.follower
+            && !std::mem::replace(&mut params.is_reread, true)
+        {
+            self.record_progress(cx, follower, &params.partitions);
+        }
+        let data = match self.reader.read(cx, self.storage.logs_mut(), &self.partitions, &params) {
+            Ok(data) => data,
+            Err(on) => return self.deferred.add(cx, on, Retry::Fetch(from, params)),
+        };
+        cx.reply(from, Reply::Fetch(data.partitions));
+        if let Some(delay) = params.delay.filter(|delay| data.bytes_available < delay.bytes_min) {
+            let logs = params.partitions.iter().filter_map(|it| self.logs().find(it.key)).collect();
+            self.fetches.park(from.shard, delay, params, logs, data.bytes_available);
+        }
+    }
+
+    fn serve_session(&mut self, cx: &mut Context<'_>, id: SubscriptionId) {
+        if self.logs().is_any_loading()
+            && let keys = self.subscriptions.active(id).map(|part| part.key)
+            && let Some(on) = self.first_blocking_fetch(keys, self.subscriptions.is_of_follower(id))
+        {
+            return self.subscriptions.block(id, on);
+        }
+        if self.diversion.is_forwarding()
+            && let keys = self.subscriptions.active(id).map(|part| part.key)
+            && let Some(on) = self.diversion.blocks_fetch(id.home, keys)
+        {
+            return self.subscriptions.block(id, on);
+        }
+        if let Some(follower) =
+            self.subscriptions.take_arrival(cx.now.mono, id, &mut self.positions)
+        {
+            let mut positions = std::mem::take(&mut self.positions);
+            let is_caught_up = self.record_progress(cx, follower, &positions);
+            positions.clear();
+            self.positions = positions;
+            if self.operations.has_deletions() {
+                // A deletion in an idle partition may wait for a broker that is fenced by now.
+                self.operations.deleting().into_iter().for_each(|it| self.check_followers(cx, it));
+            }
+            if is_caught_up
+                && !follower.awaits_high_watermark
+                && self.subscriptions.try_wait(cx, self.storage.logs(), id)
+            {
+                return;
+            }
+        }
+        let logs = self.storage.logs_mut();
+        self.subscriptions.report(cx, &mut self.reader, logs, &self.partitions, id);
+    }
+
+    #[inline(always)]
+    fn wake_fetches(&mut self, token: Token) {
+        self.share_feed.wake(token);
+        self.fetches.wake_log(token);
+        self.subscriptions.wake_log(&mut self.partitions, token);
+    }
+
+    #[inline(never)]
+    fn execute(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: Requester,
+        operations: Vec<(PartitionKey, Operation)>,
+    ) {
+        if let Some(on) = self.first_loading(operations.iter().map(|(key, _)| *key)) {
+            return self.deferred.add(cx, on, Retry::Operations(from, operations));
+        }
+        let slice = self.operations.add(cx, from, operations);
+        self.run_operations(cx, slice);
+    }
+
+    fn run_operations(&mut self, cx: &mut Context<'_>, slice: Slice) {
+        for part in slice {
+            if let Some(target) = self.diversion.target_of(part.1) {
+                self.forward_operation(cx, target, part);
+                continue;
+            }
+            if let (_, key, Operation::DeleteRecords(_)) = part
+                && let Some(token) = self.logs().find(key)
+            {
+                self.wake_fetches(token);
+            }
+            self.operations.run(cx, self.storage.logs_mut(), &mut self.partitions, part);
+        }
+    }
+
+    fn first_loading(&self, keys: impl Iterator<Item = PartitionKey>) -> Option<(Token, Blocker)> {
+        let logs = Some(self.logs()).filter(|logs| logs.is_any_loading())?;
+        let will_load_soon = |it: &Token| {
+            let log = &logs[*it];
+            log.is_loading() && !log.waits_for_space() && !log.is_overdue()
+        };
+        let token = keys.filter_map(|key| logs.find(key)).find(will_load_soon)?;
+        Some((token, Blocker::Loading))
+    }
+
+    /// A follower has one Fetch in flight for all its partitions, and producers wait for it. So it
+    /// gets an error for a log that is opening, which can take seconds.
+    fn first_blocking_fetch(
+        &self,
+        keys: impl Iterator<Item = PartitionKey>,
+        is_follower: bool,
+    ) -> Option<(Token, Blocker)> {
+        let logs = self.logs();
+        let is_opening =
+            |key| logs.find(key).is_some_and(|it| logs[it].state() == LogState::Opening);
+        self.first_loading(keys.filter(|key| !(is_follower && is_opening(*key))))
+    }
+
+    fn retry(&mut self, cx: &mut Context<'_>, token: Token, is_gone: impl Fn(Blocker) -> bool) {
+        for id in self.subscriptions.unblock(token, &is_gone) {
+            self.serve_session(cx, id);
+        }
+        for retry in self.deferred.take(token, is_gone) {
+            match retry {
+                Retry::Fetch(from, params) => self.fetch(cx, from, params),
+                Retry::Operations(from, operations) => self.execute(cx, from, operations),
+                Retry::DelayedFetch(fetch) => self.fetches.wake(fetch),
+                Retry::CoordinatorLoad => self.feed.publish(token, PartitionEvent::Ready),
+            }
+        }
+    }
+
+    fn sweep(&mut self, cx: &mut Context<'_>) {
+        let Some(expired) = self.expiry.take_due(cx.now.mono) else { return };
+        // A follower that a deletion waits for may have stopped fetching.
+        self.operations.deleting().into_iter().for_each(|it| self.check_followers(cx, it));
+        let (parked, logs) = (self.parked_requests(), self.storage.logs());
+        self.produces.sweep(cx, &expired, &mut self.expiry, |token, end| {
+            if self.partitions.get(token).is_none_or(|it| it.stored_end(&logs[token]) >= end) {
+                return Some(Milestone::Stored);
+            }
+            (logs[token].written_end_offset() >= end).then_some(Milestone::Written)
+        });
+        self.operations.expire(cx, &expired);
+        self.deferred.expire(cx, &expired);
+        self.subscriptions.expire(cx, &expired);
+        if self.parked_requests() < parked {
+            self.cancel_expired_searches(cx);
+            let is_waiting = |waiter| match waiter {
+                Waiter::Produce(slot) => self.produces.contains(slot),
+                Waiter::Marker(slot) => self.operations.contains(slot),
+                Waiter::Coordinator { .. } | Waiter::MarkerListener { .. } | Waiter::Remote(_) => {
+                    true
+                }
+            };
+            self.partitions.values_mut().for_each(|it| it.retain_waiters(is_waiting));
+            self.diversion.retain(cx, |origin| match origin {
+                Origin::Append(waiter) => is_waiting(waiter),
+                Origin::Operation(slot) => self.operations.contains(slot),
+            });
+        }
+    }
+}
+
+/// Log updates.
+impl ReplicaManager {
+    #[inline]
+    fn apply_log_updates(&mut self, cx: &mut Context<'_>) {
+        if self.storage.has_updates() {
+            self.drain_log_updates(cx);
+        }
+    }
+
+    #[inline(never)]
+    fn drain_log_updates(&mut self, cx: &mut Context<'_>) {
+        while self.storage.has_updates()
+            && let Some((token, update)) = self.storage.next_update(cx)
+        {
+            if self.partitions.get(token).is_some() {
+                self.notify_sessions(token, update);
+                self.share_feed.on_update(token, update);
+                self.on_log_update(cx, token, update);
+            }
+        }
+    }
+
+    /// Fetch sessions do not poll their partitions, neither on a leader nor on a follower.
+    fn notify_sessions(&mut self, token: Token, update: LogUpdate) {
+        if matches!(update, LogUpdate::Flushed | LogUpdate::Located(_) | LogUpdate::Searched(..)) {
+            return;
+        }
+        self.subscriptions.wake_log(&mut self.partitions, token);
+        self.tier_feed.wake(&self.storage.logs()[token]);
+        if self.partitions[token].is_follower() {
+            self.storage.report(ReplicaEvent::FollowerChanged(self.logs()[token].key()));
+        }
+    }
+
+    fn on_log_update(&mut self, cx: &mut Context<'_>, token: Token, update: LogUpdate) {
+        let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
+        match update {
+            LogUpdate::Flushed => self.on_flushed(cx, token),
+            LogUpdate::AckLimitRaised => self.advance(cx, token),
+            LogUpdate::Opened => {
+                partition.on_opened(&mut logs[token]);
+                self.resume(cx, token);
+                self.storage.close_if_awaited(cx, token);
+            }
+            LogUpdate::OpenDelayed => {
+                self.reject_queued(cx, token);
+                self.retry(cx, token, |_| true);
+            }
+            LogUpdate::RolledBack(from) => self.on_rolled_back(cx, token, from),
+            LogUpdate::Located(ticket) => {
+                self.retry(cx, token, |it| it == Blocker::Lookup(ticket));
+                self.retry(cx, token, |it| it == Blocker::Busy);
+            }
+            LogUpdate::Searched(ticket, result) => self.on_searched(cx, (token, ticket), result),
+            LogUpdate::Truncated => {
+                partition.reset_epoch_start(&logs[token]);
+                self.followers.on_truncated(cx.now, logs, partition, token);
+                // A truncation drops the log's searches.
+                self.abandon_reads(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                self.resume(cx, token);
+                self.storage.close_if_awaited(cx, token);
+            }
+            LogUpdate::StartMoved | LogUpdate::SegmentPrepared => {}
+            LogUpdate::Paused => self.appender.suspend(logs, token),
+            LogUpdate::Resumed => {
+                self.feed.publish(token, PartitionEvent::Ready);
+                self.resume(cx, token);
+            }
+            LogUpdate::Closing => {
+                self.feed.resign(token);
+                self.reject_queued(cx, token);
+            }
+            LogUpdate::Closed => self.fail_writes(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            LogUpdate::Deleted => {
+                let search_error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+                self.stop(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER, search_error);
+            }
+            LogUpdate::Offline => {
+                let error = ErrorCode::KAFKA_STORAGE_ERROR;
+                self.stop(cx, token, error, error);
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn on_flushed(&mut self, cx: &mut Context<'_>, token: Token) {
+        let partition = &self.partitions[token];
+        let is_copy = partition.is_follower() && !partition.has_waiters();
+        let is_replicated = partition.is_replicated();
+        if partition.is_follower() {
+            self.followers.advance_log_start(cx, self.storage.logs_mut(), token);
+        }
+        // Followers read uncommitted records, and a follower may write committed ones.
+        if is_replicated {
+            self.wake_fetches(token);
+        }
+        if !is_copy {
+            self.advance(cx, token);
+        }
+    }
+
+    fn on_rolled_back(&mut self, cx: &mut Context<'_>, token: Token, from: Offset) {
+        if self.partitions[token].is_follower() {
+            self.storage.report(ReplicaEvent::FollowerAppendFailed(self.logs()[token].key()));
+        }
+        self.fail_appends(cx, token, from, ErrorCode::KAFKA_STORAGE_ERROR);
+        self.partitions[token].on_rolled_back(&mut self.storage.logs_mut()[token]);
+        self.start_epoch(cx, token);
+        // A coordinator undoes all its pending appends when one fails. If an earlier one stays in
+        // the log, awaiting a sync or a future replica, it must reload instead.
+        if self.partitions[token].has_unstored_coordinator_appends() {
+            self.feed.resign(token);
+            self.feed.update(token, &self.storage.logs()[token], &self.partitions[token]);
+        }
+    }
+
+    /// Serves what has waited for a loading log. Leadership may have changed meanwhile.
+    fn resume(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.start_epoch(cx, token);
+        let logs = self.storage.logs_mut();
+        self.feed.update(token, &logs[token], &self.partitions[token]);
+        self.appender.resume(cx, logs, &mut self.partitions, &mut self.produces, token);
+        self.retry(cx, token, |_| true);
+        self.wake_fetches(token);
+    }
+
+    /// Records the leader epoch in the log. Returns false unless this broker can lead now.
+    fn start_epoch(&mut self, cx: &mut Context<'_>, token: Token) -> bool {
+        let (logs, partition) = (self.storage.logs_mut(), &self.partitions[token]);
+        let can_lead = partition.is_leader() && logs[token].is_open() && !logs[token].is_loading();
+        if can_lead {
+            logs.run(cx, token, |log, now, effects, _| {
+                log.assign_leader_epoch(now, partition.leader_epoch(), effects);
+            });
+            self.advance(cx, token);
+        }
+        can_lead
+    }
+
+    /// Fails everything that waits for a deleted or offline log.
+    fn stop(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        write_error: ErrorCode,
+        search_error: ErrorCode,
+    ) {
+        self.feed.resign(token);
+        self.fail_writes(cx, token, write_error);
+        self.reject_queued(cx, token);
+        self.abandon_reads(cx, token, search_error);
+        self.retry(cx, token, |_| true);
+        self.wake_fetches(token);
+        self.followers.forget(token);
+        if !self.logs().is_current(token) {
+            self.census.on_removed(&mut self.partitions[token]);
+            self.partitions.remove(token);
+        }
+    }
+
+    /// Advances the high watermark and completes what has waited for it.
+    fn advance(&mut self, cx: &mut Context<'_>, token: Token) {
+        let log = &mut self.storage.logs_mut()[token];
+        let Self { partitions, produces, operations, feed, .. } = self;
+        let waiters = &mut Waiters { produces, operations, feed, token };
+        if partitions[token].advance(cx, log, waiters) {
+            self.feed.publish(token, PartitionEvent::HighWatermark(log.high_watermark()));
+            self.share_feed.wake(token);
+            self.fetches.wake_log(token);
+            self.subscriptions.on_high_watermark(&mut self.partitions, token);
+        }
+    }
+
+    fn fail_writes(&mut self, cx: &mut Context<'_>, token: Token, error: ErrorCode) {
+        self.fail_appends(cx, token, Offset(0), error);
+        self.operations.fail_deletions(cx, token);
+    }
+
+    fn fail_appends(&mut self, cx: &mut Context<'_>, token: Token, from: Offset, error: ErrorCode) {
+        let Self { partitions, produces, operations, feed, .. } = self;
+        let waiters = &mut Waiters { produces, operations, feed, token };
+        partitions[token].fail_appends(cx, from, error, waiters);
+    }
+
+    fn reject_queued(&mut self, cx: &mut Context<'_>, token: Token) {
+        let logs = self.storage.logs_mut();
+        let error = self.partitions.leader(logs, logs[token].key()).err();
+        self.partitions.guards_mut().on_resigned(token);
+        for slot in [self.appender.discard(logs, token), self.verifier.discard(token)].concat() {
+            self.produces.reject(cx, slot, error.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
+    }
+}
+
+/// Metadata changes.
+impl ReplicaManager {
+    /// Adds a partition and starts to open or create its log.
+    pub fn add_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        log: NewLog,
+        state: &metadata::Partition,
+    ) {
+        let logs = self.storage.logs_mut();
+        let token = logs.open(cx, log);
+        self.partitions.add(token).update(cx, &mut logs[token], state);
+    }
+
+    /// Applies a change of the leader, the replicas or the ISR.
+    pub fn update_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        state: &metadata::Partition,
+    ) {
+        let Some(token) = self.logs().find(key) else { return };
+        self.share_feed.wake(token);
+        self.subscriptions.wake_log(&mut self.partitions, token);
+        let (log, partition) = (&mut self.storage.logs_mut()[token], &mut self.partitions[token]);
+        let before = (partition.leader_epoch(), log.high_watermark());
+        partition.update(cx, log, state);
+        self.tier_feed.wake(log);
+        if before != (partition.leader_epoch(), log.high_watermark()) {
+            self.fetches.wake_log(token);
+        }
+        if !partition.is_leader() {
+            self.feed.resign(token);
+            if partition.is_follower() {
+                self.fail_writes(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            }
+            return self.reject_queued(cx, token);
+        }
+        if self.start_epoch(cx, token) {
+            self.propose_isr(cx, token);
+        }
+        self.feed.update(token, &self.storage.logs()[token], &self.partitions[token]);
+    }
+
+    /// Deletes a replica, as the metadata at `offset` demands. `id` makes its new name unique.
+    pub fn delete_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        offset: Offset,
+        id: Uuid,
+    ) {
+        let Some(token) = self.logs().find(key) else { return };
+        self.storage.delete(cx, token, offset, id);
+        self.apply_log_updates(cx);
+    }
+
+    pub fn set_config(&mut self, key: PartitionKey, config: &Arc<PartitionConfig>) {
+        let Some(token) = self.logs().find(key) else { return };
+        let start = self.logs()[token].log_start_offset();
+        self.tier_feed.wake(&self.storage.logs()[token]);
+        self.storage.set_config(key, config);
+        self.tier_feed.wake(&self.storage.logs()[token]);
+        if self.logs()[token].log_start_offset() != start {
+            self.notify_sessions(token, LogUpdate::StartMoved);
+            self.wake_fetches(token);
+        }
+    }
+
+    pub fn contains(&self, key: PartitionKey) -> bool {
+        self.logs().find(key).is_some()
+    }
+}
+
+/// Logs and log directories.
+impl ReplicaManager {
+    pub fn log_manager(&self) -> &LogManager {
+        &self.storage
+    }
+
+    pub fn logs(&self) -> &LogSet {
+        self.storage.logs()
+    }
+
+    pub fn share_logs(&mut self) -> ShareLogs<'_> {
+        let (logs, feed) = (self.storage.logs_mut(), &mut self.share_feed);
+        ShareLogs { logs, partitions: &self.partitions, feed, remote: &mut self.reader.remote }
+    }
+
+    /// Whether any partition would restart from its checkpointed high watermark.
+    pub fn needs_high_watermarks(&self) -> bool {
+        self.partitions.iter().any(|(_, partition)| partition.is_replicated())
+    }
+
+    pub fn apply_retention(&mut self) {
+        self.storage.apply_retention();
+    }
+
+    pub fn expire_producers(&mut self) {
+        self.storage.expire_producers();
+    }
+
+    /// The checkpoints that [`ReplicaEvent::CheckpointNeeded`] asked for are written.
+    pub fn on_checkpointed(&mut self, cx: &mut Context<'_>) {
+        self.storage.on_checkpointed(cx);
+        self.apply_log_updates(cx);
+    }
+
+    pub fn release_caches(&mut self, cx: &Context<'_>) {
+        self.storage.release_caches(cx.setup);
+    }
+
+    pub fn start_cleaning(&mut self) {
+        self.storage.start_cleaning();
+    }
+
+    pub fn reconfigure_cleaner(&mut self, cx: &mut Context<'_>, settings: &config::SimpleSettings) {
+        self.storage.reconfigure_cleaner(cx, settings);
+    }
+
+    pub fn set_space(&mut self, directory: u16, space: DiskSpace) {
+        self.storage.set_space(directory, space);
+    }
+
+    pub fn fail_directory(&mut self, cx: &mut Context<'_>, directory: u16) {
+        self.storage.fail_directory(cx, directory);
+        self.apply_log_updates(cx);
+    }
+
+    /// Closes every log. [`ReplicaEvent::AllClosed`] follows.
+    pub fn close_all(&mut self, cx: &mut Context<'_>) {
+        for batch in self.diversion.take_held() {
+            self.produces.reject(cx, batch.slot, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        self.append_from_backlog(cx, usize::MAX);
+        let (moves, logs) = self.storage.moves();
+        moves.stop(logs);
+        self.apply_log_updates(cx);
+        self.storage.close_all(cx);
+        self.apply_log_updates(cx);
+    }
+
+    /// AlterReplicaLogDirs for one replica. `may_start` is false while a directory is offline.
+    pub fn move_replica(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        target: u16,
+        may_start: bool,
+    ) -> ErrorCode {
+        let (moves, logs) = self.storage.moves();
+        let result = moves.request(cx, logs, key, target, may_start);
+        self.apply_log_updates(cx);
+        result.err().unwrap_or(ErrorCode::NONE)
+    }
+
+    /// Resumes the move whose future replica was found at startup.
+    pub fn resume_move(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        target: u16,
+        future: (&str, Checkpoints),
+        is_assigned: bool,
+    ) {
+        let (moves, logs) = self.storage.moves();
+        moves.recover(cx, logs, key, target, future, is_assigned);
+    }
+
+    /// The controller has assigned a replica to the log directory with this id.
+    pub fn directory_assigned(&mut self, cx: &mut Context<'_>, key: PartitionKey, id: Uuid) {
+        let (moves, logs) = self.storage.moves();
+        moves.on_assigned(cx, logs, key, id);
+        self.apply_log_updates(cx);
+    }
+
+    #[inline(never)]
+    fn advance_moves(&mut self, cx: &mut Context<'_>) {
+        let mut can_advance = true;
+        while can_advance {
+            let (moves, logs) = self.storage.moves();
+            moves.advance(cx, logs, |token| {
+                self.partitions.get(token).is_some_and(|it| it.has_unstored_appends())
+            });
+            self.apply_log_updates(cx);
+            can_advance = self.storage.moves().0.can_advance();
+        }
+    }
+}
+
+/// The port for coordinators.
+impl ReplicaManager {
+    pub fn next_partition_event(&mut self) -> Option<(PartitionKey, PartitionEvent)> {
+        self.feed.next_event()
+    }
+
+    pub fn is_partition_loading(&self, key: PartitionKey) -> bool {
+        let logs = self.logs();
+        let is_loading =
+            |token: &Token| logs[*token].is_loading() && !logs[*token].waits_for_space();
+        logs.find(key).filter(is_loading).is_some_and(|token| self.partitions[token].is_leader())
+    }
+
+    pub fn coordinator_log(&self, key: PartitionKey) -> Option<CoordinatorLog> {
+        let token = self.logs().find(key).filter(|token| self.feed.is_elected(*token))?;
+        let log = &self.logs()[token];
+        let config = log.config();
+        Some(CoordinatorLog {
+            start: log.log_start_offset(),
+            high_watermark: log.high_watermark(),
+            loadable_end: self.partitions[token].loadable_end(log),
+            end: log.end_offset(),
+            is_paused: log.is_paused(),
+            batch_bytes_max: config.batch_bytes_max.min(config.log.segment_bytes as usize),
+        })
+    }
+
+    pub fn read_for_load(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        offset: Offset,
+        bytes_max: u32,
+    ) -> LoadRead {
+        let logs = self.storage.logs_mut();
+        let Some(token) = logs.find(key) else { return LoadRead::Failed("log deleted".into()) };
+        let up_to = self.partitions[token].loadable_end(&logs[token]);
+        let request = ReadRequest { offset, up_to, bytes_max, at_least_one: true };
+        let blocker = match logs.run(cx, token, |log, _, effects, _| log.read(request, effects)) {
+            Ok(Read::Plan(plan)) if plan.bytes == 0 => return LoadRead::Parts(Vec::new()),
+            Ok(Read::Plan(plan)) => return LoadRead::Parts(plan.parts),
+            Ok(Read::Locating(ticket)) => Blocker::Lookup(ticket),
+            Ok(Read::Busy) => Blocker::Busy,
+            Err(error) => return LoadRead::Failed(format!("{error:?}")),
+        };
+        self.deferred.add(cx, (token, blocker), Retry::CoordinatorLoad);
+        LoadRead::Pending
+    }
+
+    /// Deletes the records of a coordinator's log below `before`, without waiting for followers.
+    pub fn prune(&mut self, cx: &mut Context<'_>, key: PartitionKey, before: Offset) {
+        let logs = self.storage.logs_mut();
+        let Ok(token) = self.partitions.leader(logs, key) else { return };
+        if before > logs[token].log_start_offset()
+            && let Err(error) = delete_records(cx, logs, token, before)
+        {
+            tracing::warn!(partition = %logs[token].partition(), %error, "cannot prune the log");
+        }
+        self.apply_log_updates(cx);
+    }
+
+    /// Appends a batch that this shard has built. [`PartitionEvent::Appended`] follows a success.
+    pub fn append_as_coordinator(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        batch: &Bytes,
+        tag: u64,
+    ) -> Result<(), ErrorCode> {
+        let logs = self.storage.logs_mut();
+        let token = self.partitions.leader(logs, key)?;
+        // Brokers share their connections to these coordinators, so a request that waits delays
+        // those for healthy ones. A group's write waits for the ISR, as in Kafka.
+        let is_shared = &*logs[token].partition().topic != OFFSETS_TOPIC;
+        if is_shared && self.partitions[token].is_under_min_isr(&logs[token]) {
+            return Err(ErrorCode::NOT_ENOUGH_REPLICAS);
+        }
+        if logs.space(logs[token].directory()) == DiskSpace::Exhausted {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+        logs.schedule_flush(token);
+        let log = &mut logs[token];
+        let batch = Batch::read(batch).ok().flatten().expect("this shard built the batch");
+        let writer = Writer::of(token, batch.header());
+        if batch.header().is_transactional() {
+            // A marker may have arrived since the coordinator checked its guard.
+            let guards = self.partitions.guards();
+            guards.check(log, writer, 0, guards.current(writer))?;
+        }
+        let last_offset = log.end_offset().plus(batch.header().last_offset_delta.into());
+        let waiter = Waiter::Coordinator { tag, last_offset };
+        self.partitions[token].append(cx.now, log, (&batch, MaxTimestamp::Keep), waiter, false)?;
+        self.partitions.guards_mut().release(writer);
+        Ok(())
+    }
+}

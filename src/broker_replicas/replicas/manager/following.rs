@@ -1,0 +1,172 @@
+//! The replica manager's port for the replica fetcher.
+
+use base::{LeaderEpoch, Offset, Token};
+use broker_codecs::{FollowerPosition, LeaderData};
+use shard_messages::PartitionKey;
+
+use super::ReplicaManager;
+use crate::context::Context;
+use crate::replicas::{FollowerLogs, StreamedLogs, follower};
+
+impl FollowerLogs for ReplicaManager {
+    fn position(&self, key: PartitionKey) -> Option<FollowerPosition> {
+        let token = self.logs().find(key)?;
+        follower::fetch_position(self.logs(), &self.partitions[token], token)
+    }
+
+    fn is_open(&self, key: PartitionKey) -> bool {
+        let logs = self.logs();
+        logs.find(key).is_some_and(|it| follower::may_fetch(logs, &self.partitions[it], it))
+    }
+
+    fn is_busy(&self, key: PartitionKey) -> bool {
+        let logs = self.logs();
+        logs.find(key).is_some_and(|it| follower::waits_for_disk(logs, &self.partitions[it], it))
+    }
+
+    fn is_caught_up(&self, key: PartitionKey) -> bool {
+        self.logs().find(key).is_some_and(|token| {
+            let committed = self.partitions[token].leader_high_watermark();
+            committed.is_some_and(|offset| offset <= self.logs()[token].end_offset())
+        })
+    }
+
+    fn on_fetched(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        position: FollowerPosition,
+        data: &LeaderData,
+    ) -> Result<(), String> {
+        let Some(token) = self.follower_at(key, position) else { return Ok(()) };
+        self.apply_fetched(cx, token, data).map(drop)
+    }
+
+    fn request_rebuild(&mut self, key: PartitionKey, is_required: bool) -> bool {
+        let is_due = self.rebuild_request(key).is_some_and(|it| is_required || it.skips_copied);
+        if is_due {
+            self.tier_feed.rebuilds.push(key);
+            self.tier_feed.has_new_rebuilds = true;
+        }
+        is_due
+    }
+
+    fn on_out_of_range(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        position: FollowerPosition,
+        (start, end): (Offset, Offset),
+    ) {
+        let Some(token) = self.follower_at(key, position) else { return };
+        self.storage.truncate(
+            cx,
+            token,
+            replication_rules::out_of_range_action(start, end, position.offset),
+        );
+        self.apply_log_updates(cx);
+    }
+}
+
+impl StreamedLogs for ReplicaManager {
+    fn confirmation_deadline(&self) -> Option<base::Instant> {
+        self.storage.confirmation_deadline()
+    }
+
+    fn acknowledgement(
+        &self,
+        key: PartitionKey,
+        expected: FollowerPosition,
+    ) -> Option<FollowerPosition> {
+        let (logs, token) = (self.logs(), self.streamed_at(key, expected)?);
+        let (partition, offset) = (&self.partitions[token], logs[token].acknowledgeable_end());
+        (!follower::is_blocked(logs, partition, token))
+            .then(|| follower::position_at(logs, partition, token, offset))
+    }
+
+    fn is_blocked(&self, key: PartitionKey) -> bool {
+        self.is_storing(key, Offset(-1))
+    }
+
+    fn is_storing(&self, key: PartitionKey, end: Offset) -> bool {
+        let logs = self.logs();
+        logs.find(key).is_some_and(|token| {
+            let (log, partition) = (&logs[token], &self.partitions[token]);
+            follower::is_active(logs, partition, token)
+                && (log.acknowledgeable_end() < end.min(log.end_offset())
+                    || follower::is_blocked(logs, partition, token))
+        })
+    }
+
+    fn on_streamed(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        expected: FollowerPosition,
+        data: &LeaderData,
+    ) -> Result<Option<Offset>, String> {
+        let Some(token) = self.streamed_at(key, expected) else { return Ok(None) };
+        self.apply_fetched(cx, token, data)
+    }
+}
+
+impl ReplicaManager {
+    /// Returns the new log end offset, unless a truncation has started.
+    #[inline(always)]
+    fn apply_fetched(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        data: &LeaderData,
+    ) -> Result<Option<Offset>, String> {
+        let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
+        let action = self.followers.apply(cx, logs, partition, token, data);
+        let (action, end) = (action.map_err(|it| it.to_string())?, logs[token].end_offset());
+        let end = action.is_none().then_some(end);
+        match action {
+            None => self.wake_fetches(token),
+            Some(action) => self.storage.truncate(cx, token, action),
+        }
+        self.apply_log_updates(cx);
+        Ok(end)
+    }
+
+    #[inline(always)]
+    fn streamed_at(&self, key: PartitionKey, expected: FollowerPosition) -> Option<Token> {
+        let (logs, token) = (self.logs(), self.logs().find(key)?);
+        let partition = &self.partitions[token];
+        let found = (partition.leader_epoch(), logs[token].end_offset());
+        let is_expected = found == (expected.leader_epoch, expected.offset);
+        (is_expected && follower::takes_records(logs, partition, token)).then_some(token)
+    }
+
+    /// The followers that hold records, and do not fetch for lack of space.
+    pub(crate) fn suspended_followers(&self) -> impl Iterator<Item = PartitionKey> {
+        let (logs, all) = (self.logs(), self.partitions.iter());
+        all.filter(|(token, it)| follower::is_suspended(logs, it, *token))
+            .map(|it| logs[it.0].key())
+    }
+
+    /// Deletes what a suspended follower has below the log start offset of the leader of `epoch`.
+    pub(crate) fn follow_log_start(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        epoch: LeaderEpoch,
+        start: Offset,
+    ) {
+        let Some(token) = self.logs().find(key) else { return };
+        let (logs, partition) = (self.storage.logs_mut(), &self.partitions[token]);
+        if partition.leader_epoch() == epoch && follower::is_suspended(logs, partition, token) {
+            let action = follower::delete_below(cx, logs, token, start);
+            self.storage.truncate(cx, token, action);
+            self.apply_log_updates(cx);
+        }
+    }
+
+    fn follower_at(&self, key: PartitionKey, sent: FollowerPosition) -> Option<Token> {
+        let token = self.logs().find(key)?;
+        let now = follower::fetch_position(self.logs(), &self.partitions[token], token)?;
+        ((now.leader_epoch, now.offset) == (sent.leader_epoch, sent.offset)).then_some(token)
+    }
+}

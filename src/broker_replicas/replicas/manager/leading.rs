@@ -1,0 +1,120 @@
+//! The replica manager's side of replication as the leader: follower progress and ISR changes.
+
+use base::{LeaderEpoch, NodeId, Now, SortedMap, Token};
+use replication_rules::{IsrChange, IsrChangeError};
+use shard_messages::{FetchPartition, Follower, PartitionKey};
+
+use super::ReplicaManager;
+use crate::context::Context;
+use crate::throttle::Quota;
+
+impl ReplicaManager {
+    /// Limits what is sent to followers outside the ISR.
+    pub fn set_leader_quota(&mut self, now: Now, quota: Quota) {
+        self.reader.set_quota(now.mono, quota);
+    }
+
+    /// Checks every partition for lagging followers.
+    pub fn shrink_isrs(&mut self, cx: &mut Context<'_>) {
+        let led = self.partitions.iter().filter(|(_, partition)| partition.followers().is_some());
+        for token in led.map(|(token, _)| token).collect::<Vec<Token>>() {
+            self.check_followers(cx, token);
+        }
+    }
+
+    pub fn has_isr_changes(&self) -> bool {
+        !self.isr_changes.is_empty()
+    }
+
+    pub fn take_isr_changes(&mut self) -> SortedMap<PartitionKey, IsrChange> {
+        self.isr_changes.take()
+    }
+
+    /// Proposes changes again that the controller may not have received.
+    pub fn retry_isr_changes(&mut self, cx: &Context<'_>, keys: &[PartitionKey]) {
+        for key in keys {
+            if let Some(token) = self.logs().find(*key) {
+                self.propose_isr(cx, token);
+            }
+        }
+    }
+
+    pub fn isr_change_accepted(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        epochs: (LeaderEpoch, i32),
+        isr: &[NodeId],
+    ) {
+        let Some(token) = self.logs().find(key) else { return };
+        if self.partitions[token].followers().is_some() {
+            self.partitions[token].on_isr_accepted(epochs, isr);
+            self.advance(cx, token);
+        }
+    }
+
+    pub fn isr_change_rejected(
+        &mut self,
+        key: PartitionKey,
+        epoch: i32,
+        rejection: IsrChangeError,
+    ) {
+        let Some(token) = self.logs().find(key) else { return };
+        if let Some(leader) = self.partitions[token].followers_mut() {
+            leader.on_change_failed(epoch, rejection);
+        }
+    }
+
+    /// Returns whether the follower is in the ISR and at the log end of all these partitions.
+    pub(super) fn record_progress(
+        &mut self,
+        cx: &mut Context<'_>,
+        by: Follower,
+        parts: &[FetchPartition],
+    ) -> bool {
+        let mut level = 0;
+        for part in parts {
+            let Some(token) = self.logs().find(part.key) else { continue };
+            let (log, partition) = (&self.storage.logs()[token], &mut self.partitions[token]);
+            if !log.is_open() || !partition.is_leader() {
+                continue;
+            }
+            let Some(has_regressed) =
+                self.isr_changes.on_follower_fetch(cx, log, partition, by, part)
+            else {
+                continue;
+            };
+            let is_in_isr = partition.followers().is_some_and(|it| it.is_in_isr(by.node));
+            level += usize::from(is_in_isr && part.offset == log.written_end_offset());
+            if has_regressed {
+                // A late request from a closed connection. The follower's session corrects it.
+                self.subscriptions.wake_log(&mut self.partitions, token);
+            }
+            if has_regressed || self.operations.has_deletions() {
+                self.check_followers(cx, token);
+                continue;
+            }
+            let partition = &mut self.partitions[token];
+            self.isr_changes.propose(cx.now.mono, log, partition);
+            if partition.may_advance(cx, log) {
+                self.advance(cx, token);
+            }
+        }
+        level == parts.len()
+    }
+
+    #[inline]
+    pub(super) fn propose_isr(&mut self, cx: &Context<'_>, token: Token) {
+        let log = &self.storage.logs()[token];
+        self.isr_changes.propose(cx.now.mono, log, &mut self.partitions[token]);
+    }
+
+    pub(super) fn check_followers(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.propose_isr(cx, token);
+        self.advance(cx, token);
+        if self.operations.has_deletions() {
+            let log = &self.storage.logs()[token];
+            self.operations.complete_deletions(cx, log, &self.partitions[token], token);
+        }
+    }
+}

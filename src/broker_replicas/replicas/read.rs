@@ -1,0 +1,367 @@
+//! Reads for consumers and followers (`ReplicaManager.readFromLog`).
+
+use base::{Instant, LeaderEpoch, Offset, Token};
+use commitlog::{Log, LogState, Read, ReadError, ReadPlan, ReadRequest};
+use io_api::Part;
+use protocol::ErrorCode;
+use shard_messages::{
+    ClientLocation, FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, FetchedDetails,
+    Parts,
+};
+use tiering::read::{FailureKind, Read as RemoteRead};
+
+use super::deferred::Blocker;
+use super::partition::Partition;
+use super::partitions::Partitions;
+use super::remote::{RemoteReads, error_code};
+use crate::context::Context;
+use crate::logs::{LogSet, ManagedLog};
+use crate::setup::Setup;
+use crate::throttle::{Quota, Throttle};
+
+/// What the partitions of a fetch have now.
+#[derive(Debug)]
+pub(super) struct FetchData {
+    pub(super) partitions: Vec<Fetched>,
+    /// What counts towards the request's minimum bytes.
+    pub(super) bytes_available: u32,
+}
+
+#[derive(Debug)]
+pub(super) struct Reader {
+    /// Limits what followers outside the ISR are sent.
+    throttle: Throttle,
+    pub(super) remote: Box<RemoteReads>,
+}
+
+impl Reader {
+    pub(super) fn new(setup: &Setup) -> Self {
+        Self { throttle: Throttle::default(), remote: Box::new(RemoteReads::new(setup)) }
+    }
+
+    pub(super) fn set_quota(&mut self, now: Instant, quota: Quota) {
+        self.throttle.set_quota(now, quota);
+    }
+
+    /// Reads the partitions in request order, up to the byte limit. If a log must look up an offset
+    /// first, the whole read is repeated later: it only plans file slices, so that is cheap.
+    pub(super) fn read(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &Partitions,
+        params: &FetchParams,
+    ) -> Result<FetchData, (Token, Blocker)> {
+        let mode = &params.mode;
+        let mut budget = mode.bytes_max;
+        let mut results = Vec::with_capacity(params.partitions.len());
+        let mut bytes_available = 0_u32;
+        for part in &params.partitions {
+            let fetched = results.push_mut(Fetched::rejected(ErrorCode::NONE));
+            let token = logs.find(part.key);
+            self.read_partition(cx, logs, partitions, (mode, part, token), budget, fetched)?;
+            bytes_available = bytes_available.saturating_add(fetched.bytes_available);
+            budget = budget.saturating_sub(fetched.bytes);
+        }
+        Ok(FetchData { partitions: results, bytes_available })
+    }
+
+    /// Fills `fetched`, which is new and has no error. `budget` is what earlier partitions have
+    /// left of the byte limit. `token` is the partition's current log, if it has one.
+    #[inline(always)]
+    pub(super) fn read_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &Partitions,
+        (mode, part, token): (&FetchMode, &FetchPartition, Option<Token>),
+        budget: u32,
+        fetched: &mut Fetched,
+    ) -> Result<(), (Token, Blocker)> {
+        let Some(token) = token else {
+            fetched.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+            return Ok(());
+        };
+        let (log, partition) = (&logs[token], &partitions[token]);
+        if let Err(code) = validate(cx, (log, partition), (mode, part), fetched) {
+            fetched.error = code;
+            return Ok(());
+        }
+        if fetched.details.is_some() {
+            return Ok(());
+        }
+        let request = |up_to| read_request(mode, part, budget, up_to);
+        let Some(follower) = mode.follower else {
+            let request = request(log.readable_end(mode.read_committed));
+            return match read_records(cx, logs, token, request, mode.read_committed, fetched)? {
+                Ok(()) => Ok(()),
+                Err(error) => {
+                    self.read_remote(cx, logs, (token, error), (mode, part), budget, fetched)
+                }
+            };
+        };
+        let (now, replica) = (cx.now.mono, (part.key, follower.node));
+        let end = log.written_end_offset();
+        let leader = partition.followers().expect("the fetch was validated");
+        let is_in_sync = leader.is_in_maximal_isr(follower.node);
+        let offset = part.unsent.min(end).max(part.offset);
+        // Delaying a follower for which the high watermark waits would delay producers. Outside
+        // the ISR, nothing is sent ahead of an acknowledgement.
+        let is_admitted = is_in_sync
+            || (offset == part.offset
+                && (self.throttle.admits_read(now, replica, offset)
+                    || leader.is_caught_up(now, follower.node, end)));
+        // An empty read still reports an offset that is out of range.
+        let request = ReadRequest { offset, ..request(if is_admitted { end } else { offset }) };
+        if let Err(error) = read_records(cx, logs, token, request, false, fetched)? {
+            reject_follower(&logs[token], offset, error, fetched);
+        }
+        if !is_in_sync && offset == part.offset {
+            self.throttle.record_read(now, replica, offset, fetched.bytes);
+        }
+        let is_stale = part.high_watermark < fetched.high_watermark.min(part.offset);
+        if is_stale && follower.awaits_high_watermark {
+            fetched.bytes_available = Fetched::ENOUGH;
+        }
+        Ok(())
+    }
+
+    /// Serves a consumer for which the local log has returned `error`, if its offset is remote.
+    #[cold]
+    fn read_remote(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        (token, error): (Token, ErrorCode),
+        (mode, part): (&FetchMode, &FetchPartition),
+        budget: u32,
+        fetched: &mut Fetched,
+    ) -> Result<(), (Token, Blocker)> {
+        let (log, committed) = (&logs[token], mode.read_committed);
+        if error != ErrorCode::OFFSET_OUT_OF_RANGE || !log.is_remote(part.offset) {
+            *fetched = Fetched::rejected(error);
+            return Ok(());
+        }
+        let request = read_request(mode, part, budget, log.readable_end(committed));
+        match self.remote.read(cx, (token, log), request, committed) {
+            // They count as enough, because the cache may have no room for more.
+            RemoteRead::Records(records) => {
+                fetched.parts = Vec::from_iter(records.parts.into_iter().map(Part::Bytes)).into();
+                (fetched.bytes, fetched.first_batch_bytes) = (records.bytes, records.first_bytes);
+                fetched.exceeds_limit = records.bytes > request.bytes_max;
+                fetched.set_aborted(records.aborted.iter().map(|it| (it.producer, it.first)));
+            }
+            RemoteRead::Limited | RemoteRead::Pending | RemoteRead::Throttled => {
+                fetched.bytes_available = 0;
+            }
+            RemoteRead::Failed { kind, is_new } => {
+                // Some consumers fetch again without a pause, so only news ends their wait.
+                let bytes_available = if is_new { Fetched::ENOUGH } else { 0 };
+                let error = match kind {
+                    FailureKind::Deleted => ErrorCode::OFFSET_OUT_OF_RANGE,
+                    kind => error_code(kind),
+                };
+                *fetched = Fetched { bytes_available, ..Fetched::rejected(error) };
+            }
+            RemoteRead::Local => {
+                let request = ReadRequest { offset: log.local_log_start_offset(), ..request };
+                if let Err(error) = read_records(cx, logs, token, request, committed, fetched)? {
+                    *fetched = Fetched::rejected(error);
+                }
+                return Ok(());
+            }
+        }
+        fetched.is_remote = true;
+        Ok(())
+    }
+}
+
+#[inline(always)]
+fn read_request(
+    mode: &FetchMode,
+    part: &FetchPartition,
+    budget: u32,
+    up_to: Offset,
+) -> ReadRequest {
+    // The first batch of a response is returned however large it is.
+    let at_least_one = budget == mode.bytes_max;
+    ReadRequest { offset: part.offset, up_to, bytes_max: part.bytes_max.min(budget), at_least_one }
+}
+
+#[cold]
+fn reject_follower(log: &Log, offset: Offset, error: ErrorCode, fetched: &mut Fetched) {
+    if error == ErrorCode::OFFSET_OUT_OF_RANGE && log.is_remote(offset) {
+        // The offsets stay: Kafka's followers take the log start offset from this response.
+        fetched.error = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
+    } else {
+        *fetched = Fetched::rejected(error);
+    }
+}
+
+/// If the fetcher's log has diverged from this one: the last common epoch and its end offset.
+#[inline(always)]
+pub(super) fn diverging_epoch(
+    log: &Log,
+    part: &FetchPartition,
+) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
+    if part.last_epoch == LeaderEpoch::NONE {
+        return Ok(None);
+    }
+    let (epoch, end) = log.end_offset_for_epoch(part.last_epoch);
+    if epoch == LeaderEpoch::NONE {
+        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+    }
+    Ok((epoch < part.last_epoch || end < part.offset).then_some((epoch, end)))
+}
+
+/// Checks that this replica may serve the partition, and if so fills in all but the records.
+#[inline(always)]
+fn validate(
+    cx: &Context<'_>,
+    (log, partition): (&ManagedLog, &Partition),
+    (mode, part): (&FetchMode, &FetchPartition),
+    fetched: &mut Fetched,
+) -> Result<(), ErrorCode> {
+    let offset = part.offset;
+    match mode.source {
+        FetchSource::Leader => partition.check_leader(log)?,
+        FetchSource::AnyReplica | FetchSource::Nearest(_) => partition.check_replica(log)?,
+    }
+    partition.count_work(0);
+    partition.check_leader_epoch(part.leader_epoch)?;
+    if log.is_truncating() || log.state() == LogState::Opening {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+    if let Some(follower) = mode.follower
+        && !partition.followers().is_some_and(|leader| leader.has_follower(follower.node))
+    {
+        // The follower's metadata may be newer.
+        return Err(ErrorCode::UNKNOWN_LEADER_EPOCH);
+    }
+    if !partition.is_leader() && offset > log.written_end_offset() {
+        // An offset that is known to exist must not reset the consumer's position (KIP-392).
+        if offset <= log.end_offset() || Some(offset) <= partition.leader_high_watermark() {
+            return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
+        }
+        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+    }
+    let log_start_offset = log.log_start_offset();
+    let diverging = diverging_epoch(log, part)?;
+    let preferred_replica = match (&mode.source, cx.image, partition.followers()) {
+        (FetchSource::Nearest(client), Some(image), Some(leader)) if offset >= log_start_offset => {
+            let ClientLocation { rack, listener } = &**client;
+            replication_rules::preferred_read_replica(image, leader, rack, listener, offset)
+        }
+        _ => None,
+    };
+    if diverging.is_some() || preferred_replica.is_some() {
+        let aborted = Vec::new();
+        fetched.details = Some(Box::new(FetchedDetails { aborted, diverging, preferred_replica }));
+    }
+    fetched.high_watermark = log.high_watermark();
+    fetched.last_stable_offset = log.last_stable_offset();
+    fetched.log_start_offset = log_start_offset;
+    Ok(())
+}
+
+/// Adds the local records to `fetched`, or leaves it unchanged and returns the error code.
+#[inline(always)]
+fn read_records(
+    cx: &mut Context<'_>,
+    logs: &mut LogSet,
+    token: Token,
+    request: ReadRequest,
+    read_committed: bool,
+    fetched: &mut Fetched,
+) -> Result<Result<(), ErrorCode>, (Token, Blocker)> {
+    match logs[token].read_at_end(&request, read_committed) {
+        None => return plan_read(cx, logs, token, request, read_committed, fetched),
+        Some(None) => fetched.bytes_available = 0,
+        Some(Some(batch)) => {
+            let bytes = batch.len() as u32;
+            (fetched.bytes, fetched.first_batch_bytes, fetched.bytes_available) =
+                (bytes, bytes, bytes);
+            (fetched.parts, fetched.next_offset) = (Parts::One(Part::Bytes(batch)), request.up_to);
+        }
+    }
+    Ok(Ok(()))
+}
+
+/// [`read_records`] for any request.
+#[inline(never)]
+fn plan_read(
+    cx: &mut Context<'_>,
+    logs: &mut LogSet,
+    token: Token,
+    request: ReadRequest,
+    read_committed: bool,
+    fetched: &mut Fetched,
+) -> Result<Result<(), ErrorCode>, (Token, Blocker)> {
+    let read = if read_committed { Log::read_committed } else { Log::read };
+    match logs.run(cx, token, |log, _, effects, _| read(log, request, effects)) {
+        Ok(Read::Plan(plan)) => {
+            fetched.bytes_available = bytes_available(&plan, request.bytes_max);
+            fetched.parts = plan.parts.into();
+            fetched.bytes = plan.bytes;
+            fetched.first_batch_bytes = plan.first_bytes;
+            if plan.is_below_exact {
+                fetched.next_offset = plan.below;
+            }
+            fetched.exceeds_limit = plan.bytes > request.bytes_max;
+            if read_committed {
+                let aborted = logs[token].aborted_transactions(request.offset, plan.below);
+                fetched.set_aborted(aborted.map(|it| (it.producer_id, it.first_offset)));
+            }
+        }
+        Ok(Read::Locating(ticket)) => return Err((token, Blocker::Lookup(ticket))),
+        Ok(Read::Busy) => return Err((token, Blocker::Busy)),
+        Err(error) => {
+            return Ok(Err(match error {
+                ReadError::NotOpen => ErrorCode::KAFKA_STORAGE_ERROR,
+                ReadError::Corrupt => ErrorCode::CORRUPT_MESSAGE,
+                ReadError::OutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
+            }));
+        }
+    }
+    Ok(Ok(()))
+}
+
+/// What a read counts towards the minimum bytes of its request (`DelayedFetch`).
+fn bytes_available(plan: &ReadPlan, bytes_max: u32) -> u32 {
+    if plan.has_later_segment {
+        // Waiting cannot make this read any larger.
+        Fetched::ENOUGH
+    } else if plan.is_limited {
+        plan.bytes.max(bytes_max)
+    } else {
+        plan.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::logs::testing::{TestLogs, config, fetch_params, state};
+
+    #[test]
+    fn only_the_first_batch_of_a_response_may_exceed_the_limit() {
+        let (mut test, mut partitions) = (TestLogs::new(), Partitions::default());
+        for index in 0..2 {
+            let token = test.open(index, config(&[]));
+            // A log that is read caches the batch, whose size would otherwise need a lookup.
+            let (offset, up_to) = (Offset(0), Offset(0));
+            let request = ReadRequest { offset, up_to, bytes_max: 0, at_least_one: false };
+            test.manager.logs_mut()[token].read(request, &mut Vec::new()).unwrap();
+            test.commit(token);
+            let log = &mut test.manager.logs_mut()[token];
+            partitions.add(token).update(&test.shard.cx(), log, &state(&[1], 1, 0));
+        }
+        let mut params = fetch_params(3);
+        params.mode.bytes_max = 1;
+        let (cx, logs) = (&mut test.shard.cx(), test.manager.logs_mut());
+        let data = Reader::new(cx.setup).read(cx, logs, &partitions, &params).unwrap();
+        let found: Vec<_> = data.partitions.iter().map(|it| (it.error, it.bytes > 0)).collect();
+        let unknown = (ErrorCode::NOT_LEADER_OR_FOLLOWER, false);
+        assert_eq!(found, [(ErrorCode::NONE, true), (ErrorCode::NONE, false), unknown]);
+    }
+}

@@ -1,0 +1,269 @@
+//! Validation of a produced batch (`LogValidator`). One megabyte can decompress to gigabytes, so
+//! a validation can be suspended when its budget runs out.
+
+use base::{Now, TopicPartition};
+use bytes::Bytes;
+use protocol::ErrorCode;
+use records::{
+    Batch, BatchError, CheckedRecords, Codec, Compression, Decoders, MaxTimestamp, Rebuild,
+    RecordsCheck, TimestampType,
+};
+use shard_messages::{AppendErrorDetails, Appended};
+
+use crate::logs::PartitionConfig;
+
+/// The cost of compressing a byte, relative to validating it.
+const REBUILD_COST: usize = 8;
+
+#[derive(Debug)]
+pub(super) struct Validation {
+    batch: Batch,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// The header and CRC are valid.
+    Started,
+    /// The records are being validated.
+    Records(Box<RecordsCheck>),
+    /// The batch is being rebuilt with contiguous offsets or the topic's codec.
+    Rebuild(Box<Rebuild>, MaxTimestamp),
+}
+
+impl Validation {
+    /// Checks the header and CRC.
+    #[inline]
+    pub(super) fn start(
+        config: &PartitionConfig,
+        now: Now,
+        records: &Bytes,
+    ) -> Result<Self, BatchError> {
+        // The handler rejects Zstandard below Produce version 7.
+        let batch = records::single_batch(records, true)?;
+        batch.check_produced(&config.produce(now.wall_ms))?;
+        Ok(Self { batch, stage: Stage::Started })
+    }
+
+    /// Processes up to `budget` decompressed bytes and deducts them. Uncompressed batches that need
+    /// no rebuild are free. Returns the header's timestamp once the batch is accepted, and must not
+    /// be called after that or after an error.
+    #[inline]
+    pub(super) fn advance(
+        &mut self,
+        config: &PartitionConfig,
+        now: Now,
+        budget: &mut usize,
+        decoders: &mut Decoders,
+    ) -> Result<Option<MaxTimestamp>, BatchError> {
+        if matches!(self.stage, Stage::Started) && !self.batch.header().is_compressed() {
+            let checked = self.batch.check_uncompressed(&config.produce(now.wall_ms))?;
+            if self.is_unchanged(config, &checked) {
+                return Ok(Some(max_timestamp(config, now, &checked)));
+            }
+            self.rebuild(config, now, &checked)?;
+        }
+        self.advance_stage(config, now, budget, decoders)
+    }
+
+    /// The batch to append, once it is accepted.
+    pub(super) fn batch(&self) -> &Batch {
+        &self.batch
+    }
+
+    /// What it must borrow from the node to continue in a later turn.
+    pub(super) fn large_window_bytes(&self) -> usize {
+        match &self.stage {
+            Stage::Started => 0,
+            Stage::Records(records) => records.large_window_bytes(),
+            Stage::Rebuild(rebuild, _) => rebuild.large_window_bytes(),
+        }
+    }
+
+    /// Whether it holds a decompression window.
+    #[cfg(test)]
+    pub(super) fn has_window(&self) -> bool {
+        !matches!(self.stage, Stage::Started)
+    }
+
+    #[inline(never)]
+    fn advance_stage(
+        &mut self,
+        config: &PartitionConfig,
+        now: Now,
+        budget: &mut usize,
+        decoders: &mut Decoders,
+    ) -> Result<Option<MaxTimestamp>, BatchError> {
+        if !matches!(self.stage, Stage::Rebuild(..)) {
+            if *budget == 0 {
+                return Ok(None);
+            }
+            let mut records = match std::mem::replace(&mut self.stage, Stage::Started) {
+                Stage::Records(records) => *records,
+                _ => self.batch.check_records_with(&config.produce(now.wall_ms), decoders)?,
+            };
+            let before = records.plain_bytes();
+            let checked = records.advance(*budget);
+            spend(budget, records.plain_bytes() - before);
+            let Some(checked) = checked.transpose() else {
+                self.stage = Stage::Records(Box::new(records));
+                return Ok(None);
+            };
+            records.recycle(decoders);
+            let checked = checked?;
+            if self.is_unchanged(config, &checked) {
+                return Ok(Some(max_timestamp(config, now, &checked)));
+            }
+            self.rebuild(config, now, &checked)?;
+        }
+        let Stage::Rebuild(rebuild, _) = &mut self.stage else {
+            unreachable!("only the rebuild is left")
+        };
+        let before = rebuild.plain_bytes();
+        let is_done = rebuild.advance(*budget / REBUILD_COST);
+        spend(budget, (rebuild.plain_bytes() - before) * REBUILD_COST as u64);
+        if !is_done? {
+            return Ok(None);
+        }
+        let Stage::Rebuild(rebuild, max_timestamp) =
+            std::mem::replace(&mut self.stage, Stage::Started)
+        else {
+            unreachable!("the rebuild has just finished")
+        };
+        self.batch = rebuild.finish()?;
+        Ok(Some(max_timestamp))
+    }
+
+    /// Whether a valid batch is appended as it was received.
+    fn is_unchanged(&self, config: &PartitionConfig, checked: &CheckedRecords) -> bool {
+        checked.offsets_contiguous && self.target_compression(config).is_none()
+    }
+
+    /// The topic's compression, if it differs from the batch's.
+    fn target_compression(&self, config: &PartitionConfig) -> Option<Compression> {
+        config.compression.filter(|wanted| self.batch.header().codec() != Ok(wanted.codec()))
+    }
+
+    fn rebuild(
+        &mut self,
+        config: &PartitionConfig,
+        now: Now,
+        checked: &CheckedRecords,
+    ) -> Result<(), BatchError> {
+        let compression = self.target_compression(config);
+        let compression =
+            compression.unwrap_or(self.batch.header().codec().unwrap_or(Codec::None).into());
+        let rebuild = Rebuild::new(&self.batch, compression, config.batch_bytes_max)?;
+        self.stage = Stage::Rebuild(Box::new(rebuild), max_timestamp(config, now, checked));
+        Ok(())
+    }
+}
+
+/// The Produce result of an invalid batch.
+pub(super) fn rejection(partition: &TopicPartition, error: &BatchError) -> Appended {
+    let code = ErrorCode(error.code());
+    let BatchError::Rejected(errors) = error else {
+        return Appended::rejected(code, Some(error.to_string()));
+    };
+    let name = partition.to_string();
+    let index = |index: u32| i32::try_from(index).unwrap_or(i32::MAX);
+    let messages = errors.first.iter().map(|it| (index(it.index), it.reason.message(&name)));
+    let record_errors = messages.collect();
+    let details = AppendErrorDetails { message: errors.message(&name), record_errors };
+    Appended { details: Some(Box::new(details)), ..Appended::rejected(code, None) }
+}
+
+fn max_timestamp(config: &PartitionConfig, now: Now, checked: &CheckedRecords) -> MaxTimestamp {
+    match config.timestamp_type {
+        TimestampType::CreateTime => MaxTimestamp::CreateTime(checked.max_timestamp),
+        TimestampType::LogAppendTime => MaxTimestamp::LogAppendTime(now.wall_ms),
+    }
+}
+
+fn spend(budget: &mut usize, bytes: u64) {
+    *budget = budget.saturating_sub(usize::try_from(bytes).unwrap_or(usize::MAX));
+}
+
+#[cfg(test)]
+mod tests {
+    use base::{Instant, Offset};
+    use records::{BatchBuilder, NewRecord};
+
+    use super::*;
+
+    const NOW: Now = Now { mono: Instant::ZERO, wall_ms: 1_000 };
+    const RECORDS: usize = 500;
+    const RECORD_BYTES: usize = 100;
+
+    fn batch(compression: Compression) -> Bytes {
+        let mut builder = BatchBuilder::new(Offset(0), compression);
+        for _ in 0..RECORDS {
+            let value = Some(&[7; RECORD_BYTES][..]);
+            builder.append(&NewRecord { value, timestamp: 900, ..NewRecord::default() });
+        }
+        builder.build().bytes().clone()
+    }
+
+    fn config(wanted: Option<Compression>) -> PartitionConfig {
+        PartitionConfig { compression: wanted, ..crate::logs::testing::config(&[]) }
+    }
+
+    /// Validates in slices. Also returns the number of suspensions.
+    fn check(
+        config: &PartitionConfig,
+        records: &Bytes,
+        slice: usize,
+    ) -> (Batch, MaxTimestamp, usize) {
+        let mut check = Validation::start(config, NOW, records).expect("the batch is valid");
+        let mut pauses = 0;
+        let decoders = &mut Decoders::default();
+        loop {
+            let mut budget = slice;
+            match check.advance(config, NOW, &mut budget, decoders).expect("the batch is valid") {
+                Some(max_timestamp) => return (check.batch, max_timestamp, pauses),
+                None => pauses += 1,
+            }
+        }
+    }
+
+    #[test]
+    fn suspending_does_not_change_the_result() {
+        const SLICE: usize = 8_000;
+        let plain_bytes = RECORDS * RECORD_BYTES;
+        let (gzip, zstd) = (Compression::Gzip { level: 1 }, Compression::Zstd { level: 1 });
+        let walk = plain_bytes / SLICE;
+        for (sent, wanted, pauses_min) in [
+            (Compression::None, None, 0),
+            (zstd, None, walk),
+            (zstd, Some(gzip), walk + walk * REBUILD_COST),
+            (Compression::None, Some(gzip), walk * REBUILD_COST),
+        ] {
+            let (config, records) = (config(wanted), batch(sent));
+            let (whole, whole_timestamp, none) = check(&config, &records, usize::MAX);
+            let (paused, timestamp, pauses) = check(&config, &records, SLICE);
+            assert_eq!((paused.bytes(), timestamp), (whole.bytes(), whole_timestamp));
+            assert_eq!(paused.header().codec(), Ok(wanted.unwrap_or(sent).codec()));
+            assert_eq!(none, 0, "{sent:?} to {wanted:?}");
+            // A slice ends at a record boundary, so the count is approximate.
+            let expected = pauses_min * 7 / 10..=pauses_min * 13 / 10;
+            assert!(expected.contains(&pauses), "{sent:?} to {wanted:?}: {pauses}");
+        }
+    }
+
+    #[test]
+    fn only_uncompressed_batches_pass_without_a_budget() {
+        let config = config(None);
+        let decoders = &mut Decoders::default();
+        let mut plain =
+            Validation::start(&config, NOW, &batch(Compression::None)).expect("the batch is valid");
+        assert!(
+            plain.advance(&config, NOW, &mut 0, decoders).expect("the batch is valid").is_some()
+        );
+        let mut packed =
+            Validation::start(&config, NOW, &batch(Compression::Lz4)).expect("the batch is valid");
+        assert!(
+            packed.advance(&config, NOW, &mut 0, decoders).expect("the batch is valid").is_none()
+        );
+        assert!(matches!(packed.stage, Stage::Started), "it has no window yet");
+    }
+}

@@ -1,0 +1,237 @@
+//! Replication throttles (KIP-73): how fast replicas outside the ISR catch up.
+//!
+//! A rate applies to the node, so its shards share it. Traffic of in-sync replicas is neither
+//! delayed nor counted.
+
+use base::{Instant, Map, NodeId, Offset, SharedRate, SortedSet};
+use metadata::{Image, Partition, Resource, ResourceType};
+use shard_messages::{PartitionKey, Placement};
+
+use crate::setup::Setup;
+
+/// Which end of replication a throttle limits.
+#[derive(Clone, Copy, Debug)]
+pub enum Side {
+    Leader,
+    Follower,
+}
+
+impl Side {
+    /// The broker's key for the rate, and the topic's key for the replicas.
+    fn keys(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Leader => {
+                ("leader.replication.throttled.rate", "leader.replication.throttled.replicas")
+            }
+            Self::Follower => {
+                ("follower.replication.throttled.rate", "follower.replication.throttled.replicas")
+            }
+        }
+    }
+
+    /// Whether `node` has catch-up traffic of a partition on this side.
+    fn has_traffic(self, node: NodeId, partition: &Partition) -> bool {
+        let mut lagging = partition.replicas.iter().filter(|it| !partition.isr.contains(it));
+        match self {
+            Self::Leader => partition.leader == node && lagging.next().is_some(),
+            Self::Follower => lagging.any(|replica| *replica == node),
+        }
+    }
+}
+
+/// A node's throttle, as it applies to one shard.
+#[derive(Debug, Default)]
+pub struct Quota {
+    rate: SharedRate,
+    bytes_per_second: Option<u64>,
+    /// The shard's throttled partitions that have a replica to catch up.
+    partitions: SortedSet<PartitionKey>,
+}
+
+impl Quota {
+    /// The quota of a shard according to the metadata. It has no partitions if no rate is set.
+    pub fn of(side: Side, image: &Image, placement: &Placement, setup: &Setup) -> Self {
+        let ((rate_key, replicas_key), node) = (side.keys(), setup.node);
+        let own = Resource::new(ResourceType::Broker, node.to_string());
+        let value = image.config(&own, rate_key);
+        let value = value.or_else(|| image.config(&Resource::all_brokers(), rate_key));
+        let bytes_per_second = value.and_then(|rate| rate.trim().parse::<u64>().ok());
+        let mut partitions = SortedSet::new();
+        for topic in bytes_per_second.iter().flat_map(|_| image.topics().values()) {
+            let list = image.config(&Resource::topic(&*topic.name), replicas_key);
+            let Some(is_listed) = list.map(|list| listed_for(node, list)) else { continue };
+            for (index, partition) in topic.partitions.iter().filter(|(it, _)| is_listed(it.0)) {
+                let key = PartitionKey { topic: topic.id, partition: *index };
+                if side.has_traffic(node, partition) && placement.owner(key) == Some(setup.shard) {
+                    partitions.insert(key);
+                }
+            }
+        }
+        let rate = match side {
+            Side::Leader => setup.budgets.leader_throttle.clone(),
+            Side::Follower => setup.budgets.follower_throttle.clone(),
+        };
+        Self { rate, bytes_per_second, partitions }
+    }
+}
+
+/// Which partitions of `node` a list of throttled replicas names: `*`, or `partition:broker` pairs.
+fn listed_for(node: NodeId, list: &str) -> impl Fn(i32) -> bool {
+    let pairs = list.split(',').filter_map(|pair| pair.trim().split_once(':'));
+    let own = pairs.filter(|(_, broker)| broker.parse() == Ok(node.0));
+    let indexes: SortedSet<i32> = own.filter_map(|(index, _)| index.parse().ok()).collect();
+    let is_wildcard = list.split(',').any(|entry| entry.trim() == "*");
+    move |index| is_wildcard || indexes.contains(&index)
+}
+
+/// Applies a [`Quota`]. A read may overdraw the rate, because batches cannot be split; the next one
+/// waits until the debt is paid.
+#[derive(Debug, Default)]
+pub(crate) struct Throttle {
+    quota: Quota,
+    /// The offset and size of the leader's last read for each follower.
+    last_reads: Map<(PartitionKey, NodeId), (Offset, u32)>,
+}
+
+impl Throttle {
+    /// Applies new metadata. A debt is paid at the new rate, or dropped if the rate was removed.
+    pub(crate) fn set_quota(&mut self, now: Instant, quota: Quota) {
+        if quota.bytes_per_second != self.quota.bytes_per_second {
+            quota.rate.set_rate(now, quota.bytes_per_second.map(|rate| rate as f64));
+        }
+        self.last_reads.retain(|(key, _), _| quota.partitions.contains(key));
+        self.quota = quota;
+    }
+
+    pub(crate) fn bytes_per_second(&self) -> Option<u64> {
+        self.quota.bytes_per_second
+    }
+
+    /// Whether it limits the catch-up traffic of the partition.
+    #[inline]
+    pub(crate) fn applies_to(&self, key: PartitionKey) -> bool {
+        self.quota.partitions.contains(&key)
+    }
+
+    /// Counts catch-up traffic of the partition, if it is throttled.
+    #[inline]
+    pub(crate) fn record(&self, now: Instant, key: PartitionKey, bytes: usize) {
+        if self.applies_to(key) && bytes > 0 {
+            self.quota.rate.record(now, bytes);
+        }
+    }
+
+    /// Whether the leader may read for a follower at `offset`. A previous read at the same offset
+    /// is refunded: it was repeated, or did not fit into the response.
+    pub(crate) fn admits_read(
+        &mut self,
+        now: Instant,
+        replica: (PartitionKey, NodeId),
+        offset: Offset,
+    ) -> bool {
+        if let Some((_, bytes)) = self.last_reads.remove(&replica).filter(|it| it.0 == offset) {
+            self.quota.rate.refund(bytes as usize);
+        }
+        !self.applies_to(replica.0) || self.quota.rate.delay(now).is_zero()
+    }
+
+    /// Counts what the leader has read for a follower at `offset`.
+    pub(crate) fn record_read(
+        &mut self,
+        now: Instant,
+        replica: (PartitionKey, NodeId),
+        offset: Offset,
+        bytes: u32,
+    ) {
+        if self.applies_to(replica.0) && bytes > 0 {
+            self.record(now, replica.0, bytes as usize);
+            self.last_reads.insert(replica, (offset, bytes));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::{Duration, PartitionIndex, ShardId, Uuid};
+    use protocol::{ConfigRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord};
+
+    use super::*;
+    use crate::fixture::Fixture;
+
+    const KEY: PartitionKey = PartitionKey { topic: Uuid([1; 16]), partition: PartitionIndex(0) };
+
+    fn at(millis: u64) -> Instant {
+        Instant::ZERO + Duration::from_millis(millis)
+    }
+
+    fn throttle(rate: &SharedRate) -> Throttle {
+        let (mut throttle, partitions) = (Throttle::default(), SortedSet::from([KEY]));
+        let quota = Quota { rate: rate.clone(), bytes_per_second: Some(1_000), partitions };
+        throttle.set_quota(at(0), quota);
+        throttle
+    }
+
+    #[test]
+    fn a_leader_overdraws_its_rate_by_one_read_however_many_shards_it_has() {
+        let (rate, replica) = (SharedRate::default(), (KEY, NodeId(2)));
+        let mut shards: Vec<_> = (0..63).map(|_| throttle(&rate)).collect();
+        shards.retain_mut(|shard| {
+            let is_admitted = shard.admits_read(at(0), replica, Offset(0));
+            shard.record_read(at(0), replica, Offset(0), if is_admitted { 5_000 } else { 0 });
+            !is_admitted
+        });
+        assert_eq!(shards.len(), 62);
+        assert!(!shards[0].admits_read(at(3_999), replica, Offset(0)));
+        assert!(shards[0].admits_read(at(4_000), replica, Offset(0)));
+    }
+
+    #[test]
+    fn a_repeated_read_counts_once() {
+        let (mut throttle, replica) = (throttle(&SharedRate::default()), (KEY, NodeId(2)));
+        for _ in 0..3 {
+            assert!(throttle.admits_read(at(0), replica, Offset(0)));
+            throttle.record_read(at(0), replica, Offset(0), 2_000);
+        }
+        assert!(!throttle.admits_read(at(999), replica, Offset(1)));
+        assert!(throttle.admits_read(at(1_000), replica, Offset(1)));
+    }
+
+    /// Broker 1 leads one partition for each `(follower, is_in_sync)`.
+    fn image(side: Side, followers: &[(i32, bool)]) -> Image {
+        let (mut image, topic_id) = (Image::default(), KEY.topic);
+        let mut replay = |record| image.replay(&record).expect("it is valid");
+        for broker_id in 1..=2 {
+            replay(RegisterBrokerRecord { broker_id, ..Default::default() }.into());
+        }
+        replay(TopicRecord { name: "t".into(), topic_id, ..Default::default() }.into());
+        for (partition_id, &(follower, is_in_sync)) in (0..).zip(followers) {
+            let replicas = vec![1, follower];
+            let isr = if is_in_sync { replicas.clone() } else { vec![1] };
+            let record = PartitionRecord { topic_id, leader: 1, ..Default::default() };
+            replay(PartitionRecord { partition_id, replicas, isr, ..record }.into());
+        }
+        let (rate, replicas) = side.keys();
+        for (resource_type, resource, key, value) in [(4, "", rate, "600"), (2, "t", replicas, "*")]
+        {
+            let (resource_name, name, value) = (resource.into(), key.into(), Some(value.into()));
+            let record = ConfigRecord { resource_type, resource_name, ..Default::default() };
+            replay(ConfigRecord { name, value, ..record }.into());
+        }
+        image
+    }
+
+    #[test]
+    fn a_shard_throttles_its_own_partitions_that_have_a_replica_to_catch_up() {
+        let mut placement = Placement::new(3);
+        placement.place(KEY.topic, 4);
+        let (in_sync, lagging) = ((2, true), (2, false));
+        for (side, node) in [(Side::Leader, NodeId(1)), (Side::Follower, NodeId(2))] {
+            let setup = Setup { node, shard: ShardId(0), ..Fixture::new("").setup };
+            for (followers, count) in [([lagging, lagging, in_sync, in_sync], 1), ([lagging; 4], 2)]
+            {
+                let quota = Quota::of(side, &image(side, &followers), &placement, &setup);
+                assert_eq!((quota.bytes_per_second, quota.partitions.len()), (Some(600), count));
+            }
+        }
+    }
+}

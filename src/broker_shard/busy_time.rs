@@ -1,0 +1,88 @@
+//! Turns a core's measured busy time into estimates for the shard's partitions and connections.
+//!
+//! A turn serves many of them with shared system calls, so no clock can time one. They count their
+//! work instead, and the measured time is divided in proportion. All loads are shares of one core.
+
+use std::cmp::Reverse;
+
+use base::{Duration, Instant, Token};
+use broker_replicas::replicas::ReplicaManager;
+use network::{ConnectionWork, SATURATED};
+use shard_messages::BusyReport;
+use telemetry::{BusyPartition, ShardLoad};
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// A shard below this load counts as idle, and sends no further reports.
+const IDLE_MAX: f32 = 0.005;
+/// How many of the busiest partitions and connections are listed.
+const LISTED_MAX: usize = 8;
+
+#[derive(Debug, Default)]
+pub(crate) struct BusyTime {
+    /// The time and the core's total busy time at the last sample and at the start of the period.
+    sample: (Instant, Duration),
+    period: (Instant, Duration),
+    /// The load in a period that has ended, until it is attributed.
+    due: Option<f32>,
+    was_busy: bool,
+    pub(crate) load: ShardLoad,
+}
+
+impl BusyTime {
+    /// Takes the core's total busy time. Returns its load since the previous call.
+    pub(crate) fn sample(&mut self, now: Instant, total: Duration) -> f32 {
+        let since = |(at, before): (Instant, Duration)| {
+            let elapsed = now.since(at).max(Duration::from_millis(1));
+            total.saturating_sub(before).div_duration_f32(elapsed).min(1.0)
+        };
+        if now >= self.period.0 + PERIOD {
+            let busy = since(std::mem::replace(&mut self.period, (now, total)));
+            let was_busy = std::mem::replace(&mut self.was_busy, busy > IDLE_MAX);
+            self.due = (was_busy || self.was_busy).then_some(busy);
+        }
+        since(std::mem::replace(&mut self.sample, (now, total)))
+    }
+
+    pub(crate) fn is_due(&self) -> bool {
+        self.due.is_some()
+    }
+
+    /// Ends the period that [is due](Self::is_due), given the work of the connections in it.
+    pub(crate) fn attribute(
+        &mut self,
+        replicas: &ReplicaManager,
+        mut connections: Vec<ConnectionWork>,
+    ) -> BusyReport {
+        let busy = self.due.take().expect("a period has ended");
+        let mut partitions: Vec<(Token, u64)> = replicas.take_work().collect();
+        let sum = |is_local| {
+            connections
+                .iter()
+                .filter(|it| it.is_local == is_local)
+                .map(|it| it.work as f32)
+                .sum::<f32>()
+        };
+        let own: f32 = partitions.iter().map(|(_, work)| *work as f32).sum();
+        let per_work = busy / (own + sum(true) + sum(false)).max(1.0);
+        // A connection whose traffic is for this shard follows its partition.
+        let per_partition_work = per_work * (own + sum(true)) / own.max(1.0);
+        partitions.sort_unstable_by_key(|(token, work)| (Reverse(*work), *token));
+        let loads =
+            || partitions.iter().map(|(token, work)| (*token, *work as f32 * per_partition_work));
+        let log = |token| &replicas.logs()[token];
+        let hottest = loads().take(if self.was_busy { LISTED_MAX } else { 0 });
+        let hottest =
+            hottest.map(|(it, busy)| BusyPartition { name: log(it).partition().clone(), busy });
+        self.load.hottest = hottest.collect();
+        let movable = loads().filter(|(token, _)| !replicas.is_fixed(*token)).take(LISTED_MAX);
+        // Parting a connection from its partition adds work, so only saturation justifies it.
+        connections.retain(|it| it.can_move && (!it.is_local || busy >= SATURATED));
+        connections.sort_unstable_by_key(|it| (Reverse(it.work), it.connection));
+        let connections = connections.iter().take(LISTED_MAX);
+        BusyReport {
+            busy,
+            partitions: movable.map(|(token, busy)| (log(token).key(), busy)).collect(),
+            connections: connections.map(|it| (it.connection, it.work as f32 * per_work)).collect(),
+        }
+    }
+}

@@ -1,0 +1,351 @@
+//! A Fetch within a session. It involves only the partitions that changed, and their owners.
+
+use base::{Duration, ShardId};
+use broker_codecs::{FetchKey, ListedResults};
+use protocol::{ErrorCode, FetchRequest, FetchResponse};
+use shard_messages::typed::SessionReply;
+use shard_messages::{FetchMode, Fetched, SessionFetch, SessionSlot};
+
+use super::response::{self, apply_max_bytes};
+use super::{implicit, locate, locate_as};
+use crate::handlers::exchange::{Caches, Continuation, Exchange};
+use crate::handlers::fetch_sessions::{Session, SessionError};
+use crate::handlers::spares::{IncrementalFetch, StreamedFetch, Wait};
+
+/// How often per `replica.lag.time.max.ms` a quiet owner is told that a follower still fetches.
+const NOTIFICATIONS_PER_LAG_TIME: u64 = 100;
+
+pub(super) type Results = Vec<(SessionSlot, Fetched)>;
+
+/// `listed` is set in an implicit session. `received` is set in a stream.
+pub(super) fn start(
+    exchange: &mut Exchange<'_>,
+    (id, listed): (i32, Option<Box<ListedResults>>),
+    mode: FetchMode,
+    wait: Wait,
+    received: Option<u32>,
+) {
+    let interval = notification_interval(exchange, &mode, wait);
+    let authority =
+        exchange.has_authorizer().then(|| (exchange.caller(), exchange.access().version()));
+    let (request, mut fetch) = (exchange.id(), exchange.caches.spare_fetches.states.take());
+    let (sessions, cx, access) = exchange.sessions();
+    let session = sessions.get(id).expect("the session was just opened");
+    if session.window.is_stream() && (received.is_none() || session.window.is_overrun()) {
+        // The client does not follow the stream, so it would miss the records that were sent.
+        return fail(exchange, SessionError::InvalidEpoch);
+    }
+    session.begin(request, &mode, authority);
+    if mode.follower.is_some() {
+        session.window.on_request(cx.now.mono, received, cx.setup.tuning);
+    }
+    fetch.stream =
+        received.map(|_| StreamedFetch::new(cx.now.mono, wait, session.window.sends_ahead()));
+    if access.is_some() && mode.follower.is_none() {
+        // Each read of a consumer is an entry of the audit log.
+        session.expire_routes();
+    }
+    fetch.rejected = session.route(|key| locate_as(cx, access, &mode, key));
+    session.owners_due(cx.now.mono, interval).for_each(|owner| fetch.awaited.push(owner));
+    (fetch.session, fetch.listed, fetch.mode, fetch.wait) = (id, listed, mode, wait);
+    if received.is_some() {
+        exchange.set_open_ended();
+    }
+    fetch.send(exchange, false);
+}
+
+/// For how long requests may skip a quiet owner.
+fn notification_interval(exchange: &Exchange<'_>, mode: &FetchMode, wait: Wait) -> Duration {
+    if wait.bytes_min == 0 {
+        // The update about an acknowledged record may still be on its way.
+        Duration::ZERO
+    } else if mode.follower.is_some() {
+        let lag_ms = u64::try_from(exchange.cx.setup.config.simple.replica_lag_time_max_ms);
+        let interval = lag_ms.unwrap_or(0).saturating_mul(1_000_000 / NOTIFICATIONS_PER_LAG_TIME);
+        // Quiet owners also hold back a follower's new offsets.
+        Duration::from_nanos(interval).min(wait.until.since(exchange.cx.now.mono))
+    } else {
+        Duration::MAX
+    }
+}
+
+impl Continuation for IncrementalFetch {
+    type Request = SessionFetch;
+
+    #[inline(always)]
+    fn on_reply(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        from: ShardId,
+        reply: SessionReply,
+    ) {
+        let session = match self.session(exchange) {
+            Ok(session) => session,
+            Err(error) => return self.fail(exchange, error),
+        };
+        let report = match reply {
+            SessionReply::Report(report) => {
+                if let Some(index) = self.awaited.iter().position(|owner| *owner == from) {
+                    self.awaited.swap_remove(index);
+                }
+                session.set_quiet(from, report.is_quiet);
+                report
+            }
+            SessionReply::Expired => return self.fail(exchange, SessionError::NotFound),
+            // It was read at earlier positions.
+            SessionReply::Update(_) if self.awaited.contains(&from) => return exchange.wait(self),
+            SessionReply::Update(report)
+                if let Some(stream) = &mut self.stream
+                    && (report.partitions.is_empty() || self.outdated.contains(&from)) =>
+            {
+                stream.has_changes = true;
+                return self.complete_or_wait(exchange);
+            }
+            SessionReply::Update(report) => {
+                self.updated.push(from);
+                report
+            }
+        };
+        if let Some(index) = self.reports.iter().position(|(owner, _)| *owner == from) {
+            exchange.cx.mail.spares.session_results.recycle(self.reports.swap_remove(index).1);
+        }
+        if !report.partitions.is_empty() {
+            self.reports.push((from, report.partitions));
+        }
+        self.complete_or_wait(exchange);
+    }
+
+    fn on_timeout(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+        if self.ends_pause(exchange) {
+            return self.reread_stream(exchange);
+        }
+        self.wait.bytes_min = 0;
+        self.end_if_ignored(exchange);
+        if !self.awaited.is_empty() {
+            return exchange.wait(self);
+        }
+        if self.stream.is_some() && self.session(exchange).is_ok() {
+            self.route_sent(exchange);
+        }
+        // Owners send no update for less than `min_bytes`, or for a follower's new offsets.
+        self.awaited = match self.session(exchange) {
+            Ok(session) if self.mode.follower.is_some() => session.owners().collect(),
+            Ok(session) => session.busy_owners(),
+            Err(error) => return self.fail(exchange, error),
+        };
+        self.send(exchange, true);
+    }
+
+    fn on_superseded(mut self: Box<Self>, caches: &mut Caches) {
+        self.awaited.clear();
+        self.recycle(caches);
+    }
+}
+
+impl IncrementalFetch {
+    fn recycle(mut self: Box<Self>, caches: &mut Caches) {
+        self.reports.clear();
+        self.updated.clear();
+        self.outdated.clear();
+        caches.spare_fetches.states.recycle(self);
+    }
+
+    #[cold]
+    fn fail(&mut self, exchange: &mut Exchange<'_>, error: SessionError) {
+        match self.listed.take() {
+            Some(response) => implicit::fail(exchange, *response),
+            None => fail(exchange, error),
+        }
+    }
+
+    /// While the request waits, the session can be closed, or continued on another connection.
+    pub(super) fn session<'a>(
+        &self,
+        exchange: &'a mut Exchange<'_>,
+    ) -> Result<&'a mut Session, SessionError> {
+        let request = Some(exchange.id());
+        let session = exchange.caches.sessions.get(self.session).ok_or(SessionError::NotFound)?;
+        (session.request() == request).then_some(session).ok_or(SessionError::InvalidEpoch)
+    }
+
+    /// Sends a request to each awaited owner.
+    #[inline(never)]
+    pub(super) fn send(self: Box<Self>, exchange: &mut Exchange<'_>, is_reread: bool) {
+        for owner in &self.awaited {
+            let spare = exchange.cx.mail.spares.session_changes.take();
+            let session = current(exchange, self.session);
+            let fetch = SessionFetch {
+                session: self.session,
+                changes: session.take_changes(*owner, spare),
+                mode: self.mode.clone(),
+                is_reread,
+                bytes_min: self.wait.bytes_min,
+                is_shared: session.owners().len() > 1 || !self.rejected.is_empty(),
+                stays_open: self.stream.is_some_and(|it| it.stays_open),
+                until: self.wait.until,
+            };
+            exchange.cx.mail.charge_work(exchange.cx.setup.shard, fetch.changes.len());
+            exchange.send::<Self>(*owner, fetch);
+        }
+        self.complete_or_wait(exchange);
+    }
+
+    #[inline(always)]
+    pub(super) fn complete_or_wait(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+        if !self.awaited.is_empty() {
+            return exchange.wait(self);
+        }
+        let mut bytes = if self.rejected.is_empty() { 0 } else { Fetched::ENOUGH };
+        for (_, results) in &self.reports {
+            for (_, fetched) in results {
+                bytes = bytes.saturating_add(fetched.bytes_available);
+            }
+        }
+        let is_enough = bytes >= self.wait.bytes_min;
+        if let Some(stream) = self.stream
+            && (is_enough || stream.has_changes || !self.updated.is_empty())
+        {
+            if self.pauses(exchange, bytes) {
+                return exchange.wait(self);
+            }
+            if !is_enough {
+                return self.reread_stream(exchange);
+            }
+        }
+        if is_enough {
+            if bytes == Fetched::ENOUGH && self.follow_moves(exchange) {
+                // The new owner has not seen a follower's position yet.
+                return self.send(exchange, false);
+            }
+            return self.finish(exchange);
+        }
+        exchange.ensure_timer(self.wait.until);
+        if self.updated.is_empty() {
+            return exchange.wait(self);
+        }
+        std::mem::swap(&mut self.awaited, &mut self.updated);
+        self.send(exchange, true);
+    }
+
+    /// Routes the partitions that have moved to other shards. Returns whether there are any.
+    #[cold]
+    fn follow_moves(&mut self, exchange: &mut Exchange<'_>) -> bool {
+        let (sessions, cx, access) = exchange.sessions();
+        let session = sessions.get(self.session).expect("the session was found in this step");
+        let locate = |key: &FetchKey| locate_as(cx, access, &self.mode, key);
+        let mut has_moved = false;
+        for (slot, fetched) in self.reports.iter().flat_map(|(_, results)| results) {
+            if fetched.error == ErrorCode::NOT_LEADER_OR_FOLLOWER
+                && let Some(Ok((_, owner))) = session.key(*slot).map(locate)
+            {
+                has_moved |= session.follow_move(*slot, owner);
+            }
+        }
+        if has_moved {
+            self.rejected = session.route(locate);
+            self.awaited.extend(session.owners_due(cx.now.mono, Duration::MAX));
+            self.outdated.clear();
+        }
+        has_moved
+    }
+
+    #[inline(never)]
+    fn finish(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+        if let Some(response) = self.listed.take() {
+            self.finish_implicit(exchange, *response);
+            return self.recycle(exchange.caches);
+        }
+        if self.mode.follower.is_none() && !exchange.admit_fetch() {
+            return response::send_empty(exchange, self.session);
+        }
+        let mut results = self.merge_reports(exchange);
+        if self.stream.is_none() {
+            apply_max_bytes(results.iter_mut().map(|(_, fetched)| fetched), self.mode.bytes_max);
+        } else if !self.fit_into_window(exchange, &mut results) {
+            return exchange.wait(self);
+        }
+        let mut response =
+            response::start(exchange, self.session, self.mode.read_committed, results.len());
+        let (now, mut bytes) = (exchange.cx.now.mono, 0);
+        let session = current(exchange, self.session);
+        for (slot, fetched) in results.drain(..) {
+            if let Some(key) = session.include(slot, &fetched, self.stream.is_some()) {
+                bytes += fetched.bytes;
+                response.partitions.push((key.clone(), fetched));
+            }
+        }
+        if self.mode.follower.is_some() {
+            session.window.on_response(now, bytes);
+        }
+        let stays_open = self.stream.is_some_and(|it| it.stays_open) && !session.window.is_full();
+        exchange.cx.mail.spares.session_results.recycle(results);
+        if stays_open {
+            return self.respond_and_continue(exchange, response, bytes);
+        }
+        response::send(exchange, response, self.mode.follower.is_some());
+        self.recycle(exchange.caches);
+    }
+
+    /// Takes all results, in the order in which they are served.
+    #[inline(always)]
+    fn merge_reports(&mut self, exchange: &mut Exchange<'_>) -> Results {
+        if self.stream.is_some_and(|it| it.stays_open) {
+            self.outdated.extend(self.reports.iter().map(|(owner, _)| *owner));
+        }
+        let mut results = self.reports.pop().map(|(_, results)| results).unwrap_or_default();
+        // One report is in order already.
+        let sorted = results.len();
+        results.reserve(self.reports.iter().map(|(_, report)| report.len()).sum());
+        while let Some((_, mut report)) = self.reports.pop() {
+            results.append(&mut report);
+            exchange.cx.mail.spares.session_results.recycle(report);
+        }
+        if !self.rejected.is_empty() || results.iter().any(|(_, it)| it.error.is_error()) {
+            self.add_errors(exchange, &mut results);
+        }
+        if results.len() > sorted {
+            let session = current(exchange, self.session);
+            results.sort_by_cached_key(|(slot, _)| session.rank(*slot));
+        }
+        results
+    }
+
+    /// Refines the owners' errors, and adds the partitions that have no route.
+    #[cold]
+    fn add_errors(&mut self, exchange: &mut Exchange<'_>, results: &mut Results) {
+        for (slot, fetched) in results.iter_mut().filter(|(_, it)| it.error.is_error()) {
+            // An owner does not know why a partition has left it.
+            let key = current(exchange, self.session).key(*slot).cloned();
+            if let Some(Err(code)) = key.map(|key| locate(exchange, &self.mode, &key)) {
+                fetched.error =
+                    deletion_error(exchange, self.session, &self.mode, *slot).unwrap_or(code);
+            }
+        }
+        for (slot, mut fetched) in std::mem::take(&mut self.rejected) {
+            let error = deletion_error(exchange, self.session, &self.mode, slot);
+            fetched.error = error.unwrap_or(fetched.error);
+            results.push((slot, fetched));
+        }
+    }
+}
+
+/// As in Kafka, a session looks up a deleted topic by the name that its id had.
+#[cold]
+fn deletion_error(
+    exchange: &mut Exchange<'_>,
+    id: i32,
+    mode: &FetchMode,
+    slot: SessionSlot,
+) -> Option<ErrorCode> {
+    let key = current(exchange, id).deleted_key(slot)?;
+    Some(locate(exchange, mode, &key).err().unwrap_or(ErrorCode::INCONSISTENT_TOPIC_ID))
+}
+
+pub(super) fn current<'a>(exchange: &'a mut Exchange<'_>, id: i32) -> &'a mut Session {
+    exchange.caches.sessions.get(id).expect("the session was found earlier in this step")
+}
+
+pub(super) fn fail(exchange: &mut Exchange<'_>, error: SessionError) {
+    let response = FetchResponse { error_code: error.code(), ..Default::default() };
+    exchange.respond::<FetchRequest>(&response);
+}

@@ -1,0 +1,207 @@
+//! Fetch: the owners read their partitions, and the home shard applies `min_bytes` and `max_bytes`
+//! to the whole request.
+
+mod full;
+mod implicit;
+mod incremental;
+mod repetition;
+mod response;
+mod streaming;
+mod takeover;
+
+use std::sync::Arc;
+
+use acl::{Access, Operation, Resource};
+use base::{Duration, NodeId, PartitionIndex};
+use broker_codecs::{
+    Fetch, FetchKey, FetchResults, ListedResults, TOPIC_ID_FIRST_VERSION, TopicKey,
+};
+use broker_replicas::context::Context;
+use broker_replicas::mail::LARGE_STEP_ITEMS;
+use network::{RequestError, descriptor};
+use protocol::{DecodeError, ErrorCode, FetchRequest, FetchResponse, RequestFrame};
+use shard_messages::{ClientLocation, FetchMode, FetchSource, Fetched, Follower};
+
+use super::Api;
+use crate::handlers::exchange::Exchange;
+use crate::handlers::fetch_sessions::{FINAL_EPOCH, FetchContext, NO_SESSION, Route, SessionError};
+use crate::handlers::spares::Wait;
+use crate::handlers::stages::next_stage;
+
+/// The first version with sessions and a top-level error (KIP-227).
+const SESSIONS_FIRST_VERSION: i16 = 7;
+
+/// The first version whose consumers may read from followers (KIP-392).
+const FOLLOWER_READS_FIRST_VERSION: i16 = 11;
+/// `replica_id` of a tool that reads any replica (`FetchRequest.DEBUGGING_CONSUMER_ID`).
+const DEBUGGING_CONSUMER: i32 = -2;
+/// `isolation_level` of a consumer that reads only committed records.
+const READ_COMMITTED: i8 = 1;
+
+pub const API: Api = Api {
+    descriptor: descriptor!(FetchRequest, Partitions, Fetch, [Read on Topic], error_response)
+        .used_by_nodes()
+        .decoded_in_place(),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let partitions = exchange.caches.spare_fetches.positions.take();
+    let mut request = Fetch { partitions, ..Fetch::default() };
+    request.decode(frame)?;
+    let elements = frame.decoded_elements();
+    // An incremental fetch must be routed now, to be charged for its session's partitions.
+    if elements > LARGE_STEP_ITEMS && request.session_epoch <= 0 {
+        let frame = frame.detached();
+        let stage = move |exchange: &mut Exchange<'_>| {
+            exchange.cx.mail.charge_work(exchange.cx.setup.shard, elements);
+            route(exchange, &frame, &mut request);
+        };
+        next_stage(exchange, elements, stage);
+    } else {
+        route(exchange, frame, &mut request);
+        exchange.caches.spare_fetches.positions.recycle(request.partitions);
+    }
+    Ok(())
+}
+
+fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch) {
+    let by_id = frame.version >= TOPIC_ID_FIRST_VERSION;
+    let follower = follower_of(exchange, request);
+    let is_replica = follower.is_some()
+        && (!exchange.has_authorizer()
+            || exchange.access().allows_cluster(Operation::ClusterAction));
+    let quota_bytes_max = if is_replica { u32::MAX } else { exchange.consumer_bytes_max() };
+    if follower.is_some() && !is_replica {
+        let results = reject_all(request, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        return response::send(exchange, results, false);
+    }
+    let streams = is_replica && exchange.cx.setup.config.simple.corelane_replica_streaming_enable;
+    let received = request.received.filter(|_| streams);
+    let split = received
+        .filter(|_| !request.forgotten.is_empty())
+        .map(|_| streaming::split_forgotten(request));
+    let (restarted, forgotten) =
+        split.as_ref().map_or((&[][..], &request.forgotten), |it| (&it.0, &it.1));
+    let changed = &request.partitions;
+    let (id, epoch) = (request.session_id, request.session_epoch);
+    let now = exchange.cx.now.mono;
+    let opened = exchange.caches.sessions.open(id, epoch, by_id, changed, forgotten, now);
+    exchange.caches.sessions.close_subscriptions(&mut exchange.cx);
+    let bytes_max = request.max_bytes.min(exchange.config().simple.fetch_max_bytes);
+    let mode = FetchMode {
+        bytes_max: u32::try_from(bytes_max).unwrap_or(0).min(quota_bytes_max),
+        read_committed: request.isolation_level == READ_COMMITTED,
+        follower,
+        source: source_of(exchange, request, frame.version),
+    };
+    let mut until = now + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    // A follower that streams adds a partition without waiting for a response.
+    if mode.follower.is_some() && epoch != FINAL_EPOCH && received.is_none() {
+        until = exchange.caches.replica_polls.add(now, exchange.id(), until);
+    }
+    let bytes_min = u32::try_from(request.min_bytes).unwrap_or(0).min(mode.bytes_max.max(1));
+    let wait = Wait { bytes_min: if until > now { bytes_min } else { 0 }, until };
+    match opened {
+        Ok(FetchContext::Incremental { id }) => {
+            let session = exchange.caches.sessions.get(id).expect("the session was just opened");
+            restarted.iter().for_each(|key| session.restart(key));
+            incremental::start(exchange, (id, None), mode, wait, received);
+        }
+        Ok(FetchContext::Sessionless)
+            if let Some((id, listed)) = open_implicit(exchange, &mode, request) =>
+        {
+            incremental::start(exchange, (id, Some(listed)), mode, wait, None);
+        }
+        Ok(context) => full::start(exchange, context, &request.partitions, mode, wait),
+        Err(SessionError::NotFound) => takeover::start(exchange, frame, id, epoch),
+        Err(error) => exchange.fail(frame, error.code(), None),
+    }
+}
+
+/// The id of the connection's implicit session, and its response if all partitions are idle.
+fn open_implicit(
+    exchange: &mut Exchange<'_>,
+    mode: &FetchMode,
+    request: &mut Fetch,
+) -> Option<(i32, Box<ListedResults>)> {
+    if !repetition::applies(exchange, mode, request.partitions.len()) {
+        return None;
+    }
+    let (connection, mut states) = (exchange.request().socket, Vec::new());
+    let id = exchange.caches.sessions.open_implicit(connection, &request.partitions, &mut states);
+    exchange.caches.sessions.close_subscriptions(&mut exchange.cx);
+    let (id, listed) = (id?, std::mem::take(&mut request.partitions));
+    let read_committed = mode.read_committed;
+    Some((id, Box::new(ListedResults { read_committed, listed, states, changed: Vec::new() })))
+}
+
+/// Authorizes a consumer and finds the owner. A follower is authorized for the whole request.
+fn locate(exchange: &Exchange<'_>, mode: &FetchMode, key: &FetchKey) -> Route {
+    locate_as(&exchange.cx, exchange.has_authorizer().then(|| exchange.access()), mode, key)
+}
+
+/// `access` is set if there is an authorizer.
+fn locate_as(
+    cx: &Context<'_>,
+    access: Option<Access<'_>>,
+    mode: &FetchMode,
+    key: &FetchKey,
+) -> Route {
+    let index = PartitionIndex(key.partition);
+    authorize(cx, access, mode, &key.topic)?;
+    match &key.topic {
+        TopicKey::Name(name) => cx.locate(name, index),
+        TopicKey::Id(id) => cx.locate_by_id(*id, index),
+    }
+}
+
+#[inline]
+fn authorize(
+    cx: &Context<'_>,
+    access: Option<Access<'_>>,
+    mode: &FetchMode,
+    topic: &TopicKey,
+) -> Result<(), ErrorCode> {
+    let Some(access) = access.filter(|_| mode.follower.is_none()) else { return Ok(()) };
+    let name = match topic {
+        TopicKey::Name(name) => name,
+        TopicKey::Id(id) => cx.topic_name(*id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?,
+    };
+    access.check(Operation::Read, Resource::Topic, name)
+}
+
+/// The replica that sent the request, if any. Version 15 moved its id to `replica_state`.
+fn follower_of(exchange: &Exchange<'_>, request: &Fetch) -> Option<Follower> {
+    let (id, broker_epoch) = request.replica_state;
+    let node = NodeId(id.max(request.replica_id));
+    // It costs a round trip for each move of the high watermark, which only follower reads justify.
+    let awaits_high_watermark = exchange.cx.setup.config.selects_replicas_by_rack;
+    (node.0 >= 0).then_some(Follower { node, broker_epoch, awaits_high_watermark })
+}
+
+fn source_of(exchange: &Exchange<'_>, request: &Fetch, version: i16) -> FetchSource {
+    let is_old = version < FOLLOWER_READS_FIRST_VERSION && request.replica_id != DEBUGGING_CONSUMER;
+    if is_old || follower_of(exchange, request).is_some() {
+        FetchSource::Leader
+    } else if let Some(rack) = &request.rack_id
+        && exchange.cx.setup.config.selects_replicas_by_rack
+    {
+        let (rack, listener) = (rack.clone(), exchange.listener().into());
+        FetchSource::Nearest(Arc::new(ClientLocation { rack, listener }))
+    } else {
+        FetchSource::AnyReplica
+    }
+}
+
+fn error_response(request: FetchRequest, error: &RequestError) -> FetchResponse {
+    if error.version >= SESSIONS_FIRST_VERSION {
+        return FetchResponse { error_code: error.code, ..Default::default() };
+    }
+    reject_all(&Fetch::of(&request, error.version), error.code).into_response().0
+}
+
+fn reject_all(request: &Fetch, code: ErrorCode) -> FetchResults {
+    let rejected = request.partitions.iter().map(|(key, _)| (key.clone(), Fetched::rejected(code)));
+    FetchResults { session_id: NO_SESSION, read_committed: false, partitions: rejected.collect() }
+}

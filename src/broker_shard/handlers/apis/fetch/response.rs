@@ -1,0 +1,107 @@
+//! Sends a Fetch response with the owners' results.
+
+use broker_codecs::{FetchKey, FetchResults, ListedResults, ListedState};
+use protocol::{ErrorCode, FetchRequest, FetchResponse};
+use shard_messages::Fetched;
+use telemetry::TopicCounters;
+
+use crate::handlers::exchange::Exchange;
+
+use crate::handlers::leader_hints;
+
+const DIVERGING_EPOCH_FIRST_VERSION: i16 = 12;
+
+/// A response without partitions, and with room for this many.
+pub(super) fn start(
+    exchange: &mut Exchange<'_>,
+    session_id: i32,
+    read_committed: bool,
+    capacity: usize,
+) -> FetchResults {
+    let mut partitions = exchange.caches.spare_fetches.results.take();
+    partitions.reserve(capacity);
+    FetchResults { session_id, read_committed, partitions }
+}
+
+/// The response to a consumer that is over its quota.
+pub(super) fn send_empty(exchange: &mut Exchange<'_>, session_id: i32) {
+    send(
+        exchange,
+        FetchResults { session_id, read_committed: false, partitions: Vec::new() },
+        false,
+    );
+}
+
+pub(super) fn send(exchange: &mut Exchange<'_>, results: FetchResults, is_replica: bool) {
+    // A session keeps the epochs of requests that had a newer version.
+    if exchange.request().version < DIVERGING_EPOCH_FIRST_VERSION
+        && results.partitions.iter().any(|(_, fetched)| fetched.diverging().is_some())
+    {
+        let (session_id, error_code) = (results.session_id, ErrorCode::UNSUPPORTED_VERSION);
+        let response = FetchResponse { session_id, error_code, ..Default::default() };
+        return exchange.respond::<FetchRequest>(&response);
+    }
+    if exchange.cx.setup.report_interval.is_some() {
+        for (topic, partitions) in results.topics() {
+            let (name, id) = topic.name_and_id();
+            exchange.count_traffic(name, id, traffic_of(partitions, is_replica));
+        }
+    }
+    let error_codes = 1 + results.partitions.len();
+    if exchange.try_respond(error_codes, |header, it, parts| results.encode(header, it, parts)) {
+        return exchange.caches.spare_fetches.results.recycle(results.partitions);
+    }
+    let (mut response, gaps) = results.into_response();
+    leader_hints::add_to_fetch(exchange, &mut response);
+    exchange.respond_with_gaps::<FetchRequest>(&response, gaps);
+}
+
+/// [`send`] for the response of an implicit session, which has no errors.
+pub(super) fn send_listed(exchange: &mut Exchange<'_>, results: ListedResults) {
+    let error_codes = 1 + results.listed.len();
+    if !exchange.try_respond(error_codes, |header, it, parts| results.encode(header, it, parts)) {
+        return send(exchange, results.into(), false);
+    }
+    if exchange.cx.setup.report_interval.is_some() {
+        let mut states = results.states.iter();
+        for run in results.listed.chunk_by(|(left, _), (right, _)| left.topic == right.topic) {
+            let bytes = states.by_ref().take(run.len()).map(|state| match state {
+                ListedState::Idle(_) => 0,
+                ListedState::Changed(index) => u64::from(results.changed[*index].bytes),
+            });
+            let (fetch_requests, bytes_out) = (run.len() as u64, bytes.sum());
+            let (name, id) = run[0].0.topic.name_and_id();
+            exchange.count_traffic(
+                name,
+                id,
+                TopicCounters { fetch_requests, bytes_out, ..Default::default() },
+            );
+        }
+    }
+}
+
+/// Applies the limit in the given order. The first partition with records keeps its first batch
+/// whatever its size (KIP-74).
+pub(super) fn apply_max_bytes<'a>(results: impl Iterator<Item = &'a mut Fetched>, bytes_max: u32) {
+    let (mut left, mut is_first) = (bytes_max, true);
+    for fetched in results {
+        if !is_first {
+            fetched.truncate(if fetched.exceeds_limit { 0 } else { left });
+        }
+        is_first &= fetched.bytes == 0;
+        left = left.saturating_sub(fetched.bytes);
+    }
+}
+
+fn traffic_of(partitions: &[(FetchKey, Fetched)], is_replica: bool) -> TopicCounters {
+    let mut counters = TopicCounters::default();
+    for (_, fetched) in partitions {
+        counters.fetch_requests += 1;
+        counters.failed_fetch_requests += u64::from(fetched.error.is_error());
+        match is_replica {
+            true => counters.replication_bytes_out += u64::from(fetched.bytes),
+            false => counters.bytes_out += u64::from(fetched.bytes),
+        }
+    }
+    counters
+}

@@ -1,0 +1,261 @@
+//! Produce: each partition's batch goes to its owner. The response waits for all of them.
+
+use std::hash::BuildHasher;
+use std::sync::Arc;
+
+use acl::Operation::Write;
+use acl::Resource::TransactionalId;
+use base::{PartitionIndex, Set, ShardId, TopicId};
+use broker_codecs::{Produce, TOPIC_ID_FIRST_VERSION};
+use broker_replicas::rejections::BatchSequence;
+use bytes::Bytes;
+use network::{RequestError, descriptor};
+use protocol::{DecodeError, ErrorCode, ProduceRequest, ProduceResponse, RequestFrame};
+use records::{Batch, BatchHeader, Codec};
+use shard_messages::{AppendPartition, AppendRequest, Appended, Transaction};
+use telemetry::TopicCounters;
+
+use super::Api;
+use crate::handlers::exchange::{Continuation, Exchange, ReplyTo};
+use crate::handlers::fan_out::time_out;
+use crate::handlers::leader_hints;
+use crate::handlers::routes::TopicRoute;
+use crate::handlers::spares::PendingProduce;
+
+/// A client with this id may write to internal topics (`AdminUtils.ADMIN_CLIENT_ID`).
+const ADMIN_CLIENT_ID: &str = "__admin_client";
+/// `acks` of a producer that waits for every in-sync replica.
+const ALL_IN_SYNC: i16 = -1;
+/// The first version that may carry Zstandard (KIP-110).
+const ZSTD_FIRST_VERSION: i16 = 7;
+/// The first version whose clients know TRANSACTION_ABORTABLE (KIP-890).
+const ABORTABLE_FIRST_VERSION: i16 = 11;
+/// The first version that adds its partitions to the transaction (KIP-890).
+const TRANSACTION_V2_FIRST_VERSION: i16 = 12;
+
+pub const API: Api = Api {
+    descriptor: descriptor!(
+        ProduceRequest, Partitions, Produce,
+        [Write on Topic, Write on TransactionalId], error_response
+    ),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let mut pending = exchange.caches.spare_produces.take();
+    pending.request.decode(frame)?;
+    exchange.set_timeout(pending.request.timeout_ms, pending.request.acks == ALL_IN_SYNC);
+    pending.route(exchange, frame);
+    for (owner, partitions) in pending.appends.take_parts() {
+        exchange.send::<PendingProduce>(owner, AppendRequest { partitions });
+    }
+
+    pending.advance(exchange);
+    Ok(())
+}
+
+impl Continuation for PendingProduce {
+    type Request = AppendRequest;
+
+    #[inline(always)]
+    fn on_reply(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        from: ShardId,
+        mut result: ReplyTo<Self>,
+    ) {
+        self.appends.on_reply(from, &mut result.partitions);
+        exchange.cx.mail.spares.appended.recycle(result.partitions);
+        self.advance(exchange);
+    }
+
+    fn on_timeout(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+        time_out(exchange, &mut self.appends, || rejection(ErrorCode::REQUEST_TIMED_OUT));
+        self.advance(exchange);
+    }
+}
+
+impl PendingProduce {
+    /// Moves each batch from the request to its owner's list, or refuses it.
+    fn route(&mut self, exchange: &mut Exchange<'_>, frame: &RequestFrame) {
+        let (Self { request, appends }, version) = (self, frame.version);
+        let refused = rejection_of_request(exchange, request);
+        let needs_all = request.acks == ALL_IN_SYNC;
+        let transaction = request.transactional_id.take().map(|id| {
+            Arc::new(Transaction {
+                id,
+                is_v2: version >= TRANSACTION_V2_FIRST_VERSION,
+                supports_abortable: version >= ABORTABLE_FIRST_VERSION,
+            })
+        });
+        appends.reserve(request.partitions.len());
+        let mut partitions = request.partitions.iter_mut();
+        for topic in request.topics.iter().filter(|topic| topic.partition_count > 0) {
+            let name = topic.name(&request.names);
+            let found = match &refused {
+                Some(refused) => Err(refused.error),
+                None => find_topic(exchange, name, topic.id, version),
+            };
+            let is_reserved = found.is_ok_and(|it| it.is_internal)
+                && frame.client_id.as_deref() != Some(ADMIN_CLIENT_ID);
+            for (index, records) in partitions.by_ref().take(topic.partition_count) {
+                let (index, records) = (PartitionIndex(*index), records.take());
+                let place = found.and_then(|it| {
+                    exchange.caches.routes.get_mut().locate(&exchange.cx, it, index)
+                });
+                let mut place = place.map_err(|code| refused.clone().unwrap_or(rejection(code)));
+                if place.is_err() || !exchange.caches.rejections.is_empty() {
+                    place = keep_order(exchange, (name, topic.id, index), records.as_ref(), place);
+                }
+                let part = place.and_then(|(key, owner)| {
+                    if is_reserved {
+                        return Err(internal_topic_rejection(exchange, key.topic));
+                    }
+                    let (records, transaction) =
+                        (records_of(records, version)?, transaction.clone());
+                    Ok((owner, AppendPartition { key, records, needs_all, transaction }))
+                });
+                appends.add((), part, || exchange.cx.mail.spares.appends.take());
+            }
+        }
+    }
+
+    fn advance(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+        if !self.appends.is_complete() {
+            return exchange.wait(self);
+        }
+        if exchange.cx.setup.report_interval.is_some() {
+            self.count_traffic(exchange);
+        }
+        self.respond(exchange);
+        self.request.reset();
+        self.appends.reset();
+        exchange.caches.spare_produces.recycle(self);
+    }
+
+    fn count_traffic(&self, exchange: &mut Exchange<'_>) {
+        let mut results = self.appends.outcomes();
+        for topic in &self.request.topics {
+            let own = results.by_ref().take(topic.partition_count);
+            let counters = TopicCounters {
+                produce_requests: topic.partition_count as u64,
+                failed_produce_requests: own.filter(|it| it.error.is_error()).count() as u64,
+                ..Default::default()
+            };
+            exchange.count_traffic(topic.name(&self.request.names), topic.id, counters);
+        }
+    }
+
+    fn respond(&self, exchange: &mut Exchange<'_>) {
+        let Self { request, appends } = self;
+        if request.acks == 0 {
+            // Records that timed out waiting for the disk are still written.
+            let is_written = |it| matches!(it, ErrorCode::NONE | ErrorCode::REQUEST_TIMED_OUT);
+            return match appends.outcomes().all(|it| is_written(it.error)) {
+                true => exchange.complete_without_response(),
+                // Only a closed connection makes this client refresh its metadata.
+                false => exchange.close(None),
+            };
+        }
+        let is_sent = exchange.try_respond(request.partitions.len(), |header, encoder, parts| {
+            request.encode_response(appends.outcomes(), header, encoder, parts)
+        });
+        if !is_sent {
+            let mut response = request.response(&mut appends.outcomes());
+            leader_hints::add_to_produce(exchange, &mut response);
+            exchange.respond::<ProduceRequest>(&response);
+        }
+    }
+}
+
+/// Authorizes the client first, so that it does not learn whether a denied name exists.
+fn find_topic(
+    exchange: &mut Exchange<'_>,
+    name: &str,
+    id: TopicId,
+    version: i16,
+) -> Result<TopicRoute, ErrorCode> {
+    exchange.check_topic(Write, name, id)?;
+    match version {
+        TOPIC_ID_FIRST_VERSION.. => exchange.caches.routes.get_mut().by_id(&exchange.cx, id),
+        _ => exchange.caches.routes.get_mut().by_name(&exchange.cx, name),
+    }
+}
+
+#[cold]
+fn internal_topic_rejection(exchange: &Exchange<'_>, topic: TopicId) -> Appended {
+    let name = exchange.cx.topic_name(topic).unwrap_or_default();
+    let message = format!("only the broker writes to the internal topic {name}");
+    Appended::rejected(ErrorCode::INVALID_TOPIC_EXCEPTION, Some(message))
+}
+
+/// An owner never sees a batch that is refused here, for example before this broker has learnt of a
+/// new topic. So the batches behind it must be refused here too.
+#[cold]
+fn keep_order<T>(
+    exchange: &mut Exchange<'_>,
+    partition: (&str, TopicId, PartitionIndex),
+    records: Option<&Bytes>,
+    place: Result<T, Appended>,
+) -> Result<T, Appended> {
+    let Some(batch) = records.and_then(BatchSequence::read) else { return place };
+    let at = (exchange.request().socket, Set::<()>::default().hasher().hash_one(partition));
+    let (now, rejections) = (exchange.cx.now.mono, &mut exchange.caches.rejections);
+    let place = place.and_then(|place| rejections.check(now, at, batch).map_or(Ok(place), Err));
+    match &place {
+        Ok(_) => rejections.clear(now, at, batch),
+        Err(rejection) => rejections.record(now, at, batch, rejection.error),
+    }
+    place
+}
+
+fn rejection(code: ErrorCode) -> Appended {
+    Appended::rejected(code, None)
+}
+
+/// Why the request as a whole is refused, if it is.
+fn rejection_of_request(exchange: &Exchange<'_>, request: &Produce) -> Option<Appended> {
+    if !(-1..=1).contains(&request.acks) {
+        return Some(Appended::rejected(ErrorCode::INVALID_REQUIRED_ACKS, None));
+    }
+    let mut producers = request
+        .partitions
+        .iter()
+        .filter_map(|(_, records)| transactional_header(records.as_ref()?))
+        .map(|header| (header.producer_id, header.producer_epoch));
+    let first = producers.next()?;
+    let (code, message) = if request.transactional_id.is_none() {
+        (ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, "the transactional id is missing")
+    } else if !exchange.access().allows(Write, TransactionalId, request.transactional_id.as_ref()?)
+    {
+        (TransactionalId.error(), "the client has no Write permission on the transactional id")
+    } else if producers.any(|producer| producer != first) {
+        (ErrorCode::INVALID_PRODUCER_ID_MAPPING, "the batches differ in producer id or epoch")
+    } else {
+        return None;
+    };
+    Some(Appended::rejected(code, Some(message.to_owned())))
+}
+
+fn transactional_header(bytes: &Bytes) -> Option<BatchHeader> {
+    bytes.first_chunk().map(BatchHeader::read).filter(|header| header.is_transactional())
+}
+
+fn records_of(records: Option<Bytes>, version: i16) -> Result<Bytes, Appended> {
+    let Some(bytes) = records else {
+        let message = "the request has no records for this partition".to_owned();
+        return Err(Appended::rejected(ErrorCode::INVALID_RECORD, Some(message)));
+    };
+    if version < ZSTD_FIRST_VERSION
+        && let Ok(Some(batch)) = Batch::read(&bytes)
+        && batch.header().codec() == Ok(Codec::Zstd)
+    {
+        return Err(Appended::rejected(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, None));
+    }
+    Ok(bytes)
+}
+
+fn error_response(request: ProduceRequest, error: &RequestError) -> ProduceResponse {
+    let failed = Appended::rejected(error.code, error.message.as_deref().map(str::to_owned));
+    Produce::from(request).response(&mut std::iter::repeat(&failed))
+}

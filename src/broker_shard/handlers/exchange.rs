@@ -1,0 +1,539 @@
+//! A handler's interface to one request.
+//!
+//! A handler does no I/O. It queues operations in `cx.effects`, which the event loop performs.
+//! `cx.image` is the cluster metadata, and `cx.view` adds the authorizer and each partition's
+//! shard. A [`Part`] is a piece of a response's bytes; the parts of a request are its sub-requests.
+
+use std::any::type_name;
+use std::cell::RefCell;
+use std::fmt::Debug;
+use std::marker::PhantomData;
+use std::rc::Rc;
+
+use acl::{Access, AuditLog, Caller, Operation, Resource};
+use base::{Duration, Instant, PartitionIndex, ShardId, SortedSet, Token, TopicId};
+use broker_codecs::Encoder;
+use broker_replicas::context::Context;
+use broker_replicas::files::FileStep;
+use broker_replicas::rejections::Rejections;
+use bytes::Bytes;
+use config::{BrokerConfig, Layers};
+use io_api::{
+    FileEffect, Part, SocketEffect, SocketId, Space, TlsListener, TlsUpdate, TlsUpdateMode,
+};
+use network::{ErrorCodes, RequestContext, Sender};
+use protocol::create_topics_request::CreatableTopic;
+use protocol::{ErrorCode, Message, RequestFrame, Writer};
+use shard_messages::typed::TypedRequest;
+use shard_messages::{Fetched, LogDirectory, PartitionKey, Reply};
+use telemetry::TopicCounters;
+
+use super::creation_queue::Requester;
+use super::fetch_sessions::Sessions;
+use super::pending::PendingRequests;
+use super::replica_polls::ReplicaPolls;
+use super::routes::Routes;
+use super::share_sessions::ShareSessions;
+use super::spares::{PendingProduce, SpareFetches, SpareStates};
+use super::topic_creator::TopicCreator;
+use crate::topic_traffic::TopicTraffic;
+
+/// What handlers read of the node's state besides the metadata.
+#[derive(Clone, Copy)]
+pub struct NodeState<'a> {
+    /// The static configuration with its dynamic overrides.
+    pub config: &'a Layers,
+    /// The log directories; empty until they are loaded.
+    pub directories: &'a [LogDirectory],
+    pub is_stopping: bool,
+}
+
+/// State that handlers keep between requests.
+#[derive(Debug)]
+pub struct Caches {
+    pub(super) audit: AuditLog,
+    pub(super) encoder: Encoder,
+    /// Where the generated code encodes a small response.
+    pub(super) response_buffer: Vec<u8>,
+    pub(super) routes: RefCell<Routes>,
+    pub(super) spare_fetches: SpareFetches,
+    pub(super) spare_produces: SpareStates<PendingProduce>,
+    pub(super) sessions: Sessions,
+    /// Each response that is being listed in slices holds a reference.
+    pub listings: Rc<()>,
+    /// Batches that reached no owner, by connection and by a hash of their partition.
+    pub(super) rejections: Rejections<SocketId, u64>,
+    pub(super) replica_polls: ReplicaPolls,
+    pub share_sessions: ShareSessions,
+    pub topic_creator: TopicCreator,
+    pub(super) topic_traffic: TopicTraffic,
+}
+
+/// The rest of a handler that waits. Each event consumes it; to wait again, it passes itself to
+/// [`Exchange::wait`]. It implements the events that it has asked for.
+pub trait Continuation: UnpackReply {
+    /// The requests that the handler sends to shards.
+    type Request: TypedRequest
+    where
+        Self: Sized;
+
+    /// A shard has replied to [`Exchange::send`].
+    fn on_reply(self: Box<Self>, _: &mut Exchange<'_>, _: ShardId, _: ReplyTo<Self>)
+    where
+        Self: Sized,
+    {
+        unreachable!("{} sent no request", type_name::<Self>());
+    }
+
+    /// The partitions of a delayed fetch have changed.
+    fn on_update(self: Box<Self>, _: &mut Exchange<'_>, _: ShardId, _: Vec<Fetched>) {
+        unreachable!("{} is not a fetch", type_name::<Self>());
+    }
+
+    /// The time of [`Exchange::set_timer`] or [`Exchange::set_timeout`] has come.
+    fn on_timeout(self: Box<Self>, _: &mut Exchange<'_>) {
+        unreachable!("{} set no timer", type_name::<Self>());
+    }
+
+    /// The connection's next request has ended this [open-ended](Exchange::set_open_ended) one.
+    fn on_superseded(self: Box<Self>, _: &mut Caches) {
+        unreachable!("{} is not open-ended", type_name::<Self>());
+    }
+
+    /// The image that [`Exchange::await_metadata`] waits for has arrived.
+    fn on_metadata(self: Box<Self>, _: &mut Exchange<'_>) {
+        unreachable!("{} does not wait for metadata", type_name::<Self>());
+    }
+
+    /// The result of [`Exchange::measure_disk_space`].
+    fn on_disk_space(self: Box<Self>, _: &mut Exchange<'_>, _directory: u16, _: Option<Space>) {
+        unreachable!("{} measured no directory", type_name::<Self>());
+    }
+
+    /// The result of [`Exchange::validate_tls`].
+    fn on_tls_validated(self: Box<Self>, _: &mut Exchange<'_>, _: Result<(), String>) {
+        unreachable!("{} validated no TLS settings", type_name::<Self>());
+    }
+}
+
+/// The reply to the requests of continuation `C`.
+pub type ReplyTo<C> = <<C as Continuation>::Request as TypedRequest>::Reply;
+
+/// Calls [`Continuation::on_reply`] on a trait object.
+pub trait UnpackReply {
+    fn deliver(self: Box<Self>, exchange: &mut Exchange<'_>, from: ShardId, reply: Reply);
+}
+
+impl<C: Continuation> UnpackReply for C {
+    fn deliver(self: Box<Self>, exchange: &mut Exchange<'_>, from: ShardId, reply: Reply) {
+        self.on_reply(exchange, from, C::Request::unpack(reply));
+    }
+}
+
+/// Omits the state, which can hold a request with passwords.
+impl Debug for dyn Continuation {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Continuation")
+    }
+}
+
+struct AwaitingReply<Q, F>(F, PhantomData<Q>);
+
+impl<Q: TypedRequest, F: FnOnce(&mut Exchange<'_>, Q::Reply)> Continuation for AwaitingReply<Q, F> {
+    type Request = Q;
+
+    fn on_reply(self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Q::Reply) {
+        (self.0)(exchange, reply);
+    }
+}
+
+/// One pending request. Its handler ends by responding, closing the connection, or waiting.
+pub struct Exchange<'a> {
+    pub cx: Context<'a>,
+    pub node: NodeState<'a>,
+    pub caches: &'a mut Caches,
+    requests: &'a mut PendingRequests<Box<dyn Continuation>>,
+    id: Token,
+    /// Whether the request stays pending after the next response.
+    stays_open: bool,
+}
+
+/// Inputs.
+impl<'a> Exchange<'a> {
+    pub(super) fn new(
+        cx: Context<'a>,
+        node: NodeState<'a>,
+        caches: &'a mut Caches,
+        requests: &'a mut PendingRequests<Box<dyn Continuation>>,
+        id: Token,
+    ) -> Self {
+        Self { cx, node, caches, requests, id, stays_open: false }
+    }
+
+    pub(super) fn id(&self) -> Token {
+        self.id
+    }
+
+    /// # Panics
+    /// After the response.
+    pub fn request(&self) -> &RequestContext {
+        self.requests.server().context(self.id).expect("the request is pending")
+    }
+
+    /// The client's permissions.
+    pub fn access(&self) -> Access<'_> {
+        access(&self.cx, self.request(), &self.caches.audit)
+    }
+
+    /// Borrows the fetch sessions together with the metadata and, if there is an authorizer, the
+    /// client's permissions.
+    #[inline]
+    pub(super) fn sessions(&mut self) -> (&mut Sessions, &Context<'a>, Option<Access<'_>>) {
+        let access = self.has_authorizer().then(|| {
+            let request = self.requests.server().context(self.id).expect("the request is pending");
+            access(&self.cx, request, &self.caches.audit)
+        });
+        (&mut self.caches.sessions, &self.cx, access)
+    }
+
+    pub(super) fn has_authorizer(&self) -> bool {
+        self.cx.view.is_none_or(|view| view.authorizer.is_enforced())
+    }
+
+    /// Authorizes an operation on a topic that the request names by `id`, or by `name` if the id is
+    /// zero. An unknown id fails here, because another shard's image might already resolve it.
+    pub fn check_topic(
+        &self,
+        operation: Operation,
+        name: &str,
+        id: TopicId,
+    ) -> Result<(), ErrorCode> {
+        if !self.has_authorizer() {
+            return Ok(());
+        }
+        let name = if id.is_zero() { Some(name) } else { self.cx.topic_name(id) };
+        self.access().check(operation, Resource::Topic, name.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?)
+    }
+
+    /// [`Context::locate`] for the partition that `choose` picks from the topic's partition count.
+    pub fn locate_with(
+        &self,
+        topic: &str,
+        choose: impl FnOnce(i32) -> PartitionIndex,
+    ) -> Result<(PartitionKey, ShardId), ErrorCode> {
+        let mut routes = self.caches.routes.borrow_mut();
+        let topic = routes.by_name(&self.cx, topic)?;
+        routes.locate(&self.cx, topic, choose(topic.partition_count.max(1)))
+    }
+
+    pub fn caller(&self) -> Caller {
+        self.request().client.caller()
+    }
+
+    pub fn sender(&self) -> Sender {
+        self.requests.server().sender(self.id)
+    }
+
+    pub fn listener(&self) -> &str {
+        &self.request().client.listener
+    }
+
+    pub fn config(&self) -> &'a BrokerConfig {
+        self.node.config.current()
+    }
+
+    pub fn is_offline(&self, directory: usize) -> bool {
+        self.node.directories.get(directory).is_none_or(|it| it.offline.is_some())
+    }
+
+    pub fn is_cordoned(&self, directory: usize) -> bool {
+        let path = self.cx.setup.log_directories[directory].path.to_str();
+        path.is_some_and(|path| self.config().is_cordoned(path))
+    }
+}
+
+/// Waiting.
+impl Exchange<'_> {
+    #[inline]
+    pub fn wait(&mut self, continuation: Box<dyn Continuation>) {
+        self.requests.wait(self.id, continuation);
+    }
+
+    /// Sends the only part of the request to a shard, and waits for the reply.
+    pub fn send_and_wait<Q, F>(&mut self, to: ShardId, request: Q, finish: F)
+    where
+        Q: TypedRequest,
+        F: FnOnce(&mut Exchange<'_>, Q::Reply) + 'static,
+    {
+        self.send::<AwaitingReply<Q, F>>(to, request);
+        self.wait(Box::new(AwaitingReply(finish, PhantomData::<Q>)));
+    }
+
+    /// Sends a part of the request to a shard. A continuation of type `C` has to wait for it.
+    #[inline(always)]
+    pub fn send<C: Continuation>(&mut self, to: ShardId, request: C::Request) {
+        self.requests.send(&mut self.cx, self.id, to, request.pack());
+    }
+
+    /// Charges the memory budget for partitions that the request implies, such as a session's.
+    pub fn count_partitions(&mut self, count: usize) {
+        self.requests.count_partitions(self.id, count);
+    }
+
+    /// Replaces the request's timer.
+    pub fn set_timer(&mut self, at: Instant) {
+        self.requests.set_timer(self.id, at);
+    }
+
+    /// Sets the request's timer unless it has one.
+    pub fn ensure_timer(&mut self, at: Instant) {
+        self.requests.ensure_timer(self.cx.now.mono, self.id, at);
+    }
+
+    /// Applies a request's `timeout_ms`. It bounds the wait for followers exactly. A request that
+    /// waits only for this node's disk gets at least the default deadline.
+    pub fn set_timeout(&mut self, timeout_ms: i32, awaits_followers: bool) {
+        let at = self.cx.now.mono + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
+        if awaits_followers && self.cx.image.is_some_and(|image| image.brokers().len() > 1) {
+            self.set_timer(at);
+        } else {
+            self.requests.set_deadline(self.id, at);
+        }
+    }
+
+    /// Tells the shards that have parts of the request to reply now. False the second time.
+    pub(super) fn expire(&mut self) -> bool {
+        self.requests.expire(&mut self.cx, self.id)
+    }
+
+    pub fn await_metadata(&mut self) {
+        self.requests.await_metadata(self.id);
+    }
+
+    /// Loads the listeners' TLS stores and checks that they may replace the current ones.
+    pub fn validate_tls(&mut self, listeners: Vec<TlsListener>) {
+        let update = Box::new(TlsUpdate { listeners, mode: TlsUpdateMode::Validate });
+        self.cx.effects.socket(SocketEffect::ConfigureTls { token: self.id, update });
+    }
+
+    pub fn measure_disk_space(&mut self, directory: u16) {
+        let path = self.cx.setup.log_directories[usize::from(directory)].path.clone();
+        let effect = FileEffect::Space { token: self.id, path };
+        self.cx.files.file(self.cx.effects, effect, |id| FileStep::Space(id, directory));
+    }
+
+    /// Creates topics in the background, with the permissions and the quota of `caller`.
+    pub fn auto_create<'t>(
+        &mut self,
+        caller: Caller,
+        client_id: Option<&str>,
+        topics: impl IntoIterator<Item = &'t str>,
+    ) {
+        let config = self.config();
+        self.caches.topic_creator.enqueue(self.cx.now.mono, client_id, caller, topics);
+        if !self.node.is_stopping {
+            self.caches.topic_creator.send_next(&mut self.cx, config);
+        }
+    }
+
+    /// Creates topics with their own settings in the background, as the client. After a failure a
+    /// topic is skipped for `backoff`.
+    pub fn create_topics(
+        &mut self,
+        client_id: Option<&str>,
+        topics: &[CreatableTopic],
+        backoff: Duration,
+    ) {
+        let config = self.config();
+        let requester =
+            Requester { client_id: client_id.map(str::to_owned), caller: self.caller() };
+        self.caches.topic_creator.enqueue_defined(self.cx.now.mono, &requester, topics, backoff);
+        if !self.node.is_stopping {
+            self.caches.topic_creator.send_next(&mut self.cx, config);
+        }
+    }
+}
+
+/// Responding.
+impl Exchange<'_> {
+    pub fn respond<R: ErrorCodes>(&mut self, response: &R::Response) {
+        self.respond_with_gaps::<R>(response, Vec::new());
+    }
+
+    /// Responds, with `gaps[n]` in place of the response's `Records::External` slot `n`.
+    pub fn respond_with_gaps<R: ErrorCodes>(
+        &mut self,
+        response: &R::Response,
+        gaps: Vec<Vec<Part>>,
+    ) {
+        let RequestContext { correlation_id, version, .. } = *self.request();
+        let write = |writer: &mut Writer| {
+            protocol::write_response_header(writer, R::API_KEY, correlation_id, version);
+            response.encode(writer, version);
+        };
+        if let Some(parts) = self.encode_response(&write, gaps) {
+            self.requests.server_mut().count_errors::<R>(self.id, response);
+            self.send_response(parts);
+        }
+    }
+
+    /// Closes the connection if the response cannot be encoded.
+    fn encode_response(
+        &mut self,
+        write: &dyn Fn(&mut Writer),
+        mut gaps: Vec<Vec<Part>>,
+    ) -> Option<Vec<Part>> {
+        let mut parts = self.cx.effects.spare_parts().take();
+        let mut add = |part| match part {
+            protocol::Part::Bytes(bytes) => parts.push(Part::Bytes(bytes)),
+            protocol::Part::Gap { slot, .. } => {
+                parts.append(gaps.get_mut(slot as usize).expect("the handler made this gap"));
+            }
+        };
+        if let Err(error) = Writer::emit_frame(&mut self.caches.response_buffer, write, &mut add) {
+            let RequestContext { api, version, .. } = *self.request();
+            tracing::error!(api = %api.key, version, %error, "cannot encode the response");
+            self.close(None);
+            return None;
+        }
+        Some(parts)
+    }
+
+    /// Compiles [`Self::send_parts`] once for all APIs.
+    #[inline(never)]
+    fn send_response(&mut self, parts: Vec<Part>) {
+        self.send_parts(parts);
+    }
+
+    #[inline(always)]
+    fn send_parts(&mut self, parts: Vec<Part>) {
+        match std::mem::take(&mut self.stays_open) {
+            true => self.requests.server_mut().respond_and_continue(self.id, parts),
+            false => self.requests.respond(&mut self.cx, self.id, parts),
+        }
+    }
+
+    /// Lets the connection's next request end this one without a response.
+    pub fn set_open_ended(&mut self) {
+        self.requests.server_mut().set_open_ended(self.id);
+    }
+
+    /// Lets an open-ended request outlast the response that `respond` sends. Returns false if that
+    /// has closed the connection instead.
+    pub(super) fn respond_and_continue(&mut self, respond: impl FnOnce(&mut Self)) -> bool {
+        self.stays_open = true;
+        respond(self);
+        self.requests.server().context(self.id).is_some()
+    }
+
+    /// Responds with a frame that `encode` writes from the version and the correlation id, unless
+    /// it declines. The response has this many error codes, all NONE.
+    #[must_use]
+    pub(super) fn try_respond(
+        &mut self,
+        error_codes: usize,
+        encode: impl FnOnce((i16, i32), &mut Encoder, &mut Vec<Part>) -> bool,
+    ) -> bool {
+        let RequestContext { correlation_id, version, .. } = *self.request();
+        let mut parts = self.cx.effects.spare_parts().take();
+        let is_encoded = encode((version, correlation_id), &mut self.caches.encoder, &mut parts);
+        if is_encoded {
+            self.requests.server_mut().count_successes(self.id, error_codes);
+            self.send_parts(parts);
+        }
+        is_encoded
+    }
+
+    /// Counts the errors in one slice of a response for [`Self::respond_in_parts`].
+    pub fn count_errors<R: ErrorCodes>(&mut self, slice: &R::Response) {
+        self.requests.server_mut().count_errors::<R>(self.id, slice);
+    }
+
+    /// The same for a list of error codes.
+    pub fn count_error_codes(&mut self, codes: &[ErrorCode]) {
+        self.requests.server_mut().count_error_codes(self.id, codes);
+    }
+
+    /// Sends a length-prefixed response whose first part includes the throttle time.
+    pub fn respond_in_parts(&mut self, parts: Vec<Part>) {
+        self.requests.respond(&mut self.cx, self.id, parts);
+    }
+
+    /// Counts traffic for the topic with this id, or with this name if the id is zero.
+    pub fn count_traffic(&mut self, name: &str, id: TopicId, counters: TopicCounters) {
+        if self.cx.setup.report_interval.is_some() {
+            let by_name = self.cx.image.filter(|_| id.is_zero()).and_then(|it| it.topic_id(name));
+            self.caches.topic_traffic.add(self.cx.image, by_name.unwrap_or(id), counters);
+        }
+    }
+
+    /// Counts a request once for each topic, however often `topics` repeats it.
+    pub fn count_per_topic(
+        &mut self,
+        topics: impl Iterator<Item = TopicId>,
+        counters: TopicCounters,
+    ) {
+        if self.cx.setup.report_interval.is_some() {
+            SortedSet::from_iter(topics)
+                .into_iter()
+                .for_each(|id| self.count_traffic("", id, counters));
+        }
+    }
+
+    /// Makes a Fetch subject to quotas, and returns the limit on its records.
+    pub fn consumer_bytes_max(&mut self) -> u32 {
+        self.requests.server_mut().start_consumer_fetch(self.id).unwrap_or(u32::MAX)
+    }
+
+    /// Whether a consumer is within its quota. If not, its response is to have no partitions.
+    pub fn admit_fetch(&mut self) -> bool {
+        self.requests.server_mut().admit_fetch(self.cx.now.mono, self.id)
+    }
+
+    /// Fails the whole request with its API's error response.
+    pub fn fail(&mut self, frame: &RequestFrame, code: ErrorCode, message: Option<&str>) {
+        self.respond_encoded(self.request().api.error_response(frame, code, message));
+    }
+
+    /// Fails the whole request and returns true unless the client has the permission.
+    #[must_use]
+    pub fn denies(
+        &mut self,
+        frame: &RequestFrame,
+        operation: Operation,
+        resource: Resource,
+        name: &str,
+    ) -> bool {
+        let result = self.access().check(operation, resource, name);
+        result.inspect_err(|code| self.fail(frame, *code, None)).is_err()
+    }
+
+    /// Sends a length-prefixed response and applies its throttle time, or closes the connection.
+    pub fn respond_encoded(&mut self, response: Result<Bytes, String>) {
+        match response {
+            Ok(frame) => self.requests.respond_throttled(&mut self.cx, self.id, frame),
+            Err(reason) => self.close(Some(&reason)),
+        }
+    }
+
+    /// Completes a request whose client expects no response.
+    pub(super) fn complete_without_response(&mut self) {
+        self.requests.respond(&mut self.cx, self.id, Vec::new());
+    }
+
+    /// Closes the connection instead of responding, and logs the reason if there is one.
+    pub fn close(&mut self, reason: Option<&str>) {
+        self.requests.close(&mut self.cx, self.id, reason);
+    }
+
+    pub fn set_response_version(&mut self, version: i16) {
+        self.requests.server_mut().set_response_version(self.id, version);
+    }
+}
+
+fn access<'a>(cx: &'a Context<'_>, request: &'a RequestContext, audit: &'a AuditLog) -> Access<'a> {
+    let view = cx.view.expect("there is an image before there are connections");
+    let RequestContext { client, api, .. } = request;
+    let access = Access::new(&view.authorizer, &client.principal, client.address.ip());
+    access.audited(audit, cx.now.mono, api.key)
+}

@@ -1,0 +1,252 @@
+//! Sends the parts of a request to the shards that own them, and gathers the outcomes.
+
+use base::{Duration, ShardId};
+use protocol::ErrorCode;
+use shard_messages::typed::TypedRequest;
+use shard_messages::{CoordinatorRequest, PartitionKey, PartitionOperation};
+
+use crate::handlers::exchange::{Continuation, Exchange};
+use crate::handlers::gather::{Gather, Outcomes};
+
+/// How long owners have, after a timeout, to report the partitions that did succeed.
+const EXPIRY_GRACE: Duration = Duration::from_millis(200);
+
+/// The part of a request that concerns one partition.
+pub trait Part: Sized + 'static {
+    type Outcome: 'static;
+    /// The request that carries one owner's parts. Its reply has their outcomes in order.
+    type Batch: From<Vec<Self>> + TypedRequest<Reply = Vec<Self::Outcome>>;
+
+    /// The outcome of a part whose owner did not reply in time.
+    fn timed_out() -> Self::Outcome {
+        unreachable!("its handler sets no timeout")
+    }
+}
+
+impl<Q: 'static, T: 'static> Part for CoordinatorRequest<Q>
+where
+    Vec<Self>: TypedRequest<Reply = Vec<T>>,
+{
+    type Outcome = T;
+    type Batch = Vec<Self>;
+}
+
+impl Part for shard_messages::RemotePartition {
+    type Outcome = Result<base::Offset, ErrorCode>;
+    type Batch = Vec<Self>;
+}
+
+/// An operation for the receiver's persister, which finds its coordinator.
+impl Part for share_state::Request {
+    type Outcome = share_state::Response;
+    type Batch = Vec<Self>;
+}
+
+impl<O: PartitionOperation> Part for (PartitionKey, O) {
+    type Outcome = Result<O::Output, ErrorCode>;
+    type Batch = Vec<Self>;
+
+    fn timed_out() -> Self::Outcome {
+        Err(ErrorCode::REQUEST_TIMED_OUT)
+    }
+}
+
+/// A part with its owner, or its outcome if it failed on the home shard.
+pub type Route<P> = Result<(ShardId, P), <P as Part>::Outcome>;
+
+/// Sends labelled parts to their owners. `finish` gets the outcomes in the same order.
+pub fn fan_out<L: 'static, P: Part>(
+    exchange: &mut Exchange<'_>,
+    parts: impl IntoIterator<Item = (L, Route<P>)>,
+    finish: impl FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static,
+) {
+    let (mut routed, parts) = (Gather::default(), parts.into_iter());
+    routed.reserve(parts.size_hint().0);
+    for (label, route) in parts {
+        routed.add(label, route, Vec::new);
+    }
+    send(exchange, routed, finish);
+}
+
+/// [`fan_out`] for a request with one part and no timeout.
+pub fn send_one<P: Part>(
+    exchange: &mut Exchange<'_>,
+    route: Route<P>,
+    finish: impl FnOnce(&mut Exchange<'_>, P::Outcome) + 'static,
+) {
+    match route {
+        Ok((owner, part)) => {
+            exchange.send_and_wait(owner, P::Batch::from(vec![part]), |exchange, mut outcomes| {
+                finish(exchange, outcomes.pop().expect("a part has an outcome"))
+            });
+        }
+        Err(outcome) => finish(exchange, outcome),
+    }
+}
+
+/// [`fan_out`] for partitions that are grouped by topic. `route_partition` returns a partition's
+/// index and route.
+pub fn fan_out_topics<N: 'static, Q, P: Part>(
+    exchange: &mut Exchange<'_>,
+    topics: impl IntoIterator<Item = (N, Vec<Q>)>,
+    route_partition: impl Fn(&Exchange<'_>, &N, Q) -> (i32, Route<P>),
+    finish: impl FnOnce(&mut Exchange<'_>, TopicOutcomes<N, P::Outcome>) + 'static,
+) {
+    let mut routed = Gather::default();
+    let mut names = Vec::new();
+    for (name, partitions) in topics {
+        routed.reserve(partitions.len());
+        let count = partitions.len();
+        for partition in partitions {
+            let (index, route) = route_partition(exchange, &name, partition);
+            routed.add(index, route, Vec::new);
+        }
+        names.push((name, count));
+    }
+    send(exchange, routed, move |exchange, outcomes| {
+        finish(exchange, TopicOutcomes { names, outcomes });
+    });
+}
+
+/// Outcomes grouped by topic, in request order.
+pub struct TopicOutcomes<N, T> {
+    /// The topics, and how many partitions each has.
+    names: Vec<(N, usize)>,
+    /// The partitions of all topics, by index.
+    outcomes: Outcomes<i32, T>,
+}
+
+impl<N, T> TopicOutcomes<N, T> {
+    /// Builds the topics of the response.
+    pub fn into_topics<R, Topic>(
+        mut self,
+        mut row: impl FnMut(i32, T) -> R,
+        topic: impl Fn(N, Vec<R>) -> Topic,
+    ) -> Vec<Topic> {
+        let topics = self.names.into_iter().map(|(name, count)| {
+            let outcomes = self.outcomes.by_ref().take(count);
+            topic(name, outcomes.map(|(index, outcome)| row(index, outcome)).collect())
+        });
+        topics.collect()
+    }
+}
+
+fn send<L: 'static, P: Part, F: FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static>(
+    exchange: &mut Exchange<'_>,
+    mut replies: Gather<L, P, P::Outcome>,
+    finish: F,
+) {
+    for (owner, parts) in replies.take_parts() {
+        exchange.send::<FanOut<L, P, F>>(owner, parts.into());
+    }
+    // This shard's own parts are handled later in this step, so they wait too.
+    Box::new(FanOut { replies, finish }).advance(exchange);
+}
+
+/// The first timeout of a request tells its owners to reply now. The second fails what is left.
+pub(super) fn time_out<L, P, T>(
+    exchange: &mut Exchange<'_>,
+    replies: &mut Gather<L, P, T>,
+    outcome: fn() -> T,
+) {
+    if exchange.expire() {
+        exchange.set_timer(exchange.cx.now.mono + EXPIRY_GRACE);
+    } else {
+        replies.fail_rest(outcome);
+    }
+}
+
+/// A request that waits for the owners of its parts.
+struct FanOut<L, P: Part, F> {
+    replies: Gather<L, P, P::Outcome>,
+    finish: F,
+}
+
+impl<L, P, F> Continuation for FanOut<L, P, F>
+where
+    L: 'static,
+    P: Part,
+    F: FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static,
+{
+    type Request = P::Batch;
+
+    fn on_reply(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        from: ShardId,
+        mut reply: Vec<P::Outcome>,
+    ) {
+        self.replies.on_reply(from, &mut reply);
+        self.advance(exchange);
+    }
+
+    fn on_timeout(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+        time_out(exchange, &mut self.replies, P::timed_out);
+        self.advance(exchange);
+    }
+}
+
+impl<L, P, F> FanOut<L, P, F>
+where
+    L: 'static,
+    P: Part,
+    F: FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static,
+{
+    fn advance(self: Box<Self>, exchange: &mut Exchange<'_>) {
+        if self.replies.is_complete() {
+            let Self { replies, finish } = *self;
+            finish(exchange, replies.into_outcomes());
+        } else {
+            exchange.wait(self);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use base::{Offset, PartitionIndex, TopicId};
+    use shard_messages::DeleteRecords;
+
+    type DeletePartition = (PartitionKey, DeleteRecords);
+
+    fn part(offset: i64) -> DeletePartition {
+        let key = PartitionKey { topic: TopicId::ZERO, partition: PartitionIndex(0) };
+        (key, DeleteRecords { before: Offset(offset) })
+    }
+
+    fn deleted(part: &DeletePartition) -> Result<Offset, ErrorCode> {
+        Ok(part.1.before)
+    }
+
+    #[test]
+    fn outcomes_come_in_the_order_and_shape_of_the_request() {
+        let mut routed = Gather::default();
+        for (index, owner) in [1, 0, 1].into_iter().enumerate() {
+            routed.add(index as i32, Ok((ShardId(owner), part(index as i64 * 10))), Vec::new);
+        }
+        let error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+        routed.add(7, Err(Err(error)), Vec::new);
+        for (owner, parts) in Vec::from_iter(routed.take_parts()).into_iter().rev() {
+            assert!(!routed.is_complete());
+            routed.on_reply(owner, &mut parts.iter().map(deleted).collect());
+        }
+        assert!(routed.is_complete());
+        let names = vec![("a", 2), ("b", 0), ("c", 2)];
+        let outcomes = TopicOutcomes { names, outcomes: routed.into_outcomes() };
+        let rows = outcomes.into_topics(
+            |index, deleted| (index, deleted.map_or(-1, |offset| offset.0)),
+            |name, rows| (name, rows),
+        );
+        let expected = [("a", vec![(0, 0), (1, 10)]), ("b", vec![]), ("c", vec![(2, 20), (7, -1)])];
+        assert_eq!(rows, expected);
+    }
+
+    #[test]
+    #[should_panic(expected = "too few outcomes")]
+    fn an_owner_that_leaves_something_out_is_a_bug() {
+        let mut replies = Gather::default();
+        (0..2).for_each(|it| replies.add((), Ok((ShardId(0), part(it))), Vec::new));
+        replies.on_reply(ShardId(0), &mut vec![deleted(&part(1))]);
+    }
+}

@@ -1,0 +1,530 @@
+//! The partitions of one fetch session, and what their owners know of them.
+
+use std::sync::Arc;
+
+use acl::Caller;
+use base::{Duration, Hints, Instant, Map, Offset, RecentMap, ShardId, SortedMap, Token, Uuid};
+use broker_codecs::{FetchKey, FetchPosition, ListedResults, ListedState, TopicKey};
+use protocol::ErrorCode;
+use shard_messages::{
+    FetchMode, Fetched, PartitionKey, SentOffsets, SessionPartition, SessionSlot,
+};
+use telemetry::FollowerConnection;
+
+use super::window::Window;
+
+/// How many partitions a key counts as: one, unless an invalid name takes the memory of more.
+pub(super) fn weight_of(key: &FetchKey) -> usize {
+    match &key.topic {
+        TopicKey::Name(name) => name.len().div_ceil(metadata::TOPIC_NAME_LENGTH_MAX).max(1),
+        TopicKey::Id(_) => 1,
+    }
+}
+
+/// A partition and its owner, or why the client cannot read it.
+pub(crate) type Route = Result<(PartitionKey, ShardId), ErrorCode>;
+
+/// What an owner has yet to be sent. `None` removes a partition.
+pub(crate) type Changes = Vec<(SessionSlot, Option<SessionPartition>)>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Session {
+    entries: RecentMap<SessionSlot, Entry>,
+    slots: SortedMap<FetchKey, SessionSlot>,
+    /// The index of each key in `entries`.
+    hints: Hints,
+    /// How many partitions the requests of an implicit session have listed in all.
+    listed: u64,
+    /// The source of slots and ranks.
+    counter: u64,
+    /// The sum of its partitions' weights.
+    weight: usize,
+    /// Partitions that the next request routes. It may also list forgotten ones.
+    changed: Vec<SessionSlot>,
+    /// The shards that have a subscription, in ascending order.
+    owners: Vec<Owner>,
+    /// The latest request, which may have ended.
+    request: Option<Token>,
+    mode: Option<FetchMode>,
+    /// With an authorizer: the client and the version of the ACLs for which the routes are valid.
+    authority: Option<(Caller, u64)>,
+    /// Increases when the metadata, the reader or the authority change.
+    route_generation: u64,
+    /// Used only for a follower.
+    pub(crate) window: Window,
+}
+
+#[derive(Debug)]
+struct Entry {
+    key: FetchKey,
+    position: FetchPosition,
+    /// The offsets in the last response that included it; `None` after an error.
+    sent: Option<SentOffsets>,
+    /// The last stable offset in that response.
+    sent_stable_offset: Offset,
+    /// Its number among [`Session::listed`] when it was last listed, counted from 1.
+    listed_as: u64,
+    rank: u64,
+    route: Option<(PartitionKey, ShardId)>,
+    /// The [`Session::route_generation`] in which it was last routed.
+    routed_in: u64,
+    is_changed: bool,
+    /// The name that its topic id had, once that topic is deleted.
+    deleted_name: Option<Arc<str>>,
+    streamed: Streamed,
+}
+
+/// What a stream has sent of a partition since it was added or restarted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Streamed {
+    Nothing,
+    Below(Offset),
+    /// Records from this offset on, whose end only their acknowledgement shows.
+    From(Offset),
+    /// An error or a diverging epoch. Nothing follows until the follower restarts the partition.
+    Failure,
+}
+
+#[derive(Debug)]
+struct Owner {
+    shard: ShardId,
+    changes: Changes,
+    /// Whether it has nothing to report, and will send an update when it has.
+    is_quiet: bool,
+    /// When it was last told that a request had arrived.
+    notified_at: Instant,
+}
+
+/// Partitions.
+impl Session {
+    pub(super) fn with_capacity(partitions: usize) -> Self {
+        let mut session = Self::default();
+        session.entries.reserve(partitions);
+        session
+    }
+
+    pub(super) fn weight(&self) -> usize {
+        self.weight
+    }
+
+    /// Adds a partition, for which a response has had the offsets `sent`, or changes its position.
+    #[inline(always)]
+    pub(super) fn update(
+        &mut self,
+        key: &FetchKey,
+        position: FetchPosition,
+        sent: Option<SentOffsets>,
+    ) {
+        let index = self.find_or_add(key, position, sent);
+        let (slot, entry) = self.entries.at(index).expect("it was just found");
+        entry.position = position;
+        entry.mark_changed(slot, &mut self.changed);
+    }
+
+    /// The partition's index in `entries`.
+    #[inline(always)]
+    fn find_or_add(
+        &mut self,
+        key: &FetchKey,
+        position: FetchPosition,
+        sent: Option<SentOffsets>,
+    ) -> usize {
+        let guess = self.hints.guess(key);
+        match self.entries.at(guess) {
+            Some((_, entry)) if entry.key == *key => guess,
+            _ => self.search_or_add(key, position, sent),
+        }
+    }
+
+    #[inline(never)]
+    fn search_or_add(
+        &mut self,
+        key: &FetchKey,
+        position: FetchPosition,
+        sent: Option<SentOffsets>,
+    ) -> usize {
+        let known = self.slots.get(key).and_then(|slot| self.entries.index_of(slot));
+        let index = known.unwrap_or(self.entries.len());
+        if known.is_none() {
+            self.add(key.clone(), position, sent);
+        }
+        self.hints.fit(self.entries.len());
+        self.hints.set(key, index);
+        index
+    }
+
+    fn add(&mut self, key: FetchKey, position: FetchPosition, sent: Option<SentOffsets>) {
+        self.counter += 1;
+        let (slot, rank) = (SessionSlot(self.counter), self.counter);
+        self.slots.insert(key.clone(), slot);
+        self.weight += weight_of(&key);
+        let (route, routed_in, deleted_name) = (None, 0, None);
+        let entry = Entry {
+            key,
+            position,
+            sent,
+            sent_stable_offset: Offset(-1),
+            listed_as: 0,
+            rank,
+            route,
+            routed_in,
+            is_changed: true,
+            deleted_name,
+            streamed: Streamed::Nothing,
+        };
+        self.entries.insert(slot, entry);
+        self.changed.push(slot);
+    }
+
+    pub(super) fn forget(&mut self, key: &FetchKey) {
+        let Some(slot) = self.slots.remove(key) else { return };
+        self.weight -= weight_of(key);
+        if let Some((_, shard)) = self.entries.remove(&slot).and_then(|entry| entry.route) {
+            owner(&mut self.owners, shard).changes.push((slot, None));
+        }
+        if self.entries.len() < self.changed.capacity() / 4 {
+            self.changed.retain(|slot| self.entries.contains_key(slot));
+            self.changed.shrink_to_fit();
+            self.hints.fit(self.entries.len());
+        }
+    }
+
+    pub(crate) fn key(&self, slot: SessionSlot) -> Option<&FetchKey> {
+        self.entries.get(&slot).map(|entry| &entry.key)
+    }
+
+    pub(super) fn name_deleted(&mut self, names: &Map<Uuid, Arc<str>>) {
+        for entry in self.entries.values_mut() {
+            if let TopicKey::Id(id) = &entry.key.topic
+                && let Some(name) = names.get(id)
+            {
+                entry.deleted_name = Some(Arc::clone(name));
+            }
+        }
+    }
+
+    /// The partition by name, if its topic was deleted while it was in the session.
+    pub(crate) fn deleted_key(&self, slot: SessionSlot) -> Option<FetchKey> {
+        let entry = self.entries.get(&slot)?;
+        let topic = TopicKey::Name(entry.deleted_name.clone()?);
+        Some(FetchKey { topic, partition: entry.key.partition })
+    }
+
+    /// Partitions are served in ascending order of rank.
+    pub(crate) fn rank(&self, slot: SessionSlot) -> Option<u64> {
+        self.entries.get(&slot).map(|entry| entry.rank)
+    }
+
+    /// Returns the partition's key if the response must include this result, and records it as
+    /// sent. A partition with records moves to the end, so that it cannot starve others.
+    /// In a stream, the next read continues after this result.
+    #[inline(always)]
+    pub(crate) fn include(
+        &mut self,
+        slot: SessionSlot,
+        fetched: &Fetched,
+        is_streamed: bool,
+    ) -> Option<&FetchKey> {
+        self.record_sent(slot, fetched, is_streamed).map(|entry| &entry.key)
+    }
+
+    #[inline(always)]
+    fn record_sent(
+        &mut self,
+        slot: SessionSlot,
+        fetched: &Fetched,
+        is_streamed: bool,
+    ) -> Option<&Entry> {
+        let entry = self.entries.get_mut(&slot)?;
+        if is_streamed {
+            entry.advance(fetched);
+        }
+        if fetched.bytes == 0 && !fetched.must_be_sent(entry.known()) {
+            return None;
+        }
+        (entry.sent, entry.sent_stable_offset) = (fetched.offsets(), fetched.last_stable_offset);
+        entry.mark_changed(slot, &mut self.changed);
+        if fetched.bytes > 0 {
+            self.counter += 1;
+            entry.rank = self.counter;
+        }
+        Some(entry)
+    }
+
+    /// The follower discards what is in flight, so the stream continues at its fetch offset.
+    pub(crate) fn restart(&mut self, key: &FetchKey) {
+        if let Some(entry) = self.slots.get(key).and_then(|slot| self.entries.get_mut(slot)) {
+            (entry.streamed, entry.sent) = (Streamed::Nothing, None);
+        }
+    }
+
+    pub(super) fn report_follower(&self) -> Option<FollowerConnection> {
+        Some(self.window.report(self.mode.as_ref()?.follower?.node))
+    }
+}
+
+/// An implicit session, whose requests list all its partitions.
+impl Session {
+    /// Makes these the session's partitions, and gives each the state that it has if it is idle.
+    /// Returns false if one is listed twice.
+    pub(super) fn list(
+        &mut self,
+        partitions: &[(FetchKey, FetchPosition)],
+        states: &mut Vec<ListedState>,
+    ) -> bool {
+        let earlier = self.listed;
+        self.listed += partitions.len() as u64;
+        states.resize(partitions.len(), ListedState::Idle([Offset(-1); 3]));
+        for ((key, position), (state, number)) in
+            partitions.iter().zip(states.iter_mut().zip(earlier + 1..))
+        {
+            // These describe a follower, and some consumers send 0.
+            let position =
+                FetchPosition { log_start_offset: -1, high_watermark: i64::MAX, ..*position };
+            let index = self.find_or_add(key, position, None);
+            let (slot, entry) = self.entries.at(index).expect("it was just found");
+            if std::mem::replace(&mut entry.listed_as, number) > earlier {
+                return false;
+            }
+            if entry.position != position {
+                entry.position = position;
+                entry.mark_changed(slot, &mut self.changed);
+            }
+            // Without earlier offsets the owner reports the partition, which replaces its state.
+            if let Some(SentOffsets { high_watermark, log_start }) = entry.sent {
+                *state = ListedState::Idle([high_watermark, entry.sent_stable_offset, log_start]);
+            }
+        }
+        if self.entries.len() > partitions.len() {
+            let omitted = self.entries.values().filter(|entry| entry.listed_as <= earlier);
+            Vec::from_iter(omitted.map(|entry| entry.key.clone()))
+                .iter()
+                .for_each(|it| self.forget(it));
+        }
+        true
+    }
+
+    /// As [`Self::include`], but replaces the state that [`Self::list`] has given the partition.
+    #[inline(always)]
+    pub(crate) fn include_listed(
+        &mut self,
+        slot: SessionSlot,
+        fetched: Fetched,
+        results: &mut ListedResults,
+    ) {
+        let (listed, ListedResults { states, changed, .. }) = (self.listed, results);
+        if let Some(entry) = self.record_sent(slot, &fetched, false) {
+            let index = states.len() - 1 - (listed - entry.listed_as) as usize;
+            states[index] = ListedState::Changed(changed.len());
+            changed.push(fetched);
+        }
+    }
+
+    /// The latest request is served without the session, so it must get no update.
+    pub(crate) fn end_request(&mut self) {
+        self.request = None;
+    }
+}
+
+/// Owners.
+impl Session {
+    /// Starts a request, which supersedes the previous one.
+    pub(crate) fn begin(
+        &mut self,
+        request: Token,
+        mode: &FetchMode,
+        authority: Option<(Caller, u64)>,
+    ) {
+        self.request = Some(request);
+        if let Some(known) = self.mode.as_mut().filter(|it| it.has_same_reader(mode))
+            && self.authority == authority
+        {
+            // A busy follower changes its limit in most requests.
+            if std::mem::replace(&mut known.bytes_max, mode.bytes_max) != mode.bytes_max {
+                self.owners.iter_mut().for_each(|owner| owner.is_quiet = false);
+            }
+        } else {
+            (self.mode, self.authority) = (Some(mode.clone()), authority);
+            self.expire_routes();
+            for (slot, entry) in self.entries.iter_mut() {
+                entry.mark_changed(*slot, &mut self.changed);
+            }
+        }
+    }
+
+    /// Its subscriptions are closed. The next request routes every partition again.
+    pub(super) fn forget_owners(&mut self) {
+        (self.owners, self.request, self.mode) = (Vec::new(), None, None);
+        self.entries.values_mut().for_each(|entry| entry.route = None);
+    }
+
+    /// Each partition is located again when it next changes.
+    pub(crate) fn expire_routes(&mut self) {
+        self.route_generation += 1;
+    }
+
+    /// Lets [`Self::route`] locate a partition again. Returns false if it is with `owner` already.
+    pub(crate) fn follow_move(&mut self, slot: SessionSlot, owner: ShardId) -> bool {
+        let is_elsewhere = |entry: &&mut Entry| entry.route.is_some_and(|(_, old)| old != owner);
+        let Some(entry) = self.entries.get_mut(&slot).filter(is_elsewhere) else { return false };
+        entry.mark_changed(slot, &mut self.changed);
+        self.expire_routes();
+        true
+    }
+
+    pub(crate) fn request(&self) -> Option<Token> {
+        self.request
+    }
+
+    /// Queues the changed partitions for their owners, and returns those that have no route. The
+    /// next request tries these again.
+    pub(crate) fn route(
+        &mut self,
+        locate: impl Fn(&FetchKey) -> Route,
+    ) -> Vec<(SessionSlot, Fetched)> {
+        let mut rejected = Vec::new();
+        for &slot in &self.changed {
+            let Some(entry) = self.entries.get_mut(&slot) else { continue };
+            if entry.streamed == Streamed::Failure {
+                if let Some((_, old)) = entry.route.take() {
+                    owner(&mut self.owners, old).changes.push((slot, None));
+                }
+                entry.is_changed = false;
+                continue;
+            }
+            if entry.route.is_none() || entry.routed_in != self.route_generation {
+                let route = locate(&entry.key);
+                rejected.extend(route.err().map(|code| (slot, Fetched::rejected(code))));
+                entry.routed_in = self.route_generation;
+                if let Some((_, old)) = std::mem::replace(&mut entry.route, route.ok())
+                    && entry.route.is_none_or(|(_, new)| new != old)
+                {
+                    owner(&mut self.owners, old).changes.push((slot, None));
+                }
+            }
+            if let Some((key, shard)) = entry.route {
+                let share = self.changed.len().checked_div(self.owners.len()).unwrap_or(0);
+                let changes = &mut owner(&mut self.owners, shard).changes;
+                if changes.len() == changes.capacity() {
+                    changes.reserve(share);
+                }
+                changes.push((slot, Some(entry.for_owner(key))));
+                entry.is_changed = false;
+            }
+        }
+        self.changed.clear();
+        self.changed.extend(rejected.iter().map(|(slot, _)| *slot));
+        rejected
+    }
+
+    pub(crate) fn owners(&self) -> impl ExactSizeIterator<Item = ShardId> {
+        self.owners.iter().map(|owner| owner.shard)
+    }
+
+    /// The owners that must see a request that has just arrived: those that are not quiet, have
+    /// changes, or have seen none for `interval`.
+    pub(crate) fn owners_due(
+        &mut self,
+        now: Instant,
+        interval: Duration,
+    ) -> impl Iterator<Item = ShardId> {
+        let due = self.owners.iter_mut().filter(move |it| {
+            !it.is_quiet || !it.changes.is_empty() || now.since(it.notified_at) >= interval
+        });
+        due.map(move |owner| {
+            owner.notified_at = now;
+            owner.shard
+        })
+    }
+
+    /// The owners that a stream reads again between two requests.
+    pub(crate) fn owners_to_reread(&self) -> impl Iterator<Item = ShardId> {
+        let due = self.owners.iter().filter(|it| !it.is_quiet || !it.changes.is_empty());
+        due.map(|owner| owner.shard)
+    }
+
+    pub(crate) fn busy_owners(&self) -> Vec<ShardId> {
+        self.owners.iter().filter(|owner| !owner.is_quiet).map(|owner| owner.shard).collect()
+    }
+
+    /// Takes the changes for a request to an owner, which is not quiet until its reply says so.
+    /// The empty `spare` collects the next ones.
+    pub(crate) fn take_changes(&mut self, shard: ShardId, spare: Changes) -> Changes {
+        let owner = owner(&mut self.owners, shard);
+        owner.is_quiet = false;
+        std::mem::replace(&mut owner.changes, spare)
+    }
+
+    /// Returns false if the shard has no subscription.
+    pub(crate) fn set_quiet(&mut self, shard: ShardId, is_quiet: bool) -> bool {
+        let found = self.owners.binary_search_by_key(&shard, |owner| owner.shard);
+        found.map(|index| self.owners[index].is_quiet = is_quiet).is_ok()
+    }
+}
+
+impl Entry {
+    #[inline]
+    fn for_owner(&self, key: PartitionKey) -> SessionPartition {
+        let (mut part, known) = (self.position.of(key), self.known());
+        if self.streamed != Streamed::Nothing {
+            part.unsent = self.unsent();
+            part.high_watermark = known.map_or(part.high_watermark, |it| it.high_watermark);
+        }
+        SessionPartition { part, rank: self.rank, known }
+    }
+
+    #[inline(always)]
+    fn advance(&mut self, fetched: &Fetched) {
+        self.streamed = match self.streamed {
+            _ if fetched.error.is_error() || fetched.diverging().is_some() => Streamed::Failure,
+            Streamed::Nothing if fetched.bytes == 0 => Streamed::Below(Offset(-1)),
+            unchanged if fetched.bytes == 0 => unchanged,
+            _ if fetched.next_offset < Offset(0) => Streamed::From(self.unsent()),
+            _ => Streamed::Below(fetched.next_offset),
+        };
+    }
+
+    fn unsent(&self) -> Offset {
+        let acknowledged = Offset(self.position.offset);
+        match self.streamed {
+            Streamed::Below(end) => end.max(acknowledged),
+            Streamed::From(start) if acknowledged <= start => Offset(i64::MAX),
+            _ => acknowledged,
+        }
+    }
+
+    /// The offsets that the client has. A follower that reports older ones than it was sent has
+    /// discarded a response, for example to truncate. In a stream, that response is in flight.
+    fn known(&self) -> Option<SentOffsets> {
+        if self.streamed != Streamed::Nothing {
+            return self.sent;
+        }
+        self.sent.filter(|sent| {
+            self.position.high_watermark >= sent.high_watermark.0
+                && !(0..sent.log_start.0).contains(&self.position.log_start_offset)
+        })
+    }
+
+    fn mark_changed(&mut self, slot: SessionSlot, changed: &mut Vec<SessionSlot>) {
+        if !std::mem::replace(&mut self.is_changed, true) {
+            changed.push(slot);
+        }
+    }
+}
+
+#[inline(always)]
+fn owner(owners: &mut Vec<Owner>, shard: ShardId) -> &mut Owner {
+    // A wide session has every shard, so each is at its own index.
+    let guess = usize::from(shard.0).min(owners.len().saturating_sub(1));
+    let is_right = owners.get(guess).is_some_and(|owner| owner.shard == shard);
+    let index = if is_right { guess } else { find_or_add_owner(owners, shard) };
+    &mut owners[index]
+}
+
+fn find_or_add_owner(owners: &mut Vec<Owner>, shard: ShardId) -> usize {
+    owners.binary_search_by_key(&shard, |owner| owner.shard).unwrap_or_else(|index| {
+        let new = Owner { shard, changes: Vec::new(), is_quiet: false, notified_at: Instant::ZERO };
+        owners.insert(index, new);
+        index
+    })
+}

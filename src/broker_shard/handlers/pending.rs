@@ -1,0 +1,326 @@
+//! Client requests that wait on their home shard: their parts on other shards and their deadlines.
+//!
+//! A request to another shard carries the token of the client's request as its id, and gets exactly
+//! one final reply. The request's memory stays charged until all of those have come.
+
+use std::collections::VecDeque;
+
+use base::{Duration, Instant, Map, ShardId, TimerId, Timers, Token};
+use broker_replicas::context::Context;
+use bytes::Bytes;
+use io_api::{Part, SocketId};
+use network::{Class, Routing, Server, ServerSettings};
+use shard_messages::{AppendResult, Progress, Reply, Request};
+
+/// How long a request waits for other shards unless it names a longer timeout. Clients give up
+/// after the same time by default (`request.timeout.ms`).
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often deadlines are checked while requests are pending.
+const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The requests of a shard's connections. `C` is the continuation of a handler that waits.
+#[derive(Debug)]
+pub(super) struct PendingRequests<C> {
+    server: Server<Pending<C>>,
+    timers: Timers<Token>,
+    next_deadline_check: Option<Instant>,
+    /// Requests that the last deadline check has timed out.
+    overdue: VecDeque<Token>,
+    awaiting_metadata: Vec<Token>,
+    /// The shards at which each connection may have left a delayed fetch.
+    delayed_fetches: Map<SocketId, ShardSet>,
+}
+
+#[derive(Debug)]
+pub(super) struct Pending<C> {
+    continuation: Option<C>,
+    /// When it times out.
+    timeout: Option<Instant>,
+    /// Set once the timeout comes before the next deadline check. Most requests end earlier.
+    timer: Option<TimerId>,
+    /// When it stops waiting for other shards, unless it has a timeout.
+    deadline: Option<Instant>,
+    /// The shards that were sent a part of it.
+    shards: ShardSet,
+    /// Whether those were told to reply now.
+    is_expired: bool,
+    /// Partitions that it reads. Those of a fetch session are not in the frame.
+    fetch_partitions: usize,
+}
+
+impl<C> Default for Pending<C> {
+    fn default() -> Self {
+        Self {
+            continuation: None,
+            timeout: None,
+            timer: None,
+            deadline: None,
+            shards: ShardSet::default(),
+            is_expired: false,
+            fetch_partitions: 0,
+        }
+    }
+}
+
+/// A bit for each shard. Shards may share a bit: one ignores messages about requests that it lacks.
+#[derive(Clone, Copy, Debug, Default)]
+struct ShardSet(u64);
+
+impl ShardSet {
+    fn insert(&mut self, shard: ShardId) {
+        self.0 |= Self::bit(shard);
+    }
+
+    fn contains(self, shard: ShardId) -> bool {
+        self.0 & Self::bit(shard) != 0
+    }
+
+    fn bit(shard: ShardId) -> u64 {
+        1 << (u32::from(shard.0) % u64::BITS)
+    }
+}
+
+/// Waiting.
+impl<C> PendingRequests<C> {
+    pub(super) fn new(settings: ServerSettings) -> Self {
+        Self {
+            server: Server::new(settings),
+            timers: Timers::default(),
+            next_deadline_check: None,
+            overdue: VecDeque::new(),
+            awaiting_metadata: Vec::new(),
+            delayed_fetches: Map::default(),
+        }
+    }
+
+    pub(super) fn server(&self) -> &Server<Pending<C>> {
+        &self.server
+    }
+
+    /// For socket events and admission. Requests end through this type, which cleans up after them.
+    pub(super) fn server_mut(&mut self) -> &mut Server<Pending<C>> {
+        &mut self.server
+    }
+
+    /// Charges the decoded form of a request that is still pending.
+    pub(super) fn charge_decoded(&mut self, id: Token, elements: usize) {
+        if let Some(state) = self.server.state_mut(id) {
+            let elements = elements.max(state.fetch_partitions);
+            self.server.charge_elements(id, elements);
+        }
+    }
+
+    pub(super) fn count_partitions(&mut self, id: Token, count: usize) {
+        if let Some(state) = self.server.state_mut(id) {
+            state.fetch_partitions += count;
+        }
+    }
+
+    pub(super) fn wait(&mut self, id: Token, continuation: C) {
+        if let Some(state) = self.server.state_mut(id) {
+            state.continuation = Some(continuation);
+        }
+    }
+
+    /// `None` if the request has ended.
+    pub(super) fn take_continuation(&mut self, id: Token) -> Option<C> {
+        self.server.state_mut(id)?.continuation.take()
+    }
+
+    pub(super) fn await_metadata(&mut self, id: Token) {
+        self.awaiting_metadata.push(id);
+    }
+
+    pub(super) fn take_awaiting_metadata(&mut self) -> Vec<Token> {
+        std::mem::take(&mut self.awaiting_metadata)
+    }
+
+    /// Sends a part of a request to a shard.
+    #[inline(always)]
+    pub(super) fn send(&mut self, cx: &mut Context<'_>, id: Token, to: ShardId, body: Request) {
+        let state = self.server.state_mut(id).expect("the request is pending");
+        state.shards.insert(to);
+        state.deadline = state.deadline.max(Some(cx.now.mono + REQUEST_TIMEOUT));
+        if let Request::Session(fetch) = &body {
+            state.fetch_partitions += fetch.changes.len();
+        } else if let Request::Fetch(fetch) = &body {
+            state.fetch_partitions += fetch.partitions.len();
+            if let Some(delay) = &fetch.delay {
+                self.delayed_fetches.entry(delay.connection).or_default().insert(to);
+            }
+        }
+        if to != cx.setup.quorum {
+            self.server.count_route(cx.now.mono, id, cx.setup.shard, to);
+        }
+        self.server.hold(id);
+        cx.request(to, id, body);
+        self.next_deadline_check.get_or_insert(cx.now.mono + DEADLINE_CHECK_INTERVAL);
+    }
+
+    /// Ignores an id that is not that of a client's request.
+    pub(super) fn on_progress(&mut self, id: Token, progress: &Progress) {
+        match *progress {
+            Progress::Parked { released_bytes } => self.server.release_bytes(id, released_bytes),
+            Progress::Append(times) => self.server.set_append_times(id, times),
+        }
+    }
+
+    /// Accounts for a shard's final reply, and returns the continuation that is to handle it.
+    #[inline]
+    pub(super) fn on_reply(&mut self, id: Token, reply: &Reply) -> Option<C> {
+        self.server.drop_hold(id);
+        // The stages of a Produce are those of the owner that replies last.
+        if let Reply::Append(AppendResult { times: Some(times), .. }) = reply
+            && !self.server.is_held(id)
+        {
+            self.server.set_append_times(id, *times);
+        }
+        self.take_continuation(id)
+    }
+}
+
+/// Deadlines.
+impl<C> PendingRequests<C> {
+    pub(super) fn set_timer(&mut self, id: Token, at: Instant) {
+        let Some(state) = self.server.state_mut(id) else { return };
+        state.timer.take().and_then(|timer| self.timers.cancel(timer));
+        state.timeout = Some(at);
+        if self.next_deadline_check.is_none_or(|check| at < check) {
+            state.timer = Some(self.timers.set(at, id));
+        }
+    }
+
+    pub(super) fn ensure_timer(&mut self, now: Instant, id: Token, at: Instant) {
+        // A fetch whose owners are all quiet has sent nothing that would start the checks.
+        self.next_deadline_check.get_or_insert(now + DEADLINE_CHECK_INTERVAL);
+        if self.server.state_mut(id).is_some_and(|state| state.timeout.is_none()) {
+            self.set_timer(id, at);
+        }
+    }
+
+    /// Sending a part extends the deadline to at least [`REQUEST_TIMEOUT`].
+    pub(super) fn set_deadline(&mut self, id: Token, at: Instant) {
+        if let Some(state) = self.server.state_mut(id) {
+            state.deadline = Some(at);
+        }
+    }
+
+    #[inline]
+    pub(super) fn next_timer(&self, now: Instant) -> Option<Instant> {
+        let all = [self.timers.next_at(), self.next_deadline_check, self.server.next_timer(now)];
+        Instant::earliest(all)
+    }
+
+    /// The next request that is to send its timeout response.
+    pub(super) fn next_timed_out(&mut self, cx: &mut Context<'_>) -> Option<(Token, C)> {
+        if self.next_deadline_check.take_if(|at| *at <= cx.now.mono).is_some() {
+            self.check_deadlines(cx);
+        }
+        loop {
+            let id = self.overdue.pop_front().or_else(|| self.timers.expired(cx.now.mono))?;
+            let Some(state) = self.server.state_mut(id) else { continue };
+            state.timeout = None;
+            state.timer.take().and_then(|timer| self.timers.cancel(timer));
+            if let Some(continuation) = state.continuation.take() {
+                return Some((id, continuation));
+            }
+        }
+    }
+
+    /// Tells the shards that have parts of a request to reply now. False if they were told before.
+    pub(super) fn expire(&mut self, cx: &mut Context<'_>, id: Token) -> bool {
+        let Some(state) = self.server.state_mut(id).filter(|it| !it.is_expired) else {
+            return false;
+        };
+        state.is_expired = true;
+        send_expire(cx, id, state.shards);
+        true
+    }
+
+    /// Expires overdue requests, and ends long polls whose memory other consumers wait for.
+    fn check_deadlines(&mut self, cx: &mut Context<'_>) {
+        let now = cx.now.mono;
+        for id in self.server.pending().collect::<Vec<_>>() {
+            self.next_deadline_check = Some(now + DEADLINE_CHECK_INTERVAL);
+            let api = self.server.context(id).expect("the request is pending").api;
+            let state = self.server.state_mut(id).expect("the request is pending");
+            if let Some(at) = state.timeout {
+                if state.timer.is_none() {
+                    self.set_timer(id, at);
+                }
+                if api.class == Class::Fetch && self.server.blocks_others(id) {
+                    self.overdue.push_back(id);
+                }
+            } else if state.deadline.is_some_and(|deadline| deadline <= now) {
+                // A coordinator has its own deadlines, and a rebalance may take minutes.
+                state.deadline =
+                    (api.routing != Routing::Coordinator).then(|| now + REQUEST_TIMEOUT);
+                if api.class == Class::Produce {
+                    self.overdue.push_back(id);
+                } else if !self.expire(cx, id) {
+                    self.close(cx, id, Some(&format!("{} timed out inside the broker", api.key)));
+                }
+            }
+        }
+    }
+}
+
+/// Ending.
+impl<C> PendingRequests<C> {
+    /// Without parts, nothing is sent.
+    pub(super) fn respond(&mut self, cx: &mut Context<'_>, id: Token, mut parts: Vec<Part>) {
+        self.server.apply_quotas(cx.now.mono, id, &mut parts);
+        if let Some(state) = self.server.respond(cx.now.mono, id, parts) {
+            self.clean_up(cx, id, &state);
+        }
+    }
+
+    /// The continuation of a request that the next one on its connection has ended.
+    #[inline]
+    pub(super) fn next_superseded(&mut self, cx: &mut Context<'_>) -> Option<C> {
+        let (id, state) = self.server.next_superseded()?;
+        self.clean_up(cx, id, &state);
+        Some(state.continuation.expect("a pending request waits"))
+    }
+
+    /// Responds, and mutes the connection for the response's throttle time.
+    pub(super) fn respond_throttled(&mut self, cx: &mut Context<'_>, id: Token, frame: Bytes) {
+        if let Some(state) = self.server.respond_throttled(cx.now.mono, id, frame) {
+            self.clean_up(cx, id, &state);
+        }
+    }
+
+    /// Closes the request's connection instead of responding.
+    pub(super) fn close(&mut self, cx: &mut Context<'_>, id: Token, reason: Option<&str>) {
+        if let Some(state) = self.server.reject(cx.now.mono, id, reason, cx.effects) {
+            self.clean_up(cx, id, &state);
+        }
+    }
+
+    pub(super) fn disconnected(&mut self, cx: &mut Context<'_>, socket: SocketId) {
+        for (id, state) in self.server.closed(cx.now.mono, socket) {
+            self.clean_up(cx, id, &state);
+        }
+        // A delayed fetch outlives its request when another shard had records first.
+        let shards = self.delayed_fetches.remove(&socket).unwrap_or_default();
+        for to in (0..cx.setup.data_shards).map(ShardId).filter(|it| shards.contains(*it)) {
+            cx.request(to, Token::NONE, Request::CancelDelayedFetch(socket));
+        }
+    }
+
+    #[inline]
+    fn clean_up(&mut self, cx: &mut Context<'_>, id: Token, state: &Pending<C>) {
+        state.timer.and_then(|timer| self.timers.cancel(timer));
+        if self.server.is_held(id) {
+            send_expire(cx, id, state.shards);
+        }
+    }
+}
+
+#[cold]
+fn send_expire(cx: &mut Context<'_>, id: Token, shards: ShardSet) {
+    let all = (0..cx.setup.data_shards).map(ShardId).chain([cx.setup.quorum]);
+    for to in all.filter(|shard| shards.contains(*shard)) {
+        cx.request(to, id, Request::Expire);
+    }
+}

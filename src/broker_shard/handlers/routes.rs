@@ -1,0 +1,83 @@
+//! Caches the owners of the partitions that requests name, until the next metadata image.
+
+use std::sync::Arc;
+
+use base::{Map, PartitionIndex, ShardId, TopicId};
+use broker_replicas::context::Context;
+use broker_replicas::topics::is_internal;
+use protocol::ErrorCode;
+use shard_messages::PartitionKey;
+
+/// Only topics and partitions of the metadata get an entry, so requests cannot grow it further.
+#[derive(Debug, Default)]
+pub(super) struct Routes {
+    by_name: Map<Arc<str>, TopicRoute>,
+    by_id: Map<TopicId, TopicRoute>,
+    /// For each cached topic, by partition index.
+    owners: Vec<Vec<Option<ShardId>>>,
+}
+
+/// A topic of the current image.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TopicRoute {
+    id: TopicId,
+    pub(super) is_internal: bool,
+    pub(super) partition_count: i32,
+    /// Its index in [`Routes::owners`].
+    index: usize,
+}
+
+impl Routes {
+    pub(super) fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    pub(super) fn by_name(
+        &mut self,
+        cx: &Context<'_>,
+        name: &str,
+    ) -> Result<TopicRoute, ErrorCode> {
+        if let Some(route) = self.by_name.get(name) {
+            return Ok(*route);
+        }
+        let topic = cx.topic_by_name(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+        let route = self.by_id(cx, topic.id)?;
+        self.by_name.insert(Arc::clone(&topic.name), route);
+        Ok(route)
+    }
+
+    pub(super) fn by_id(&mut self, cx: &Context<'_>, id: TopicId) -> Result<TopicRoute, ErrorCode> {
+        if let Some(route) = self.by_id.get(&id) {
+            return Ok(*route);
+        }
+        let name = cx.topic_name(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+        let partition_count = cx.partition_count(name);
+        let route = TopicRoute {
+            id,
+            partition_count,
+            is_internal: is_internal(name),
+            index: self.owners.len(),
+        };
+        self.owners.push(Vec::new());
+        self.by_id.insert(id, route);
+        Ok(route)
+    }
+
+    /// As [`Context::locate_by_id`].
+    #[inline]
+    pub(super) fn locate(
+        &mut self,
+        cx: &Context<'_>,
+        topic: TopicRoute,
+        partition: PartitionIndex,
+    ) -> Result<(PartitionKey, ShardId), ErrorCode> {
+        let (owners, index) = (&mut self.owners[topic.index], partition.0.cast_unsigned() as usize);
+        if let Some(&Some(owner)) = owners.get(index) {
+            return Ok((PartitionKey { topic: topic.id, partition }, owner));
+        }
+        let (key, owner) = cx.locate_by_id(topic.id, partition)?;
+        owners.resize(owners.len().max(index + 1), None);
+        owners[index] = Some(owner);
+        Ok((key, owner))
+    }
+}
