@@ -2,6 +2,7 @@
 
 use std::str::FromStr;
 
+use crate::broker::BrokerConfig;
 use crate::error::ConfigError;
 use crate::settings::Settings;
 use crate::value::invalid;
@@ -40,6 +41,17 @@ impl RemoteMetadataTopic {
             min_isr: number(settings, MIN_ISR, 2, 1)?,
             retention_ms: number(settings, RETENTION_MS, -1, -1)?,
         })
+    }
+
+    /// Validates those keys if tiered storage is enabled.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
+        if config.simple.remote_log_storage_system_enable {
+            Self::read(config.settings())?;
+        }
+        Ok(())
     }
 }
 

@@ -90,9 +90,10 @@ impl std::fmt::Debug for NodeMachine {
 /// The machines of a node, in order of their ids.
 ///
 /// # Errors
-/// As [`check`].
+/// A setting of the authorizer or of tiered storage is invalid. The message names it.
 pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
-    check(&plan.config)?;
+    acl::Authorizer::new(plan.config.settings().originals())?;
+    RemoteMetadataTopic::check(&plan.config).map_err(|error| error.to_string())?;
     let random = Random::new(plan.seed);
     let quorum = ShardId(plan.data_shards);
     let budgets = Arc::new(Budgets::new(Resources {
@@ -156,16 +157,4 @@ fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId, budgets: &Arc<Budgets
         report_interval: plan.report_interval,
         tuning: plan.tuning,
     }
-}
-
-/// Rejects authorizer and tiered storage settings that would be unsafe to ignore.
-///
-/// # Errors
-/// A message that names the setting.
-pub fn check(config: &BrokerConfig) -> Result<(), String> {
-    acl::Authorizer::new(config.settings().originals())?;
-    if config.simple.remote_log_storage_system_enable {
-        RemoteMetadataTopic::read(config.settings()).map_err(|error| error.to_string())?;
-    }
-    Ok(())
 }

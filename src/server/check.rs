@@ -1,7 +1,6 @@
-//! `corelane check`: reports whether a node would start, and changes nothing.
+//! `corelane check FILE`: reports whether a node would start, and changes nothing.
 
 mod certificates;
-pub(crate) mod cluster;
 mod storage;
 mod systemd;
 

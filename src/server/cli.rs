@@ -106,28 +106,7 @@ pub(crate) struct CheckOptions {
     #[arg(long, value_name = "FILE", conflicts_with_all = CLUSTER_ARGUMENTS)]
     pub(crate) client_certificate: Vec<PathBuf>,
     #[command(flatten, next_help_heading = "Live cluster")]
-    pub(crate) cluster: ClusterCheckOptions,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ClusterCheckOptions {
-    #[command(flatten)]
-    pub(crate) connection: client::ConnectionOptions,
-    /// Check whether this node can be stopped now. The default is to check the cluster's health,
-    /// and whether its Kafka nodes can migrate.
-    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
-    #[arg(allow_negative_numbers = true)]
-    pub(crate) node: Option<i32>,
-    /// Client properties for dedicated controllers [default: those of --command-config].
-    #[arg(long, value_name = "FILE")]
-    pub(crate) controller_config: Option<PathBuf>,
-    /// Repeat the check for up to this long while the cluster may still pass it.
-    #[arg(long, default_value_t = 0, value_name = "SECONDS")]
-    pub(crate) wait: u32,
-    /// Longest duration of one check. Each request gets a sixth of it.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
-    pub(crate) timeout: u32,
+    pub(crate) cluster: commands::ClusterCheckOptions,
 }
 
 #[derive(Debug, Args)]

@@ -47,14 +47,17 @@ pub fn run() -> ExitCode {
         cli::Command::Start(options) => start::run(&options),
         cli::Command::Check(options) => match &options.file {
             Some(file) => check::run(file, &options.settings, &options.client_certificate),
-            None => return check::cluster::run(&options.cluster),
+            None => match commands::check_cluster(&options.cluster) {
+                Ok(status) => return status,
+                Err(message) => Err(message),
+            },
         },
         cli::Command::Container(options) => container::run(&options),
         cli::Command::Format(options) => format::run(&options),
         cli::Command::RandomUuid => format::random_uuid(),
         cli::Command::MetadataShell(options) => shell::run(&options),
         cli::Command::Client(command) => {
-            return command.run(configuration::read_resolved, safe_stop::SUPPORT);
+            return command.run(configuration::read_resolved, safe_stop::node_of_process);
         }
         cli::Command::Bench(options) => loadgen::command::run(&options),
         cli::Command::Completions { shell } => manuals::completions(shell),

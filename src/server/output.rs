@@ -176,11 +176,6 @@ pub(crate) fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
-/// Prints to standard error, so that standard output has only the result.
-pub(crate) fn progress(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{line}");
-}
-
 /// A warning of a command that does not log.
 pub(crate) fn warning(message: &str) {
     let _ = writeln!(std::io::stderr(), "corelane: warning: {message}");

@@ -1,20 +1,17 @@
-//! The server's part of `corelane cluster safe-stop`.
+//! Finds the node that `corelane cluster safe-stop --pid` names.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Parser;
-use commands::{LocalNode, StopSupport};
+use commands::LocalNode;
 
 use crate::cli::{Cli, Command};
-use crate::{check, configuration, container, local_node};
-
-pub(crate) const SUPPORT: StopSupport =
-    StopSupport { node_of_process, plain_check: check::cluster::check_stop };
+use crate::{configuration, container, local_node};
 
 /// Loads the configuration as the process did, from its command line.
 #[allow(clippy::disallowed_methods, reason = "no machine runs in this process")]
-fn node_of_process(pid: u32) -> Result<LocalNode, String> {
+pub(crate) fn node_of_process(pid: u32) -> Result<LocalNode, String> {
     let line = std::fs::read(format!("/proc/{pid}/cmdline"))
         .map_err(|error| format!("cannot read the command line of process {pid}: {error}"))?;
     let words = line.strip_suffix(&[0]).unwrap_or(&line).split(|byte| *byte == 0);

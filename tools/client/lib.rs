@@ -23,6 +23,7 @@ mod profiles;
 mod properties;
 pub mod requests;
 pub mod session;
+mod software;
 pub mod terminal;
 #[cfg(test)]
 mod tests;
@@ -41,5 +42,6 @@ pub use profiles::Profiles;
 pub use properties::{BOOTSTRAP_SERVERS, read_properties};
 pub use requests::ConfigResource;
 pub use session::{Layout, PartitionInfo, Session, connect_broker};
+pub use software::{KAFKA_3_9_LEVEL, Software, broker_version};
 pub use text::read_text;
 pub use transport::{ClientSettings, Stream, join_address};

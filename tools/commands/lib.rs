@@ -1,15 +1,17 @@
 //! The commands that operate a cluster: `topic`, `produce`, `consume`, `group`, `txn`, `cluster`,
-//! `acl`, `user`, `quota` and `profile`.
+//! `acl`, `user`, `quota`, `profile`, and `check` for a live cluster.
 //!
 //! Each command has a module with its arguments. `report` renders one result as tables or JSON, and
 //! `plan` confirms changes. Depends on `client` for connections, routing and retries, and on
 //! `cluster_query` and `cluster_state` for the queries and the rules of health and lag that the
 //! console shares. It uses only the Kafka protocol, never a node's files or admin listener. Only
 //! `topic restore` also reads a properties file and uses the object store, and `cluster safe-stop`
-//! can take the credentials of a node on this host.
+//! can take the credentials of a node on this host. `check` applies a node's startup rules, from
+//! `config`, `acl`, `login`, `tls` and `remote_store`, to the configs that it reads.
 #![allow(clippy::disallowed_methods, reason = "commands read clocks and files, and wait")]
 
 mod acl;
+mod check;
 mod cluster;
 mod commits;
 mod configs;
@@ -39,7 +41,8 @@ use base::SortedMap;
 use clap::{Args, Subcommand};
 use client::{ConnectionOptions, Result, error, session};
 
-pub use crate::cluster::safe_stop::{LocalNode, StopSupport, check_removal};
+pub use crate::check::{ClusterCheckOptions, check_cluster};
+pub use crate::cluster::safe_stop::{LocalNode, NodeOfProcess, check_removal};
 use crate::report::{Format, Report};
 use crate::session::Session;
 
@@ -78,7 +81,7 @@ pub enum Command {
 
 impl Command {
     /// Runs the command and prints its result or error.
-    pub fn run(&self, read: ReadProperties, stop: StopSupport) -> ExitCode {
+    pub fn run(&self, read: ReadProperties, node_of_process: NodeOfProcess) -> ExitCode {
         let detaching = match self {
             Self::Topic(it) if it.action.detaches() => Some(&it.common),
             Self::Cluster(WithActions { action: cluster::Command::WithSession(it), common }) => {
@@ -101,7 +104,7 @@ impl Command {
                 cluster::Command::WithSession(it) => common.run(&|session| it.run(session)),
                 cluster::Command::SafeStop(it) => {
                     let timeout = Duration::from_secs(common.timeout);
-                    print(it.run(&common.connection, timeout, stop), common.json)
+                    print(it.run(&common.connection, timeout, node_of_process), common.json)
                 }
             },
             Self::Acl(it) => it.common.run(&|session| it.action.run(session)),

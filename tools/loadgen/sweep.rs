@@ -10,7 +10,6 @@ use crate::leaders::Survey;
 use crate::payload::unix_time;
 use crate::results::{Interval, Run, Step, Sustainable, Target, number, significant};
 use crate::search::Search;
-use crate::software::broker_version;
 use crate::step::run_step;
 use crate::workload::{Rate, Workload};
 
@@ -56,7 +55,7 @@ impl Sweep<'_> {
         let survey = Survey::take(self.session, &self.workload.topic_names(self.topic), false)?;
         let mut versions = SortedSet::new();
         for (id, _) in survey.leaders.leading_brokers() {
-            versions.insert(broker_version(&self.session.connect(id)?.api_versions()?));
+            versions.insert(client::broker_version(&self.session.connect(id)?.api_versions()?));
         }
         let versions = Vec::from_iter(versions).join("; ");
         let (topic, partitions) = (self.topic, survey.topics.all()[0].partitions.len() as i32);

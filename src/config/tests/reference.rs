@@ -158,14 +158,13 @@ fn read_keys() -> SortedSet<&'static str> {
 }
 
 /// Collects `.field` accesses and `"key"` literals from production code. `corelane dev` is skipped
-/// because it only sets configs, and the cluster check because it only reports them.
+/// because it only sets configs.
 fn collect_words(directory: &Path, words: &mut SortedSet<String>) {
     let word = Regex::new(r#"//.*|"[a-z0-9.]+"|\.[a-z0-9_]+"#).expect("a valid pattern");
     let mut paths = vec![directory.to_owned()];
     while let Some(path) = paths.pop() {
         let stem = path.file_stem().unwrap_or_default();
-        let is_tool = stem == "dev" || path.ends_with("server/check/cluster");
-        if stem == "tests" || is_tool || path.ends_with("src/config") {
+        if stem == "tests" || stem == "dev" || path.ends_with("src/config") {
             continue;
         }
         if path.is_dir() {

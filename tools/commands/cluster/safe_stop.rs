@@ -12,6 +12,7 @@ use protocol::ErrorCode;
 use protocol::safe_stop::{StopMode, StopRequest, StopResponse, StopVerdict};
 
 use self::channel::{Channel, is_unknown_name};
+use crate::check::check_stop;
 use crate::error::{check, fatal, has_code, single};
 use crate::report::{Report, Table, row};
 use crate::session::{Backoff, Route, Session};
@@ -42,14 +43,8 @@ pub struct LocalNode {
     pub min_isr: u32,
 }
 
-/// The parts of `cluster safe-stop` that belong to the server's commands.
-#[derive(Clone, Copy, Debug)]
-pub struct StopSupport {
-    /// Loads the configuration of the node with this process id.
-    pub node_of_process: fn(u32) -> std::result::Result<LocalNode, String>,
-    /// Examines the brokers once, as `corelane check --node` does.
-    pub plain_check: fn(&Target, i32) -> Result<StopResponse>,
-}
+/// Loads the configuration of the node with this process id.
+pub type NodeOfProcess = fn(u32) -> std::result::Result<LocalNode, String>;
 
 #[derive(Debug, Args)]
 pub(crate) struct SafeStop {
@@ -80,7 +75,6 @@ struct Inquiry {
     brokers: Option<Result<Target>>,
     /// Empty without `--pid`.
     cluster_names: Vec<String>,
-    support: StopSupport,
     /// Whether the last response came from a plain check.
     is_plain: bool,
 }
@@ -90,9 +84,9 @@ impl SafeStop {
         &self,
         connection: &ConnectionOptions,
         timeout: Duration,
-        support: StopSupport,
+        node_of_process: NodeOfProcess,
     ) -> Result<Report> {
-        let mut inquiry = self.inquiry(connection, timeout, support)?;
+        let mut inquiry = self.inquiry(connection, timeout, node_of_process)?;
         let response = self.await_turn(&mut inquiry, timeout)?;
         let may_stop = response.verdict == StopVerdict::Safe;
         let mut findings = Table::new("findings", "kind text");
@@ -112,7 +106,7 @@ impl SafeStop {
         &self,
         connection: &ConnectionOptions,
         timeout: Duration,
-        support: StopSupport,
+        node_of_process: NodeOfProcess,
     ) -> Result<Inquiry> {
         let timed = |Target { bootstrap, settings }| {
             let settings = settings.with_timeout(REQUEST_TIMEOUT_MIN.max(timeout / 6));
@@ -122,7 +116,7 @@ impl SafeStop {
             Some(_) if connection.is_given() => {
                 return Err(fatal("--pid takes no connection options: it uses those of the node"));
             }
-            Some(pid) => (support.node_of_process)(pid).map_err(fatal)?,
+            Some(pid) => node_of_process(pid).map_err(fatal)?,
             None => {
                 let id = self.node.expect("the id is required without --pid");
                 through_brokers(id, timed(connection.resolve(terminal::note)?), timeout)?
@@ -135,7 +129,6 @@ impl SafeStop {
             channel: Channel::new(timed(node.controllers)),
             brokers: node.broker.map(|it| it.map(timed)),
             cluster_names: node.cluster_names,
-            support,
             is_plain: false,
         })
     }
@@ -252,7 +245,7 @@ impl Inquiry {
             terminal::note(&format!("Warning: {PLAIN_CHECK}"));
         }
         match &self.brokers {
-            Some(brokers) => (self.support.plain_check)(&brokers.clone()?, self.request.node),
+            Some(brokers) => check_stop(&brokers.clone()?, self.request.node),
             None => self.check_quorum(),
         }
     }

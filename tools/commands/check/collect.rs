@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use base::{SortedMap, SortedSet};
 use client::session::{Route, metadata_request};
-use client::{Client, ClientSettings, Error, ErrorKind, Session, Target, join_address};
+use client::{Client, ClientSettings, Error, ErrorKind, Session, Software, Target, join_address};
 use cluster_query::{MIN_ISR, NodeState, Scope, Survey};
 use cluster_state::{BrokerHealth, Condition};
 use config::Source;
-use loadgen::Software;
 use protocol::describe_configs_response::DescribeConfigsResult;
 use protocol::describe_log_dirs_response::DescribeLogDirsResult;
 use protocol::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};

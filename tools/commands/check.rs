@@ -2,7 +2,6 @@
 //! migrate to Corelane, or whether a node can be stopped now.
 //!
 //! [`collect`] does the I/O. [`migration`] and [`stopping`] turn its [`facts`] into [`findings`].
-#![allow(clippy::disallowed_methods, reason = "a command-line client reads clocks and waits")]
 
 mod collect;
 mod facts;
@@ -13,20 +12,21 @@ mod stopping;
 #[cfg(test)]
 mod tests;
 
+use std::io::{self, Write};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::{ClientSettings, Target};
+use clap::Args;
+use client::{ClientSettings, ConnectionOptions, Target};
 use protocol::safe_stop::StopResponse;
 
 use self::collect::Collector;
 use self::facts::{Facts, QueryError, QueryResult};
 use self::findings::{Findings, Verdict};
 use self::stopping::Outages;
-use crate::cli::ClusterCheckOptions;
-use crate::output;
 
 const CLIENT_ID: &str = "corelane-check";
 /// The exit status if the cluster may pass later. Usage errors have status 2.
@@ -35,26 +35,47 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// How many requests in a row can time out within `--timeout`.
 const TIMEOUTS_PER_CHECK: u32 = 6;
 
-pub(crate) fn run(options: &ClusterCheckOptions) -> ExitCode {
+// The options of a live check. A doc comment would replace the description of the command.
+#[expect(missing_docs, reason = "see above")]
+#[derive(Debug, Args)]
+pub struct ClusterCheckOptions {
+    #[command(flatten)]
+    connection: ConnectionOptions,
+    /// Check whether this node can be stopped now. The default is to check the cluster's health,
+    /// and whether its Kafka nodes can migrate.
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
+    #[arg(allow_negative_numbers = true)]
+    node: Option<i32>,
+    /// Client properties for dedicated controllers [default: those of --command-config].
+    #[arg(long, value_name = "FILE")]
+    controller_config: Option<PathBuf>,
+    /// Repeat the check for up to this long while the cluster may still pass it.
+    #[arg(long, default_value_t = 0, value_name = "SECONDS")]
+    wait: u32,
+    /// Longest duration of one check. Each request gets a sixth of it.
+    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    timeout: u32,
+}
+
+/// Checks a live cluster, prints the findings and returns the exit status.
+///
+/// # Errors
+/// The connection settings are missing or invalid.
+pub fn check_cluster(options: &ClusterCheckOptions) -> Result<ExitCode, String> {
     let timeout = Duration::from_secs(options.timeout.into());
-    let collector = match collector(options, timeout / TIMEOUTS_PER_CHECK) {
-        Ok(collector) => collector,
-        Err(message) => {
-            output::error(&message);
-            return ExitCode::FAILURE;
-        }
-    };
+    let collector = collector(options, timeout / TIMEOUTS_PER_CHECK)?;
     let deadline = Instant::now() + Duration::from_secs(options.wait.into());
     let mut reported = None;
     loop {
         let facts = collect_within(&collector, timeout);
         let findings = decide(&facts, options.node);
         if findings.verdict() != Verdict::NotYet || Instant::now() >= deadline {
-            return finish(&findings, &conclusion(&facts, options.node, findings.verdict()));
+            return Ok(finish(&findings, &conclusion(&facts, options.node, findings.verdict())));
         }
         let obstacle = findings.obstacle_messages().next();
         if let Some(obstacle) = obstacle.as_ref().filter(|_| obstacle != reported) {
-            output::progress(&format!("waiting   {obstacle}"));
+            progress(&format!("waiting   {obstacle}"));
         }
         reported = obstacle;
         thread::sleep(RETRY_BACKOFF);
@@ -89,8 +110,8 @@ fn decide(facts: &QueryResult<Facts>, node: Option<i32>) -> Findings {
 }
 
 fn collector(options: &ClusterCheckOptions, timeout: Duration) -> Result<Collector, String> {
-    let Target { bootstrap, settings } = options.connection.resolve_required(output::progress)?;
-    let read = |path| ClientSettings::from_file(path, output::progress);
+    let Target { bootstrap, settings } = options.connection.resolve_required(progress)?;
+    let read = |path| ClientSettings::from_file(path, progress);
     let controllers = options.controller_config.as_deref().map(read).transpose()?;
     let [controllers, settings] = [controllers.unwrap_or(settings.clone()), settings]
         .map(|it| it.with_timeout(timeout).with_default_client_id(CLIENT_ID));
@@ -126,11 +147,18 @@ fn conclusion(facts: &QueryResult<Facts>, node: Option<i32>, verdict: Verdict) -
 }
 
 fn finish(findings: &Findings, conclusion: &str) -> ExitCode {
-    findings.lines().for_each(|line| output::print_line(&line));
-    output::print_line(&format!("{conclusion} ({}).", findings.counts()));
+    for line in findings.lines().chain([format!("{conclusion} ({}).", findings.counts())]) {
+        // The exit status reports the verdict even if the pipe is closed.
+        let _ = writeln!(io::stdout(), "{line}");
+    }
     match findings.verdict() {
         Verdict::Yes => ExitCode::SUCCESS,
         Verdict::NotYet => ExitCode::from(NOT_YET),
         Verdict::No => ExitCode::FAILURE,
     }
+}
+
+/// Prints to standard error, so that standard output has only the result.
+fn progress(line: &str) {
+    let _ = writeln!(io::stderr(), "{line}");
 }

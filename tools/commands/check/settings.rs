@@ -1,11 +1,10 @@
 //! Applies Corelane's startup rules to the configs of a running node.
 
 use config::key::{self, Type};
-use config::{BrokerConfig, Pairs};
+use config::{BrokerConfig, Pairs, RemoteMetadataTopic};
 
 use super::facts::Configs;
 use super::findings::{Findings, all};
-use crate::remote;
 
 /// The keys that select a plugin but whose type is not CLASS.
 const PLUGIN_KEYS: [&str; 8] = [
@@ -36,7 +35,7 @@ pub(super) fn check_node(id: i32, configs: &Configs, is_kraft: bool, findings: &
     if is_kraft && let Err(error) = start(rest) {
         findings.blocker(id, format!("Corelane would not start: {error}. Correct the config"));
     }
-    if is_true(&configs.visible, remote::ENABLE) {
+    if is_true(&configs.visible, "remote.log.storage.system.enable") {
         check_tiering(id, &configs.visible, findings);
     }
     let providers = configs.hidden.iter();
@@ -133,7 +132,8 @@ fn try_alone(name: &str, value: &str) -> Result<BrokerConfig, String> {
 fn start(pairs: Pairs) -> Result<BrokerConfig, String> {
     let config = BrokerConfig::validated(pairs).map_err(|error| error.to_string())?;
     config::check_security_settings(&config)?;
-    node::check(&config)?;
+    acl::Authorizer::new(config.settings().originals())?;
+    RemoteMetadataTopic::check(&config).map_err(|error| error.to_string())?;
     Ok(config)
 }
 

@@ -1,8 +1,8 @@
 //! Each case changes a healthy cluster of three combined nodes, and names the expected finding.
 
+use client::Software;
 use cluster_state::Replication;
 use config::Pairs;
-use loadgen::Software;
 
 use super::facts::*;
 use super::findings::Verdict::{self, No, NotYet, Yes};

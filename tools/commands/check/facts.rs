@@ -1,10 +1,10 @@
 //! The cluster state that a check collected, and the queries that failed.
 
 use base::{SortedMap, SortedSet};
+use client::Software;
 use cluster_query::MIN_ISR;
 use cluster_state::{Condition, Replication};
 use config::Pairs;
-use loadgen::Software;
 
 pub(super) type QueryResult<T> = Result<T, QueryError>;
 

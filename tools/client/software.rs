@@ -20,7 +20,7 @@ pub enum Software {
 }
 
 impl Software {
-    /// Reads the response of [`client::Client::api_versions`].
+    /// Reads the response of [`crate::Client::api_versions`].
     pub fn detect(versions: &ApiVersionsResponse) -> Self {
         if max_level(versions, SOFTWARE_NAME).is_some() {
             Self::Corelane
@@ -52,7 +52,7 @@ impl fmt::Display for Software {
 }
 
 /// A broker's version for reports. Corelane discloses only the Kafka release that it implements.
-pub(crate) fn broker_version(versions: &ApiVersionsResponse) -> String {
+pub fn broker_version(versions: &ApiVersionsResponse) -> String {
     let kafka = Software::Kafka(max_level(versions, METADATA_VERSION));
     match Software::detect(versions) {
         Software::Corelane => format!("Corelane (compatible with {kafka})"),

@@ -1,8 +1,8 @@
 //! Decides whether a cluster's nodes can be replaced with Corelane, one at a time.
 
 use base::SortedMap;
+use client::{KAFKA_3_9_LEVEL, Software};
 use cluster_state::Condition;
-use loadgen::{KAFKA_3_9_LEVEL, Software};
 use metadata::{METADATA_VERSION, MetadataVersion, supported_features};
 
 use super::facts::{Facts, Node, Process, QueryError};
