@@ -117,7 +117,7 @@ impl<M: Send + 'static> Core<M> {
             })
             .collect();
         let events = (0..machines.len()).map(|id| (id as MachineId, Event::Started)).collect();
-        let spinner = Spinner::new(settings.spin, ring.polls_cheaply());
+        let spinner = Spinner::new(ring.polls_cheaply());
         let urgent = shards.iter().position(|shard| Some(*shard) == settings.urgent_shard);
         let urgent = urgent.map(|index| index as MachineId);
         let node = (Arc::clone(&shared), Arc::clone(&disks));
@@ -157,7 +157,7 @@ impl<M: Send + 'static> Core<M> {
         self.ring.start(Operation::PollEventFd(eventfd), UserData::Notified);
         while !self.shared.is_terminated() {
             self.run_turns(&mut affinity)?;
-            let wait = self.spin_or_prepare_sleep().await?;
+            let wait = self.spin_or_prepare_sleep()?;
             self.ring.wait(wait).await?;
             if wait != Wait::No {
                 self.shared.awake(self.links.thread());
@@ -497,7 +497,7 @@ impl<M: Send + 'static> Core<M> {
     }
 
     /// Returns how long to wait for the next input. An idle core first spins for a while.
-    async fn spin_or_prepare_sleep(&mut self) -> std::io::Result<Wait> {
+    fn spin_or_prepare_sleep(&mut self) -> std::io::Result<Wait> {
         if self.is_busy() {
             return Ok(Wait::No);
         }
@@ -525,12 +525,8 @@ impl<M: Send + 'static> Core<M> {
             self.ring.submit()?;
             let end = idle_since + spin;
             loop {
-                if !self.ring.polls_cheaply() {
-                    self.ring.wait(Wait::No).await?;
-                }
                 if self.has_input() {
                     self.spinner.record_hit();
-                    self.counters.spins_won.add(1);
                     return Ok(Wait::No);
                 }
                 let now = self.clock.mono();

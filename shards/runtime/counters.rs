@@ -59,8 +59,6 @@ counters! {
     events,
     /// Times that the thread slept in the ring.
     sleeps,
-    /// Spins that found work and so avoided a sleep.
-    spins_won,
     /// Threads woken by this one.
     wakes_sent,
     /// Messages received from other threads.

@@ -43,6 +43,5 @@ pub use monitor::{Monitor, ShardStatus, ThreadStatus};
 pub use node::{MachineFactory, Node, NodeSpec, ThreadSpec, cores, helper_threads, run};
 pub use settings::Settings;
 pub use shared::RunError;
-pub use spin::Spin;
 pub use tls_workers::TlsWorkers;
 pub use uring::{Backend, BackendUnavailable, Probe, SocketBuffers, probe};

@@ -7,7 +7,6 @@ use io_api::{RemoteStorage, ShardId, Space};
 use uring::{Backend, SocketBuffers};
 
 use crate::monitor::Monitor;
-use crate::spin::Spin;
 use crate::tls_workers::TlsWorkers;
 
 /// Limits and modes of a node.
@@ -41,8 +40,6 @@ pub struct Settings {
     /// A disk that completes nothing for this long, or holds an inline write for a fifth of it, is
     /// slow: disk threads take over its writes.
     pub slow_disk: Duration,
-    /// Whether an idle core busy-polls before it sleeps.
-    pub spin: Spin,
     /// The TLS threads. Without them, every TLS connection fails.
     pub tls: Option<TlsWorkers>,
     /// A connection whose TLS handshake takes longer is closed.
@@ -80,7 +77,6 @@ impl Default for Settings {
             disk_threads_max: 144,
             urgent_shard: None,
             slow_disk: Duration::from_millis(100),
-            spin: Spin::Adaptive,
             tls: None,
             handshake_timeout: Duration::from_secs(10),
             remote_storage: None,

@@ -6,7 +6,7 @@ use base::Instant;
 
 use crate::affinity::CpuPressure;
 
-/// The length of an adaptive spin, which is about the cost of waking a sleeping core.
+/// The length of a spin, which is about the cost of waking a sleeping core.
 const SPIN: Duration = Duration::from_micros(30);
 /// Spinning is disabled once misses exceed hits by this number.
 const MISSES_MAX: u32 = 4;
@@ -20,22 +20,9 @@ const YIELD_DURATION_MAX: Duration = Duration::from_millis(5);
 /// sample without yields follows this many saturated ones.
 const SATURATED_SAMPLES_MAX: u32 = 15;
 
-/// Whether an idle core busy-polls before it sleeps.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Spin {
-    /// Spins for 30 µs, as long as spins keep finding work.
-    #[default]
-    Adaptive,
-    /// Sleeps at once.
-    Never,
-    /// Spins for this time before every sleep, which trades CPU for latency.
-    Always(Duration),
-}
-
 /// Tracks whether spins find work, and whether other threads need the CPU.
 #[derive(Debug)]
 pub(crate) struct Spinner {
-    spin: Spin,
     misses: u32,
     short_sleeps: u32,
     /// The consecutive short sleeps that enable spinning again. Doubles each time it is disabled.
@@ -47,9 +34,8 @@ pub(crate) struct Spinner {
 }
 
 impl Spinner {
-    pub(crate) fn new(spin: Spin, polls_cheaply: bool) -> Self {
+    pub(crate) fn new(polls_cheaply: bool) -> Self {
         Self {
-            spin: if spin == Spin::Adaptive && !polls_cheaply { Spin::Never } else { spin },
             misses: 0,
             short_sleeps: 0,
             short_sleeps_required: 1,
@@ -76,11 +62,8 @@ impl Spinner {
     /// How long to spin now.
     #[inline]
     pub(crate) fn time(&self) -> Duration {
-        match self.spin {
-            Spin::Adaptive if self.misses < MISSES_MAX && !self.is_contended => SPIN,
-            Spin::Adaptive | Spin::Never => Duration::ZERO,
-            Spin::Always(time) => time,
-        }
+        let spins = self.polls_cheaply && self.misses < MISSES_MAX && !self.is_contended;
+        if spins { SPIN } else { Duration::ZERO }
     }
 
     pub(crate) fn record_hit(&mut self) {
@@ -118,7 +101,7 @@ mod tests {
 
     #[test]
     fn spinning_stops_after_misses_and_resumes_after_short_sleeps() {
-        let mut spinner = Spinner::new(Spin::Adaptive, true);
+        let mut spinner = Spinner::new(true);
         let mut required = 1;
         for _ in 0..10 {
             for _ in 0..MISSES_MAX {
@@ -137,8 +120,13 @@ mod tests {
     }
 
     #[test]
+    fn a_core_does_not_spin_if_polling_is_costly() {
+        assert_eq!(Spinner::new(false).time(), Duration::ZERO);
+    }
+
+    #[test]
     fn a_contended_core_does_not_spin() {
-        let mut spinner = Spinner::new(Spin::Adaptive, true);
+        let mut spinner = Spinner::new(true);
         for (is_contended, time) in [(true, Duration::ZERO), (false, SPIN)] {
             spinner.record_pressure(CpuPressure { is_contended, is_saturated: false });
             assert_eq!(spinner.time(), time);
@@ -154,7 +142,7 @@ mod tests {
             (false, false, false, 6, false),
             (false, true, false, 6, true),
         ] {
-            let mut spinner = Spinner::new(Spin::Adaptive, polls_cheaply);
+            let mut spinner = Spinner::new(polls_cheaply);
             spinner.record_pressure(CpuPressure { is_contended, is_saturated });
             let deadline = Instant::ZERO + Duration::from_millis(deadline_ms);
             assert_eq!(spinner.yields(Instant::ZERO, deadline), expected, "{spinner:?}");
@@ -163,7 +151,7 @@ mod tests {
 
     #[test]
     fn saturation_is_confirmed_by_a_sample_without_yields() {
-        let mut spinner = Spinner::new(Spin::Adaptive, true);
+        let mut spinner = Spinner::new(true);
         let breaks = (1..=40).filter(|_| {
             spinner.record_pressure(CpuPressure { is_contended: true, is_saturated: true });
             !spinner.yields(Instant::ZERO, Instant::FAR_FUTURE)
@@ -173,7 +161,7 @@ mod tests {
 
     #[test]
     fn equal_hits_and_misses_keep_spinning_enabled() {
-        let mut spinner = Spinner::new(Spin::Adaptive, true);
+        let mut spinner = Spinner::new(true);
         for _ in 0..100 {
             spinner.record_miss();
             spinner.record_hit();

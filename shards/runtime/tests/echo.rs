@@ -7,10 +7,9 @@ mod fixture;
 use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::thread;
-use std::time::Duration;
 
 use fixture::{connect, echo, listener, machine, next, start, stop};
-use runtime::{Node, Settings, Spin};
+use runtime::{Node, Settings};
 
 /// A node whose first machine listens, and all of whose machines echo.
 fn echo_node(threads: u16, machines_per_thread: u16, settings: Settings) -> (Node, SocketAddr) {
@@ -62,19 +61,6 @@ fn frames_of_every_size_are_echoed_on_many_connections() {
         });
         let accepted: u64 = node.counters().iter().map(|(_, counters)| counters.accepted).sum();
         assert_eq!(accepted, 19);
-        stop(node);
-    }
-}
-
-#[test]
-fn spin_setting_controls_busy_polling() {
-    // The spin is long enough for the next request to arrive even on a busy host.
-    for spin in [Spin::Never, Spin::Always(Duration::from_millis(50))] {
-        let settings = Settings { spin, ..Settings::default() };
-        let (node, address) = echo_node(1, 1, settings);
-        round_trips(address, 1, 100, 50);
-        let won = node.counters()[0].1.spins_won;
-        assert_eq!(won > 0, spin != Spin::Never);
         stop(node);
     }
 }
