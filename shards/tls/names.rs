@@ -1,6 +1,6 @@
 //! Distinguished names and host names, as Java interprets them.
 
-use std::fmt::{self, Write};
+use std::fmt;
 
 use yasna::models::{ObjectIdentifier, TaggedDerValue};
 use yasna::tags::{
@@ -64,11 +64,8 @@ fn attribute((oid, encoded): &(ObjectIdentifier, TaggedDerValue)) -> String {
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
     let mut out = format!("{}=", keyword.unwrap_or(&oid));
     let Some(value) = keyword.and_then(|_| text(encoded)) else {
-        out.push('#');
-        for byte in yasna::construct_der(|writer| writer.write_tagged_der(encoded)) {
-            let _ = write!(out, "{byte:02x}");
-        }
-        return out;
+        let der = yasna::construct_der(|writer| writer.write_tagged_der(encoded));
+        return format!("{out}#{}", base::hex(&der));
     };
     let padding = [' ', '\r'];
     let start = value.len() - value.trim_start_matches(padding).len();

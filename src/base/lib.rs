@@ -8,6 +8,7 @@ mod address;
 mod blocks;
 mod compact;
 mod double;
+mod hex;
 mod hints;
 mod ids;
 mod log_levels;
@@ -31,6 +32,7 @@ pub use address::HostPort;
 pub use blocks::Blocks;
 pub use compact::{CompactSort, order_of};
 pub use double::java_double;
+pub use hex::hex;
 pub use hints::Hints;
 pub use ids::{
     LeaderEpoch, NodeId, NotAUuid, Offset, PartitionIndex, ProducerEpoch, ProducerId, ShardId,

@@ -199,5 +199,5 @@ fn code_name(number: i16) -> &'static str {
 
 fn hex(bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return "null".to_owned() };
-    bytes.iter().fold("x".to_owned(), |text, byte| text + &format!("{byte:02x}"))
+    format!("x{}", base::hex(bytes))
 }

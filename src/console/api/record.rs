@@ -1,7 +1,6 @@
 //! A record in the responses of `cluster/records` and `cluster/search`.
 
-use std::fmt::Write;
-
+use base::hex;
 use cluster_state::{Excerpt, RecordPreview};
 use serde_json::{Value, json};
 
@@ -39,10 +38,4 @@ fn payload(Excerpt { prefix, size_bytes }: &Excerpt) -> Value {
         _ => ("hex", hex(prefix)),
     };
     json!({ "encoding": encoding, "text": text, "size_bytes": size_bytes, "truncated": truncated })
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    bytes.iter().for_each(|byte| write!(text, "{byte:02x}").expect("a string accepts any text"));
-    text
 }

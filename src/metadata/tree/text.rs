@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use base::{CompactSort, Uuid, java_double};
+use base::{CompactSort, Uuid, hex, java_double};
 use time::OffsetDateTime;
 
 use crate::{
@@ -195,9 +195,9 @@ fn of_acl(acl: &Acl) -> String {
 fn of_credential(credential: &ScramCredential) -> String {
     format!(
         "ScramCredentialData(salt={}, storedKey={}, serverKey={}, iterations={})",
-        hexadecimal(&credential.salt),
-        hexadecimal(&credential.stored_key),
-        hexadecimal(&credential.server_key),
+        hex(&credential.salt),
+        hex(&credential.stored_key),
+        hex(&credential.server_key),
         credential.iterations,
     )
 }
@@ -231,8 +231,4 @@ fn list<T: Display>(items: &[T]) -> String {
 fn name_of<'a>(names: &[&'a str], number: i8) -> &'a str {
     let name = usize::try_from(number).ok().and_then(|number| names.get(number));
     name.copied().unwrap_or("UNKNOWN")
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -188,7 +188,7 @@ fn legacy_message_formats_are_served_and_indexed_as_in_kafka() {
     assert!(fs::read(&log).expect("reading").starts_with(LEGACY_LOG));
     for (index, prefix) in indexes.iter().zip(LEGACY_INDEXES) {
         let bytes = fs::read(index).expect("reading");
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = base::hex(&bytes);
         assert!(hex.starts_with(prefix), "{}: {hex}", index.display());
     }
 }

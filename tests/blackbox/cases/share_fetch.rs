@@ -81,7 +81,7 @@ impl Script {
 
     fn produce(&self, partition: i32, batches: usize) {
         let batch = Batch { values: vec![vec![7; 350]; 10], ..Batch::default() }.encode();
-        let batch: String = batch.iter().map(|byte| format!("{byte:02x}")).collect();
+        let batch = base::hex(&batch);
         let mut client = Client::connect(self.broker.port());
         for _ in 0..batches {
             let fields = json!({"Index": partition, "Records": batch, "TransactionalId": null});
@@ -206,7 +206,7 @@ fn java_consumers_on_three_nodes_never_get_a_confirmed_record_again() {
 /// Acquires one batch of `count` records, and accepts and rejects them in turn.
 fn acknowledge_in_turn(script: &mut Script, count: usize) -> String {
     let batch = Batch { values: vec![Vec::new(); count], ..Batch::default() }.encode();
-    let batch: String = batch.iter().map(|byte| format!("{byte:02x}")).collect();
+    let batch = base::hex(&batch);
     let fields = json!({"Index": 0, "Records": batch, "TransactionalId": null});
     Client::connect(script.broker.port()).await_ok("Produce", 9, fields);
     script.run(&format!("a Fetch => 0-{}:1", count - 1));

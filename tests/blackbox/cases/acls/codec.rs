@@ -7,6 +7,7 @@
 use std::path::Path;
 use std::sync::LazyLock;
 
+use base::hex;
 use schema::{Field, Schema, Type};
 use serde_json::{Value, json};
 
@@ -18,10 +19,6 @@ pub(super) static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| {
 
 pub(super) fn schema(name: &str) -> &'static Schema {
     SCHEMAS.iter().find(|it| it.name() == name).unwrap_or_else(|| panic!("no schema {name}"))
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// One version of one message.

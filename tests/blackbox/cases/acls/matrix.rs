@@ -7,13 +7,14 @@ use std::fmt::Write;
 use std::ops::RangeInclusive;
 use std::{env, fs};
 
+use base::hex;
 use blackbox::connection::CLIENT_ID;
 use blackbox::wire::Batch;
 use blackbox::{Target, target};
 use protocol::{ListPartitionReassignmentsRequest, encode_request};
 use serde_json::{Value, json};
 
-use super::codec::{SCHEMAS, hex, schema};
+use super::codec::{SCHEMAS, schema};
 use super::fixture::{Client, Response, Secured};
 
 const PROBES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cases/acls/probes.txt");
