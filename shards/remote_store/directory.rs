@@ -18,7 +18,7 @@ use crate::options::Options;
 const PARTIAL: &str = ".partial";
 /// The size of a write. A copy has one in flight, so a write to a log waits for little.
 const BLOCK_BYTES: usize = 1 << 20;
-/// Of the memory of a direct write.
+/// The buffer alignment that `O_DIRECT` requires.
 const ALIGNMENT: usize = 4096;
 /// Limits dirty pages where direct writes are not supported.
 const UNSYNCED_BYTES_MAX: u64 = 8 << 20;

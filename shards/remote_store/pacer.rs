@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use base::Locked;
 
 #[derive(Debug, Default)]
-pub(crate) struct Pacer {
+pub(crate) struct UploadPacer {
     all: Locked<Limit>,
     reads: Locked<Limit>,
     /// Of the segments that are being copied.
@@ -16,12 +16,12 @@ pub(crate) struct Pacer {
 }
 
 /// Counts as a running copy until it is dropped.
-pub(crate) struct PacedCopy<'a>(&'a Pacer, Duration);
+pub(crate) struct PacedCopy<'a>(&'a UploadPacer, Duration);
 
 /// The body of a request.
-pub(crate) struct PacedBody<'a>(&'a Pacer, &'a [u8]);
+pub(crate) struct PacedBody<'a>(&'a UploadPacer, &'a [u8]);
 
-impl Pacer {
+impl UploadPacer {
     /// `read_rate_max` is `upload.rate.limit.bytes.per.second`.
     pub(crate) fn new(read_rate_max: Option<u64>) -> Self {
         Self { reads: Locked::new(Limit { rate: read_rate_max, free_at: None }), ..Self::default() }
@@ -98,7 +98,7 @@ mod tests {
         for (scheduled, configured, seconds) in
             [(None, None, 0), (Some(32), None, 64), (None, Some(8), 128), (Some(32), Some(8), 128)]
         {
-            let (pacer, start) = (Pacer::new(configured), Instant::now());
+            let (pacer, start) = (UploadPacer::new(configured), Instant::now());
             pacer.set_rate(scheduled);
             let mut now = start;
             for _ in 0..1024 {
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_segment_counts_until_its_copy_ends() {
-        let pacer = Pacer::default();
+        let pacer = UploadPacer::default();
         let copies = [9, 9, 1].map(|age| pacer.begin_copy(Duration::from_secs(age)));
         let oldest = copies.map(|copy| {
             drop(copy);

@@ -19,7 +19,7 @@ use crate::directory::Directory;
 use crate::encoder::{ChunkedLog, Indexes, PlainLog};
 use crate::encryption::KeyRing;
 use crate::opened::{Download, Opened, OpenedCache};
-use crate::pacer::Pacer;
+use crate::pacer::UploadPacer;
 use crate::settings::{Compression, Provider, StoreSettings};
 use crate::{cloud, source};
 
@@ -42,7 +42,7 @@ pub struct Store {
     keys: KeyRing,
     cache: Mutex<OpenedCache>,
     loads: Mutex<Map<RemoteSegment, Load>>,
-    pub(crate) pacer: Arc<Pacer>,
+    pub(crate) pacer: Arc<UploadPacer>,
 }
 
 /// What a manifest says about its segment.
@@ -84,7 +84,7 @@ impl Store {
     /// The message names the setting that is invalid.
     pub fn open(settings: &StoreSettings) -> Result<Self, String> {
         let options = &settings.options;
-        let pacer = Arc::new(Pacer::new(settings.upload_rate_max));
+        let pacer = Arc::new(UploadPacer::new(settings.upload_rate_max));
         let backend: Box<dyn Backend> = match settings.provider {
             Provider::Directory => Box::new(Directory::open(options)?),
             provider => Box::new(cloud::open(provider, options, &pacer)?),

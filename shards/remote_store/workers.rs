@@ -20,7 +20,7 @@ use io_api::{
 use rustix::process::{getpriority_process, setpriority_process};
 
 use crate::backend::unavailable;
-use crate::pacer::Pacer;
+use crate::pacer::UploadPacer;
 use crate::store::{Proceed, Store};
 
 /// How often deadlines are checked while there are threads.
@@ -118,7 +118,7 @@ impl PoolLimits {
 
 /// The handle that the shards submit to. Dropping it abandons the unfinished operations.
 #[derive(Debug)]
-pub struct Workers(Sender<Message>, Arc<Pacer>);
+pub struct Workers(Sender<Message>, Arc<UploadPacer>);
 
 impl Workers {
     /// Starts the dispatcher. Workers start on demand, on the CPUs of the calling thread.
@@ -135,7 +135,7 @@ impl Workers {
     }
 
     pub(crate) fn start_with(
-        pacer: Arc<Pacer>,
+        pacer: Arc<UploadPacer>,
         perform: Perform,
         limits: Limits,
     ) -> io::Result<Self> {

@@ -22,7 +22,7 @@ use crate::files::{Files, SliceEvent};
 use crate::links::{HandedOver, Moved};
 use crate::resolver::{Lookup, Resolver};
 use crate::scratch::Scratch;
-use crate::sending::{Budget, ColdReadPacer, Pending, SendStatus, Source};
+use crate::sending::{ColdReadPacer, Pending, SendBudget, SendStatus, Source};
 use crate::settings::Settings;
 use crate::shared::Shared;
 use crate::tls_offload::TlsOffload;
@@ -772,7 +772,7 @@ impl Network {
             return 0;
         }
         let (counters, now) = (&*self.counters, ctx.now);
-        let mut budget = Budget { file_bytes, sent_bytes: 0, counters, now };
+        let mut budget = SendBudget { file_bytes, sent_bytes: 0, counters, now };
         let result = connection.queue.send(
             &connection.socket,
             &mut connection.transport,

@@ -96,7 +96,7 @@ impl ColdRange {
 }
 
 /// One connection's send budget and progress in a turn.
-pub(crate) struct Budget<'a> {
+pub(crate) struct SendBudget<'a> {
     /// The remaining budget for file slices and encryption.
     pub(crate) file_bytes: usize,
     /// The plaintext bytes that the kernel has accepted.
@@ -128,7 +128,7 @@ impl SendQueue {
         socket: &Socket,
         transport: &mut Transport,
         scratch: &mut Scratch,
-        budget: &mut Budget<'_>,
+        budget: &mut SendBudget<'_>,
     ) -> io::Result<SendStatus> {
         match transport {
             Transport::Plain => self.send_plain(socket, scratch, budget),
@@ -148,7 +148,7 @@ impl SendQueue {
         &mut self,
         socket: &Socket,
         scratch: &mut Scratch,
-        budget: &mut Budget<'_>,
+        budget: &mut SendBudget<'_>,
     ) -> io::Result<SendStatus> {
         // Most sends are one small response.
         if self.parts.len() == 1
@@ -169,7 +169,7 @@ impl SendQueue {
         &mut self,
         socket: &Socket,
         scratch: &mut Scratch,
-        budget: &mut Budget<'_>,
+        budget: &mut SendBudget<'_>,
     ) -> io::Result<SendStatus> {
         loop {
             match self.send_gathered(socket, scratch, budget)? {
@@ -199,7 +199,7 @@ impl SendQueue {
     fn send_buffers(
         &mut self,
         socket: &Socket,
-        budget: &mut Budget<'_>,
+        budget: &mut SendBudget<'_>,
     ) -> io::Result<Option<SendStatus>> {
         let pieces = self.parts.iter().map_while(|part| match part {
             Pending::Bytes(bytes) => Some(&bytes[..]),
@@ -214,7 +214,7 @@ impl SendQueue {
     fn on_sent(
         &mut self,
         result: io::Result<usize>,
-        budget: &mut Budget<'_>,
+        budget: &mut SendBudget<'_>,
     ) -> io::Result<Option<SendStatus>> {
         let mut taken = match result {
             Ok(taken) => taken,
@@ -244,7 +244,7 @@ impl SendQueue {
     fn send_file(
         &mut self,
         socket: &Socket,
-        budget: &mut Budget<'_>,
+        budget: &mut SendBudget<'_>,
     ) -> io::Result<Option<SendStatus>> {
         let Some(Pending::File { file, position, left }) = self.parts.front_mut() else {
             return Ok(None);
@@ -328,7 +328,7 @@ impl SendQueue {
         socket: &Socket,
         stream: &mut TlsStream,
         scratch: &mut Scratch,
-        budget: &mut Budget<'_>,
+        budget: &mut SendBudget<'_>,
     ) -> io::Result<SendStatus> {
         if !stream.flush(socket)? {
             return Ok(SendStatus::Blocked);
@@ -350,7 +350,7 @@ impl SendQueue {
     fn fill(
         &mut self,
         batch: &mut Batch<'_>,
-        budget: &mut Budget<'_>,
+        budget: &mut SendBudget<'_>,
     ) -> io::Result<Option<SendStatus>> {
         let mut room = budget.file_bytes.clamp(IMMEDIATE_TLS_BYTES, BATCH_BYTES);
         while let Some(part) = self.parts.front() {

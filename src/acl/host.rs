@@ -12,14 +12,14 @@ pub fn is_subnet(host: &str) -> bool {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Host {
+pub(crate) enum HostPattern {
     Any,
     Subnet(IpNet),
     /// As in Kafka, a name is not resolved and matches no client.
     Name,
 }
 
-impl Host {
+impl HostPattern {
     pub(crate) fn parse(host: &str) -> Self {
         if host == WILDCARD {
             return Self::Any;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use base::{CompactSort, Map, Principal, Set, SortedMap, Uuid};
 use metadata::Acl;
 
-use crate::host::Host;
+use crate::host::HostPattern;
 use crate::permission::{Operation, Resource, WILDCARD, code, covered_operations};
 
 /// By resource type code.
@@ -53,7 +53,7 @@ struct Entry {
     id: Uuid,
     kind: Arc<str>,
     name: Arc<str>,
-    host: Host,
+    host: HostPattern,
     is_allow: bool,
     operations: u16,
 }
@@ -164,7 +164,7 @@ impl Entries {
             id: acl.id,
             kind: Arc::from(kind),
             name: Arc::from(name),
-            host: Host::parse(&acl.host),
+            host: HostPattern::parse(&acl.host),
             is_allow,
             operations: covered_operations(acl.operation, is_allow),
         };

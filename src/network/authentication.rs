@@ -10,7 +10,7 @@ use bytes::Bytes;
 use metadata::Image;
 use sasl::{Environment, Failure, NodeSasl, POLL_INTERVAL, Reply, ServerSession, TokenCredentials};
 
-use crate::budget::Budget;
+use crate::budget::MemoryBudget;
 use crate::connection::{Claim, Connection, Stage};
 
 /// The time for a login, from the connection's start or the first frame of a re-authentication.
@@ -99,7 +99,7 @@ impl Authenticator {
         now: Now,
         image: Option<&Image>,
         connections: &mut Slab<Connection>,
-        budget: &mut Budget,
+        budget: &mut MemoryBudget,
     ) -> Option<(Token, Next)> {
         self.queue.extend(std::iter::from_fn(|| self.timers.expired(now.mono)));
         let (token, task) = self.queue.pop_front()?;
@@ -130,7 +130,7 @@ impl Authenticator {
         image: Option<&Image>,
         (token, connection): (Token, &mut Connection),
         frame: Bytes,
-        budget: &mut Budget,
+        budget: &mut MemoryBudget,
     ) -> Next {
         let session = connection.session.as_mut().expect("its session held the frame back");
         match session.on_frame(&mut Environment { now, image, tokens: &mut self.tokens }, &frame) {

@@ -94,7 +94,7 @@ struct Ledger {
 
 /// The memory of one server.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(crate) struct MemoryBudget {
     pub(crate) limits: Limits,
     /// The shard's even part of the node's budget.
     part: usize,
@@ -111,7 +111,7 @@ pub(crate) struct Budget {
     next_sequence: u64,
 }
 
-impl Budget {
+impl MemoryBudget {
     pub(crate) fn new(memory: RequestMemory, limits: Limits) -> Self {
         let ledgers = std::array::from_fn(|_| Ledger::default());
         Self {
@@ -170,7 +170,7 @@ impl Budget {
         self.read_ahead_bytes = self.read_ahead_bytes + now - before;
     }
 
-    /// Grants the need at once, or queues the connection for [`Budget::next_grant`].
+    /// Grants the need at once, or queues the connection for [`MemoryBudget::next_grant`].
     #[inline(always)]
     pub(crate) fn request(
         &mut self,
@@ -347,7 +347,7 @@ impl Budget {
 }
 
 /// Borrowing from the node.
-impl Budget {
+impl MemoryBudget {
     /// When a waiter may get memory that another shard has returned.
     #[inline]
     pub(crate) fn retry_at(&self) -> Option<Instant> {

@@ -9,7 +9,7 @@ use io_api::{Effects, Part, SocketEffect, SocketId};
 use sasl::ServerSession;
 
 use crate::arrivals::Arrivals;
-use crate::budget::{Account, Budget, Need, ORDINARY_REQUEST_BYTES_MAX, Ticket, Tier};
+use crate::budget::{Account, MemoryBudget, Need, ORDINARY_REQUEST_BYTES_MAX, Ticket, Tier};
 use crate::class::{Class, HEADER_PREFIX_BYTES};
 use crate::context::Client;
 use crate::frames::{FrameError, Frames};
@@ -100,7 +100,7 @@ struct Unsent {
 
 impl Unsent {
     #[inline(always)]
-    fn charge(account: Account, parts: &[Part], trace: Token, budget: &mut Budget) -> Self {
+    fn charge(account: Account, parts: &[Part], trace: Token, budget: &mut MemoryBudget) -> Self {
         let mut unsent = Self { account, wire_bytes: 0, memory_bytes: size_of_val(parts), trace };
         for part in parts {
             unsent.wire_bytes += part.len();
@@ -182,7 +182,7 @@ impl Connection {
     }
 
     #[inline]
-    pub(crate) fn receive_window(&self, budget: &Budget) -> usize {
+    pub(crate) fn receive_window(&self, budget: &MemoryBudget) -> usize {
         let reserved = match self.admission {
             Admission::Receiving(claim) => self.frames.missing_bytes(claim.length),
             _ => 0,
@@ -228,7 +228,7 @@ impl Connection {
         now: Instant,
         own: Token,
         (apis, frame_bytes_max): (&ApiTable, i32),
-        budget: &mut Budget,
+        budget: &mut MemoryBudget,
     ) -> Result<Poll, FrameError> {
         if self.frames.held_bytes() == 0 && matches!(self.admission, Admission::None) {
             self.wants_bytes = true;
@@ -244,7 +244,7 @@ impl Connection {
         now: Instant,
         own: Token,
         (apis, frame_bytes_max): (&ApiTable, i32),
-        budget: &mut Budget,
+        budget: &mut MemoryBudget,
     ) -> Result<Poll, FrameError> {
         let allowance = if budget.read_ahead_room() > 0 {
             budget.limits.read_ahead_bytes
@@ -340,7 +340,7 @@ impl Connection {
     }
 
     #[inline(always)]
-    fn claim(&mut self, now: Instant, own: Token, mut claim: Claim, budget: &mut Budget) {
+    fn claim(&mut self, now: Instant, own: Token, mut claim: Claim, budget: &mut MemoryBudget) {
         if budget.is_oversized(claim.cost) {
             claim.account.tier = Tier::Slow;
         }
@@ -351,7 +351,7 @@ impl Connection {
     }
 
     /// Whether a frame arrives slowly into a reservation that quicker clients wait for.
-    pub(crate) fn delays_others(&self, now: Instant, budget: &Budget) -> bool {
+    pub(crate) fn delays_others(&self, now: Instant, budget: &MemoryBudget) -> bool {
         matches!(self.admission, Admission::Receiving(Claim { account, .. })
             if account.tier != Tier::Slow
                 && now.since(self.reserved_at) >= DEMOTE_AFTER
@@ -359,7 +359,7 @@ impl Connection {
     }
 
     /// Gives the reservation back, keeps what has arrived, and queues in the slow tier.
-    pub(crate) fn demote(&mut self, now: Instant, own: Token, budget: &mut Budget) {
+    pub(crate) fn demote(&mut self, now: Instant, own: Token, budget: &mut MemoryBudget) {
         let Admission::Receiving(mut claim) = self.admission else { return };
         if budget.can_demote(self.frames.held_bytes()) {
             budget.cancel_reservation(claim.account, claim.cost);
@@ -384,7 +384,7 @@ impl Connection {
     }
 
     #[inline]
-    fn recount_read_ahead(&mut self, budget: &mut Budget) {
+    fn recount_read_ahead(&mut self, budget: &mut MemoryBudget) {
         let now = match self.admission {
             Admission::None | Admission::AwaitingMemory(..) => self.frames.pinned_bytes(),
             Admission::Receiving(claim)
@@ -415,7 +415,7 @@ impl Connection {
         request: Token,
         trace: Token,
         parts: Vec<Part>,
-        budget: &mut Budget,
+        budget: &mut MemoryBudget,
     ) {
         let parts = if self.stage == Stage::Open { parts } else { Vec::new() };
         let index = (0..self.in_flight.len()).find(|it| self.in_flight[*it].request == request);
@@ -447,7 +447,7 @@ impl Connection {
     }
 
     /// Queues a response to the open-ended request, which stays in flight.
-    pub(crate) fn respond_and_continue(&mut self, parts: Vec<Part>, budget: &mut Budget) {
+    pub(crate) fn respond_and_continue(&mut self, parts: Vec<Part>, budget: &mut MemoryBudget) {
         let first = self.in_flight.front().filter(|it| it.is_open_ended);
         let account = first.expect("the request is open-ended").claim.account;
         if self.stage == Stage::Open {
@@ -470,7 +470,7 @@ impl Connection {
     }
 
     /// Answers [`Poll::Login`]. A SASL request starts only after all earlier responses.
-    pub(crate) fn respond_to_login(&mut self, response: Bytes, budget: &mut Budget) {
+    pub(crate) fn respond_to_login(&mut self, response: Bytes, budget: &mut MemoryBudget) {
         self.awaits_login = false;
         if !response.is_empty() {
             let account = Account { class: Class::Handshake, tier: Tier::Light };
@@ -493,7 +493,7 @@ impl Connection {
         &mut self,
         now: Instant,
         mut bytes: usize,
-        budget: &mut Budget,
+        budget: &mut MemoryBudget,
         mut finish_trace: impl FnMut(Token),
     ) -> bool {
         let was_blocked = self.unsent_bytes > budget.limits.unsent_bytes;
@@ -514,7 +514,7 @@ impl Connection {
     }
 
     /// Sends the turn's responses, unpins the core's chunk, and pauses or resumes reading.
-    pub(crate) fn end_of_turn<M>(&mut self, budget: &mut Budget, effects: &mut Effects<M>) {
+    pub(crate) fn end_of_turn<M>(&mut self, budget: &mut MemoryBudget, effects: &mut Effects<M>) {
         self.started_in_turn = 0;
         self.frames.settle();
         self.recount_read_ahead(budget);
@@ -546,7 +546,7 @@ impl Connection {
 
     /// Once a moving connection has nothing in flight, releases its memory and returns its route.
     #[inline]
-    pub(crate) fn detach(&mut self, budget: &mut Budget) -> Option<Route> {
+    pub(crate) fn detach(&mut self, budget: &mut MemoryBudget) -> Option<Route> {
         if !self.locality.is_moving() {
             return None;
         }
@@ -581,7 +581,7 @@ impl Connection {
 
     /// One periodic check. Returns how the peer has stalled, if it holds memory that others wait
     /// for and has made no progress. Checks are counted, not time: this node may have been paused.
-    pub(crate) fn check_stall(&mut self, budget: &Budget) -> Option<&'static str> {
+    pub(crate) fn check_stall(&mut self, budget: &MemoryBudget) -> Option<&'static str> {
         let is_needed = |account, bytes| {
             budget.is_exhausted(account) || (bytes > HUGE_BYTES && budget.is_any_exhausted())
         };
@@ -602,7 +602,7 @@ impl Connection {
     }
 
     /// Starts nothing more, and closes the socket once the queued responses have left.
-    pub(crate) fn close<M>(&mut self, budget: &mut Budget, effects: &mut Effects<M>) {
+    pub(crate) fn close<M>(&mut self, budget: &mut MemoryBudget, effects: &mut Effects<M>) {
         self.take_input(budget);
         if self.stage == Stage::Open {
             self.stage = Stage::Closing;
@@ -615,7 +615,7 @@ impl Connection {
     /// memory, and returns the requests that were not answered.
     pub(crate) fn closed(
         &mut self,
-        budget: &mut Budget,
+        budget: &mut MemoryBudget,
         keep: impl Fn(usize, &Bytes) -> bool,
         mut finish_trace: impl FnMut(Token),
     ) -> Vec<Token> {
@@ -645,7 +645,7 @@ impl Connection {
     }
 
     /// Gives up the claim of the next request, and takes out what is buffered.
-    fn take_input(&mut self, budget: &mut Budget) -> Frames {
+    fn take_input(&mut self, budget: &mut MemoryBudget) -> Frames {
         let admission = std::mem::replace(&mut self.admission, Admission::None);
         if let Admission::AwaitingMemory(claim, ticket) | Admission::AwaitingStart(claim, ticket) =
             admission

@@ -26,7 +26,7 @@ use quota::{ClientQuotas, ConnectionChange, NodeUsage, Window};
 use sasl::{ListenerSasl, NodeSasl};
 
 use crate::authentication::{Authenticator, Next};
-use crate::budget::{Account, Budget, ORDINARY_REQUEST_BYTES_MAX, RequestMemory};
+use crate::budget::{Account, MemoryBudget, ORDINARY_REQUEST_BYTES_MAX, RequestMemory};
 use crate::class::{Class, Role};
 use crate::connection::{Claim, Connection, Poll, Stage};
 use crate::context::{Client, RequestContext};
@@ -118,7 +118,7 @@ pub struct Server<S> {
     settings: ServerSettings,
     apis: ApiTable,
     authenticator: Authenticator,
-    budget: Budget,
+    budget: MemoryBudget,
     quotas: ClientQuotas,
     /// Their connections may still be on the way to this shard.
     removed_listeners: Vec<u16>,
@@ -157,7 +157,7 @@ impl<S: Default> Server<S> {
         Self {
             apis: ApiTable::new(settings.role, &settings.apis),
             authenticator: Authenticator::default(),
-            budget: Budget::new(settings.memory.clone(), Limits::new(settings.tuning)),
+            budget: MemoryBudget::new(settings.memory.clone(), Limits::new(settings.tuning)),
             quotas: ClientQuotas::new(Window::default(), NodeUsage::default()),
             removed_listeners: Vec::new(),
             registrations: Registrations::default(),

@@ -37,14 +37,14 @@ pub struct ConnectionChange {
 }
 
 #[derive(Debug, Default)]
-struct Host {
+struct AddressState {
     /// Negative if the close of a moved connection has overtaken its proof.
     proven: i32,
     on_probation: u32,
     paused_until: Instant,
 }
 
-impl Host {
+impl AddressState {
     fn exempt(&self) -> u32 {
         self.proven.clamp(0, EXEMPT_MAX).unsigned_abs() + self.on_probation
     }
@@ -52,17 +52,17 @@ impl Host {
 
 /// Counts the exempt connections. An IPv4-mapped address counts as its IPv4 address.
 #[derive(Debug, Default)]
-pub struct BrokerConnections(SortedMap<IpAddr, Host>);
+pub struct BrokerConnections(SortedMap<IpAddr, AddressState>);
 
 impl BrokerConnections {
     /// How many open connections do not count against the limits.
     pub fn exempt(&self) -> u32 {
-        self.0.values().map(Host::exempt).sum()
+        self.0.values().map(AddressState::exempt).sum()
     }
 
     /// The same for one address.
     pub fn exempt_at(&self, address: IpAddr) -> u32 {
-        self.0.get(&address.to_canonical()).map_or(0, Host::exempt)
+        self.0.get(&address.to_canonical()).map_or(0, AddressState::exempt)
     }
 
     /// Counts a connection as [`Standing::Probation`], if a broker is connected from its address.

@@ -22,7 +22,7 @@ pub(crate) const PARTITION_DIR: &str = "/data/t-0";
 const STEPS_MAX: usize = 1 << 16;
 
 /// The contents of a partition directory, by file name.
-pub(crate) type Files = BTreeMap<String, Vec<u8>>;
+pub(crate) type FileContents = BTreeMap<String, Vec<u8>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Report {
@@ -35,7 +35,7 @@ pub(crate) struct Report {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Run {
     /// The initial files. Without any, the log is created.
-    pub(crate) files: Files,
+    pub(crate) files: FileContents,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) segment_bytes: u32,
     /// Appended at the log end offset.
@@ -154,7 +154,7 @@ impl Machine for LogDriver {
 ///
 /// # Panics
 /// If the log hangs, or reports a disk failure although none is injected.
-pub(crate) fn run(seed: u64, run: Run) -> (Report, Files) {
+pub(crate) fn run(seed: u64, run: Run) -> (Report, FileContents) {
     let faults = FaultPlan::fault_free();
     let options = WorldOptions { seed, faults, planted: None, lane_slots: 1, trace_lines: 0 };
     let mut world = World::new(options);
@@ -172,7 +172,7 @@ pub(crate) fn run(seed: u64, run: Run) -> (Report, Files) {
         other => panic!("expected a clean exit, got {other:?}"),
     }
     let disk = world.disk(node);
-    let mut files = Files::new();
+    let mut files = FileContents::new();
     for path in disk.files() {
         let name = path.file_name().expect("a file has a name").to_string_lossy().into_owned();
         files.insert(name, disk.peek(&path).expect("a listed file").to_vec());

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use commitlog::Checkpoints;
 use records::Batches;
 
-use crate::log_driver::{Files, Report, Run, random_batches, run};
+use crate::log_driver::{FileContents, Report, Run, random_batches, run};
 
 /// Suffixes of the files that a crash can leave behind.
 const SUFFIXES: [&str; 6] =
@@ -58,7 +58,7 @@ pub fn fuzz_log_recovery(random: &mut Random) -> bool {
     true
 }
 
-fn intact_log(random: &mut Random, seed: u64, segment_bytes: u32) -> Files {
+fn intact_log(random: &mut Random, seed: u64, segment_bytes: u32) -> FileContents {
     let batches = random_batches(random);
     let clean_close = random.chance(50);
     let (report, files) = run(seed, Run { segment_bytes, batches, clean_close, ..Run::default() });
@@ -66,12 +66,12 @@ fn intact_log(random: &mut Random, seed: u64, segment_bytes: u32) -> Files {
     files
 }
 
-fn segments(files: &Files) -> impl Iterator<Item = (&String, &Vec<u8>)> {
+fn segments(files: &FileContents) -> impl Iterator<Item = (&String, &Vec<u8>)> {
     files.iter().filter(|(name, _)| name.ends_with(".log"))
 }
 
 /// The batches of each segment, up to its first unreadable one.
-fn batches(files: &Files) -> Vec<(Offset, Vec<u8>)> {
+fn batches(files: &FileContents) -> Vec<(Offset, Vec<u8>)> {
     let mut all = Vec::new();
     for (_, bytes) in segments(files) {
         let found = Batches::new(Bytes::copy_from_slice(bytes)).map_while(Result::ok);
@@ -81,8 +81,8 @@ fn batches(files: &Files) -> Vec<(Offset, Vec<u8>)> {
 }
 
 /// The batches before the first corrupted segment byte.
-fn intact_prefix(intact: &Files, corrupted: &Files) -> Vec<(Offset, Vec<u8>)> {
-    let mut before = Files::new();
+fn intact_prefix(intact: &FileContents, corrupted: &FileContents) -> Vec<(Offset, Vec<u8>)> {
+    let mut before = FileContents::new();
     for (name, bytes) in segments(intact) {
         let none = Vec::new();
         let now = corrupted.get(name).unwrap_or(&none);
@@ -96,7 +96,7 @@ fn intact_prefix(intact: &Files, corrupted: &Files) -> Vec<(Offset, Vec<u8>)> {
     batches(&before)
 }
 
-fn corrupt(random: &mut Random, files: &mut Files) {
+fn corrupt(random: &mut Random, files: &mut FileContents) {
     let index = random.below(files.len() as u64) as usize;
     let name = files.keys().nth(index).expect("an index in range").clone();
     let bytes = files.get_mut(&name).expect("a listed file");

@@ -57,13 +57,13 @@ pub struct Runner<W, N: Node = RealNode> {
     pub restart_after_crash: Option<Duration>,
     /// The events after which the run counts as a busy loop.
     pub events_max: u64,
-    hosts: Vec<Host<N>>,
+    hosts: Vec<SupervisedNode<N>>,
     timers: Timers<Timer>,
     crashes: u64,
     power_losses: u64,
 }
 
-struct Host<N> {
+struct SupervisedNode<N> {
     node: N,
     /// How its process ended, until the next start.
     exit: Option<Exit>,
@@ -128,7 +128,7 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
 
     /// Adds a formatted node that is not running, and returns its number.
     pub fn add_node(&mut self, node: N) -> usize {
-        self.hosts.push(Host {
+        self.hosts.push(SupervisedNode {
             node,
             exit: None,
             downtime: None,

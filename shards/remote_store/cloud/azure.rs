@@ -19,7 +19,7 @@ use super::{
     url_name, wait,
 };
 use crate::options::Options;
-use crate::pacer::Pacer;
+use crate::pacer::UploadPacer;
 
 const CONTAINER: &str = "storage.azure.container.name";
 const CONNECTION: &str = "storage.azure.connection.string";
@@ -28,7 +28,7 @@ const KEY: &str = "storage.azure.account.key";
 const SAS: &str = "storage.azure.sas.token";
 const ENDPOINT: &str = "storage.azure.endpoint.url";
 
-pub(super) fn open(options: &Options, pacer: &Arc<Pacer>) -> Result<Bucket, String> {
+pub(super) fn open(options: &Options, pacer: &Arc<UploadPacer>) -> Result<Bucket, String> {
     let container = url_name(options, CONTAINER, options.require(CONTAINER)?)?;
     [NAME, KEY, SAS, ENDPOINT].iter().try_for_each(|it| options.exclusive(&[CONNECTION, it]))?;
     options.exclusive(&[KEY, SAS])?;

@@ -18,7 +18,7 @@ use super::{
     retry_config, url_name, wait,
 };
 use crate::options::Options;
-use crate::pacer::Pacer;
+use crate::pacer::UploadPacer;
 
 const BUCKET: &str = "storage.gcs.bucket.name";
 const ENDPOINT: &str = "storage.gcs.endpoint.url";
@@ -26,7 +26,7 @@ const DEFAULT: &str = "storage.gcs.credentials.default";
 const JSON: &str = "storage.gcs.credentials.json";
 const PATH: &str = "storage.gcs.credentials.path";
 
-pub(super) fn open(options: &Options, pacer: &Arc<Pacer>) -> Result<Bucket, String> {
+pub(super) fn open(options: &Options, pacer: &Arc<UploadPacer>) -> Result<Bucket, String> {
     let bucket = url_name(options, BUCKET, options.require(BUCKET)?)?;
     let url = options.get(ENDPOINT).unwrap_or("https://storage.googleapis.com");
     let url = endpoint(options, ENDPOINT, url)?;

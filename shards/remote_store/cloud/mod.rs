@@ -37,7 +37,7 @@ use self::signed::SignedClient;
 use self::uploads::UploadLister;
 use crate::backend::{Backend, Content, corrupt, unavailable};
 use crate::options::Options;
-use crate::pacer::Pacer;
+use crate::pacer::UploadPacer;
 use crate::settings::Provider;
 
 /// Each running copy holds one part in memory.
@@ -66,7 +66,7 @@ pub(crate) struct Bucket {
 pub(crate) fn open(
     provider: Provider,
     options: &Options,
-    pacer: &Arc<Pacer>,
+    pacer: &Arc<UploadPacer>,
 ) -> Result<Bucket, String> {
     match provider {
         Provider::S3 => s3::open(options, pacer, &|name| std::env::var(name).ok()),

@@ -22,7 +22,7 @@ use super::{
     retry_config, url_name, wait,
 };
 use crate::options::Options;
-use crate::pacer::Pacer;
+use crate::pacer::UploadPacer;
 use crate::settings::CERTIFICATE_CHECK;
 
 const BUCKET: &str = "storage.s3.bucket.name";
@@ -33,7 +33,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) fn open(
     options: &Options,
-    pacer: &Arc<Pacer>,
+    pacer: &Arc<UploadPacer>,
     environment: Environment<'_>,
 ) -> Result<Bucket, String> {
     let bucket = url_name(options, BUCKET, options.require(BUCKET)?)?;

@@ -33,7 +33,7 @@ use super::retries::{Retries, is_transient};
 use super::unverified;
 use crate::backend::DOCUMENT_BYTES_MAX;
 use crate::options::Options;
-use crate::pacer::Pacer;
+use crate::pacer::UploadPacer;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the peer may be silent: in general, during and after an upload, and while it joins
@@ -64,7 +64,7 @@ pub(super) struct Transport {
     no_proxy: String,
     endpoint: Uri,
     allows_http: bool,
-    pacer: Arc<Pacer>,
+    pacer: Arc<UploadPacer>,
     pub(super) attempt_timeout: Option<Duration>,
     /// No retry starts after this time.
     pub(super) call_timeout: Option<Duration>,
@@ -74,7 +74,7 @@ pub(super) struct Transport {
 impl Transport {
     pub(super) fn new(
         options: &Options,
-        pacer: &Arc<Pacer>,
+        pacer: &Arc<UploadPacer>,
         endpoint: &Uri,
         verifies: bool,
     ) -> Result<Self, String> {

@@ -8,7 +8,7 @@ use std::io;
 
 use uring::Socket;
 
-use super::{Budget, Pending, SendQueue};
+use super::{Pending, SendBudget, SendQueue};
 use crate::scratch::{GatheredPart, Scratch};
 
 /// Larger parts are not copied.
@@ -32,7 +32,7 @@ impl SendQueue {
         &mut self,
         socket: &Socket,
         scratch: &mut Scratch,
-        budget: &mut Budget<'_>,
+        budget: &mut SendBudget<'_>,
     ) -> io::Result<Option<bool>> {
         let gathered = self.gather(scratch, budget);
         if gathered == 0 {
@@ -50,7 +50,7 @@ impl SendQueue {
 
     /// Copies into `scratch`, and returns the length. Stops at a slice that is cold or
     /// unreadable, which the `sendfile` path then handles.
-    fn gather(&self, scratch: &mut Scratch, budget: &Budget<'_>) -> usize {
+    fn gather(&self, scratch: &mut Scratch, budget: &SendBudget<'_>) -> usize {
         if budget.file_bytes == 0 {
             return 0;
         }
@@ -97,7 +97,7 @@ impl SendQueue {
         end
     }
 
-    fn consume(&mut self, mut bytes: usize, budget: &mut Budget<'_>) {
+    fn consume(&mut self, mut bytes: usize, budget: &mut SendBudget<'_>) {
         while let Some(part) = self.parts.front().filter(|_| bytes > 0) {
             let count = bytes.min(length_of(part));
             bytes -= count;
@@ -141,7 +141,7 @@ mod tests {
         let can_copy = files[0].read_cached(&mut BytesMut::with_capacity(1), 0, 1).is_ok();
         let (mut scratch, counters) = (Scratch::default(), &Counters::default());
         let budget =
-            Budget { file_bytes: 100, sent_bytes: 0, counters, now: io_api::Instant::ZERO };
+            SendBudget { file_bytes: 100, sent_bytes: 0, counters, now: io_api::Instant::ZERO };
         // Capital letters are those of the last send.
         for (header, file, position, left, expected) in [
             ("1", 0, 0, 2, "1ab1"),
