@@ -2,7 +2,7 @@
 //!
 //! Each connection has a low-priority thread, so a slow client never delays a core or another
 //! client. Depends on: `tls`, `uring` for the signal mask, and `ureq-proto` for the protocol.
-//! Deliberately absent: routes and credentials, which are in `admin`, and request bodies.
+//! Deliberately absent: routes and credentials, which are in `console`, and request bodies.
 #![deny(clippy::indexing_slicing)]
 #![allow(
     clippy::disallowed_methods,

@@ -1,7 +1,7 @@
 //! Lock-free channels between the cores of a node.
 //!
-//! A [`lane`] is a bounded single-producer, single-consumer queue. A [`slot`] holds only the latest
-//! value. A [`SleepFlag`] shows a sender whether it must wake the receiving thread.
+//! A [`lane()`] is a bounded single-producer, single-consumer queue. A [`slot()`] holds only the
+//! latest value. A [`SleepFlag`] shows a sender whether it must wake the receiving thread.
 //!
 //! Depends on: nothing (`loom` under `--cfg loom`). Deliberately absent: threads, message types and
 //! the wake-up mechanism.

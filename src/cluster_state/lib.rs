@@ -2,7 +2,8 @@
 //! judge its health and explain a group's lag. The console, the commands and the balancer share
 //! them, so their diagnoses agree.
 //!
-//! Depends on: `base`. Deliberately absent: requests, which are in `inspect`, and presentation.
+//! Depends on: `base`. Deliberately absent: requests, which are in `cluster_query`, and
+//! presentation.
 
 mod findings;
 mod health;

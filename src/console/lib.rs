@@ -1,13 +1,13 @@
-//! What the admin listener serves: probes, Prometheus metrics, a JSON API and the console
-//! (decision 0033).
+//! What the admin listener serves: probes, Prometheus metrics, a JSON API and the console, whose
+//! pages are in `web/` (decision 0033).
 //!
 //! [`Route::of`] checks a request's credentials and names its resource. The resource is then
 //! rendered from a [`Sample`] of the node and its [`History`], or from what the brokers have
 //! reported (decision 0053).
 //!
-//! Depends on: `base`, `cluster_state`, `config`, `metadata`, `protocol`, `telemetry`.
-//! Deliberately absent: sockets, threads and clocks, which are in `httpd`, `inspect` and
-//! `corelane`, and any way to change the node.
+//! Depends on: `balancer`, `base`, `cluster_state`, `config`, `group`, `metadata`, `protocol`,
+//! `record_search`, `telemetry`. Deliberately absent: sockets, threads and clocks, which are in
+//! `httpd`, `cluster_query` and `corelane`, and any way to change the node.
 
 mod access;
 mod api;

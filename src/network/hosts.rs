@@ -14,7 +14,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
-enum Resolution {
+enum HostLookup {
     New,
     RetryAt(Instant),
     Found(Vec<IpAddr>),
@@ -23,7 +23,7 @@ enum Resolution {
 /// Host names and their addresses. As in Kafka, a name that resolved is not looked up again.
 #[derive(Debug, Default)]
 pub(crate) struct Hosts {
-    names: SortedMap<Arc<str>, Resolution>,
+    names: SortedMap<Arc<str>, HostLookup>,
     in_flight: Option<Arc<str>>,
     wait_until: Option<Instant>,
     next_lookup: Option<Instant>,
@@ -34,8 +34,8 @@ impl Hosts {
         let mut old = std::mem::take(&mut self.names);
         for name in hosts.filter(|host| literal(host).is_none()) {
             let host = self.names.entry(Arc::clone(name));
-            if let Resolution::New =
-                host.or_insert_with(|| old.remove(name).unwrap_or(Resolution::New))
+            if let HostLookup::New =
+                host.or_insert_with(|| old.remove(name).unwrap_or(HostLookup::New))
             {
                 (self.wait_until, self.next_lookup) = (Some(now + WAIT_MAX), Some(now));
             }
@@ -44,7 +44,7 @@ impl Hosts {
 
     pub(crate) fn addresses(&self, host: &str) -> Vec<IpAddr> {
         match self.names.get(host) {
-            Some(Resolution::Found(addresses)) => addresses.clone(),
+            Some(HostLookup::Found(addresses)) => addresses.clone(),
             _ => literal(host).into_iter().collect(),
         }
     }
@@ -65,9 +65,9 @@ impl Hosts {
             return;
         }
         let unresolved = self.names.iter().filter_map(|(name, host)| match host {
-            Resolution::New => Some((None, name)),
-            Resolution::RetryAt(at) => Some((Some(*at), name)),
-            Resolution::Found(_) => None,
+            HostLookup::New => Some((None, name)),
+            HostLookup::RetryAt(at) => Some((Some(*at), name)),
+            HostLookup::Found(_) => None,
         });
         let next = unresolved.min();
         if !matches!(next, Some((None, _))) {
@@ -89,11 +89,11 @@ impl Hosts {
         let Some(name) = self.in_flight.take() else { return };
         let Some(host) = self.names.get_mut(&name) else { return };
         *host = match result {
-            Ok(found) => Resolution::Found(found.iter().map(SocketAddr::ip).collect()),
+            Ok(found) => HostLookup::Found(found.iter().map(SocketAddr::ip).collect()),
             Err(error) => {
                 let (host, cause) = (&*name, error.cause);
                 tracing::warn!(host, cause, "cannot resolve the host of a connection limit");
-                Resolution::RetryAt(now + RETRY_BACKOFF)
+                HostLookup::RetryAt(now + RETRY_BACKOFF)
             }
         };
     }

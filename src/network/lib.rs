@@ -4,8 +4,8 @@
 //! it splits streams into requests, admits them within a memory budget and sends responses in
 //! order. An [`ApiDescriptor`] tells it about each API. [`Peers`] are outbound connections.
 //!
-//! Depends on: `base`, `protocol`, `acl`, `telemetry`, `shards/io_api`. Deliberately absent:
-//! request handlers.
+//! Depends on: `base`, `protocol`, `acl`, `io_api`, `metadata`, `quota`, `sasl`, `telemetry`.
+//! Deliberately absent: request handlers.
 
 pub mod apis;
 mod arrivals;

@@ -1,8 +1,8 @@
 //! Builds a node's state machines, the data shards and the quorum shard, from a [`NodePlan`]. The
 //! server and the simulator both use it, so they run the same machines (decision 0005).
 //!
-//! Depends on: `broker_shard`, `quorum`, `config`. Deliberately absent: files, threads, CPU
-//! placement.
+//! Depends on: `broker_shard`, `broker_apis`, `quorum`, `config`. Deliberately absent: files,
+//! threads, CPU placement.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,11 +1,12 @@
 //! The quorum shard: a node's replica of the metadata log, its controller, and its broker's channel
 //! to the active controller.
 //!
-//! [`Quorum`] routes events between the components. [`format`] plans the files that a node needs
-//! before its first start, and [`OfflineLog`] reads a metadata log without running a node.
+//! [`Quorum`] routes events between the components. [`mod@format`] plans the files that a node
+//! needs before its first start, and [`OfflineLog`] reads a metadata log without running a node.
 //!
 //! Depends on: `raft`, `controller` and `metadata` for the rules, `commitlog` for the files and
-//! `network` for connections. Deliberately absent: broker listeners and partition data (`broker`).
+//! `network` for connections. Deliberately absent: broker listeners and partition data, which are
+//! in `broker_shard` and `broker_replicas`.
 
 mod active;
 mod channel;

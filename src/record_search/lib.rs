@@ -1,7 +1,8 @@
 //! Which records a search matches and where it ends, for `corelane consume` and the console.
 //!
 //! Depends on: `base`, `cluster_state`, `records`. Deliberately absent: requests, which are in
-//! `inspect` and `commands`, and regular expressions, whose cost for one record has no small bound.
+//! `cluster_query` and `commands`, and regular expressions, whose cost for one record has no small
+//! bound.
 
 mod filter;
 mod steps;

@@ -1,7 +1,8 @@
 //! The `corelane` command line and node startup.
 //!
 //! This is the only crate under `src/` that does I/O. It reads the configuration, formats and locks
-//! data directories, sets up logging, and runs the shards of [`node`] on the [`runtime`].
+//! data directories, sets up logging, and runs the shards of [`node`] on the [`runtime`]. The
+//! commands that are clients of a cluster are in `commands` and `loadgen`.
 
 mod admin_listener;
 mod build_info;

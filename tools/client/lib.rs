@@ -4,6 +4,7 @@
 //! method for each common operation. [`Session`] routes requests to leaders, coordinators and the
 //! controller, and retries while those move. [`requests`] builds common requests for callers that
 //! choose the version or pipeline them. [`ConnectionOptions`] select a cluster on the command line.
+//! [`Software`] tells Corelane from the releases of Kafka.
 //!
 //! Depends on `protocol` and `records` for messages, and on `tls`, `sasl` and `login` for secured
 //! listeners. It omits batching, group membership, idempotence, transactions and SASL

@@ -1,8 +1,8 @@
 //! Parses Kafka's message schemas in a compact text format, and generates their Rust codecs.
 //!
 //! `cargo xtask schemas` writes the text from the JSON in Apache Kafka's jars; the build scripts of
-//! `protocol` and `records` turn it into structures against `base::wire`. [`parse`] reads the text,
-//! [`generate_messages`] and its siblings write the Rust.
+//! `protocol` and `records` turn it into structures against `base::wire`. [`parse()`] reads the
+//! text, [`generate_messages`] and its siblings write the Rust.
 //!
 //! It has no dependencies, because most of the build waits for it.
 //!
