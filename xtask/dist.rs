@@ -10,10 +10,12 @@ use std::process::Command;
 use crate::{prerequisites, workspace_root};
 
 /// Files and directories of the repository, each with its place in the package.
-const FILES: [(&str, &str); 8] = [
+const FILES: [(&str, &str); 10] = [
     ("deploy/systemd/corelane.service", "usr/lib/systemd/system/corelane.service"),
     ("deploy/systemd/server.properties", "etc/corelane/server.properties"),
     ("LICENSE", "usr/share/doc/corelane/copyright"),
+    ("CHANGELOG.md", "usr/share/doc/corelane/CHANGELOG.md"),
+    ("CONTRIBUTING.md", "usr/share/doc/corelane/CONTRIBUTING.md"),
     ("README.md", "usr/share/doc/corelane/README.md"),
     ("SECURITY.md", "usr/share/doc/corelane/SECURITY.md"),
     ("config", "usr/share/doc/corelane/config"),

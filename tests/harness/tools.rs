@@ -26,6 +26,8 @@ impl Tool {
     pub const NEXTEST: Self = Self { name: "cargo-nextest", version: "0.9.132" };
     /// Checks the licences and sources of the dependencies.
     pub const DENY: Self = Self { name: "cargo-deny", version: "0.19.0" };
+    /// Lints the workflow of GitHub Actions.
+    pub const ACTIONLINT: Self = Self { name: "actionlint", version: "1.7.12" };
     /// The S3 server. The rclone of Debian 12 and 13 has no `serve s3`.
     pub const RCLONE: Self = Self { name: "rclone", version: "1.73.3" };
 
@@ -55,10 +57,10 @@ fn directory() -> PathBuf {
     workspace_root().join("target/tools")
 }
 
-/// Whether `text` starts like `cargo-deny 0.19.0` or `rclone v1.73.3-DEV`.
+/// Whether `text` starts like `1.7.12`, `cargo-deny 0.19.0` or `rclone v1.73.3-DEV`.
 fn reports_version(text: &str, version: &str) -> bool {
-    let word = text.split_whitespace().nth(1).unwrap_or_default();
-    word.trim_start_matches('v').split('-').next() == Some(version)
+    let mut words = text.split_whitespace().take(2);
+    words.any(|word| word.trim_start_matches('v').split('-').next() == Some(version))
 }
 
 fn install(package: &str, prefix: &Path) -> Result<(), String> {
@@ -88,6 +90,7 @@ mod tests {
             ("rclone v1.73.3\n- os/type: linux", true),
             ("rclone v1.73.3-DEV", true),
             ("cargo-deny 1.73.3 (abc 2026-01-01)", true),
+            ("1.73.3\ninstalled by building from source", true),
             ("rclone v1.73.30", false),
             ("rclone v1.60.1-DEV", false),
             ("", false),

@@ -73,6 +73,7 @@ pub(super) const FULL: &[Step] = &[
     TIDY,
     step("python", "install Python packages into target/python", Always, |run| python(&run.root)),
     step("shellcheck", "shell lints", Always, |run| shellcheck(&run.root)),
+    step("actionlint", "lint the hosted CI workflow", Always, |run| actionlint(&run.root)),
     step("ruff", "Python lints and types (ruff and mypy)", Always, |run| ruff(&run.root)),
     step("javascript", "lint and type-check the console", Always, |run| javascript(&run.root)),
     step("kafka", "fetch Kafka into target/kafka and compile the Java programs", Tests, |_| {
@@ -80,6 +81,7 @@ pub(super) const FULL: &[Step] = &[
     }),
     step("deny", "licences and sources of the dependencies", Always, |_| deny()),
     CLIPPY,
+    step("doc", "the API documentation, without warnings", Always, |run| doc(&run.root)),
     step("unit", "unit tests", Crates, unit),
     step("glommio", "three nodes of the debug binary on glommio", Crate("runtime"), |run| {
         smoke(&run.root, Some("glommio"))
@@ -122,6 +124,16 @@ fn fmt(root: &Path) -> Result<(), String> {
 fn clippy(root: &Path) -> Result<(), String> {
     let targets = ["clippy", "--workspace", "--all-targets"];
     cargo(root, &[&targets[..], &FEATURES, &["--", "-D", "warnings"]].concat())
+}
+
+fn doc(root: &Path) -> Result<(), String> {
+    let mut command = cargo_command(root, &["doc", "--workspace", "--no-deps", "--lib"]);
+    succeed(command.args(FEATURES).env("RUSTDOCFLAGS", "-D warnings"), "cargo doc")
+}
+
+fn actionlint(root: &Path) -> Result<(), String> {
+    let mut command = Command::new(Tool::ACTIONLINT.path()?);
+    succeed(command.arg(".github/workflows/ci.yml").current_dir(root), "actionlint")
 }
 
 fn shellcheck(root: &Path) -> Result<(), String> {

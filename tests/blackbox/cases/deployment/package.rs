@@ -40,6 +40,7 @@ fn assert_complete(packages: &Packages, root: &Path) {
         "usr/share/bash-completion/completions/corelane",
         "usr/share/man/man1/corelane.1.gz",
         "usr/share/man/man1/corelane-check.1.gz",
+        "usr/share/doc/corelane/CHANGELOG.md",
         "usr/share/doc/corelane/docs/install.md",
         "etc/corelane/server.properties",
     ] {
