@@ -96,6 +96,16 @@ fn release_80138bd9_opens_after_a_crash() {
 }
 
 #[test]
+fn release_0_3_0_opens_after_a_clean_shutdown() {
+    check_all(restore("format-2-0.3.0", &[]));
+}
+
+#[test]
+fn release_0_3_0_opens_after_a_crash() {
+    check_all(restore("format-2-0.3.0", &[CLEAN_SHUTDOWN, RECOVERY_POINTS]));
+}
+
+#[test]
 #[ignore = "writes tests/blackbox/fixtures/new with the binary under test"]
 fn write_fixture() {
     let (mut broker, _) = prepare(&[
