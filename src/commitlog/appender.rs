@@ -220,6 +220,10 @@ impl Appender {
         let Some(write) = self.queued.front_mut() else { return };
         let index = segments.index_from(write.start.segment);
         let (file, position) = (segments.log_of(&segments[index]), u64::from(write.start.position));
+        debug_assert!(
+            write.start.position == segments.written_bytes(index),
+            "a write starts where the written bytes of its segment end"
+        );
         if !segments[index].has_files {
             self.creating += create_files(segments, index, out);
         }
@@ -242,6 +246,10 @@ impl Appender {
         let Write { start, next_offset, bytes, .. } = self.take_in_flight()?;
         segments.set_written(next_offset, start.segment, start.position + bytes);
         self.unwritten_bytes -= bytes as usize;
+        debug_assert!(
+            self.queued.is_empty() == (self.unwritten_bytes == 0),
+            "the unwritten bytes are those of the queued writes"
+        );
         Some(next_offset)
     }
 

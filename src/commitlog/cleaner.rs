@@ -31,7 +31,7 @@ use crate::segments::{Segments, total_bytes};
 use crate::step::{LogEffects, LogEvent, LogStep, Step, ignore_missing};
 use crate::tail::Tail;
 
-pub(crate) use budget::Budget;
+pub(crate) use budget::CleaningBudget;
 pub(crate) use filter::{Filter, Filtered, Filtering, LastRecord};
 pub(crate) use key::{KeyHash, KeyHasher};
 pub(crate) use offset_map::OffsetMap;
@@ -196,6 +196,10 @@ impl Cleaner {
         let end = selection::cleanable_end(now, cx, first_dirty..up_to, self.uncleanable, out);
         let Some(end) = end else { return events.push(LogEvent::Cleaned { moved: false }) };
         let dirty = first_dirty..cx.segments[end].base;
+        debug_assert!(
+            end == 0 || dirty.end <= up_to.min(cx.sealer.sealed_end(cx.segments)),
+            "compaction covers only sealed segments below the last stable offset"
+        );
         self.round = Some(Box::new(Round::new(now, cx.segments, dirty, high_watermark, limits)));
         self.advance(now, cx, out, events);
     }

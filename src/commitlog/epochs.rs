@@ -78,6 +78,7 @@ impl Epochs {
             Some((next, _)) if *next > epoch => self.entries.insert(index, (epoch, offset)),
             _ => return false,
         }
+        debug_assert!(self.is_sorted(), "a restored epoch lies between its neighbours");
         true
     }
 
@@ -127,6 +128,7 @@ impl Epochs {
         }
         self.entries.drain(..covered - 1);
         self.entries[0].1 = start;
+        debug_assert!(self.is_sorted(), "the first epoch starts no later than the second");
         true
     }
 
@@ -155,6 +157,10 @@ impl Epochs {
         // An epoch before the first known one ends where that starts: its records are deleted.
         let floor = above.checked_sub(1).map_or(epoch, |index| self.entries[index].0);
         Some((floor, *end))
+    }
+
+    fn is_sorted(&self) -> bool {
+        self.entries.is_sorted_by(|earlier, later| earlier.0 < later.0 && earlier.1 <= later.1)
     }
 }
 

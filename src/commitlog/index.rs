@@ -191,6 +191,7 @@ impl SegmentIndex {
         self.offsets.truncate(offsets);
         self.times.truncate(times);
         self.state = state;
+        debug_assert!(self.has_every_entry(), "a savepoint counts only index entries that exist");
     }
 
     /// Frees the first `written` entries, which are in the files, except for the last of each.
@@ -198,6 +199,11 @@ impl SegmentIndex {
         let (offsets, times) = self.in_memory(written);
         self.stored.offsets += release_before_last(&mut self.offsets, offsets);
         self.stored.times += release_before_last(&mut self.times, times);
+        debug_assert!(self.has_every_entry(), "each index entry is in its file or in memory");
+    }
+
+    fn has_every_entry(&self) -> bool {
+        self.in_memory(self.state.entries) == (self.offsets.len(), self.times.len())
     }
 
     /// How many of the first `entries` are in memory.

@@ -253,6 +253,11 @@ impl Producers {
         if offset <= self.snapshot_end {
             return None;
         }
+        debug_assert_eq!(
+            self.entries.values().filter_map(Entry::transaction_start).count(),
+            self.transactions.open_count(),
+            "a snapshot has the producer of every open transaction"
+        );
         let content = format_snapshot(self.states().collect());
         let before = std::mem::replace(&mut self.snapshot_end, offset);
         Some(Snapshot { offset, before, content })

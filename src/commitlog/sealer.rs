@@ -45,6 +45,10 @@ enum Stage {
 
 impl Sealer {
     pub(crate) fn push(&mut self, rolled: Rolled, snapshot: Option<Snapshot>) {
+        debug_assert!(
+            self.queue.back().is_none_or(|last| last.rolled.base < rolled.base),
+            "segments are sealed once each, in offset order"
+        );
         self.queue.push_back(Unsealed { rolled, snapshot, stage: Stage::Waiting });
     }
 
@@ -104,6 +108,15 @@ impl Sealer {
             self.queue.pop_front();
             return false;
         };
+        debug_assert_eq!(
+            segments.written_bytes(index),
+            segments[index].bytes,
+            "only a fully written segment is sealed"
+        );
+        debug_assert!(
+            snapshot.as_ref().is_none_or(|it| it.offset == segments.end_of(index)),
+            "a producer snapshot describes the end of its segment"
+        );
         let aborted = aborted.between(base, segments.end_of(index));
         let (segment, directory) = segments.edit(index);
         match (&*stage, snapshot) {
@@ -159,13 +172,22 @@ impl Sealer {
 
     /// Removes the oldest segment, which is sealed.
     pub(crate) fn pop(&mut self) -> Rolled {
-        self.queue.pop_front().expect("a segment is being sealed").rolled
+        let oldest = self.queue.pop_front().expect("a segment is being sealed");
+        assert!(
+            matches!(oldest.stage, Stage::Synced | Stage::WritingSnapshot(_)),
+            "a segment counts as sealed only after its files are synced"
+        );
+        oldest.rolled
     }
 
     /// Undoes the rolls of the segments from `base` on, and returns the oldest of them.
     pub(crate) fn roll_back(&mut self, base: Offset, producers: &mut Producers) -> Option<Rolled> {
         let mut oldest = None;
         while let Some(unsealed) = self.queue.pop_back_if(|it| it.rolled.base >= base) {
+            debug_assert!(
+                matches!(unsealed.stage, Stage::Waiting),
+                "a roll is undone only before its seal begins"
+            );
             if let Some(snapshot) = unsealed.snapshot {
                 producers.set_snapshot_end(snapshot.before);
             }

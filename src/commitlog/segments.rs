@@ -339,6 +339,7 @@ impl Segments {
     }
 
     pub(crate) fn set_written(&mut self, end: Offset, segment: Offset, position: u32) {
+        debug_assert!(end >= self.written_end, "only a truncation lowers the written end offset");
         (self.written_end, self.written_to) = (end, (segment, position));
     }
 
@@ -382,9 +383,15 @@ impl Segments {
         let segment = self.active_mut();
         segment.bytes = to.position;
         segment.positions_mut().truncate_to(to.position.saturating_sub(1));
+        debug_assert_eq!(
+            (self.active().base, self.written_bytes(self.list.len() - 1)),
+            (to.segment, to.position),
+            "a rollback keeps exactly the written bytes"
+        );
     }
 
     pub(crate) fn set_log_start_offset(&mut self, offset: Offset) {
+        assert!(offset >= self.log_start_offset, "only a truncation lowers the log start offset");
         self.log_start_offset = offset;
         self.raise_local_log_start(offset);
     }
@@ -398,6 +405,10 @@ impl Segments {
     }
 
     pub(crate) fn remove_oldest(&mut self) -> Segment {
+        assert!(
+            self.list.get(1).is_some_and(|next| next.base <= self.local_log_start_offset),
+            "a deleted segment ends at or below the local log start offset"
+        );
         self.list.remove(0)
     }
 
@@ -415,6 +426,11 @@ impl Segments {
 
     /// Puts a compacted segment in place of those at `indexes`, and returns them.
     pub(crate) fn replace(&mut self, indexes: RangeInclusive<usize>, new: Segment) -> Vec<Segment> {
+        debug_assert_eq!(
+            new.base,
+            self.list[*indexes.start()].base,
+            "a compacted segment has the base offset of its group"
+        );
         self.list.splice(indexes, [new]).collect()
     }
 

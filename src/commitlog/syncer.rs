@@ -128,6 +128,7 @@ impl Syncer {
         }) else {
             return false;
         };
+        debug_assert!(sync.end <= segments.written_end(), "a sync covers only written records");
         dirty.mark_clean(sync.log_position);
         self.rolled_back_to.take_if(|end| *end < sync.end);
         if let Some(link) = self.link.as_mut().filter(|link| link.segment() == sync.segment) {
@@ -229,6 +230,10 @@ impl Syncer {
         segments: &Segments,
         journal: &mut Journal,
     ) -> Option<PendingEntry> {
+        debug_assert!(
+            self.rolled_back_to.is_none(),
+            "a rollback is synced before the next journal entry"
+        );
         let is_syncing = self.is_syncing_marked();
         let link = self.link.as_mut()?;
         journal.push(link.entry(segments)?).then(|| PendingEntry {

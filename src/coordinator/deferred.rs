@@ -68,7 +68,8 @@ impl<R> DeferredResponses<R> {
     fn remove(&mut self, key: Key) -> Option<(Token, R)> {
         let (deadline, ticket, response) = self.responses.remove(&key.1)?;
         self.order.remove(&key);
-        self.deadlines.remove(&(deadline, key));
+        let had_deadline = self.deadlines.remove(&(deadline, key));
+        debug_assert!(had_deadline, "every deferred response has a deadline");
         Some((ticket, response))
     }
 }

@@ -53,6 +53,10 @@ impl<R, A> Outbox<R, A> {
     }
 
     pub(crate) fn defer_action(&mut self, until: Position, action: A) {
+        debug_assert!(
+            self.actions.back().is_none_or(|(last, _)| *last <= until),
+            "actions wait in the order of their writes"
+        );
         self.actions.push_back((until, action));
     }
 

@@ -94,6 +94,7 @@ impl<M: StateMachine> Coordinator<M> {
 
     /// The leader epoch rose while this broker remained the leader.
     pub fn set_epoch(&mut self, epoch: LeaderEpoch) {
+        debug_assert!(epoch >= self.epoch, "the coordinator epoch never decreases");
         self.epoch = epoch;
     }
 
@@ -266,6 +267,7 @@ impl<M: StateMachine> Coordinator<M> {
         self.phase = Phase::Unloaded;
         let committed = self.writer.committed();
         self.outbox.fail_after(committed, |response| M::fail_response(response, error));
+        debug_assert!(self.outbox.next_deadline().is_none(), "no response waits after an unload");
         self.outbox.drop_ready_actions();
         self.fail_queued(self.queued.len(), error);
     }

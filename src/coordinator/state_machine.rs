@@ -3,6 +3,7 @@
 use base::wire::DecodeError;
 use base::{Instant, LeaderEpoch, Now, Offset, ProducerId, Token};
 use io_api::Tunable;
+use records::code::{MESSAGE_TOO_LARGE, UNKNOWN_SERVER_ERROR};
 
 use crate::outbox::Outbox;
 use crate::position::Position;
@@ -98,6 +99,26 @@ pub enum CoordinatorError {
     AppendFailed(i16),
     /// The commit timeout passed or a queue is full. The request's writes may still commit.
     TimedOut,
+}
+
+impl CoordinatorError {
+    /// The Kafka error code with which the transaction and share coordinators respond. The group
+    /// coordinator has its own mapping, because it passes some append errors on to the client.
+    pub fn code(self) -> i16 {
+        const NOT_LEADER_OR_FOLLOWER: i16 = 6;
+        const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
+        const COORDINATOR_NOT_AVAILABLE: i16 = 15;
+        const NOT_COORDINATOR: i16 = 16;
+        const RECORD_LIST_TOO_LARGE: i16 = 18;
+        const KAFKA_STORAGE_ERROR: i16 = 56;
+        match self {
+            Self::Loading => COORDINATOR_LOAD_IN_PROGRESS,
+            Self::NotCoordinator
+            | Self::AppendFailed(NOT_LEADER_OR_FOLLOWER | KAFKA_STORAGE_ERROR) => NOT_COORDINATOR,
+            Self::AppendFailed(MESSAGE_TOO_LARGE | RECORD_LIST_TOO_LARGE) => UNKNOWN_SERVER_ERROR,
+            Self::TimedOut | Self::AppendFailed(_) => COORDINATOR_NOT_AVAILABLE,
+        }
+    }
 }
 
 /// Why a state machine rejects a record of its log.

@@ -44,6 +44,10 @@ impl<K: Ord + Clone, V> Uncommitted<K, V> {
                 place.insert(Previous { committed: previous, later: VecDeque::new() });
             }
         }
+        debug_assert!(
+            self.changes.back().is_none_or(|(last, _)| *last <= position),
+            "changes are recorded in the order of their writes"
+        );
         self.changes.push_back((position, key));
     }
 

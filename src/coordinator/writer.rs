@@ -298,6 +298,10 @@ impl Writer {
     pub(crate) fn on_appended(&mut self, last: Offset) {
         self.in_flight = self.in_flight.checked_sub(1).expect("a batch is in flight");
         let sealed = self.sealed.pop_front().expect("a batch in flight is sealed");
+        debug_assert!(
+            sealed.start == self.appended_end(),
+            "writes reach the log in order, without gaps"
+        );
         self.appended.push_back((sealed.end, last));
         self.appended.extend(sealed.followed_by);
     }
@@ -311,10 +315,16 @@ impl Writer {
 
     fn discard_from(&mut self, index: usize) -> Discarded {
         let start = self.sealed[index].start;
+        assert!(start >= self.appended_end(), "a write that is in the log is never rolled back");
         let includes_external = self.sealed.drain(index..).any(|it| it.followed_by.is_some());
         self.open = None;
         self.written = start;
         Discarded { start, includes_external }
+    }
+
+    /// The position up to which every write is in the log.
+    fn appended_end(&self) -> Position {
+        self.appended.back().map_or(self.committed, |(position, _)| *position)
     }
 
     pub(crate) fn on_high_watermark(&mut self, end: Offset) {
@@ -325,6 +335,10 @@ impl Writer {
     pub(crate) fn advance(&mut self) -> Option<Position> {
         let (before, end) = (self.committed, self.high_watermark);
         while let Some((position, _)) = self.appended.pop_front_if(|(_, last)| *last < end) {
+            debug_assert!(
+                self.committed < position && position <= self.written,
+                "the committed position rises, at most to the written one"
+            );
             self.committed = position;
         }
         (self.committed > before).then_some(self.committed)

@@ -8,6 +8,7 @@
 #![deny(clippy::indexing_slicing)]
 
 mod batch;
+mod block_writer;
 mod builder;
 mod codec;
 mod control;

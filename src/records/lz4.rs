@@ -8,6 +8,7 @@ use bytes::{Buf, Bytes};
 use lz4_flex::block::{compress_into, decompress_into, get_maximum_output_size};
 use twox_hash::XxHash32;
 
+use crate::block_writer::{BlockFormat, BlockWriter};
 use crate::output::Output;
 
 const FRAME_MAGIC: u32 = 0x184D_2204;
@@ -21,55 +22,33 @@ const END_MARK: u32 = 0;
 const EXPANSION_MAX: usize = 255;
 
 /// Compresses in blocks.
-pub(crate) struct Encoder {
-    out: Vec<u8>,
-    block: Vec<u8>,
+pub(crate) type Encoder = BlockWriter<Lz4Format>;
+
+pub(crate) struct Lz4Format {
     scratch: Vec<u8>,
 }
 
-impl Encoder {
-    pub(crate) fn new(mut out: Vec<u8>) -> Self {
+impl BlockFormat for Lz4Format {
+    const BLOCK_BYTES: usize = BLOCK_BYTES;
+    const TRAILER: &'static [u8] = &END_MARK.to_le_bytes();
+
+    fn start(out: &mut Vec<u8>) -> Self {
         out.extend_from_slice(&FRAME_HEADER);
-        Self { out, block: Vec::new(), scratch: Vec::new() }
-    }
-
-    pub(crate) fn write(&mut self, mut bytes: &[u8]) {
-        while self.block.len() + bytes.len() > BLOCK_BYTES {
-            let (head, rest) = bytes.split_at(BLOCK_BYTES - self.block.len());
-            self.block.extend_from_slice(head);
-            self.write_block();
-            bytes = rest;
-        }
-        self.block.extend_from_slice(bytes);
-    }
-
-    pub(crate) fn written(&self) -> usize {
-        self.out.len()
-    }
-
-    pub(crate) fn finish(mut self) -> Vec<u8> {
-        self.write_block();
-        self.out.extend_from_slice(&END_MARK.to_le_bytes());
-        self.out
+        Self { scratch: Vec::new() }
     }
 
     #[expect(clippy::indexing_slicing, reason = "the compressor returns what it wrote")]
-    fn write_block(&mut self) {
-        let plain = self.block.len();
-        if plain == 0 {
-            return;
-        }
-        self.scratch.resize(get_maximum_output_size(plain), 0);
-        let compressed = compress_into(&self.block, &mut self.scratch)
+    fn write_block(&mut self, block: &[u8], out: &mut Vec<u8>) {
+        self.scratch.resize(get_maximum_output_size(block.len()), 0);
+        let compressed = compress_into(block, &mut self.scratch)
             .expect("the output has the largest size that a block can compress to");
-        let (bytes, flag) = if compressed < plain {
+        let (bytes, flag) = if compressed < block.len() {
             (&self.scratch[..compressed], 0)
         } else {
-            (&self.block[..], UNCOMPRESSED_BIT)
+            (block, UNCOMPRESSED_BIT)
         };
-        self.out.extend_from_slice(&(bytes.len() as u32 | flag).to_le_bytes());
-        self.out.extend_from_slice(bytes);
-        self.block.clear();
+        out.extend_from_slice(&(bytes.len() as u32 | flag).to_le_bytes());
+        out.extend_from_slice(bytes);
     }
 }
 

@@ -6,6 +6,7 @@ use std::io;
 
 use bytes::{Buf, Bytes};
 
+use crate::block_writer::{BlockFormat, BlockWriter};
 use crate::output::Output;
 
 const STREAM_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
@@ -17,53 +18,33 @@ const BLOCK_BYTES: usize = 32 * 1024;
 const EXPANSION_MAX: usize = 22;
 
 /// Compresses in blocks.
-pub(crate) struct Encoder {
-    out: Vec<u8>,
-    block: Vec<u8>,
+pub(crate) type Encoder = BlockWriter<SnappyFormat>;
+
+pub(crate) struct SnappyFormat {
     scratch: Vec<u8>,
     encoder: snap::raw::Encoder,
 }
 
-impl Encoder {
-    pub(crate) fn new(mut out: Vec<u8>) -> Self {
+impl BlockFormat for SnappyFormat {
+    const BLOCK_BYTES: usize = BLOCK_BYTES;
+    const TRAILER: &'static [u8] = &[];
+
+    fn start(out: &mut Vec<u8>) -> Self {
         out.extend_from_slice(&STREAM_MAGIC);
         out.extend_from_slice(&VERSION.to_be_bytes());
         out.extend_from_slice(&VERSION.to_be_bytes());
-        Self { out, block: Vec::new(), scratch: Vec::new(), encoder: snap::raw::Encoder::new() }
-    }
-
-    pub(crate) fn write(&mut self, mut bytes: &[u8]) {
-        while self.block.len() + bytes.len() > BLOCK_BYTES {
-            let (head, rest) = bytes.split_at(BLOCK_BYTES - self.block.len());
-            self.block.extend_from_slice(head);
-            self.write_block();
-            bytes = rest;
-        }
-        self.block.extend_from_slice(bytes);
-    }
-
-    pub(crate) fn written(&self) -> usize {
-        self.out.len()
-    }
-
-    pub(crate) fn finish(mut self) -> Vec<u8> {
-        self.write_block();
-        self.out
+        Self { scratch: Vec::new(), encoder: snap::raw::Encoder::new() }
     }
 
     #[expect(clippy::indexing_slicing, reason = "the compressor returns what it wrote")]
-    fn write_block(&mut self) {
-        if self.block.is_empty() {
-            return;
-        }
-        self.scratch.resize(snap::raw::max_compress_len(self.block.len()), 0);
+    fn write_block(&mut self, block: &[u8], out: &mut Vec<u8>) {
+        self.scratch.resize(snap::raw::max_compress_len(block.len()), 0);
         let compressed = self
             .encoder
-            .compress(&self.block, &mut self.scratch)
+            .compress(block, &mut self.scratch)
             .expect("the output has the largest size that a block can compress to");
-        self.out.extend_from_slice(&(compressed as u32).to_be_bytes());
-        self.out.extend_from_slice(&self.scratch[..compressed]);
-        self.block.clear();
+        out.extend_from_slice(&(compressed as u32).to_be_bytes());
+        out.extend_from_slice(&self.scratch[..compressed]);
     }
 }
 

@@ -213,6 +213,15 @@ impl Leader {
                 self.followers.0.push((*node, Follower::new(caught_up_at)));
             }
         }
+        self.debug_assert_isr();
+    }
+
+    /// [`Self::is_isr_complete`] compares only sizes.
+    fn debug_assert_isr(&self) {
+        debug_assert!(
+            !self.is_isr_complete() || self.followers.iter().all(|it| self.isr.contains(it.0)),
+            "an ISR of the size of the replica set has every follower"
+        );
     }
 
     /// Whether the outcome of a proposed ISR change is not known yet.
@@ -288,6 +297,10 @@ impl Leader {
         fetch: FollowerFetch,
         leader_end: Offset,
     ) -> Result<bool, InvalidFollower> {
+        debug_assert!(
+            fetch.offset <= leader_end,
+            "a follower acknowledges only the leader's records"
+        );
         let follower = self.followers.get_mut(&fetch.node).ok_or(InvalidFollower::Unknown)?;
         if fetch.broker_epoch != follower.broker_epoch {
             if fetch.broker_epoch != NO_BROKER_EPOCH && fetch.broker_epoch < follower.broker_epoch {
@@ -389,6 +402,10 @@ impl Leader {
                 lowest = follower.end;
             }
         }
+        debug_assert!(
+            self.isr.iter().filter_map(|node| self.followers.get(node)).all(|it| lowest <= it.end),
+            "every member of the ISR has the records below the high watermark"
+        );
         Some(lowest)
     }
 
@@ -483,6 +500,18 @@ impl Leader {
     }
 
     fn submit(&mut self, isr: &[NodeId]) -> IsrChange {
+        assert!(self.pending.is_none(), "one ISR change is pending at a time");
+        debug_assert_eq!(
+            isr.contains(&self.node),
+            self.isr.contains(&self.node),
+            "an ISR change adds or removes only followers"
+        );
+        // `on_change_applied` recognises an expansion by its size.
+        debug_assert_eq!(
+            isr.len() > self.isr.len(),
+            isr.iter().any(|node| !self.isr.contains(node)),
+            "an ISR change has a new member exactly if it enlarges the ISR"
+        );
         let epoch = |node: &NodeId| self.followers.get(node).map_or(-1, |it| it.broker_epoch);
         let change = IsrChange {
             leader_epoch: self.leader_epoch,
@@ -509,6 +538,7 @@ impl Leader {
             self.partition_epoch = partition_epoch;
             self.isr = isr.to_vec();
             self.pending = None;
+            self.debug_assert_isr();
         }
     }
 

@@ -22,7 +22,7 @@ pub struct LogBatch {
 
 /// What is left of a ShareFetch request's limits. Each partition reduces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Budget {
+pub struct AcquisitionBudget {
     /// `MaxRecords`.
     pub records: u32,
     /// `MaxBytes`.
@@ -35,7 +35,7 @@ pub struct Budget {
     pub has_records: bool,
 }
 
-impl Budget {
+impl AcquisitionBudget {
     /// Whether nothing more can be acquired.
     pub fn is_spent(&self) -> bool {
         self.records == 0 || (self.bytes == 0 && self.has_records)
@@ -80,7 +80,7 @@ pub(crate) struct Plan {
 pub(crate) fn plan(
     spans: &Spans,
     limits: &Limits,
-    budget: &mut Budget,
+    budget: &mut AcquisitionBudget,
     find: impl FnMut(Offset) -> Option<LogBatch>,
 ) -> Plan {
     let window_end = limits.window_end(spans.start()).max(spans.end());
@@ -97,7 +97,7 @@ pub(crate) fn plan(
 
 struct Planner<'a, F> {
     plan: Plan,
-    budget: &'a mut Budget,
+    budget: &'a mut AcquisitionBudget,
     find: F,
     /// No batch is begun at or above this offset.
     window_end: Offset,

@@ -13,7 +13,7 @@ mod stored;
 mod tests;
 
 pub use acknowledgement::{AcknowledgeError, AcknowledgeType, Acknowledgement, Acknowledgements};
-pub use acquisition::{AcquiredRecords, Acquisition, Budget, LogBatch};
+pub use acquisition::{AcquiredRecords, Acquisition, AcquisitionBudget, LogBatch};
 pub use limits::Limits;
 pub use partition::SharePartition;
 pub use stored::{DeadLetter, DeadLetterCause, StateBatch, StateWrite, StoredState, WriteId};

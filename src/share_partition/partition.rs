@@ -6,7 +6,7 @@ use base::{CompactSort, Instant, Offset};
 
 use crate::Member;
 use crate::acknowledgement::{AcknowledgeError, AcknowledgeType, Acknowledgements};
-use crate::acquisition::{self, Acquisition, Budget, LogBatch, Plan};
+use crate::acquisition::{self, Acquisition, AcquisitionBudget, LogBatch, Plan};
 use crate::limits::Limits;
 use crate::spans::{Delivery, Lock, Span, Spans, State, Unwritten};
 use crate::stored::{DeadLetter, DeadLetterCause, StateBatch, StateWrite, StoredState, WriteId};
@@ -104,7 +104,7 @@ impl SharePartition {
         now: Instant,
         limits: &Limits,
         member: &Member,
-        budget: &mut Budget,
+        budget: &mut AcquisitionBudget,
         find: impl FnMut(Offset) -> Option<LogBatch>,
     ) -> Acquisition {
         let Plan { acquisition, skipped } = acquisition::plan(&self.spans, limits, budget, find);
@@ -117,6 +117,12 @@ impl SharePartition {
         let lock = Lock { member: Member::clone(member), until: now + limits.lock_duration };
         let ranges = acquisition.records.iter().map(|it| (it.first..it.last.plus(1), it));
         self.spans.edit(ranges, |delivery, range| {
+            debug_assert!(delivery.is_acquirable(), "only a durably available record is acquired");
+            debug_assert_eq!(
+                range.delivery_count,
+                delivery.count.saturating_add(1),
+                "each acquisition counts as one delivery"
+            );
             if delivery.count == 0 {
                 delivery.cohort = u32::try_from(range.len()).unwrap_or(u32::MAX);
             }
@@ -145,6 +151,7 @@ impl SharePartition {
         let (write, mut has_changes) = (self.next_write, false);
         self.spans.edit(edits, |delivery, kind| {
             let lock = delivery.lock().cloned().expect("it was checked");
+            debug_assert!(delivery.unwritten.is_none(), "a locked record has no unwritten change");
             delivery.state = match kind {
                 AcknowledgeType::Gap => State::Archived,
                 AcknowledgeType::Accept => State::Acknowledged,
@@ -245,6 +252,11 @@ impl SharePartition {
         self.next_write.0 += 1;
         let mut batches: Vec<StateBatch> = Vec::new();
         for span in self.spans.iter().filter(|span| span.delivery.unwritten.is_some()) {
+            debug_assert_eq!(
+                span.delivery.unwritten.as_ref().map(|it| it.write),
+                self.in_flight,
+                "every unwritten change belongs to the write that begins"
+            );
             let (first, last) = (span.offsets.start, span.offsets.end.plus(-1));
             let (state, delivery_count) = (span.delivery.state.stored(), span.delivery.count);
             let key = (first, state, delivery_count);

@@ -133,7 +133,7 @@ impl Spans {
         mut apply: impl FnMut(&mut Delivery, &T),
     ) {
         let mut edits = edits.into_iter().peekable();
-        let mut edited = Vec::with_capacity(self.spans.len() + 2);
+        let mut edited: Vec<Span> = Vec::with_capacity(self.spans.len() + 2);
         for Span { mut offsets, delivery } in self.spans.drain(..) {
             while let Some((range, edit)) = edits.peek().filter(|it| it.0.start < offsets.end) {
                 let from = range.start.max(offsets.start);
@@ -152,6 +152,11 @@ impl Spans {
             }
             push(&mut edited, offsets, delivery);
         }
+        debug_assert!(
+            edited.first().is_none_or(|first| first.offsets.start == self.start)
+                && edited.is_sorted_by(|span, next| span.offsets.end == next.offsets.start),
+            "spans follow the start offset without holes"
+        );
         self.spans = edited;
     }
 

@@ -82,6 +82,11 @@ impl Snapshot {
             delivery_complete_count,
             batches: combine([&old.batches[..], &batches].concat(), start_offset),
         };
+        debug_assert!(
+            state.batches.first().is_none_or(|first| first.first_offset >= start_offset)
+                && state.batches.is_sorted_by(|a, b| a.last_offset < b.first_offset),
+            "state batches ascend from the start offset and do not overlap"
+        );
         Self { state, ..*self }
     }
 }
@@ -90,5 +95,21 @@ impl Entry {
     /// Whether nothing has happened since its snapshot was rewritten.
     pub(crate) fn is_idle(&self) -> bool {
         self.updates_since_snapshot == 0 && self.current.created_ms != self.current.written_ms
+    }
+
+    /// Checks the entry after a write of this coordinator. Replayed records are not checked.
+    pub(crate) fn debug_assert_successor(&self, next: &Self) {
+        let (old, new) = (&self.current.state, &next.current.state);
+        debug_assert!(new.state_epoch >= old.state_epoch, "the state epoch never decreases");
+        if next.updates_since_snapshot > 0 {
+            debug_assert!(
+                new.leader_epoch >= old.leader_epoch,
+                "no update lowers the leader epoch"
+            );
+            debug_assert!(
+                new.start_offset >= old.start_offset,
+                "no update lowers the start offset"
+            );
+        }
     }
 }

@@ -161,11 +161,11 @@ impl StateMachine for ShareCoordinator {
     fn on_unload(&mut self, _: &mut Turn<'_>) {}
 
     fn error_response(_: &Request, error: CoordinatorError) -> Response {
-        Err(error_code(error).into())
+        Err(ErrorCode(error.code()).into())
     }
 
     fn fail_response(_: Response, error: CoordinatorError) -> Response {
-        Err(error_code(error).into())
+        Err(ErrorCode(error.code()).into())
     }
 }
 
@@ -237,21 +237,4 @@ fn update(entry: &Entry, write: Write) -> Update {
         write.progress().max((stored.start_offset, stored.delivery_complete_count));
     let batches = combine(write.batches, start_offset);
     Update { start_offset, delivery_complete_count, batches, ..stored }
-}
-
-fn error_code(error: CoordinatorError) -> ErrorCode {
-    match error {
-        CoordinatorError::Loading => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-        CoordinatorError::NotCoordinator => ErrorCode::NOT_COORDINATOR,
-        CoordinatorError::TimedOut => ErrorCode::COORDINATOR_NOT_AVAILABLE,
-        CoordinatorError::AppendFailed(code) => match ErrorCode(code) {
-            ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::KAFKA_STORAGE_ERROR => {
-                ErrorCode::NOT_COORDINATOR
-            }
-            ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => {
-                ErrorCode::UNKNOWN_SERVER_ERROR
-            }
-            _ => ErrorCode::COORDINATOR_NOT_AVAILABLE,
-        },
-    }
 }

@@ -54,6 +54,9 @@ impl Store {
             None => (ShareKey { group: (*key.group).into(), ..*key }, None),
         };
         let next = change.apply(previous, turn.high_watermark());
+        if let (Some(previous), Some(next)) = (previous, &next) {
+            previous.debug_assert_successor(next);
+        }
         let previous = self.replace(key.clone(), next);
         self.undo.push_back((turn.position(), key, previous));
         Ok(())

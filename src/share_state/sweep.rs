@@ -81,6 +81,10 @@ impl Sweeper {
         let mut weight = 0;
         while weight < turn.size(SLICE_WEIGHT) && !turn.is_full() {
             let Some((key, entry)) = store.after(pass.last_key.as_ref()).next() else {
+                debug_assert!(
+                    store.after(None).all(|(_, it)| pass.needed_from <= Some(it.needed_from)),
+                    "pruning keeps the latest snapshot of every share partition"
+                );
                 return pass.needed_from;
             };
             let cost = 1 + entry.current.state.batches.len();

@@ -148,6 +148,9 @@ impl TransactionCoordinator {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         }
         debug!(transactional_id = ?id, ?state, "transaction state changed");
+        if let Some(current) = self.store.get(id) {
+            current.assert_successor(next.as_ref());
+        }
         self.store.apply(turn.position(), id, next);
         Ok(())
     }
@@ -157,11 +160,16 @@ impl TransactionCoordinator {
         let (producer_id, epoch) = (open.producer.id.0, open.producer.epoch.0);
         info!(transactional_id = ?id, producer_id, epoch, reason, "aborting open transaction");
         let next = open.fence(cluster_version(turn), turn.now.wall_ms);
+        debug_assert!(
+            next.producer.epoch.0 > epoch || epoch == i16::MAX,
+            "an abort by the coordinator fences the producer"
+        );
         self.advance(turn, id, next)
     }
 
     fn request_markers(&mut self, turn: &mut Turn<'_>, id: &Str) {
         let prepared = self.store.get(id).expect("a prepared transaction is stored");
+        assert!(prepared.state.is_prepared(), "only a decided transaction gets markers");
         if prepared.partitions.is_empty() {
             return self.complete(turn, id);
         }
@@ -347,11 +355,11 @@ impl StateMachine for TransactionCoordinator {
     }
 
     fn error_response(request: &Request, error: CoordinatorError) -> Response {
-        request.error_response(error_code(error))
+        request.error_response(ErrorCode(error.code()))
     }
 
     fn fail_response(response: Response, error: CoordinatorError) -> Response {
-        response.into_error(error_code(error))
+        response.into_error(ErrorCode(error.code()))
     }
 }
 
@@ -381,22 +389,5 @@ fn cluster_version(turn: &Turn<'_>) -> TransactionVersion {
 fn reject(turn: &mut Turn<'_>, waiters: impl IntoIterator<Item = Waiter>, error: ErrorCode) {
     for (ticket, request) in waiters {
         turn.respond_now(ticket, request.error_response(error));
-    }
-}
-
-fn error_code(error: CoordinatorError) -> ErrorCode {
-    match error {
-        CoordinatorError::Loading => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-        CoordinatorError::NotCoordinator => ErrorCode::NOT_COORDINATOR,
-        CoordinatorError::TimedOut => ErrorCode::COORDINATOR_NOT_AVAILABLE,
-        CoordinatorError::AppendFailed(code) => match ErrorCode(code) {
-            ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::KAFKA_STORAGE_ERROR => {
-                ErrorCode::NOT_COORDINATOR
-            }
-            ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => {
-                ErrorCode::UNKNOWN_SERVER_ERROR
-            }
-            _ => ErrorCode::COORDINATOR_NOT_AVAILABLE,
-        },
     }
 }

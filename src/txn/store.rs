@@ -61,7 +61,8 @@ impl Store {
         let previous_ms = previous.as_ref().and_then(Transaction::unfinished_since_ms);
         if previous_ms != since_ms {
             if let Some(ms) = previous_ms {
-                self.open.remove(&(ms, id.clone()));
+                let was_indexed = self.open.remove(&(ms, id.clone()));
+                debug_assert!(was_indexed, "the timeout scan sees every open transaction");
             }
             self.open.extend(since_ms.map(|ms| (ms, id)));
         }

@@ -157,6 +157,31 @@ impl Transaction {
             && now_ms.saturating_sub(self.updated_ms) >= i64::from(expiration_ms)
     }
 
+    /// Checks the state that is written after this one. `None` is a tombstone.
+    pub(crate) fn assert_successor(&self, next: Option<&Self>) {
+        let Some(next) = next else {
+            assert!(
+                self.unfinished_since_ms().is_none(),
+                "an unfinished transaction never expires"
+            );
+            return;
+        };
+        debug_assert!(
+            next.producer.id != self.producer.id
+                || next.producer.epoch >= self.producer.epoch
+                || self.producer.epoch >= CLIENT_EPOCH_MAX,
+            "a producer epoch does not decrease before it is exhausted"
+        );
+        debug_assert!(
+            next.state != State::Ongoing || next.producer.epoch <= CLIENT_EPOCH_MAX,
+            "an open transaction leaves an epoch with which to fence its producer"
+        );
+        debug_assert!(
+            self.state != State::Ongoing || self.partitions.iter().all(|it| next.contains(it)),
+            "a transaction keeps its partitions until their markers are written"
+        );
+    }
+
     fn exceeds_timeout(&self, at_ms: i64) -> bool {
         self.timeout_ms != NO_TIMEOUT
             && at_ms.saturating_sub(self.started_ms) > i64::from(self.timeout_ms)

@@ -64,6 +64,10 @@ impl Waiting {
             self.deadlines.cancel(timer);
         }
         self.count -= queue.waiters.len();
+        debug_assert!(
+            self.count == 0 || !self.deadlines.is_empty(),
+            "every waiting request has a deadline"
+        );
         queue.waiters
     }
 

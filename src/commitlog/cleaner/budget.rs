@@ -7,11 +7,11 @@ const WRITE_FACTOR: u64 = 4;
 
 /// The remaining work, in uncompressed bytes read.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(crate) struct CleaningBudget {
     bytes: u64,
 }
 
-impl Budget {
+impl CleaningBudget {
     pub(crate) fn new(bytes: usize) -> Self {
         Self { bytes: bytes as u64 }
     }

@@ -18,7 +18,7 @@
 use base::{Map, Offset, ProducerEpoch, ProducerId};
 use records::{Batch, BatchError, RetainedRecords, without_records};
 
-use super::{Budget, Corruption, Fate, KeyedRecord, OffsetMap, Ordered, OrderedKeys};
+use super::{CleaningBudget, Corruption, Fate, KeyedRecord, OffsetMap, Ordered, OrderedKeys};
 use crate::producers::ProducerState;
 
 #[derive(Debug)]
@@ -120,7 +120,7 @@ impl Filter<'_> {
         &self,
         batch: &Batch,
         filtering: &mut Filtering,
-        budget: &mut Budget,
+        budget: &mut CleaningBudget,
     ) -> Result<Option<Filtered>, Corruption> {
         let (fate, horizon) = (filtering.fate, batch.header().delete_horizon_ms());
         if self.is_gone(fate, horizon) {
@@ -272,7 +272,7 @@ mod tests {
         let mut filtering = Filtering::new(batch, fate, SEED).expect("it is whole");
         loop {
             // Pauses after each record, which must not change the result.
-            let left = filter.advance(batch, &mut filtering, &mut Budget::new(1));
+            let left = filter.advance(batch, &mut filtering, &mut CleaningBudget::new(1));
             if let Some(left) = left.expect("it is whole") {
                 return left;
             }

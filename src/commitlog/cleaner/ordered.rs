@@ -6,7 +6,7 @@
 use base::{Offset, ProducerId};
 use records::{Batch, BatchError, KeyScanStep, RecordKeys};
 
-use super::{Budget, KeyHash, KeyHasher};
+use super::{CleaningBudget, KeyHash, KeyHasher};
 
 /// Why a batch is not cleaned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -68,7 +68,7 @@ impl OrderedKeys {
     }
 
     /// Reads until the budget is spent or a record is complete.
-    pub(crate) fn advance(&mut self, budget: &mut Budget) -> Result<Ordered, Corruption> {
+    pub(crate) fn advance(&mut self, budget: &mut CleaningBudget) -> Result<Ordered, Corruption> {
         if budget.is_spent() {
             return Ok(Ordered::Paused);
         }

@@ -116,6 +116,7 @@ impl CleanedSegment {
         token: T,
         out: &mut Vec<FileEffect<T>>,
     ) -> u32 {
+        assert!(self.waiting.is_empty(), "a compacted segment is fully written before its sync");
         let before = out.len();
         self.index.add_largest_time();
         self.segment.positions_mut().thin_all();

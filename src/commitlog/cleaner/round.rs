@@ -408,6 +408,10 @@ fn replace_segments(cx: &mut CleanerContext<'_>, group: Group) -> Stage {
     let (first, last) = (segments.index_from(base), segments.index_from(group.last));
     let (next, sealed_end) = (segments[last + 1].base, cx.sealer.sealed_end(segments));
     assert!(next <= sealed_end, "{}: only sealed segments are replaced", segments.partition());
+    debug_assert!(
+        output.aborted().iter().all(|it| (base..next).contains(&it.last_offset)),
+        "an aborted transaction is indexed in the segment of its marker"
+    );
     cx.aborted.replace(base, next, output.aborted());
     let (segment, entries) = output.into_segment();
     let bytes = segment.bytes;

@@ -8,8 +8,9 @@ use io_api::Tunable;
 use records::{Batch, BatchHeader, HEADER_BYTES, StoredBatch};
 
 use super::{
-    Budget, CleanedSegment, CleanerContext, CleaningLimits, Corruption, Fate, Filter, Filtered,
-    Filtering, LastRecord, OffsetMap, OpenTransactions, Ordered, OrderedKeys, check_offsets,
+    CleanedSegment, CleanerContext, CleaningBudget, CleaningLimits, Corruption, Fate, Filter,
+    Filtered, Filtering, LastRecord, OffsetMap, OpenTransactions, Ordered, OrderedKeys,
+    check_offsets,
 };
 use crate::segments::Segments;
 
@@ -165,7 +166,7 @@ impl Scan {
         mut output: Option<&mut Output>,
     ) -> Result<(), String> {
         let mut rest = std::mem::take(&mut self.unprocessed);
-        let mut budget = Budget::new(TURN_PLAIN_BYTES.count(cx.segments.tuning()));
+        let mut budget = CleaningBudget::new(TURN_PLAIN_BYTES.count(cx.segments.tuning()));
         while !rest.is_empty() && (output.is_some() || !self.is_map_complete) {
             if budget.is_spent() {
                 self.unprocessed = rest;
@@ -230,7 +231,7 @@ impl Scan {
         &mut self,
         batch: &Batch,
         mut keys: Box<OrderedKeys>,
-        budget: &mut Budget,
+        budget: &mut CleaningBudget,
     ) -> Result<Option<Work>, Corruption> {
         loop {
             let record = match keys.advance(budget)? {
@@ -238,6 +239,10 @@ impl Scan {
                 Ordered::Over => break,
                 Ordered::Record(record) => record,
             };
+            debug_assert!(
+                self.map.latest() < Some(record.offset),
+                "keys are mapped in offset order"
+            );
             let key = record.key.filter(|_| record.offset >= self.dirty.start);
             if key.is_some_and(|key| !self.map.put(key, record.offset)) {
                 // The map is full, so the round ends before this record.
@@ -256,7 +261,7 @@ impl Scan {
         stored: &StoredBatch,
         mut filtering: Box<Filtering>,
         output: &mut Output,
-        budget: &mut Budget,
+        budget: &mut CleaningBudget,
     ) -> Result<Option<Work>, String> {
         let filter = Filter {
             map: &self.map,
@@ -270,7 +275,14 @@ impl Scan {
                 None => return Ok(Some(Work::Filtering(filtering))),
                 Some(Filtered::Nothing) => return Ok(None),
                 Some(Filtered::All) => stored.bytes.clone(),
-                Some(Filtered::Part(batch)) => batch.bytes().clone(),
+                Some(Filtered::Part(batch)) => {
+                    debug_assert_eq!(
+                        batch.header().last_offset(),
+                        stored.batch.header().last_offset(),
+                        "a compacted batch keeps its last offset"
+                    );
+                    batch.bytes().clone()
+                }
             };
         if let Fate::Marker(Some(entry)) = filtering.fate() {
             output.segment.push_aborted(entry);

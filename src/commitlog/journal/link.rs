@@ -139,6 +139,10 @@ impl JournalLink {
     }
 
     fn enter(&mut self, stage: Stage, segments: &Segments, out: &mut LogEffects) {
+        assert!(
+            stage != Stage::Removing || self.oldest_entry.is_none(),
+            "a marker stays while its segment needs a journal entry"
+        );
         self.stage = stage;
         let (token, directory) = (LogStep(Step::JournalMarker), segments.directory());
         let path = marker_path(directory, self.segment, self.id);
@@ -192,6 +196,7 @@ impl JournalLink {
 
     /// Returns whether the entry is, or will become, the [`Self::oldest_entry`].
     pub(crate) fn on_entry_added(&mut self, journal_position: u64, is_syncing: bool) -> bool {
+        debug_assert!(self.stage == Stage::Ready, "a journal entry refers to a durable marker");
         let oldest = *self.oldest_entry.get_or_insert(journal_position);
         let next = is_syncing.then(|| *self.next_oldest_entry.get_or_insert(journal_position));
         oldest == journal_position || next == Some(journal_position)

@@ -126,6 +126,11 @@ impl Journal {
             parts.extend((self.length > end).then(|| vec![0; (self.length - end) as usize].into()));
         }
         self.head = self.lap_start + end;
+        debug_assert!(end.is_multiple_of(PAGE_BYTES as u64), "a journal is written in whole pages");
+        debug_assert!(
+            self.head - self.tail <= self.capacity,
+            "a block overwrites only released blocks"
+        );
         self.wrap();
         self.is_busy = true;
         let (token, file) = (JournalStep(Step::Write), self.file());

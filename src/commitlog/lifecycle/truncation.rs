@@ -117,6 +117,10 @@ impl Truncation {
         let TruncationPlan { offset, keep, position } = plan;
         tracing::info!(partition = %segments.partition(), %offset, keep, "truncating log");
         let removed = segments.split_off(keep, offset);
+        debug_assert!(
+            segments.last().is_none_or(|last| position <= last.bytes),
+            "a truncation never extends a segment"
+        );
         let emptied = removed.first().map(|it| it.base).filter(|base| keep > 0 && *base <= offset);
         Self {
             stage: Stage::SyncingRenames,

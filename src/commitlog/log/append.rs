@@ -172,6 +172,7 @@ impl Log {
 
     /// Rolls to an empty segment at `base`, which is the new log end. The appender must be idle.
     pub(super) fn roll_empty(&mut self, now: Now, base: Offset, out: &mut LogEffects) {
+        assert!(self.appender.is_idle(), "only a fully written log rolls to an empty segment");
         let has_gap = base > self.end_offset();
         self.roll(now, base);
         if has_gap {
@@ -473,6 +474,7 @@ impl Log {
     /// Every file of the oldest rolled segment is durable.
     fn on_sealed(&mut self, now: Now, out: &mut LogEffects, events: &mut Vec<LogEvent>) {
         let (Rolled { base, index, .. }, segments) = (self.sealer.pop(), &mut self.segments);
+        debug_assert!(!self.syncer.is_marked(base), "no journal entry can change a sealed segment");
         if let Some(at) = segments.index_of(base) {
             segments.at_mut(at).use_index_files(&index);
             let end = self.write_back.log_position(segments, (base, segments[at].bytes));

@@ -258,6 +258,10 @@ impl Log {
     }
 
     fn start_truncation(&mut self, plan: TruncationPlan, is_full: bool) {
+        debug_assert!(
+            self.syncer.oldest_entry().is_none() && !self.syncer.is_in_flight(),
+            "neither a journal entry nor a sync outlasts the start of a truncation"
+        );
         let truncation = Truncation::new(&mut self.segments, plan);
         self.lifecycle.apply(Input::StartTruncation(Box::new(truncation)));
         let (offset, from) = (plan.offset, if is_full { Offset(0) } else { plan.offset });
@@ -436,6 +440,7 @@ impl Log {
             self.lifecycle.apply(Input::Finish);
             self.searcher.cancel_all(self.segments.tuning());
             self.tail.clear();
+            debug_assert_eq!(self.flushed_end_offset(), end_offset, "a closed log is fully synced");
             events.push(LogEvent::Closed { end_offset });
         }
     }

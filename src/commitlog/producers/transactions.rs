@@ -29,7 +29,8 @@ impl Transactions {
             self.open.insert((offset, producer_id));
         }
         let first_offset = begun?;
-        self.open.remove(&(first_offset, producer_id));
+        let was_open = self.open.remove(&(first_offset, producer_id));
+        debug_assert!(was_open, "a transaction holds back the last stable offset until it ends");
         self.ended.insert(last_offset, first_offset);
         let marker = EndTransaction::read(header, records.clone())?;
         let next = self.open.first().map(|(offset, _)| *offset);
@@ -50,12 +51,17 @@ impl Transactions {
         begins: Option<Offset>,
     ) {
         if let Some(offset) = begins {
-            self.open.remove(&(offset, producer_id));
+            let was_open = self.open.remove(&(offset, producer_id));
+            debug_assert!(was_open, "the first batch of a transaction is reverted last");
         }
         if let Some(offset) = begun {
             self.open.insert((offset, producer_id));
         }
         self.ended.remove(&last_offset);
+    }
+
+    pub(super) fn open_count(&self) -> usize {
+        self.open.len()
     }
 
     /// A snapshot held an open transaction.

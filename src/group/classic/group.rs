@@ -282,6 +282,24 @@ impl Group {
     }
 
     pub(crate) fn next_generation(&mut self, now_ms: i64) {
+        debug_assert_eq!(
+            self.state,
+            GroupState::PreparingRebalance,
+            "a generation follows a join phase"
+        );
+        debug_assert_eq!(
+            self.joined,
+            self.members.values().filter(|it| it.awaiting_join.is_some()).count(),
+            "the members that count as joined have a pending JoinGroup"
+        );
+        debug_assert!(
+            self.members.is_empty()
+                || self
+                    .members
+                    .iter()
+                    .any(|(id, it)| self.is_leader(id) && it.awaiting_join.is_some()),
+            "the leader of a generation has joined it"
+        );
         self.generation = self.generation.wrapping_add(1).max(0);
         self.protocol_name = self.select_protocol();
         self.subscribed = self.read_subscriptions();

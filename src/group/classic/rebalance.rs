@@ -67,6 +67,10 @@ impl ClassicGroups {
         let is_initial = group.is_initial;
         let timeout_ms = group.rebalance_timeout_ms();
         group.transition(GroupState::PreparingRebalance, turn.now.wall_ms);
+        debug_assert!(
+            group.members().values().all(|member| member.awaiting_sync.is_none()),
+            "no SyncGroup waits during a join phase"
+        );
         let is_complete = group.has_all_joined();
         self.cancel(sync_timer);
         if is_initial {
@@ -143,6 +147,7 @@ impl ClassicGroups {
             return;
         }
         self.respond_to_joins(turn, id);
+        debug_assert_eq!(self.groups[id].joined(), 0, "no JoinGroup waits after a join phase");
         self.set_sync_timeout(turn.now.mono, id);
     }
 

@@ -58,6 +58,11 @@ impl ClassicGroups {
             given.get(member).map(|part| Bytes::copy_from_slice(part)).unwrap_or_default()
         };
         let group = self.group_mut(id);
+        assert_eq!(
+            group.state,
+            GroupState::CompletingRebalance,
+            "a generation is assigned once, after its join phase"
+        );
         let record = group_metadata(id, group, |member, _| assignment(member));
         if turn.write(&[record]).is_err() {
             tracing::warn!(group = ?id, "assignment exceeds the batch size limit");

@@ -486,6 +486,10 @@ impl<K: Managed> Groups<K> {
     ) -> bool {
         let next = K::reconcile(self.group(cx), cx.image, id, reported, has_resubscribed);
         let Some(next) = next else { return false };
+        debug_assert!(
+            !K::INDEXES_OWNERS || self.group(cx).roster().may_own(id, &next),
+            "a member gets a partition only after its previous owner has released it"
+        );
         self.stage(cx, [Change::Assignment(id.clone(), Some(Arc::new(next)))]);
         true
     }
@@ -565,6 +569,10 @@ impl<K: Managed> Groups<K> {
 
     /// Members that joined or left since the snapshot have bumped the group beyond `epoch`.
     fn set_targets(&mut self, cx: Context<'_>, epoch: i32, mut targets: Targets<K::Unit>) {
+        debug_assert!(
+            (self.group(cx).target_epoch()..=self.group(cx).epoch()).contains(&epoch),
+            "the target epoch never decreases or passes the group epoch"
+        );
         let members = self.group(cx).members();
         targets.retain(|(id, _)| members.contains_key(id));
         tracing::info!(group = ?cx.id, epoch, members = members.len(), changed = targets.len(),

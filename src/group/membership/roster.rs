@@ -79,6 +79,12 @@ impl<D, P: Clone + Ord + Hash> Roster<D, P> {
         self.owners.as_ref().expect("the group type indexes owners").contains_key(partition)
     }
 
+    /// Whether `next` gives the member only partitions that it owns already or that have no owner.
+    pub(crate) fn may_own(&self, id: &Str, next: &Assignment<P>) -> bool {
+        let current = &self.members[id].assignment;
+        next.owned().all(|it| !self.has_owner(&it) || current.owned_since(&it).is_some())
+    }
+
     /// Adds or updates a member. Returns its previous details.
     pub(crate) fn put(
         &mut self,

@@ -71,6 +71,7 @@ impl Sessions {
         if let Some(deadlines) = self.members.remove(key) {
             self.timers.cancel(deadlines.timer.1);
         }
+        debug_assert_eq!(self.timers.len(), self.members.len(), "each session has one timer");
     }
 
     pub(crate) fn next_timer(&self) -> Option<Instant> {

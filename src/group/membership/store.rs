@@ -64,6 +64,10 @@ impl<G: Replicated> Store<G> {
     }
 
     pub(crate) fn mark_written(&mut self, id: &Str, at: Position) {
+        debug_assert!(
+            self.uncommitted.back().is_none_or(|last| last.0 < at),
+            "changes commit in the order of their writes"
+        );
         self.uncommitted.push_back((at, id.clone(), std::mem::take(&mut self.staged)));
     }
 
@@ -73,6 +77,7 @@ impl<G: Replicated> Store<G> {
     }
 
     pub(crate) fn commit(&mut self, position: Position) {
+        debug_assert!(self.staged.is_empty(), "an operation writes or discards what it stages");
         while let Some((_, id, changes)) = self.uncommitted.pop_front_if(|it| it.0 <= position) {
             changes.iter().for_each(|change| apply(&mut self.committed, &id, change));
         }

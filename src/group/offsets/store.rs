@@ -214,6 +214,10 @@ impl Offsets {
             let index = pending.iter().position(|it| it.producer == producer);
             let index = index.expect("the index lists only pending offsets");
             let ended = pending.remove(index);
+            debug_assert!(
+                pending.iter().all(|it| it.producer != producer),
+                "a producer has one pending offset per partition"
+            );
             if is_commit && !ended.is_superseded {
                 supersede(&mut pending[..index]);
                 self.set(at, key.clone(), Some(ended.value));
@@ -265,7 +269,8 @@ impl Offsets {
     fn set_pending(&mut self, at: Option<Position>, key: &OffsetKey, pending: Vec<Pending>) {
         let previous = self.pending.remove(key);
         for old in previous.iter().flatten() {
-            self.pending_by_producer.remove(&(old.producer, key.clone()));
+            let was_indexed = self.pending_by_producer.remove(&(old.producer, key.clone()));
+            debug_assert!(was_indexed, "a marker finds every pending offset of its producer");
         }
         self.pending_by_producer.extend(pending.iter().map(|new| (new.producer, key.clone())));
         if !pending.is_empty() {

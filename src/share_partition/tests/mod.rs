@@ -15,7 +15,7 @@ const LIMITS: Limits = Limits {
     has_dead_letter_topic: false,
 };
 
-const BUDGET: Budget = Budget {
+const BUDGET: AcquisitionBudget = AcquisitionBudget {
     records: 500,
     bytes: u32::MAX,
     batch_size: 500,
@@ -46,7 +46,7 @@ impl Bench {
         Self { partition, limits: LIMITS, log: log.collect() }
     }
 
-    fn acquire(&mut self, member: &str, mut budget: Budget) -> Vec<(i64, i64, i16)> {
+    fn acquire(&mut self, member: &str, mut budget: AcquisitionBudget) -> Vec<(i64, i64, i16)> {
         let find = |offset| self.log.iter().find(|it| it.last >= offset).copied();
         let taken = self.partition.acquire(at(0), &self.limits, &member.into(), &mut budget, find);
         taken.records.iter().map(|it| (it.first.0, it.last.0, it.delivery_count)).collect()
@@ -78,13 +78,16 @@ impl Bench {
 fn the_limits_of_a_fetch_choose_its_records() {
     let cases = [
         (BUDGET, &[(0, 99, 1)][..]),
-        (Budget { records: 11, ..BUDGET }, &[(0, 19, 1)]),
-        (Budget { records: 11, is_record_limit: true, ..BUDGET }, &[(0, 10, 1)]),
-        (Budget { records: 50, batch_size: 15, ..BUDGET }, &[(0, 19, 1), (20, 39, 1), (40, 49, 1)]),
-        (Budget { bytes: 2999, ..BUDGET }, &[(0, 19, 1)]),
-        (Budget { bytes: 1, ..BUDGET }, &[(0, 9, 1)]),
-        (Budget { bytes: 999, has_records: true, ..BUDGET }, &[]),
-        (Budget { records: 0, ..BUDGET }, &[]),
+        (AcquisitionBudget { records: 11, ..BUDGET }, &[(0, 19, 1)]),
+        (AcquisitionBudget { records: 11, is_record_limit: true, ..BUDGET }, &[(0, 10, 1)]),
+        (
+            AcquisitionBudget { records: 50, batch_size: 15, ..BUDGET },
+            &[(0, 19, 1), (20, 39, 1), (40, 49, 1)],
+        ),
+        (AcquisitionBudget { bytes: 2999, ..BUDGET }, &[(0, 19, 1)]),
+        (AcquisitionBudget { bytes: 1, ..BUDGET }, &[(0, 9, 1)]),
+        (AcquisitionBudget { bytes: 999, has_records: true, ..BUDGET }, &[]),
+        (AcquisitionBudget { records: 0, ..BUDGET }, &[]),
     ];
     for (budget, expected) in cases {
         assert_eq!(Bench::new(20).acquire("a", budget), expected, "{budget:?}");

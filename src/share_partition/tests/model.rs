@@ -122,8 +122,13 @@ impl World {
     fn acquire(&mut self, member: &'static str) {
         let (records, is_record_limit) = (1 + self.below(20) as u32, self.random.chance(50));
         let bytes = 100 * (1 + self.below(6) as u32);
-        let mut budget =
-            Budget { records, bytes, batch_size: 6, is_record_limit, has_records: false };
+        let mut budget = AcquisitionBudget {
+            records,
+            bytes,
+            batch_size: 6,
+            is_record_limit,
+            has_records: false,
+        };
         let window_end = self.start + self.limits.record_locks as usize;
         let end = self.partition.end_offset().0 as usize;
         let lowest = (self.start..END).find(|it| self.records[*it].is_acquirable());

@@ -1,6 +1,7 @@
 //! Replication, markers, waiting, failover, timers, limits and the record format.
 
 use base::LeaderEpoch;
+use coordinator::CoordinatorError;
 use protocol::{ErrorCode, ListTransactionsRequest};
 
 use super::harness::{Harness, ID, TIMEOUT_MS, partition, request, request_for};
@@ -290,4 +291,21 @@ fn only_the_oldest_transactions_are_listed() {
     let report = harness.report();
     let listed: Vec<_> = report.oldest.iter().map(|it| it.producer_id.0).collect();
     assert_eq!((report.open, listed), (25, (0..20).collect()));
+}
+
+#[test]
+fn runtime_errors_have_the_codes_of_the_protocol() {
+    let failed = |code: ErrorCode| CoordinatorError::AppendFailed(code.0);
+    for (error, expected) in [
+        (CoordinatorError::Loading, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+        (CoordinatorError::NotCoordinator, ErrorCode::NOT_COORDINATOR),
+        (CoordinatorError::TimedOut, ErrorCode::COORDINATOR_NOT_AVAILABLE),
+        (failed(ErrorCode::NOT_LEADER_OR_FOLLOWER), ErrorCode::NOT_COORDINATOR),
+        (failed(ErrorCode::KAFKA_STORAGE_ERROR), ErrorCode::NOT_COORDINATOR),
+        (failed(ErrorCode::MESSAGE_TOO_LARGE), ErrorCode::UNKNOWN_SERVER_ERROR),
+        (failed(ErrorCode::RECORD_LIST_TOO_LARGE), ErrorCode::UNKNOWN_SERVER_ERROR),
+        (failed(ErrorCode::NOT_ENOUGH_REPLICAS), ErrorCode::COORDINATOR_NOT_AVAILABLE),
+    ] {
+        assert_eq!(ErrorCode(error.code()), expected, "{error:?}");
+    }
 }
