@@ -1,4 +1,5 @@
-// Drives the console of the secured cluster that tests/blackbox/cases/commands/console.rs has prepared.
+// Drives the console of the secured cluster that tests/blackbox/cases/commands/console.rs has
+// prepared.
 
 import assert from "node:assert/strict";
 import { launch, openPage } from "./browser.js";
