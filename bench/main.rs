@@ -21,7 +21,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Measure the summary rows and regenerate docs/benchmarks.md.
+    /// Run the benchmark suite and regenerate its pages.
     Suite(suite::Options),
     /// Count instructions, allocations, system calls and wakeups per request.
     Counts(suite::counts::Options),

@@ -1,4 +1,4 @@
-//! `bench suite`: runs the rows of the benchmark page, one cluster at a time, and renders it.
+//! `bench suite`: runs the rows of the benchmark pages, one cluster at a time, and renders them.
 
 mod acls;
 mod backlog;
@@ -44,8 +44,8 @@ use loadgen::number;
 
 use self::java::Java;
 use self::rows::{
-    COUNTS, FLEET_RELEASE, GLOMMIO_3, Job, Order, ROWS, Row, SOAK, backend_jobs, id, release,
-    shard_jobs, sustained_jobs,
+    COUNTS, FLEET_RELEASE, GLOMMIO_3, HEADLINES, Job, Order, QUESTIONS, ROWS, Row, SOAK,
+    backend_jobs, id, release, shard_jobs, shown_jobs, sustained_jobs,
 };
 use self::session::Session;
 use self::store::{Measurement, Store};
@@ -54,28 +54,32 @@ use crate::machine::{machine, memory_bytes, pin_client, reserve_memory_beyond};
 use crate::servers::Target;
 
 const SMOKE_MEMORY_MB: u32 = 1_000;
+/// The directories of `target` that identify a build.
+const BUILDS: [&str; 4] = ["release", "dist", "pgo", "sim"];
 
 /// Options of `bench suite`.
 #[derive(Debug, clap::Parser)]
 pub struct Options {
-    /// Run only these rows, `backends`, `counts`, `sustained`, `shards`, `tiered` or `soak`.
+    /// Run only these rows, `questions` (docs/benchmarks.md), `headlines` (the README's table),
+    /// `backends`, `counts`, `sustained`, `shards`, `tiered` or `soak`.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
     /// Servers to measure. The others keep their stored results.
     #[arg(long, value_delimiter = ',', default_value = "bare,corelane,kafka")]
     #[arg(value_parser = ["bare", "corelane", "kafka"])]
     targets: Vec<String>,
-    /// A binary of release 486841b, for the rows that compare with it. Without one, that release
+    /// A binary of release 0.1.1, for the rows that compare with it. Without one, that release
     /// keeps its stored results.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
-    /// The same for release 80138bd9, which the row `fleet-release` compares with.
+    /// The same for release 0.2.0, which the row `fleet-release` compares with.
     #[arg(long, value_name = "FILE")]
     fleet_baseline: Option<PathBuf>,
     /// A binary with the feature `glommio`. Without one, that backend keeps its stored results.
     #[arg(long, value_name = "FILE")]
     glommio: Option<PathBuf>,
-    /// Add this to the commit of each result, if the binaries are not `dist` builds.
+    /// The name of the build in the results [default: `release`, or a given binary's directory if
+    /// that is `release`, `dist`, `pgo` or `sim`].
     #[arg(long, value_name = "NAME")]
     build: Option<String>,
     /// Skip what has a successful stored result.
@@ -126,6 +130,23 @@ impl Options {
             None => self.glommio.as_deref().filter(|_| setup.name == GLOMMIO_3.name),
         }
     }
+
+    /// The name of the build that a setup runs, if it is known. `chosen` is `CORELANE_BIN`.
+    fn build_name(&self, setup: &Setup, chosen: Option<&Path>) -> Option<&str> {
+        let by_path = match self.binary(setup).or(chosen) {
+            Some(binary) => {
+                BUILDS.into_iter().find(|name| binary.parent().is_some_and(|it| it.ends_with(name)))
+            }
+            None => Some("release"),
+        };
+        self.build.as_deref().or(by_path)
+    }
+
+    /// The machine, and the memory if the options change it.
+    fn machine(&self) -> String {
+        let sized = if self.reserve_memory { "" } else { "sustained runs sized for only " };
+        machine() + &self.memory.map(|it| format!(", {sized}{it} MB of memory")).unwrap_or_default()
+    }
 }
 
 /// Measures, stores and prints each result, and keeps the pages current.
@@ -153,14 +174,15 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     fs::create_dir_all(&logs).map_err(|error| format!("{}: {error}", logs.display()))?;
     let limit = options.memory.filter(|_| options.reserve_memory);
     let _reserve = limit.map(|it| reserve_memory_beyond(u64::from(it) * 1_000_000)).transpose()?;
-    let machine = machine() + &limit.map(|it| format!(", {it} MB of memory")).unwrap_or_default();
+    let (machine, chosen) = (options.machine(), env::var_os("CORELANE_BIN").map(PathBuf::from));
     let mut runner = Runner { options, store: &store, print, logs, testbed: None, java: None };
     let (started, commit, mut failed) = (Instant::now(), commit(), Vec::new());
     let run = UNIX_EPOCH.elapsed().ok().map(|it| it.as_secs());
     for (index, job @ (load, setup)) in jobs.iter().enumerate() {
         let name = format!("{} on {}", load.name, setup.name);
         print(&format!("[{} s, {}/{}] {name}", started.elapsed().as_secs(), index + 1, jobs.len()));
-        let build = options.build.as_ref().map(|name| format!("+{name}")).unwrap_or_default();
+        let build = options.build_name(setup, chosen.as_deref());
+        let build = build.map(|name| format!("+{name}")).unwrap_or_default();
         let commit = release(setup).unwrap_or(&commit).to_owned() + &build;
         let result = Measurement { machine: machine.clone(), commit, run, ..runner.run(*job) };
         print(&format!("    result: {} {}", number(result.figure(load.column)), load.unit));
@@ -168,14 +190,14 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
         store.put(load.name, setup.name, passes.median_with(*job, result))?;
         page::publish(&output, &store)?;
         let uses = |row: &Row, job: &Job| row.jobs().any(|own| id(&own) == id(job));
-        for row in ROWS.iter().filter(|row| uses(row, job)) {
-            if !jobs[index + 1..].iter().any(|later| uses(row, later)) {
-                print(&page::result_line(row, &store));
-            }
+        let mut complete = ROWS.to_vec();
+        complete.retain(|row| uses(row, job) && !jobs[index + 1..].iter().any(|it| uses(row, it)));
+        if !complete.is_empty() {
+            print(&page::result_table(&store, &complete));
         }
     }
     page::publish(&output, &store)?;
-    print(&format!("\n{}\n{}", page::result_table(&store), page::goal_table(&store)));
+    print(&page::goal_table(&store)?);
     print(&format!("Wrote the pages in {}", output.display()));
     if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join(", "))) }
 }
@@ -186,6 +208,8 @@ fn plan(options: &Options) -> Result<Vec<Job>, String> {
     let sustained = sustained_jobs().into_iter().map(|(_, job)| job).collect();
     let counts = COUNTS.map(|(_, job)| job).to_vec();
     let tables = [
+        ("questions", shown_jobs(QUESTIONS)),
+        ("headlines", shown_jobs(HEADLINES)),
         ("backends", backend_jobs().map(|(_, jobs)| jobs).concat()),
         ("counts", with_baselines(counts)),
         ("sustained", with_baselines(sustained)),
@@ -306,15 +330,13 @@ impl Runner<'_> {
     }
 }
 
-/// The commit of the checkout, with a suffix if the binary is that of `cargo xtask dist --pgo`.
+/// The commit of the checkout.
 fn commit() -> String {
     let mut git = Command::new("git");
     git.args(["rev-parse", "--short", "HEAD"]).current_dir(workspace_root());
     let output = git.output().ok().filter(|output| output.status.success());
     let commit = output.map(|it| String::from_utf8_lossy(&it.stdout).trim().to_owned());
-    let binary = env::var_os("CORELANE_BIN").and_then(|it| fs::canonicalize(it).ok());
-    let is_pgo = binary.is_some() && binary == fs::canonicalize(harness::pgo_binary()).ok();
-    commit.unwrap_or("unknown".into()) + if is_pgo { "+pgo" } else { "" }
+    commit.unwrap_or("unknown".into())
 }
 
 #[cfg(test)]
@@ -355,6 +377,35 @@ mod tests {
         let sustained = planned("suite --only sustained").unwrap();
         assert!(sustained.contains(&("undisturbed", "corelane-retention")));
         assert!(planned("suite --only rf3").unwrap_err().contains("there are sustained-peak, "));
+    }
+
+    #[test]
+    fn the_headlines_and_the_questions_run_only_what_they_show_or_need() {
+        let headlines = planned("suite --only headlines").unwrap();
+        let loads = ["sustained-peak", "sustained-latency", "rf3-bulk", "leader-killed", "memory"];
+        assert_eq!(Vec::from_iter(headlines.iter().map(|(load, _)| *load)), loads.repeat(2));
+        let questions = planned("suite --only questions").unwrap();
+        assert!(headlines.iter().all(|job| questions.contains(job)));
+        assert!(questions.iter().all(|(_, setup)| *setup != "bare"));
+        let sustained = questions.iter().filter(|(_, setup)| *setup == "corelane-retention");
+        assert_eq!(
+            Vec::from_iter(sustained.map(|(load, _)| *load)).join(" "),
+            "sustained-peak sustained-latency undisturbed cold-replay catch-up wide-peak wide-tail"
+        );
+    }
+
+    #[test]
+    fn a_result_names_the_build_that_ran() {
+        for (line, chosen, expected) in [
+            ("suite", None, Some("release")),
+            ("suite", Some("target/pgo/corelane"), Some("pgo")),
+            ("suite", Some("/usr/bin/corelane"), None),
+            ("suite --build quick", Some("target/sim/corelane"), Some("quick")),
+            ("suite --glommio other/sim/corelane", None, Some("sim")),
+        ] {
+            let options = Options::parse_from(line.split(' '));
+            assert_eq!(options.build_name(&GLOMMIO_3, chosen.map(Path::new)), expected, "{line}");
+        }
     }
 
     #[test]

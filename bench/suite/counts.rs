@@ -92,7 +92,7 @@ type Counts = BTreeMap<String, f64>;
 /// Options of `bench counts`.
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// The binary to count. It needs its symbols [default: CORELANE_BIN, or a `dist` build].
+    /// The binary to count. It needs its symbols [default: CORELANE_BIN, or a `release` build].
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Count only these requests.
@@ -131,7 +131,9 @@ pub fn run(options: &Options, print: &dyn Fn(&str)) -> Result<(), String> {
         print(&format!("\n{heading}\n{RULE}"));
         for &request in requests {
             let counts = count(&mut testbed, request, options.requests, options.keep.as_deref())?;
-            table_lines(request, &counts).iter().for_each(|line| print(line));
+            for cells in role_cells(request, &counts) {
+                print(&format!("| {request} | {cells} |"));
+            }
             exceeded.extend(budgets::exceeded(&budgets, request, &counts));
         }
     }
@@ -146,12 +148,12 @@ pub(super) fn measure(session: &mut Session<'_>, request: Request) -> Result<Mea
     Ok(Measurement { table: vec![counts], ..Measurement::of(value) })
 }
 
-/// A line under [`HEADING`] for each node that takes part in the request.
-pub(super) fn table_lines(request: Request, counts: &Counts) -> Vec<String> {
+/// The cells under [`HEADING`], but the first, for each node that takes part in the request.
+pub(super) fn role_cells(request: Request, counts: &Counts) -> Vec<String> {
     let line = |role| {
         let cells =
             measures(request).map(|it| number(counts.get(&format!("{role} {it}")).copied()));
-        format!("| {request} | {role} | {} |", cells.join(" | "))
+        format!("{role} | {}", cells.join(" | "))
     };
     request.roles().iter().map(line).collect()
 }

@@ -20,9 +20,9 @@ use crate::cluster::Roles::{Broker, Combined};
 use crate::servers::Target;
 use crate::sustained::Figures;
 
-/// The commit of the release that some rows compare with.
-pub(super) const OLD_RELEASE: &str = "486841b";
-/// The same for the fleet's goal.
+/// The commit of release 0.1.1, which some rows compare with.
+const OLD_RELEASE: &str = "486841b";
+/// The commit of release 0.2.0, which the fleet's goal compares with.
 pub(super) const FLEET_RELEASE: &str = "80138bd9";
 
 /// Something to measure on a running cluster.
@@ -51,7 +51,7 @@ pub(super) enum Order {
 
 pub(super) type Job = (Load, Setup);
 
-/// A line of the result table.
+/// A measurement and what it is compared with. Its title must be clear without the other rows.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row {
     /// Its name for `--only`.
@@ -77,11 +77,16 @@ pub(super) enum Bound {
 }
 
 pub(super) const ROWS: &[Row] = &[
-    versus("Sustained: peak throughput", SUSTAINED_PEAK, CORELANE_RETENTION, KAFKA_RETENTION)
-        .minimal(SUSTAINED_PEAK)
-        .goal(AtLeast(3.0)),
     versus(
-        "Sustained at half of Kafka's peak: end-to-end p99",
+        "Sustained writes, RF 3: peak throughput",
+        SUSTAINED_PEAK,
+        CORELANE_RETENTION,
+        KAFKA_RETENTION,
+    )
+    .minimal(SUSTAINED_PEAK)
+    .goal(AtLeast(3.0)),
+    versus(
+        "Sustained writes at half of Kafka's peak: end-to-end p99",
         SUSTAINED_LATENCY,
         CORELANE_RETENTION,
         KAFKA_RETENTION,
@@ -89,26 +94,44 @@ pub(super) const ROWS: &[Row] = &[
     .needs((SUSTAINED_PEAK, KAFKA_RETENTION))
     .minimal(SUSTAINED_LATENCY)
     .goal(AtMost(0.1)),
-    beside_backlog("The same beside a cold consumer: produce p99", COLD_REPLAY),
-    beside_backlog("The same beside a new replica: produce p99", CATCH_UP),
-    alone("Sustained at half the peak: p99 against a typical second", TAIL, CORELANE_RETENTION)
-        .needs((SUSTAINED_PEAK, CORELANE_RETENTION))
-        .minimal(TAIL)
-        .goal(AtMost(3.0)),
-    alone("The same with 600 partitions", WIDE_TAIL, CORELANE_RETENTION)
-        .needs((WIDE_PEAK, CORELANE_RETENTION))
-        .minimal(WIDE_TAIL)
-        .goal(AtMost(3.0)),
-    alone("RF 3, one Produce request: leader", COUNT_PRODUCE, COUNTED)
+    beside_backlog(
+        "Sustained writes beside a consumer reading from disk: produce p99",
+        COLD_REPLAY,
+    ),
+    beside_backlog("Sustained writes beside an unthrottled new replica: produce p99", CATCH_UP),
+    alone(
+        "Sustained writes at half the peak: p99 against a typical second's",
+        TAIL,
+        CORELANE_RETENTION,
+    )
+    .needs((SUSTAINED_PEAK, CORELANE_RETENTION))
+    .minimal(TAIL)
+    .goal(AtMost(3.0)),
+    alone(
+        "Sustained writes to 600 partitions at half the peak: p99 against a typical second's",
+        WIDE_TAIL,
+        CORELANE_RETENTION,
+    )
+    .needs((WIDE_PEAK, CORELANE_RETENTION))
+    .minimal(WIDE_TAIL)
+    .goal(AtMost(3.0)),
+    alone(
+        "Sustained writes to 600 partitions with small segments, at half the peak: end-to-end p99",
+        WIDE_TAIL.column("p99", "ms"),
+        CORELANE_RETENTION,
+    )
+    .named("wide-p99")
+    .needs((WIDE_PEAK, CORELANE_RETENTION)),
+    alone("RF 3, one Produce request: leader's instructions", COUNT_PRODUCE, COUNTED)
         .named("leader-instructions")
         .goal(AtMost(30_000.0)),
-    alone("The same: follower", FOLLOWER_INSTRUCTIONS, COUNTED)
+    alone("RF 3, one Produce request: follower's instructions", FOLLOWER_INSTRUCTIONS, COUNTED)
         .named("follower-instructions")
         .goal(AtMost(12_000.0)),
-    alone("The same: leader's allocations", LEADER_ALLOCATIONS, COUNTED)
+    alone("RF 3, one Produce request: leader's allocations", LEADER_ALLOCATIONS, COUNTED)
         .named("leader-allocations")
         .goal(AtMost(8.0)),
-    alone("The same: follower's allocations", FOLLOWER_ALLOCATIONS, COUNTED)
+    alone("RF 3, one Produce request: follower's allocations", FOLLOWER_ALLOCATIONS, COUNTED)
         .named("follower-allocations")
         .goal(AtMost(3.0)),
     versus("One offset commit: coordinator's instructions", COUNT_COMMIT, COUNTED, OLD_COUNTED)
@@ -125,24 +148,34 @@ pub(super) const ROWS: &[Row] = &[
     ZSTD_ROW.against_bare("bare-zstd").goal(AtMost(1.3)),
     SMALL_ROW,
     SMALL_ROW.against_bare("bare-small").goal(AtMost(2.0)),
-    alone("The same beside 3,000 idle partitions", RF3_IDLE, CORELANE_3)
+    alone("RF 3, unbatched 100 B records beside 3,000 idle partitions: CPU", RF3_IDLE, CORELANE_3)
         .against((RF3_SMALL, CORELANE_3), "without them")
         .goal(AtMost(1.25)),
     versus("RF 3, 600 partitions, 10,000 records/s: CPU", RF3_WIDE, CORELANE_3, OLD_3)
         .goal(AtMost(0.5)),
     FLEET_ROW,
     FLEET_ROW
-        .against((FLEET, OLD_FLEET), FLEET_RELEASE)
+        .against((FLEET, OLD_FLEET), "release 0.2.0")
         .named("fleet-release")
         .in_one_run()
         .goal(AtMost(0.6)),
-    versus("RF 3 with a consumer: peak throughput", RF3_PEAK, CORELANE_3, KAFKA_3),
-    versus("RF 3 at half of Kafka's peak: end-to-end p99", RF3_LATENCY, CORELANE_3, KAFKA_3)
-        .needs((RF3_PEAK, KAFKA_3))
-        .goal(AtMost(0.2)),
+    versus("RF 3, short rounds: peak throughput", RF3_PEAK, CORELANE_3, KAFKA_3),
+    versus(
+        "RF 3, short rounds at half of Kafka's peak: end-to-end p99",
+        RF3_LATENCY,
+        CORELANE_3,
+        KAFKA_3,
+    )
+    .needs((RF3_PEAK, KAFKA_3))
+    .goal(AtMost(0.2)),
     versus("RF 3, 2 ms between brokers: produce p50", ZONES, CORELANE_ZONES, KAFKA_ZONES),
-    versus("The same: produce p99", ZONES.column(native::P99, "ms"), CORELANE_ZONES, KAFKA_ZONES)
-        .named("zones-p99"),
+    versus(
+        "RF 3, 2 ms between brokers: produce p99",
+        ZONES.column(native::P99, "ms"),
+        CORELANE_ZONES,
+        KAFKA_ZONES,
+    )
+    .named("zones-p99"),
     alone("RF 3, 48 partitions, `flush.messages=1`: produce p99", SYNCED, CORELANE_3)
         .against((UNSYNCED, CORELANE_3), "without syncs")
         .minimal(MINIMAL_SYNCED)
@@ -150,12 +183,12 @@ pub(super) const ROWS: &[Row] = &[
     versus("RF 3, `kill -9` of a leader: producer's longest wait", KILL, CORELANE_3, KAFKA_3)
         .goal(AtMost(0.1)),
     versus("One node, 1 KB records: CPU", BULK, CORELANE_1, BARE).goal(AtMost(1.2)),
-    versus("One node, 100 B, `batch.size=1`: CPU", SMALL, CORELANE_1, KAFKA_1).goal(AtMost(0.2)),
-    alone("The same with 10,000 ACLs", ACLS, AUTHORIZER)
+    versus("One node, unbatched 100 B records: CPU", SMALL, CORELANE_1, KAFKA_1).goal(AtMost(0.2)),
+    alone("One node, unbatched 100 B records, 10,000 ACLs: CPU", ACLS, AUTHORIZER)
         .against((SMALL, CORELANE_1), "no authorizer")
         .goal(AtMost(1.03)),
     cores("cores-bulk", "One node on two cores, 1 KB records: CPU", BULK),
-    cores("cores-small", "One node on two cores, 100 B: CPU", SMALL),
+    cores("cores-small", "One node on two cores, unbatched 100 B records: CPU", SMALL),
     alone("A request for 64 partitions on 64 shards: CPU", WIDE_CPU, SHARDS_64)
         .against((WIDE_CPU, SHARDS_2), "2 shards")
         .named("shards-wide")
@@ -175,23 +208,28 @@ pub(super) const ROWS: &[Row] = &[
     large_metadata("metadata", "The metadata of 100,000 partitions: restart", METADATA),
     large_metadata(
         "metadata-creation",
-        "The same: creating a topic",
+        "The metadata of 100,000 partitions: creating a topic",
         METADATA.column(metadata::CREATION, "ms"),
     ),
-    large_metadata("metadata-memory", "The same: memory", METADATA.column(metadata::MEMORY, "MB")),
+    large_metadata(
+        "metadata-memory",
+        "The metadata of 100,000 partitions: memory",
+        METADATA.column(metadata::MEMORY, "MB"),
+    ),
     alone("Longest controller election beside a saturating load", ELECTION, CORELANE_4)
         .goal(AtMost(1_000.0)),
-    versus("TLS produce, 1 KB records: CPU", TLS_PRODUCE, CORELANE_TLS, KAFKA_TLS)
+    versus("One node, producing 1 KB records over TLS: CPU", TLS_PRODUCE, CORELANE_TLS, KAFKA_TLS)
         .goal(AtMost(0.5)),
-    versus("TLS fetch, 1 KB records: CPU", TLS_FETCH, CORELANE_TLS, KAFKA_TLS).goal(AtMost(0.5)),
+    versus("One node, fetching 1 KB records over TLS: CPU", TLS_FETCH, CORELANE_TLS, KAFKA_TLS)
+        .goal(AtMost(0.5)),
     alone("Produce p99 beside 500 TLS handshakes/s", HANDSHAKES, CORELANE_TLS)
         .against((NO_HANDSHAKES, CORELANE_TLS), "without them")
         .goal(AtMost(2.0)),
     alone("Memory of an idle TLS connection", TLS_IDLE, CORELANE_TLS).goal(AtMost(32.0)),
-    alone("RF 3, 100 B, `batch.size=1`, on epoll: CPU", EPOLL_SMALL, EPOLL_3)
+    alone("RF 3, unbatched 100 B records, on epoll: CPU", EPOLL_SMALL, EPOLL_3)
         .against((EPOLL_SMALL, CORELANE_3), "io_uring")
         .goal(AtMost(1.3)),
-    on_glommio("glommio", "The same on glommio", EPOLL_SMALL),
+    on_glommio("glommio", "RF 3, unbatched 100 B records, on glommio: CPU", EPOLL_SMALL),
     on_glommio("glommio-bulk", "RF 3, 1 KB records, on glommio: CPU", BACKEND_BULK),
     on_glommio("glommio-paced", "RF 3, 5,000 records/s, on glommio: CPU", BACKEND_PACED),
     alone("One core, 500 keyed producers, with metrics", METRICS, ADMIN_PINNED)
@@ -202,69 +240,113 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtMost(1.1)),
     versus("Consumer group heartbeats", HEARTBEATS, CORELANE_GROUPS, KAFKA_GROUPS)
         .goal(AtLeast(5.0)),
-    versus("RF 3: offset commits", COMMITS, CORELANE_GROUPS, KAFKA_GROUPS).goal(AtLeast(5.0)),
+    versus("RF 3, 500 consumers: offset commits", COMMITS, CORELANE_GROUPS, KAFKA_GROUPS)
+        .goal(AtLeast(5.0)),
     versus("RF 3: share consumption", SHARE, CORELANE_GROUPS, KAFKA_GROUPS).goal(AtLeast(3.0)),
     versus("RF 3, Zipf keys, three groups: end-to-end p99", FAN_OUT, CORELANE_GROUPS, KAFKA_GROUPS),
-    versus("The same: CPU", FAN_OUT_CPU, CORELANE_GROUPS, KAFKA_GROUPS).named("fan-out-cpu"),
+    versus("RF 3, Zipf keys, three groups: CPU", FAN_OUT_CPU, CORELANE_GROUPS, KAFKA_GROUPS)
+        .named("fan-out-cpu"),
     versus("RF 3: a group drains a backlog", DRAIN, CORELANE_GROUPS, KAFKA_GROUPS),
-    versus("RF 3, commits every 100 ms: end-to-end p99", TXN_STREAM, CORELANE_TXN_3, KAFKA_TXN_3),
+    versus("RF 3, transactions of 100 ms: end-to-end p99", TXN_STREAM, CORELANE_TXN_3, KAFKA_TXN_3),
     versus("1,000 members converge on 10,000 partitions", CONVERGE, CORELANE_LARGE, KAFKA_LARGE)
         .goal(AtMost(1.0)),
-    alone("The same: memory growth", GROUP_MEMORY, CORELANE_LARGE).goal(AtMost(50.0)),
-    alone("The same: longest hold of the shard", GROUP_HOLD, LARGE_PINNED).goal(AtMost(5.0)),
+    alone("A group of 1,000 members: memory growth", GROUP_MEMORY, CORELANE_LARGE)
+        .goal(AtMost(50.0)),
+    alone("A group of 1,000 members: longest hold of the shard", GROUP_HOLD, LARGE_PINNED)
+        .goal(AtMost(5.0)),
     versus("RF 3, 100 transactional producers", TXN_100, CORELANE_TXN_3, KAFKA_TXN_3)
         .named("txn-rf3-100")
         .goal(AtLeast(5.0)),
-    visibility("txn-rf3-100-p99", TXN_100, CORELANE_TXN_3, KAFKA_TXN_3),
+    visibility(
+        "txn-rf3-100-p99",
+        "RF 3, 100 transactional producers: p99 to visibility",
+        TXN_100,
+        CORELANE_TXN_3,
+        KAFKA_TXN_3,
+    ),
     versus("RF 3, one transactional producer", TXN_1, CORELANE_TXN_3, KAFKA_TXN_3)
         .named("txn-rf3-1")
         .goal(AtLeast(5.0)),
-    visibility("txn-rf3-1-p99", TXN_1, CORELANE_TXN_3, KAFKA_TXN_3),
+    visibility(
+        "txn-rf3-1-p99",
+        "RF 3, one transactional producer: p99 to visibility",
+        TXN_1,
+        CORELANE_TXN_3,
+        KAFKA_TXN_3,
+    ),
     versus("One node, 100 transactional producers", TXN_100, CORELANE_TXN_1, KAFKA_TXN_1)
         .named("txn-rf1-100")
         .goal(AtLeast(5.0)),
-    visibility("txn-rf1-100-p99", TXN_100, CORELANE_TXN_1, KAFKA_TXN_1),
+    visibility(
+        "txn-rf1-100-p99",
+        "One node, 100 transactional producers: p99 to visibility",
+        TXN_100,
+        CORELANE_TXN_1,
+        KAFKA_TXN_1,
+    ),
     versus("One node, one transactional producer", TXN_1, CORELANE_TXN_1, KAFKA_TXN_1)
         .named("txn-rf1-1")
         .goal(AtLeast(5.0)),
-    visibility("txn-rf1-1-p99", TXN_1, CORELANE_TXN_1, KAFKA_TXN_1),
+    visibility(
+        "txn-rf1-1-p99",
+        "One node, one transactional producer: p99 to visibility",
+        TXN_1,
+        CORELANE_TXN_1,
+        KAFKA_TXN_1,
+    ),
     alone("100,000 transactional ids: memory growth", TXN_IDS, CORELANE_IDS).goal(AtMost(100.0)),
-    alone("The same: reload", TXN_IDS.column(transactions::RELOAD, "ms"), CORELANE_IDS)
-        .named("txn-reload")
-        .goal(AtMost(1_000.0)),
+    alone(
+        "100,000 transactional ids: reload",
+        TXN_IDS.column(transactions::RELOAD, "ms"),
+        CORELANE_IDS,
+    )
+    .named("txn-reload")
+    .goal(AtMost(1_000.0)),
     alone("Planning a rebalance of 200 brokers and 200,000 partitions", PLAN, CORELANE_1)
         .goal(AtMost(1_000.0)),
-    planned("plan-slice", "The same: longest slice", balancing::SLICE, "ms").goal(AtMost(20.0)),
+    planned("plan-slice", "Rebalance plan: longest slice of planning", balancing::SLICE, "ms")
+        .goal(AtMost(20.0)),
     planned(
         "plan-counts",
-        "The same: spread of leaders and replicas",
+        "Rebalance plan: spread of leaders and replicas",
         balancing::COUNT_SPREAD,
         "partitions",
     )
     .goal(AtMost(1.0)),
-    planned("plan-bytes", "The same: bytes, furthest from the mean", balancing::BYTE_SPREAD, "%")
-        .goal(AtMost(10.0)),
+    planned(
+        "plan-bytes",
+        "Rebalance plan: a broker's bytes, furthest from the mean",
+        balancing::BYTE_SPREAD,
+        "%",
+    )
+    .goal(AtMost(10.0)),
     planned(
         "plan-copied",
-        "The same: data moved against a lower bound",
+        "Rebalance plan: data moved against a lower bound",
         balancing::COPIED,
         "times",
     )
     .goal(AtMost(1.2)),
-    planned("plan-again", "The same: a second plan", balancing::FURTHER_MOVES, "moves")
-        .goal(AtMost(0.0)),
-    alone("RF 3 during a rebalance: produce p99", REBALANCE, CORELANE_GROWN)
+    planned(
+        "plan-again",
+        "Rebalance plan: moves left for a second plan",
+        balancing::FURTHER_MOVES,
+        "moves",
+    )
+    .goal(AtMost(0.0)),
+    alone("RF 3, a rebalance from three nodes to four: produce p99", REBALANCE, CORELANE_GROWN)
         .against((REBALANCE.column(balancing::QUIET_P99, "ms"), CORELANE_GROWN), "before it")
         .goal(AtMost(2.0)),
     alone("Tiering to S3 at RF 3 and 25 MB/s: produce p99", TIERED_P99, S3_3)
         .against((TIERED_P99.column(tiered::WITHOUT_UPLOADS, "ms"), S3_3), "without tiering")
         .goal(AtMost(1.2)),
-    versus("Upload to a directory: CPU", UPLOAD, CORELANE_TIERED, KAFKA_TIERED).goal(AtMost(0.5)),
-    alone("Upload to S3: CPU", UPLOAD, S3_1).named("tiered-upload-s3"),
-    versus("Replay from a directory", REPLAY, CORELANE_TIERED, KAFKA_TIERED)
+    versus("Tiering to a directory: upload CPU", UPLOAD, CORELANE_TIERED, KAFKA_TIERED)
+        .goal(AtMost(0.5)),
+    alone("Tiering to S3: upload CPU", UPLOAD, S3_1).named("tiered-upload-s3"),
+    versus("Tiered replay from a directory", REPLAY, CORELANE_TIERED, KAFKA_TIERED)
         .named("tiered-replay")
         .goal(AtLeast(2.0)),
-    alone("Replay from S3 that responds 30 ms late", LATE_REPLAY, S3_1)
+    alone("Tiered replay from S3 that responds 30 ms late", LATE_REPLAY, S3_1)
         .against((REPLAY, S3_1), "on time")
         .goal(AtLeast(0.8)),
     alone("100 remote readers, 100,000 remote segments: peak memory", TIERED_MEMORY, S3_1)
@@ -282,11 +364,31 @@ const BULK_ROW: Row = replicated("RF 3, 1 KB records, full speed: CPU", RF3_BULK
 const PACED_ROW: Row = replicated("RF 3, 5,000 records/s, `linger.ms=0`: CPU", RF3_PACED);
 const LZ4_ROW: Row = replicated("RF 3, JSON with lz4: CPU", RF3_LZ4);
 const ZSTD_ROW: Row = replicated("RF 3, JSON with zstd: CPU", RF3_ZSTD);
-const SMALL_ROW: Row = replicated("RF 3, 100 B, `batch.size=1`: CPU", RF3_SMALL);
+const SMALL_ROW: Row = replicated("RF 3, unbatched 100 B records: CPU", RF3_SMALL);
 const FLEET_ROW: Row = replicated("RF 3, 100 producers on 1,000 partitions: CPU", FLEET);
 
+/// The table of `docs/benchmarks.md`: a user's question, and the name of the row that answers it.
+pub(super) const QUESTIONS: &[(&str, &str)] = &[
+    ("How much can a cluster write?", SUSTAINED_PEAK.name),
+    ("What is the tail latency?", SUSTAINED_LATENCY.name),
+    ("Does a lagging consumer slow producers?", COLD_REPLAY.name),
+    ("Does rebuilding a replica slow producers?", CATCH_UP.name),
+    ("What if many segments roll at once?", "wide-p99"),
+    ("What does syncing every record cost?", SYNCED.name),
+    ("How much CPU does bulk traffic need?", RF3_BULK.name),
+    ("How much CPU do small requests need?", RF3_SMALL.name),
+    ("How much CPU does encrypted traffic need?", TLS_PRODUCE.name),
+    ("How efficient are consumer groups?", COMMITS.name),
+    ("How efficient are transactions?", "txn-rf3-100"),
+    ("How much memory does a node start with?", MEMORY.name),
+    ("How long does a failover take?", KILL.name),
+    ("How long does crash recovery take?", RESTART.name),
+    ("Does adding a broker slow producers?", REBALANCE.name),
+    ("Does tiered storage slow producers?", TIERED_P99.name),
+];
+
 /// The README's table: a title, and the name of a row that compares with Kafka.
-pub(super) const HEADLINES: [(&str, &str); 5] = [
+pub(super) const HEADLINES: &[(&str, &str)] = &[
     ("Sustained throughput, three replicas, one consumer", SUSTAINED_PEAK.name),
     ("End-to-end p99 at half of Kafka's sustained throughput", SUSTAINED_LATENCY.name),
     ("CPU of three nodes, 1 KB records at full speed", RF3_BULK.name),
@@ -551,6 +653,12 @@ pub(super) const COUNTS: [(Request, Job); 4] = [
 pub(super) const SOAK: Job =
     (last("soak", "MB", soak::run), Setup { name: "corelane-soak", ..CORELANE_RETENTION });
 
+/// The jobs that [`QUESTIONS`] or [`HEADLINES`] show, each after the one that it needs.
+pub(super) fn shown_jobs(lines: &[(&str, &str)]) -> Vec<Job> {
+    let rows = lines.iter().map(|(_, name)| Row::by_name(name));
+    rows.flat_map(|row| row.needs.into_iter().chain(row.compared())).collect()
+}
+
 /// The lines of the table of sustained runs, each with its title.
 pub(super) fn sustained_jobs() -> Vec<(&'static str, Job)> {
     let (all, own) =
@@ -558,8 +666,8 @@ pub(super) fn sustained_jobs() -> Vec<(&'static str, Job)> {
     let loads = [
         ("Full speed", SUSTAINED_PEAK, all),
         ("Half of Kafka's peak", SUSTAINED_LATENCY, all),
-        ("The same beside a cold consumer", COLD_REPLAY, own),
-        ("The same beside a new replica", CATCH_UP, own),
+        ("Half of Kafka's peak, beside a cold consumer", COLD_REPLAY, own),
+        ("Half of Kafka's peak, beside a new replica", CATCH_UP, own),
         ("Half of Corelane's peak", TAIL, own),
         ("600 partitions, full speed", WIDE_PEAK, own),
         ("600 partitions, half of Corelane's peak", WIDE_TAIL, own),
@@ -629,7 +737,7 @@ pub(super) const fn alone(title: &'static str, load: Load, setup: Setup) -> Row 
 }
 
 pub(super) const fn versus(title: &'static str, load: Load, setup: Setup, other: Setup) -> Row {
-    let label = if other.is_old_release { OLD_RELEASE } else { other.target.name() };
+    let label = if other.is_old_release { "release 0.1.1" } else { other.target.name() };
     alone(title, load, setup).against((load, other), label)
 }
 
@@ -648,9 +756,15 @@ const fn on_glommio(name: &'static str, title: &'static str, load: Load) -> Row 
         .goal(AtMost(1.6))
 }
 
-const fn visibility(name: &'static str, load: Load, setup: Setup, kafka: Setup) -> Row {
+const fn visibility(
+    name: &'static str,
+    title: &'static str,
+    load: Load,
+    setup: Setup,
+    kafka: Setup,
+) -> Row {
     let p99 = load.column(transactions::VISIBLE_P99, "ms");
-    versus("The same: p99 to visibility", p99, setup, kafka).named(name).goal(AtMost(0.33))
+    versus(title, p99, setup, kafka).named(name).goal(AtMost(0.33))
 }
 
 const fn beside_backlog(title: &'static str, load: Load) -> Row {
@@ -666,6 +780,11 @@ const fn cores(name: &'static str, title: &'static str, load: Load) -> Row {
 }
 
 impl Row {
+    /// The row of a question or a headline.
+    pub(super) fn by_name(name: &str) -> &'static Self {
+        ROWS.iter().find(|row| row.name == name).expect("the pages name only rows that exist")
+    }
+
     pub(super) const fn against(self, job: Job, label: &'static str) -> Self {
         Self { baseline: Some((job, label)), ..self }
     }
@@ -698,8 +817,12 @@ impl Row {
 
     /// In the order in which they must run.
     pub(super) fn jobs(&self) -> impl Iterator<Item = Job> {
-        let baseline = self.baseline.map(|(job, _)| job);
-        [self.needs, baseline, Some(self.subject), self.minimal].into_iter().flatten()
+        self.needs.into_iter().chain(self.compared()).chain(self.minimal)
+    }
+
+    /// The baseline, if there is one, and the subject.
+    pub(super) fn compared(&self) -> impl Iterator<Item = Job> {
+        self.baseline.map(|(job, _)| job).into_iter().chain([self.subject])
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) struct Measurement {
     /// Lines of a detail table, by column.
     pub(super) table: Vec<BTreeMap<String, f64>>,
     pub(super) machine: String,
-    /// The commit of the checkout.
+    /// The commit of the checkout, then `+` and the name of the build if that is known.
     pub(super) commit: String,
     /// When its run of the suite started, in seconds since 1970.
     pub(super) run: Option<u64>,
