@@ -1,7 +1,9 @@
 //! The API table of broker listeners, and the handlers of all APIs except Produce and Fetch.
 //!
-//! A handler reads metadata and sends messages through its `Exchange`. This crate is optimised for
-//! size.
+//! A handler reads metadata and sends messages through its `Exchange`.
+//!
+//! Depends on: `broker_shard`, which runs the handlers and has those of Produce and Fetch.
+//! Deliberately absent: I/O, and the state of partitions and groups, which their owners keep.
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;

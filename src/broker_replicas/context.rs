@@ -8,7 +8,7 @@ use metadata::{Image, Topic};
 use protocol::ErrorCode;
 use shard_messages::{Message, MoveNotice, PartitionKey, Published, QuorumRequest, Reply, Request};
 
-use crate::files::Files;
+use crate::files::PendingFileSteps;
 use crate::mail::{Mail, Requester};
 use crate::setup::Setup;
 
@@ -18,7 +18,7 @@ pub struct Context<'a> {
     pub now: Now,
     pub effects: &'a mut Effects<Message>,
     pub mail: &'a mut Mail,
-    pub files: &'a mut Files,
+    pub files: &'a mut PendingFileSteps,
     pub setup: &'a Setup,
     /// The latest metadata and placement; `None` until the metadata log is loaded.
     pub view: Option<&'a Published>,

@@ -82,17 +82,17 @@ pub enum MoveStep {
 
 /// The file effects in flight.
 #[derive(Debug)]
-pub struct Files {
+pub struct PendingFileSteps {
     steps: Slab<FileStep>,
 }
 
-impl Default for Files {
+impl Default for PendingFileSteps {
     fn default() -> Self {
         Self { steps: Slab::new(FILE_STEPS_MAX) }
     }
 }
 
-impl Files {
+impl PendingFileSteps {
     /// Submits `effect`. Its outcome is routed by the step that `name` returns.
     #[inline(always)]
     pub fn file<T>(

@@ -25,7 +25,7 @@ use shard_messages::{
 
 use crate::budgets::{Budgets, Resources};
 use crate::context::Context;
-use crate::files::Files;
+use crate::files::PendingFileSteps;
 use crate::inter_broker::InterBrokerClient;
 use crate::mail::Mail;
 use crate::setup::{LogDirectorySetup, Setup};
@@ -60,7 +60,7 @@ pub struct Fixture {
     pub effects: Effects<Message>,
     now: Now,
     mail: Mail,
-    files: Files,
+    files: PendingFileSteps,
 }
 
 impl Fixture {
@@ -83,7 +83,7 @@ impl Fixture {
             effects: Effects::new(),
             now: Now { mono: Instant::ZERO, wall_ms: 0 },
             mail: Mail::new(ShardId(0)),
-            files: Files::default(),
+            files: PendingFileSteps::default(),
         }
     }
 

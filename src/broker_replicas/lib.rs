@@ -1,7 +1,9 @@
-//! The replicas of a data shard, their logs and their replication, and the context that all of the
-//! shard's components share.
+//! The replicas of a data shard: their logs and disk scheduling (`logs`), appends, reads and high
+//! watermarks (`replicas`), and fetches from leaders and ISR changes (`replication`). It also has
+//! the context, the budgets and the inter-broker client that all of the shard's components share.
 //!
-//! Every record passes through this crate, so it is optimised for speed.
+//! Depends on: `commitlog` for a single log, `replication_rules` for a partition's ISR, and
+//! `tiering` for remote reads. Deliberately absent: I/O, client connections and the coordinators.
 
 #![allow(
     missing_docs,

@@ -1,7 +1,9 @@
 //! The components of a data shard besides its replicas: cluster membership, log directories,
 //! coordinators, transactions, share groups and tiered storage.
 //!
-//! Produce and Fetch requests do not pass through them, so this crate is optimised for size.
+//! Depends on: `broker_replicas`, to which it connects the state machines of `group`, `txn`,
+//! `share_state`, `share_partition` and `tiering`. Deliberately absent: I/O, request handlers, and
+//! the order in which the components run, which `broker_shard` fixes.
 
 #![allow(
     missing_docs,

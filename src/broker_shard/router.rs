@@ -43,10 +43,6 @@ use crate::reporter::{Reporter, Sources};
 use crate::scheduler::{Scheduler, Task};
 use crate::shard_mover::ShardMover;
 
-/// The ids of the requests for checkpoints that truncations and deletions wait for.
-const TRUNCATION_CHECKPOINT: Token = Token::from_bits(0);
-const DELETION_CHECKPOINT: Token = Token::from_bits(1);
-
 /// The components, kept apart from the fields that a [`Context`] borrows.
 #[derive(Debug)]
 pub(super) struct Router {
@@ -236,7 +232,7 @@ impl Router {
             self.log_starts.process_responses(cx, &mut self.client, &mut self.replicas);
             self.route_transaction_results(cx);
             self.route_share_results(cx);
-            self.coordinators.end_of_turn(cx, &mut self.replicas);
+            self.coordinators.end_of_turn(cx, &mut self.replicas.coordinator_logs());
         }
         if let Some(change) = self.mover.leaving() {
             self.advance_departure(cx, change);
@@ -263,7 +259,7 @@ impl Router {
             self.background.wake();
         }
         if self.background.is_awake() {
-            self.coordinators.poll(cx, &mut self.replicas);
+            self.coordinators.poll(cx, &mut self.replicas.coordinator_logs());
             self.report(cx);
         }
     }
@@ -365,7 +361,7 @@ impl Router {
         handlers.on_time(cx, node);
         self.replicas.on_time(cx);
         self.shares.on_time(cx.now.mono);
-        self.coordinators.on_time(cx, &mut self.replicas);
+        self.coordinators.on_time(cx, &mut self.replicas.coordinator_logs());
         self.markers.on_time(cx);
         self.verifications.on_time(cx);
         self.persister.on_time(cx);
@@ -382,11 +378,13 @@ impl Router {
                     self.log_dir_manager.collect_positions(cx, task == Task::Checkpoint);
                 }
                 Task::Checkpoint | Task::HighWatermarkCheckpoint => {}
-                Task::CacheRelease => self.replicas.release_caches(cx),
-                Task::Retention | Task::UrgentRetention => self.replicas.apply_retention(),
+                Task::CacheRelease => self.replicas.log_manager_mut().release_caches(cx.setup),
+                Task::Retention | Task::UrgentRetention => {
+                    self.replicas.log_manager_mut().apply_retention()
+                }
                 Task::Cleaning if self.lifecycle.is_stopping() => {}
-                Task::Cleaning => self.replicas.start_cleaning(),
-                Task::ProducerExpiration => self.replicas.expire_producers(),
+                Task::Cleaning => self.replicas.log_manager_mut().start_cleaning(),
+                Task::ProducerExpiration => self.replicas.log_manager_mut().expire_producers(),
                 Task::IsrShrink => self.replicas.shrink_isrs(cx),
             }
         }

@@ -2,7 +2,7 @@
 
 use base::{Duration, Instant, Now, Random};
 use broker_replicas::context::Context;
-use broker_replicas::files::Files;
+use broker_replicas::files::PendingFileSteps;
 use broker_replicas::mail::Mail;
 use broker_replicas::setup::Setup;
 use io_api::{Effect, Effects, Event, FileOutcome, IoRates, IoSample, Machine, SocketId, Token};
@@ -17,7 +17,7 @@ pub struct Shard {
     setup: Setup,
     view: Option<Published>,
     mail: Mail,
-    files: Files,
+    files: PendingFileSteps,
     /// The wake-up that the driver has been asked for.
     wake_at: Instant,
     /// Whether this turn has done more than account for sent bytes.
@@ -31,7 +31,7 @@ impl Shard {
         Self {
             view: None,
             mail: Mail::new(setup.shard),
-            files: Files::default(),
+            files: PendingFileSteps::default(),
             wake_at: Instant::FAR_FUTURE,
             has_turn_work: false,
             router: Router::new(&setup, apis, random),
@@ -140,7 +140,7 @@ impl Machine for Shard {
     }
 
     fn schedule_io(&mut self, now: Instant, sample: &IoSample) -> Option<&IoRates> {
-        Some(self.router.replicas.schedule_io(&self.setup, now, sample))
+        Some(self.router.replicas.log_manager_mut().schedule_io(&self.setup, now, sample))
     }
 
     fn held(&self) -> Vec<(&'static str, u64)> {

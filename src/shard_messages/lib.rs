@@ -2,7 +2,10 @@
 //!
 //! A request carries the sender's token and gets exactly one final reply; a notification gets none.
 //! A message holds its lane slot only until it is received. The [`Placement`] is published with the
-//! metadata image. The crates `broker` and `quorum` handle the messages.
+//! metadata image.
+//!
+//! Depends on: `metadata`, `protocol`, and the components whose types the messages carry.
+//! Deliberately absent: the handling of the messages, which is in `broker_shard` and `quorum`.
 
 mod connections;
 mod listener;
@@ -11,6 +14,7 @@ mod partition;
 mod parts;
 mod placement;
 mod quorum;
+mod receiver;
 mod registration;
 mod remote_log;
 mod session;
@@ -30,6 +34,7 @@ pub use partition::*;
 pub use parts::Parts;
 pub use placement::{PartitionKey, Placement, ShardMove};
 pub use quorum::{ProducerIdBlock, QuorumReply, QuorumRequest};
+pub use receiver::ReplyReceiver;
 pub use registration::Registration;
 pub use remote_log::TieringNotice;
 pub use session::{SentOffsets, SessionFetch, SessionPartition, SessionReport, SessionSlot};

@@ -27,7 +27,7 @@ use crate::share::{ShareAction, ShareMember, ShareReply};
 pub enum Message {
     /// A request. It gets exactly one reply unless it is a notification.
     Request {
-        /// The sender's token, which the reply repeats.
+        /// The sender's token, which the reply repeats. See [`crate::ReplyReceiver`].
         id: Token,
         /// The request.
         body: Request,

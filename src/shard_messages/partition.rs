@@ -67,7 +67,7 @@ pub struct Appended {
     pub details: Option<Box<AppendErrorDetails>>,
 }
 
-/// What a client is told about a failed append besides its error code.
+/// The details of a failed append that a client receives besides the error code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendErrorDetails {
     /// The error message.
@@ -320,28 +320,15 @@ impl Fetched {
     }
 }
 
-/// A typed operation on one partition. It travels as an [`Operation`], and its result is an
-/// [`OperationOutput`] or an error code.
-pub trait PartitionOperation: Into<Operation> + 'static {
-    /// What it returns on success.
-    type Output: 'static;
-
-    /// Unwraps the owner's output.
-    ///
-    /// # Panics
-    /// If that belongs to another operation.
-    fn output(output: OperationOutput) -> Self::Output;
-}
-
 macro_rules! operations {
     ($($name:ident => $output:ty,)*) => {
-        /// Any [`PartitionOperation`].
+        /// An operation on one partition. [`crate::typed`] pairs each with its output.
         #[derive(Clone, Debug)]
         pub enum Operation {
             $(#[doc = concat!("See [`", stringify!($name), "`].")] $name($name),)*
         }
 
-        /// The output of any [`PartitionOperation`].
+        /// The output of an [`Operation`] that has succeeded.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub enum OperationOutput {
             $(#[doc = concat!("See [`", stringify!($name), "`].")] $name($output),)*
@@ -350,17 +337,6 @@ macro_rules! operations {
         $(impl From<$name> for Operation {
             fn from(operation: $name) -> Self {
                 Self::$name(operation)
-            }
-        }
-
-        impl PartitionOperation for $name {
-            type Output = $output;
-
-            fn output(output: OperationOutput) -> $output {
-                match output {
-                    OperationOutput::$name(output) => output,
-                    other => base::unexpected(&other),
-                }
             }
         })*
     };

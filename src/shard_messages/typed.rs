@@ -18,10 +18,11 @@ use protocol::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::*;
 use txn::{Request as TxnRequest, Response as TxnReply};
 
-use crate::message::{CoordinatorRequest, Reply, Request};
+use crate::message::{CheckpointReport, CoordinatorRequest, Reply, Request};
 use crate::partition::{
-    AppendRequest, AppendResult, FetchParams, Fetched, LogSize, Operation, OperationOutput,
-    PartitionOperation, RemotePartition, ReplicaMove,
+    ActiveProducer, AppendRequest, AppendResult, DeleteRecords, DescribeProducers, EpochEnd,
+    FetchParams, Fetched, FindEpochEnd, FoundOffset, ListOffset, LogSize, Operation,
+    OperationOutput, RemotePartition, ReplicaMove, WriteMarker,
 };
 use crate::placement::PartitionKey;
 use crate::quorum::{ProducerIdBlock, QuorumReply, QuorumRequest};
@@ -95,6 +96,7 @@ typed! {
     Vec<CoordinatorRequest<share_state::Request>> => Vec<share_state::Response>, ShareState;
     Vec<share_state::Request> => Vec<share_state::Response>,
         (it => Request::SharePersister(it), Reply::ShareState(it) => it);
+    CheckpointReport => Offset, (it => Request::Checkpoints(it), Reply::Checkpointed(it) => it);
     LogSizes => Vec<LogSize>, (_ => Request::LogSizes, Reply::LogSizes(it) => it);
     RecentTraffic => Vec<telemetry::TrafficSample>,
         (_ => Request::RecentTraffic, Reply::RecentTraffic(it) => it);
@@ -106,6 +108,15 @@ typed! {
         Reply::Session(None) => SessionReply::Expired,
         Reply::SessionUpdate(it) => SessionReply::Update(it)
     );
+}
+
+typed! {
+    Operation => OperationOutput;
+    ListOffset => FoundOffset, ListOffset;
+    FindEpochEnd => EpochEnd, FindEpochEnd;
+    DeleteRecords => Offset, DeleteRecords;
+    DescribeProducers => Vec<ActiveProducer>, DescribeProducers;
+    WriteMarker => (), WriteMarker;
 }
 
 typed! {
@@ -172,15 +183,15 @@ typed! {
 type Operations = Vec<(PartitionKey, Operation)>;
 type TxnRequests = Vec<CoordinatorRequest<TxnRequest>>;
 
-impl<O: PartitionOperation> TypedRequest for Vec<(PartitionKey, O)> {
-    type Reply = Vec<Result<O::Output, ErrorCode>>;
+impl<O: TypedRequest<Operation>> TypedRequest for Vec<(PartitionKey, O)> {
+    type Reply = Vec<Result<O::Reply, ErrorCode>>;
 
     fn pack(self) -> Request {
-        Request::Partitions(self.into_iter().map(|(key, it)| (key, it.into())).collect())
+        Request::Partitions(self.into_iter().map(|(key, it)| (key, it.pack())).collect())
     }
 
     fn unpack(reply: Reply) -> Self::Reply {
-        Operations::unpack(reply).into_iter().map(|result| result.map(O::output)).collect()
+        Operations::unpack(reply).into_iter().map(|result| result.map(O::unpack)).collect()
     }
 }
 

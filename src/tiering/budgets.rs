@@ -5,7 +5,7 @@ use base::{Burst, Duration, Instant, Loan, MemoryWaiter, RateWaiter, SharedMemor
 use crate::host::Settings;
 use crate::outage::Outage;
 
-/// What the managers of a node share. Clones refer to the same limits.
+/// The limits that the managers of a node share. Clones refer to the same limits.
 #[derive(Clone, Debug)]
 pub struct TaskBudgets {
     pub(crate) copies: SharedMemory,
@@ -44,7 +44,7 @@ impl Slots {
         Self { waiter: pool.waiter(), reserved: None }
     }
 
-    /// Whether it has a slot for the next task. If not, it waits for one.
+    /// Reserves a slot for the next task. Without a free one, it queues and returns false.
     pub(crate) fn reserve(&mut self, now: Instant) -> bool {
         let is_due = self.retry_at().is_none_or(|at| at <= now);
         if self.reserved.is_none() && (is_due || self.waiter.memory().available() > 0) {
@@ -58,7 +58,7 @@ impl Slots {
         self.reserved.take().unwrap_or_else(|| self.waiter.memory().charge(1))
     }
 
-    /// No task waits any more.
+    /// Returns the reserved slot and leaves the queue, because no task waits any more.
     pub(crate) fn cancel(&mut self) {
         self.reserved = None;
         self.waiter.cancel();
@@ -99,7 +99,7 @@ impl CopyQuota {
         }
     }
 
-    /// No copy waits any more.
+    /// Refunds the reservation and leaves the queue, because no copy waits any more.
     pub(crate) fn cancel(&mut self) {
         if std::mem::take(&mut self.is_paid) {
             self.waiter.rate().refund(self.estimate_bytes);

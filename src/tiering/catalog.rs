@@ -12,7 +12,7 @@ use std::sync::Arc;
 use base::{Duration, Instant, Offset, PartitionIndex, ShardId, SortedMap, SortedSet};
 use io_api::{Tunable, Tuning};
 
-use crate::host::{Answer, Asker, Host, Query};
+use crate::host::{Query, QueryResult, ReaderId, TieringHost};
 use crate::mirror::{Subscription, Subscriptions, Update};
 use crate::record::{METADATA_TOPIC, metadata_partition};
 use crate::replay::{Indexes, Replay};
@@ -21,7 +21,8 @@ use crate::snapshot::SnapshotWriter;
 
 /// Failed rounds in a row before a warning. A few are normal while a leader changes.
 const FAILURES_BEFORE_WARNING: u64 = 30;
-/// Loads at a time, each until its snapshot is saved. They hold other brokers' segments too.
+/// The limit on concurrent loads, each of which counts until its snapshot is saved. It bounds
+/// memory, because a load also holds the segments of other brokers.
 const LOADS_MAX: Tunable = Tunable::new("remote metadata loads", 1, 4);
 
 #[derive(Debug)]
@@ -33,16 +34,16 @@ pub(crate) struct Catalog {
     /// The feeds in [`Phase::Queued`], and the number in [`Phase::Loading`].
     queued: VecDeque<PartitionIndex>,
     loads: usize,
-    /// The first is being encoded, or saved.
+    /// The snapshots to write. The first is being encoded or saved.
     snapshots: VecDeque<SnapshotWriter>,
     is_saving: bool,
-    survey: Option<Survey>,
+    scan: Option<Scan>,
     unsent: SortedMap<ShardId, Vec<Update>>,
 }
 
-/// The result of [`Catalog::request_survey`].
+/// The result of [`Catalog::request_scan`].
 #[derive(Debug)]
-pub(crate) struct Survey {
+pub(crate) struct Scan {
     pub(crate) partition: PartitionIndex,
     /// `None` if the round has failed.
     pub(crate) indexes: Option<Indexes>,
@@ -50,15 +51,15 @@ pub(crate) struct Survey {
 
 #[derive(Debug, Default)]
 struct Feed {
-    /// While a partition changes its shard, both can be subscribed.
+    /// The subscribers. While a partition moves, its old and its new shard can both be among them.
     members: SortedMap<(Key, ShardId), Member>,
     current: Option<Replay>,
-    /// `current` serves the members until this replaces it.
+    /// The load in progress. `current` serves the members until this replaces it.
     loading: Option<Replay>,
     phase: Phase,
     /// Whether the next round, or the current one, is for the sweeper.
-    wants_survey: bool,
-    is_surveying: bool,
+    wants_scan: bool,
+    is_scanning: bool,
     /// The next round waits for this image.
     image_offset: Option<Offset>,
     /// The numbers of the last round that began and of the last that succeeded.
@@ -75,7 +76,8 @@ enum Phase {
     #[default]
     Idle,
     Following,
-    /// A load first needs an answer from the leader, so that a silent one delays no other load.
+    /// A load first needs a response from the leader, so that an unresponsive leader delays no
+    /// other load.
     Probing,
     Queued,
     Loading,
@@ -100,7 +102,7 @@ impl Catalog {
             loads: 0,
             snapshots: VecDeque::new(),
             is_saving: false,
-            survey: None,
+            scan: None,
             unsent: SortedMap::new(),
         }
     }
@@ -127,14 +129,14 @@ impl Catalog {
     }
 
     /// Asks for all indexes of a partition of the metadata topic, from a round that begins later.
-    /// There is one survey at a time.
-    pub(crate) fn request_survey(&mut self, partition: PartitionIndex) {
-        self.feeds.entry(partition).or_default().wants_survey = true;
+    /// Only one scan runs at a time.
+    pub(crate) fn request_scan(&mut self, partition: PartitionIndex) {
+        self.feeds.entry(partition).or_default().wants_scan = true;
         self.due.insert(partition);
     }
 
-    pub(crate) fn take_survey(&mut self) -> Option<Survey> {
-        self.survey.take()
+    pub(crate) fn take_scan(&mut self) -> Option<Scan> {
+        self.scan.take()
     }
 
     pub(crate) fn poll_all(&mut self) {
@@ -143,10 +145,10 @@ impl Catalog {
     }
 
     pub(crate) fn has_work(&self) -> bool {
-        self.survey.is_some() || (!self.snapshots.is_empty() && !self.is_saving)
+        self.scan.is_some() || (!self.snapshots.is_empty() && !self.is_saving)
     }
 
-    pub(crate) fn advance(&mut self, host: &mut dyn Host, tuning: Tuning) {
+    pub(crate) fn advance(&mut self, host: &mut dyn TieringHost, tuning: Tuning) {
         self.begin_rounds(host);
         self.begin_loads(host, tuning);
         if let Some(writer) = self.snapshots.front_mut().filter(|_| !self.is_saving)
@@ -165,25 +167,30 @@ impl Catalog {
         self.is_saving = false;
     }
 
-    pub(crate) fn on_answer(&mut self, host: &mut dyn Host, asker: Asker, answer: Answer) {
-        let feed = self.feeds.get_mut(&asker.partition).expect("a feed outlives its round");
-        let result = match (feed.phase, answer) {
-            (Phase::Probing, Answer::Failed(error)) => Some(Err(error)),
+    pub(crate) fn on_result(
+        &mut self,
+        host: &mut dyn TieringHost,
+        reader: ReaderId,
+        result: QueryResult,
+    ) {
+        let feed = self.feeds.get_mut(&reader.partition).expect("a feed outlives its round");
+        let result = match (feed.phase, result) {
+            (Phase::Probing, QueryResult::Failed(error)) => Some(Err(error)),
             (Phase::Probing, _) => {
-                feed.loading.get_or_insert_with(|| Replay::new(asker));
+                feed.loading.get_or_insert_with(|| Replay::new(reader));
                 feed.phase = Phase::Queued;
-                self.queued.push_back(asker.partition);
+                self.queued.push_back(reader.partition);
                 None
             }
-            (_, answer) => feed.replay().on_answer(host, answer),
+            (_, result) => feed.replay().on_result(host, result),
         };
         if let Some(result) = result {
-            self.end_round(host, asker.partition, result);
+            self.end_round(host, reader.partition, result);
         }
     }
 
     /// A feed that is in a round, or lacks its image, stays due.
-    fn begin_rounds(&mut self, host: &mut dyn Host) {
+    fn begin_rounds(&mut self, host: &mut dyn TieringHost) {
         let mut failures = Vec::new();
         self.due.retain(|partition| match self.feeds.get_mut(partition) {
             Some(it) if it.phase == Phase::Idle && it.image_offset <= Some(host.image_offset()) => {
@@ -198,7 +205,7 @@ impl Catalog {
     }
 
     /// A load waits for the snapshot of the previous one, which saves it the download.
-    fn begin_loads(&mut self, host: &mut dyn Host, tuning: Tuning) {
+    fn begin_loads(&mut self, host: &mut dyn TieringHost, tuning: Tuning) {
         let is_saved = |it: &PartitionIndex| self.snapshots.iter().all(|of| of.partition() != *it);
         while !self.queued.is_empty()
             && self.loads + self.snapshots.len() < LOADS_MAX.count(tuning)
@@ -212,14 +219,19 @@ impl Catalog {
         }
     }
 
-    fn end_round(&mut self, host: &dyn Host, partition: PartitionIndex, of: Result<(), String>) {
+    fn end_round(
+        &mut self,
+        host: &dyn TieringHost,
+        partition: PartitionIndex,
+        of: Result<(), String>,
+    ) {
         let feed = self.feeds.get_mut(&partition).expect("a feed outlives its round");
         let was_load = std::mem::take(&mut feed.phase) == Phase::Loading;
         self.loads -= usize::from(was_load);
         let loaded = feed.loading.take_if(|_| was_load && of.is_ok());
-        if std::mem::take(&mut feed.is_surveying) {
+        if std::mem::take(&mut feed.is_scanning) {
             let indexes = loaded.as_ref().map(|it| it.indexes().clone());
-            self.survey = Some(Survey { partition, indexes });
+            self.scan = Some(Scan { partition, indexes });
         }
         if let Some(replay) = loaded.as_ref().filter(|it| it.needs_snapshot()) {
             let indexes = replay.indexes().iter();
@@ -244,7 +256,7 @@ impl Catalog {
 }
 
 impl Feed {
-    /// Returns what a new member can have at once.
+    /// Returns the first update for a new member, if one is available without another round.
     fn subscribe(&mut self, shard: ShardId, partition: PartitionId, ticket: u64) -> Option<Update> {
         let (key, round) = (partition.key(), self.started + 1);
         let new = || Member { partition, ticket, round, sent: Update::unloaded(key) };
@@ -259,7 +271,7 @@ impl Feed {
 
     fn is_needed(&self) -> bool {
         self.phase != Phase::Idle
-            || self.wants_survey
+            || self.wants_scan
             || !self.members.is_empty()
             || self.current.as_ref().is_some_and(|it| !it.indexes().is_empty())
     }
@@ -270,27 +282,32 @@ impl Feed {
 
     fn begin_round(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         partition: PartitionIndex,
     ) -> Result<(), String> {
         (self.started, self.started_at) = (self.started + 1, host.now().mono);
-        self.is_surveying = std::mem::take(&mut self.wants_survey);
+        self.is_scanning = std::mem::take(&mut self.wants_scan);
         let topic = host.metadata_topic()?;
         self.loading.take_if(|it| it.position().topic != topic);
         let is_complete = self.current.as_ref().is_some_and(|it| {
             it.position().topic == topic && !self.members.keys().any(|(key, _)| it.skips(*key))
         });
-        if is_complete && self.loading.is_none() && !self.is_surveying {
+        if is_complete && self.loading.is_none() && !self.is_scanning {
             self.phase = Phase::Following;
             self.replay().begin_round(host);
         } else {
             self.phase = Phase::Probing;
-            host.ask(Asker { topic, partition }, Query::Latest);
+            host.read_metadata(ReaderId { topic, partition }, Query::Latest);
         }
         Ok(())
     }
 
-    fn end_round(&mut self, host: &dyn Host, partition: PartitionIndex, of: Result<(), String>) {
+    fn end_round(
+        &mut self,
+        host: &dyn TieringHost,
+        partition: PartitionIndex,
+        of: Result<(), String>,
+    ) {
         self.duration = host.now().mono.since(self.started_at);
         let describe = |error| format!("cannot read {METADATA_TOPIC}-{partition}: {error}").into();
         self.error = of.err().map(describe);

@@ -12,7 +12,7 @@ use crate::segment::{Key, PartitionId};
 
 /// The shard's logs, its view of the cluster, and its I/O. Each request has exactly one outcome,
 /// within a deadline, which the host passes to the manager later.
-pub trait Host {
+pub trait TieringHost {
     /// The time of this step.
     fn now(&self) -> Now;
 
@@ -20,7 +20,7 @@ pub trait Host {
     fn replica(&self, key: Key) -> Option<Replica<'_>>;
     /// The size of a replica's local segments that start at or after `offset`.
     fn local_bytes_from(&self, key: Key, offset: Offset) -> u64;
-    /// Whether it has closed segments above the highest remote offset.
+    /// Whether the replica has closed segments above the highest remote offset.
     fn has_copy_lag(&self, key: Key) -> bool;
     /// Lets local retention delete the segments that end at or below `offset`.
     fn set_highest_remote_offset(&mut self, key: Key, offset: Option<Offset>);
@@ -33,7 +33,8 @@ pub trait Host {
 
     /// Whether the epochs of the local segment with `offset` were compared with its batches.
     fn has_checked_epochs(&self, key: Key, offset: Offset) -> bool;
-    /// Compares them, and repairs the replica's lineage. The replica changes afterwards.
+    /// Compares that segment's epochs with its batches, and repairs the replica's lineage. The
+    /// replica changes afterwards.
     fn check_epochs(&mut self, key: Key, offset: Offset);
 
     /// Whether the image has the topic.
@@ -57,7 +58,7 @@ pub trait Host {
     fn publish(&mut self, shard: ShardId, updates: Vec<Update>);
 
     /// Reads from a partition of the metadata topic, or from its snapshot.
-    fn ask(&mut self, asker: Asker, query: Query);
+    fn read_metadata(&mut self, reader: ReaderId, query: Query);
     /// Appends records that share a partition of the metadata topic as one batch,
     /// with `acks=all` and without retries.
     fn write(&mut self, task: Token, records: &[Record]);
@@ -86,9 +87,9 @@ pub struct Settings {
     pub backoff_max: Duration,
     /// The fraction by which the delay varies.
     pub backoff_jitter: f64,
-    /// The node's copies at a time.
+    /// The limit on the node's concurrent copies.
     pub copies_max: usize,
-    /// The node's deletions at a time.
+    /// The limit on the node's concurrent deletions.
     pub deletions_max: usize,
     /// The broker's copy quota in bytes a second.
     pub copy_rate: Option<f64>,
@@ -119,7 +120,7 @@ pub struct Replica<'a> {
     pub has_open_transaction: bool,
 }
 
-/// The result of [`Host::closed_segment`].
+/// The result of [`TieringHost::closed_segment`].
 #[derive(Debug)]
 pub enum Candidate {
     /// The segment is active, or ends above the last stable offset.
@@ -135,9 +136,9 @@ pub enum Candidate {
     },
 }
 
-/// Identifies a [`Query`]. Each asker has at most one in progress.
+/// The reader of one partition of the metadata topic. It has at most one [`Query`] in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Asker {
+pub struct ReaderId {
     /// The id of the metadata topic.
     pub topic: TopicId,
     /// Its partition.
@@ -159,7 +160,7 @@ pub enum Query {
 
 /// The outcome of a [`Query`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum QueryResult {
     /// Batches, of which the last may be incomplete.
     Bytes(Bytes),
     /// The earliest or latest offset.

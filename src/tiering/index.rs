@@ -103,8 +103,8 @@ impl SegmentIndex {
         })
     }
 
-    /// The offset after the last finished segment whose deletion has begun. It tells records that
-    /// were deleted from those whose metadata is lost.
+    /// The offset after the last finished segment whose deletion has begun. It distinguishes
+    /// records that were deleted from those whose metadata is lost.
     pub(crate) fn deleted_end(&self) -> Offset {
         self.deleted_end
     }
@@ -147,14 +147,6 @@ impl SegmentIndex {
     ) -> impl Iterator<Item = Located<'a>> {
         let next = move |previous: &Located<'_>| self.find(lineage, previous.last_offset.plus(1));
         std::iter::successors(self.find(lineage, offset), next)
-    }
-
-    /// A finished segment in which `offset` has `epoch`, for a follower that has no lineage yet.
-    /// It prefers the newest leader's and then the shortest, whose end is least likely to have
-    /// been truncated by an unclean election.
-    pub fn find_in_epoch(&self, epoch: LeaderEpoch, offset: Offset) -> Option<&Segment> {
-        let found = self.covering(offset).filter(|it| it.epoch_at(offset) == Some(epoch));
-        found.max_by_key(|it| (it.last_epoch(), Reverse(it.end_offset)))
     }
 
     /// What the store needs to find a segment's objects.

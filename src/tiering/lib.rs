@@ -24,11 +24,12 @@ mod retention;
 mod segment;
 mod segment_list;
 mod snapshot;
+mod store_client;
 mod sweeper;
 mod tasks;
 
 pub use budgets::TaskBudgets;
-pub use host::{Answer, Asker, Candidate, Host, Query, Replica, Settings};
+pub use host::{Candidate, Query, QueryResult, ReaderId, Replica, Settings, TieringHost};
 pub use index::{Located, SegmentIndex};
 pub use lineage::Lineage;
 pub use manager::{Completion, Handover, RemoteLogManager, Status};
@@ -36,6 +37,7 @@ pub use mirror::{Subscriptions, Update};
 pub use policy::Policy;
 pub use record::{Change, METADATA_TOPIC, Record, metadata_partition};
 pub use segment::{Key, PartitionId, Segment, SegmentState};
+pub use store_client::StoreClient;
 
 #[cfg(test)]
 mod tests {

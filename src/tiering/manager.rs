@@ -16,7 +16,7 @@ use telemetry::{CopyDelay, Latency, RemoteCounters, RemoteSizes, TieringReport};
 
 use crate::budgets::{CopyQuota, TaskBudgets};
 use crate::catalog::Catalog;
-use crate::host::{Answer, Asker, Host, Settings};
+use crate::host::{QueryResult, ReaderId, Settings, TieringHost};
 use crate::index::SegmentIndex;
 use crate::mirror::{Entry, Mirror, Subscriptions, Update};
 use crate::partition::Partition;
@@ -29,44 +29,44 @@ use crate::tasks::{Origin, Outcome, Tasks};
 const TICK_MAX: Duration = Duration::from_secs(1);
 /// The work of each kind in one turn, roughly in microseconds.
 const COST_PER_TURN: Tunable = Tunable::new("tiering turn", 1, 256);
-/// The cost of looking at a partition or an answer, apart from its size.
+/// The cost of visiting a partition or handling a completion, apart from its size.
 const COST_MIN: usize = 4;
 const SEGMENTS_PER_COST: usize = 64;
 const BYTES_PER_COST: usize = 256;
 /// How long [`RemoteLogManager::hold`] lasts.
 const HOLD_DURATION: Duration = Duration::from_secs(5);
 
-/// The outcome of a request to the [`Host`].
+/// The outcome of a request to the [`TieringHost`].
 #[derive(Debug)]
 pub enum Completion {
-    /// Of [`Host::ask`].
-    Answered(Asker, Answer),
-    /// Of [`Host::write`], with the error if it failed.
+    /// The result of [`TieringHost::read_metadata`].
+    Queried(ReaderId, QueryResult),
+    /// [`TieringHost::write`] has ended, with the error if it failed.
     Written(Token, Option<String>),
-    /// Of [`Host::store`].
+    /// The result of [`TieringHost::store`].
     Stored(Token, RemoteResult<RemoteOutcome>),
-    /// Of [`Host::refresh_image`]: whether it succeeded.
+    /// Whether [`TieringHost::refresh_image`] has succeeded.
     ImageRefreshed(bool),
-    /// Of [`Host::save_snapshot`]. A failure only makes the next replay longer.
+    /// [`TieringHost::save_snapshot`] has ended. A failure only makes the next replay longer.
     SnapshotSaved,
-    /// The manager of this shard has called [`Host::subscribe`].
+    /// The manager of this shard has called [`TieringHost::subscribe`].
     Subscribed(ShardId, Subscriptions),
-    /// The manager with the catalog has called [`Host::publish`].
+    /// The manager with the catalog has called [`TieringHost::publish`].
     Published(Vec<Update>),
 }
 
-/// What a partition takes along to another shard.
+/// The tiering state that moves with a partition to another shard.
 #[derive(Debug)]
 pub struct Handover {
     tiered: Option<Box<(Partition, Entry)>>,
-    doomed: Option<Vec<Uuid>>,
+    copies_to_delete: Option<Vec<Uuid>>,
     ended: Option<Set<Uuid>>,
 }
 
 /// What the leader knows about a partition's remote log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// Without the copy lag, which the log knows.
+    /// The sizes of the remote log. The caller adds the copy lag, which only the log knows.
     pub sizes: RemoteSizes,
     /// Why the next closed segment is not being copied, or that earlier copies are missing.
     pub delay: Option<CopyDelay>,
@@ -79,10 +79,11 @@ pub struct Status {
 pub struct RemoteLogManager {
     settings: Settings,
     partitions: SortedMap<Key, Partition>,
-    /// For replicas that are no longer tiered: the copies of their local segments.
-    doomed: Map<Key, Vec<Uuid>>,
+    /// The remote copies of the local segments of replicas that are no longer tiered. A sweeper
+    /// deletes them, so they do not count if tiering is enabled again.
+    copies_to_delete: Map<Key, Vec<Uuid>>,
     mirror: Mirror,
-    /// These two have work on only one shard.
+    /// The catalog and the sweeper have work on only one shard of the node.
     catalog: Catalog,
     sweeper: Sweeper,
     tasks: Tasks,
@@ -109,7 +110,7 @@ impl RemoteLogManager {
         budgets.configure(Instant::ZERO, &settings);
         Self {
             partitions: SortedMap::new(),
-            doomed: Map::default(),
+            copies_to_delete: Map::default(),
             mirror: Mirror::default(),
             catalog: Catalog::new(settings.metadata_partitions),
             sweeper: Sweeper::new(&settings),
@@ -144,7 +145,7 @@ impl RemoteLogManager {
         self.partitions.entry(key).or_insert_with(|| {
             self.mirror.add(now, partition, None);
             self.counters.entry(key.0).or_default();
-            Partition::new(key, now, self.doomed.remove(&key).unwrap_or_default())
+            Partition::new(key, now, self.copies_to_delete.remove(&key).unwrap_or_default())
         });
         self.visits.push(key);
     }
@@ -153,7 +154,7 @@ impl RemoteLogManager {
     pub fn on_disabled(&mut self, key: Key, local_start: Offset) {
         if let Some(index) = self.mirror.index(key) {
             let local = index.segments().filter(|it| it.end_offset >= local_start);
-            self.doomed.insert(key, local.map(|it| it.id).collect());
+            self.copies_to_delete.insert(key, local.map(|it| it.id).collect());
         }
         self.partitions.remove(&key);
         self.mirror.remove(key);
@@ -162,7 +163,7 @@ impl RemoteLogManager {
 
     /// A replica was deleted, or is offline.
     pub fn on_removed(&mut self, key: Key) {
-        self.doomed.remove(&key);
+        self.copies_to_delete.remove(&key);
         self.partitions.remove(&key);
         self.mirror.remove(key);
         self.tasks.forget_ended(key, None);
@@ -173,11 +174,11 @@ impl RemoteLogManager {
         self.sweeper.on_orphaned(now, &self.settings, key, was_leader);
     }
 
-    /// Forgets what is kept about a topic that was tiered at any time.
+    /// Drops the state of a topic that was tiered at any time.
     pub fn on_topic_deleted(&mut self, topic: TopicId) {
         if let Some(counters) = self.counters.remove(&topic) {
             *self.counters.entry(TopicId::ZERO).or_default() += counters;
-            self.doomed.retain(|key, _| key.0 != topic);
+            self.copies_to_delete.retain(|key, _| key.0 != topic);
         }
     }
 
@@ -193,22 +194,22 @@ impl RemoteLogManager {
         }
     }
 
-    /// Gives up a partition that [is movable](Self::is_movable). Nothing is deleted.
+    /// Releases a partition that [is movable](Self::is_movable). Nothing is deleted.
     pub fn release(&mut self, key: Key) -> Handover {
         Handover {
             tiered: self.partitions.remove(&key).zip(self.mirror.remove(key)).map(Box::new),
-            doomed: self.doomed.remove(&key),
+            copies_to_delete: self.copies_to_delete.remove(&key),
             ended: self.tasks.take_ended(key),
         }
     }
 
     /// Continues where [`Self::release`] has stopped. The index is readable at once.
     pub fn adopt(&mut self, now: Instant, key: Key, handover: Handover) {
-        let Handover { tiered, doomed, ended } = handover;
-        if tiered.is_some() || doomed.is_some() {
+        let Handover { tiered, copies_to_delete, ended } = handover;
+        if tiered.is_some() || copies_to_delete.is_some() {
             self.counters.entry(key.0).or_default();
         }
-        self.doomed.extend(doomed.map(|it| (key, it)));
+        self.copies_to_delete.extend(copies_to_delete.map(|it| (key, it)));
         self.tasks.adopt_ended(key, ended);
         if let Some((mut partition, entry)) = tiered.map(|it| *it) {
             partition.hold_until(now);
@@ -218,7 +219,7 @@ impl RemoteLogManager {
         }
     }
 
-    /// Has the metadata topic read, so that [`Self::synced_at`] reaches `now`.
+    /// Requests a read of the metadata topic, so that [`Self::synced_at`] reaches `now`.
     pub fn sync(&mut self, now: Instant, key: Key) {
         self.mirror.sync(now, key);
     }
@@ -291,7 +292,7 @@ impl RemoteLogManager {
     }
 
     /// Does one turn's share of the work.
-    pub fn advance(&mut self, host: &mut dyn Host) {
+    pub fn advance(&mut self, host: &mut dyn TieringHost) {
         if host.now().mono >= self.tick_at {
             self.tick(host);
         }
@@ -317,7 +318,11 @@ impl RemoteLogManager {
     }
 
     /// `step` returns its cost, or `None` if it had nothing to do.
-    fn repeat(&mut self, host: &mut dyn Host, step: fn(&mut Self, &mut dyn Host) -> Option<usize>) {
+    fn repeat(
+        &mut self,
+        host: &mut dyn TieringHost,
+        step: fn(&mut Self, &mut dyn TieringHost) -> Option<usize>,
+    ) {
         let mut spent = 0;
         while spent < COST_PER_TURN.count(self.settings.tuning)
             && let Some(cost) = step(self, host)
@@ -330,7 +335,7 @@ impl RemoteLogManager {
         self.settings.task_interval.min(TICK_MAX)
     }
 
-    fn tick(&mut self, host: &mut dyn Host) {
+    fn tick(&mut self, host: &mut dyn TieringHost) {
         let now = host.now().mono;
         self.tick_at = now + self.tick_interval();
         self.is_throttled = !self.copies.is_empty() && self.quota.is_exceeded(now);
@@ -345,15 +350,15 @@ impl RemoteLogManager {
         self.sweeper.on_tick(host, &self.settings);
     }
 
-    fn take_completion(&mut self, host: &mut dyn Host) -> Option<usize> {
+    fn take_completion(&mut self, host: &mut dyn TieringHost) -> Option<usize> {
         let completion = self.completions.pop_front()?;
         let cost = match &completion {
-            Completion::Answered(_, Answer::Bytes(bytes)) => bytes.len() / BYTES_PER_COST,
+            Completion::Queried(_, QueryResult::Bytes(bytes)) => bytes.len() / BYTES_PER_COST,
             Completion::Subscribed(_, subscriptions) => subscriptions.changes.len(),
             _ => 0,
         };
         match completion {
-            Completion::Answered(asker, answer) => self.catalog.on_answer(host, asker, answer),
+            Completion::Queried(reader, result) => self.catalog.on_result(host, reader, result),
             Completion::Subscribed(shard, it) => self.catalog.on_subscriptions(shard, it),
             Completion::Published(updates) => {
                 for update in updates {
@@ -442,7 +447,7 @@ impl RemoteLogManager {
         }
     }
 
-    fn visit(&mut self, host: &mut dyn Host) -> Option<usize> {
+    fn visit(&mut self, host: &mut dyn TieringHost) -> Option<usize> {
         let (key, pause) = (self.visits.pop()?, self.tick_interval() / 2);
         let Some((partition, index)) = refresh(&mut self.partitions, &mut self.mirror, host, key)
         else {
@@ -463,7 +468,7 @@ impl RemoteLogManager {
     }
 
     /// A shard keeps its slot while it waits for the quota, so that both are granted in order.
-    fn start_copy(&mut self, host: &mut dyn Host) -> Option<usize> {
+    fn start_copy(&mut self, host: &mut dyn TieringHost) -> Option<usize> {
         let now = host.now().mono;
         let may_start =
             !self.copies.is_empty() && self.tasks.reserve_copy(now) && self.quota.reserve(now);
@@ -484,7 +489,7 @@ impl RemoteLogManager {
         !self.deletions.is_empty() || self.sweeper.wants_slot()
     }
 
-    fn start_deletion(&mut self, host: &mut dyn Host) -> Option<usize> {
+    fn start_deletion(&mut self, host: &mut dyn TieringHost) -> Option<usize> {
         let may_start = !self.deletions.is_empty() && self.tasks.reserve_deletion(host.now().mono);
         let key = may_start.then(|| self.deletions.pop())??;
         let Some((partition, index)) = refresh(&mut self.partitions, &mut self.mirror, host, key)
@@ -504,7 +509,7 @@ impl RemoteLogManager {
 fn refresh<'a>(
     partitions: &'a mut SortedMap<Key, Partition>,
     mirror: &'a mut Mirror,
-    host: &mut dyn Host,
+    host: &mut dyn TieringHost,
     key: Key,
 ) -> Option<(&'a mut Partition, &'a SegmentIndex)> {
     let partition = partitions.get_mut(&key)?;

@@ -10,7 +10,7 @@ use base::{Duration, Instant, Map, Offset};
 use crate::index::SegmentIndex;
 use crate::segment::{Key, PartitionId};
 
-/// What a shard has to say to the catalog.
+/// The changes of a shard's subscriptions, which it sends to the catalog.
 #[derive(Debug)]
 pub struct Subscriptions {
     /// The catalog finds the leaders of the metadata topic in an image that is at least this new.
@@ -35,7 +35,7 @@ pub struct Update {
     pub(crate) ticket: u64,
     /// Why the last round failed.
     pub(crate) error: Option<Arc<str>>,
-    /// How long it took.
+    /// The duration of the last round.
     pub(crate) duration: Duration,
 }
 
@@ -61,7 +61,7 @@ impl Update {
         Self { key, index: None, ticket: 0, error: None, duration: Duration::ZERO }
     }
 
-    /// Whether it has news beyond the duration.
+    /// Whether the updates differ in anything but the duration.
     pub(crate) fn differs(&self, other: &Self) -> bool {
         let address = |it: &Self| it.index.as_ref().map(Arc::as_ptr);
         (address(self), self.ticket, &self.error) != (address(other), other.ticket, &other.error)
@@ -69,7 +69,7 @@ impl Update {
 }
 
 impl Mirror {
-    /// `index` serves until the catalog's arrives.
+    /// Subscribes to a partition. `index` is used until the catalog sends its own.
     pub(crate) fn add(
         &mut self,
         now: Instant,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use base::{Duration, Instant, Locked};
 
-/// Clones share their state.
+/// The node's recent results from the store. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outage(Arc<Locked<State>>);
 

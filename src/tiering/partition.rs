@@ -6,7 +6,7 @@ use base::{Duration, Instant, LeaderEpoch, Offset, Random, Uuid};
 use io_api::RemoteSegment;
 use telemetry::{CopyDelay, RemoteSizes};
 
-use crate::host::{Candidate, Host, Replica, Settings};
+use crate::host::{Candidate, Replica, Settings, TieringHost};
 use crate::index::SegmentIndex;
 use crate::outage::Outage;
 use crate::record::METADATA_TOPIC;
@@ -17,19 +17,20 @@ use crate::tasks::{Failure, Origin, Tasks, next_deletion};
 /// The task intervals after which an unfinished copy counts as abandoned, and after which the
 /// deletion of one that lingers is repeated.
 const INTERVALS_UNTIL_ABANDONED: u32 = 20;
-/// With this many segments that cannot be deleted, a failed copy waits for that many more backoffs.
+/// With this many segments that cannot be deleted, a failed copy waits for `OUTAGE_BACKOFFS`
+/// further backoffs.
 const UNDELETED_SEGMENTS_MAX: u64 = 8;
 const OUTAGE_BACKOFFS: u32 = 60;
-/// How long after tiering is enabled again a deletion from before may still arrive.
-const DOOMED_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long after tiering is enabled again an earlier deletion may still arrive.
+const LATE_DELETION_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 pub(crate) struct Partition {
     key: Key,
     highest_remote_offset: Option<Offset>,
     /// Copies of local segments from before tiering was disabled. A sweeper may be deleting them.
-    doomed: Vec<Uuid>,
-    doomed_until: Instant,
+    copies_to_delete: Vec<Uuid>,
+    deletions_expected_until: Instant,
     /// The last copy, until it has been read back.
     unconfirmed: Option<Box<RemoteSegment>>,
     /// No copy or deletion starts before this time, so that the partition can change its shard.
@@ -49,7 +50,7 @@ struct Leader {
     copy_at: Instant,
     sizes: RemoteSizes,
     /// When retention last ran, and the offsets and the number of segments that it saw.
-    surveyed: Option<(Instant, SurveyInputs)>,
+    last_retention: Option<(Instant, RetentionInputs)>,
     /// When to repeat a deletion, if the last one failed.
     delete_at: Option<Instant>,
     /// When to repeat the deletion of the copies that linger.
@@ -59,7 +60,7 @@ struct Leader {
     has_logged_orphans: bool,
 }
 
-type SurveyInputs = ([Option<Offset>; 3], usize);
+type RetentionInputs = ([Option<Offset>; 3], usize);
 
 impl Leader {
     fn find_gaps(&mut self, index: &SegmentIndex, replica: &Replica<'_>) {
@@ -102,13 +103,13 @@ impl Leader {
 }
 
 impl Partition {
-    pub(crate) fn new(key: Key, now: Instant, doomed: Vec<Uuid>) -> Self {
-        let doomed_until = now + DOOMED_TIMEOUT;
+    pub(crate) fn new(key: Key, now: Instant, copies_to_delete: Vec<Uuid>) -> Self {
+        let deletions_expected_until = now + LATE_DELETION_TIMEOUT;
         Self {
             key,
             highest_remote_offset: None,
-            doomed,
-            doomed_until,
+            copies_to_delete,
+            deletions_expected_until,
             unconfirmed: None,
             held_until: Instant::ZERO,
             leader: None,
@@ -120,14 +121,18 @@ impl Partition {
     }
 
     /// Follows the replica's role and the index. Returns whether a leader epoch has begun.
-    pub(crate) fn update(&mut self, host: &mut dyn Host, index: Option<&SegmentIndex>) -> bool {
-        if host.now().mono >= self.doomed_until {
-            self.doomed = Vec::new();
+    pub(crate) fn update(
+        &mut self,
+        host: &mut dyn TieringHost,
+        index: Option<&SegmentIndex>,
+    ) -> bool {
+        if host.now().mono >= self.deletions_expected_until {
+            self.copies_to_delete = Vec::new();
         }
         let replica = host.replica(self.key);
         let epoch = replica.and_then(|it| it.leader_epoch);
         self.highest_remote_offset = index.zip(replica).and_then(|(index, replica)| {
-            retention::highest_remote_offset(index, &replica, &self.doomed)
+            retention::highest_remote_offset(index, &replica, &self.copies_to_delete)
         });
         let expired = index
             .zip(replica)
@@ -149,7 +154,7 @@ impl Partition {
 
     /// The first local offset whose epoch differs in a copy. Either that copy is from another log,
     /// or the replica's epochs are wrong, which only its batches can show.
-    fn first_suspect(&self, host: &dyn Host, index: &SegmentIndex) -> Option<Offset> {
+    fn first_suspect(&self, host: &dyn TieringHost, index: &SegmentIndex) -> Option<Offset> {
         let Replica { lineage, local_start, .. } = host.replica(self.key)?;
         let copies = index.reaching(local_start);
         let differences = copies.filter_map(|it| lineage.first_difference(it, local_start));
@@ -170,7 +175,7 @@ impl Partition {
     /// Returns whether it ran.
     pub(crate) fn apply_retention(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         (settings, pause): (&Settings, Duration),
         index: &SegmentIndex,
         tasks: &Tasks,
@@ -182,10 +187,10 @@ impl Partition {
         let offsets = [Some(replica.log_start), Some(replica.replicated_log_start), highest];
         let inputs = (offsets, index.segments().len());
         let wait = |last| if last == inputs { settings.task_interval } else { pause };
-        if leader.surveyed.is_some_and(|(at, last)| now.mono < at + wait(last)) {
+        if leader.last_retention.is_some_and(|(at, last)| now.mono < at + wait(last)) {
             return false;
         }
-        leader.surveyed = Some((now.mono, inputs));
+        leader.last_retention = Some((now.mono, inputs));
         let segments = index.segments().filter(|it| !tasks.is_lingering(self.key, it, now.wall_ms));
         leader.sizes = retention::sizes(segments, &replica);
         let local_bytes =
@@ -203,14 +208,14 @@ impl Partition {
 
     pub(crate) fn repeat_retention(&mut self) {
         if let Some(leader) = &mut self.leader {
-            leader.surveyed = None;
+            leader.last_retention = None;
         }
     }
 
     /// Returns whether there was anything to delete.
     pub(crate) fn start_deletion(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         settings: &Settings,
         index: &SegmentIndex,
         tasks: &mut Tasks,
@@ -240,7 +245,7 @@ impl Partition {
     /// After a success, the next segments follow at once.
     pub(crate) fn on_deleted(&mut self, now: Instant, settings: &Settings, is_complete: bool) {
         match &mut self.leader {
-            Some(leader) if is_complete => (leader.surveyed, leader.delete_at) = (None, None),
+            Some(leader) if is_complete => (leader.last_retention, leader.delete_at) = (None, None),
             Some(leader) => leader.delete_at = Some(now + settings.task_interval),
             None => {}
         }
@@ -260,7 +265,12 @@ impl Partition {
         index.get(copy.id).is_none_or(|it| it.state == SegmentState::DeleteStarted).then_some(copy)
     }
 
-    pub(crate) fn wants_copy(&self, host: &dyn Host, settings: &Settings, outage: &Outage) -> bool {
+    pub(crate) fn wants_copy(
+        &self,
+        host: &dyn TieringHost,
+        settings: &Settings,
+        outage: &Outage,
+    ) -> bool {
         let now = host.now().mono;
         self.leader
             .as_ref()
@@ -272,7 +282,7 @@ impl Partition {
     /// Returns the size of the segment if its copy has started.
     pub(crate) fn start_copy(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         index: &SegmentIndex,
         tasks: &mut Tasks,
         random: &mut Random,
@@ -280,7 +290,7 @@ impl Partition {
         let (leader, local_start) = (self.leader.as_mut()?, host.replica(self.key)?.local_start);
         let from = self.highest_remote_offset.map_or(local_start, |highest| highest.plus(1));
         let (key, policy) = (self.key, host.replica(self.key)?.policy);
-        let is_early = |host: &dyn Host, (end, timestamp_ms): (Offset, i64)| {
+        let is_early = |host: &dyn TieringHost, (end, timestamp_ms): (Offset, i64)| {
             let age_ms = host.now().wall_ms.saturating_sub(timestamp_ms);
             end >= from && !policy.is_copy_due(age_ms, host.local_bytes_from(key, end.plus(1)))
         };
@@ -343,7 +353,7 @@ impl Partition {
     }
 }
 
-/// Only the operator can resolve this. The copies could continue at `next`.
+/// A failure that only the operator can resolve. The copies could continue at `next`.
 fn impossible_copy(index: &SegmentIndex, cause: &str, next: Offset) -> Failure {
     let PartitionId { topic, partition, .. } = index.partition();
     let message = format!(

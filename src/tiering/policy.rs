@@ -5,11 +5,11 @@
 pub struct Policy {
     /// `retention.ms`, if `cleanup.policy` has `delete`.
     pub retention_ms: Option<u64>,
-    /// `retention.bytes`, likewise.
+    /// `retention.bytes`, if `cleanup.policy` has `delete`.
     pub retention_bytes: Option<u64>,
     /// `remote.copy.lag.ms`, with −1 replaced by the local retention.
     pub copy_lag_ms: Option<u64>,
-    /// `remote.copy.lag.bytes`, likewise.
+    /// `remote.copy.lag.bytes`, with −1 replaced by the local retention.
     pub copy_lag_bytes: Option<u64>,
     /// `remote.log.copy.disable`.
     pub is_copy_disabled: bool,

@@ -11,7 +11,7 @@ use crate::segment::Key;
 pub(crate) struct Queue {
     order: VecDeque<Key>,
     waiting: Set<Key>,
-    /// These have a task, and cannot enter until it ends.
+    /// The partitions with a running task, which cannot enter the queue until it ends.
     running: Set<Key>,
 }
 

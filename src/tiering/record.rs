@@ -63,7 +63,7 @@ pub enum Change {
         /// What the store returned for the copy.
         custom_metadata: Option<Bytes>,
     },
-    /// Someone has deleted the partition's topic, or asked for the deletion of what remains of it.
+    /// A user has deleted the partition's topic, or asked for the deletion of what remains of it.
     /// Kafka reads this record, but does not act on it.
     MarkDeleted,
     /// The partition's objects have all been deleted. No broker writes this.

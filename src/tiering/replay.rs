@@ -14,7 +14,7 @@ use base::{LeaderEpoch, Offset, Set, SortedMap};
 use bytes::Bytes;
 use records::{Batch, BatchError, Batches};
 
-use crate::host::{Answer, Asker, Host, Query};
+use crate::host::{Query, QueryResult, ReaderId, TieringHost};
 use crate::index::SegmentIndex;
 use crate::record::Record;
 use crate::segment::{Key, PartitionId};
@@ -29,7 +29,7 @@ pub(crate) type Indexes = SortedMap<Key, Arc<SegmentIndex>>;
 
 #[derive(Debug)]
 pub(crate) struct Replay {
-    asker: Asker,
+    reader: ReaderId,
     indexes: Indexes,
     /// The partitions whose indexes were dropped. Any other that is absent has no records.
     skipped: Set<Key>,
@@ -56,10 +56,10 @@ enum Stage {
 type Next = Result<Option<Query>, String>;
 
 impl Replay {
-    pub(crate) fn new(asker: Asker) -> Self {
-        let Asker { topic, partition } = asker;
+    pub(crate) fn new(reader: ReaderId) -> Self {
+        let ReaderId { topic, partition } = reader;
         Self {
-            asker,
+            reader,
             indexes: SortedMap::new(),
             skipped: Set::default(),
             position: Position {
@@ -88,7 +88,7 @@ impl Replay {
         self.skipped.contains(&key)
     }
 
-    /// Drops the other indexes, and skips their records from now on.
+    /// Drops the indexes that are not kept, and skips their records from now on.
     pub(crate) fn retain(&mut self, is_kept: impl Fn(Key) -> bool) {
         self.indexes.retain(|key, _| is_kept(*key) || !self.skipped.insert(*key));
     }
@@ -102,24 +102,24 @@ impl Replay {
         self.tail_records >= SNAPSHOT_RECORDS_MIN.max(segments / 8)
     }
 
-    pub(crate) fn begin_round(&mut self, host: &mut dyn Host) {
+    pub(crate) fn begin_round(&mut self, host: &mut dyn TieringHost) {
         self.is_truncated = false;
         let query = match self.stage {
             Stage::Snapshot { read, .. } => Query::Snapshot(read),
             _ => self.find_end(),
         };
-        host.ask(self.asker, query);
+        host.read_metadata(self.reader, query);
     }
 
     /// Returns the result of the round if it has ended.
-    pub(crate) fn on_answer(
+    pub(crate) fn on_result(
         &mut self,
-        host: &mut dyn Host,
-        answer: Answer,
+        host: &mut dyn TieringHost,
+        result: QueryResult,
     ) -> Option<Result<(), String>> {
-        match self.advance(answer) {
+        match self.advance(result) {
             Ok(Some(query)) => {
-                host.ask(self.asker, query);
+                host.read_metadata(self.reader, query);
                 None
             }
             Ok(None) => {
@@ -130,27 +130,31 @@ impl Replay {
         }
     }
 
-    fn advance(&mut self, answer: Answer) -> Next {
+    fn advance(&mut self, result: QueryResult) -> Next {
         let offset = self.position.offset;
-        Ok(Some(match (std::mem::replace(&mut self.stage, Stage::FindingEnd), answer) {
-            (Stage::Snapshot { read: 0, .. }, Answer::Bytes(bytes)) if bytes.is_empty() => {
+        Ok(Some(match (std::mem::replace(&mut self.stage, Stage::FindingEnd), result) {
+            (Stage::Snapshot { read: 0, .. }, QueryResult::Bytes(bytes)) if bytes.is_empty() => {
                 self.find_end()
             }
-            (Stage::Snapshot { read, rest, digest }, Answer::Bytes(bytes)) if !bytes.is_empty() => {
+            (Stage::Snapshot { read, rest, digest }, QueryResult::Bytes(bytes))
+                if !bytes.is_empty() =>
+            {
                 let read = read + bytes.len() as u64;
                 let next = self.load(read, [rest, bytes].concat().into(), digest);
                 next.unwrap_or_else(|| self.restart("the snapshot is damaged or obsolete"))
             }
             (Stage::Snapshot { .. }, _) => self.restart("the snapshot cannot be read"),
-            (_, Answer::Failed(error)) => return Err(error),
+            (_, QueryResult::Failed(error)) => return Err(error),
             // Even without new records, the fetch shows whether the old ones are still there.
-            (Stage::FindingEnd, Answer::Offset(end)) => self.fetch(end),
-            (Stage::Fetching { end }, Answer::Bytes(bytes)) => return self.on_fetched(bytes, end),
-            (Stage::Fetching { end }, Answer::OutOfRange) => {
+            (Stage::FindingEnd, QueryResult::Offset(end)) => self.fetch(end),
+            (Stage::Fetching { end }, QueryResult::Bytes(bytes)) => {
+                return self.on_fetched(bytes, end);
+            }
+            (Stage::Fetching { end }, QueryResult::OutOfRange) => {
                 self.stage = Stage::FindingStart { end };
                 Query::Earliest
             }
-            (Stage::FindingStart { end }, Answer::Offset(start)) if start >= offset => {
+            (Stage::FindingStart { end }, QueryResult::Offset(start)) if start >= offset => {
                 // The topic's own retention has deleted records, or the epoch before them.
                 if (start, LeaderEpoch::NONE) == (offset, self.position.last_epoch) {
                     return Err("its first offset is out of range".to_owned());
@@ -158,17 +162,19 @@ impl Replay {
                 (self.position.offset, self.position.last_epoch) = (start, LeaderEpoch::NONE);
                 self.fetch(end)
             }
-            (Stage::FindingStart { end }, Answer::Offset(_))
-            | (Stage::Fetching { end }, Answer::Diverged)
+            (Stage::FindingStart { end }, QueryResult::Offset(_))
+            | (Stage::Fetching { end }, QueryResult::Diverged)
                 if Offset(0) < offset && offset <= end =>
             {
                 self.stage = Stage::Comparing { end };
                 Query::Fetch(offset.plus(-1), LeaderEpoch::NONE)
             }
-            (Stage::Comparing { end }, Answer::Bytes(bytes)) => return self.compare(bytes, end),
-            (Stage::FindingStart { .. }, Answer::Offset(_))
-            | (Stage::Comparing { .. }, Answer::OutOfRange)
-            | (_, Answer::Diverged) => return self.on_truncated(),
+            (Stage::Comparing { end }, QueryResult::Bytes(bytes)) => {
+                return self.compare(bytes, end);
+            }
+            (Stage::FindingStart { .. }, QueryResult::Offset(_))
+            | (Stage::Comparing { .. }, QueryResult::OutOfRange)
+            | (_, QueryResult::Diverged) => return self.on_truncated(),
             other => base::unexpected(&other),
         }))
     }
@@ -204,7 +210,7 @@ impl Replay {
     }
 
     fn restart(&mut self, reason: &str) -> Query {
-        let partition = self.asker.partition;
+        let partition = self.reader.partition;
         tracing::warn!(%partition, reason, "reading the remote log metadata from its beginning");
         self.indexes.clear();
         (self.position.offset, self.position.last_epoch) = (Offset(0), LeaderEpoch::NONE);
@@ -230,7 +236,7 @@ impl Replay {
                     continue;
                 }
                 let (position, expected) = read_trailer(record.value?)?;
-                let Asker { topic, partition } = self.asker;
+                let ReaderId { topic, partition } = self.reader;
                 if (position.topic, position.partition, expected) != (topic, partition, digest) {
                     return None;
                 }
@@ -268,7 +274,7 @@ impl Replay {
             }
         }
         if let Some(error) = invalid {
-            let (partition, offset) = (self.asker.partition, header.base_offset);
+            let (partition, offset) = (self.reader.partition, header.base_offset);
             tracing::error!(%partition, %offset, error, "skipping invalid remote log metadata");
         }
         if header.next_offset() > self.position.offset {

@@ -130,10 +130,10 @@ pub(crate) fn sizes<'a>(
     sizes
 }
 
-/// `from`, and the exclusive ends of consecutive finished segments.
+/// Returns `from` and the exclusive ends of consecutive finished segments.
 ///
-/// One that an unclean election has cut only links its neighbours. This broker copies its records
-/// again, because a follower cannot restart at its end, but Kafka does not.
+/// A segment whose end an unclean election has truncated only links its neighbours. This broker
+/// copies its records again, because a follower cannot restart at its end, but Kafka does not.
 fn ends(
     index: &SegmentIndex,
     replica: &Replica<'_>,
@@ -150,10 +150,10 @@ fn ends(
     steps.filter_map(|(is_whole, end)| is_whole.then_some(end))
 }
 
-/// What a segment adds to the log.
+/// The offsets and bytes that a segment adds to the log.
 struct Extent<'a> {
     segment: &'a Segment,
-    /// Exclusive.
+    /// The offset after its last record in this log.
     end: Offset,
     /// Its size, less an estimate of the overlap, which would make retention delete too much.
     bytes: u64,

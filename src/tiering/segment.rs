@@ -69,7 +69,7 @@ impl SegmentState {
 /// metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Segment {
-    /// Unique to the attempt.
+    /// The id, which is unique to the attempt.
     pub id: Uuid,
     /// The base offset.
     pub start_offset: Offset,
@@ -91,7 +91,7 @@ pub struct Segment {
     details: Option<Box<Details>>,
 }
 
-/// What most segments lack.
+/// The fields that most segments do not need.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Details {
     /// Empty if one epoch spans the segment.

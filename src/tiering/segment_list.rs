@@ -15,7 +15,7 @@ const GROWTH_SEGMENTS: usize = 4;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SegmentList {
-    /// None is empty.
+    /// No chunk is empty.
     chunks: Vec<Arc<Vec<Segment>>>,
     len: usize,
 }

@@ -10,15 +10,15 @@
 //! the deletion writes that mark, so that the evidence outlasts restarts.
 //!
 //! The image may also be older than the segments. A pass therefore reads the segments first, then
-//! refreshes the image, and only then judges them.
+//! refreshes the image, and only then decides which are orphans.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::{Duration, Instant, PartitionIndex, SortedMap, SortedSet};
 
-use crate::catalog::{Catalog, Survey};
-use crate::host::{Host, Settings};
+use crate::catalog::{Catalog, Scan};
+use crate::host::{Settings, TieringHost};
 use crate::index::SegmentIndex;
 use crate::record::metadata_partition;
 use crate::replay::Indexes;
@@ -32,16 +32,16 @@ const IMAGE_AGE_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(crate) struct Sweeper {
-    /// Empty on the shards without the catalog.
-    duties: SortedMap<PartitionIndex, Duty>,
+    /// This map is empty on the shards without the catalog.
+    schedules: SortedMap<PartitionIndex, Schedule>,
     passes: SortedMap<PartitionIndex, Pass>,
 }
 
-/// A partition of the metadata topic.
+/// The sweeper's schedule for one partition of the metadata topic.
 #[derive(Debug, Default)]
-struct Duty {
+struct Schedule {
     due_at: Option<Instant>,
-    /// Its leader sweeps all orphans in it.
+    /// Whether this broker leads the partition, and so sweeps all orphans in it.
     is_leader: bool,
     /// The orphans that this broker led. It sweeps them in any case, as a Kafka broker would.
     own_orphans: SortedSet<Key>,
@@ -76,8 +76,8 @@ enum Stage {
 impl Sweeper {
     pub(crate) fn new(settings: &Settings) -> Self {
         let all = (0..settings.metadata_partitions).filter(|_| settings.has_catalog);
-        let duties = all.map(|it| (PartitionIndex(it), Duty::default())).collect();
-        Self { duties, passes: SortedMap::new() }
+        let schedules = all.map(|it| (PartitionIndex(it), Schedule::default())).collect();
+        Self { schedules, passes: SortedMap::new() }
     }
 
     /// The other brokers leave the former leader one interval to do the work.
@@ -89,28 +89,28 @@ impl Sweeper {
         was_leader: bool,
     ) {
         let partition = metadata_partition(key.0, key.1, settings.metadata_partitions);
-        let Some(duty) = self.duties.get_mut(&partition) else { return };
+        let Some(schedule) = self.schedules.get_mut(&partition) else { return };
         if was_leader {
-            duty.own_orphans.insert(key);
-            duty.schedule(now);
-        } else if duty.is_leader {
-            duty.schedule(now + settings.task_interval);
+            schedule.own_orphans.insert(key);
+            schedule.run_by(now);
+        } else if schedule.is_leader {
+            schedule.run_by(now + settings.task_interval);
         }
     }
 
-    pub(crate) fn on_tick(&mut self, host: &dyn Host, settings: &Settings) {
-        for (partition, duty) in &mut self.duties {
+    pub(crate) fn on_tick(&mut self, host: &dyn TieringHost, settings: &Settings) {
+        for (partition, schedule) in &mut self.schedules {
             let was_leader =
-                std::mem::replace(&mut duty.is_leader, host.leads_metadata(*partition));
-            if duty.due_at.is_none() || (duty.is_leader && !was_leader) {
-                duty.schedule(host.now().mono + settings.task_interval);
+                std::mem::replace(&mut schedule.is_leader, host.leads_metadata(*partition));
+            if schedule.due_at.is_none() || (schedule.is_leader && !was_leader) {
+                schedule.run_by(host.now().mono + settings.task_interval);
             }
         }
     }
 
     /// The size of the segments of unknown topics, in the partitions that this broker leads.
     pub(crate) fn orphaned_bytes(&self) -> u64 {
-        self.duties.values().filter(|it| it.is_leader).map(|it| it.kept_bytes).sum()
+        self.schedules.values().filter(|it| it.is_leader).map(|it| it.kept_bytes).sum()
     }
 
     /// Whether a deletion waits for a slot.
@@ -121,22 +121,22 @@ impl Sweeper {
 
     pub(crate) fn advance(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         settings: &Settings,
         tasks: &mut Tasks,
         catalog: &mut Catalog,
     ) {
-        if let Some(survey) = catalog.take_survey() {
-            self.judge(host, settings, tasks, survey);
+        if let Some(scan) = catalog.take_scan() {
+            self.on_scan(host, settings, tasks, scan);
         }
         self.passes.retain(|partition, pass| {
             let has_ended = pass.advance(host, settings, tasks);
             if has_ended
                 && pass.has_failed
-                && let Some(duty) = self.duties.get_mut(partition)
+                && let Some(schedule) = self.schedules.get_mut(partition)
             {
-                duty.own_orphans.extend(std::mem::take(&mut pass.own_orphans));
-                duty.schedule(host.now().mono + settings.task_interval);
+                schedule.own_orphans.extend(std::mem::take(&mut pass.own_orphans));
+                schedule.run_by(host.now().mono + settings.task_interval);
             }
             !has_ended
         });
@@ -163,32 +163,38 @@ impl Sweeper {
         pass.has_failed |= !is_complete;
     }
 
-    fn begin_pass(&mut self, host: &dyn Host, settings: &Settings, catalog: &mut Catalog) {
+    fn begin_pass(&mut self, host: &dyn TieringHost, settings: &Settings, catalog: &mut Catalog) {
         if self.passes.len() >= settings.deletions_max.max(1)
             || self.passes.values().any(|it| it.stage == Stage::Reading)
         {
             return;
         }
         let now = host.now().mono;
-        let due = self.duties.iter_mut().filter(|(partition, duty)| {
-            duty.due_at.is_some_and(|at| at <= now) && !self.passes.contains_key(*partition)
+        let due = self.schedules.iter_mut().filter(|(partition, schedule)| {
+            schedule.due_at.is_some_and(|at| at <= now) && !self.passes.contains_key(*partition)
         });
-        let Some((&partition, duty)) = due.min_by_key(|it| it.1.due_at) else { return };
+        let Some((&partition, schedule)) = due.min_by_key(|it| it.1.due_at) else { return };
         if host.metadata_topic().is_ok() {
-            duty.due_at = Some(now + settings.task_interval.saturating_mul(INTERVALS_PER_PASS));
-            let own_orphans = std::mem::take(&mut duty.own_orphans);
+            schedule.due_at = Some(now + settings.task_interval.saturating_mul(INTERVALS_PER_PASS));
+            let own_orphans = std::mem::take(&mut schedule.own_orphans);
             self.passes.insert(partition, Pass { own_orphans, ..Pass::default() });
-            catalog.request_survey(partition);
+            catalog.request_scan(partition);
         }
     }
 
-    fn judge(&mut self, host: &mut dyn Host, settings: &Settings, tasks: &mut Tasks, of: Survey) {
-        let pass = self.passes.get_mut(&of.partition).expect("a pass outlives its survey");
+    fn on_scan(
+        &mut self,
+        host: &mut dyn TieringHost,
+        settings: &Settings,
+        tasks: &mut Tasks,
+        of: Scan,
+    ) {
+        let pass = self.passes.get_mut(&of.partition).expect("a pass outlives its scan");
         let Some(indexes) = &of.indexes else { return pass.fail() };
         let is_leader = host.leads_metadata(of.partition);
         let kept_bytes = pass.find_orphans(host, settings, tasks, (indexes, is_leader));
-        let duty = self.duties.get_mut(&of.partition).expect("a pass has a duty");
-        if std::mem::replace(&mut duty.kept_bytes, kept_bytes) < kept_bytes {
+        let schedule = self.schedules.get_mut(&of.partition).expect("a pass has a schedule");
+        if std::mem::replace(&mut schedule.kept_bytes, kept_bytes) < kept_bytes {
             tracing::warn!(
                 bytes = kept_bytes,
                 "keeping the remote segments of unknown topics; see `corelane topic orphans`"
@@ -197,7 +203,7 @@ impl Sweeper {
     }
 
     /// One refresh runs at a time, for all passes that needed it when it began.
-    fn refresh_image(&mut self, host: &mut dyn Host) {
+    fn refresh_image(&mut self, host: &mut dyn TieringHost) {
         let stages = || self.passes.values().map(|it| it.stage);
         if stages().any(|it| it == Stage::Stale)
             && !stages().any(|it| matches!(it, Stage::Refreshing { .. }))
@@ -210,15 +216,20 @@ impl Sweeper {
     }
 }
 
-impl Duty {
-    fn schedule(&mut self, at: Instant) {
+impl Schedule {
+    fn run_by(&mut self, at: Instant) {
         self.due_at = Some(self.due_at.map_or(at, |due_at| due_at.min(at)));
     }
 }
 
 impl Pass {
     /// Returns whether the pass has ended.
-    fn advance(&mut self, host: &mut dyn Host, settings: &Settings, tasks: &mut Tasks) -> bool {
+    fn advance(
+        &mut self,
+        host: &mut dyn TieringHost,
+        settings: &Settings,
+        tasks: &mut Tasks,
+    ) -> bool {
         let Stage::Deleting { until } = self.stage else { return false };
         if host.now().mono >= until && !self.waiting.is_empty() {
             self.stage = Stage::Stale;
@@ -231,7 +242,7 @@ impl Pass {
     /// Returns the size of the segments that the leader keeps.
     fn find_orphans(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         settings: &Settings,
         tasks: &mut Tasks,
         (indexes, is_leader): (&Indexes, bool),
@@ -257,7 +268,12 @@ impl Pass {
         if is_leader { kept_bytes } else { 0 }
     }
 
-    fn start_deletions(&mut self, host: &mut dyn Host, settings: &Settings, tasks: &mut Tasks) {
+    fn start_deletions(
+        &mut self,
+        host: &mut dyn TieringHost,
+        settings: &Settings,
+        tasks: &mut Tasks,
+    ) {
         while !self.waiting.is_empty()
             && tasks.reserve_deletion(host.now().mono)
             && let Some((index, deleted)) = self.waiting.pop_front()
@@ -286,9 +302,9 @@ impl Pass {
     }
 }
 
-/// Whether someone has deleted the topic, or has asked for the deletion of its remote data or of
+/// Whether a user has deleted the topic, or has asked for the deletion of its remote data or of
 /// this segment.
-fn is_unwanted(host: &dyn Host, index: &SegmentIndex, segment: &Segment) -> bool {
+fn is_unwanted(host: &dyn TieringHost, index: &SegmentIndex, segment: &Segment) -> bool {
     let topic = index.partition().topic_id;
     let is_begun = segment.state == SegmentState::DeleteStarted;
     host.is_orphaned(index.partition())

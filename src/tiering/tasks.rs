@@ -18,7 +18,7 @@ use records::HEADER_BYTES;
 use telemetry::CopyDelay;
 
 use crate::budgets::{Slots, TaskBudgets};
-use crate::host::{Host, Settings};
+use crate::host::{Settings, TieringHost};
 use crate::index::SegmentIndex;
 use crate::record::{Change, METADATA_TOPIC, Record};
 use crate::segment::{Key, PartitionId, Segment, SegmentState};
@@ -60,7 +60,7 @@ impl Failure {
     }
 }
 
-/// Who asked for a deletion.
+/// The reason for a deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     Retention,
@@ -73,7 +73,7 @@ pub(crate) enum Origin {
 /// How a task ended.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// With the segment's size.
+    /// A segment of this size was copied.
     Copied(u32),
     /// Follows the outcome of a copy whose end was sent. Only the index shows whether it counts.
     Unconfirmed(RemoteSegment),
@@ -89,7 +89,7 @@ pub(crate) enum Outcome {
 
 #[derive(Debug)]
 pub(crate) struct Tasks {
-    /// Each holds one of the node's slots.
+    /// The running tasks. Each holds one of the node's slots.
     tasks: Slab<(Key, Task, Loan)>,
     copies: usize,
     pub(crate) copy_slots: Slots,
@@ -131,7 +131,7 @@ struct Deletion {
     segments: Vec<RemoteSegment>,
     /// How many of them are gone from the store.
     removed: usize,
-    /// Those whose deletion does not end yet.
+    /// The segments whose deletion is not recorded as finished, because an upload may still run.
     lingering: Vec<Uuid>,
     error: Option<Failure>,
 }
@@ -208,7 +208,7 @@ impl Tasks {
     /// Requires [`Self::reserve_copy`].
     pub(crate) fn copy(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         (index, leader_epoch): (&SegmentIndex, LeaderEpoch),
         segment: Segment,
         upload: Box<SegmentUpload>,
@@ -225,7 +225,7 @@ impl Tasks {
     /// Deletes at least one segment. Requires [`Self::reserve_deletion`].
     pub(crate) fn delete(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         origin: Origin,
         index: &SegmentIndex,
         segments: &[&Segment],
@@ -244,7 +244,7 @@ impl Tasks {
     /// share a partition of the metadata topic.
     pub(crate) fn mark_deleted(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         settings: &Settings,
         partitions: &[PartitionId],
     ) {
@@ -264,13 +264,18 @@ impl Tasks {
     }
 
     /// Deletes a copy that can never be finished. Without room, retention does that later.
-    pub(crate) fn discard(&mut self, host: &mut dyn Host, segment: RemoteSegment) {
+    pub(crate) fn discard(&mut self, host: &mut dyn TieringHost, segment: RemoteSegment) {
         if !self.tasks.is_full() {
             self.start_deletion(host, Deletion::new(Origin::FailedCopy, vec![segment]), false);
         }
     }
 
-    pub(crate) fn on_written(&mut self, host: &mut dyn Host, token: Token, error: Option<&str>) {
+    pub(crate) fn on_written(
+        &mut self,
+        host: &mut dyn TieringHost,
+        token: Token,
+        error: Option<&str>,
+    ) {
         let error = error.map(|error| format!("cannot write to {METADATA_TOPIC}: {error}"));
         let outcome = match &mut self.tasks.get_mut(token).expect("a task outlives its write").1 {
             Task::Copy(copy) => copy.on_written(host, token, error),
@@ -282,7 +287,7 @@ impl Tasks {
 
     pub(crate) fn on_stored(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         settings: &Settings,
         token: Token,
         result: RemoteResult<RemoteOutcome>,
@@ -296,7 +301,7 @@ impl Tasks {
     }
 
     /// Repeats the failed writes that end copies, and the deletion of one leftover.
-    pub(crate) fn retry(&mut self, host: &mut dyn Host) {
+    pub(crate) fn retry(&mut self, host: &mut dyn TieringHost) {
         if !self.leftovers.is_empty()
             && self.reserve_deletion(host.now().mono)
             && let Some(segment) = self.leftovers.pop_front()
@@ -314,7 +319,12 @@ impl Tasks {
         ended.into_iter().for_each(|(token, outcome)| self.finish(host, token, outcome));
     }
 
-    fn start_deletion(&mut self, host: &mut dyn Host, deletion: Deletion, is_announced: bool) {
+    fn start_deletion(
+        &mut self,
+        host: &mut dyn TieringHost,
+        deletion: Deletion,
+        is_announced: bool,
+    ) {
         let segments = &deletion.segments;
         let (first, records) =
             (segments[0].clone(), updates(segments, SegmentState::DeleteStarted));
@@ -326,7 +336,7 @@ impl Tasks {
         }
     }
 
-    fn finish(&mut self, host: &mut dyn Host, token: Token, outcome: Option<Outcome>) {
+    fn finish(&mut self, host: &mut dyn TieringHost, token: Token, outcome: Option<Outcome>) {
         let Some(outcome) = outcome else { return };
         let (key, task, _) = self.tasks.remove(token).expect("a task finishes once");
         self.outcomes.push_back((key, outcome));
@@ -354,7 +364,7 @@ impl Tasks {
 impl CopyTask {
     fn on_written(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         token: Token,
         error: Option<String>,
     ) -> Option<Outcome> {
@@ -380,7 +390,7 @@ impl CopyTask {
 
     fn on_uploaded(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         settings: &Settings,
         token: Token,
         result: RemoteResult<RemoteOutcome>,
@@ -405,7 +415,7 @@ impl CopyTask {
 
     fn record_end(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         token: Token,
         deadline: Instant,
     ) -> Option<Outcome> {
@@ -418,7 +428,7 @@ impl CopyTask {
     }
 
     /// In another epoch, the log may have been truncated while its files were read.
-    fn is_wanted(&self, host: &dyn Host) -> bool {
+    fn is_wanted(&self, host: &dyn TieringHost) -> bool {
         let replica = host.replica((self.segment.topic_id, self.segment.partition));
         replica.is_some_and(|it| it.leader_epoch == Some(self.leader_epoch))
     }
@@ -431,7 +441,7 @@ impl Deletion {
 
     fn on_written(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         token: Token,
         error: Option<String>,
     ) -> Option<Outcome> {
@@ -446,7 +456,7 @@ impl Deletion {
 
     fn on_removed(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn TieringHost,
         token: Token,
         error: Option<RemoteError>,
     ) -> Option<Outcome> {

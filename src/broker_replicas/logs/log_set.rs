@@ -15,7 +15,7 @@ use shard_messages::{DiskSpace, PartitionKey};
 
 use super::config::PartitionConfig;
 use super::managed_log::{ManagedLog, StoredLog};
-use super::scheduler::{Scheduler, WriteBack};
+use super::scheduler::{DirtyBudget, Scheduler};
 use crate::context::Context;
 use crate::files::{FileStep, ReplicaStep};
 use crate::setup::Setup;
@@ -171,8 +171,9 @@ impl LogSet {
         self[token].reconfigure(config, is_current);
     }
 
-    /// Ends [`commitlog::Tiering::Unknown`].
-    pub(crate) fn on_configs_current(&mut self) {
+    /// Ends [`commitlog::Tiering::Unknown`], once the topic configs are at least as recent as those
+    /// of this node's previous process.
+    pub fn on_configs_current(&mut self) {
         if !std::mem::replace(&mut self.are_configs_current, true) {
             for (_, log) in
                 self.logs.iter_mut().filter(|(_, log)| log.config().log.may_become_tiered)
@@ -482,8 +483,8 @@ impl LogSet {
         (running, cancelled.into_iter().collect())
     }
 
-    /// Pauses write-back in the directory of the metadata log.
-    pub(crate) fn set_electing(&mut self, now: Instant, is_electing: bool) {
+    /// Pauses write-back in the directory of the metadata log during an election of the quorum.
+    pub fn set_electing(&mut self, now: Instant, is_electing: bool) {
         if let Some(until) = self.scheduler.election_pause.set_electing(now, is_electing) {
             self.timers.set(until, Timer::Resume);
         }
@@ -574,7 +575,7 @@ impl LogSet {
         self.scheduler.on_sample(setup, now, sample, |it| !self.short.contains_key(&it))
     }
 
-    pub(crate) fn write_back(&self) -> &WriteBack {
+    pub(crate) fn write_back(&self) -> &DirtyBudget {
         &self.scheduler.write_back
     }
 
@@ -583,21 +584,22 @@ impl LogSet {
         self.short.get(&directory).copied().unwrap_or_default()
     }
 
-    /// Returns whether that is a change.
-    pub(super) fn set_space(&mut self, directory: u16, space: DiskSpace) -> bool {
+    /// Returns the logs for which that is a change.
+    pub(super) fn set_space(&mut self, directory: u16, space: DiskSpace) -> Vec<Token> {
         let old = match space {
             DiskSpace::Available => self.short.remove(&directory),
             _ => self.short.insert(directory, space),
         };
         if old.unwrap_or_default() == space {
-            return false;
+            return Vec::new();
         }
         let affected = self.iter().filter(|(_, log)| log.directory() == directory);
-        for token in affected.map(|(token, _)| token).collect::<Vec<Token>>() {
+        let affected: Vec<Token> = affected.map(|(token, _)| token).collect();
+        for &token in &affected {
             self[token].set_space(space);
             self.set_timer(token);
         }
-        true
+        affected
     }
 
     #[inline]

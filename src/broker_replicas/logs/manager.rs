@@ -73,7 +73,7 @@ pub enum ReplicaEvent {
     AssignDirectory(PartitionKey, u16),
     /// A future replica has replaced a log. Checkpoints are due.
     Moved,
-    /// Truncations wait for checkpoints. [`LogManager::on_checkpointed`] must follow.
+    /// Truncations wait for checkpoints. `ReplicaManager::on_checkpointed` must follow.
     CheckpointNeeded,
     /// A log was compacted. Checkpoints are due soon.
     Cleaned,
@@ -89,7 +89,7 @@ pub enum ReplicaEvent {
     DirectoryFailed(u16, String),
 }
 
-/// Owns the logs and their background work. After each call, drain [`LogManager::next_update`].
+/// Owns the logs and their background work. After each call, drain `LogManager::next_update`.
 #[derive(Debug)]
 pub struct LogManager {
     logs: LogSet,
@@ -152,7 +152,7 @@ impl LogManager {
         &self.logs
     }
 
-    pub(crate) fn logs_mut(&mut self) -> &mut LogSet {
+    pub fn logs_mut(&mut self) -> &mut LogSet {
         &mut self.logs
     }
 
@@ -174,7 +174,7 @@ impl LogManager {
     }
 
     /// See [`io_api::Machine::schedule_io`].
-    pub(crate) fn schedule_io(
+    pub fn schedule_io(
         &mut self,
         setup: &Setup,
         now: Instant,
@@ -331,30 +331,29 @@ impl LogManager {
     }
 
     /// Takes the state of a log directory, which decides whether its followers fetch.
-    pub(crate) fn set_space(&mut self, directory: u16, space: DiskSpace) {
-        if self.logs.set_space(directory, space) {
-            let affected = self.logs.iter().filter(|(_, log)| log.directory() == directory);
-            self.events.extend(affected.map(|(_, log)| ReplicaEvent::FollowerChanged(log.key())));
+    pub fn set_space(&mut self, directory: u16, space: DiskSpace) {
+        for token in self.logs.set_space(directory, space) {
+            self.events.push(ReplicaEvent::FollowerChanged(self.logs[token].key()));
         }
     }
 
-    pub(crate) fn apply_retention(&mut self) {
+    pub fn apply_retention(&mut self) {
         self.retention.expire_segments();
     }
 
-    pub(crate) fn expire_producers(&mut self) {
+    pub fn expire_producers(&mut self) {
         self.retention.expire_producers();
     }
 
-    pub(crate) fn release_caches(&mut self, setup: &Setup) {
+    pub fn release_caches(&mut self, setup: &Setup) {
         self.retention.release_caches(&setup.budgets.logs.caches);
     }
 
-    pub(crate) fn start_cleaning(&mut self) {
+    pub fn start_cleaning(&mut self) {
         self.cleaner.start(&self.logs);
     }
 
-    pub(crate) fn reconfigure_cleaner(&mut self, cx: &mut Context<'_>, settings: &SimpleSettings) {
+    pub fn reconfigure_cleaner(&mut self, cx: &mut Context<'_>, settings: &SimpleSettings) {
         self.cleaner.reconfigure(cx, &mut self.logs, settings);
     }
 }
@@ -560,16 +559,17 @@ impl LogManager {
         self.events.push(event);
     }
 
-    pub(crate) fn has_events(&self) -> bool {
+    #[inline]
+    pub fn has_events(&self) -> bool {
         !self.events.is_empty()
     }
 
-    pub(crate) fn take_events(&mut self) -> Vec<ReplicaEvent> {
+    pub fn take_events(&mut self) -> Vec<ReplicaEvent> {
         std::mem::take(&mut self.events)
     }
 
     /// Reuses the vector of [`Self::take_events`], once it is empty.
-    pub(crate) fn recycle_events(&mut self, events: Vec<ReplicaEvent>) {
+    pub fn recycle_events(&mut self, events: Vec<ReplicaEvent>) {
         if self.events.is_empty() {
             self.events = events;
         }

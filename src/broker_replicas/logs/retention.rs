@@ -5,7 +5,7 @@ use base::{Duration, Instant, SharedMemory, SortedSet, Token};
 use io_api::Tunable;
 
 use super::log_set::LogSet;
-use super::scheduler::Pacer;
+use super::scheduler::FileWorkPacer;
 use crate::context::Context;
 use crate::setup::Setup;
 
@@ -27,7 +27,7 @@ pub(super) struct Retention {
     producers: Option<usize>,
     caches: Option<usize>,
     /// The logs that lack timestamps leave the scan, so that a slow disk does not stop it.
-    loads: Pacer<()>,
+    loads: FileWorkPacer<()>,
     /// Those that wait in `loads`, and those that run there.
     waiting: SortedSet<Token>,
     loading: SortedSet<Token>,
@@ -45,7 +45,7 @@ impl Retention {
             segments: None,
             producers: None,
             caches: None,
-            loads: Pacer::new(LOADING_MAX.count(setup.tuning), slots),
+            loads: FileWorkPacer::new(LOADING_MAX.count(setup.tuning), slots),
             waiting: SortedSet::new(),
             loading: SortedSet::new(),
             poll_at: None,

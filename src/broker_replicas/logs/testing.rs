@@ -24,7 +24,7 @@ pub(crate) use super::time_slices::{BYTES_PER_SLICE, SEARCHES_MAX};
 use super::{Batches, LogManager, LogUpdate, NewLog, PartitionConfig, StoredLog};
 use crate::budgets::{Budgets, Resources};
 use crate::context::Context;
-use crate::files::{FileStep, Files, ReplicaStep};
+use crate::files::{FileStep, PendingFileSteps, ReplicaStep};
 use crate::mail::{Mail, Requester};
 use crate::setup::{LogDirectorySetup, Setup};
 
@@ -43,7 +43,7 @@ pub struct TestShard {
     pub(crate) stalled: Option<Completions>,
     setup: Setup,
     effects: Effects<Message>,
-    files: Files,
+    files: PendingFileSteps,
     disk: SortedMap<PathBuf, Vec<u8>>,
     /// What the next listing of a directory returns. Any other is empty.
     listings: SortedMap<PathBuf, Vec<DirectoryEntry>>,
@@ -87,7 +87,7 @@ impl TestShard {
             stalled: None,
             setup,
             effects: Effects::new(),
-            files: Files::default(),
+            files: PendingFileSteps::default(),
             disk: SortedMap::new(),
             listings: SortedMap::new(),
         }

@@ -52,7 +52,7 @@ impl ClientBatch {
 
 /// Appends batches and reports their state to the [`ProducePurgatory`].
 #[derive(Debug)]
-pub(super) struct Appender {
+pub(super) struct LeaderAppender {
     /// Non-empty queues only. The home shards' memory budgets bound them: records stay charged
     /// until they are written.
     queues: Map<Token, Queue>,
@@ -78,7 +78,7 @@ struct Queue {
     window: Option<Loan>,
 }
 
-impl Appender {
+impl LeaderAppender {
     pub(super) fn new(setup: &Setup) -> Self {
         Self {
             queues: Map::default(),

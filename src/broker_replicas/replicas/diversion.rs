@@ -4,21 +4,13 @@
 //! shard's appends, and the target holds back its later ones, which would overtake them.
 
 use base::{Map, ShardId, SortedSet, Token};
-use shard_messages::{PartitionKey, Request};
+use shard_messages::{PartitionKey, ReplyReceiver, Request};
 
 use super::acks::{Slot, Waiter};
 use super::append::ClientBatch;
 use super::deferred::Blocker;
 use crate::context::Context;
 use crate::mail::Requester;
-
-/// The index in the ids of forwarded requests. It is in the range of the services' ids.
-const ID_INDEX: u32 = u32::MAX - 100;
-
-/// Whether a mesh request with this id was forwarded by an earlier owner of its partition.
-pub fn is_forwarded_id(id: Token) -> bool {
-    id.index() == ID_INDEX as usize
-}
 
 /// What this shard does with the appends to the partition that moves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -136,9 +128,10 @@ impl Diversion {
 /// Requests.
 impl Diversion {
     pub(super) fn divert(&mut self, from: Requester, batch: ClientBatch) -> Diverted {
+        let is_forwarded = ReplyReceiver::of(from.id) == Some(ReplyReceiver::Forwarded);
         match self.phase {
             Phase::Forwarding => Diverted::Forward(batch),
-            Phase::Arrived if is_forwarded_id(from.id) || self.rerouted.contains(&from.shard) => {
+            Phase::Arrived if is_forwarded || self.rerouted.contains(&from.shard) => {
                 Diverted::Append(batch)
             }
             Phase::Arrived | Phase::Paused => {
@@ -163,7 +156,7 @@ impl Diversion {
     /// Returns the id under which `target` replies for `origin`.
     pub(super) fn await_reply(&mut self, target: ShardId, origin: Origin) -> Token {
         self.last_id = self.last_id.wrapping_add(1);
-        let id = Token::from_bits(u64::from(ID_INDEX) << 32 | u64::from(self.last_id));
+        let id = ReplyReceiver::Forwarded.id(self.last_id);
         self.forwarded.insert(id, (target, origin));
         id
     }

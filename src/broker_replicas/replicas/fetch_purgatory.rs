@@ -63,7 +63,8 @@ impl FetchPurgatory {
         let Ok(token) = self.fetches.insert(fetch) else { return };
         let fetch = self.fetches.get_mut(token).expect("it was just inserted");
         fetch.timer = Some(self.deadlines.set(delay.until, token));
-        self.by_connection.insert((home, delay.connection), token);
+        let previous = self.by_connection.insert((home, delay.connection), token);
+        assert!(previous.is_none(), "a connection has two delayed fetches");
         for log in &fetch.logs {
             self.by_log.get_or_default(*log).insert(token);
         }

@@ -228,6 +228,8 @@ pub(super) fn delete_below(
 fn delete_records(cx: &mut Context<'_>, logs: &mut LogSet, token: Token, start: Offset) {
     logs.run(cx, token, |log, now, effects, _| log.delete_records(now, start, effects))
         .expect("the offset is within the log");
+    let log = &logs[token];
+    debug_assert!(log.log_start_offset() <= log.end_offset(), "the log start passes the log end");
     logs.schedule_flush(token);
 }
 

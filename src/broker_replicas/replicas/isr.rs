@@ -65,6 +65,7 @@ impl IsrChanges {
 
     #[cold]
     fn add(&mut self, log: &ManagedLog, leader: &Leader, change: IsrChange) {
+        assert_eq!(change.leader_epoch, leader.leader_epoch(), "an ISR change of another epoch");
         let from = metadata::ids_of(leader.isr());
         let to: Vec<i32> = change.isr.iter().map(|(node, _)| node.0).collect();
         let action = if to.len() > from.len() { "expanding" } else { "shrinking" };

@@ -1,5 +1,6 @@
 //! Routes requests, metadata changes and log updates to the components that handle them.
 
+mod coordinator_logs;
 mod following;
 mod leading;
 mod remote_reads;
@@ -10,27 +11,24 @@ mod verification;
 use std::sync::Arc;
 
 use base::{Instant, Offset, Random, Token, TopicId, Uuid};
-use bytes::Bytes;
-use commitlog::{Checkpoints, LogState, Read, ReadRequest};
-use io_api::{FileOutcome, IoRates, IoSample};
+use commitlog::{Checkpoints, LogState};
+use io_api::FileOutcome;
 use protocol::ErrorCode;
-use records::{Batch, MaxTimestamp};
 use shard_messages::{
-    AppendRequest, DiskSpace, FetchParams, FetchPartition, Operation, PartitionKey, Reply, Request,
+    AppendRequest, FetchParams, FetchPartition, Operation, PartitionKey, Reply, Request,
 };
 use telemetry::{DataReport, TopicCounters};
 
 use super::acks::{Milestone, Slot, Waiter};
-use super::append::{Appender, ClientBatch};
+use super::append::{ClientBatch, LeaderAppender};
 use super::append_backlog::AppendBacklog;
 use super::census::Census;
-use super::coordinator_feed::{CoordinatorFeed, CoordinatorLog, LoadRead, PartitionEvent};
+use super::coordinator_feed::{CoordinatorFeed, PartitionEvent};
 use super::deferred::{Blocker, Deferred, Retry};
 use super::diversion::{Diversion, Origin};
 use super::expiry::Expiry;
 use super::fetch_purgatory::FetchPurgatory;
 use super::follower::Followers;
-use super::guards::Writer;
 use super::isr::IsrChanges;
 use super::operations::{Operations, Slice, delete_records};
 use super::partitions::Partitions;
@@ -46,10 +44,11 @@ use crate::files::ReplicaStep;
 use crate::logs::{LogManager, LogSet, LogUpdate, NewLog, PartitionConfig, ReplicaEvent};
 use crate::mail::Requester;
 use crate::setup::Setup;
-use crate::topics::OFFSETS_TOPIC;
 
+pub use coordinator_logs::CoordinatorLogs;
 pub use shard_moves::{Mobility, MovingReplica};
 pub use tier_logs::TierLogs;
+pub use verification::Verifications;
 
 /// The partitions of a shard. Every method applies the log updates that it causes before it
 /// returns.
@@ -59,7 +58,7 @@ pub struct ReplicaManager {
     partitions: Partitions,
     backlog: AppendBacklog,
     verifier: Verifier,
-    appender: Appender,
+    appender: LeaderAppender,
     reader: Reader,
     operations: Operations,
     produces: ProducePurgatory,
@@ -86,7 +85,7 @@ impl ReplicaManager {
             partitions: Partitions::default(),
             backlog: AppendBacklog::default(),
             verifier: Verifier::new(setup.tuning),
-            appender: Appender::new(setup),
+            appender: LeaderAppender::new(setup),
             reader: Reader::new(setup),
             operations: Operations::default(),
             produces: ProducePurgatory::default(),
@@ -191,16 +190,6 @@ impl ReplicaManager {
         }
     }
 
-    /// See [`io_api::Machine::schedule_io`].
-    pub fn schedule_io(&mut self, setup: &Setup, now: Instant, sample: &IoSample) -> &IoRates {
-        self.storage.schedule_io(setup, now, sample)
-    }
-
-    /// Gives the disk of the metadata log to an election of the quorum.
-    pub fn set_electing(&mut self, now: Instant, is_electing: bool) {
-        self.storage.logs_mut().set_electing(now, is_electing);
-    }
-
     /// Whether the next turn has work even if no event arrives.
     #[inline]
     pub fn has_work(&self) -> bool {
@@ -232,19 +221,6 @@ impl ReplicaManager {
         Instant::earliest(timers)
     }
 
-    pub fn has_events(&self) -> bool {
-        self.storage.has_events()
-    }
-
-    pub fn take_events(&mut self) -> Vec<ReplicaEvent> {
-        self.storage.take_events()
-    }
-
-    /// Takes back the emptied vector of [`Self::take_events`].
-    pub fn recycle_events(&mut self, events: Vec<ReplicaEvent>) {
-        self.storage.recycle_events(events);
-    }
-
     pub fn parked_requests(&self) -> usize {
         self.produces.len()
             + self.operations.parked()
@@ -262,7 +238,7 @@ impl ReplicaManager {
     }
 
     #[cfg(test)]
-    pub(super) fn appender(&self) -> &Appender {
+    pub(super) fn appender(&self) -> &LeaderAppender {
         &self.appender
     }
 
@@ -667,6 +643,7 @@ impl ReplicaManager {
 
     fn fail_writes(&mut self, cx: &mut Context<'_>, token: Token, error: ErrorCode) {
         self.fail_appends(cx, token, Offset(0), error);
+        debug_assert!(!self.partitions[token].has_waiters(), "an append outlives its leader");
         self.operations.fail_deletions(cx, token);
     }
 
@@ -762,8 +739,16 @@ impl ReplicaManager {
 
 /// Logs and log directories.
 impl ReplicaManager {
+    #[inline]
     pub fn log_manager(&self) -> &LogManager {
         &self.storage
+    }
+
+    /// For housekeeping and the queue of events. A call whose log updates must reach the partitions
+    /// at once is a method of this type instead.
+    #[inline]
+    pub fn log_manager_mut(&mut self) -> &mut LogManager {
+        &mut self.storage
     }
 
     pub fn logs(&self) -> &LogSet {
@@ -780,34 +765,10 @@ impl ReplicaManager {
         self.partitions.iter().any(|(_, partition)| partition.is_replicated())
     }
 
-    pub fn apply_retention(&mut self) {
-        self.storage.apply_retention();
-    }
-
-    pub fn expire_producers(&mut self) {
-        self.storage.expire_producers();
-    }
-
     /// The checkpoints that [`ReplicaEvent::CheckpointNeeded`] asked for are written.
     pub fn on_checkpointed(&mut self, cx: &mut Context<'_>) {
         self.storage.on_checkpointed(cx);
         self.apply_log_updates(cx);
-    }
-
-    pub fn release_caches(&mut self, cx: &Context<'_>) {
-        self.storage.release_caches(cx.setup);
-    }
-
-    pub fn start_cleaning(&mut self) {
-        self.storage.start_cleaning();
-    }
-
-    pub fn reconfigure_cleaner(&mut self, cx: &mut Context<'_>, settings: &config::SimpleSettings) {
-        self.storage.reconfigure_cleaner(cx, settings);
-    }
-
-    pub fn set_space(&mut self, directory: u16, space: DiskSpace) {
-        self.storage.set_space(directory, space);
     }
 
     pub fn fail_directory(&mut self, cx: &mut Context<'_>, directory: u16) {
@@ -876,99 +837,17 @@ impl ReplicaManager {
     }
 }
 
-/// The port for coordinators.
-impl ReplicaManager {
-    pub fn next_partition_event(&mut self) -> Option<(PartitionKey, PartitionEvent)> {
-        self.feed.next_event()
-    }
-
-    pub fn is_partition_loading(&self, key: PartitionKey) -> bool {
-        let logs = self.logs();
-        let is_loading =
-            |token: &Token| logs[*token].is_loading() && !logs[*token].waits_for_space();
-        logs.find(key).filter(is_loading).is_some_and(|token| self.partitions[token].is_leader())
-    }
-
-    pub fn coordinator_log(&self, key: PartitionKey) -> Option<CoordinatorLog> {
-        let token = self.logs().find(key).filter(|token| self.feed.is_elected(*token))?;
-        let log = &self.logs()[token];
-        let config = log.config();
-        Some(CoordinatorLog {
-            start: log.log_start_offset(),
-            high_watermark: log.high_watermark(),
-            loadable_end: self.partitions[token].loadable_end(log),
-            end: log.end_offset(),
-            is_paused: log.is_paused(),
-            batch_bytes_max: config.batch_bytes_max.min(config.log.segment_bytes as usize),
-        })
-    }
-
-    pub fn read_for_load(
-        &mut self,
-        cx: &mut Context<'_>,
-        key: PartitionKey,
-        offset: Offset,
-        bytes_max: u32,
-    ) -> LoadRead {
-        let logs = self.storage.logs_mut();
-        let Some(token) = logs.find(key) else { return LoadRead::Failed("log deleted".into()) };
-        let up_to = self.partitions[token].loadable_end(&logs[token]);
-        let request = ReadRequest { offset, up_to, bytes_max, at_least_one: true };
-        let blocker = match logs.run(cx, token, |log, _, effects, _| log.read(request, effects)) {
-            Ok(Read::Plan(plan)) if plan.bytes == 0 => return LoadRead::Parts(Vec::new()),
-            Ok(Read::Plan(plan)) => return LoadRead::Parts(plan.parts),
-            Ok(Read::Locating(ticket)) => Blocker::Lookup(ticket),
-            Ok(Read::Busy) => Blocker::Busy,
-            Err(error) => return LoadRead::Failed(format!("{error:?}")),
-        };
-        self.deferred.add(cx, (token, blocker), Retry::CoordinatorLoad);
-        LoadRead::Pending
-    }
-
+/// This method is here because its warning belongs to this module's logger.
+impl CoordinatorLogs<'_> {
     /// Deletes the records of a coordinator's log below `before`, without waiting for followers.
     pub fn prune(&mut self, cx: &mut Context<'_>, key: PartitionKey, before: Offset) {
-        let logs = self.storage.logs_mut();
-        let Ok(token) = self.partitions.leader(logs, key) else { return };
+        let logs = self.0.storage.logs_mut();
+        let Ok(token) = self.0.partitions.leader(logs, key) else { return };
         if before > logs[token].log_start_offset()
             && let Err(error) = delete_records(cx, logs, token, before)
         {
             tracing::warn!(partition = %logs[token].partition(), %error, "cannot prune the log");
         }
-        self.apply_log_updates(cx);
-    }
-
-    /// Appends a batch that this shard has built. [`PartitionEvent::Appended`] follows a success.
-    pub fn append_as_coordinator(
-        &mut self,
-        cx: &mut Context<'_>,
-        key: PartitionKey,
-        batch: &Bytes,
-        tag: u64,
-    ) -> Result<(), ErrorCode> {
-        let logs = self.storage.logs_mut();
-        let token = self.partitions.leader(logs, key)?;
-        // Brokers share their connections to these coordinators, so a request that waits delays
-        // those for healthy ones. A group's write waits for the ISR, as in Kafka.
-        let is_shared = &*logs[token].partition().topic != OFFSETS_TOPIC;
-        if is_shared && self.partitions[token].is_under_min_isr(&logs[token]) {
-            return Err(ErrorCode::NOT_ENOUGH_REPLICAS);
-        }
-        if logs.space(logs[token].directory()) == DiskSpace::Exhausted {
-            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
-        }
-        logs.schedule_flush(token);
-        let log = &mut logs[token];
-        let batch = Batch::read(batch).ok().flatten().expect("this shard built the batch");
-        let writer = Writer::of(token, batch.header());
-        if batch.header().is_transactional() {
-            // A marker may have arrived since the coordinator checked its guard.
-            let guards = self.partitions.guards();
-            guards.check(log, writer, 0, guards.current(writer))?;
-        }
-        let last_offset = log.end_offset().plus(batch.header().last_offset_delta.into());
-        let waiter = Waiter::Coordinator { tag, last_offset };
-        self.partitions[token].append(cx.now, log, (&batch, MaxTimestamp::Keep), waiter, false)?;
-        self.partitions.guards_mut().release(writer);
-        Ok(())
+        self.0.apply_log_updates(cx);
     }
 }

@@ -38,10 +38,11 @@ mod waiters;
 
 pub use append_backlog::APPENDS_PER_TURN;
 pub use coordinator_feed::{CoordinatorLog, LoadRead, PartitionEvent};
-pub use diversion::is_forwarded_id;
 pub use follower_logs::{FollowerLogs, StreamedLogs};
 pub use guards::VerificationGuard;
-pub use manager::{Mobility, MovingReplica, ReplicaManager, TierLogs};
+pub use manager::{
+    CoordinatorLogs, Mobility, MovingReplica, ReplicaManager, TierLogs, Verifications,
+};
 pub use remote::{RemoteReads, error_code as remote_error_code};
 pub use share_feed::ShareLogs;
 pub use tier_feed::{RebuildRequest, TierReplica};

@@ -348,6 +348,11 @@ pub(super) fn delete_records(
     }
     logs.run(cx, token, |log, now, effects, _| log.delete_records(now, before, effects))
         .map_err(|_| ErrorCode::OFFSET_OUT_OF_RANGE)?;
+    debug_assert!(
+        logs[token].state() != commitlog::LogState::Open
+            || logs[token].log_start_offset() >= before,
+        "deleted records are still readable"
+    );
     Ok(before)
 }
 

@@ -105,6 +105,12 @@ impl Partition {
             }
             _ => self.followers = None,
         }
+        assert!(
+            self.followers()
+                .is_none_or(|it| self.is_leader && it.leader_epoch() == self.leader_epoch),
+            "{}: the followers' progress has outlived its leader epoch",
+            log.partition()
+        );
         self.count_isr_change(isr_before);
         if self.is_leader && !is_replicated && log.has_opened() {
             log.set_high_watermark(self.stored_end(log).max(log.high_watermark()));
@@ -287,6 +293,7 @@ impl Partition {
     }
 
     pub(super) fn follow_high_watermark(&mut self, log: &mut ManagedLog, high_watermark: Offset) {
+        debug_assert!(!self.is_leader, "a leader adopts another replica's high watermark");
         self.leader_high_watermark = Some(high_watermark);
         log.set_high_watermark(high_watermark.min(log.end_offset()));
     }
@@ -361,6 +368,7 @@ impl Partition {
         waiter: Waiter,
         needs_all: bool,
     ) -> Result<(), ErrorCode> {
+        debug_assert!(self.is_leader, "a replica that does not lead assigns offsets");
         let base_offset = log.end_offset();
         let stamp = Stamp { base_offset, leader_epoch: self.leader_epoch, max_timestamp };
         log.append_stamped(now, batch, &stamp).map_err(|error| match error {
@@ -407,6 +415,7 @@ impl Partition {
         }
         let committed = committed.filter(|offset| *offset > log.high_watermark());
         if let Some(offset) = committed {
+            debug_assert!(offset <= log.end_offset(), "the high watermark passes the log end");
             log.set_high_watermark(offset);
         }
         if self.is_replicated() && self.followers.is_some() {

@@ -117,6 +117,7 @@ impl ProducePurgatory {
         let Some(delayed) = self.requests.get_mut(slot.request) else { return };
         delayed.missing -= usize::from(matches!(state, PartState::Done(_)));
         let part = &mut delayed.parts[slot.index];
+        debug_assert!(!matches!(part.state, PartState::Done(_)), "a batch has a result already");
         if let PartState::Done(Appended { error, .. }) = state
             && error.is_error()
         {
@@ -159,6 +160,7 @@ impl ProducePurgatory {
                     PartState::InLog(log, end) => Some((*key, reached(*log, *end))),
                     PartState::Done(_) => None,
                 });
+            debug_assert_eq!(unfinished.clone().count(), delayed.missing, "miscounted batches");
             let (slowest, milestone) =
                 unfinished.min_by_key(|it| it.1).expect("a finished request is not parked");
             if cx.setup.report_interval.is_some() {

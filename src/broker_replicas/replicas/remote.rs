@@ -60,11 +60,6 @@ impl RemoteReads {
         }
     }
 
-    /// Whether the event with this token is for [`Self::on_remote`].
-    pub fn owns(token: Token) -> bool {
-        RemoteReader::owns(token)
-    }
-
     pub fn on_remote(&mut self, now: Instant, event: RemoteEvent) {
         self.reader.on_remote(now, event);
     }

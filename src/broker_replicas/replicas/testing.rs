@@ -41,7 +41,7 @@ impl TieredShard {
     pub fn new() -> Self {
         let mut shard = TestShard::new();
         let mut replicas = ReplicaManager::new(shard.cx().setup, &Random::new(1));
-        replicas.set_verification_enabled(false);
+        replicas.verifications().set_enabled(false);
         for log in [new_log(0, tiered_config()), new_log(1, config(&[]))] {
             replicas.add_partition(&mut shard.cx(), log, &state(&[1], 1, 0));
         }
@@ -84,7 +84,7 @@ impl TieredShard {
         }
         builder.append(&NewRecord { timestamp, ..NewRecord::default() });
         let batch = builder.build().bytes().clone();
-        self.replicas.append_as_coordinator(&mut self.shard.cx(), key(0), &batch, 0).unwrap();
+        self.replicas.coordinator_logs().append(&mut self.shard.cx(), key(0), &batch, 0).unwrap();
         self.record(&batch);
     }
 
@@ -114,7 +114,7 @@ impl TieredShard {
         }
         self.index = Some(index);
         self.replicas.tier_logs().set_highest_remote_offset(key(0), Some(Offset(end - 1)));
-        self.replicas.apply_retention();
+        self.replicas.log_manager_mut().apply_retention();
         self.replicas.on_time(&mut self.shard.cx());
         self.run_without_store();
         let log = self.replicas.tier_replica(key(0)).unwrap().log;

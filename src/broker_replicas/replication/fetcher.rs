@@ -508,9 +508,9 @@ impl ReplicaFetcher {
             None => wire::LATEST_TIMESTAMP,
             Some(_) => wire::EARLIEST_TIMESTAMP,
         };
-        let partition = (cx.topic_name(lookup.key.topic).unwrap_or_default(), lookup.key.partition);
-        let epoch = lookup.position.leader_epoch;
-        let request = wire::list_offsets_request(self.node, partition, epoch, timestamp);
+        let topic = cx.topic_name(lookup.key.topic).unwrap_or_default();
+        let partition = (topic, lookup.key.partition, lookup.position.leader_epoch, timestamp);
+        let request = wire::list_offsets_request(self.node, [partition]);
         let id = client.send(cx, Channel::OutOfRange, broker, request, self.timeout);
         self.lookups.insert(id, lookup);
     }

@@ -6,11 +6,10 @@
 use base::{
     Duration, Instant, LeaderEpoch, Map, NodeId, Offset, PartitionIndex, SortedMap, millis,
 };
-use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{ListOffsetsRequest, ListOffsetsResponse};
 use shard_messages::PartitionKey;
 
-use super::wire::EARLIEST_TIMESTAMP;
+use super::wire::{EARLIEST_TIMESTAMP, list_offsets_request};
 use crate::context::Context;
 use crate::inter_broker::{Channel, Completion, InterBrokerClient};
 use crate::replicas::ReplicaManager;
@@ -65,7 +64,11 @@ impl LogStartPoller {
             let turn = self.rounds % partitions.len().div_ceil(PARTITIONS_MAX);
             let polled = partitions.into_iter().skip(turn * PARTITIONS_MAX).take(PARTITIONS_MAX);
             let polled: Polled = polled.collect();
-            let request = request(cx, &polled);
+            let lookups = polled.iter().map(|(key, epoch)| {
+                let topic = cx.topic_name(key.topic).unwrap_or_default();
+                (topic, key.partition, *epoch, EARLIEST_TIMESTAMP)
+            });
+            let request = list_offsets_request(cx.setup.node, lookups);
             client.send(cx, Channel::LogStarts, leader, request, timeout);
             self.in_flight.insert(leader, polled);
         }
@@ -90,28 +93,6 @@ impl LogStartPoller {
             }
         }
     }
-}
-
-fn request(cx: &Context<'_>, polled: &Polled) -> ListOffsetsRequest {
-    let mut topics: Vec<ListOffsetsTopic> = Vec::new();
-    for (key, leader_epoch) in polled {
-        let name = cx.topic_name(key.topic).unwrap_or_default();
-        let partition = ListOffsetsPartition {
-            partition_index: key.partition.0,
-            current_leader_epoch: leader_epoch.0,
-            timestamp: EARLIEST_TIMESTAMP,
-            ..ListOffsetsPartition::default()
-        };
-        match topics.last_mut().filter(|topic| &*topic.name == name) {
-            Some(topic) => topic.partitions.push(partition),
-            None => topics.push(ListOffsetsTopic {
-                name: name.into(),
-                partitions: vec![partition],
-                ..ListOffsetsTopic::default()
-            }),
-        }
-    }
-    ListOffsetsRequest { replica_id: cx.setup.node.0, topics, ..ListOffsetsRequest::default() }
 }
 
 fn offsets(cx: &Context<'_>, response: &ListOffsetsResponse) -> Vec<(PartitionKey, Offset)> {

@@ -54,20 +54,29 @@ pub(super) fn is_metadata_error(error: ErrorCode) -> bool {
     )
 }
 
-/// Asks for one offset as a follower.
-pub fn list_offsets_request(
+/// Asks for offsets as `replica` or, with [`NodeId::NONE`], as a consumer. Each partition comes
+/// with its current leader epoch and a timestamp. The partitions of a topic must be adjacent.
+pub fn list_offsets_request<'a>(
     replica: NodeId,
-    (topic, partition): (&str, PartitionIndex),
-    leader_epoch: LeaderEpoch,
-    timestamp: i64,
+    partitions: impl IntoIterator<Item = (&'a str, PartitionIndex, LeaderEpoch, i64)>,
 ) -> ListOffsetsRequest {
-    let partitions = vec![ListOffsetsPartition {
-        partition_index: partition.0,
-        current_leader_epoch: leader_epoch.0,
-        timestamp,
-        ..ListOffsetsPartition::default()
-    }];
-    let topics = vec![ListOffsetsTopic { name: topic.into(), partitions, ..Default::default() }];
+    let mut topics: Vec<ListOffsetsTopic> = Vec::new();
+    for (name, index, leader_epoch, timestamp) in partitions {
+        let partition = ListOffsetsPartition {
+            partition_index: index.0,
+            current_leader_epoch: leader_epoch.0,
+            timestamp,
+            ..ListOffsetsPartition::default()
+        };
+        match topics.last_mut().filter(|topic| &*topic.name == name) {
+            Some(topic) => topic.partitions.push(partition),
+            None => topics.push(ListOffsetsTopic {
+                name: name.into(),
+                partitions: vec![partition],
+                ..ListOffsetsTopic::default()
+            }),
+        }
+    }
     ListOffsetsRequest { replica_id: replica.0, topics, ..ListOffsetsRequest::default() }
 }
 

@@ -6,7 +6,7 @@ use io_api::Tunable;
 use metadata::RESERVED_DIRECTORIES;
 use shard_messages::{PartitionKey, QuorumRequest};
 
-/// Assignments per request. The controller writes them as one batch.
+/// The limit on the assignments of a request. The controller writes them as one batch.
 const BATCH_SIZE_MAX: Tunable = Tunable::new("directory assignments", 1, 2_000);
 
 /// Directory assignments that the controller has not acknowledged. One request is in flight.

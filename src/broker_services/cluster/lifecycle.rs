@@ -151,7 +151,7 @@ impl Lifecycle {
         }
     }
 
-    /// Tells the driver, once, that the shard has stopped.
+    /// Notifies the driver, once, that the shard has stopped.
     pub fn finish(&mut self, cx: &mut Context<'_>) {
         if self.stage != Stage::Stopped {
             self.enter(Stage::Stopped);

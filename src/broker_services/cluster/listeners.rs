@@ -19,8 +19,8 @@ struct Slot {
     protocol: SecurityProtocol,
     /// `None` until its host is resolved.
     address: Option<SocketAddr>,
-    /// Shards that do not know it yet. It is bound after the last, because a connection could
-    /// overtake the notice.
+    /// The number of shards that do not know the listener yet. It is bound once all of them do,
+    /// because a connection could overtake the notice.
     unaware_shards: u16,
     first_bind_at: Option<Instant>,
     bound_port: Option<u16>,
@@ -236,7 +236,7 @@ fn protocol_of(listener: &Listener) -> SecurityProtocol {
     SecurityProtocol(listener.protocol.protocol_number())
 }
 
-/// What was prepared from the file applies only if no dynamic SASL config overrides it.
+/// The SASL setup from the properties file applies only if no dynamic config overrides it.
 fn sasl_of(setup: &Setup, config: &BrokerConfig, name: &str) -> Result<Arc<ListenerSasl>, String> {
     let (file, current) = (setup.config.settings().originals(), config.settings().originals());
     let prefix = format!("listener.name.{}.", name.to_lowercase());

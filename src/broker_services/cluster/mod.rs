@@ -19,7 +19,7 @@ pub use lifecycle::Lifecycle;
 #[cfg(test)]
 pub(crate) use outbox::LOCAL_REQUESTS_MAX;
 pub(crate) use outbox::REQUEST_TIMEOUT;
-pub use outbox::{BATCH_ITEMS_MAX, Destination, Item, Outbox, Route, is_service_id};
+pub use outbox::{BATCH_ITEMS_MAX, Destination, Item, Outbox, Route};
 pub(crate) use produce::Append;
 pub use publisher::{AssignedReplica, MetadataPublisher, ReplicaChange, is_registered};
 pub use shard_balancer::{Movable, ShardBalancer};

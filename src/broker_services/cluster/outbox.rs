@@ -11,21 +11,17 @@ use broker_replicas::inter_broker::{Channel, InterBrokerClient, RequestId};
 use config::BrokerConfig;
 use io_api::Tunable;
 use network::{PeerRequest, PeerResponse};
-use shard_messages::{PartitionKey, Request};
+use shard_messages::{PartitionKey, ReplyReceiver, Request};
 
-/// Items per request. It keeps a request's memory charge at the receiver below 1 MiB.
+/// The limit on the items of a request. It keeps a request's memory charge at the receiver below 1
+/// MiB.
 pub const BATCH_ITEMS_MAX: usize = 256;
 const BATCH_ITEMS: Tunable = Tunable::new("items of a request", 1, BATCH_ITEMS_MAX as u32);
-/// Requests in flight to one shard of this node.
+/// The limit on the requests in flight to one shard of this node.
 pub(crate) const LOCAL_REQUESTS_MAX: Tunable = Tunable::new("local requests", 1, 256);
-/// Longer than the receiver's own deadline, so that a retry rarely overlaps the first attempt.
+/// This timeout is longer than the receiver's own deadline, so that a retry rarely overlaps the
+/// first attempt.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
-
-/// Whether a mesh request with this id is from an outbox or another service, and not for a client.
-#[inline]
-pub fn is_service_id(id: Token) -> bool {
-    (u32::MAX - 128..u32::MAX).contains(&(id.index() as u32))
-}
 
 /// Where the leader of a partition is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,8 +55,11 @@ impl Route {
 /// How items become requests.
 pub trait Item: Sized {
     const CHANNEL: Channel;
-    /// What another broker responds.
+    /// The decoded response of another broker.
     type Response;
+
+    /// The receiver of the reply to a local request that begins with this item.
+    fn receiver(&self) -> ReplyReceiver;
 
     /// How long a request may take.
     fn timeout(_: &BrokerConfig) -> Duration {
@@ -72,7 +71,8 @@ pub trait Item: Sized {
         queue.drain(..queue.len().min(items_max)).collect()
     }
 
-    /// May reorder the batch. The completion returns it in that order.
+    /// Builds the request for a shard. It may reorder the batch, which is then completed in that
+    /// order.
     fn local_request(batch: &mut [Self]) -> Request;
 
     fn remote_request(batch: &mut [Self]) -> PeerRequest;
@@ -117,15 +117,6 @@ impl<T> Default for Outbox<T> {
 }
 
 impl<T: Item> Outbox<T> {
-    /// The token index of this channel's mesh requests. The ids of client requests are slab tokens,
-    /// whose indexes are small.
-    const ID_INDEX: u32 = u32::MAX - 1 - T::CHANNEL as u32;
-
-    /// Whether a mesh reply with this id belongs to this channel.
-    pub(crate) fn owns(id: Token) -> bool {
-        id.index() == Self::ID_INDEX as usize
-    }
-
     pub(crate) fn push(&mut self, destination: Destination, item: T) {
         self.queues.entry(destination).or_default().push_back(item);
         self.needs_flush = true;
@@ -204,7 +195,7 @@ impl<T: Item> Outbox<T> {
         if self.needs_flush { Some(now) } else { (!self.local.is_empty()).then_some(self.check_at) }
     }
 
-    /// Tells shards to reply to overdue requests. The items stay in flight until the reply, so a
+    /// Asks shards to reply to overdue requests. The items stay in flight until the reply, so a
     /// retry within the node never overlaps the first attempt.
     pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
         if cx.now.mono < self.check_at {
@@ -244,8 +235,8 @@ impl<T: Item> Outbox<T> {
         let timeout = T::timeout(&cx.setup.config);
         match destination {
             Destination::Shard(shard) => {
-                let id = u64::from(Self::ID_INDEX) << 32 | u64::from(self.next_sequence);
-                let (id, deadline) = (Token::from_bits(id), cx.now.mono + timeout);
+                let id = items[0].receiver().id(self.next_sequence);
+                let deadline = cx.now.mono + timeout;
                 self.next_sequence = self.next_sequence.wrapping_add(1);
                 self.check_at = self.check_at.min(deadline);
                 cx.request(shard, id, T::local_request(&mut items));

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use network::{PeerRequest, PeerResponse};
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{ErrorCode, ProduceRequest, Records};
-use shard_messages::{AppendPartition, AppendRequest, PartitionKey, Request};
+use shard_messages::{AppendPartition, AppendRequest, PartitionKey, ReplyReceiver, Request};
 
 use super::outbox::{Destination, Item};
 
@@ -21,6 +21,7 @@ const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 /// The batch of one task. `CHANNEL` is the discriminant of its [`Channel`].
 #[derive(Debug)]
 pub(crate) struct Append<const CHANNEL: usize> {
+    pub(crate) receiver: ReplyReceiver,
     pub(crate) task: Token,
     pub(crate) topic: Arc<str>,
     pub(crate) key: PartitionKey,
@@ -31,6 +32,10 @@ impl<const CHANNEL: usize> Item for Append<CHANNEL> {
     const CHANNEL: Channel = Channel::ALL[CHANNEL];
     /// The error code of each item.
     type Response = Vec<ErrorCode>;
+
+    fn receiver(&self) -> ReplyReceiver {
+        self.receiver
+    }
 
     /// A request has one batch for each partition.
     fn take_batch(queue: &mut VecDeque<Self>, _: Destination, items_max: usize) -> Vec<Self> {

@@ -44,7 +44,8 @@ pub enum ReplicaChange {
 }
 
 impl ReplicaChange {
-    /// Roughly in microseconds. An update may write a file, and a deletion renames a directory.
+    /// The cost of the change, roughly in microseconds. An update may write a file, and a deletion
+    /// renames a directory.
     fn cost(&self) -> usize {
         match self {
             Self::Reconfigure(..) => 1,
@@ -54,7 +55,7 @@ impl ReplicaChange {
     }
 }
 
-/// Tells whether the shard currently hosts a partition.
+/// Returns whether the shard currently hosts a partition.
 type IsHosted<'a> = &'a dyn Fn(PartitionKey) -> bool;
 
 /// Compares images, and remembers the replicas that cannot be added yet.
@@ -68,7 +69,7 @@ pub struct MetadataPublisher {
     queued: VecDeque<ReplicaChange>,
     /// The offset of the last image whose changes are all applied.
     applied_offset: Offset,
-    /// What is left of [`COST_PER_TURN`].
+    /// The unspent part of [`COST_PER_TURN`].
     budget: usize,
     budget_per_turn: usize,
     /// Whether the replicas reflect the registration of this process.

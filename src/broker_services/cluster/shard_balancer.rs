@@ -11,13 +11,14 @@ const EXCESS_FACTOR: f32 = 1.25;
 const EXCESS_MARGIN: f32 = 0.05;
 /// It must also exceed the mean by this factor.
 const MEAN_FACTOR: f32 = 1.15;
-/// For this many reports in a row, which come once a second.
+/// The excess must last for this many consecutive reports, which come once a second.
 const EXCESS_REPORTS: u32 = 5;
 /// A smaller load is not worth a move.
 const MOVED_MIN: f32 = 0.005;
-/// The most of the difference between two shards that may move. All of it would only swap them.
+/// The largest fraction of the difference between two shards that may move. Moving all of it would
+/// only swap their loads.
 const GAP_SHARE_MAX: f32 = 2.0 / 3.0;
-/// An idle shard sends no reports.
+/// How long a report is valid. An idle shard sends no reports.
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 /// After a move, the reports of both shards still cover the time before it.
 const SETTLE_TIME: Duration = Duration::from_millis(1_500);
@@ -25,7 +26,7 @@ const SETTLE_TIME: Duration = Duration::from_millis(1_500);
 const RETRY_BACKOFF: Duration = Duration::from_secs(3);
 const STAY_TIME: Duration = Duration::from_secs(300);
 
-/// What leaves a shard.
+/// A partition or a connection that can move to another shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Movable {
     Partition(PartitionKey),

@@ -29,7 +29,7 @@ use super::routing::{Responses, Router};
 const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The delay before a failed load starts again.
 const LOAD_BACKOFF: Duration = Duration::from_secs(30);
-/// How long a request waits for its partition's log to open, or for [`Host::release`].
+/// How long a request waits for its partition's log to open, or for [`CoordinatorHost::release`].
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// After this much work, the remaining parts of a request wait for the next turn, and so do the
@@ -44,7 +44,7 @@ const TYPICAL_RECORD_BYTES: usize = 100;
 /// The parts of a request that have not been dispatched, with their tickets.
 type Parts<R> = Zip<IntoIter<Token>, IntoIter<CoordinatorRequest<R>>>;
 
-/// A state machine that a [`Host`] can run.
+/// A state machine that a [`CoordinatorHost`] can run.
 pub(super) trait Hosted: StateMachine<Metadata = Image> {
     /// The topic that stores its records.
     const TOPIC: &str;
@@ -58,7 +58,7 @@ pub(super) trait Hosted: StateMachine<Metadata = Image> {
     /// Logs anything in the loaded state that needs the operator's attention.
     fn report_load(&self, _partition: &TopicPartition) {}
 
-    /// Adds what it has counted since its creation.
+    /// Adds this coordinator's counters to the totals.
     fn add_counters(&self, _totals: &mut Self::Counters) {}
 }
 
@@ -73,7 +73,7 @@ pub(super) enum HostOutput<M: StateMachine> {
 }
 
 /// The coordinators of one type on this shard.
-pub(super) struct Host<M: Hosted> {
+pub(super) struct CoordinatorHost<M: Hosted> {
     config: M::Config,
     random: Random,
     image: Arc<Image>,
@@ -108,7 +108,7 @@ struct Instance<M: Hosted> {
     is_dirty: bool,
 }
 
-impl<M: Hosted> Host<M> {
+impl<M: Hosted> CoordinatorHost<M> {
     /// A host at which up to `pending_max` request parts may wait.
     pub(super) fn new(
         config: M::Config,
@@ -524,7 +524,7 @@ impl<M: Hosted> Instance<M> {
     }
 }
 
-impl<M: Hosted> std::fmt::Debug for Host<M> {
+impl<M: Hosted> std::fmt::Debug for CoordinatorHost<M> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let coordinators = self.partitions.values().map(|it| (&it.name, &it.coordinator));
         formatter.debug_map().entries(coordinators).finish()

@@ -2,6 +2,7 @@
 
 use broker_replicas::fixture::Fixture;
 use broker_replicas::logs::testing::{TestShard, config, key, new_log, requester, state};
+use broker_replicas::replicas::ReplicaManager;
 use protocol::RegisterBrokerRecord;
 
 use super::*;
@@ -37,8 +38,9 @@ impl Harness {
         let cx = &mut Context { view: Some(&view), image: Some(&view.image), ..self.shard.cx() };
         let request = txn::Request::List(txn::ListFilter::new(&Default::default()).unwrap());
         let parts = vec![CoordinatorRequest { key: key(0), request }];
-        self.coordinators.handle_transactions(cx, &mut self.replicas, requester(1), parts);
-        self.coordinators.end_of_turn(cx, &mut self.replicas);
+        let logs = &mut self.replicas.coordinator_logs();
+        self.coordinators.handle_transactions(cx, logs, requester(1), parts);
+        self.coordinators.end_of_turn(cx, &mut self.replicas.coordinator_logs());
         let Some((_, Reply::Transaction(responses))) = self.shard.reply() else { panic!() };
         matches!(responses[..], [txn::Response::List(Ok(_))])
     }

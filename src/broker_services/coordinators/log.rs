@@ -3,7 +3,7 @@
 use base::Offset;
 use broker_replicas::context::Context;
 use broker_replicas::files::FileStep;
-use broker_replicas::replicas::{CoordinatorLog, LoadRead, ReplicaManager, VerificationGuard};
+use broker_replicas::replicas::{CoordinatorLog, CoordinatorLogs, LoadRead, VerificationGuard};
 use coordinator::Append;
 use io_api::{FileEffect, FileSlice};
 use protocol::ErrorCode;
@@ -34,18 +34,18 @@ pub(super) trait Logs {
 }
 
 /// The logs of this shard's replicas.
-pub(super) struct ReplicaLogs<'a, 'b> {
+pub(super) struct ReplicaLogs<'a, 'b, 'c> {
     pub(super) cx: &'a mut Context<'b>,
-    pub(super) replicas: &'a mut ReplicaManager,
+    pub(super) replicas: &'a mut CoordinatorLogs<'c>,
 }
 
-impl Logs for ReplicaLogs<'_, '_> {
+impl Logs for ReplicaLogs<'_, '_, '_> {
     fn state(&self, key: PartitionKey) -> Option<CoordinatorLog> {
-        self.replicas.coordinator_log(key)
+        self.replicas.get(key)
     }
 
     fn is_opening(&self, key: PartitionKey) -> bool {
-        self.replicas.is_partition_loading(key)
+        self.replicas.is_loading(key)
     }
 
     fn count_work(&self, key: PartitionKey, work: usize) {
@@ -53,7 +53,7 @@ impl Logs for ReplicaLogs<'_, '_> {
     }
 
     fn read(&mut self, key: PartitionKey, from: Offset, bytes_max: u32) -> LoadRead {
-        self.replicas.read_for_load(self.cx, key, from, bytes_max)
+        self.replicas.read(self.cx, key, from, bytes_max)
     }
 
     fn read_file(&mut self, key: PartitionKey, slice: FileSlice, tag: u64) {
@@ -65,8 +65,8 @@ impl Logs for ReplicaLogs<'_, '_> {
     fn append(&mut self, key: PartitionKey, append: &Append, tag: u64) -> Result<(), ErrorCode> {
         if let Some(producer) = append.producer {
             let guard = producer.guard.map(VerificationGuard);
-            self.replicas.check_verification(key, producer.id, producer.epoch, guard)?;
+            self.replicas.verifications().check(key, producer.id, producer.epoch, guard)?;
         }
-        self.replicas.append_as_coordinator(self.cx, key, &append.batch, tag)
+        self.replicas.append(self.cx, key, &append.batch, tag)
     }
 }

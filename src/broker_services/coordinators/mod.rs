@@ -21,7 +21,7 @@ use std::sync::Arc;
 use base::{Instant, Map, Now, Random, Token};
 use broker_replicas::context::Context;
 use broker_replicas::mail::Requester;
-use broker_replicas::replicas::{ReplicaManager, Verification};
+use broker_replicas::replicas::{CoordinatorLogs, Verification};
 use broker_replicas::setup::Setup;
 use group::{GroupCoordinator, GroupEnvelope, GroupRequest, StateRequests, StateResponses};
 use io_api::{FileOutcome, Tunable};
@@ -32,7 +32,7 @@ use share_state::{Operation, Prune, ShareCoordinator};
 use telemetry::{DataReport, Groups, ShareOffsets};
 use txn::{MarkersWritten, TransactionCoordinator, WriteMarkers};
 
-use self::host::{Host, HostOutput, Hosted};
+use self::host::{CoordinatorHost, HostOutput, Hosted};
 use self::log::ReplicaLogs;
 use self::offset_verifier::{Commit, OffsetVerifier};
 use self::rebalances::{Rebalances, waiting_bytes};
@@ -62,14 +62,14 @@ pub enum MarkerCommand {
 /// Connects a host for each type of coordinator to the rest of the shard.
 #[derive(Debug)]
 pub struct Coordinators {
-    groups: Host<GroupCoordinator>,
+    groups: CoordinatorHost<GroupCoordinator>,
     rebalances: Rebalances,
     verifier: OffsetVerifier,
-    transactions: Host<TransactionCoordinator>,
-    shares: Host<ShareCoordinator>,
+    transactions: CoordinatorHost<TransactionCoordinator>,
+    shares: CoordinatorHost<ShareCoordinator>,
     share_writes: u64,
     marker_commands: VecDeque<MarkerCommand>,
-    /// What group coordinators have for the persister, with a tag each.
+    /// The requests of group coordinators for the persister, each with a tag.
     state_requests: VecDeque<(u64, Vec<share_state::Request>)>,
     /// The coordinator and the group that wait for each tag.
     state_waiters: Map<u64, (PartitionKey, Str)>,
@@ -82,7 +82,7 @@ impl Coordinators {
     pub fn new(setup: &Setup, random: Random) -> Self {
         let pending_max = setup.coordinator_requests_max * PENDING_PER_CALL_MAX;
         let group_config = groups::config(&setup.config);
-        let transactions = Host::new(
+        let transactions = CoordinatorHost::new(
             transactions::config(&setup.config),
             random.fork("txn"),
             pending_max,
@@ -93,13 +93,13 @@ impl Coordinators {
                 setup.coordinator_requests_max,
                 group_config.write.commit_timeout,
             ),
-            shares: Host::new(
+            shares: CoordinatorHost::new(
                 shares::config(&setup.config),
                 random.fork("share"),
                 pending_max,
                 setup.tuning,
             ),
-            groups: Host::new(group_config, random, pending_max, setup.tuning),
+            groups: CoordinatorHost::new(group_config, random, pending_max, setup.tuning),
             rebalances: Rebalances::new(setup.budgets.rebalances.clone()),
             transactions,
             share_writes: 0,
@@ -123,7 +123,7 @@ impl Coordinators {
         report_slice(&self.groups, from, |it, position, budget| it.report(position, budget, report))
     }
 
-    /// The same for the share partitions that have state.
+    /// Adds a slice of the share partitions that have state, as [`Self::report_groups`] does.
     pub fn report_share_offsets(
         &self,
         from: ShareCursor,
@@ -132,7 +132,7 @@ impl Coordinators {
         report_slice(&self.shares, from, |it, position, budget| it.report(position, budget, report))
     }
 
-    /// Adds what needs no slices: the totals and the open transactions.
+    /// Adds the totals and the open transactions, which need no slices.
     pub fn report_totals(&self, report: &mut DataReport) {
         report.group_coordinators = self.groups.counts();
         report.share_coordinators = self.shares.counts();
@@ -147,7 +147,7 @@ impl Coordinators {
     pub fn handle_groups(
         &mut self,
         cx: &mut Context<'_>,
-        replicas: &mut ReplicaManager,
+        replicas: &mut CoordinatorLogs<'_>,
         requester: Requester,
         mut parts: Vec<CoordinatorRequest<GroupEnvelope>>,
     ) {
@@ -158,12 +158,12 @@ impl Coordinators {
         {
             let commit = Commit { requester, part };
             let ready = self.verifier.admit(cx.now.mono, commit, |key, it, adds| {
-                replicas.begin_verification(cx, key, it.producer_id, it.producer_epoch, adds)
+                replicas.verifications().begin(cx, key, it.producer_id, it.producer_epoch, adds)
             });
             let Some(commit) = ready else { return };
             parts.push(commit.part);
         }
-        // So has a JoinGroup or a SyncGroup.
+        // A JoinGroup or a SyncGroup also has exactly one part.
         if let Some(bytes) = parts.first().and_then(|part| waiting_bytes(&part.request)) {
             if !self.rebalances.admit(requester, bytes) {
                 return self.groups.refuse(requester, &parts);
@@ -184,13 +184,13 @@ impl Coordinators {
     pub fn verification_completed(
         &mut self,
         cx: &mut Context<'_>,
-        replicas: &mut ReplicaManager,
+        replicas: &mut CoordinatorLogs<'_>,
         id: Token,
         error: ErrorCode,
     ) {
         self.poll(cx, replicas);
         let verified = self.verifier.complete(id, error, |key, it| {
-            replicas.cancel_verification(key, it.producer_id, it.producer_epoch);
+            replicas.verifications().cancel(key, it.producer_id, it.producer_epoch);
         });
         if let Some(Commit { requester, part }) = verified {
             self.groups.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, &mut vec![part]);
@@ -200,7 +200,7 @@ impl Coordinators {
     pub fn handle_transactions(
         &mut self,
         cx: &mut Context<'_>,
-        replicas: &mut ReplicaManager,
+        replicas: &mut CoordinatorLogs<'_>,
         requester: Requester,
         mut parts: Vec<CoordinatorRequest<txn::Request>>,
     ) {
@@ -216,7 +216,7 @@ impl Coordinators {
     pub fn release_transactions(
         &mut self,
         cx: &mut Context<'_>,
-        replicas: &mut ReplicaManager,
+        replicas: &mut CoordinatorLogs<'_>,
         key: PartitionKey,
     ) {
         self.poll(cx, replicas);
@@ -226,7 +226,7 @@ impl Coordinators {
     pub fn handle_share_state(
         &mut self,
         cx: &mut Context<'_>,
-        replicas: &mut ReplicaManager,
+        replicas: &mut CoordinatorLogs<'_>,
         requester: Requester,
         mut parts: Vec<CoordinatorRequest<share_state::Request>>,
     ) {
@@ -268,11 +268,11 @@ impl Coordinators {
     /// Until a restarted broker has registered, the image may show its previous process as the
     /// leader of logs that have since lost their unsynced end. A coordinator on such a log would
     /// repeat old markers, ending newer transactions, and reuse offsets within the leader epoch.
-    pub fn poll(&mut self, cx: &mut Context<'_>, replicas: &mut ReplicaManager) {
+    pub fn poll(&mut self, cx: &mut Context<'_>, replicas: &mut CoordinatorLogs<'_>) {
         self.has_registered =
             self.has_registered || cx.view.is_some_and(|view| is_registered(view, cx.setup.node));
         while self.has_registered
-            && let Some((key, event)) = replicas.next_partition_event()
+            && let Some((key, event)) = replicas.next_event()
         {
             let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
             self.groups.on_partition_event(now, logs, key, &event);
@@ -306,7 +306,7 @@ impl Coordinators {
         Instant::earliest(timers)
     }
 
-    pub fn on_time(&mut self, cx: &mut Context<'_>, replicas: &mut ReplicaManager) {
+    pub fn on_time(&mut self, cx: &mut Context<'_>, replicas: &mut CoordinatorLogs<'_>) {
         self.poll(cx, replicas);
         let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
         while let Some(Commit { requester, part }) = self.verifier.pop_expired(now.mono) {
@@ -318,7 +318,7 @@ impl Coordinators {
     }
 
     /// Appends this turn's records and sends the replies. Runs before the replicas write.
-    pub fn end_of_turn(&mut self, cx: &mut Context<'_>, replicas: &mut ReplicaManager) {
+    pub fn end_of_turn(&mut self, cx: &mut Context<'_>, replicas: &mut CoordinatorLogs<'_>) {
         self.poll(cx, replicas);
         self.groups.flush(cx.now, &mut ReplicaLogs { cx, replicas });
         self.transactions.flush(cx.now, &mut ReplicaLogs { cx, replicas });
@@ -364,7 +364,7 @@ impl Coordinators {
 }
 
 fn report_slice<M: Hosted, P: Default>(
-    host: &Host<M>,
+    host: &CoordinatorHost<M>,
     Cursor(mut from): Cursor<P>,
     mut report: impl FnMut(&M, P, &mut usize) -> Option<P>,
 ) -> Option<Cursor<P>> {

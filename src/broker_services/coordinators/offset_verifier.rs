@@ -62,7 +62,7 @@ impl OffsetVerifier {
         self.pending.len()
     }
 
-    /// Returns the commit unless it has to wait. `take_guard` is told whether the partition is to
+    /// Returns the commit unless it has to wait. `take_guard` receives whether the partition is to
     /// be added, and returns `None` if no verification is needed.
     pub(super) fn admit(
         &mut self,

@@ -35,7 +35,7 @@ impl Rebalances {
         true
     }
 
-    /// Any request to a group coordinator has got its reply.
+    /// Releases the memory of a request that has been answered, if it had borrowed any.
     pub(super) fn on_reply(&mut self, requester: Requester) {
         self.borrowed_bytes -= self.loans.remove(&requester).map_or(0, |loan| loan.amount());
     }

@@ -19,7 +19,7 @@ use protocol::ErrorCode;
 use shard_messages::{CoordinatorRequest, PartitionKey};
 use telemetry::CoordinatorCounts;
 
-use super::host::{Host, HostOutput, Hosted};
+use super::host::{CoordinatorHost, HostOutput, Hosted};
 use super::host::{PART_WORK, WORK_PER_TURN};
 use super::log::Logs;
 
@@ -151,7 +151,7 @@ impl Logs for FakeLog {
 }
 
 struct Fixture {
-    host: Host<Counter>,
+    host: CoordinatorHost<Counter>,
     log: FakeLog,
     now: Now,
     replies: Vec<Vec<Response>>,
@@ -161,7 +161,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let (host, now) = (
-            Host::new((), Random::new(1), 3, io_api::Tuning::DEFAULT),
+            CoordinatorHost::new((), Random::new(1), 3, io_api::Tuning::DEFAULT),
             Now { mono: Instant::ZERO, wall_ms: 1 },
         );
         Self { host, log: FakeLog::default(), now, replies: Vec::new(), actions: Vec::new() }
@@ -369,7 +369,7 @@ fn a_changed_batch_size_limit_applies_without_a_reload() {
 #[test]
 fn a_large_request_takes_several_turns_and_lets_others_pass() {
     let mut fixture = Fixture {
-        host: Host::new((), Random::new(1), 1 << 16, io_api::Tuning::DEFAULT),
+        host: CoordinatorHost::new((), Random::new(1), 1 << 16, io_api::Tuning::DEFAULT),
         ..Fixture::new()
     };
     fixture.request(&vec![OTHER; 3 * WORK_PER_TURN.default_count() / PART_WORK]);

@@ -64,12 +64,12 @@ pub struct LogDirManager {
     first_refusal: Option<Instant>,
     prepare_again_at: Option<Instant>,
     rounds: CheckpointRounds,
-    /// Of the online directories. They are watched from the start of the process, because the
-    /// metadata log may need their space to open.
+    /// The reserves of the online directories. They are watched from the start of the process,
+    /// because the metadata log may need their space to open.
     reserves: SortedMap<u16, Reserve>,
     /// Full directories whose partitions can be handed over only by fencing the broker.
     fencing: SortedSet<u16>,
-    /// Recorded in the clean shutdown marker.
+    /// The broker epoch for the clean shutdown marker.
     broker_epoch: i64,
     random: Random,
 }
@@ -97,7 +97,7 @@ impl LogDirManager {
         }
     }
 
-    /// Starts loading. The metadata must be loaded first, because it decides what is a stray.
+    /// Starts loading. The metadata must be loaded first, because it decides which logs are strays.
     pub fn load(&mut self, cx: &mut Context<'_>) {
         for (index, setup) in (0..).zip(cx.setup.log_directories.iter()) {
             self.found.push(LogDirectory::default());

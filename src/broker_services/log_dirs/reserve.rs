@@ -25,7 +25,7 @@ const FILES: u8 = 4;
 const FILES_BYTES_MAX: u64 = 64 << 20;
 /// The free space beyond the reserve that preallocation, or a second of writes, could use up.
 const LOW_HEADROOM_BYTES: u64 = 4 << 30;
-/// Between two measurements: long while space is available, otherwise short.
+/// The interval between two measurements is long while space is available, otherwise short.
 const SLOW_INTERVAL: Duration = Duration::from_secs(1);
 const FAST_INTERVAL: Duration = Duration::from_millis(100);
 /// The least time that a directory stays full. It doubles whenever the directory fills again within
@@ -181,7 +181,7 @@ impl Reserve {
         }
     }
 
-    /// Not `.reserve-0`, which is a partition of the valid topic name `.reserve`.
+    /// The name is not `.reserve-0`, which is a partition of the valid topic name `.reserve`.
     fn file(&self, index: u8) -> PathBuf {
         self.path.join(format!(".reserve.{index}"))
     }

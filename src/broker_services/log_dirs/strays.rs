@@ -28,7 +28,7 @@ use shard_messages::{FoundLog, LogDirectory};
 
 /// What to do before logs are opened.
 pub(super) struct Plan {
-    /// For each log directory.
+    /// The renamings in each log directory.
     pub(super) renamings: Vec<Vec<Renaming>>,
     /// Whether deleted logs stay. After an interrupted move, one may be a missing log's only copy.
     pub(super) keeps_deleted: bool,

@@ -23,8 +23,7 @@ use io_api::{Tunable, Tuning};
 use metadata::Image;
 use protocol::ErrorCode;
 use protocol::create_topics_request::CreatableTopic;
-use shard_messages::typed::TypedRequest;
-use shard_messages::{AppendRequest, AppendResult, FetchParams, Fetched, Reply};
+use shard_messages::{AppendResult, Fetched, ReplyReceiver};
 use share_partition::DeadLetterCause;
 use share_state::{ShareKey, share_version};
 use telemetry::DeadLetterCounts;
@@ -38,7 +37,8 @@ type Append = crate::cluster::Append<{ Channel::DeadLetters as usize }>;
 
 /// The first `share.version` with dead-letter queues.
 const FIRST_SHARE_VERSION: i16 = 2;
-/// Tasks at a time. Each holds a batch, and a chunk of the source log while it builds that.
+/// The limit on concurrent tasks. Each holds a batch, and a chunk of the source log while it builds
+/// that.
 const TASKS_MAX: Tunable = Tunable::new("dead letter tasks", 1, 32);
 /// The bytes that all tasks together decode and encode in one turn.
 const TURN_BYTES_MAX: Tunable = Tunable::new("dead letter turn", 100, 256 << 10);
@@ -68,7 +68,8 @@ pub(crate) struct DeadLetters {
 /// The dead letters of this shard's share partitions.
 #[derive(Debug)]
 pub struct DeadLetterWriter {
-    /// What is in no batch yet. A key is present while it is `waiting` or has a task.
+    /// The ranges that are not in a batch yet. A key is present while it is `waiting` or has a
+    /// task.
     queues: SortedMap<ShareKey, VecDeque<Range>>,
     waiting: Admission,
     tasks: Slab<Task>,
@@ -164,27 +165,15 @@ impl DeadLetterWriter {
         self.outbox.flush(cx, client);
     }
 
-    /// Whether a mesh reply with this id is for [`Self::on_reply`].
-    pub fn owns(id: Token) -> bool {
-        Outbox::<Append>::owns(id) || originals::is_read_id(id)
-    }
-
-    pub fn on_reply(&mut self, cx: &Context<'_>, id: Token, reply: Reply) {
-        match originals::is_read_id(id) {
-            true => self.on_fetched(cx.now.mono, id, FetchParams::unpack(reply)),
-            false => self.on_appended(cx, id, AppendRequest::unpack(reply)),
-        }
-    }
-
     /// A shard of this node has appended dead letters.
-    fn on_appended(&mut self, cx: &Context<'_>, id: Token, result: AppendResult) {
+    pub fn on_appended(&mut self, cx: &Context<'_>, id: Token, result: AppendResult) {
         for (append, outcome) in self.outbox.complete_local(id).iter().zip(result.partitions) {
             self.on_produced(cx, append.task, outcome.error);
         }
     }
 
     /// A shard of this node has located the original records.
-    fn on_fetched(&mut self, now: Instant, id: Token, fetched: Vec<Fetched>) {
+    pub fn on_fetched(&mut self, now: Instant, id: Token, fetched: Vec<Fetched>) {
         let reader = self.tasks.iter_mut().find(|(it, _)| originals::read_id(*it) == id);
         let (token, task) = reader.expect("a task outlives its read");
         match task.draft.originals().on_located(now, fetched) {
@@ -258,7 +247,8 @@ impl DeadLetterWriter {
         };
         match Route::to(cx, &target.topic, partition) {
             Route::Leader(key, leader) => {
-                self.outbox.push(leader, Append { task: token, topic: target.topic, key, records });
+                let (receiver, topic) = (ReplyReceiver::DeadLetterWrite, target.topic);
+                self.outbox.push(leader, Append { receiver, task: token, topic, key, records });
             }
             _ => self.on_produced(cx, token, ErrorCode::LEADER_NOT_AVAILABLE),
         }

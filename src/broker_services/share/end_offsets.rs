@@ -1,16 +1,15 @@
 //! Asks other brokers for the high watermarks from which the lag of share partitions is computed.
 
-use base::{Duration, NodeId, Offset, Set, SortedMap, SortedSet};
+use base::{Duration, LeaderEpoch, NodeId, Offset, PartitionIndex, Set, SortedMap, SortedSet};
 use broker_replicas::context::Context;
 use broker_replicas::inter_broker::{Channel, InterBrokerClient, RequestId};
 use broker_replicas::mail::Requester;
-use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use broker_replicas::replication::list_offsets_request;
 use protocol::{ErrorCode, ListOffsetsRequest, Str};
 use shard_messages::{RemotePartition, Reply};
 
 /// The ListOffsets timestamp that asks for the high watermark.
 pub const LATEST: i64 = -1;
-const CONSUMER_REPLICA_ID: i32 = -1;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -77,19 +76,9 @@ impl EndOffsets {
 }
 
 fn request(topics: SortedMap<Str, SortedSet<i32>>) -> ListOffsetsRequest {
-    let partition = |partition_index| ListOffsetsPartition {
-        partition_index,
-        timestamp: LATEST,
-        ..Default::default()
-    };
-    let topics = topics.into_iter().map(|(name, indexes)| ListOffsetsTopic {
-        name,
-        partitions: indexes.into_iter().map(partition).collect(),
-        ..Default::default()
+    let lookups = topics.iter().flat_map(|(name, indexes)| {
+        let name: &str = name;
+        indexes.iter().map(move |index| (name, PartitionIndex(*index), LeaderEpoch::NONE, LATEST))
     });
-    ListOffsetsRequest {
-        replica_id: CONSUMER_REPLICA_ID,
-        topics: topics.collect(),
-        ..Default::default()
-    }
+    list_offsets_request(NodeId::NONE, lookups)
 }

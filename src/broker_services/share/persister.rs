@@ -127,11 +127,6 @@ impl Persister {
         }
     }
 
-    /// Whether a mesh reply with this id is for [`Self::on_reply`].
-    pub fn owns(id: Token) -> bool {
-        Outbox::<Attempt>::owns(id)
-    }
-
     /// Takes the reply of a shard of this node.
     pub fn on_reply(&mut self, cx: &Context<'_>, id: Token, responses: Vec<Response>) {
         let batch = self.outbox.complete_local(id);

@@ -3,10 +3,10 @@
 //! A deposed controller can still answer reads, so the barrier is a write. It allocates a block of
 //! producer ids: Kafka's controller also grants that to any broker, and the image shows it.
 
-use base::{Duration, Instant, ProducerId, Token};
+use base::{Duration, Instant, ProducerId};
 use broker_replicas::context::Context;
 use shard_messages::typed::{AllocateProducerIds, TypedRequest};
-use shard_messages::{QuorumRequest, Reply};
+use shard_messages::{QuorumRequest, Reply, ReplyReceiver};
 
 /// How long the image may lag behind the controller's response.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -18,12 +18,10 @@ pub(super) struct Barrier {
 }
 
 impl Barrier {
-    /// Its index is below those of the outboxes and of the dead letters' reads.
-    pub(super) const ID: Token = Token::from_bits((u32::MAX as u64 - 65) << 32);
-
     pub(super) fn begin(&mut self, cx: &mut Context<'_>) {
         self.awaited = None;
-        cx.request(cx.setup.quorum, Self::ID, Box::new(QuorumRequest::AllocateProducerIds).pack());
+        let id = ReplyReceiver::ImageBarrier.id(0);
+        cx.request(cx.setup.quorum, id, Box::new(QuorumRequest::AllocateProducerIds).pack());
     }
 
     pub(super) fn on_reply(&mut self, now: Instant, reply: Reply) {

@@ -11,8 +11,8 @@ use commitlog::NextSegment;
 use io_api::{RemoteOperation, RemoteSegment};
 use shard_messages::{LogDirectory, PartitionKey, TieringNotice};
 use tiering::{
-    Asker, Candidate, Host, Key, Lineage, METADATA_TOPIC, PartitionId, Query, Record, Replica,
-    Subscriptions, Update,
+    Candidate, Key, Lineage, METADATA_TOPIC, PartitionId, Query, ReaderId, Record, Replica,
+    Subscriptions, TieringHost, Update,
 };
 
 use super::barrier::Barrier;
@@ -27,7 +27,7 @@ pub(super) struct ShardHost<'a> {
     pub(super) directories: &'a [LogDirectory],
 }
 
-impl Host for ShardHost<'_> {
+impl TieringHost for ShardHost<'_> {
     fn now(&self) -> Now {
         self.cx.now
     }
@@ -134,13 +134,13 @@ impl Host for ShardHost<'_> {
         notify(&mut self.cx, shard, TieringNotice::Updates(updates));
     }
 
-    fn ask(&mut self, asker: Asker, query: Query) {
+    fn read_metadata(&mut self, reader: ReaderId, query: Query) {
         match query {
             Query::Snapshot(position) => {
-                let path = self.snapshot_path(asker.partition).map(|(path, _)| path);
-                self.topic.read_snapshot(&mut self.cx, asker, path, position);
+                let path = self.snapshot_path(reader.partition).map(|(path, _)| path);
+                self.topic.read_snapshot(&mut self.cx, reader, path, position);
             }
-            query => self.topic.read(&self.cx, asker, query),
+            query => self.topic.read(&self.cx, reader, query),
         }
     }
 
@@ -165,7 +165,8 @@ impl Host for ShardHost<'_> {
 }
 
 impl ShardHost<'_> {
-    /// In the first online log directory. Kafka ignores files there, but not directories.
+    /// The snapshot is in the first online log directory. Kafka ignores files there, but not
+    /// directories.
     fn snapshot_path(&self, partition: PartitionIndex) -> Option<(PathBuf, &LogDirectory)> {
         let mut directories = self.cx.setup.log_directories.iter().zip(self.directories);
         let (setup, state) = directories.find(|(_, state)| state.offline.is_none())?;

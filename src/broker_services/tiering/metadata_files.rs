@@ -9,7 +9,7 @@ use broker_replicas::files::{FileStep, TieringStep};
 use bytes::Bytes;
 use commitlog::AtomicFile;
 use io_api::{FileEffect, FileOutcome, FileSlice, IoErrorKind, Part};
-use tiering::{Answer, Asker, Completion};
+use tiering::{Completion, QueryResult, ReaderId};
 
 #[derive(Debug)]
 pub(super) struct MetadataFiles {
@@ -19,25 +19,25 @@ pub(super) struct MetadataFiles {
 
 #[derive(Debug)]
 struct FileRead {
-    asker: Asker,
+    reader: ReaderId,
     parts: VecDeque<Part>,
     bytes: Vec<u8>,
 }
 
 impl MetadataFiles {
-    pub(super) fn new(askers: usize) -> Self {
-        Self { reads: Slab::new(askers), saving: None }
+    pub(super) fn new(readers: usize) -> Self {
+        Self { reads: Slab::new(readers), saving: None }
     }
 
-    /// Answers with the bytes of `parts`, up to the first missing file.
+    /// Completes a query with the bytes of `parts`, up to the first missing file.
     pub(super) fn read(
         &mut self,
         cx: &mut Context<'_>,
-        asker: Asker,
+        reader: ReaderId,
         parts: Vec<Part>,
     ) -> Option<Completion> {
-        let read = FileRead { asker, parts: parts.into(), bytes: Vec::new() };
-        let token = self.reads.must_insert(read, "an asker has one query at a time");
+        let read = FileRead { reader, parts: parts.into(), bytes: Vec::new() };
+        let token = self.reads.must_insert(read, "a reader has one query at a time");
         self.continue_read(cx, token)
     }
 
@@ -60,8 +60,8 @@ impl MetadataFiles {
             Ok(bytes) => read.bytes.extend_from_slice(&bytes),
             Err(error) if error.kind == IoErrorKind::NotFound => read.parts.clear(),
             Err(error) => {
-                let asker = self.reads.remove(token)?.asker;
-                return Some(Completion::Answered(asker, Answer::Failed(error.to_string())));
+                let reader = self.reads.remove(token)?.reader;
+                return Some(Completion::Queried(reader, QueryResult::Failed(error.to_string())));
             }
         }
         self.continue_read(cx, token)
@@ -79,8 +79,8 @@ impl MetadataFiles {
                 }
             }
         }
-        let FileRead { asker, bytes, .. } = self.reads.remove(token)?;
-        Some(Completion::Answered(asker, Answer::Bytes(bytes.into())))
+        let FileRead { reader, bytes, .. } = self.reads.remove(token)?;
+        Some(Completion::Queried(reader, QueryResult::Bytes(bytes.into())))
     }
 
     fn continue_saving(

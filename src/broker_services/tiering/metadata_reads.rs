@@ -2,15 +2,17 @@
 
 use std::collections::VecDeque;
 
-use base::{LeaderEpoch, Offset, Set};
+use base::{LeaderEpoch, NodeId, Offset, Set};
 use broker_replicas::inter_broker::Channel;
+use broker_replicas::replication::list_offsets_request;
 use bytes::Bytes;
 use io_api::Tunable;
 use network::{PeerRequest, PeerResponse};
-use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{ErrorCode, FetchRequest, ListOffsetsRequest, Records, fetch_request};
-use shard_messages::{FetchMode, FetchParams, FetchPartition, ListOffset, PartitionKey, Request};
-use tiering::{Answer, Asker, METADATA_TOPIC, Query};
+use shard_messages::{
+    FetchMode, FetchParams, FetchPartition, ListOffset, PartitionKey, ReplyReceiver, Request,
+};
+use tiering::{METADATA_TOPIC, Query, QueryResult, ReaderId};
 
 use crate::cluster::{Destination, Item};
 
@@ -20,7 +22,7 @@ pub(super) const CHUNK_BYTES: Tunable = Tunable::new("remote metadata read", 50,
 /// A query other than [`Query::Snapshot`].
 #[derive(Debug)]
 pub(super) struct Read {
-    pub(super) asker: Asker,
+    pub(super) reader: ReaderId,
     pub(super) query: Query,
     /// Keeps a deposed leader from answering.
     pub(super) leader_epoch: LeaderEpoch,
@@ -38,7 +40,7 @@ impl Read {
     }
 
     fn key(&self) -> PartitionKey {
-        PartitionKey { topic: self.asker.topic, partition: self.asker.partition }
+        PartitionKey { topic: self.reader.topic, partition: self.reader.partition }
     }
 
     fn as_lookup(&self) -> ListOffset {
@@ -61,32 +63,39 @@ impl Read {
     }
 }
 
-/// The answer to a fetch that returned no records.
-pub(super) fn refusal(error: ErrorCode, has_diverged: bool) -> Option<Answer> {
+/// The result of a fetch that has failed or found a divergence.
+pub(super) fn fetch_failure(error: ErrorCode, has_diverged: bool) -> Option<QueryResult> {
     match error {
-        ErrorCode::NONE => has_diverged.then_some(Answer::Diverged),
-        ErrorCode::OFFSET_OUT_OF_RANGE => Some(Answer::OutOfRange),
+        ErrorCode::NONE => has_diverged.then_some(QueryResult::Diverged),
+        ErrorCode::OFFSET_OUT_OF_RANGE => Some(QueryResult::OutOfRange),
         error => Some(failure(error)),
     }
 }
 
-pub(super) fn failure(error: ErrorCode) -> Answer {
-    Answer::Failed(error.to_string())
+pub(super) fn failure(error: ErrorCode) -> QueryResult {
+    QueryResult::Failed(error.to_string())
 }
 
 impl Item for Read {
     const CHANNEL: Channel = Channel::RemoteMetadataReads;
-    /// The answers by partition.
-    type Response = Vec<(i32, Answer)>;
+    /// The results by partition.
+    type Response = Vec<(i32, QueryResult)>;
+
+    fn receiver(&self) -> ReplyReceiver {
+        match self.position() {
+            Some(_) => ReplyReceiver::RemoteMetadataFetch,
+            None => ReplyReceiver::RemoteMetadataLookup,
+        }
+    }
 
     /// A request is either a Fetch or a ListOffsets, and names each partition once.
     fn take_batch(queue: &mut VecDeque<Self>, _: Destination, items_max: usize) -> Vec<Self> {
-        let kind = |read: &Self| (read.asker.topic, read.position().is_some());
+        let kind = |read: &Self| (read.reader.topic, read.position().is_some());
         let (first, mut partitions) = (kind(&queue[0]), Set::default());
         let (batch, rest): (Vec<_>, _) = queue.drain(..).partition(|read| {
             kind(read) == first
                 && partitions.len() < items_max
-                && partitions.insert(read.asker.partition)
+                && partitions.insert(read.reader.partition)
         });
         queue.extend(rest);
         batch
@@ -107,19 +116,11 @@ impl Item for Read {
 
     fn remote_request(batch: &mut [Self]) -> PeerRequest {
         if batch[0].position().is_none() {
-            let partitions = batch.iter().map(|read| ListOffsetsPartition {
-                partition_index: read.asker.partition.0,
-                current_leader_epoch: read.leader_epoch.0,
-                timestamp: read.as_lookup().timestamp,
-                ..Default::default()
+            let lookups = batch.iter().map(|read| {
+                let ListOffset { leader_epoch, timestamp, .. } = read.as_lookup();
+                (METADATA_TOPIC, read.reader.partition, leader_epoch, timestamp)
             });
-            let (name, partitions) = (METADATA_TOPIC.into(), partitions.collect());
-            let topics = vec![ListOffsetsTopic { name, partitions, ..Default::default() }];
-            return PeerRequest::new(ListOffsetsRequest {
-                replica_id: -1,
-                topics,
-                ..Default::default()
-            });
+            return PeerRequest::new(list_offsets_request(NodeId::NONE, lookups));
         }
         let partitions = batch.iter().filter_map(Self::as_fetch);
         let partitions = partitions.map(|it| fetch_request::FetchPartition {
@@ -132,7 +133,7 @@ impl Item for Read {
         });
         let topic = fetch_request::FetchTopic {
             topic: METADATA_TOPIC.into(),
-            topic_id: batch[0].asker.topic,
+            topic_id: batch[0].reader.topic,
             partitions: partitions.collect(),
             ..Default::default()
         };
@@ -144,22 +145,22 @@ impl Item for Read {
         if batch[0].position().is_none() {
             let response = response.decode::<ListOffsetsRequest>().map_err(|it| it.to_string())?;
             let rows = response.topics.into_iter().flat_map(|topic| topic.partitions);
-            let answers = rows.map(|row| match row.error_code {
-                ErrorCode::NONE => (row.partition_index, Answer::Offset(Offset(row.offset))),
+            let results = rows.map(|row| match row.error_code {
+                ErrorCode::NONE => (row.partition_index, QueryResult::Offset(Offset(row.offset))),
                 error => (row.partition_index, failure(error)),
             });
-            return Ok(answers.collect());
+            return Ok(results.collect());
         }
         let response = response.decode::<FetchRequest>().map_err(|it| it.to_string())?;
         let rows = response.responses.into_iter().flat_map(|topic| topic.partitions);
-        let answers = rows.map(|row| {
+        let results = rows.map(|row| {
             let bytes = match row.records {
                 Some(Records::Bytes(bytes)) => bytes,
                 _ => Bytes::new(),
             };
-            let refusal = refusal(row.error_code, row.diverging_epoch.end_offset >= 0);
-            (row.partition_index, refusal.unwrap_or(Answer::Bytes(bytes)))
+            let failed = fetch_failure(row.error_code, row.diverging_epoch.end_offset >= 0);
+            (row.partition_index, failed.unwrap_or(QueryResult::Bytes(bytes)))
         });
-        Ok(answers.collect())
+        Ok(results.collect())
     }
 }

@@ -1,7 +1,7 @@
 //! The node's client of `__remote_log_metadata`, which works on the catalog's shard.
 //!
 //! It reaches this node's partitions over the mesh, and the others as an ordinary client on the
-//! inter-broker listener. Each task and each asker has one request at a time, which bounds the
+//! inter-broker listener. Each task and each reader has one request at a time, which bounds the
 //! queues.
 
 use std::path::PathBuf;
@@ -17,13 +17,14 @@ use protocol::ErrorCode;
 use records::{BatchBuilder, Compression, NewRecord};
 use shard_messages::typed::TypedRequest;
 use shard_messages::{
-    AppendRequest, FetchParams, ListOffset, Operation, PartitionKey, PartitionOperation, Reply,
-    TieringNotice,
+    AppendRequest, FetchParams, ListOffset, PartitionKey, Reply, ReplyReceiver, TieringNotice,
 };
-use tiering::{Answer, Asker, Completion, METADATA_TOPIC, Query, Record, metadata_partition};
+use tiering::{
+    Completion, METADATA_TOPIC, Query, QueryResult, ReaderId, Record, metadata_partition,
+};
 
 use super::metadata_files::MetadataFiles;
-use super::metadata_reads::{CHUNK_BYTES, Read, failure, refusal};
+use super::metadata_reads::{CHUNK_BYTES, Read, failure, fetch_failure};
 use super::notify;
 use crate::cluster::{Destination, Outbox, Route, is_registered};
 
@@ -33,7 +34,7 @@ type Append = crate::cluster::Append<{ Channel::RemoteMetadataWrites as usize }>
 const SNAPSHOT_READ_BYTES: Tunable = Tunable::new("remote snapshot read", 100, 128 << 10);
 /// The time between two attempts to create the topic.
 const CREATION_BACKOFF: Duration = Duration::from_secs(5);
-/// How long the brokers of a new cluster may take to start before their lack is logged.
+/// How long the brokers of a new cluster may take to start before a shortage is logged.
 const SHORTAGE_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -58,7 +59,7 @@ struct Shortage {
 }
 
 impl Shortage {
-    /// Returns true once, when it has lasted.
+    /// Returns true once, when the shortage has outlasted the grace period.
     fn take_warning(&mut self, now: Instant) -> bool {
         let has_lasted = now >= *self.since.get_or_insert(now) + SHORTAGE_GRACE;
         has_lasted && !std::mem::replace(&mut self.is_logged, true)
@@ -123,13 +124,13 @@ impl MetadataTopic {
         is_due
     }
 
-    pub(super) fn read(&mut self, cx: &Context<'_>, asker: Asker, query: Query) {
-        match self.route(cx, asker.partition) {
+    pub(super) fn read(&mut self, cx: &Context<'_>, reader: ReaderId, query: Query) {
+        match self.route(cx, reader.partition) {
             Ok((_, to, leader_epoch)) => {
                 let bytes_max = CHUNK_BYTES.get(cx.setup.tuning);
-                self.reads.push(to, Read { asker, query, leader_epoch, bytes_max });
+                self.reads.push(to, Read { reader, query, leader_epoch, bytes_max });
             }
-            Err(error) => self.answer(asker, Answer::Failed(error)),
+            Err(error) => self.complete_query(reader, QueryResult::Failed(error)),
         }
     }
 
@@ -155,19 +156,20 @@ impl MetadataTopic {
         let id = Token::from_bits(self.started_writes);
         self.started_writes += 1;
         self.writers.insert(id, (shard, task));
-        self.writes.push(to, Append { task: id, topic: METADATA_TOPIC.into(), key, records });
+        let (receiver, topic) = (ReplyReceiver::RemoteMetadataWrite, METADATA_TOPIC.into());
+        self.writes.push(to, Append { receiver, task: id, topic, key, records });
     }
 
     pub(super) fn read_snapshot(
         &mut self,
         cx: &mut Context<'_>,
-        asker: Asker,
+        reader: ReaderId,
         path: Option<PathBuf>,
         position: u64,
     ) {
         let length = SNAPSHOT_READ_BYTES.get(cx.setup.tuning);
         let part = |path| Part::File(FileSlice { file: FileRef::new(path), position, length });
-        self.completions.extend(self.files.read(cx, asker, path.into_iter().map(part).collect()));
+        self.completions.extend(self.files.read(cx, reader, path.into_iter().map(part).collect()));
     }
 
     pub(super) fn save_snapshot(
@@ -191,26 +193,27 @@ impl MetadataTopic {
         self.completions.extend(self.files.on_file(cx, step, outcome));
     }
 
-    pub(super) fn on_reply(&mut self, cx: &mut Context<'_>, id: Token, reply: Reply) {
-        if Outbox::<Append>::owns(id) {
-            let codes = AppendRequest::unpack(reply).partitions.into_iter().map(|it| it.error);
-            let batch = self.writes.complete_local(id);
-            return self.on_written(cx, &batch, codes);
+    pub(super) fn on_write_reply(&mut self, cx: &mut Context<'_>, id: Token, reply: Reply) {
+        let codes = AppendRequest::unpack(reply).partitions.into_iter().map(|it| it.error);
+        let batch = self.writes.complete_local(id);
+        self.on_written(cx, &batch, codes);
+    }
+
+    pub(super) fn on_lookup_reply(&mut self, id: Token, reply: Reply) {
+        let results = Vec::<(PartitionKey, ListOffset)>::unpack(reply);
+        for (read, result) in self.reads.complete_local(id).into_iter().zip(results) {
+            let offset = result.map(|found| found.offset);
+            self.complete_query(read.reader, offset.map_or_else(failure, QueryResult::Offset));
         }
-        let batch = self.reads.complete_local(id);
-        if batch[0].position().is_none() {
-            for (read, result) in batch.iter().zip(Vec::<(PartitionKey, Operation)>::unpack(reply))
-            {
-                let offset = result.map(|output| ListOffset::output(output).offset);
-                self.answer(read.asker, offset.map_or_else(failure, Answer::Offset));
-            }
-            return;
-        }
-        for (read, fetched) in batch.iter().zip(FetchParams::unpack(reply)) {
-            match refusal(fetched.error, fetched.diverging().is_some()) {
-                Some(answer) => self.answer(read.asker, answer),
+    }
+
+    pub(super) fn on_fetch_reply(&mut self, cx: &mut Context<'_>, id: Token, reply: Reply) {
+        let results = FetchParams::unpack(reply);
+        for (read, fetched) in self.reads.complete_local(id).into_iter().zip(results) {
+            match fetch_failure(fetched.error, fetched.diverging().is_some()) {
+                Some(result) => self.complete_query(read.reader, result),
                 None => {
-                    self.completions.extend(self.files.read(cx, read.asker, fetched.parts.into()))
+                    self.completions.extend(self.files.read(cx, read.reader, fetched.parts.into()))
                 }
             }
         }
@@ -226,11 +229,11 @@ impl MetadataTopic {
         while let Some((batch, codes)) = self.writes.poll_remote(client) {
             self.on_written(cx, &batch, codes.into_iter().flatten());
         }
-        while let Some((batch, answers)) = self.reads.poll_remote(client) {
-            for Read { asker, .. } in batch {
-                let found = answers.iter().flatten().find(|it| it.0 == asker.partition.0);
+        while let Some((batch, results)) = self.reads.poll_remote(client) {
+            for Read { reader, .. } in batch {
+                let found = results.iter().flatten().find(|it| it.0 == reader.partition.0);
                 let lost = || failure(ErrorCode::NETWORK_EXCEPTION);
-                self.answer(asker, found.map_or_else(lost, |(_, answer)| answer.clone()));
+                self.complete_query(reader, found.map_or_else(lost, |(_, result)| result.clone()));
             }
         }
     }
@@ -267,8 +270,8 @@ impl MetadataTopic {
         brokers >= usize::from(self.config.replication_factor.unsigned_abs())
     }
 
-    fn answer(&mut self, asker: Asker, answer: Answer) {
-        self.completions.push(Completion::Answered(asker, answer));
+    fn complete_query(&mut self, reader: ReaderId, result: QueryResult) {
+        self.completions.push(Completion::Queried(reader, result));
     }
 
     fn on_written(

@@ -15,17 +15,17 @@ use base::{Instant, Random, ShardId, Token, millis};
 use broker_replicas::context::Context;
 use broker_replicas::files::TieringStep;
 use broker_replicas::inter_broker::InterBrokerClient;
-use broker_replicas::replicas::ReplicaManager;
+use broker_replicas::replicas::{RemoteReads, ReplicaManager};
 use broker_replicas::setup::Setup;
 use config::{RemoteMetadataTopic, SimpleSettings};
 use io_api::{
     DOWNLOADS_PER_READ, Effect, FileOutcome, RemoteEvent, RemoteThreads, Tunable, Tuning,
 };
 use metadata::{Image, ResourceType, Topic, TopicChange, Unsupported};
-use shard_messages::{LogDirectory, PartitionKey, Reply, Request, TieringNotice};
+use shard_messages::{LogDirectory, PartitionKey, Reply, ReplyReceiver, Request, TieringNotice};
 use telemetry::StoreHealth;
 pub use tiering::Handover as TieringHandover;
-use tiering::{Completion, PartitionId, RemoteLogManager, SegmentIndex, Settings};
+use tiering::{Completion, PartitionId, RemoteLogManager, SegmentIndex, Settings, StoreClient};
 
 use self::barrier::Barrier;
 use self::host::ShardHost;
@@ -94,7 +94,7 @@ impl Tiering {
         Some((self.manager.index(key)?, self.manager.synced_at(key)))
     }
 
-    /// Has the metadata topic read, so that the time of [`Self::index`] reaches `now`.
+    /// Requests a read of the metadata topic, so that the time of [`Self::index`] reaches `now`.
     pub fn sync(&mut self, now: Instant, key: PartitionKey) {
         self.manager.sync(now, (key.topic, key.partition));
     }
@@ -112,7 +112,7 @@ impl Tiering {
         self.manager.hold(now, (key.topic, key.partition));
     }
 
-    /// Gives up a [movable](Self::is_movable) partition, in the step in which its replica leaves.
+    /// Releases a [movable](Self::is_movable) partition, in the step in which its replica leaves.
     pub fn release(&mut self, key: PartitionKey) -> TieringHandover {
         self.manager.release((key.topic, key.partition))
     }
@@ -152,10 +152,14 @@ impl Tiering {
         }
     }
 
-    pub fn on_reply(&mut self, cx: &mut Context<'_>, id: Token, reply: Reply) {
-        match id {
-            Barrier::ID => self.barrier.on_reply(cx.now.mono, reply),
-            _ => self.topic.on_reply(cx, id, reply),
+    /// Takes a reply for one of tiered storage's receivers.
+    pub fn on_reply(&mut self, cx: &mut Context<'_>, to: ReplyReceiver, id: Token, reply: Reply) {
+        match to {
+            ReplyReceiver::ImageBarrier => self.barrier.on_reply(cx.now.mono, reply),
+            ReplyReceiver::RemoteMetadataLookup => self.topic.on_lookup_reply(id, reply),
+            ReplyReceiver::RemoteMetadataFetch => self.topic.on_fetch_reply(cx, id, reply),
+            ReplyReceiver::RemoteMetadataWrite => self.topic.on_write_reply(cx, id, reply),
+            _ => unreachable!("{to:?} is not part of tiered storage"),
         }
     }
 
@@ -172,14 +176,15 @@ impl Tiering {
         });
     }
 
-    pub fn on_remote(&mut self, event: RemoteEvent) {
-        let RemoteEvent { token, result } = event;
-        if Rebuilder::owns(token) {
-            self.rebuilder.on_remote(token, result);
-        } else if Restores::owns(token) {
-            self.restores.on_remote(token, result.err());
-        } else {
-            self.manager.complete(Completion::Stored(token, result));
+    /// Passes the result of an operation on the object store to the component that started it.
+    pub fn on_remote(&mut self, now: Instant, reads: &mut RemoteReads, event: RemoteEvent) {
+        self.count_outcome(&event);
+        let token = event.token;
+        match StoreClient::of(token) {
+            StoreClient::Tasks => self.manager.complete(Completion::Stored(token, event.result)),
+            StoreClient::Rebuilds => self.rebuilder.on_remote(token, event.result),
+            StoreClient::Restores => self.restores.on_remote(token, event.result.err()),
+            StoreClient::Reads => reads.on_remote(now, event),
         }
     }
 
@@ -252,7 +257,7 @@ impl Tiering {
     }
 }
 
-/// The last data shard, because the first has the node's other duties.
+/// The catalog is on the last data shard, because the first does the other node-wide work.
 fn catalog_shard(setup: &Setup) -> ShardId {
     ShardId(setup.data_shards - 1)
 }

@@ -19,14 +19,12 @@ use protocol::OffsetForLeaderEpochRequest;
 use protocol::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use shard_messages::PartitionKey;
 use telemetry::RemoteCounters;
-use tiering::SegmentIndex;
+use tiering::{SegmentIndex, StoreClient};
 
 use attempt::{Attempt, Step};
 
-/// Concurrent attempts of a shard. Each has one request or download in flight.
+/// The limit on a shard's concurrent attempts. Each has one request or download in flight.
 const ATTEMPTS_MAX: Tunable = Tunable::new("follower rebuilds", 1, 16);
-/// The upper half of the tokens of its downloads.
-const TOKEN_INDEX: u64 = 1 << 30;
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Performs the steps of each [`Attempt`].
@@ -61,10 +59,6 @@ impl Default for Rebuilder {
 }
 
 impl Rebuilder {
-    pub(super) fn owns(token: Token) -> bool {
-        token.to_bits() >> 32 == TOKEN_INDEX
-    }
-
     /// [`Self::advance`] must follow.
     pub(super) fn on_remote(&mut self, token: Token, result: RemoteResult<RemoteOutcome>) {
         let awaits = |it: &&mut Running| matches!(it.state, State::Downloading(it) if it == token);
@@ -158,8 +152,8 @@ impl Rebuilder {
         let state = match step {
             Step::FindSegments => State::Due(step),
             Step::ListOffset(timestamp) => {
-                let name = (&*partition.topic, key.partition);
-                let body = list_offsets_request(node, name, leader_epoch, timestamp);
+                let lookup = (&*partition.topic, key.partition, leader_epoch, timestamp);
+                let body = list_offsets_request(node, [lookup]);
                 State::Listing(send(PeerRequest::new(body)))
             }
             Step::FindEpochEnd(epoch) => {
@@ -173,7 +167,7 @@ impl Rebuilder {
             }
             Step::Download(segment, file) => {
                 self.downloads = self.downloads.wrapping_add(1);
-                let token = Token::from_bits((TOKEN_INDEX << 32) | u64::from(self.downloads));
+                let token = StoreClient::Rebuilds.token(self.downloads.into());
                 cx.effects.remote(token, segment, RemoteOperation::ReadIndex(file));
                 State::Downloading(token)
             }

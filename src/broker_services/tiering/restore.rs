@@ -11,14 +11,13 @@ use broker_replicas::replicas::{TierLogs, TierReplica};
 use commitlog::RestartPoint;
 use io_api::{RemoteError, RemoteIndex, RemoteOperation, Tunable};
 use shard_messages::PartitionKey;
-use tiering::RemoteLogManager;
 use tiering::restore::{EPOCH, restored_offsets};
+use tiering::{RemoteLogManager, StoreClient};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const RESTARTS_PER_CHECK: Tunable = Tunable::new("restored logs", 1, 32);
-/// A shard's reads at a time, and the upper half of their tokens.
+/// The limit on a shard's concurrent reads.
 const PROBES_MAX: Tunable = Tunable::new("restore probes", 1, 16);
-const TOKEN_INDEX: u64 = (1 << 30) + 1;
 
 /// The led partitions of topics that are being restored.
 #[derive(Debug, Default)]
@@ -40,10 +39,6 @@ struct Progress {
 }
 
 impl Restores {
-    pub(super) fn owns(token: Token) -> bool {
-        token.to_bits() >> 32 == TOKEN_INDEX
-    }
-
     pub(super) fn on_remote(&mut self, token: Token, error: Option<RemoteError>) {
         for (_, key, segments) in self.probes.extract_if(.., |it| it.0 == token) {
             if let Some(progress) = self.progress.get_mut(&key) {
@@ -114,7 +109,7 @@ impl Restores {
             {
                 progress.probed = Some(last.start_offset);
                 self.started_probes = self.started_probes.wrapping_add(1);
-                let token = Token::from_bits((TOKEN_INDEX << 32) | u64::from(self.started_probes));
+                let token = StoreClient::Restores.token(self.started_probes.into());
                 self.probes.push((token, *key, finished().count() as u64));
                 let read = RemoteOperation::ReadIndex(RemoteIndex::LeaderEpoch);
                 cx.effects.remote(token, index.address(last), read);

@@ -14,7 +14,7 @@ const PARTITIONS_PER_SLICE: Tunable = Tunable::new("tiering report", 1, 512);
 
 impl Tiering {
     /// Counts the outcome of any operation on the store.
-    pub fn count_outcome(&mut self, event: &RemoteEvent) {
+    pub(super) fn count_outcome(&mut self, event: &RemoteEvent) {
         self.health.record(event.result.as_ref().err().map(|error| match error.kind {
             RemoteErrorKind::NotFound => StoreFailure::NotFound,
             RemoteErrorKind::Corrupt => StoreFailure::Corrupt,

@@ -22,7 +22,8 @@ use crate::cluster::BATCH_ITEMS_MAX;
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBE_BACKOFF: Duration = Duration::from_millis(10);
 
-/// What a broker responds to a probe while it has, or is loading, the partition's state.
+/// The errors with which a broker responds to a probe while it has, or is loading, the partition's
+/// state.
 const STILL_COORDINATOR: [ErrorCode; 2] =
     [ErrorCode::INVALID_PRODUCER_ID_MAPPING, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS];
 

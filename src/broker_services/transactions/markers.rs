@@ -19,7 +19,7 @@ use io_api::Tunable;
 use network::{PeerRequest, PeerResponse};
 use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use protocol::{ErrorCode, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use shard_messages::{OperationOutput, PartitionKey, Request, WriteMarker};
+use shard_messages::{OperationOutput, PartitionKey, ReplyReceiver, Request, WriteMarker};
 use txn::{MarkersWritten, WriteMarkers};
 
 use crate::cluster::{Item, Outbox, Route};
@@ -119,11 +119,6 @@ impl MarkerChannel {
             self.route(cx, marker);
         }
         self.outbox.flush(cx, client);
-    }
-
-    /// Whether a mesh reply with this id is for [`Self::on_reply`].
-    pub fn owns(id: Token) -> bool {
-        Outbox::<RoutedMarker>::owns(id)
     }
 
     /// Takes the reply of a shard of this node.
@@ -239,6 +234,10 @@ impl Marker {
 impl Item for RoutedMarker {
     const CHANNEL: Channel = Channel::Markers;
     type Response = WriteTxnMarkersResponse;
+
+    fn receiver(&self) -> ReplyReceiver {
+        ReplyReceiver::Markers
+    }
 
     fn local_request(batch: &mut [Self]) -> Request {
         let operations = batch.iter().map(|Self { key, marker: Marker { action, .. } }| {

@@ -18,12 +18,13 @@ use protocol::add_partitions_to_txn_request::{
 };
 use protocol::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ErrorCode};
 use shard_messages::typed::TypedRequest;
-use shard_messages::{CoordinatorRequest, PartitionKey, Request};
+use shard_messages::{CoordinatorRequest, PartitionKey, ReplyReceiver, Request};
 use txn::{AddPartitions, Producer, TRANSACTION_STATE_TOPIC, TransactionVersion};
 
 use crate::cluster::{Destination, Item, Outbox, Route};
 
-/// Unsent verifications per destination, so that an unresponsive broker does not affect others.
+/// Unsent verifications are limited per destination, so that an unresponsive broker does not affect
+/// others.
 const QUEUE_LEN_MAX: Tunable = Tunable::new("queued verifications", 2, 16_384);
 /// How long a verification may wait to be sent.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,11 +71,6 @@ impl VerificationChannel {
     /// Sends the queued verifications.
     pub fn flush(&mut self, cx: &mut Context<'_>, client: &mut InterBrokerClient) {
         self.outbox.flush(cx, client);
-    }
-
-    /// Whether a mesh reply with this id is for [`Self::on_reply`].
-    pub fn owns(id: Token) -> bool {
-        Outbox::<Pending>::owns(id)
     }
 
     /// Takes the reply of a shard of this node.
@@ -153,6 +149,10 @@ impl VerificationChannel {
 impl Item for Pending {
     const CHANNEL: Channel = Channel::Verification;
     type Response = AddPartitionsToTxnResponse;
+
+    fn receiver(&self) -> ReplyReceiver {
+        ReplyReceiver::Verification
+    }
 
     /// Results are keyed by transactional id, so a batch has one producer and mode for each id.
     fn take_batch(queue: &mut VecDeque<Self>, _: Destination, items_max: usize) -> Vec<Self> {

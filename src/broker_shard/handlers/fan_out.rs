@@ -3,7 +3,7 @@
 use base::{Duration, ShardId};
 use protocol::ErrorCode;
 use shard_messages::typed::TypedRequest;
-use shard_messages::{CoordinatorRequest, PartitionKey, PartitionOperation};
+use shard_messages::{CoordinatorRequest, Operation, PartitionKey};
 
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::gather::{Gather, Outcomes};
@@ -42,8 +42,8 @@ impl Part for share_state::Request {
     type Batch = Vec<Self>;
 }
 
-impl<O: PartitionOperation> Part for (PartitionKey, O) {
-    type Outcome = Result<O::Output, ErrorCode>;
+impl<O: TypedRequest<Operation>> Part for (PartitionKey, O) {
+    type Outcome = Result<O::Reply, ErrorCode>;
     type Batch = Vec<Self>;
 
     fn timed_out() -> Self::Outcome {

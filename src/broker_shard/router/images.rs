@@ -41,7 +41,7 @@ impl Router {
             _ => {}
         }
         let quota = |side| Quota::of(side, &view.image, &view.placement, cx.setup);
-        self.replicas.set_electing(cx.now.mono, view.is_electing);
+        self.replicas.log_manager_mut().logs_mut().set_electing(cx.now.mono, view.is_electing);
         self.replicas.set_leader_quota(cx.now, quota(Side::Leader));
         self.fetcher.set_quota(cx.now.mono, quota(Side::Follower));
         self.assignments.on_metadata();
@@ -65,9 +65,11 @@ impl Router {
         let move_rate = self.config.move_rate().map(|rate| rate as f64);
         cx.setup.budgets.directory_moves.set_rate(cx.now.mono, move_rate);
         let settings = &self.config.current().simple;
-        self.replicas.set_verification_enabled(settings.transaction_partition_verification_enable);
+        self.replicas
+            .verifications()
+            .set_enabled(settings.transaction_partition_verification_enable);
         self.fetcher.reconfigure(settings);
-        self.replicas.reconfigure_cleaner(cx, settings);
+        self.replicas.log_manager_mut().reconfigure_cleaner(cx, settings);
         self.scheduler.reconfigure(cx.now.mono, settings);
         if let Some(tiering) = &mut self.tiering {
             tiering.reconfigure(cx, settings);
@@ -114,7 +116,7 @@ impl Router {
             }
         }
         if self.publisher.has_registered() {
-            self.replicas.on_configs_current();
+            self.replicas.log_manager_mut().logs_mut().on_configs_current();
         }
     }
 

@@ -1,22 +1,18 @@
 //! Routes the requests and replies of shards, including this one.
 
-use base::{ShardId, SortedSet, Token};
+use base::{Offset, ShardId, SortedSet, Token};
 use broker_replicas::context::Context;
 use broker_replicas::mail::Requester;
-use broker_replicas::replicas::is_forwarded_id;
 use broker_replicas::replication::IsrOutcome;
 use broker_replicas::setup::Setup;
-use broker_services::cluster::is_service_id;
-use broker_services::share::{DeadLetterWriter, Persister};
-use broker_services::transactions::{MarkerChannel, VerificationChannel};
 use protocol::AlterPartitionResponse;
 use shard_messages::typed::TypedRequest;
 use shard_messages::{
-    ConnectionNotice, CoordinatorRequest, Message, Operation, PartitionKey, QuorumReply,
-    ReplicaMove, Reply, Request,
+    AppendRequest, CheckpointReport, ConnectionNotice, CoordinatorRequest, FetchParams, Message,
+    Operation, PartitionKey, QuorumReply, ReplicaMove, Reply, ReplyReceiver, Request,
 };
 
-use super::{Router, TRUNCATION_CHECKPOINT};
+use super::Router;
 
 impl Router {
     /// The messages of steady replication come first. They need no background work.
@@ -48,17 +44,17 @@ impl Router {
             Message::Reply { id: Token::NONE, body: Reply::Quorum(reply) } => {
                 self.on_quorum_reply(cx, *reply);
             }
-            Message::Reply { id, body: Reply::Checkpointed(offset) } => {
-                if id == TRUNCATION_CHECKPOINT {
-                    self.replicas.on_checkpointed(cx);
+            Message::Reply { id: Token::NONE, body: Reply::Checkpointed(offset) } => {
+                self.on_checkpointed(cx, offset);
+            }
+            Message::Reply { id, body: Reply::Progress(progress) } => match ReplyReceiver::of(id) {
+                None => self.handlers.on_progress(id, &progress),
+                Some(to @ ReplyReceiver::Forwarded) => {
+                    self.on_service_reply(cx, to, id, Reply::Progress(progress));
                 }
-                self.deletions.on_checkpointed(cx, offset);
-                self.publisher.on_checkpointed(offset);
-                self.apply_changes(cx);
-            }
-            Message::Reply { id, body: Reply::Progress(progress) } if !is_forwarded_id(id) => {
-                self.handlers.on_progress(id, &progress);
-            }
+                // No client's memory or request trace depends on the other services' requests.
+                Some(_) => {}
+            },
             Message::Reply { id, body } => self.on_reply(cx, from, id, body),
             Message::Found(directories, first_view) => {
                 self.first_view = first_view.filter(|_| self.lifecycle.is_loading());
@@ -69,33 +65,65 @@ impl Router {
         }
     }
 
-    /// The id alone selects the receiver, which rejects a reply of the wrong kind.
+    /// The id alone selects the receiver, which rejects a reply of the wrong type.
     #[inline(always)]
     fn on_reply(&mut self, cx: &mut Context<'_>, from: ShardId, id: Token, body: Reply) {
-        if is_service_id(id) {
-            return self.on_service_reply(cx, id, body);
+        if let Some(to) = ReplyReceiver::of(id) {
+            return self.on_service_reply(cx, to, id, body);
         }
         let (handlers, node) = self.handlers();
         handlers.on_reply(cx, node, from, id, body);
     }
 
     #[inline(never)]
-    fn on_service_reply(&mut self, cx: &mut Context<'_>, id: Token, body: Reply) {
+    fn on_service_reply(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: ReplyReceiver,
+        id: Token,
+        body: Reply,
+    ) {
         self.background.wake();
-        if is_forwarded_id(id) {
-            self.replicas.on_forwarded_reply(cx, id, body);
-        } else if MarkerChannel::owns(id) {
-            self.markers.on_reply(cx.now.mono, id, Vec::<(PartitionKey, Operation)>::unpack(body));
-        } else if VerificationChannel::owns(id) {
-            self.verifications.on_reply(id, Vec::<CoordinatorRequest<txn::Request>>::unpack(body));
-        } else if Persister::owns(id) {
-            let responses = Vec::<CoordinatorRequest<share_state::Request>>::unpack(body);
-            self.persister.on_reply(cx, id, responses);
-        } else if DeadLetterWriter::owns(id) {
-            self.dead_letters.on_reply(cx, id, body);
-        } else {
-            self.tiering().on_reply(cx, id, body);
+        match to {
+            ReplyReceiver::Forwarded => self.replicas.on_forwarded_reply(cx, id, body),
+            ReplyReceiver::TruncationCheckpoint => {
+                let offset = CheckpointReport::unpack(body);
+                self.replicas.on_checkpointed(cx);
+                self.on_checkpointed(cx, offset);
+            }
+            ReplyReceiver::DeletionCheckpoint => {
+                self.on_checkpointed(cx, CheckpointReport::unpack(body));
+            }
+            ReplyReceiver::Markers => {
+                let results = Vec::<(PartitionKey, Operation)>::unpack(body);
+                self.markers.on_reply(cx.now.mono, id, results);
+            }
+            ReplyReceiver::Verification => {
+                let responses = Vec::<CoordinatorRequest<txn::Request>>::unpack(body);
+                self.verifications.on_reply(id, responses);
+            }
+            ReplyReceiver::ShareState => {
+                let responses = Vec::<CoordinatorRequest<share_state::Request>>::unpack(body);
+                self.persister.on_reply(cx, id, responses);
+            }
+            ReplyReceiver::DeadLetterRead => {
+                self.dead_letters.on_fetched(cx.now.mono, id, FetchParams::unpack(body));
+            }
+            ReplyReceiver::DeadLetterWrite => {
+                self.dead_letters.on_appended(cx, id, AppendRequest::unpack(body));
+            }
+            ReplyReceiver::RemoteMetadataLookup
+            | ReplyReceiver::RemoteMetadataFetch
+            | ReplyReceiver::RemoteMetadataWrite
+            | ReplyReceiver::ImageBarrier => self.tiering().on_reply(cx, to, id, body),
         }
+    }
+
+    /// The checkpoints now omit every log that was deleted up to this metadata offset.
+    fn on_checkpointed(&mut self, cx: &mut Context<'_>, offset: Offset) {
+        self.deletions.on_checkpointed(cx, offset);
+        self.publisher.on_checkpointed(offset);
+        self.apply_changes(cx);
     }
 
     #[inline(never)]
@@ -111,13 +139,16 @@ impl Router {
             Request::Tiering(notice) => self.tiering().on_notice(cx, requester.shard, *notice),
             Request::EndSession(id) => self.handlers.end_session(cx, id),
             Request::Transaction(parts) => {
-                self.coordinators.handle_transactions(cx, &mut self.replicas, requester, parts);
+                let logs = &mut self.replicas.coordinator_logs();
+                self.coordinators.handle_transactions(cx, logs, requester, parts);
             }
             Request::Group(parts) => {
-                self.coordinators.handle_groups(cx, &mut self.replicas, requester, parts);
+                let logs = &mut self.replicas.coordinator_logs();
+                self.coordinators.handle_groups(cx, logs, requester, parts);
             }
             Request::ShareState(parts) => {
-                self.coordinators.handle_share_state(cx, &mut self.replicas, requester, parts);
+                let logs = &mut self.replicas.coordinator_logs();
+                self.coordinators.handle_share_state(cx, logs, requester, parts);
             }
             Request::SharePersister(parts) => self.persister.handle(cx.now.mono, requester, parts),
             Request::EndOffsets(parts) => {
@@ -236,23 +267,18 @@ mod tests {
     use crate::handlers::apis::ApiTable;
 
     #[test]
-    fn a_service_rejects_a_reply_of_the_wrong_kind() {
+    fn every_receiver_rejects_a_reply_of_the_wrong_type() {
         static APIS: ApiTable = ApiTable { handled: &[], forward: |_, _| Ok(()) };
-        let ids = (u32::MAX - 999..u32::MAX).map(|index| Token::from_bits(u64::from(index) << 32));
-        for owns in [
-            MarkerChannel::owns,
-            VerificationChannel::owns,
-            Persister::owns,
-            DeadLetterWriter::owns,
-        ] {
-            let id = ids.clone().find(|id| owns(*id)).unwrap();
+        for receiver in ReplyReceiver::ALL {
             let outcome = std::panic::catch_unwind(|| {
-                let mut fixture = Fixture::new("");
+                let mut fixture = Fixture::new("remote.log.storage.system.enable=true");
                 let mut router = Router::new(&fixture.setup, &APIS, Random::new(0));
-                router.on_reply(&mut fixture.cx(), ShardId(0), id, Reply::LogSizes(Vec::new()));
+                let reply =
+                    Message::Reply { id: receiver.id(0), body: Reply::LogSizes(Vec::new()) };
+                router.on_message(&mut fixture.cx(), ShardId(0), reply);
             });
             let message = outcome.unwrap_err().downcast::<String>().unwrap();
-            assert!(message.contains("unexpected"), "{message}");
+            assert!(message.contains("unexpected"), "{receiver:?}: {message}");
         }
     }
 }

@@ -7,21 +7,21 @@ use broker_replicas::context::Context;
 use broker_replicas::logs::ReplicaEvent;
 use broker_replicas::setup::Setup;
 use broker_services::log_dirs::LogDirEvent;
-use shard_messages::{CheckpointReport, LogDirectory, Request};
+use shard_messages::{CheckpointReport, LogDirectory, ReplyReceiver, Request};
 
-use super::{DELETION_CHECKPOINT, Router, TRUNCATION_CHECKPOINT};
+use super::Router;
 
 impl Router {
     #[inline]
     pub(super) fn route_replica_events(&mut self, cx: &mut Context<'_>) {
-        if self.replicas.has_events() {
+        if self.replicas.log_manager().has_events() {
             self.on_replica_events(cx);
         }
     }
 
     #[inline(never)]
     fn on_replica_events(&mut self, cx: &mut Context<'_>) {
-        let mut events = self.replicas.take_events();
+        let mut events = self.replicas.log_manager_mut().take_events();
         for event in events.drain(..) {
             self.background.on_replica_event(&event);
             match event {
@@ -43,7 +43,7 @@ impl Router {
                 }
                 ReplicaEvent::Moved => self.request_checkpoint(cx),
                 ReplicaEvent::CheckpointNeeded if self.lifecycle.is_active() => {
-                    self.report_positions(cx, TRUNCATION_CHECKPOINT, false);
+                    self.report_positions(cx, ReplyReceiver::TruncationCheckpoint.id(0), false);
                 }
                 ReplicaEvent::CheckpointNeeded => {}
                 ReplicaEvent::Cleaned => self.scheduler.on_log_cleaned(),
@@ -61,7 +61,7 @@ impl Router {
                 ReplicaEvent::AllClosed => self.on_logs_closed(cx),
             }
         }
-        self.replicas.recycle_events(events);
+        self.replicas.log_manager_mut().recycle_events(events);
     }
 
     pub(super) fn route_log_dir_events(
@@ -91,7 +91,7 @@ impl Router {
 
     fn apply_disk_space(&mut self, now: Instant, directories: &[LogDirectory]) {
         for (index, directory) in (0..).zip(directories) {
-            self.replicas.set_space(index, directory.space);
+            self.replicas.log_manager_mut().set_space(index, directory.space);
         }
         let is_any_full = directories.iter().any(|directory| directory.space.is_full());
         let is_any_offline = directories.iter().any(|directory| directory.offline.is_some());
@@ -112,7 +112,7 @@ impl Router {
                 self.replicas.logs().is_any_loading(),
             )
         {
-            self.report_positions(cx, DELETION_CHECKPOINT, false);
+            self.report_positions(cx, ReplyReceiver::DeletionCheckpoint.id(0), false);
         }
     }
 

@@ -3,7 +3,6 @@
 use base::Instant;
 use broker_replicas::context::Context;
 use broker_replicas::mail::Requester;
-use broker_replicas::replicas::RemoteReads;
 use broker_replicas::topics::REMOTE_METADATA_TOPIC;
 use broker_services::tiering::Tiering;
 use io_api::RemoteEvent;
@@ -20,11 +19,8 @@ impl Router {
 
     #[inline(never)]
     pub(super) fn on_remote(&mut self, now: Instant, event: RemoteEvent) {
-        self.tiering().count_outcome(&event);
-        match RemoteReads::owns(event.token) {
-            true => self.replicas.remote_reads_mut().on_remote(now, event),
-            false => self.tiering().on_remote(event),
-        }
+        let tiering = self.tiering.as_mut().expect("tiered storage is enabled");
+        tiering.on_remote(now, self.replicas.remote_reads_mut(), event);
     }
 
     #[inline]

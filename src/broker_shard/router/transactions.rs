@@ -15,7 +15,7 @@ impl Router {
                 MarkerCommand::Cancel(source) => self.markers.cancel(source),
             }
         }
-        for request in self.replicas.take_verifications() {
+        for request in self.replicas.verifications().take_requests() {
             self.verifications.submit(cx, Origin::Produce, request);
         }
         for request in self.coordinators.take_verifications() {
@@ -28,7 +28,8 @@ impl Router {
     #[inline(never)]
     pub(super) fn route_transaction_results(&mut self, cx: &mut Context<'_>) {
         for key in self.handovers.poll(cx, &mut self.client) {
-            self.coordinators.release_transactions(cx, &mut self.replicas, key);
+            let logs = &mut self.replicas.coordinator_logs();
+            self.coordinators.release_transactions(cx, logs, key);
         }
         self.markers.process_responses(cx.now.mono, &mut self.client);
         while let Some((source, written)) = self.markers.next_completed() {
@@ -39,9 +40,10 @@ impl Router {
         for _ in 0..APPENDS_PER_TURN.count(cx.setup.tuning) {
             let Some((origin, id, code)) = self.verifications.next_result() else { break };
             match origin {
-                Origin::Produce => self.replicas.verification_completed(cx, id, code),
+                Origin::Produce => self.replicas.verifications().complete(cx, id, code),
                 Origin::OffsetCommit => {
-                    self.coordinators.verification_completed(cx, &mut self.replicas, id, code);
+                    let logs = &mut self.replicas.coordinator_logs();
+                    self.coordinators.verification_completed(cx, logs, id, code);
                 }
             }
         }

@@ -53,7 +53,7 @@ impl Aborts {
         self.entries.iter().filter(|it| it.first < end).copied().collect()
     }
 
-    /// Gives up a download.
+    /// Releases the download of the transaction index.
     pub(super) fn release(&mut self) {
         self.index = None;
     }

@@ -7,20 +7,21 @@ use base::{Loan, SharedMemory, SharedRate};
 
 /// A shard's own part is at least this large.
 const OWN_BYTES_MIN: usize = 8 << 10;
-/// What a shard borrows at most for one reader, which is enough for the largest window.
+/// The most bytes that a shard borrows for one reader, which is enough for the largest window.
 const READER_BYTES_MAX: usize = 192 << 20;
-/// What a shard gives back at a time. Freeing more would make a turn too long.
+/// The most bytes that a shard returns at a time. Freeing more would make a turn too long.
 const RETURNED_BYTES_MAX: usize = 128 << 20;
-/// Until [`ReadBudgets::set_downloads_max`] is called.
+/// The limit on concurrent downloads until [`ReadBudgets::set_downloads_max`] is called.
 const DOWNLOADS_MAX: usize = 64;
 
-/// What the readers of a node share. Clones refer to the same budgets.
+/// The budgets that the readers of a node share. Clones refer to the same budgets.
 #[derive(Clone, Debug)]
 pub struct ReadBudgets {
     shards: usize,
     pub(super) own_bytes: usize,
     lendable: SharedMemory,
-    /// These two only count. Demands beyond the limit on downloads queue in the driver.
+    /// `readers` and `downloads` only count, and refuse nothing. Demands beyond the limit on
+    /// downloads queue in the driver.
     readers: SharedMemory,
     pub(super) downloads: SharedMemory,
     pub(super) rate: SharedRate,
@@ -69,7 +70,7 @@ impl Allowance {
         Self { budgets: budgets.clone(), borrowed, readers }
     }
 
-    /// The readers that it has last announced.
+    /// The number of readers in the last [`Self::claim`].
     pub(super) fn readers(&self) -> usize {
         self.readers.amount()
     }
@@ -83,7 +84,7 @@ impl Allowance {
         self.budgets.own_bytes + self.budgets.lendable.limit() / self.budgets.shards
     }
 
-    /// Borrows what its readers are entitled to, as far as that is free. Returns the size that the
+    /// Borrows its readers' share of the cache, as far as that is free. Returns the size that the
     /// shard's cache should have. Without readers it keeps its blocks until others need the room.
     pub(super) fn claim(&mut self, readers: usize, has_blocks: bool) -> usize {
         self.readers.resize(readers);
@@ -104,7 +105,7 @@ impl Allowance {
         self.budgets.own_bytes + part.max(least).min(self.borrowed.amount())
     }
 
-    /// Gives back all but what the cache still needs.
+    /// Returns the borrowed memory that a cache of this size does not need.
     pub(super) fn keep(&mut self, bytes: usize) {
         let needed = bytes.saturating_sub(self.budgets.own_bytes);
         self.borrowed.resize(needed.min(self.borrowed.amount()));

@@ -1,4 +1,4 @@
-//! Downloads, and keeps their results within a limit.
+//! Runs downloads, and caches their results within a memory limit.
 //!
 //! A block counts from the start of its download until it is evicted, and it is evicted only when
 //! nothing else refers to it: no stream, and no response on any shard.
@@ -24,7 +24,7 @@ const BUSY_BACKOFF: Duration = Duration::from_millis(10);
 /// Kafka's default `index.interval.bytes`, for estimating the size of an index.
 const INDEX_INTERVAL_BYTES: usize = 4096;
 
-/// What waits for a block.
+/// A cursor or a search, which can wait for a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Task {
     Cursor(Token),
@@ -41,9 +41,9 @@ pub(super) enum Content {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Priority {
-    /// Queues if there is no room.
+    /// The download queues if there is no room.
     Demand,
-    /// Is dropped if there is no room.
+    /// The download is skipped if there is no room.
     Prefetch,
 }
 
@@ -59,7 +59,7 @@ pub(super) struct Block {
 #[derive(Debug, Default)]
 pub(super) struct Loaded {
     pub(super) bytes: Bytes,
-    /// Of a [`Content::Layout`].
+    /// The alignment of reads, if the content is a [`Content::Layout`].
     pub(super) alignment: usize,
 }
 
@@ -109,7 +109,7 @@ struct Entry {
     /// The segment's offsets, or those of them that the check of an index has not passed.
     offsets: Range<Offset>,
     content: Content,
-    /// Its actual or estimated size, and what that counts as.
+    /// The block's actual or estimated size, and the bytes that it is charged.
     size: usize,
     cost: usize,
     created_at: Instant,
@@ -133,7 +133,7 @@ impl Entry {
     }
 }
 
-/// For tasks.
+/// The methods that tasks call.
 impl Cache {
     pub(super) fn new(capacity: usize, downloads: &SharedMemory) -> Self {
         Self {
@@ -207,8 +207,9 @@ impl Cache {
         Some(block)
     }
 
-    /// The segment is downloaded anew, because a transfer may have failed or an operator repair it.
-    pub(super) fn distrust(&mut self, segment: Uuid) {
+    /// Makes later tasks download the segment again, because the transfer may have damaged it, or
+    /// an operator may repair it.
+    pub(super) fn invalidate(&mut self, segment: Uuid) {
         for (_, entry) in self.entries.iter_mut().filter(|it| it.1.block.segment == segment) {
             (entry.is_stale, entry.used_at) = (true, Instant::ZERO);
         }
@@ -254,7 +255,7 @@ impl Cache {
     }
 }
 
-/// For the event loop.
+/// The methods that the event loop calls.
 impl Cache {
     pub(super) fn capacity(&self) -> usize {
         self.capacity

@@ -43,7 +43,7 @@ pub struct Span {
     pub(super) has_aborts: bool,
     /// The segment's leader epochs with their first offsets, ascending.
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
-    /// A larger length counts as corrupt, and is not downloaded.
+    /// A batch with a larger length counts as corrupt, and is not downloaded.
     pub(super) batch_bytes_max: usize,
 }
 
@@ -86,17 +86,17 @@ impl Span {
 /// Why remote records cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// What a client is told.
+    /// The class of the failure, which decides the client's error code.
     pub kind: FailureKind,
     /// The cause, for the operator.
     pub message: String,
     /// The download that the store has refused, if that is the cause.
-    pub(super) refusal: Option<Refusal>,
+    pub(super) download: Option<FailedDownload>,
 }
 
 /// A download that has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct FailedDownload {
     pub(super) segment: Uuid,
     pub(super) at: Instant,
     /// Whether the store lacks the object.
@@ -127,12 +127,12 @@ impl Failure {
             _ => FailureKind::Unavailable,
         };
         let is_missing = error.kind == RemoteErrorKind::NotFound;
-        let refusal = Some(Refusal { segment: segment.id, at: now, is_missing });
-        Self { refusal, ..Self::in_segment(kind, segment, error) }
+        let download = Some(FailedDownload { segment: segment.id, at: now, is_missing });
+        Self { download, ..Self::in_segment(kind, segment, error) }
     }
 
     fn new(kind: FailureKind, message: String) -> Self {
-        Self { kind, message, refusal: None }
+        Self { kind, message, download: None }
     }
 
     /// Only a recorded deletion explains an offset without a segment.

@@ -13,7 +13,7 @@ use super::quota::Quota;
 use super::rope::Piece;
 use super::stream::{Goal, Stream};
 
-/// What a new cursor downloads.
+/// The bytes that a new cursor downloads.
 const FIRST_WINDOW_BYTES: usize = 2 << 20;
 /// Two reads are verified ahead, within these limits.
 const VERIFIED_BYTES_MIN: usize = 256 << 10;
@@ -24,9 +24,9 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 const REPORT_DURATION: Duration = Duration::from_secs(1);
 /// A fetch may read a partition several times. Within this time it is counted once.
 const REREAD_DURATION: Duration = Duration::from_millis(100);
-/// How long a new reader may be away while others need the memory. Many never come back.
-const FIRST_PATIENCE: Duration = Duration::from_millis(40);
-const PATIENCE_GROWTH: u32 = 5;
+/// How long a new reader may be idle while others need the memory. Many never read again.
+const FIRST_IDLE_TIMEOUT: Duration = Duration::from_millis(40);
+const IDLE_TIMEOUT_GROWTH: u32 = 5;
 /// How long a reader may stay in one block while others need the memory.
 const HOLD_DURATION: Duration = Duration::from_secs(1);
 /// How long a cursor without reads keeps its blocks, and its position.
@@ -65,7 +65,7 @@ pub enum Read {
     Local,
     /// An attempt has just failed. A later read causes a new attempt, and waits for that.
     Failed {
-        /// How.
+        /// The class of the failure.
         kind: FailureKind,
         /// Whether no read has returned this attempt's failure yet.
         is_new: bool,
@@ -98,25 +98,25 @@ pub(super) struct Cursor {
     pub(super) is_queued: bool,
     /// The latest read.
     request: ReadRequest,
-    /// The end of what that read has returned.
+    /// The offset after the records that the latest read has returned.
     served: Offset,
     stream: Stream,
-    stream_failure: Option<Setback>,
+    stream_failure: Option<FailedAttempt>,
     aborts: Aborts,
-    aborts_failure: Option<Setback>,
+    aborts_failure: Option<FailedAttempt>,
     payment: Payment,
     /// Whether the latest read has found nothing ready.
     is_awaited: bool,
-    /// Whether it has given up its blocks, until the next read.
+    /// Whether the cursor has released its blocks until the next read.
     is_dormant: bool,
     /// Whether it has returned records since it last had none.
     has_served: bool,
-    /// How long its reader may be away. It grows whenever records are dropped for that reason.
-    patience: Duration,
+    /// How long its reader may be idle. It grows whenever this timeout drops records.
+    idle_timeout: Duration,
     read_at: Instant,
     /// The time between the last two reads.
     interval: Duration,
-    /// When its first block became the first.
+    /// When the reader reached the block that it is reading now.
     entered_at: Instant,
 }
 
@@ -128,15 +128,16 @@ pub(super) struct Pressure {
     /// The bytes that each reader may hold.
     pub(super) share: usize,
     /// The bytes that may still be kept beyond [`HOLD_DURATION`] although readers wait. They are
-    /// for those who come rarely and never wait, and would otherwise find nothing each time.
+    /// for readers that fetch rarely and never wait, and would otherwise find nothing each time.
     pub(super) reserve: usize,
 }
 
-/// A failure. It concerns the reads that waited for its attempt, and those during the pause.
+/// A failure that is reported to the reads that waited for the attempt, and to those during the
+/// backoff.
 #[derive(Debug)]
-struct Setback {
+struct FailedAttempt {
     kind: FailureKind,
-    /// The first read from then on starts another attempt.
+    /// The first read after this time starts another attempt.
     until: Instant,
     is_new: bool,
 }
@@ -147,7 +148,7 @@ enum Payment {
     Due,
     Queued(usize),
     Paid(usize),
-    /// It also covers rereads of these bytes.
+    /// The payment was used. It covers rereads at this offset until this time.
     Used(usize, Offset, Instant),
 }
 
@@ -167,14 +168,14 @@ impl Cursor {
             is_awaited: false,
             is_dormant: true,
             has_served: false,
-            patience: FIRST_PATIENCE,
+            idle_timeout: FIRST_IDLE_TIMEOUT,
             read_at: now,
             interval: Duration::ZERO,
             entered_at: now,
         }
     }
 
-    /// How well it suits a read, if it can serve that. Higher is better.
+    /// Ranks this cursor for a read, if it can serve that read. Higher is better.
     pub(super) fn rank(&self, offset: Offset, read_committed: bool) -> Option<impl Ord + use<>> {
         let position = self.request.offset;
         let is_own = offset == self.served || offset == position;
@@ -196,12 +197,12 @@ impl Cursor {
                 return Read::Local;
             }
             self.is_awaited = true;
-            return Setback::report(&mut self.stream_failure, now);
+            return FailedAttempt::report(&mut self.stream_failure, now);
         };
         let (verified, end) = (self.stream.verified(), self.readable_end(request.local_start));
         if verified.prefix(end, first_bytes).is_none() {
             self.is_awaited = true;
-            return Setback::report(&mut self.aborts_failure, now);
+            return FailedAttempt::report(&mut self.aborts_failure, now);
         }
         let bytes_min = if request.at_least_one { first_bytes } else { 0 };
         let bytes_max = bytes_min.max(request.bytes_max as usize);
@@ -286,8 +287,8 @@ impl Cursor {
             let bytes = bytes.min(VERIFIED_BYTES_MAX.count(turn.tuning));
             let goal = Goal { until: offsets.end, bytes, needs_aborts };
             if let Err(failure) = self.stream.advance(turn, goal) {
-                let failure = failures.push_mut(turn.judge(failure));
-                self.stream_failure = Some(Setback::new(now, failure, is_awaited));
+                let failure = failures.push_mut(turn.classify(failure));
+                self.stream_failure = Some(FailedAttempt::new(now, failure, is_awaited));
             }
         }
         self.seek_aborts();
@@ -296,8 +297,8 @@ impl Cursor {
         } else if self.aborts_failure.is_none()
             && let Err(failure) = self.aborts.advance(turn, self.stream.end())
         {
-            let failure = failures.push_mut(turn.judge(failure));
-            self.aborts_failure = Some(Setback::new(now, failure, is_awaited));
+            let failure = failures.push_mut(turn.classify(failure));
+            self.aborts_failure = Some(FailedAttempt::new(now, failure, is_awaited));
         }
         let is_ready = match self.stream.verified().first() {
             Some((first, _)) => first.last_offset() < self.readable_end(offsets.end),
@@ -306,29 +307,30 @@ impl Cursor {
         (is_ready || !failures.is_empty()) && std::mem::take(&mut self.is_awaited)
     }
 
-    /// Gives up its blocks if its reader is gone, or is slow while others lack memory. Returns
+    /// Releases its blocks if its reader is gone, or is slow while others lack memory. Returns
     /// whether a waiting reader should read again.
     pub(super) fn sweep(&mut self, now: Instant, pressure: &mut Pressure) -> bool {
         let (away, staying) = (now.since(self.read_at), now.since(self.entered_at));
         let has_left = self.served >= self.request.local_start && away >= REREAD_DURATION;
-        let is_idle = away >= IDLE_DURATION.max(self.patience);
+        let is_idle = away >= IDLE_DURATION.max(self.idle_timeout);
         let (mut is_gone, mut is_slow) = (is_idle && !self.is_awaited, false);
         if let Some(first) = self.stream.verified().rope().front() {
             let held = self.stream.held_bytes().max(first.block.range.len());
             if pressure.is_contended && !self.is_awaited {
-                is_gone |= away.min(staying) >= self.patience;
+                is_gone |= away.min(staying) >= self.idle_timeout;
             }
             let is_greedy = self.has_served && held > first.block.range.len() + 2 * pressure.share;
-            // Holding on is useless if the reader will not be back in time.
-            let hold = if self.interval > HOLD_DURATION { FIRST_PATIENCE } else { HOLD_DURATION };
+            // Keeping the blocks is useless if the next read will come too late.
+            let hold =
+                if self.interval > HOLD_DURATION { FIRST_IDLE_TIMEOUT } else { HOLD_DURATION };
             if staying >= hold && (pressure.is_contended || is_greedy) {
                 is_slow = self.has_served || held > pressure.reserve;
                 pressure.reserve -= if is_slow || is_gone { 0 } else { held };
             }
             if is_gone {
                 let limit = if self.has_served { HOLD_DURATION } else { RETENTION };
-                let longer = PATIENCE_GROWTH * away.min(staying);
-                self.patience = self.patience.max(longer.min(limit));
+                let longer = IDLE_TIMEOUT_GROWTH * away.min(staying);
+                self.idle_timeout = self.idle_timeout.max(longer.min(limit));
             }
         }
         // The download of a transaction index has its own deadline.
@@ -336,9 +338,9 @@ impl Cursor {
         if has_left || is_gone || (is_slow && !is_scanning) {
             return self.release();
         }
-        // A reader that is still there shows itself by reading again.
-        let mut setbacks = [&self.stream_failure, &self.aborts_failure].into_iter().flatten();
-        (is_idle || setbacks.any(|it| it.until <= now)) && std::mem::take(&mut self.is_awaited)
+        // Waking the reader shows whether it still exists, because it then reads again.
+        let mut failures = [&self.stream_failure, &self.aborts_failure].into_iter().flatten();
+        (is_idle || failures.any(|it| it.until <= now)) && std::mem::take(&mut self.is_awaited)
     }
 
     pub(super) fn is_awaited(&self) -> bool {
@@ -363,10 +365,10 @@ impl Cursor {
     }
 }
 
-impl Setback {
+impl FailedAttempt {
     /// A prefetch can have failed long before the stream gets there. No read then sees it.
     fn new(now: Instant, failure: &Failure, is_awaited: bool) -> Self {
-        let failed_at = failure.refusal.map_or(now, |it| it.at);
+        let failed_at = failure.download.map_or(now, |it| it.at);
         let duration = if is_awaited { REPORT_DURATION } else { RETRY_BACKOFF };
         Self { kind: failure.kind, until: failed_at + duration, is_new: true }
     }

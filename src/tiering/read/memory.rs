@@ -22,7 +22,7 @@ use super::catalog::{Catalog, Failure, Span};
 use super::missing::Missing;
 use super::rope::{Piece, Rope};
 
-/// What looking up a segment counts as in the work of a turn.
+/// The cost of a segment lookup in the budget of a turn.
 const LOOKUP_COST_BYTES: usize = 2048;
 
 #[derive(Debug)]
@@ -60,7 +60,8 @@ impl Memory {
         }
     }
 
-    /// Changes the size. Returns what it needs until its readers have released the excess.
+    /// Changes the size. Returns the bytes that it needs until its readers have released the
+    /// excess.
     pub(super) fn resize(&mut self, bytes: usize) -> usize {
         let eighth = bytes / 8;
         (self.lent_bytes_max, self.remainder_bytes_max) = (3 * eighth, eighth);
@@ -118,7 +119,7 @@ impl Memory {
     }
 }
 
-/// What a task gets while it runs.
+/// The context of a running task.
 pub(super) struct Turn<'a> {
     pub(super) now: Instant,
     pub(super) task: Task,
@@ -168,15 +169,15 @@ impl Turn<'_> {
         Ok(bytes)
     }
 
-    /// A failure as the task's readers are to see it.
-    pub(super) fn judge(&mut self, failure: Failure) -> Failure {
-        self.missing.judge(self.catalog, self.log, failure)
+    /// Decides how a failure is reported to the task's readers.
+    pub(super) fn classify(&mut self, failure: Failure) -> Failure {
+        self.missing.classify(self.catalog, self.log, failure)
     }
 
     /// A failure after which the segment's cached content is not used again.
     pub(super) fn corrupt(&mut self, span: &Span, reason: impl std::fmt::Display) -> Failure {
-        self.memory.logs.distrust(span.segment.id);
-        self.memory.indexes.distrust(span.segment.id);
+        self.memory.logs.invalidate(span.segment.id);
+        self.memory.indexes.invalidate(span.segment.id);
         Failure::corrupt(&span.segment, reason)
     }
 }

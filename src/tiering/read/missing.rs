@@ -1,7 +1,7 @@
 //! Distinguishes a lost object from one whose deletion the replica has yet to read.
 //!
 //! A deletion is recorded before its objects are removed. So an object is lost only if metadata
-//! that was read after the store's answer still has its segment.
+//! that was read after the store's response still has its segment.
 
 use base::{Instant, Map, Token, Uuid};
 
@@ -20,16 +20,21 @@ pub(super) struct Missing {
 
 impl Missing {
     /// Turns the failure for a missing object into [`FailureKind::NotReady`] until it is confirmed.
-    pub(super) fn judge(&mut self, catalog: &dyn Catalog, log: Token, failure: Failure) -> Failure {
-        let Some(refusal) = failure.refusal.filter(|it| it.is_missing) else { return failure };
+    pub(super) fn classify(
+        &mut self,
+        catalog: &dyn Catalog,
+        log: Token,
+        failure: Failure,
+    ) -> Failure {
+        let Some(download) = failure.download.filter(|it| it.is_missing) else { return failure };
         if self.since.len() >= SEGMENTS_MAX {
             self.since.clear();
         }
-        let since = *self.since.entry(refusal.segment).or_insert_with(|| {
+        let since = *self.since.entry(download.segment).or_insert_with(|| {
             self.unreported.push(log);
-            refusal.at
+            download.at
         });
-        match catalog.confirms(log, refusal.segment, since) {
+        match catalog.confirms(log, download.segment, since) {
             true => failure,
             false => Failure { kind: FailureKind::NotReady, ..failure },
         }

@@ -29,7 +29,8 @@ pub(super) struct Prefetch {
     start: Option<Place>,
     index: Option<Arc<Block>>,
     layout: Option<Arc<Block>>,
-    /// Until the layout arrives, that of the previous segment. A wrong one only costs speed.
+    /// The alignment of downloads. Until the layout arrives it is that of the previous segment,
+    /// because a wrong alignment only costs speed.
     alignment: Option<usize>,
     has_layout: bool,
     /// The position after the last download.
@@ -38,7 +39,7 @@ pub(super) struct Prefetch {
 }
 
 impl Prefetch {
-    /// `known` saves the offset index if it is in this segment.
+    /// If `known` is a position in this segment, the offset index is not downloaded.
     pub(super) fn new(span: Span, from: Offset, known: Option<Place>, last: Option<&Self>) -> Self {
         let start = known.filter(|place| place.segment == span.segment.id);
         let start = start.or((from <= span.segment.start_offset).then(|| place(&span, None)));
@@ -136,7 +137,7 @@ impl Prefetch {
         let start = from - from % alignment;
         let end = (start + size).max(from + bytes_min).next_multiple_of(alignment);
         let range = start..end.min(self.span.size);
-        // Taking a cached block also keeps its room from those who wait.
+        // Taking a cached block also keeps its room from the waiting tasks.
         if range.len() > bytes_max || (priority == Priority::Prefetch && cache.head().is_some()) {
             return None;
         }

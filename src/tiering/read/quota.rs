@@ -11,7 +11,7 @@ pub(super) struct Quota {
     waiter: RateWaiter,
     /// Without a limit, a read takes no lock.
     is_limited: bool,
-    /// Cursors, each once, and the size of their reads.
+    /// The throttled cursors, each once, with the sizes of their reads.
     queue: VecDeque<(Token, usize)>,
 }
 

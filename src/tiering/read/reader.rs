@@ -17,14 +17,16 @@ use super::missing::Missing;
 use super::quota::Quota;
 use super::search::{Found, Query, Search};
 use super::window::SearchWindow;
+use crate::store_client::StoreClient;
 
-/// Cursors of a shard and of a log. A read fails if none can be dropped to make room.
+/// The limits on the cursors of a shard and of a log. A read fails if none can be dropped to make
+/// room.
 const CURSORS_MAX: usize = 16_384;
 pub(super) const LOG_CURSORS_MAX: usize = 1024;
-/// Searches of a shard, and how many of them run at a time.
+/// The limit on the searches of a shard, and how many of them run at a time.
 pub(super) const SEARCHES_MAX: usize = 16_384;
 const RUNNING_SEARCHES_MAX: Tunable = Tunable::new("remote searches", 1, 32);
-/// The bytes that one turn verifies, and what running a task counts as.
+/// The bytes that one turn verifies, including the fixed cost of each task that it runs.
 pub(super) const TURN_BYTES: usize = 2 << 20;
 /// The minimum leaves a task room for its lookups, which it repeats in every turn.
 const TURN: Tunable = Tunable::new("remote read turn", 16 << 10, TURN_BYTES as u32);
@@ -32,11 +34,11 @@ const TASK_COST_BYTES: usize = 8 << 10;
 /// How often idle readers and unused blocks are looked for, and how often while readers queue.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 const URGENT_SWEEP_INTERVAL: Duration = Duration::from_millis(20);
-/// How often room is looked for. No event reports that a response has released a block.
+/// How often queued tasks check the cache for room. No event reports that a response has released a
+/// block.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// Set in the tokens of its effects, and of those that concern the index cache.
-const READER_BIT: u64 = 1 << 63;
-const INDEX_BIT: u64 = 1 << 62;
+/// Set in the ids of the downloads for the index cache.
+const INDEX_BIT: u64 = 1 << 61;
 
 /// What [`RemoteReader::advance`] reports.
 #[derive(Debug)]
@@ -113,7 +115,7 @@ impl RemoteReader {
         Self { tuning, turn_bytes: TURN.count(tuning), ..self }
     }
 
-    /// Returns what is ready, and leaves further downloads to [`Self::advance`].
+    /// Returns the batches that are ready, and leaves further downloads to [`Self::advance`].
     pub fn read(&mut self, now: Instant, log: Token, request: ReadRequest) -> Read {
         if request.offset >= request.up_to {
             return Read::Limited;
@@ -244,14 +246,9 @@ impl RemoteReader {
 
 /// The event loop.
 impl RemoteReader {
-    /// Whether the event with this token is for [`Self::on_remote`].
-    pub fn owns(token: Token) -> bool {
-        token.to_bits() & READER_BIT != 0 && token != Token::NONE
-    }
-
     /// A download has ended.
     pub fn on_remote(&mut self, now: Instant, RemoteEvent { token, result }: RemoteEvent) {
-        let id = Token::from_bits(token.to_bits() & !(READER_BIT | INDEX_BIT));
+        let id = Token::from_bits(StoreClient::id(token) & !INDEX_BIT);
         if let Ok(RemoteOutcome::Read(bytes)) = &result {
             self.counters.downloaded_bytes += bytes.len() as u64;
             let duration = self.cache(token.to_bits() & INDEX_BIT).age(now, id);
@@ -322,7 +319,7 @@ impl RemoteReader {
         }
         for which in [INDEX_BIT, 0] {
             while let Some(effect) = self.cache(which).next_effect(now) {
-                let token = Token::from_bits(effect.token.to_bits() | READER_BIT | which);
+                let token = StoreClient::Reads.token(effect.token.to_bits() | which);
                 submit(RemoteEffect { token, ..effect });
             }
         }
@@ -341,7 +338,8 @@ impl RemoteReader {
         if which == INDEX_BIT { &mut self.memory.indexes } else { &mut self.memory.logs }
     }
 
-    /// The rest of the cache is for new readers, and for blocks that are partly consumed.
+    /// The bytes that each reader may hold. The rest of the cache is for new readers, and for
+    /// blocks that are partly consumed.
     fn share(&self) -> usize {
         self.memory.logs.capacity() / 4 * 3 / self.readers().max(1)
     }
@@ -392,7 +390,7 @@ impl RemoteReader {
                 }
                 turn.log = search.log;
                 if let Some(result) = search.advance(&mut turn).transpose() {
-                    let result = result.map_err(|it| failures.push_mut(turn.judge(it)).kind);
+                    let result = result.map_err(|it| failures.push_mut(turn.classify(it)).kind);
                     self.events.push(ReadEvent::Searched(id, result));
                     self.searches.discard(id);
                     self.running.retain(|other| *other != id);

@@ -16,7 +16,7 @@ pub(super) struct Piece {
     pub(super) range: Range<usize>,
 }
 
-/// Its blocks have arrived.
+/// A sequence of pieces whose blocks have been downloaded.
 #[derive(Debug, Default)]
 pub(super) struct Rope {
     pieces: VecDeque<Piece>,

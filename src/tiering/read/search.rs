@@ -39,7 +39,7 @@ pub struct Found {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// `None` while it is unfinished.
+/// The result of a search, or `Ok(None)` while it is unfinished.
 type Progress = Result<Option<Option<Found>>, Failure>;
 
 #[derive(Debug)]
@@ -61,7 +61,7 @@ pub(super) struct Search {
 struct Scan {
     span: Span,
     from: Offset,
-    /// `None` only measures the span.
+    /// The timestamp to find. With `None`, the scan only finds the span's largest timestamp.
     wanted: Option<i64>,
     index: Option<Arc<Block>>,
     stream: Option<Stream>,
@@ -82,7 +82,7 @@ impl Search {
         self.scan.as_ref()?.records.as_ref()
     }
 
-    /// Frees that state. The search continues at the start of the batch.
+    /// Frees the state of the decompression. The search continues at the start of the batch.
     pub(super) fn restart_batch(&mut self) {
         self.scan.iter_mut().for_each(|scan| scan.records = None);
     }

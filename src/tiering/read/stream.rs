@@ -12,11 +12,11 @@ use super::prefetch::Prefetch;
 use super::verified::Verified;
 use super::verifier::{Place, Step, Verifier};
 
-/// A window grows by this multiple of what is consumed, so that a short read downloads little.
+/// A window grows by this multiple of the consumed bytes, so that a short read downloads little.
 const WINDOW_GROWTH: usize = 4;
 /// Enough for 2 GB/s from a store that takes 50 ms.
 const WINDOW_BYTES_MAX: usize = 96 << 20;
-/// The segments in a window.
+/// The limit on the segments in a window.
 const SEGMENTS_MAX: Tunable = Tunable::new("remote window segments", 1, 64);
 
 /// How far a stream works ahead.
@@ -37,10 +37,10 @@ pub(super) struct Stream {
     end: Offset,
     /// The base offset of the first transactional batch that it has verified.
     first_transactional: Option<Offset>,
-    /// Of the first segment.
+    /// The verifier of the first segment.
     verifier: Option<Verifier>,
     segments: VecDeque<Prefetch>,
-    /// Where `end` is, after [`Self::release`].
+    /// The position of `end` in its segment, after [`Self::release`].
     known: Option<Place>,
     /// The next segment has failed. It is tried again when the stream gets there.
     is_blocked: bool,
@@ -79,7 +79,7 @@ impl Stream {
         bytes >= in_block
     }
 
-    /// Gives up all its blocks, and will continue at `offset`, which it has reached.
+    /// Releases all its blocks, and will continue at `offset`, which it has reached.
     pub(super) fn release(&mut self, offset: Offset, window: usize) {
         self.verified.consume(offset);
         let first = self.verified.rope().front().zip(self.verified.first());

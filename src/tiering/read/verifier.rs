@@ -10,7 +10,7 @@ use records::{BatchHeader, HEADER_BYTES, LEGACY_HEADER_BYTES, MAGIC, crc_of, off
 use super::catalog::Span;
 use super::rope::Rope;
 
-/// What a batch counts as in the work of a turn, besides its size.
+/// The cost of a batch in the budget of a turn, besides its size.
 pub(super) const BATCH_COST_BYTES: usize = 512;
 const OFFSET_BYTES: usize = size_of::<i64>();
 

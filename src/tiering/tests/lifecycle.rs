@@ -6,7 +6,7 @@ use io_api::RemoteErrorKind;
 use telemetry::CopyDelay;
 
 use super::world::{KEY, Node, epochs, partition, settings};
-use crate::{Host, PartitionId, SegmentState, Settings};
+use crate::{PartitionId, SegmentState, Settings, TieringHost};
 
 fn delay(node: &Node) -> Option<CopyDelay> {
     node.manager.status(KEY, true).unwrap().delay
@@ -60,7 +60,7 @@ fn an_outage_stops_the_copies_of_any_number_of_partitions_until_it_ends() {
 }
 
 #[test]
-fn copies_resume_although_the_store_goes_on_refusing_deletions() {
+fn copies_resume_although_the_store_keeps_refusing_deletions() {
     for (error, probes) in [(RemoteErrorKind::Unavailable, 0), (RemoteErrorKind::Denied, 10)] {
         let mut node = Node::leader(10);
         let all = (0..100).map(|it| PartitionId { partition: PartitionIndex(it), ..partition() });

@@ -4,7 +4,7 @@ use base::{LeaderEpoch, NodeId, PartitionIndex, Uuid};
 use bytes::Bytes;
 
 use super::world::{Cluster, Node};
-use crate::{Answer, Change, Record, metadata_partition};
+use crate::{Change, QueryResult, Record, metadata_partition};
 
 /// The start and the end of a copy, as Kafka 4.4.0 wrote them.
 const KAFKA_RECORDS: [&str; 2] = [
@@ -91,7 +91,7 @@ fn a_replay_starts_at_the_log_start_and_lost_copies_are_repeated() {
 
 #[test]
 fn the_topic_is_read_although_its_leader_has_forgotten_the_epochs_of_its_batches() {
-    for refusal in [Answer::OutOfRange, Answer::Diverged] {
+    for refusal in [QueryResult::OutOfRange, QueryResult::Diverged] {
         let mut leader = Node::leader(30);
         leader.run(1);
         leader.fake.cluster.borrow_mut().refusal = Some(refusal);

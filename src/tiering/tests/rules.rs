@@ -9,7 +9,7 @@ use crate::{Change, Lineage, Policy, Replica, Segment, SegmentIndex, retention};
 /// The end offset, the epochs and the state. The id is the position in the list.
 type Row = (i64, &'static [(i32, i64)], SegmentState);
 
-/// An unclean election has cut epoch 0 at offset 25, and epoch 1 is from another log.
+/// An unclean election has truncated epoch 0 at offset 25, and epoch 1 is from another log.
 const HISTORY: &[(i32, i64)] = &[(0, 0), (2, 25), (3, 40), (4, 40)];
 const SEGMENTS: &[Row] = &[
     (9, &[(0, 0)], CopyFinished),

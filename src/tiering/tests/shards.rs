@@ -4,7 +4,7 @@ use base::{Instant, Offset, PartitionIndex};
 use telemetry::CopyDelay;
 
 use super::world::{KEY, Node, partition, settings};
-use crate::{Host, PartitionId, Settings};
+use crate::{PartitionId, Settings, TieringHost};
 
 fn numbered(number: usize) -> PartitionId {
     PartitionId { partition: PartitionIndex(number as i32), ..partition() }

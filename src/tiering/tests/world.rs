@@ -64,7 +64,7 @@ pub(super) struct Cluster {
     pub(super) objects: SortedMap<Uuid, i64>,
     pub(super) is_orphaned: bool,
     /// The leader's response to a fetch that names an epoch, if it has forgotten its epochs.
-    pub(super) refusal: Option<Answer>,
+    pub(super) refusal: Option<QueryResult>,
     seeds: u64,
 }
 
@@ -85,20 +85,22 @@ impl Cluster {
         self.batches.last().map_or(Offset(0), |it| it.header().next_offset())
     }
 
-    fn fetch(&self, offset: Offset, last_epoch: LeaderEpoch) -> Answer {
+    fn fetch(&self, offset: Offset, last_epoch: LeaderEpoch) -> QueryResult {
         let next = self.batches.partition_point(|it| it.header().last_offset() < offset);
         let has_epoch = last_epoch != LeaderEpoch::NONE;
         if !(self.start()..=self.end()).contains(&offset) {
-            Answer::OutOfRange
+            QueryResult::OutOfRange
         } else if let Some(refusal) = self.refusal.as_ref().filter(|_| has_epoch) {
             refusal.clone()
         } else if has_epoch
             && next > 0
             && self.batches[next - 1].header().leader_epoch != last_epoch
         {
-            Answer::Diverged
+            QueryResult::Diverged
         } else {
-            Answer::Bytes(self.batches.get(next).map(|it| it.bytes().clone()).unwrap_or_default())
+            QueryResult::Bytes(
+                self.batches.get(next).map(|it| it.bytes().clone()).unwrap_or_default(),
+            )
         }
     }
 }
@@ -244,13 +246,13 @@ impl Node {
 
 impl Fake {
     /// Whether an operation has its effect, and whether it reports success.
-    fn luck(&mut self) -> (bool, bool) {
+    fn draw_fault(&mut self) -> (bool, bool) {
         let draw = self.faults.as_mut().map_or(9, |random| random.below(10));
         (draw > 0, draw > 1)
     }
 }
 
-impl Host for Fake {
+impl TieringHost for Fake {
     fn now(&self) -> Now {
         let wall_ms = self.cluster.borrow().now_ms;
         Now { mono: Instant::ZERO + base::millis(wall_ms), wall_ms }
@@ -357,27 +359,27 @@ impl Host for Fake {
         self.mail.borrow_mut().entry(shard).or_default().push(Completion::Published(updates));
     }
 
-    fn ask(&mut self, asker: Asker, query: Query) {
+    fn read_metadata(&mut self, reader: ReaderId, query: Query) {
         self.queries += 1;
         self.snapshot_reads += usize::from(query == Query::Snapshot(0));
         let cluster = self.cluster.borrow();
-        let answer = match query {
+        let result = match query {
             Query::Snapshot(position) => {
                 let rest = self.snapshot.iter().skip(position as usize);
-                Answer::Bytes(rest.take(5000).copied().collect())
+                QueryResult::Bytes(rest.take(5000).copied().collect())
             }
-            Query::Earliest => Answer::Offset(cluster.start()),
-            Query::Latest => Answer::Offset(cluster.end()),
+            Query::Earliest => QueryResult::Offset(cluster.start()),
+            Query::Latest => QueryResult::Offset(cluster.end()),
             Query::Fetch(offset, last_epoch) => {
                 self.fetched_batches += usize::from(offset < cluster.end());
                 cluster.fetch(offset, last_epoch)
             }
         };
-        self.completions.push(Completion::Answered(asker, answer));
+        self.completions.push(Completion::Queried(reader, result));
     }
 
     fn write(&mut self, task: Token, records: &[Record]) {
-        let (has_effect, mut is_reported) = self.luck();
+        let (has_effect, mut is_reported) = self.draw_fault();
         if has_effect {
             self.cluster.borrow_mut().append(records.iter().map(|it| it.encode(NodeId(1), 0)));
         }
@@ -393,7 +395,7 @@ impl Host for Fake {
             return held.push((task, segment, operation));
         }
         self.uploads += usize::from(is_copy);
-        let (has_effect, is_reported) = self.luck();
+        let (has_effect, is_reported) = self.draw_fault();
         let objects = &mut self.cluster.borrow_mut().objects;
         let refusal = (self.refuses_deletions && !is_copy).then_some(RemoteErrorKind::Denied);
         let error = self.store_error.or(refusal);

@@ -27,8 +27,8 @@ use commitlog::LogEffects;
 use io_api::{DiskSample, IoRates, IoSample, Tunable};
 
 use self::election_pause::ElectionPause;
-pub(super) use self::pacer::Pacer;
-pub(crate) use self::write_back::WriteBack;
+pub(super) use self::pacer::FileWorkPacer;
+pub(crate) use self::write_back::DirtyBudget;
 use crate::budgets::DiskBudgets;
 use crate::setup::Setup;
 
@@ -46,10 +46,10 @@ const FREE_MEMORY_DIVISOR: u64 = 10;
 /// One shard's part of the schedulers of all log directories.
 #[derive(Debug)]
 pub(super) struct Scheduler {
-    pub(super) write_back: WriteBack,
-    pub(super) creations: Pacer<LogEffects>,
-    pub(super) recoveries: Pacer<LogEffects>,
-    pub(super) maintenance: Pacer<()>,
+    pub(super) write_back: DirtyBudget,
+    pub(super) creations: FileWorkPacer<LogEffects>,
+    pub(super) recoveries: FileWorkPacer<LogEffects>,
+    pub(super) maintenance: FileWorkPacer<()>,
     pub(super) election_pause: ElectionPause,
     pub(super) is_memory_short: bool,
     directories: Vec<Directory>,
@@ -73,10 +73,16 @@ impl Scheduler {
             budgets.disks.iter().map(of).cloned().collect::<Vec<_>>()
         };
         Self {
-            write_back: WriteBack::new(budgets, tuning),
-            creations: Pacer::new(CREATIONS_MAX.count(tuning), slots(|it| &it.creations)),
-            recoveries: Pacer::new(RECOVERIES_MAX.count(tuning), slots(|it| &it.recoveries)),
-            maintenance: Pacer::new(MAINTAINED_MAX.count(tuning), slots(|it| &it.maintenance)),
+            write_back: DirtyBudget::new(budgets, tuning),
+            creations: FileWorkPacer::new(CREATIONS_MAX.count(tuning), slots(|it| &it.creations)),
+            recoveries: FileWorkPacer::new(
+                RECOVERIES_MAX.count(tuning),
+                slots(|it| &it.recoveries),
+            ),
+            maintenance: FileWorkPacer::new(
+                MAINTAINED_MAX.count(tuning),
+                slots(|it| &it.maintenance),
+            ),
             election_pause: ElectionPause::of(setup),
             is_memory_short: false,
             directories: vec![Directory::default(); budgets.disks.len()],
@@ -123,7 +129,7 @@ impl Scheduler {
         &self.rates
     }
 
-    /// The next log that may seal or delete a segment. See [`Pacer::pop_spaced`].
+    /// The next log that may seal or delete a segment. See [`FileWorkPacer::pop_spaced`].
     pub(super) fn next_maintained(
         &mut self,
         now: Instant,

@@ -14,7 +14,7 @@ const SPREAD: Duration = Duration::from_secs(3);
 
 /// Holds what each log's work starts with. A log adds its next work only once the last has begun.
 #[derive(Debug)]
-pub(crate) struct Pacer<T> {
+pub(crate) struct FileWorkPacer<T> {
     running_max: usize,
     /// The node's slots for this work, by log directory.
     shared: Vec<SharedMemory>,
@@ -58,7 +58,7 @@ impl<T> Queue<T> {
     }
 }
 
-impl<T> Pacer<T> {
+impl<T> FileWorkPacer<T> {
     pub(crate) fn new(running_max: usize, shared: Vec<SharedMemory>) -> Self {
         Self { running_max, shared, by_directory: SortedMap::new() }
     }
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn each_directory_runs_a_few_logs_at_a_time_in_order() {
-        let mut pacer = Pacer::new(3, vec![SharedMemory::new(9), SharedMemory::new(9)]);
+        let mut pacer = FileWorkPacer::new(3, vec![SharedMemory::new(9), SharedMemory::new(9)]);
         (0..8).for_each(|id| pacer.push(u16::from(id == 7), Token::from_bits(id), id));
         let mut start = |first_running| -> Vec<u64> {
             pacer.retain_running(|log| log.to_bits() >= first_running);
@@ -148,8 +148,8 @@ mod tests {
     #[test]
     fn shards_share_the_slots_of_a_directory_and_each_keeps_one() {
         let shared = SharedMemory::new(4);
-        let mut shards = [(); 3].map(|()| Pacer::new(4, vec![shared.clone()]));
-        let start = |pacer: &mut Pacer<()>, count| {
+        let mut shards = [(); 3].map(|()| FileWorkPacer::new(4, vec![shared.clone()]));
+        let start = |pacer: &mut FileWorkPacer<()>, count| {
             (0..count).for_each(|id| pacer.push(0, Token::from_bits(id), ()));
             std::iter::from_fn(|| pacer.pop()).count()
         };
@@ -160,7 +160,7 @@ mod tests {
 
     /// The milliseconds at which logs start, if they are queued together and each takes no time.
     fn spaced_starts(logs: u64, is_busy: bool) -> Vec<u128> {
-        let mut pacer = Pacer::new(2, vec![SharedMemory::new(1)]);
+        let mut pacer = FileWorkPacer::new(2, vec![SharedMemory::new(1)]);
         let (mut starts, mut timer) = (Vec::new(), Some(Instant::ZERO));
         (0..logs).for_each(|id| pacer.push(0, Token::from_bits(id), ()));
         while let Some(now) = timer.take() {

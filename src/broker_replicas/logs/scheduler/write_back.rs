@@ -29,7 +29,7 @@ const RUNS_PER_CAP_MIN: u64 = 1024;
 
 /// The dirty-byte accounting of one shard.
 #[derive(Debug)]
-pub(crate) struct WriteBack {
+pub(crate) struct DirtyBudget {
     /// By the index of the log directory.
     disks: Vec<Disk>,
     accounts: LogTable<Account>,
@@ -136,7 +136,7 @@ struct Account {
     next_at: Instant,
 }
 
-impl WriteBack {
+impl DirtyBudget {
     pub(crate) fn new(budgets: &LogBudgets, tuning: Tuning) -> Self {
         Self {
             disks: budgets.disks.iter().map(|it| Disk::new(it, budgets.own_dirty_bytes)).collect(),
@@ -287,12 +287,12 @@ mod tests {
 
     const MAX: u64 = 32 << 20;
 
-    fn shards<const COUNT: usize>(dirty_bytes_max: u64) -> [WriteBack; COUNT] {
+    fn shards<const COUNT: usize>(dirty_bytes_max: u64) -> [DirtyBudget; COUNT] {
         let budgets = LogBudgets::of(COUNT as u16, 2, dirty_bytes_max, 0);
-        [(); COUNT].map(|()| WriteBack::new(&budgets, Tuning::DEFAULT))
+        [(); COUNT].map(|()| DirtyBudget::new(&budgets, Tuning::DEFAULT))
     }
 
-    fn single(dirty_bytes_max: u64) -> WriteBack {
+    fn single(dirty_bytes_max: u64) -> DirtyBudget {
         let [shard] = shards(dirty_bytes_max);
         shard
     }
@@ -323,7 +323,7 @@ mod tests {
     }
 
     /// Appends to one log until the shard blocks its producers. Returns its dirty bytes.
-    fn fill(shard: &mut WriteBack) -> u64 {
+    fn fill(shard: &mut DirtyBudget) -> u64 {
         let mut sizes = (1..).map(|batches| batches << 12);
         let is_blocked = |bytes: &u64| {
             shard.update(0, log(0), *bytes, false);
@@ -344,7 +344,7 @@ mod tests {
         assert_eq!(fill(&mut shards[63]), filled[0]);
     }
 
-    fn started(disks: &mut WriteBack, now: Instant) -> Vec<usize> {
+    fn started(disks: &mut DirtyBudget, now: Instant) -> Vec<usize> {
         let mut started = Vec::new();
         disks.start_due(now, None, |log| {
             started.push(log.index());

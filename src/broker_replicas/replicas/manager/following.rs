@@ -2,6 +2,7 @@
 
 use base::{LeaderEpoch, Offset, Token};
 use broker_codecs::{FollowerPosition, LeaderData};
+use replication_rules::OutOfRangeAction;
 use shard_messages::PartitionKey;
 
 use super::ReplicaManager;
@@ -59,11 +60,8 @@ impl FollowerLogs for ReplicaManager {
         (start, end): (Offset, Offset),
     ) {
         let Some(token) = self.follower_at(key, position) else { return };
-        self.storage.truncate(
-            cx,
-            token,
-            replication_rules::out_of_range_action(start, end, position.offset),
-        );
+        let action = replication_rules::out_of_range_action(start, end, position.offset);
+        self.truncate_follower(cx, token, action);
         self.apply_log_updates(cx);
     }
 }
@@ -80,6 +78,7 @@ impl StreamedLogs for ReplicaManager {
     ) -> Option<FollowerPosition> {
         let (logs, token) = (self.logs(), self.streamed_at(key, expected)?);
         let (partition, offset) = (&self.partitions[token], logs[token].acknowledgeable_end());
+        debug_assert!(offset <= expected.offset, "a stream acknowledges records that it lacks");
         (!follower::is_blocked(logs, partition, token))
             .then(|| follower::position_at(logs, partition, token, offset))
     }
@@ -125,7 +124,7 @@ impl ReplicaManager {
         let end = action.is_none().then_some(end);
         match action {
             None => self.wake_fetches(token),
-            Some(action) => self.storage.truncate(cx, token, action),
+            Some(action) => self.truncate_follower(cx, token, action),
         }
         self.apply_log_updates(cx);
         Ok(end)
@@ -159,9 +158,17 @@ impl ReplicaManager {
         let (logs, partition) = (self.storage.logs_mut(), &self.partitions[token]);
         if partition.leader_epoch() == epoch && follower::is_suspended(logs, partition, token) {
             let action = follower::delete_below(cx, logs, token, start);
-            self.storage.truncate(cx, token, action);
+            self.truncate_follower(cx, token, action);
             self.apply_log_updates(cx);
         }
+    }
+
+    #[cold]
+    fn truncate_follower(&mut self, cx: &mut Context<'_>, token: Token, action: OutOfRangeAction) {
+        let partition = &self.partitions[token];
+        assert!(partition.is_follower(), "a replica that does not follow truncates its log");
+        debug_assert!(!partition.has_waiters(), "a truncation may remove an unanswered append");
+        self.storage.truncate(cx, token, action);
     }
 
     fn follower_at(&self, key: PartitionKey, sent: FollowerPosition) -> Option<Token> {

@@ -51,14 +51,6 @@ impl ReplicaManager {
         self.partitions.iter().map(|(token, it)| (token, it.take_work())).filter(|it| it.1 > 0)
     }
 
-    /// Counts work for a partition that is neither an append nor a fetch, as an append of this many
-    /// bytes. Otherwise its time would be attributed to the shard's other partitions.
-    pub fn count_work(&self, key: PartitionKey, bytes: usize) {
-        if let Some(token) = self.logs().find(key) {
-            self.partitions[token].count_work(bytes);
-        }
-    }
-
     /// Counts what a log has read for a compaction, a recovery or a search.
     #[cold]
     pub(super) fn count_read(&self, step: ReplicaStep, bytes: usize) {
@@ -153,7 +145,7 @@ impl ReplicaManager {
             return self.on_forwarded_progress(cx, id, &progress);
         }
         match (self.diversion.on_reply(id), reply) {
-            (None, _) => {}
+            (None, Reply::Append(_) | Reply::Partitions(_)) => {}
             (Some(Origin::Append(waiter)), Reply::Append(result)) => {
                 let Self { produces, operations, feed, .. } = self;
                 let mut waiters = Waiters { produces, operations, feed, token: Token::NONE };
@@ -221,7 +213,8 @@ impl ReplicaManager {
             self.retry(cx, log, |it| it == Blocker::Moved(home));
         }
         if is_last {
-            self.diversion.end();
+            let held = self.diversion.end();
+            debug_assert!(held.is_empty(), "a move ends although it holds appends");
             self.storage.end_departure();
         }
         is_last

@@ -36,11 +36,6 @@ impl ReplicaManager {
         Some(TierReplica { log, is_leader, leader_epoch, replicated_log_start, policy })
     }
 
-    /// The topic configs are now at least as recent as those of this node's previous process.
-    pub fn on_configs_current(&mut self) {
-        self.storage.logs_mut().on_configs_current();
-    }
-
     pub(super) fn rebuild_request(&self, key: PartitionKey) -> Option<RebuildRequest> {
         let position = self.position(key)?;
         let log = Some(self.tier_replica(key)?.log).filter(|log| log.is_tiered())?;

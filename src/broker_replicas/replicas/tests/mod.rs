@@ -15,7 +15,8 @@ use commitlog::LogState;
 use io_api::IoErrorKind;
 use protocol::ErrorCode;
 use records::{BatchBuilder, Compression, NewRecord};
-use shard_messages::{ListOffset, PartitionOperation, Reply, Request};
+use shard_messages::typed::TypedRequest;
+use shard_messages::{ListOffset, Reply, Request};
 
 use super::operations::OPERATIONS_PER_SLICE;
 use super::{APPENDS_PER_TURN, PartitionEvent, ReplicaManager};
@@ -125,7 +126,9 @@ impl Fixture {
     }
 
     fn events(&mut self) -> Vec<PartitionEvent> {
-        std::iter::from_fn(|| self.replicas.next_partition_event()).map(|it| it.1).collect()
+        std::iter::from_fn(|| self.replicas.coordinator_logs().next_event())
+            .map(|it| it.1)
+            .collect()
     }
 }
 
@@ -160,9 +163,9 @@ fn the_batch_behind_a_refused_one_is_retried_whatever_the_cause() {
         test.complete(completions);
     };
     let full: Refuse = |test, records| {
-        test.replicas.set_space(0, shard_messages::DiskSpace::Full);
+        test.replicas.log_manager_mut().set_space(0, shard_messages::DiskSpace::Full);
         test.produce(0, 1, records);
-        test.replicas.set_space(0, shard_messages::DiskSpace::Available);
+        test.replicas.log_manager_mut().set_space(0, shard_messages::DiskSpace::Available);
     };
     let not_yet_leader: Refuse = |test, records| {
         test.set_leader(&[1], -1, 1);
@@ -251,7 +254,7 @@ fn a_full_directory_still_acknowledges_the_retry_of_a_stored_batch() {
     let mut test = Fixture::new(1);
     test.produce(0, 1, idempotent(0));
     test.run();
-    test.replicas.set_space(0, shard_messages::DiskSpace::Full);
+    test.replicas.log_manager_mut().set_space(0, shard_messages::DiskSpace::Full);
     test.produce(0, 2, idempotent(0));
     test.produce(0, 3, idempotent(1));
     let expected = [(1, OK, 0), (2, OK, 0), (3, ErrorCode::KAFKA_STORAGE_ERROR, -1)];
@@ -348,7 +351,7 @@ fn searches_decompress_one_at_a_time() {
     let (turns, searches) = (test.run(), 2 * MANY as usize);
     let least = searches * BOMB_BYTES / BYTES_PER_SLICE;
     assert!((least..least + 2 * searches).contains(&turns), "{turns} turns");
-    let found = test.shard.outputs().into_iter().map(|it| ListOffset::output(it.unwrap()).offset);
+    let found = test.shard.outputs().into_iter().map(|it| ListOffset::unpack(it.unwrap()).offset);
     assert_eq!(found.collect::<Vec<_>>(), vec![Offset(i64::from(BOMB_RECORDS) - 1); searches]);
 }
 
@@ -436,7 +439,10 @@ fn a_coordinator_gets_the_offset_of_each_append_before_the_high_watermark() {
     assert!(matches!(test.events()[..], [Elected { .. }, HighWatermark(Offset(0))]));
     for tag in [7, 8] {
         let cx = &mut test.shard.cx();
-        assert_eq!(test.replicas.append_as_coordinator(cx, key(0), &batch(b"state"), tag), Ok(()));
+        assert_eq!(
+            test.replicas.coordinator_logs().append(cx, key(0), &batch(b"state"), tag),
+            Ok(())
+        );
     }
     test.turn();
     test.set_leader(&[1, 2], 2, 1);
@@ -460,10 +466,10 @@ fn only_the_group_coordinator_appends_below_the_minimum_isr() {
             let (cx, mut state) = (&mut test.shard.cx(), state(&[1, 2], 1, in_sync));
             state.isr.truncate(in_sync as usize);
             test.replicas.update_partition(cx, key(0), &state);
-            let result = test.replicas.append_as_coordinator(cx, key(0), &batch(b"state"), 7);
+            let result = test.replicas.coordinator_logs().append(cx, key(0), &batch(b"state"), 7);
             assert_eq!(result, expected, "{topic} with {in_sync} in sync");
         }
-        let end = test.replicas.coordinator_log(key(0)).unwrap().end;
+        let end = test.replicas.coordinator_logs().get(key(0)).unwrap().end;
         assert_eq!(end, Offset(1 + i64::from(below.is_ok())));
     }
 }
@@ -478,7 +484,7 @@ fn a_coordinator_reloads_only_if_a_rollback_keeps_an_unreported_append() {
         test.run();
         let write = |test: &mut Fixture, error| {
             let cx = &mut test.shard.cx();
-            test.replicas.append_as_coordinator(cx, key(0), &batch(b"state"), 7).unwrap();
+            test.replicas.coordinator_logs().append(cx, key(0), &batch(b"state"), 7).unwrap();
             test.replicas.end_of_turn(cx);
             test.shard.error = error;
             let written = test.shard.perform_io();
@@ -491,7 +497,7 @@ fn a_coordinator_reloads_only_if_a_rollback_keeps_an_unreported_append() {
         write(&mut test, Some(IoErrorKind::NoSpace));
         let events = test.events();
         assert_eq!(events[0], Appended { tag: 7, result: Err(ErrorCode::KAFKA_STORAGE_ERROR) });
-        assert_eq!(test.replicas.coordinator_log(key(0)).unwrap().end, Offset(1));
+        assert_eq!(test.replicas.coordinator_logs().get(key(0)).unwrap().end, Offset(1));
         let reloads = matches!(events[1..], [Resigned, Elected { .. }, HighWatermark(_)]);
         assert_eq!(reloads, flush_messages == "1", "{events:?}");
     }
@@ -538,7 +544,7 @@ fn a_shutdown_at_any_step_of_a_truncation_closes_the_log() {
         test.replicas.close_all(&mut test.shard.cx());
         test.run();
         assert_eq!(state(&test), LogState::Closed, "after {steps} steps");
-        assert!(test.replicas.take_events().contains(&ReplicaEvent::AllClosed));
+        assert!(test.replicas.log_manager_mut().take_events().contains(&ReplicaEvent::AllClosed));
     }
     assert!(states.contains(&LogState::Opening) && states.last() == Some(&LogState::Open));
 }

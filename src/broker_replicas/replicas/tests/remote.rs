@@ -58,7 +58,7 @@ fn listed(messages: Vec<Message>) -> Result<(i64, i32), ErrorCode> {
     let [Message::Reply { body: Reply::Partitions(outputs), .. }] = &messages[..] else {
         panic!("{messages:?}")
     };
-    outputs[0].clone().map(ListOffset::output).map(|it| (it.offset.0, it.leader_epoch.0))
+    outputs[0].clone().map(ListOffset::unpack).map(|it| (it.offset.0, it.leader_epoch.0))
 }
 
 fn report(test: &TieredShard) -> TieringReport {

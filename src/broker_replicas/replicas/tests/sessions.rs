@@ -146,7 +146,7 @@ fn an_idle_partition_reports_retention_and_is_corrected_after_a_late_fetch() {
     test.replicas.set_config(key(0), &config(&[("retention.bytes", "0")]).into());
     // The first check rolls the segment.
     for _ in 0..2 {
-        test.replicas.apply_retention();
+        test.replicas.log_manager_mut().apply_retention();
         test.replicas.on_time(&mut test.shard.cx());
         test.run();
     }

@@ -59,7 +59,7 @@ fn only_a_current_config_discards_the_remote_records() {
     disabled.log.tiering = Tiering::Off;
     test.replicas.set_config(key(0), &Arc::new(disabled));
     assert_eq!(test.replicas.position(key(0)).unwrap().log_start, Offset(2));
-    test.replicas.on_configs_current();
+    test.replicas.log_manager_mut().logs_mut().on_configs_current();
     assert_eq!(test.replicas.position(key(0)).unwrap().log_start, Offset(10));
 }
 

@@ -61,12 +61,12 @@ impl Fixture {
     }
 
     fn verification(&mut self) -> Verification {
-        let [request] = self.replicas.take_verifications().try_into().unwrap();
+        let [request] = self.replicas.verifications().take_requests().try_into().unwrap();
         request
     }
 
     fn respond(&mut self, id: Token, error: ErrorCode) -> Vec<(u64, ErrorCode, i64)> {
-        self.replicas.verification_completed(&mut self.shard.cx(), id, error);
+        self.replicas.verifications().complete(&mut self.shard.cx(), id, error);
         self.turn();
         self.shard.appended()
     }
@@ -195,7 +195,7 @@ fn verifications_are_bounded_and_time_out() {
         test.request(0, produce(V2, records(ProducerId(id as i64), 0, 0)));
     }
     assert_eq!(test.results(), (vec![(0, RETRY, -1)], VERIFICATIONS_MAX.default_count()));
-    let late = test.replicas.take_verifications()[0].id;
+    let late = test.replicas.verifications().take_requests()[0].id;
     test.wait(VERIFICATION_TIMEOUT);
     assert!(test.results() == (vec![(0, RETRY, -1); VERIFICATIONS_MAX.default_count()], 0));
     assert_eq!(test.respond(late, OK), []);
@@ -207,18 +207,19 @@ fn a_lost_leadership_ends_verifications_and_revokes_guards() {
     let (mut test, epoch) = (Fixture::new(1), ProducerEpoch(0));
     test.send(OLD, 0, 0);
     let id = test.verification().id;
-    let guard = test.replicas.begin_verification(&test.shard.cx(), key(0), PRODUCER, epoch, false);
+    let guard =
+        test.replicas.verifications().begin(&test.shard.cx(), key(0), PRODUCER, epoch, false);
     test.set_leader(&[1, 2], 2, 1);
     test.set_leader(&[1], 1, 2);
     assert_eq!(test.respond(id, OK), [(0, ErrorCode::NOT_LEADER_OR_FOLLOWER, -1)]);
-    let checked = test.replicas.check_verification(key(0), PRODUCER, epoch, guard.unwrap());
+    let checked = test.replicas.verifications().check(key(0), PRODUCER, epoch, guard.unwrap());
     assert_eq!(checked, Err(ErrorCode::INVALID_TXN_STATE));
 }
 
 #[test]
 fn disabling_verification_affects_only_old_clients() {
     let mut test = Fixture::new(1);
-    test.replicas.set_verification_enabled(false);
+    test.replicas.verifications().set_enabled(false);
     test.send(OLD, 0, 0);
     test.send(V2, 1, 0);
     test.turn();
@@ -318,13 +319,13 @@ fn a_coordinator_sees_markers_in_log_order_and_cannot_write_behind_one() {
     test.finish_io();
     test.events();
     let (cx, offsets) = (&mut test.shard.cx(), records(PRODUCER, 0, 0));
-    test.replicas.begin_verification(cx, key(0), PRODUCER, ProducerEpoch(0), false).unwrap();
-    assert_eq!(test.replicas.append_as_coordinator(cx, key(0), &offsets, 7), Ok(()));
+    test.replicas.verifications().begin(cx, key(0), PRODUCER, ProducerEpoch(0), false).unwrap();
+    assert_eq!(test.replicas.coordinator_logs().append(cx, key(0), &offsets, 7), Ok(()));
     assert_eq!(test.mark(abort(1, 0)), OK);
     let marker = MarkerWritten { producer_id: PRODUCER, committed: false, offset: Offset(1) };
     let appended = Appended { tag: 7, result: Ok(Offset(0)) };
     assert_eq!(test.events(), [appended, marker, HighWatermark(Offset(2))]);
-    let late = test.replicas.append_as_coordinator(&mut test.shard.cx(), key(0), &offsets, 8);
+    let late = test.replicas.coordinator_logs().append(&mut test.shard.cx(), key(0), &offsets, 8);
     assert_eq!(late, Err(ErrorCode::INVALID_TXN_STATE));
 }
 

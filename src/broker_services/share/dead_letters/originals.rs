@@ -11,7 +11,9 @@ use bytes::{Bytes, BytesMut};
 use io_api::{FileEffect, FileSlice, Part, Tunable};
 use protocol::ErrorCode;
 use records::{Batches, RecordReader};
-use shard_messages::{FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, Request};
+use shard_messages::{
+    FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, ReplyReceiver, Request,
+};
 use share_state::ShareKey;
 
 /// The size of a read. It includes the first batch even if that is larger.
@@ -19,13 +21,11 @@ const CHUNK_BYTES: Tunable = Tunable::new("dead letter read", 50, 128 << 10);
 /// A record in a compressed batch hides the rest of that batch if it exceeds both this and what a
 /// dead letter can hold.
 const RECORD_BYTES_MAX: usize = 16 << 20;
-/// What decoding a record costs besides its key and value.
+/// The cost of decoding a record, besides its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 /// How often and for how long a record in remote storage is asked for.
 const REMOTE_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) const REMOTE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The token index of reads, below those of the outboxes.
-const READ_ID_INDEX: u32 = u32::MAX - 64;
 
 /// The key and value of a source record.
 #[derive(Debug)]
@@ -69,11 +69,7 @@ pub(super) struct Originals {
 
 /// The id of the mesh request by which a task locates records.
 pub(super) fn read_id(task: Token) -> Token {
-    Token::from_bits(u64::from(READ_ID_INDEX) << 32 | task.index() as u64)
-}
-
-pub(super) fn is_read_id(id: Token) -> bool {
-    id.index() == READ_ID_INDEX as usize
+    ReplyReceiver::DeadLetterRead.id(task.index() as u32)
 }
 
 impl Originals {
@@ -153,7 +149,7 @@ impl Originals {
         }
     }
 
-    /// Returns the cost.
+    /// Decodes the next record, and returns the cost of that.
     fn read_record(&mut self) -> usize {
         let Some(Ok(Some(record))) = self.reader.as_mut().map(RecordReader::next_record) else {
             self.reader = None;

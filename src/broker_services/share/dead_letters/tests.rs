@@ -92,15 +92,16 @@ impl Harness {
             turns += 1;
             assert!(self.turn().is_empty() && turns < 1_000);
             for (_, id, request) in self.fixture.requests() {
-                assert!(DeadLetterWriter::owns(id));
                 match request {
                     Request::Append(request) => {
+                        assert_eq!(ReplyReceiver::of(id), Some(ReplyReceiver::DeadLetterWrite));
                         appended.push(request.partitions[0].records.clone());
                         let partitions = vec![Appended::rejected(ErrorCode::NONE, None)];
                         let result = AppendResult { partitions, times: Default::default() };
                         self.writer.on_appended(&self.fixture.cx(), id, result);
                     }
                     Request::Fetch(params) => {
+                        assert_eq!(ReplyReceiver::of(id), Some(ReplyReceiver::DeadLetterRead));
                         let batches = log.iter().cloned().flat_map(Batches::new).flatten();
                         let from = params.partitions[0].offset;
                         let first = batches.filter(|it| it.header().next_offset() > from).take(1);
@@ -239,7 +240,7 @@ fn a_missing_topic_is_created_if_the_broker_allows_it() {
 }
 
 #[test]
-fn copies_respect_the_size_limit_and_skip_what_is_missing() {
+fn copies_respect_the_size_limit_and_skip_missing_records() {
     let mut harness = Harness::new("", Some(1));
     harness.configure("g", "errors.deadletterqueue.copy.record.enable", "true");
     harness.configure("dlq.t", "max.message.bytes", "1000");

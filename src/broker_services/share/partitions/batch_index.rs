@@ -25,7 +25,7 @@ struct Indexed {
     first: Offset,
     /// Set for the records of a transaction, but not for its marker.
     transaction: Option<ProducerId>,
-    /// Whether that transaction was aborted, if a remote read has told.
+    /// Whether that transaction was aborted, if a remote read has reported it.
     is_aborted: Option<bool>,
     part: Part,
 }
@@ -113,7 +113,8 @@ impl BatchIndex {
         self.batches.last_key_value().map(|(last, _)| last.plus(1))
     }
 
-    /// What to send for batches that [`Self::find`] has returned. Neighbours share a file slice.
+    /// The response parts for batches that [`Self::find`] has returned. Neighbours share a file
+    /// slice.
     pub(super) fn parts(&self, batches: &[LogBatch]) -> Vec<Part> {
         let mut parts = Vec::new();
         for batch in batches {

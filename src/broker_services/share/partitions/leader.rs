@@ -58,7 +58,8 @@ pub(super) struct Leader {
     /// The latest `MaxRecords`, which is how far the reader reads ahead.
     records_wanted: u32,
     unconfirmed: VecDeque<(WriteId, Slot)>,
-    /// They are archived together, because each pass visits the whole window.
+    /// The dead letters that were written. They are archived together, because each pass visits the
+    /// whole window.
     written_letters: Vec<DeadLetter>,
 }
 
@@ -114,7 +115,7 @@ impl Leader {
         self.backoff_until.is_some() || self.window().is_none_or(SharePartition::is_settled)
     }
 
-    /// Whether reading its state again would give the same.
+    /// Whether reading its state again would give the same state.
     pub(super) fn is_restorable(&self) -> bool {
         self.window()
             .is_none_or(|it| self.is_stored && it.is_settled() && it.next_expiry().is_none())
@@ -373,7 +374,7 @@ fn keeps_state(code: ErrorCode) -> bool {
     )
 }
 
-/// What a consumer is told about an error of the share coordinator.
+/// The error code that a consumer receives for an error of the share coordinator.
 fn client_error(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::COORDINATOR_NOT_AVAILABLE | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => code,

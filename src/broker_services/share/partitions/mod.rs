@@ -35,7 +35,7 @@ use super::dead_letters::{DeadLetterWriter, DeadLetters};
 use super::persister::Persister;
 use super::settings::GroupSettings;
 
-/// Share partitions per shard. Beyond the limit, a fetch gets a retriable error.
+/// The limit on the share partitions of a shard. Beyond it, a fetch gets a retriable error.
 const PARTITIONS_MAX: usize = 1 << 18;
 /// How many changed partitions one turn handles.
 const CHANGES_PER_TURN: Tunable = Tunable::new("changed share partitions", 1, 512);
@@ -52,7 +52,7 @@ const IDLE_RETENTION: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 pub struct SharePartitions {
-    /// Boxed, or growing the slab would copy megabytes in one turn.
+    /// The entries are boxed, because growing the slab would otherwise copy megabytes in one turn.
     entries: Slab<Box<Entry>>,
     groups: SortedMap<Arc<str>, Group>,
     by_log: Map<Token, Vec<Token>>,
@@ -61,7 +61,7 @@ pub struct SharePartitions {
     watches: Watches,
     reads: Reads,
     confirmations: Confirmations,
-    /// What the dead-letter writer has, by tag.
+    /// The letters that were submitted to the dead-letter writer, by tag.
     letters: Map<u64, (Token, DeadLetter)>,
     next_letter_tag: u64,
     counters: SharePartitionsReport,
@@ -133,7 +133,7 @@ impl SharePartitions {
         }
     }
 
-    /// Replies now to what a request waits for. Returns whether there was anything.
+    /// Replies to a waiting request at once. Returns whether it was waiting here.
     pub fn expire(&mut self, cx: &mut Context<'_>, requester: Requester) -> bool {
         self.end_watch(cx, requester) | self.confirmations.end(cx, requester)
     }

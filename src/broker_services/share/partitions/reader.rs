@@ -44,11 +44,11 @@ impl Reads {
 /// The offsets whose batches are needed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wanted {
-    /// The next one to be delivered.
+    /// The next offset to be delivered.
     pub(super) next: Offset,
-    /// The first that was never delivered.
+    /// The first offset that was never delivered.
     pub(super) new: Offset,
-    /// How many from `new` on.
+    /// The number of records that are needed from `new` on.
     pub(super) records: u32,
     pub(super) read_committed: bool,
 }
@@ -65,7 +65,8 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Indexes what is in memory. If more is needed, starts a file read for share partition `id`.
+    /// Indexes the batches that are in memory. If more is needed, starts a file read for share
+    /// partition `id`.
     pub(super) fn read_ahead(
         &mut self,
         cx: &mut Context<'_>,

@@ -8,11 +8,12 @@ struct Watch {
     requester: Requester,
     partitions: Vec<Token>,
     bytes_min: u32,
-    /// The sum of what was last counted for each partition.
+    /// The sum of the bytes that were last counted for each partition.
     ready_bytes: u64,
 }
 
-/// A request has at most one, so the home shards' memory budgets bound their number.
+/// The watches of a shard. A request has at most one, so the home shards' memory budgets bound
+/// their number.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     watches: Map<u64, Watch>,

@@ -11,7 +11,7 @@ use protocol::{
     DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
     ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest,
 };
-use shard_messages::{CoordinatorRequest, PartitionKey};
+use shard_messages::{CoordinatorRequest, PartitionKey, ReplyReceiver};
 use share_state::{Operation, Request, Response, StateApi};
 
 use super::submissions::Slot;
@@ -63,8 +63,12 @@ impl Item for Attempt {
     const CHANNEL: Channel = Channel::ShareState;
     type Response = Map<(TopicId, PartitionIndex), Response>;
 
-    /// It outlasts the coordinator's write timeout, which is assumed to equal this broker's. The
-    /// upper bound limits how long a silent coordinator holds up a share partition.
+    fn receiver(&self) -> ReplyReceiver {
+        ReplyReceiver::ShareState
+    }
+
+    /// The timeout exceeds the coordinator's write timeout, which is assumed to equal this
+    /// broker's. The upper bound limits how long a silent coordinator holds up a share partition.
     fn timeout(config: &BrokerConfig) -> Duration {
         let write_timeout = millis(config.simple.share_write_timeout_ms);
         (write_timeout + TIMEOUT_MARGIN).clamp(TIMEOUT_MIN, REQUEST_TIMEOUT)

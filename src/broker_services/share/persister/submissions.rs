@@ -1,4 +1,4 @@
-//! Who waits for the persister's operations, and until when.
+//! The submissions that wait for the persister's operations, and their deadlines.
 
 use std::collections::VecDeque;
 
@@ -23,7 +23,8 @@ pub(super) enum Origin {
     Handler(Requester),
 }
 
-/// Each has its own limit, so that a flood of reads or queries cannot fail acknowledgements.
+/// A class of operations. Each has its own limit, so that a flood of reads or queries cannot fail
+/// acknowledgements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pool {
     Writes,

@@ -1,7 +1,7 @@
 use base::{LeaderEpoch, Offset, ShardId, Uuid};
 use broker_replicas::fixture::{Fixture, Network, SentRequest, TOPIC};
 use protocol::{ReadShareGroupStateRequest, WriteShareGroupStateRequest};
-use shard_messages::PartitionKey;
+use shard_messages::{PartitionKey, ReplyReceiver};
 use share_state::{State, StateApi, StateBatch, Write};
 
 use super::*;
@@ -166,7 +166,7 @@ fn a_missing_topic_is_requested_and_a_local_coordinator_is_reached_over_the_mesh
         panic!("another request");
     };
     assert_eq!(parts[0].key, PartitionKey { topic: STATE_TOPIC, partition: PartitionIndex(0) });
-    assert!(Persister::owns(id));
+    assert_eq!(ReplyReceiver::of(id), Some(ReplyReceiver::ShareState));
     let reply = vec![Ok(State::default())];
     harness.persister.on_reply(&harness.fixture.cx(), id, reply);
     let reply = harness.persister.submissions.next_reply();

@@ -24,13 +24,13 @@ pub(super) const METADATA_WAIT_MAX: Duration = Duration::from_secs(5);
 /// What has to happen next. The last four end the attempt.
 #[derive(Debug)]
 pub(super) enum Step {
-    /// → [`Attempt::on_offset`]
+    /// Look up the offset for this timestamp, and pass it to [`Attempt::on_offset`].
     ListOffset(i64),
-    /// → [`Attempt::find_segments`], later if that has returned it.
+    /// Call [`Attempt::find_segments`], in a later turn if that method has returned this step.
     FindSegments,
-    /// → [`Attempt::on_epoch_end`]
+    /// Look up the end of this epoch, and pass it to [`Attempt::on_epoch_end`].
     FindEpochEnd(LeaderEpoch),
-    /// → [`Attempt::on_downloaded`]
+    /// Download this index, and pass it to [`Attempt::on_downloaded`].
     Download(RemoteSegment, RemoteIndex),
     Restart {
         point: RestartPoint,
@@ -50,7 +50,7 @@ pub(super) struct Attempt {
     target: Option<Offset>,
     log_start: Offset,
     metadata_deadline: Option<Instant>,
-    /// The first is being verified or downloaded.
+    /// The possible restart points. The first is being verified or downloaded.
     candidates: VecDeque<Candidate>,
     /// The first candidate's epoch checkpoint.
     epochs: Option<Bytes>,
@@ -106,8 +106,8 @@ impl Attempt {
         segments.sort_by_key(|segment| segment.end_offset);
         let whole = segments.iter().map(|segment| (segment, segment.end_offset));
         // With KIP-1023 the local log start is the better second choice.
-        let cut = segments.iter().filter(|it| it.end_offset > last && !self.skips_copied);
-        let candidates = whole.chain(cut.map(|it| (it, last))).filter_map(|(segment, last)| {
+        let partial = segments.iter().filter(|it| it.end_offset > last && !self.skips_copied);
+        let candidates = whole.chain(partial.map(|it| (it, last))).filter_map(|(segment, last)| {
             Some(Candidate {
                 segment: index.address(segment),
                 offset: Offset(last.0.checked_add(1)?),
@@ -147,7 +147,7 @@ impl Attempt {
             Err(error) => {
                 self.error = Some(format!("segment {}: {error}", candidate.segment.id));
                 self.candidates.pop_front();
-                // The error may pass, so it is no reason to settle for incomplete state.
+                // The error may be transient, so it is no reason to accept incomplete state.
                 self.candidates.retain(|candidate| candidate.is_exact);
                 self.verify_first()
             }
@@ -185,7 +185,8 @@ impl Candidate {
         epochs: &[u8],
         snapshot: &Bytes,
     ) -> Result<RestartPoint, String> {
-        // It has no checksum. Dropping the entries that are out of order would raise the log start.
+        // The checkpoint has no checksum. Dropping the entries that are out of order would raise
+        // the log start.
         let epochs = parse_epochs(&String::from_utf8_lossy(epochs))
             .ok()
             .filter(|it| it.is_sorted_by(|one, next| one.0 < next.0 && one.1 <= next.1))

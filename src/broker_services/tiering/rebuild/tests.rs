@@ -57,7 +57,7 @@ fn outcome(offsets: &[i64], segments: &[Stored]) -> String {
             }
             Step::Download(..) => attempt.on_downloaded(Ok(commitlog::format_snapshot(Vec::new()))),
             Step::Restart { point, is_exact } => {
-                let suffix = if is_exact { "" } else { " cut" };
+                let suffix = if is_exact { "" } else { " partial" };
                 return format!("{}..{}{suffix}", point.log_start(), point.offset());
             }
             Step::Reset(start) => return format!("reset to {start}"),
@@ -79,7 +79,7 @@ fn a_follower_restarts_after_a_segment_of_the_leaders_history() {
         // Segments of deposed leaders.
         (&[0, 30], &[(20, 29, 1, EPOCH_1), (0, 49, 0, EPOCH_0)], "0..50"),
         (&[0, 30], &[(20, 29, 1, EPOCH_1)], "has offset 29"),
-        (&[0, 30], &[(0, 50, 0, EPOCH_0)], "0..30 cut"),
+        (&[0, 30], &[(0, 50, 0, EPOCH_0)], "0..30 partial"),
         // Damaged objects.
         (&[0, 30], &[(0, 29, 0, None), (0, 39, 0, EPOCH_0)], "0..40"),
         (&[0, 30], &[(0, 29, 0, None), (0, 59, 0, EPOCH_0)], "gone"),

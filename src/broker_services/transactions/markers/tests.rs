@@ -85,7 +85,7 @@ impl Harness {
     }
 
     fn reply(&mut self, id: Token, code: ErrorCode) {
-        assert!(MarkerChannel::owns(id));
+        assert_eq!(ReplyReceiver::of(id), Some(ReplyReceiver::Markers));
         let result = if code == OK { Ok(OperationOutput::WriteMarker(())) } else { Err(code) };
         self.channel.on_reply(self.fixture.cx().now.mono, id, vec![result]);
     }

@@ -122,7 +122,7 @@ fn a_local_coordinator_is_reached_over_the_mesh() {
     };
     assert_eq!(parts.iter().map(|part| part.key).collect::<Vec<_>>(), [key(1); 2]);
     let responses = [vec![OK, UNAVAILABLE], vec![ABORTABLE]].map(txn::Response::Partitions);
-    assert!(VerificationChannel::owns(*id) && !crate::transactions::MarkerChannel::owns(*id));
+    assert_eq!(ReplyReceiver::of(*id), Some(ReplyReceiver::Verification));
     harness.channel.on_reply(*id, responses.into());
     assert_eq!(harness.results(), [ABORTABLE, UNAVAILABLE, OK, OK]);
 }

@@ -53,6 +53,10 @@ impl Window {
             let Some((at, bytes)) = self.in_flight.pop_front() else { break };
             (sent_at, self.bytes) = (Some(at), self.bytes - bytes);
         }
+        debug_assert!(
+            self.bytes == 0 || !self.in_flight.is_empty(),
+            "confirmed bytes are in flight"
+        );
         if let Some(sent_at) = sent_at {
             self.measure(now, now.since(sent_at), tuning);
         }

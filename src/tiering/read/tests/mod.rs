@@ -194,7 +194,7 @@ fn a_hundred_readers_take_turns_within_the_budget_and_download_little_twice() {
 }
 
 #[test]
-fn clients_that_never_take_their_responses_stop_nobody_and_leave_nothing() {
+fn clients_that_never_take_their_responses_block_no_reader_and_leave_nothing() {
     let mut world = World::new(Store::even(&Log::uniform(2000, 930), 20), 128 * KIB);
     for start in (0..1800).step_by(20) {
         let stalled = world.consume(start, 1);
@@ -208,7 +208,7 @@ fn clients_that_never_take_their_responses_stop_nobody_and_leave_nothing() {
 }
 
 #[test]
-fn readers_that_come_rarely_and_never_wait_make_progress_and_stop_nobody() {
+fn readers_that_come_rarely_and_never_wait_make_progress_and_block_no_others() {
     for count in [1, 40] {
         let mut world = World::new(Store::even(&Log::uniform(1000, 930), 20), 128 * KIB);
         for start in (0..count).map(|it| it * 20) {

@@ -20,7 +20,7 @@ pub(super) struct Log {
     pub(super) aborts: Vec<Abort>,
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
     pub(super) end: Offset,
-    /// Of the next batches.
+    /// The compression of the next batches.
     pub(super) compression: Compression,
     open: SortedMap<i64, Offset>,
 }

@@ -76,7 +76,7 @@ impl World {
         }
     }
 
-    /// Each consumer has a log token of its own, so that it gets no notification by chance.
+    /// Each consumer has a log token of its own, so that another's notification cannot wake it.
     pub(super) fn consume(&mut self, offset: i64, bytes_max: u32) -> &mut Consumer {
         let until = self.store.remote.end;
         let request = ReadRequest {
@@ -163,7 +163,7 @@ impl World {
     }
 
     fn download(&mut self, effect: &RemoteEffect) {
-        assert!(RemoteReader::owns(effect.token));
+        assert_eq!(crate::StoreClient::of(effect.token), crate::StoreClient::Reads);
         let mut result = self.store.perform(effect);
         for kind in [RemoteErrorKind::Busy, RemoteErrorKind::Unavailable] {
             if self.random.chance(self.fault_percent) {
