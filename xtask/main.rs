@@ -135,7 +135,7 @@ fn run_chart() -> Result<(), String> {
 fn run_bench(line: &[String]) -> Result<(), String> {
     let mut command = xtask::cargo();
     // Counts do not depend on the speed of the client.
-    let profile = if line.first().is_some_and(|it| it == "counts") { "dev" } else { "dist" };
+    let profile = if line.first().is_some_and(|it| it == "counts") { "dev" } else { "release" };
     command.args(["run", "--profile", profile, "--quiet", "-p", "bench", "--"]).args(line);
     let status = command.status();
     match status.map_err(|error| format!("starting cargo: {error}"))?.success() {

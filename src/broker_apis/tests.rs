@@ -255,7 +255,7 @@ fn a_long_list_of_groups_is_served_in_slices_in_every_version() {
     let repeated = [&ids[..], &ids[..10]].concat();
     macro_rules! check {
         ($api:ident from $first:literal, $list:ident: $entries:expr, $results:ident.$id:ident) => {
-            for version in protocol::$io_api::VERSIONS.filter(|it| *it >= $first) {
+            for version in protocol::$api::VERSIONS.filter(|it| *it >= $first) {
                 let request = protocol::$api { $list: $entries, ..Default::default() };
                 let results = sliced(version, &request).$results;
                 assert!(results.iter().map(|it| &it.$id).eq(&ids), "{}", stringify!($api));

@@ -2,8 +2,8 @@
 //!
 //! A segment is either loaded, or recovered: every batch is validated and the indexes are rebuilt.
 //! The log ends at the first invalid byte, and later segments are deleted. Those deletions, and the
-//! records above the recovery point, are synced before the log opens. `docs/recovery.md` lists the
-//! cases.
+//! records above the recovery point, are synced before the log opens.
+//! `docs/contributing/log_recovery.md` lists the cases.
 
 mod completion;
 mod gap;

@@ -1,5 +1,5 @@
-//! The conditions that recovery can find, named as in the log lines. `docs/recovery.md` gives the
-//! action for each.
+//! The conditions that recovery can find, named as in the log lines.
+//! `docs/contributing/log_recovery.md` gives the action for each.
 
 use std::fmt;
 

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use io_api::Part;
 use protocol::ErrorCode;
-use share_partition::{AcknowledgeError, Acknowledgements, AcquiredRecords, Budget, Member};
+use share_partition::{
+    AcknowledgeError, Acknowledgements, AcquiredRecords, AcquisitionBudget, Member,
+};
 
 use crate::PartitionKey;
 
@@ -27,7 +29,7 @@ pub enum ShareAction {
     /// The reply comes when the acknowledgements are durable.
     Acknowledge(Vec<(PartitionKey, Acknowledgements)>),
     /// Takes what is ready now, in the order of the partitions. It never waits.
-    Acquire(ShareDemand, Budget),
+    Acquire(ShareDemand, AcquisitionBudget),
     /// The reply comes when an `Acquire` would find records or an error, or on `Expire`.
     Watch(ShareDemand),
 }
@@ -47,7 +49,7 @@ pub enum ShareReply {
     /// The result for each partition.
     Acknowledged(Vec<(PartitionKey, Result<(), AcknowledgeFailure>)>),
     /// The partitions that have records or an error, and what is left of the budget.
-    Acquired(Vec<(PartitionKey, Result<ShareRecords, ErrorCode>)>, Budget),
+    Acquired(Vec<(PartitionKey, Result<ShareRecords, ErrorCode>)>, AcquisitionBudget),
     /// A watch has ended.
     Watched,
 }

@@ -80,7 +80,7 @@ pub fn pgo_binary() -> PathBuf {
     workspace_root().join("target/pgo/corelane")
 }
 
-/// The binary of benchmarks and campaigns: `CORELANE_BIN`, or the result of [`build_dist`].
+/// The binary of campaigns: `CORELANE_BIN`, or the result of [`build_dist`].
 ///
 /// # Errors
 /// The named file does not exist, or the build fails.

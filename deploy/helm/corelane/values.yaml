@@ -109,7 +109,7 @@ serviceMonitor:
   endpoint: {}
 
 # The CPU limit sets the number of shards. The memory limit includes the page cache.
-# The limits on tasks, locked memory and open files are the machine's (docs/install.md).
+# The limits on tasks, locked memory and open files are the machine's (docs/containers.md).
 resources:
   requests:
     cpu: 2

@@ -11,7 +11,7 @@ use shard_messages::{
     AcknowledgeFailure, PartitionKey, ShareAction, ShareDemand, ShareMember, ShareRecords,
     ShareReply,
 };
-use share_partition::{Acknowledgements, Budget};
+use share_partition::{Acknowledgements, AcquisitionBudget};
 
 use super::response::Response;
 
@@ -41,7 +41,7 @@ pub(super) struct Delivery {
     unconfirmed: usize,
     owners: Vec<Owner>,
     /// `None` while an owner has it, and if the request acquires nothing.
-    budget: Option<Budget>,
+    budget: Option<AcquisitionBudget>,
     is_acquiring: bool,
     /// `None` once there is a reason to respond.
     wait: Option<Wait>,
@@ -80,7 +80,7 @@ impl Delivery {
         &mut self,
         now: Instant,
         routes: impl Iterator<Item = (PartitionKey, Result<ShardId, ErrorCode>)>,
-        budget: Budget,
+        budget: AcquisitionBudget,
         wait: Wait,
     ) {
         for (key, route) in routes {

@@ -19,7 +19,7 @@ use protocol::{
 use response::Response;
 use shard_messages::typed::NoRequest;
 use shard_messages::{AcknowledgeFailure, PartitionKey, ShareMember};
-use share_partition::{AcknowledgeError, Acknowledgements, Budget};
+use share_partition::{AcknowledgeError, Acknowledgements, AcquisitionBudget};
 use telemetry::TopicCounters;
 
 use super::share_groups::check_group;
@@ -128,7 +128,7 @@ fn fetch(
     let closes_session = epoch == FINAL_EPOCH || unusable > UNUSABLE_PARTITIONS_MAX;
     let count = |value: i32| u32::try_from(value).unwrap_or(0);
     let bytes = count(request.max_bytes.min(exchange.config().simple.fetch_max_bytes));
-    let budget = Budget {
+    let budget = AcquisitionBudget {
         records: if bytes == 0 || closes_session { 0 } else { count(request.max_records) },
         bytes: bytes.min(quota_bytes_max),
         batch_size: count(request.batch_size),

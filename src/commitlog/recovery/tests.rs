@@ -1,4 +1,4 @@
-//! Every case of `docs/recovery.md`, on a log that Apache Kafka 4.4.0 wrote.
+//! Every case of `docs/contributing/log_recovery.md`, on a log that Apache Kafka 4.4.0 wrote.
 
 use std::path::{Path, PathBuf};
 
@@ -272,7 +272,7 @@ fn records_behind_a_gap_are_kept() {
 #[test]
 #[allow(clippy::disallowed_methods, reason = "a test reads the page")]
 fn the_page_has_every_case() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/recovery.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/contributing/log_recovery.md");
     let page = std::fs::read_to_string(page).expect("the page is there");
     let tables = page.split("\n\n").filter(|text| text.starts_with("| case |"));
     let rows = tables.flat_map(|table| table.lines().skip(2));

@@ -61,10 +61,10 @@ all client metrics configs, are validated and stored. Brokers warn when one is s
 const GROUP_HEADING: &str = "\
 ### Group configs
 
-Set these with `kafka-configs.sh --alter --entity-type groups --entity-name GROUP`. The pages on
+Set these with `corelane cluster config --group GROUP --set KEY=VALUE`. The pages on
 [consumer](groups.md#settings), [share](share_groups.md) and [streams](streams_groups.md#settings) \
 groups
-explain them and their bounds.
+explain their use.
 ";
 
 #[test]
@@ -209,7 +209,7 @@ fn page(read: &SortedSet<&'static str>) -> String {
 
 fn honoured_tables(honoured: &SortedSet<&'static str>) -> String {
     let mut text = "### Broker configs\n\n\
-         *Dynamic* is the widest scope at which `kafka-configs.sh` can change the value.\n\n\
+         *Dynamic* is the widest scope at which `corelane cluster config` can change the value.\n\n\
          | Config | Type | Default | Dynamic |\n|---|---|---|---|\n"
         .to_owned();
     for key in sorted(&BROKER_TABLES).into_iter().filter(|key| honoured.contains(key.name)) {

@@ -1,4 +1,4 @@
-//! Tests `docs/contributing/data_format.md` and `docs/recovery.md`.
+//! Tests `docs/contributing/data_format.md` and `docs/contributing/log_recovery.md`.
 //! `tests/blackbox/python/rebuild.py` derives indexes and snapshots from segments using only those
 //! pages, and must match a broker's recovery. It also checks that the pages describe everything in
 //! Kafka's files.
@@ -155,7 +155,8 @@ fn assert_same(reference: &Path, own: &Path, end: i64) {
     };
     assert_eq!(names(reference), names(own), "{}", own.display());
     for path in entries(reference).iter().filter(|path| derived(path)) {
-        // Kafka omits producers whose markers compaction has emptied: see `docs/recovery.md`.
+        // Kafka omits producers whose markers compaction has emptied: see
+        // `docs/contributing/log_recovery.md`.
         if target() == Target::Kafka && path.ends_with(format!("{end:020}.snapshot")) {
             continue;
         }

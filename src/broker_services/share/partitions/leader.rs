@@ -12,8 +12,8 @@ use io_api::IoResult;
 use protocol::ErrorCode;
 use shard_messages::{AcknowledgeFailure, PartitionKey, ShareRecords};
 use share_partition::{
-    Acknowledgements, Budget, DeadLetter, Member, SharePartition, StateBatch, StateWrite,
-    StoredState, WriteId,
+    Acknowledgements, AcquisitionBudget, DeadLetter, Member, SharePartition, StateBatch,
+    StateWrite, StoredState, WriteId,
 };
 use share_state::{Operation, Response};
 
@@ -339,7 +339,7 @@ impl Leader {
         now: Instant,
         logs: &ShareLogs<'_>,
         member: &Member,
-        budget: &mut Budget,
+        budget: &mut AcquisitionBudget,
     ) -> Option<ShareRecords> {
         let (Stage::Active(window), Some(log)) = (&mut self.stage, logs.get(self.log)) else {
             return None;

@@ -26,7 +26,7 @@ use reader::Reads;
 use shard_messages::{
     AcknowledgeFailure, PartitionKey, Reply, ShareAction, ShareDemand, ShareMember, ShareReply,
 };
-use share_partition::{Acknowledgements, Budget, DeadLetter, Member};
+use share_partition::{Acknowledgements, AcquisitionBudget, DeadLetter, Member};
 use share_state::{Response, ShareKey};
 use telemetry::{DataReport, LedSharePartition, SharePartitionsReport};
 use watches::Watches;
@@ -192,7 +192,7 @@ impl SharePartitions {
         logs: &mut ShareLogs<'_>,
         member: &ShareMember,
         demand: &ShareDemand,
-        mut budget: Budget,
+        mut budget: AcquisitionBudget,
     ) -> ShareReply {
         let (mut results, mut ready) = (Vec::new(), Vec::new());
         let (enough, mut bytes) = (demand.bytes_min.max(1), 0_u32);

@@ -93,8 +93,13 @@ fn a_fetch_loads_a_limited_number_of_partitions_per_visit() {
     }
     let member = ShareMember { group: "g".into(), id: "m".into() };
     let demand = ShareDemand { partitions: indexes.map(key).collect(), bytes_min: 1 };
-    let budget =
-        Budget { records: 1, bytes: 1, batch_size: 1, is_record_limit: false, has_records: false };
+    let budget = AcquisitionBudget {
+        records: 1,
+        bytes: 1,
+        batch_size: 1,
+        is_record_limit: false,
+        has_records: false,
+    };
     for (loaded, watches) in
         [(ADDITIONS_PER_VISIT.default_count(), 0), (ADDITIONS_PER_VISIT.default_count() + 1, 1)]
     {
@@ -127,8 +132,13 @@ fn a_group_starts_in_remote_storage_and_skips_what_either_tier_has_aborted() {
         let (demand, mut offsets) =
             (ShareDemand { partitions: vec![key(0)], bytes_min: 1 }, vec![]);
         let (records, bytes) = (100, 1000);
-        let budget =
-            Budget { records, bytes, batch_size: 1, is_record_limit: false, has_records: false };
+        let budget = AcquisitionBudget {
+            records,
+            bytes,
+            batch_size: 1,
+            is_record_limit: false,
+            has_records: false,
+        };
         for _ in 0..4 {
             let (cx, logs) = (&mut test.shard.cx(), &mut test.replicas.share_logs());
             cx.now.wall_ms = 10_000;
