@@ -50,8 +50,8 @@ const FILE_FORMATS: [&str; 10] = [
 
 const HEADER: &str = "# Made by `cargo xtask schemas` from Apache Kafka 4.4.0. Do not edit.\n";
 
-/// Writes all schema files and `docs/contributing/protocol_support.md` under `root`. Fails if the
-/// jars are unavailable, or the text format cannot express a schema.
+/// Writes all schema files under `root`. Fails if the jars are unavailable, or the text format
+/// cannot express a schema.
 pub fn run(root: &Path) -> Result<(), String> {
     let jars = kafka::jar_dir()?;
     let protocol = root.join("src/protocol/schemas");
@@ -84,32 +84,7 @@ pub fn run(root: &Path) -> Result<(), String> {
         }
         write(&path, &text)?;
     }
-    write(&root.join("src/protocol/errors.txt"), &error_table(root)?)?;
-    write_support_table(root)
-}
-
-/// The path and content of the protocol support page, generated from the committed schemas.
-pub fn support_document(root: &Path) -> Result<(PathBuf, String), String> {
-    let mut files = schema::read_directory(&root.join("src/protocol/schemas"))?;
-    files.extend(schema::read_directory(&root.join("src/records/schemas"))?);
-    let text = format!(
-        "# Protocol support\n\n\
-         Corelane can encode and decode every version of every Apache Kafka 4.4.0 message.\n\
-         ApiVersions lists the requests that a node serves.\n\n\
-         Finalized features such as `group.version` and `share.version` have the levels that\n\
-         formatting wrote, as in Kafka, so that the data stays usable there. They do not imply\n\
-         that an API is served: \
-         see [unsupported features](../differences.md#unsupported-features).\n\n\
-         `cargo xtask schemas` generates this page, and a test compares it with the schemas.\n\n\
-         {}",
-        schema::support_table(&files)
-    );
-    Ok((root.join("docs/contributing/protocol_support.md"), text))
-}
-
-fn write_support_table(root: &Path) -> Result<(), String> {
-    let (path, text) = support_document(root)?;
-    write(&path, &text)
+    write(&root.join("src/protocol/errors.txt"), &error_table(root)?)
 }
 
 fn make_empty(directory: &Path) -> Result<(), String> {
@@ -275,13 +250,6 @@ fn text_of(value: &Value) -> Result<&str, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn protocol_support_page_is_current() {
-        let (path, expected) = support_document(&crate::workspace_root()).expect("well formed");
-        let found = fs::read_to_string(path).expect("the page exists");
-        assert!(found == expected, "run `cargo xtask schemas`");
-    }
 
     #[test]
     fn defaults_are_normalised_and_json_null_is_none() {

@@ -31,4 +31,4 @@ pub use family::generate_family;
 pub use model::{Field, Kind, Schema, SchemaFile, Structure, Type, Versions};
 pub use parse::{parse, read_directory};
 pub use structs::generate_messages;
-pub use tables::{generate_api_keys, generate_errors, support_table};
+pub use tables::{generate_api_keys, generate_errors};

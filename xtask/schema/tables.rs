@@ -116,30 +116,6 @@ fn default_message(name: &str) -> String {
     }
 }
 
-/// The table of `docs/contributing/protocol_support.md`: every message with its versions.
-pub fn support_table(files: &[SchemaFile]) -> String {
-    let mut out = String::from("| message | key | versions | flexible |\n|---|---|---|---|\n");
-    let mut all: Vec<_> = files.iter().flat_map(|file| &file.schemas).collect();
-    all.sort_by_key(|schema| (order(schema.kind), schema.key, schema.name()));
-    for schema in all {
-        let key = schema.key.map(|key| key.to_string()).unwrap_or_default();
-        let unstable = if schema.unstable { ", latest version unstable" } else { "" };
-        let (name, versions, flexible) = (schema.name(), schema.versions, schema.flexible);
-        let _ = writeln!(out, "| {name} | {key} | {versions}{unstable} | {flexible} |");
-    }
-    out
-}
-
-fn order(kind: Kind) -> u8 {
-    match kind {
-        Kind::Request | Kind::Response => 0,
-        Kind::Header => 1,
-        Kind::Metadata => 2,
-        Kind::CoordinatorKey | Kind::CoordinatorValue => 3,
-        Kind::Data => 4,
-    }
-}
-
 fn requests(files: &[SchemaFile]) -> Vec<(i16, &Schema)> {
     let schemas = files.iter().flat_map(|file| &file.schemas);
     let requests = schemas.filter(|schema| schema.kind == Kind::Request);
