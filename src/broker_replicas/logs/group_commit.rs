@@ -62,6 +62,8 @@ struct DirectoryCommit {
     releasing: Vec<(u64, Token)>,
     crowded_until: Instant,
     round_started_at: Option<Instant>,
+    /// The rest of a full block follows at once, so that the interval limits no throughput.
+    was_block_full: bool,
     /// When the round starts for which logs are waiting, if it is postponed.
     postponed_until: Option<Instant>,
     /// The journal is not used until this time, because the disk has refused a write.
@@ -88,6 +90,7 @@ impl GroupCommit {
                 releasing: Vec::new(),
                 crowded_until: Instant::ZERO,
                 round_started_at: None,
+                was_block_full: false,
                 postponed_until: None,
                 refused_until: Instant::ZERO,
                 has_failed: false,
@@ -193,7 +196,8 @@ impl DirectoryCommit {
             self.for_sync.append(&mut self.for_round);
         } else if !self.journal.is_busy() && !self.for_round.is_empty() {
             let due_at = self.round_started_at.map(|at| at + SATURATED_ROUND_INTERVAL);
-            self.postponed_until = due_at.filter(|at| is_cpu_saturated && now < *at);
+            self.postponed_until =
+                due_at.filter(|at| is_cpu_saturated && !self.was_block_full && now < *at);
             if self.postponed_until.is_none() {
                 self.start_round(cx, logs);
             }
@@ -240,8 +244,8 @@ impl DirectoryCommit {
                 None => _ = self.queued.remove(&token),
             }
         }
-        // The rest of a full block follows at once, so that the interval limits no throughput.
-        self.round_started_at = self.for_round.is_empty().then_some(cx.now.mono);
+        self.round_started_at = Some(cx.now.mono);
+        self.was_block_full = !self.for_round.is_empty();
         let write = self.journal.write();
         self.submit(cx, write);
     }

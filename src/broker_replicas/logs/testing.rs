@@ -41,7 +41,7 @@ pub struct TestShard {
     pub(crate) error: Option<IoErrorKind>,
     /// While set, write-backs are collected here instead of completing.
     pub(crate) stalled: Option<Completions>,
-    setup: Setup,
+    pub(crate) setup: Setup,
     effects: Effects<Message>,
     files: PendingFileSteps,
     disk: SortedMap<PathBuf, Vec<u8>>,

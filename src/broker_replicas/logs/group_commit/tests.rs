@@ -120,10 +120,10 @@ fn rounds_keep_a_distance_only_while_the_cpus_are_saturated() {
     );
     test.logs.shard.now.mono = due_at;
     test.step();
-    assert_eq!(test.finish(), syncs(2, 0, 1), "the rest of a full block does not wait");
-    assert_eq!(test.logs.manager.group_commit().next_timer(), None);
     let deadline = test.logs.manager.confirmation_deadline();
     assert_eq!(deadline, Some(due_at + SATURATED_CONFIRMATION_WAIT));
+    assert_eq!(test.finish(), syncs(2, 0, 1), "the rest of a full block does not wait");
+    assert_eq!(test.logs.manager.group_commit().next_timer(), None);
 }
 
 #[test]
