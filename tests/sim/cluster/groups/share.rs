@@ -73,7 +73,10 @@ impl ShareConsumer {
             }
         }
         let nodes: Vec<_> = self.leaders.values().chain(self.sessions.keys()).copied().collect();
-        let node = (!nodes.is_empty()).then(|| pick(cx.random, &nodes))?;
+        // A real client polls its brokers concurrently, so an idle one delays no held record.
+        let is_due = |session: &Session| cx.phase != Phase::Faults && !session.held.is_empty();
+        let due = self.sessions.iter().find(|(_, it)| is_due(it)).map(|(node, _)| *node);
+        let node = due.or_else(|| (!nodes.is_empty()).then(|| pick(cx.random, &nodes)))?;
         let led = self.leaders.iter().filter(|(_, leader)| **leader == node);
         let wanted: BTreeSet<_> = led.map(|(index, _)| *index).collect();
         let mut session = self.sessions.remove(&node).unwrap_or_else(|| Session {
