@@ -69,20 +69,15 @@ struct Directory {
 impl Scheduler {
     pub(super) fn new(setup: &Setup) -> Self {
         let (budgets, tuning) = (&setup.budgets.logs, setup.tuning);
+        let limit = |it: Tunable| it.count(tuning);
         let slots = |of: fn(&DiskBudgets) -> &SharedMemory| {
             budgets.disks.iter().map(of).cloned().collect::<Vec<_>>()
         };
         Self {
             write_back: DirtyBudget::new(budgets, tuning),
-            creations: FileWorkPacer::new(CREATIONS_MAX.count(tuning), slots(|it| &it.creations)),
-            recoveries: FileWorkPacer::new(
-                RECOVERIES_MAX.count(tuning),
-                slots(|it| &it.recoveries),
-            ),
-            maintenance: FileWorkPacer::new(
-                MAINTAINED_MAX.count(tuning),
-                slots(|it| &it.maintenance),
-            ),
+            creations: FileWorkPacer::new(limit(CREATIONS_MAX), slots(|it| &it.creations)),
+            recoveries: FileWorkPacer::new(limit(RECOVERIES_MAX), slots(|it| &it.recoveries)),
+            maintenance: FileWorkPacer::new(limit(MAINTAINED_MAX), slots(|it| &it.maintenance)),
             election_pause: ElectionPause::of(setup),
             is_memory_short: false,
             directories: vec![Directory::default(); budgets.disks.len()],
