@@ -38,6 +38,7 @@ public class AdminSequence {
     Random random;
     Socket socket;
     int barriers;
+    boolean hasPermanentUsers;
 
     AdminSequence(String address, long seed) {
         this.address = address;
@@ -512,7 +513,27 @@ public class AdminSequence {
 
     // Credentials and security.
 
+    /**
+     * If one metadata delta removes the last user of a mechanism and adds another, Kafka's brokers
+     * can lose the new credential. So each mechanism gets a user that is never removed, as soon as
+     * the metadata version allows it.
+     */
+    void addPermanentUsers() throws Exception {
+        AlterUserScramCredentialsRequestData data = new AlterUserScramCredentialsRequestData();
+        for (byte mechanism = 1; mechanism <= 2; mechanism++) {
+            data.upsertions().add(
+                new AlterUserScramCredentialsRequestData.ScramCredentialUpsertion()
+                    .setName("permanent-" + mechanism).setMechanism(mechanism).setSalt(new byte[4])
+                    .setSaltedPassword(new byte[32]).setIterations(4096));
+        }
+        AlterUserScramCredentialsResponseData response = (AlterUserScramCredentialsResponseData)
+            ask(ApiKeys.ALTER_USER_SCRAM_CREDENTIALS, (short) 0, data);
+        hasPermanentUsers = response.results().stream().allMatch(it -> it.errorCode() == 0);
+        if (hasPermanentUsers) barrier();
+    }
+
     void alterScram() throws Exception {
+        if (!hasPermanentUsers) addPermanentUsers();
         AlterUserScramCredentialsRequestData data = new AlterUserScramCredentialsRequestData();
         for (int count = random.nextInt(3); count > 0; count--) {
             data.deletions().add(new AlterUserScramCredentialsRequestData.ScramCredentialDeletion()
