@@ -1,7 +1,18 @@
 //! Frames and record batches whose fields can be invalid, which crates `protocol` and `records`
 //! refuse to encode. Valid requests are typed: see [`crate::connection`].
 
+use std::sync::LazyLock;
+use std::time::UNIX_EPOCH;
+
 use crate::connection::CLIENT_ID;
+
+/// A time in milliseconds that is constant within a test. It is recent, so that the default
+/// retention keeps records with this timestamp.
+pub fn recent_timestamp() -> i64 {
+    static NOW_MS: LazyLock<i64> =
+        LazyLock::new(|| UNIX_EPOCH.elapsed().expect("a time after 1970").as_millis() as i64);
+    *NOW_MS
+}
 
 /// A request frame with header version 1 and any API key, version and body.
 pub fn request(api: i16, version: i16, correlation_id: i32, body: &[u8]) -> Vec<u8> {
@@ -100,7 +111,7 @@ impl Default for Batch {
             length: None,
             magic: 2,
             attributes: 0,
-            timestamp: 1_700_000_000_000,
+            timestamp: recent_timestamp(),
             producer: (-1, -1, -1),
             checksum_flip: 0,
             records: None,

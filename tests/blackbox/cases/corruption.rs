@@ -146,7 +146,7 @@ fn legacy_message_formats_are_served_and_indexed_as_in_kafka() {
     const TOPIC: &str = "ancient";
     let mut broker = Broker::start(&[]);
     let client = broker.client();
-    client.create_topic(TOPIC, 1, &[("index.interval.bytes", "1")]);
+    client.create_topic(TOPIC, 1, &[("index.interval.bytes", "1"), ("retention.ms", "-1")]);
     broker.stop();
     let log = broker.data().join(format!("{TOPIC}-0/00000000000000000000.log"));
     let indexes = ["index", "timeindex"].map(|suffix| log.with_extension(suffix));

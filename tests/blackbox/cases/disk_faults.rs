@@ -9,8 +9,6 @@ use protocol::ErrorCode;
 
 const FAULTFS: &str = env!("CARGO_BIN_EXE_faultfs");
 const DISK_BYTES: u64 = 256 << 20;
-/// A full disk triggers retention, and the timestamps of these tests' records are old.
-const KEEP_RECORDS: (&str, &str) = ("retention.ms", "-1");
 
 /// Produces one batch, retrying until the partition has a leader.
 #[track_caller]
@@ -42,7 +40,7 @@ fn a_start_on_a_full_disk_waits_for_space() {
     }
     let mut broker = Broker::on_faultfs(&[], FAULTFS, DISK_BYTES);
     let mut client = NodeClient::new(broker.port());
-    let settings = [("flush.messages", "1"), KEEP_RECORDS];
+    let settings = [("flush.messages", "1")];
     assert_eq!(client.create_topic("full", 1, &settings), Some(ErrorCode::NONE));
     assert_eq!(produce(&mut client, "full", vec![b"x".to_vec()]), (ErrorCode::NONE, 0));
     let mut acknowledged = 1;
@@ -100,7 +98,7 @@ fn lower_retention_and_topic_deletion_free_a_full_disk() {
         let mut broker = Broker::on_faultfs(&settings, FAULTFS, DISK_BYTES);
         let mut client = NodeClient::new(broker.port());
         for topic in ["kept", "large"] {
-            assert_eq!(client.create_topic(topic, 1, &[KEEP_RECORDS]), Some(ErrorCode::NONE));
+            assert_eq!(client.create_topic(topic, 1, &[]), Some(ErrorCode::NONE));
         }
         for _ in 0..BATCHES {
             assert_eq!(

@@ -15,8 +15,6 @@ use protocol::{ErrorCode, Message, MetadataRequest, ProduceRequest};
 const TOPIC: &str = "flow";
 const STAYS_OPEN: &str = "the connection stays open";
 const RSS_BYTES_MAX: u64 = 512_000_000;
-/// The records of these tests have an old timestamp.
-const KEEP_RECORDS: (&str, &str) = ("retention.ms", "-1");
 
 /// The follower's fetch, which completes the parked requests, must not queue behind them.
 #[test]
@@ -211,13 +209,13 @@ fn two_shards() -> (&'static str, &'static str) {
 
 fn single_broker() -> Broker {
     let broker = Broker::start(&[two_shards()]);
-    broker.client().create_topic(TOPIC, 1, &[KEEP_RECORDS]);
+    broker.client().create_topic(TOPIC, 1, &[]);
     broker
 }
 
 /// Creates the topic on three brokers. Returns the partitions that `broker`, node `id`, leads.
 fn create_led_by(broker: &Broker, id: i32, replication_factor: i16) -> Vec<i32> {
-    broker.client().create_replicated_topic(TOPIC, 6, replication_factor, &[KEEP_RECORDS]);
+    broker.client().create_replicated_topic(TOPIC, 6, replication_factor, &[]);
     let led = (0..).zip(broker.client().partitions(TOPIC)).filter(|(_, it)| it.leader == id);
     led.map(|(index, _)| index).collect()
 }

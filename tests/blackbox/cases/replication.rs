@@ -70,17 +70,22 @@ fn read_partition(ports: &[u16], partition: i32) -> Vec<PlainRecord> {
     let mut brokers: Vec<NodeClient> =
         ports.iter().map(|port| NodeClient::with_short_timeout(*port)).collect();
     let mut found: Vec<PlainRecord> = Vec::new();
-    let mut end = None;
-    while end.is_none_or(|end| found.last().map_or(0, |last| last.offset + 1) < end) {
-        for broker in &mut brokers {
-            let Some((_, known_end)) = broker.offset_range(TOPIC, partition) else { continue };
-            end = Some(known_end);
-            let from = found.last().map_or(0, |last| last.offset + 1);
-            if let Some(Ok(records)) = broker.fetch(TOPIC, partition, from) {
-                found.extend(records);
+    await_that("the partition has been read", || {
+        brokers.iter_mut().any(|broker| {
+            let Some((start, end)) = broker.offset_range(TOPIC, partition) else { return false };
+            assert_eq!(start, 0, "records of partition {partition} were deleted");
+            loop {
+                let next = found.last().map_or(0, |last| last.offset + 1);
+                if next >= end {
+                    return true;
+                }
+                match broker.fetch(TOPIC, partition, next) {
+                    Some(Ok(records)) if !records.is_empty() => found.extend(records),
+                    _ => return false,
+                }
             }
-        }
-    }
+        })
+    });
     found
 }
 

@@ -10,9 +10,8 @@ use protocol::ErrorCode;
 use super::{LoadState, Outage};
 
 const NAMES: [&str; 4] = ["churn-a", "churn-b", "churn-c", "churn-d"];
-/// Every record is flushed. Retention is off because the records have old timestamps.
-const SETTINGS: &[(&str, &str)] =
-    &[("flush.messages", "1"), ("internal.segment.bytes", "2000"), ("retention.ms", "-1")];
+/// Every record is flushed.
+const SETTINGS: &[(&str, &str)] = &[("flush.messages", "1"), ("internal.segment.bytes", "2000")];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {

@@ -42,8 +42,6 @@ impl Monitored {
     fn start(settings: &[(&str, &str)]) -> Self {
         let common = [
             ("corelane.shards", "2"),
-            // The records have old timestamps, so the first check, after 30 s, would delete them.
-            ("log.retention.ms", "-1"),
             ("min.insync.replicas", "2"),
             ("offsets.topic.replication.factor", "3"),
             ("share.coordinator.state.topic.num.partitions", "1"),

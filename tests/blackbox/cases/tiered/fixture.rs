@@ -3,10 +3,9 @@
 use std::env;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::LazyLock;
-use std::time::UNIX_EPOCH;
 
 use base::Offset;
+use blackbox::wire::recent_timestamp;
 use blackbox::{Broker, Cluster, Finished, Target, TestClient};
 use blackbox::{await_that, quick_java, run_java, segments, target};
 use client::Record;
@@ -180,9 +179,7 @@ pub(super) fn value(offset: i64) -> String {
 
 /// Offset 0 is ten hours old, and each segment spans an hour.
 pub(super) fn timestamp(offset: i64) -> i64 {
-    static NOW_MS: LazyLock<i64> =
-        LazyLock::new(|| UNIX_EPOCH.elapsed().expect("a time after 1970").as_millis() as i64);
-    *NOW_MS - 10 * HOUR_MS + offset * HOUR_MS / 1_000
+    recent_timestamp() - 10 * HOUR_MS + offset * HOUR_MS / 1_000
 }
 
 /// Asserts that these are the records from `first` on. Returns the next offset.

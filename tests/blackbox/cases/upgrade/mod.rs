@@ -20,6 +20,8 @@ use crate::acls::fixture::AUTHORIZER;
 
 /// Producer state expires by the timestamps of its records, so these are from the year 2200.
 const FUTURE_MS: i64 = 7_258_118_400_000;
+/// The first timestamp of the fixtures' other records.
+const PAST_MS: i64 = 1_700_000_000_000;
 const INT_MAX: &str = "2147483647";
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";

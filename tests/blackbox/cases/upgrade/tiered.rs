@@ -9,7 +9,7 @@ use blackbox::{Target, segments, target};
 use harness::Bucket;
 use protocol::ErrorCode;
 
-use super::{CLEAN_SHUTDOWN, RECOVERY_POINTS, copy, fixture};
+use super::{CLEAN_SHUTDOWN, PAST_MS, RECOVERY_POINTS, copy, fixture};
 
 const FIXTURE: &str = "remote-1-80138bd9";
 /// Records are a second apart, so a segment holds ten, and the first twenty are remote.
@@ -101,7 +101,7 @@ fn append(broker: &Broker, numbers: std::ops::Range<i32>) {
     let client = broker.client();
     for number in numbers {
         let mut batch = Batch { values: vec![value(number).into()], ..Batch::default() };
-        batch.timestamp += 1_000 * i64::from(number);
+        batch.timestamp = PAST_MS + 1_000 * i64::from(number);
         let offset = client.on_leader("cold", 0, |it| it.produce("cold", 0, batch.encode().into()));
         assert_eq!(offset, i64::from(number));
     }

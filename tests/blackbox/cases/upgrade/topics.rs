@@ -7,7 +7,7 @@ use client::{ConfigResource, requests};
 use protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use protocol::{DeleteRecordsRequest, ErrorCode};
 
-use super::FUTURE_MS;
+use super::{FUTURE_MS, PAST_MS};
 
 /// Records in each partition, one a batch.
 const RECORDS: i32 = 30;
@@ -112,7 +112,8 @@ fn record(number: i32) -> PlainRecord {
 
 fn batch(topic: &str, number: i32) -> Vec<u8> {
     let PlainRecord { key, value, .. } = record(number);
-    let mut batch = Batch { keys: Vec::from_iter(key), values: vec![value], ..Batch::default() };
+    let (keys, values) = (Vec::from_iter(key), vec![value]);
+    let mut batch = Batch { keys, values, timestamp: PAST_MS, ..Batch::default() };
     if topic == "events" {
         (batch.timestamp, batch.producer) = (FUTURE_MS, (PRODUCER_ID, 0, number));
     }
