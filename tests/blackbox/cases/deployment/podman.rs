@@ -57,6 +57,11 @@ impl Podman {
         podman
     }
 
+    fn assert_image_version(&self) {
+        let line = ["run", "--rm", "--pull=never", "--network=none", IMAGE, "--version"];
+        self.run(&line).ok().says(&format!("corelane {} (", env!("CARGO_PKG_VERSION")));
+    }
+
     /// Runs `test` on a thread in a new network namespace, which has [`NETWORK`]. Published ports
     /// and firewall rules then leave this machine's network alone.
     pub(super) fn in_private_network(self, test: impl FnOnce(&Self) + Send) {
@@ -75,6 +80,7 @@ impl Podman {
                 // A client must not get the published port of a stopped node as its source port.
                 fs::write("/proc/sys/net/ipv4/ip_local_port_range", "40000 60999").unwrap();
                 podman.run(&["network", "create", NETWORK]).ok();
+                podman.assert_image_version();
                 test(&podman);
             });
         });
