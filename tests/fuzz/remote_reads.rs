@@ -27,7 +27,11 @@ pub(crate) fn fuzz_remote_read(random: &mut Random) -> bool {
     let catalog = OneSegment::new(objects[0].len());
     let damaged = random.below(4) as usize;
     mutate(random, &mut objects[damaged]);
-    let offset = Offset(random.below(END.0.unsigned_abs()) as i64);
+    read(&objects, &catalog, Offset(random.below(END.0.unsigned_abs()) as i64))
+}
+
+/// Reads and searches the record at `offset`. Returns whether the read succeeds.
+fn read(objects: &[Vec<u8>; 4], catalog: &OneSegment, offset: Offset) -> bool {
     let request = ReadRequest {
         offset,
         up_to: END,
@@ -42,13 +46,13 @@ pub(crate) fn fuzz_remote_read(random: &mut Random) -> bool {
     reader.search(log, Query::First(offset.0));
     while reader.next_timer(now) == Some(now) {
         let mut effects = Vec::new();
-        for event in reader.advance(now, &catalog, &mut |effect| effects.push(effect)) {
+        for event in reader.advance(now, catalog, &mut |effect| effects.push(effect)) {
             if let ReadEvent::Searched(_, Ok(found)) = event {
                 assert_eq!(found.map(|it| it.offset), Some(offset));
             }
         }
         for effect in effects {
-            let result = Ok(perform(&objects, &effect.operation));
+            let result = Ok(perform(objects, &effect.operation));
             reader.on_remote(now, RemoteEvent { token: effect.token, result });
         }
     }
@@ -136,6 +140,16 @@ impl Catalog for OneSegment {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_damaged_offset_does_not_confirm_the_damaged_offset_before_it() {
+        let (mut objects, size) = (objects(), batch(0).len());
+        let catalog = OneSegment::new(objects[0].len());
+        for (batch, offset) in [(2, 6), (3, END.0)] {
+            objects[0][batch * size..][..8].copy_from_slice(&offset.to_be_bytes());
+        }
+        assert_eq!([1, 2].map(|offset| read(&objects, &catalog, Offset(offset))), [true, false]);
+    }
 
     #[test]
     fn a_mutated_segment_fails_or_gives_the_right_record() {

@@ -74,8 +74,12 @@ impl Verifier {
         {
             return Ok(missing);
         }
-        if follows_gap && i64::from_be_bytes(self.input.array(size)) <= header.last_offset().0 {
-            return Err("overlaps the next batch");
+        match follows_gap.then(|| Offset(i64::from_be_bytes(self.input.array(size)))) {
+            Some(next) if next <= header.last_offset() => return Err("overlaps the next batch"),
+            Some(next) if next >= span.segment_end => {
+                return Err("follows a gap, and the next batch has an invalid offset");
+            }
+            _ => {}
         }
         match self.checksum(&header, size, budget) {
             None => Ok(Step::Paused),
