@@ -1,7 +1,7 @@
 //! The pages of a journal, encoded here from `docs/contributing/data_format.md`.
 
 use base::Random;
-use bytes::BufMut;
+use bytes::{Buf, BufMut};
 use commitlog::{JournalEntry, MarkerId, journal_entries};
 use records::crc_of;
 
@@ -12,7 +12,7 @@ const PAGE_BYTES: usize = 4096;
 /// Mutates a page between two intact ones. Returns whether it still has an entry.
 ///
 /// # Panics
-/// If that affects another page, or if an entry changes although its CRC does not.
+/// If that affects another page, or if a page with a wrong CRC has an entry.
 pub(crate) fn fuzz_journal(random: &mut Random) -> bool {
     let mut payload = [0; 1000];
     random.fill(&mut payload);
@@ -30,8 +30,7 @@ pub(crate) fn fuzz_journal(random: &mut Random) -> bool {
     }
     let (intact, mut damaged) = (page(&body), page(&body));
     // With a matching CRC, the mutations reach the entries.
-    let fixes_crc = random.chance(50);
-    if fixes_crc {
+    if random.chance(50) {
         mutate(random, &mut body);
         damaged = page(&body);
     } else {
@@ -43,8 +42,15 @@ pub(crate) fn fuzz_journal(random: &mut Random) -> bool {
     let found = Vec::from_iter(journal_entries(&content));
     let between = found.strip_prefix(&entries[..]).and_then(|it| it.strip_suffix(&entries[..]));
     let between = between.expect("the intact pages are read");
-    assert!(fixes_crc || between.is_empty() || between == entries, "{between:?}");
+    assert!(between.is_empty() || is_valid(&damaged), "{between:?}");
+    assert!(between == entries || !damaged.starts_with(&intact), "{between:?}");
     !between.is_empty()
+}
+
+/// A mutation can leave a valid page: the CRC of four bytes 0xff and any zeros is 0xffffffff.
+fn is_valid(padded: &[u8]) -> bool {
+    let length = (&padded[4..]).get_u32() as usize;
+    padded[12..].get(..length).is_some_and(|body| padded.starts_with(&page(body)))
 }
 
 /// Without its padding.
