@@ -15,6 +15,7 @@ mod metadata;
 mod monitoring;
 mod native;
 mod object_store;
+mod origin;
 mod page;
 mod perf;
 mod restart;
@@ -35,7 +36,6 @@ mod workloads;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{env, fs, thread};
 
@@ -85,6 +85,9 @@ pub struct Options {
     /// Skip what has a successful stored result.
     #[arg(long)]
     missing: bool,
+    /// Skip what has a successful stored result for this commit, build and machine.
+    #[arg(long, conflicts_with = "missing")]
+    resume: bool,
     /// Also run the soak.
     #[arg(long)]
     soak: bool,
@@ -142,6 +145,12 @@ impl Options {
         self.build.as_deref().or(by_path)
     }
 
+    /// Whether `stored` makes a new measurement with the commit and machine of `origin` needless.
+    fn keeps(&self, stored: &Measurement, origin: &Measurement) -> bool {
+        let is_current = (&stored.commit, &stored.machine) == (&origin.commit, &origin.machine);
+        stored.value.is_some() && (self.missing || (self.resume && is_current))
+    }
+
     /// The machine, and the memory if the options change it.
     fn machine(&self) -> String {
         let sized = if self.reserve_memory { "" } else { "sustained runs sized for only " };
@@ -162,29 +171,33 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     let output = options.output.clone().unwrap_or(default);
     let store = Store::open(output.join("benchmarks/results"))?;
     let mut jobs = if options.render { Vec::new() } else { plan(options)? };
-    if options.missing {
-        jobs.retain(|(load, on)| store.get(load.name, on.name).and_then(|it| it.value).is_none());
-    }
+    let (machine, chosen) = (options.machine(), env::var_os("CORELANE_BIN").map(PathBuf::from));
+    let is_own = |(_, setup): &Job| setup.target == Target::Corelane && !setup.is_old_release;
+    let binary = jobs.iter().any(is_own).then(crate::servers::corelane_binary).transpose()?;
+    let commit = origin::commit(binary.as_deref().or(chosen.as_deref()));
+    let run = UNIX_EPOCH.elapsed().ok().map(|it| it.as_secs());
+    let with_origin = |setup: &Setup, result: Measurement| {
+        let build = options.build_name(setup, chosen.as_deref());
+        let build = build.map(|name| format!("+{name}")).unwrap_or_default();
+        let commit = release(setup).unwrap_or(&commit).to_owned() + &build;
+        Measurement { machine: machine.clone(), commit, run, ..result }
+    };
+    jobs.retain(|(load, setup)| {
+        let stored = store.get(load.name, setup.name).unwrap_or_default();
+        !options.keeps(&stored, &with_origin(setup, Measurement::default()))
+    });
     let (jobs, mut passes) = (jobs.repeat(options.passes.into()), Passes::default());
-    if jobs.iter().any(|(_, setup)| setup.target == Target::Corelane && !setup.is_old_release) {
-        crate::servers::corelane_binary()?;
-    }
     uring::raise_open_files_limit().map_err(|error| format!("raising a limit: {error}"))?;
     let logs = workspace_root().join("target/bench-logs");
     fs::create_dir_all(&logs).map_err(|error| format!("{}: {error}", logs.display()))?;
     let limit = options.memory.filter(|_| options.reserve_memory);
     let _reserve = limit.map(|it| reserve_memory_beyond(u64::from(it) * 1_000_000)).transpose()?;
-    let (machine, chosen) = (options.machine(), env::var_os("CORELANE_BIN").map(PathBuf::from));
     let mut runner = Runner { options, store: &store, print, logs, testbed: None, java: None };
-    let (started, commit, mut failed) = (Instant::now(), commit(), Vec::new());
-    let run = UNIX_EPOCH.elapsed().ok().map(|it| it.as_secs());
+    let (started, mut failed) = (Instant::now(), Vec::new());
     for (index, job @ (load, setup)) in jobs.iter().enumerate() {
         let name = format!("{} on {}", load.name, setup.name);
         print(&format!("[{} s, {}/{}] {name}", started.elapsed().as_secs(), index + 1, jobs.len()));
-        let build = options.build_name(setup, chosen.as_deref());
-        let build = build.map(|name| format!("+{name}")).unwrap_or_default();
-        let commit = release(setup).unwrap_or(&commit).to_owned() + &build;
-        let result = Measurement { machine: machine.clone(), commit, run, ..runner.run(*job) };
+        let result = with_origin(setup, runner.run(*job));
         print(&format!("    result: {} {}", number(result.figure(load.column)), load.unit));
         failed.extend(result.value.is_none().then_some(name));
         store.put(load.name, setup.name, passes.median_with(*job, result))?;
@@ -330,15 +343,6 @@ impl Runner<'_> {
     }
 }
 
-/// The commit of the checkout.
-fn commit() -> String {
-    let mut git = Command::new("git");
-    git.args(["rev-parse", "--short", "HEAD"]).current_dir(workspace_root());
-    let output = git.output().ok().filter(|output| output.status.success());
-    let commit = output.map(|it| String::from_utf8_lossy(&it.stdout).trim().to_owned());
-    commit.unwrap_or("unknown".into())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -405,6 +409,34 @@ mod tests {
         ] {
             let options = Options::parse_from(line.split(' '));
             assert_eq!(options.build_name(&GLOMMIO_3, chosen.map(Path::new)), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_resumed_run_keeps_only_successful_results_of_the_same_binary_and_machine() {
+        let result = |value, commit: &str, machine: &str| Measurement {
+            value,
+            commit: commit.to_owned(),
+            machine: machine.to_owned(),
+            ..Measurement::default()
+        };
+        let stored = [
+            result(Some(1.0), "a+release", "M"),
+            result(Some(1.0), "b+release", "M"),
+            result(Some(1.0), "a+release", "N"),
+            result(None, "a+release", "M"),
+        ];
+        for (line, expected) in [
+            ("suite", [false; 4]),
+            ("suite --resume", [true, false, false, false]),
+            ("suite --missing", [true, true, true, false]),
+        ] {
+            let options = Options::parse_from(line.split(' '));
+            assert_eq!(
+                stored.each_ref().map(|it| options.keeps(it, &stored[0])),
+                expected,
+                "{line}"
+            );
         }
     }
 

@@ -21,7 +21,7 @@ pub(super) struct Measurement {
     /// Lines of a detail table, by column.
     pub(super) table: Vec<BTreeMap<String, f64>>,
     pub(super) machine: String,
-    /// The commit of the checkout, then `+` and the name of the build if that is known.
+    /// The commit of the binary, then `+` and the name of the build if that is known.
     pub(super) commit: String,
     /// When its run of the suite started, in seconds since 1970.
     pub(super) run: Option<u64>,
@@ -30,6 +30,14 @@ pub(super) struct Measurement {
 impl Measurement {
     pub(super) fn of(value: f64) -> Self {
         Self { value: Some(value), rounds: vec![value], ..Self::default() }
+    }
+
+    /// The machine, and the limit on its memory if there was one.
+    pub(super) fn machine_and_memory(&self) -> (&str, Option<&str>) {
+        match self.machine.rsplit_once(", ") {
+            Some((machine, limit)) if limit.ends_with(" of memory") => (machine, Some(limit)),
+            _ => (&self.machine, None),
+        }
     }
 
     /// A column of the table's first line, or the value for `None`.

@@ -133,6 +133,24 @@ mod tests {
     }
 
     #[test]
+    fn only_instruction_counts_are_compared_between_machines() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path().to_owned()).unwrap();
+        for (name, machine, expected) in [
+            ("rf3-wide", "M, 9 MB of memory", "0.250 | ≤ 0.500 | met"),
+            ("rf3-wide", "N", "– | ≤ 0.500 | not judged"),
+            ("count-commit", "N", "0.250 | ≤ 0.500 | met"),
+        ] {
+            let results = [(4.0, machine), (1.0, "M")];
+            for ((load, setup), (value, machine)) in Row::by_name(name).compared().zip(results) {
+                let result = Measurement { machine: machine.to_owned(), ..Measurement::of(value) };
+                store.put(load.name, setup.name, &result).unwrap();
+            }
+            check_line(&store, name, expected);
+        }
+    }
+
+    #[test]
     fn a_row_judges_its_own_column_of_a_shared_result() {
         let directory = tempfile::tempdir().unwrap();
         let store = Store::open(directory.path().to_owned()).unwrap();

@@ -117,10 +117,15 @@ pub(super) fn stored(store: &Store, (load, setup): Job) -> Option<Measurement> {
     Some(Measurement { value: result.figure(load.column), ..result })
 }
 
-/// The ratio of `subject` to the row's baseline, or its value in a row without one.
+/// The ratio of `subject` to the row's baseline, or its value in a row without one. Of results
+/// from different machines, only instruction counts have a ratio.
 pub(super) fn relative_value(store: &Store, row: &Row, subject: Job) -> Option<f64> {
-    let value = |job| stored(store, job).and_then(|result| result.value);
-    row.baseline.map_or(value(subject), |(job, _)| ratio(value(subject), value(job)))
+    let result = stored(store, subject)?;
+    let Some((job, _)) = row.baseline else { return result.value };
+    let baseline = stored(store, job)?;
+    let is_comparable = job.0.unit == "instructions"
+        || result.machine_and_memory().0 == baseline.machine_and_memory().0;
+    ratio(result.value, baseline.value).filter(|_| is_comparable)
 }
 
 fn origin(result: &Measurement, target: Target) -> Origin {
@@ -136,12 +141,8 @@ fn origin(result: &Measurement, target: Target) -> Origin {
         "" => "with an unrecorded build profile".to_owned(),
         name => format!("with the `{name}` build"),
     };
-    let (machine, memory) = match result.machine.rsplit_once(", ") {
-        Some((machine, limit)) if limit.ends_with(" of memory") => {
-            (machine, format!("with {limit}"))
-        }
-        _ => (result.machine.as_str(), ALL_MEMORY.to_owned()),
-    };
+    let (machine, limit) = result.machine_and_memory();
+    let memory = limit.map_or(ALL_MEMORY.to_owned(), |limit| format!("with {limit}"));
     [format!("at commit `{commit}`"), build, format!("on {machine}"), memory]
 }
 
