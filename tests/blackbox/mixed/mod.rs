@@ -20,6 +20,8 @@ use crate::{Broker, Program, await_that};
 /// recover in time. If `CORELANE_TEST_LOGS` names a directory, the nodes' logs are kept there.
 #[derive(Debug)]
 pub struct MixedCluster {
+    /// What [`Self::settle`] runs once the replicas are in sync, before it moves any leadership.
+    pub before_election: Option<fn(&mut MixedCluster)>,
     clients: Clients,
     nodes: Nodes,
     started_at: Instant,
@@ -31,7 +33,7 @@ impl MixedCluster {
         let started_at = Instant::now();
         let nodes = Nodes::start(layout, program);
         let clients = Clients::start(&nodes.addresses(), layout.clients, nodes.credentials());
-        let mut this = Self { clients, nodes, started_at };
+        let mut this = Self { before_election: None, clients, nodes, started_at };
         this.request("start");
         this.settle();
         this
@@ -121,6 +123,9 @@ impl MixedCluster {
         let list = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
         let (brokers, nodes) = (list(&self.nodes.brokers), list(&self.ids()));
         self.request(&format!("in-sync {brokers} {nodes}"));
+        if let Some(step) = self.before_election {
+            step(self);
+        }
         self.request("elect");
         self.request("probe");
         self.request("progress");

@@ -176,6 +176,7 @@ fn tiered_roll() {
         ("rsm.config.compression.enabled", "true"),
         ("rsm.config.key.prefix", "cluster/"),
         ("rsm.config.custom.metadata.fields.include", "REMOTE_SIZE,OBJECT_PREFIX,OBJECT_KEY"),
+        ("auto.leader.rebalance.enable", "false"),
     ]);
     let (mut cluster, client) = start(settings, Target::Kafka);
     let corelane = Program::from(target());
@@ -194,17 +195,39 @@ fn tiered_roll() {
     for (partition, mut replicas) in moves {
         replicas.reverse();
         client.reassign("app-copy", partition, &replicas);
+        cluster.before_election = (replicas[0] != canary).then_some(await_local_retention);
+        cluster.settle();
     }
-    cluster.settle();
 
+    cluster.before_election = None;
     cluster.roll(&corelane);
     await_remote(&client);
     for partition in 0..PARTITIONS {
         let values = client.read("app-source", partition).into_iter().map(|record| record.value);
         assert!((0_i64..).zip(values).all(|(at, value)| value.unwrap() == at.to_be_bytes()));
     }
+    cluster.before_election = Some(await_local_retention);
     cluster.roll(&Target::Kafka.into());
     finish(cluster, &client, &bucket);
+}
+
+/// Waits until the current segments of the transactional topic have left every disk.
+///
+/// A Kafka follower that continues after the remote segments deletes the producer snapshot that it
+/// has downloaded. Its transaction index then lacks a transaction that was open at that offset and
+/// aborted later. As the leader, it would upload that index and expose the aborted records.
+fn await_local_retention(cluster: &mut MixedCluster) {
+    let mut segments = Vec::new();
+    for id in cluster.ids() {
+        for partition in 0..PARTITIONS {
+            let directory = cluster.node(id).data().join(format!("app-copy-{partition}"));
+            // A reassignment may have removed the replica.
+            if directory.exists() {
+                segments.extend(blackbox::segments(&directory));
+            }
+        }
+    }
+    await_that("the current segments are deleted", || !segments.iter().any(|it| it.exists()));
 }
 
 /// Starts three nodes and the application, whose topics get a segment every few seconds.
