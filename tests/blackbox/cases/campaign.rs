@@ -11,8 +11,9 @@ use blackbox::{Broker, Target, WAIT_TIMEOUT, target};
 use client::Client;
 use client::requests::{self, LATEST};
 use faultfs::Unsynced;
+use harness::retry;
+use protocol::ErrorCode;
 use protocol::produce_request::PartitionProduceData;
-use protocol::{ErrorCode, ListOffsetsRequest};
 
 use crate::admin::Sequence;
 use crate::cleaning::{self, Workload};
@@ -25,6 +26,8 @@ use crate::soak::Soak;
 
 /// The payload of one Produce request.
 const REQUEST_BYTES: usize = 8 << 20;
+/// The default `retry.backoff.ms`. A client without one takes a core from the node that it times.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 const CLUSTER_DURATION: Duration = Duration::from_secs(3600);
 const SHORT_SEED: u64 = 7;
@@ -81,28 +84,27 @@ impl TopicSet {
         }
     }
 
-    /// The end offset of every partition, unless one is not available yet.
-    fn end_offsets(&self, client: &mut Client) -> Option<Vec<i64>> {
-        let indexes: Vec<i32> = (0..self.partitions).collect();
-        let topics =
-            self.topics.iter().flat_map(|it| requests::list_offsets(it, &indexes, LATEST).topics);
-        let request =
-            ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
+    /// The end offsets of a topic's partitions, unless one is not available yet.
+    fn end_offsets(&self, client: &mut Client, topic: &str) -> Result<Vec<i64>, String> {
+        let request = requests::list_offsets(topic, &Vec::from_iter(0..self.partitions), LATEST);
         let response = client.call_at(1, &request).expect("a response");
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.map(|it| (it.error_code == ErrorCode::NONE).then_some(it.offset)).collect()
+        let offsets = partitions.map(|it| match it.error_code {
+            ErrorCode::NONE => Ok(it.offset),
+            error => Err(format!("{topic}-{}: {error:?}", it.partition_index)),
+        });
+        offsets.collect()
     }
 
     /// Waits until every partition is online, and asserts its end offset.
     fn await_end_offsets(&self, broker: &Broker, end: i64) {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         let mut client = broker.connection();
-        loop {
-            if let Some(end_offsets) = self.end_offsets(&mut client) {
-                assert_eq!(end_offsets, vec![end; self.count()]);
-                return;
-            }
-            assert!(Instant::now() < deadline, "partitions are offline\n{}", broker.log_tail());
+        for topic in &self.topics {
+            let timeout = deadline.saturating_duration_since(Instant::now());
+            let offsets = retry(timeout, RETRY_BACKOFF, || self.end_offsets(&mut client, topic));
+            let offsets = offsets.unwrap_or_else(|error| panic!("{error}\n{}", broker.log_tail()));
+            assert_eq!(offsets, Vec::from_iter((0..self.partitions).map(|_| end)), "{topic}");
         }
     }
 }
