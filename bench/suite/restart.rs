@@ -9,7 +9,6 @@ use super::store::Measurement;
 use crate::cluster::retry;
 use crate::frames::BatchShape;
 use crate::prebuilt;
-use crate::statistics::median;
 
 const TOPICS: u64 = 100;
 /// Of each topic.
@@ -17,32 +16,28 @@ const PARTITIONS: i32 = 100;
 const RECORD_BYTES: usize = 200_000;
 
 /// Milliseconds from the start of the process until every partition reports its end offset.
+/// There is one kill, because recovery syncs the records and a second one would have less to do.
 pub(super) fn run(session: &mut Session<'_>) -> Result<Measurement, String> {
     let shape = BatchShape { batch_bytes: 0, record_bytes: RECORD_BYTES, keyed: false, acks: 1 };
-    let (topic_count, kills) = (session.count(TOPICS), session.count(3));
+    let topic_count = session.count(TOPICS);
     let node = &mut session.testbed.nodes[0];
     let (mut client, mut topics) = (Client::connect(node.address)?, Vec::new());
     for index in 0..topic_count {
         topics.push(client.create_topic(&format!("restart{index}"), PARTITIONS, &[])?);
     }
-    let mut rounds = Vec::new();
     for topic in &topics {
         let bytes = RECORD_BYTES as u64 * PARTITIONS as u64;
         prebuilt::prefill(node.address, &client, topic, bytes, &shape)?;
     }
     let ends: Vec<_> = topics.iter().map(|it| client.end_offsets(it)).collect::<Result<_, _>>()?;
-    for _ in 0..kills {
-        node.process.take().ok_or("the node does not run")?.kill();
-        let started = Instant::now();
-        node.spawn()?;
-        let mut client = retry(|| Ok(Client::connect(node.address)?))?;
-        for (topic, ends) in topics.iter().zip(&ends) {
-            if retry(|| Ok(client.end_offsets(topic)?))? != *ends {
-                return Err(format!("{} has lost records", topic.name));
-            }
+    node.process.take().ok_or("the node does not run")?.kill();
+    let started = Instant::now();
+    node.spawn()?;
+    let mut client = retry(|| Ok(Client::connect(node.address)?))?;
+    for (topic, ends) in topics.iter().zip(&ends) {
+        if retry(|| Ok(client.end_offsets(topic)?))? != *ends {
+            return Err(format!("{} has lost records", topic.name));
         }
-        rounds.push(started.elapsed().as_secs_f64() * 1e3);
     }
-    (session.print)(&format!("    rounds: {rounds:.0?}"));
-    Ok(Measurement { value: median(rounds.clone()), rounds, ..Measurement::default() })
+    Ok(Measurement::of(started.elapsed().as_secs_f64() * 1e3))
 }
