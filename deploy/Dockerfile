@@ -19,7 +19,8 @@ RUN cargo build --locked --profile=dist --package=corelane --bin=corelane \
 FROM scratch AS prebuilt
 COPY . /
 
-FROM ${BINARY} AS binary
+# Podman 4.3 ignores the default of an ARG when it selects the stages to build.
+FROM ${BINARY:-build} AS binary
 
 FROM ${BASE_IMAGE}
 # The certificates are for OAuth providers, and curl is for health checks.
