@@ -134,6 +134,12 @@ impl Options {
         }
     }
 
+    /// The commit of that binary.
+    fn own_commit(&self, setup: &Setup) -> Option<String> {
+        let binary = self.binary(setup)?;
+        Some(release(setup).map_or_else(|| origin::commit(Some(binary)), str::to_owned))
+    }
+
     /// The name of the build that a setup runs, if it is known. `chosen` is `CORELANE_BIN`.
     fn build_name(&self, setup: &Setup, chosen: Option<&Path>) -> Option<&str> {
         let by_path = match self.binary(setup).or(chosen) {
@@ -147,7 +153,8 @@ impl Options {
 
     /// Whether `stored` makes a new measurement with the commit and machine of `origin` needless.
     fn keeps(&self, stored: &Measurement, origin: &Measurement) -> bool {
-        let is_current = (&stored.commit, &stored.machine) == (&origin.commit, &origin.machine);
+        let is_current = (&stored.commit, &stored.machine) == (&origin.commit, &origin.machine)
+            && !origin.commit.starts_with(origin::UNKNOWN);
         stored.value.is_some() && (self.missing || (self.resume && is_current))
     }
 
@@ -179,10 +186,10 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     let with_origin = |setup: &Setup, result: Measurement| {
         let build = options.build_name(setup, chosen.as_deref());
         let build = build.map(|name| format!("+{name}")).unwrap_or_default();
-        let commit = release(setup).unwrap_or(&commit).to_owned() + &build;
+        let commit = options.own_commit(setup).unwrap_or_else(|| commit.clone()) + &build;
         Measurement { machine: machine.clone(), commit, run, ..result }
     };
-    jobs.retain(|(load, setup)| {
+    retain_with_partners(&mut jobs, |(load, setup)| {
         let stored = store.get(load.name, setup.name).unwrap_or_default();
         !options.keeps(&stored, &with_origin(setup, Measurement::default()))
     });
@@ -261,6 +268,17 @@ fn with_baselines(mut jobs: Vec<Job>) -> Vec<Job> {
     let is_listed = |row: &&Row| jobs.iter().any(|job| id(job) == id(&row.subject));
     jobs.extend(Vec::from_iter(ROWS.iter().filter(is_listed).flat_map(Row::jobs)));
     jobs
+}
+
+/// Keeps the pending jobs, and those that a row must measure in one run with a pending job.
+fn retain_with_partners(jobs: &mut Vec<Job>, is_pending: impl Fn(&Job) -> bool) {
+    let mut kept = BTreeSet::from_iter(jobs.iter().filter(|job| is_pending(job)).map(id));
+    for row in ROWS.iter().filter(|row| row.needs_one_run) {
+        if row.compared().any(|job| kept.contains(&id(&job))) {
+            kept.extend(row.compared().map(|job| id(&job)));
+        }
+    }
+    jobs.retain(|job| kept.contains(&id(job)));
 }
 
 /// The results of this run, by job.
@@ -438,6 +456,28 @@ mod tests {
                 "{line}"
             );
         }
+    }
+
+    #[test]
+    fn a_binary_without_a_commit_is_never_resumed() {
+        let stored = Measurement { commit: "unknown+release".to_owned(), ..Measurement::of(1.0) };
+        assert!(!Options::parse_from(["suite", "--resume"]).keeps(&stored, &stored));
+    }
+
+    #[test]
+    fn a_resumed_run_repeats_both_halves_of_a_row_that_needs_one_run() {
+        let options = Options::parse_from(["suite", "--only", "bare-bulk,bare-lz4,scrapes"]);
+        let (mut jobs, bare) = (plan(&options).unwrap(), ("rf3-bulk", "bare-3"));
+        retain_with_partners(&mut jobs, |job| id(job) == bare || job.0.name == "scrapes");
+        let expected = [("rf3-bulk", "corelane-beside-bare"), ("scrapes", "corelane-admin"), bare];
+        assert_eq!(Vec::from_iter(jobs.iter().map(id)), expected);
+    }
+
+    #[test]
+    fn the_glommio_binary_is_asked_for_its_own_commit() {
+        let options = Options::parse_from(["suite", "--glommio", "true"]);
+        assert_eq!(options.own_commit(&GLOMMIO_3).as_deref(), Some("unknown"));
+        assert_eq!(options.own_commit(&SOAK.1), None);
     }
 
     #[test]

@@ -7,6 +7,8 @@ use harness::workspace_root;
 
 /// The length of a commit id in the results.
 const DIGITS: usize = 8;
+/// Stands for a commit that cannot be determined.
+pub(super) const UNKNOWN: &str = "unknown";
 
 /// The commit that `binary` was built from, or the checkout's if there is no binary.
 pub(super) fn commit(binary: Option<&Path>) -> String {
@@ -17,7 +19,7 @@ pub(super) fn commit(binary: Option<&Path>) -> String {
             stdout(Command::new("git").args(["rev-parse", "HEAD"]).current_dir(workspace_root()))
         }
     };
-    id.map_or("unknown".to_owned(), |id| id.chars().take(DIGITS).collect())
+    id.map_or(UNKNOWN.to_owned(), |id| id.chars().take(DIGITS).collect())
 }
 
 fn stdout(command: &mut Command) -> Option<String> {
