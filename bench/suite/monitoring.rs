@@ -5,9 +5,12 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
+use client::Client;
+
 use super::native;
 use super::session::Session;
 use super::store::Measurement;
+use crate::cluster::retry;
 use crate::servers::Node;
 
 /// Port 0 lets the kernel choose.
@@ -24,8 +27,12 @@ pub(super) fn p99_beside_scrapes(
 ) -> Result<Measurement, String> {
     let partitions = session.count(IDLE_PARTITIONS_PER_TOPIC) as i32;
     for name in IDLE_TOPICS {
-        session.testbed.ensure_topic(name, partitions)?;
+        let topic = session.testbed.ensure_topic(name, partitions)?;
+        let mut client = Client::connect(session.testbed.nodes[0].address)?;
+        retry(|| Ok(client.end_offsets(&topic)?))?;
     }
+    // The creation and write-back of the new logs must not fall into a round.
+    rustix::fs::sync();
     let address = admin_address(&session.testbed.nodes[0])?;
     native::p99_beside(session, |length| {
         let bytes = (0..scrapes).try_fold(0, |_, _| {
