@@ -7,7 +7,7 @@ use harness::workspace_root;
 
 /// The length of a commit id in the results.
 const DIGITS: usize = 8;
-/// Stands for a commit that cannot be determined.
+/// The placeholder for a commit that cannot be determined.
 pub(super) const UNKNOWN: &str = "unknown";
 
 /// The commit that `binary` was built from, or the checkout's if there is no binary.

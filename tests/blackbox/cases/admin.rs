@@ -1,8 +1,8 @@
 //! Admin APIs: quotas, SCRAM credentials, ACLs, tokens, and a differential test against Kafka.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use blackbox::{Broker, CLUSTER_ID, Running, Target, WAIT_TIMEOUT, connection, quick_java};
 use client::{Client, requests};
@@ -189,11 +189,14 @@ fn controller_mutation_quota_throttles_forwarded_and_direct_requests() {
         assert_eq!(large, (ErrorCode::NONE, Duration::ZERO), "a request may exceed the burst");
         let sent_at = Instant::now();
         let (error, throttle_time) = create_topic(&mut client, 6, "refused", 1);
+        let received_at = Instant::now();
         assert_eq!(error, ErrorCode::THROTTLING_QUOTA_EXCEEDED);
         assert!(!throttle_time.is_zero() && throttle_time <= Duration::from_secs(8));
         connection::ping(&mut client).expect("a response after the throttle time");
         let muted = sent_at.elapsed();
         assert!(muted > throttle_time, "{muted:?} of {throttle_time:?}");
+        // A client counts the throttle time from the response (KIP-219). The mute can end earlier.
+        thread::sleep(throttle_time.saturating_sub(received_at.elapsed()));
     }
     // At this rate the quota is still exceeded when the tool has started.
     broker.tool(&format!("configs --alter {quota} --add-config controller_mutation_rate=1")).ok();
