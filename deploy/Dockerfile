@@ -1,4 +1,4 @@
-# Build from the repository's root: docker build -f deploy/Dockerfile -t corelane:0.3.0 .
+# Build from the repository's root: docker build -f deploy/Dockerfile -t corelane:0.4.0-dev .
 # To package an existing binary, add --build-arg BINARY=prebuilt, and give a directory that holds
 # only the file `corelane` as the context.
 ARG BUILD_IMAGE=rust:1.95.0-bookworm
