@@ -45,6 +45,8 @@ pub struct Image {
     /// Topic names with `.` or `_`, keyed by [`unified_name`], to detect collisions.
     pub(crate) unified_names: SharedMap<Arc<str>, Arc<SortedSet<Arc<str>>>>,
     pub(crate) configs: SharedMap<Resource, Arc<Configs>>,
+    /// The number of applications' topics whose own `flush.messages` is 1.
+    pub(crate) synced_topics: usize,
     pub(crate) next_producer_id: ProducerId,
     pub(crate) quotas: SharedMap<QuotaEntity, Arc<Quotas>>,
     pub(crate) credentials: SharedMap<ScramUser, Arc<ScramCredential>>,

@@ -18,6 +18,7 @@ mod security;
 mod shared_map;
 mod snapshot;
 mod support;
+mod synced_topics;
 mod timeline;
 mod topic;
 mod topic_name;

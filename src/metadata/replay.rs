@@ -12,6 +12,7 @@ use protocol::{
 
 use crate::image::unified_name;
 use crate::security::{Acl, DelegationToken, QuotaEntity, ScramCredential, ScramUser};
+use crate::synced_topics;
 use crate::{Broker, Controller, Image, METADATA_VERSION, MetadataVersion, Partition, Record};
 use crate::{Resource, ResourceType, Topic};
 
@@ -252,7 +253,10 @@ impl Image {
             self.topics.remove(&topic).ok_or(ReplayError::UnknownTopic { record: name, topic })?;
         self.topic_ids.remove(&*removed.name);
         self.removed_topics.insert(topic);
-        self.configs.remove(&Resource::topic(Arc::clone(&removed.name)));
+        let resource = Resource::topic(Arc::clone(&removed.name));
+        if let Some(configs) = self.configs.remove(&resource) {
+            self.synced_topics -= synced_topics::count(&resource, &configs);
+        }
         if let Some(unified) = unified_name(&removed.name) {
             let mut names = self.unified_names.remove(&*unified).unwrap_or_default();
             Arc::make_mut(&mut names).remove(&removed.name);
@@ -318,11 +322,13 @@ impl Image {
             ResourceType::of_code(code).ok_or(ReplayError::ResourceType { code })?;
         let resource = Resource::new(resource_type, &*record.resource_name);
         let mut configs = self.configs.get(&resource).cloned().unwrap_or_default();
+        self.synced_topics -= synced_topics::count(&resource, &configs);
         let changed = Arc::make_mut(&mut configs);
         match &record.value {
             Some(value) => changed.insert(Arc::from(&*record.name), Arc::from(&**value)),
             None => changed.remove(&*record.name),
         };
+        self.synced_topics += synced_topics::count(&resource, &configs);
         if configs.is_empty() {
             self.configs.remove(&resource);
         } else {
