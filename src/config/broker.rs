@@ -141,6 +141,7 @@ simple_settings! {
     corelane_remote_fetch_cache_bytes: i64 = "corelane.remote.fetch.cache.bytes",
     corelane_replica_streaming_enable: bool = "corelane.replica.streaming.enable",
     corelane_shard_balancing_enable: bool = "corelane.shard.balancing.enable",
+    corelane_unclean_recovery_timeout_ms: i32 = "corelane.unclean.recovery.timeout.ms",
     corelane_shards: CountOrAuto = "corelane.shards",
     broker_rack: Option<String> = "broker.rack",
     delegation_token_max_lifetime_ms: i64 = "delegation.token.max.lifetime.ms",

@@ -60,7 +60,7 @@ pub fn register_broker(
                 existing.is_some_and(|broker| broker.epoch == request.previous_broker_epoch);
             let transition = match (image.has_elr(), was_clean) {
                 (true, true) => BrokerTransition::CleanRestart(id, &request.log_dirs),
-                (true, false) => BrokerTransition::UncleanRestart(id, &request.log_dirs),
+                (true, false) => BrokerTransition::UncleanRestart(id),
                 (false, _) => BrokerTransition::Fenced(id),
             };
             partition_changes(params, image, transition, &mut records);

@@ -1,15 +1,22 @@
 //! ElectLeaders (`ReplicationControlManager.electLeaders`).
 
-use base::{NodeId, PartitionIndex};
+use base::{NodeId, PartitionIndex, SortedMap};
 use io_api::Tunable;
 use metadata::{Image, Partition, Topic, VersionedRecord};
 use protocol::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
+use protocol::replica_logs::PartitionId;
 use protocol::{ElectLeadersRequest, ElectLeadersResponse, ErrorCode};
 
 use crate::outcome::{code_and_message, too_many_records};
 use crate::params::{Params, RECORDS_PER_REQUEST_MAX};
 use crate::partition_change::{Election, PartitionChange};
 use crate::{ApiError, Proposal};
+
+/// The election type of an unclean election in ElectLeaders.
+pub const UNCLEAN_ELECTION: i8 = 1;
+
+/// The best available replica of each replicated partition without a leader.
+pub type UncleanChoices = SortedMap<PartitionId, NodeId>;
 
 fn error_response(request: &ElectLeadersRequest, error: ApiError) -> ElectLeadersResponse {
     let (error_code, error_message) = code_and_message(Err(error));
@@ -36,11 +43,12 @@ fn error_response(request: &ElectLeadersRequest, error: ApiError) -> ElectLeader
 pub fn elect_leaders(
     params: &Params,
     image: &Image,
+    choices: &UncleanChoices,
     request: &ElectLeadersRequest,
 ) -> Proposal<ElectLeadersResponse> {
     let election = match request.election_type {
         0 => Election::Preferred,
-        1 => Election::Unclean,
+        UNCLEAN_ELECTION => Election::Unclean,
         unknown => {
             let message = format!("Election type {unknown} is undefined.");
             let error = ApiError::new(ErrorCode::INVALID_REQUEST, message);
@@ -66,6 +74,13 @@ pub fn elect_leaders(
     let results = requested.into_iter().map(|(topic, partitions)| {
         let mut results = Vec::new();
         for partition_id in partitions {
+            let id = image.topic_id(&topic).map(|id| (id, PartitionIndex(partition_id)));
+            let election = match (election, id.and_then(|id| choices.get(&id))) {
+                (Election::Unclean, Some(&leader)) => {
+                    Election::Chosen { leader, is_complete: false }
+                }
+                _ => election,
+            };
             let result = elect(params, image, &topic, partition_id, election, &mut records);
             let (error_code, error_message) = code_and_message(result);
             // A request for all partitions omits those that need no election.
@@ -95,7 +110,7 @@ pub fn elect_leaders(
 }
 
 /// `ReplicationControlManager.MAX_ELECTIONS_PER_IMBALANCE`.
-const ELECTIONS_PER_BATCH_MAX: Tunable = Tunable::new("elections", 1, 1_000);
+pub(crate) const ELECTIONS_PER_BATCH_MAX: Tunable = Tunable::new("elections", 1, 1_000);
 
 /// Elects preferred leaders (`auto.leader.rebalance.enable`). Responds whether more may remain.
 pub fn balance_leaders(params: &Params, image: &Image) -> Proposal<bool> {
@@ -109,8 +124,8 @@ pub fn balance_leaders(params: &Params, image: &Image) -> Proposal<bool> {
     })
 }
 
-/// Elects leaders for offline partitions with `unclean.leader.election.enable`, outside the ISR if
-/// necessary. Responds whether more may remain.
+/// Elects the sole replicas of offline partitions with `unclean.leader.election.enable`.
+/// Responds whether more may remain.
 pub fn elect_unclean_leaders(params: &Params, image: &Image) -> Proposal<bool> {
     elect_where(params, image, |topic, index, partition| {
         if partition.leader != NodeId::NONE

@@ -19,11 +19,11 @@ pub(crate) enum BrokerTransition<'a> {
     Exited(NodeId),
     /// Leaves the ISRs.
     ControlledShutdown(NodeId),
-    /// Registers with these directories, and may have lost unsynced records: leaves ISRs and ELRs.
-    UncleanRestart(NodeId, &'a [Uuid]),
+    /// Registers, and may have lost unsynced records: leaves ISRs and ELRs.
+    UncleanRestart(NodeId),
     /// Leaves the ISRs, but stays eligible unless the replica's directory is missing from these.
     CleanRestart(NodeId, &'a [Uuid]),
-    /// Can be elected for partitions without a leader.
+    /// Can be elected for the partitions of which it is the sole replica.
     Unfenced(NodeId),
     /// The replicas in this directory leave their ISRs.
     DirectoryOffline(NodeId, Uuid),
@@ -45,19 +45,15 @@ pub(crate) fn partition_changes(
         BrokerTransition::Fenced(broker) | BrokerTransition::ControlledShutdown(broker) => {
             partition.isr.contains(&broker)
         }
-        BrokerTransition::UncleanRestart(broker, directories) => {
-            let was_eligible = partition.isr.contains(&broker) || partition.elr.contains(&broker);
-            was_eligible
-                || is_last_known_leader(partition, broker)
-                    && is_directory_missing(partition, broker, directories)
+        BrokerTransition::UncleanRestart(broker) => {
+            partition.isr.contains(&broker) || partition.elr.contains(&broker)
         }
         BrokerTransition::CleanRestart(broker, directories) => {
-            let is_candidate =
-                partition.elr.contains(&broker) || is_last_known_leader(partition, broker);
             partition.isr.contains(&broker)
-                || is_candidate && is_directory_missing(partition, broker, directories)
+                || partition.elr.contains(&broker)
+                    && is_directory_missing(partition, broker, directories)
         }
-        BrokerTransition::Unfenced(_) => partition.leader == NodeId::NONE,
+        BrokerTransition::Unfenced(broker) => partition.replicas == [broker],
         BrokerTransition::Unchanged => false,
         BrokerTransition::DirectoryOffline(broker, lost) => {
             partition.isr.contains(&broker) && partition.directory_of(broker) == Some(lost)
@@ -104,16 +100,6 @@ pub(crate) fn needs_broker(
         && partition.isr.len() <= params.topic_settings(image, topic).min_isr().max(1)
 }
 
-/// A new directory id indicates a replaced disk. One that is only offline may return with its data.
-fn has_new_directory(image: &Image, broker: NodeId, directories: &[Uuid]) -> bool {
-    let known = image.broker(broker);
-    known.is_none_or(|known| directories.iter().any(|it| !known.directories.contains(it)))
-}
-
-fn is_last_known_leader(partition: &Partition, broker: NodeId) -> bool {
-    partition.last_known_elr == [broker]
-}
-
 /// Whether the replica's directory is known and is not in `directories`.
 fn is_directory_missing(partition: &Partition, broker: NodeId, directories: &[Uuid]) -> bool {
     let directory = partition.directory_of(broker).filter(|it| !RESERVED_DIRECTORIES.contains(it));
@@ -133,19 +119,16 @@ pub(crate) fn change<'a>(
         BrokerTransition::Fenced(broker)
         | BrokerTransition::Exited(broker)
         | BrokerTransition::ControlledShutdown(broker)
-        | BrokerTransition::UncleanRestart(broker, _)
+        | BrokerTransition::UncleanRestart(broker)
         | BrokerTransition::CleanRestart(broker, _)
         | BrokerTransition::DirectoryOffline(broker, _) => {
             change.excluded = Some(broker);
-            if let BrokerTransition::UncleanRestart(_, directories)
-            | BrokerTransition::CleanRestart(_, directories) = transition
-            {
-                let is_missing = is_directory_missing(partition, broker, directories);
-                change.may_have_lost_records =
-                    is_missing || matches!(transition, BrokerTransition::UncleanRestart(..));
-                change.has_replaced_disk =
-                    is_missing && has_new_directory(image, broker, directories);
-            }
+            change.may_have_lost_records = match transition {
+                BrokerTransition::CleanRestart(_, directories) => {
+                    is_directory_missing(partition, broker, directories)
+                }
+                _ => transition == BrokerTransition::UncleanRestart(broker),
+            };
             change.isr.retain(|replica| *replica != broker);
         }
         BrokerTransition::Unfenced(broker) => change.unfenced = Some(broker),

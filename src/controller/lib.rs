@@ -23,6 +23,7 @@ mod features;
 mod leaders;
 mod loggers;
 mod mutation_quota;
+mod offline_partitions;
 mod older_nodes;
 mod outcome;
 mod params;
@@ -55,10 +56,13 @@ pub use configs::{
 pub use controllers::{register_controller, unregister_controller};
 pub use describe_configs::{DescribeBudget, OwnConfig, describe_configs};
 pub use directories::assign_replicas;
-pub use elections::{balance_leaders, elect_leaders, elect_unclean_leaders};
+pub use elections::{
+    UNCLEAN_ELECTION, UncleanChoices, balance_leaders, elect_leaders, elect_unclean_leaders,
+};
 pub use features::{QuorumVersion, update_features};
 pub use metadata::METADATA_TOPIC;
 pub use mutation_quota::{MutationQuota, MutationQuotas};
+pub use offline_partitions::OfflinePartitions;
 pub use outcome::{ApiError, Proposal};
 pub use params::{PARTITIONS_PER_REQUEST_MAX, Params, RECORDS_PER_REQUEST_MAX};
 pub use partitions::create_partitions;

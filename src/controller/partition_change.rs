@@ -13,12 +13,16 @@ use crate::params::Params;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Election {
-    /// Keeps a valid leader; otherwise elects from the ISR, the ELR, or the last known leader.
+    /// Keeps a valid leader, and otherwise elects from the ISR. A sole replica is also elected if
+    /// it is in the ELR or the last known leader.
     Online,
     /// Elects the first replica if it is a clean candidate; otherwise like `Online`.
     Preferred,
-    /// Like `Online`, but falls back to any active replica, which can lose committed records.
+    /// Like `Online`, but elects a sole replica in any case.
     Unclean,
+    /// Elects the replica that [`OfflinePartitions`](crate::OfflinePartitions) has chosen. No other
+    /// election gives a leader to a replicated partition that has none.
+    Chosen { leader: NodeId, is_complete: bool },
 }
 
 /// A replica set during a reassignment (`PartitionReassignmentReplicas`).
@@ -118,8 +122,8 @@ pub(crate) struct PartitionChange<'a> {
     pub(crate) unfenced: Option<NodeId>,
     /// The excluded broker may have lost records, so it also leaves the ELR.
     pub(crate) may_have_lost_records: bool,
-    /// The disk that held the excluded broker's replica was replaced.
-    pub(crate) has_replaced_disk: bool,
+    /// The excluded broker has lost its log, so it is no longer the last known leader either.
+    has_lost_log: bool,
     /// A replica's new log directory.
     pub(crate) directory: Option<(NodeId, Uuid)>,
     pub(crate) election: Election,
@@ -157,11 +161,17 @@ impl<'a> PartitionChange<'a> {
             excluded: None,
             unfenced: None,
             may_have_lost_records: false,
-            has_replaced_disk: false,
+            has_lost_log: false,
             directory: None,
             election: if rules.may_be_unclean { Election::Unclean } else { Election::Online },
             rules,
         }
+    }
+
+    /// Keeps any controller from trusting a replica that has lost its log.
+    pub(crate) fn disqualify(&mut self, replica: NodeId) {
+        (self.excluded, self.may_have_lost_records, self.has_lost_log) =
+            (Some(replica), true, true);
     }
 
     /// The record of the change, unless nothing changes.
@@ -186,8 +196,9 @@ impl<'a> PartitionChange<'a> {
                 if partition.leader_recovery != LeaderRecovery::Recovering {
                     record.leader_recovery_state = LeaderRecovery::Recovering.code();
                 }
-            } else if let Some(position) = elr.iter().position(|replica| *replica == leader) {
-                elr.remove(position);
+            } else if leader != NodeId::NONE && !self.isr.contains(&leader) {
+                // A leader that reaches the minimum ISR alone commits records without the others.
+                elr.retain(|replica| *replica != leader && rules.min_isr > 1);
                 self.isr = vec![leader];
             }
         }
@@ -207,16 +218,14 @@ impl<'a> PartitionChange<'a> {
         if record.leader == LEADER_UNCHANGED && (removes_replica || shrinks) {
             record.leader = partition.leader.0;
         }
-        if rules.has_elr {
+        if rules.has_elr || self.has_lost_log {
             let before = &partition.last_known_elr;
-            let after = match record.leader {
-                LEADER_UNCHANGED => self.last_known_leader(before),
-                leader if leader == NodeId::NONE.0 && before.is_empty() => {
-                    self.last_known_leader(&[partition.leader])
-                }
-                leader if leader == NodeId::NONE.0 => self.last_known_leader(before),
+            let mut after = match (partition.leader, leader) {
+                (last, NodeId::NONE) if last != NodeId::NONE && before.is_empty() => vec![last],
+                _ if record.leader < 0 => before.clone(),
                 _ => Vec::new(),
             };
+            after.retain(|replica| !self.has_lost_log || self.excluded != Some(*replica));
             if after != *before {
                 record.last_known_elr = Some(ids_of(&after));
             }
@@ -284,30 +293,6 @@ impl<'a> PartitionChange<'a> {
         if same { partition.elr.clone() } else { eligible }
     }
 
-    /// Returns `last`, unless that broker's disk was replaced. Electing its empty log would
-    /// truncate all replicas, so a replica that still has its directory is substituted, if there is
-    /// one.
-    fn last_known_leader(&self, last: &[NodeId]) -> Vec<NodeId> {
-        let Some(lost) = self.excluded.filter(|it| self.has_replaced_disk && last == [*it]) else {
-            return last.to_vec();
-        };
-        let surviving_broker = |replica: &NodeId| {
-            let directory = self.partition.directory_of(*replica)?;
-            let is_new = matches!(directory, DIRECTORY_MIGRATING | DIRECTORY_UNASSIGNED)
-                || *replica == lost
-                || self.assignment.adding.contains(replica);
-            let broker = self.image.broker(*replica).filter(|_| !is_new)?;
-            broker.has_online_directory(directory).then_some(broker)
-        };
-        let mut eligible = self.partition.elr.iter().filter_map(surviving_broker);
-        let mut others = self.assignment.replicas.iter().filter_map(surviving_broker);
-        // Prefer an ELR member, then an active broker.
-        let next = eligible
-            .next()
-            .or_else(|| others.clone().find(|broker| broker.is_active()).or_else(|| others.next()));
-        vec![next.map_or(lost, |broker| broker.id)]
-    }
-
     /// Whether the replica's broker is active and its directory is online (`LeaderAcceptor`).
     fn can_lead(&self, replica: NodeId) -> bool {
         let Some(broker) = self.image.broker(replica) else { return false };
@@ -323,10 +308,21 @@ impl<'a> PartitionChange<'a> {
     /// Returns the leader, and whether the election is unclean.
     fn elect(&self, elr: &[NodeId]) -> (NodeId, bool) {
         let partition = self.partition;
-        let is_clean_candidate = |replica: NodeId| {
-            (self.isr.contains(&replica) || (self.isr.is_empty() && elr.contains(&replica)))
-                && self.can_lead(replica)
-        };
+        if let Election::Chosen { leader, is_complete } = self.election {
+            return (leader, !is_complete);
+        } else if let [only] = self.assignment.replicas[..] {
+            let is_clean = self.isr.contains(&only) || (self.isr.is_empty() && elr.contains(&only));
+            let was_last = self.rules.has_elr && partition.last_known_elr == [only];
+            let may_lead = is_clean || was_last || self.election == Election::Unclean;
+            return if may_lead && self.can_lead(only) {
+                (only, !is_clean)
+            } else {
+                (NodeId::NONE, false)
+            };
+        } else if partition.leader == NodeId::NONE {
+            return (NodeId::NONE, false);
+        }
+        let is_clean_candidate = |replica| self.isr.contains(&replica) && self.can_lead(replica);
         let mut replicas = self.assignment.replicas.iter().copied();
         let preferred = replicas.clone().next().filter(|replica| is_clean_candidate(*replica));
         if let (Election::Preferred, Some(preferred)) = (self.election, preferred) {
@@ -335,25 +331,7 @@ impl<'a> PartitionChange<'a> {
         if is_clean_candidate(partition.leader) {
             return (partition.leader, false);
         }
-        if let Some(leader) = replicas.clone().find(|replica| is_clean_candidate(*replica)) {
-            return (leader, false);
-        }
-        // With an empty ISR and ELR, elect the last known leader, even with unclean elections off.
-        if let (true, true, true, [last]) = (
-            self.rules.has_elr,
-            self.isr.is_empty(),
-            elr.is_empty(),
-            &self.last_known_leader(&partition.last_known_elr)[..],
-        ) && self.can_lead(*last)
-        {
-            return (*last, true);
-        }
-        if self.election == Election::Unclean
-            && let Some(leader) = replicas.find(|replica| self.can_lead(*replica))
-        {
-            return (leader, true);
-        }
-        (NodeId::NONE, false)
+        (replicas.find(|replica| is_clean_candidate(*replica)).unwrap_or(NodeId::NONE), false)
     }
 }
 
@@ -449,9 +427,18 @@ mod tests {
             Case { name: "crash of the last", before: partition(1, &[1], &[], &[]),
                 target_isr: &[], unclean: Some(1), alive: &[],
                 expected: Some((-1, Some(vec![]), None, Some(vec![1]), -1)) },
+            Case { name: "an ELR member must report first",
+                before: partition(-1, &[], &[1, 2], &[1]),
+                target_isr: &[], unclean: None, alive: &[2], expected: None },
+            Case { name: "so must the last known leader", before: partition(-1, &[], &[], &[1]),
+                target_isr: &[], unclean: None, alive: &[1, 2], expected: None },
+        ], Election::Online, true);
+        check(&[
             Case { name: "an ELR member returns", before: partition(-1, &[], &[1, 2], &[1]),
                 target_isr: &[], unclean: None, alive: &[2],
                 expected: Some((2, Some(vec![2]), Some(vec![1]), Some(vec![]), -1)) },
+        ], Election::Chosen { leader: NodeId(2), is_complete: true }, true);
+        check(&[
             Case { name: "an ELR member that is no longer assigned cannot lead",
                 before: partition(-1, &[], &[4], &[1]),
                 target_isr: &[], unclean: None, alive: &[1],
@@ -460,7 +447,7 @@ mod tests {
                 before: partition(-1, &[], &[], &[1]),
                 target_isr: &[], unclean: None, alive: &[1, 2],
                 expected: Some((1, Some(vec![1]), None, Some(vec![]), 1)) },
-        ], Election::Online, true);
+        ], Election::Chosen { leader: NodeId(1), is_complete: false }, true);
     }
 
     #[rustfmt::skip] // A table.
@@ -476,7 +463,7 @@ mod tests {
             Case { name: "an unclean election", before: alone(),
                 target_isr: &[], unclean: None, alive: &[2],
                 expected: Some((2, Some(vec![2]), None, None, 1)) },
-        ], Election::Unclean, false);
+        ], Election::Chosen { leader: NodeId(2), is_complete: false }, false);
         check(&[
             Case { name: "the preferred leader is back", before: partition(2, &[2, 1], &[], &[]),
                 target_isr: &[2, 1], unclean: None, alive: &[1, 2],

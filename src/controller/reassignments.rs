@@ -181,7 +181,10 @@ fn cancel<'a>(
                 topic.name
             ));
         }
-        change.isr.push(*first);
+        // With an empty ISR, the replicas' logs decide. Only the ELR feature allows one.
+        if !image.has_elr() || change.assignment.replicas.len() == 1 {
+            change.isr.push(*first);
+        }
     }
     Ok(change)
 }

@@ -21,11 +21,10 @@ use protocol::{
     AllocateProducerIdsRequest, AlterPartitionReassignmentsRequest, AlterPartitionRequest,
     BrokerHeartbeatRequest, BrokerRegistrationChangeRecord, BrokerRegistrationRequest,
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, ElectLeadersRequest,
-    ErrorCode, FeatureLevelRecord, IncrementalAlterConfigsRequest, PartitionRecord, TopicRecord,
+    ErrorCode, FeatureLevelRecord, IncrementalAlterConfigsRequest, PartitionRecord,
     UpdateFeaturesRequest,
 };
 
-use crate::outcome::{v0, versioned};
 use crate::tests::harness::{after, directory, image_with_brokers, params};
 use crate::*;
 
@@ -742,42 +741,6 @@ fn only_a_clean_restart_keeps_a_broker_in_the_elr() {
     assert_eq!(state(&after_heartbeat(&restarted, 500, false, false)), (false, 1, 1, 0, 0, 1));
 }
 
-/// The ISR and ELR are empty. Electing an empty log would make the other replicas truncate theirs.
-#[test]
-fn last_known_leader_with_a_replaced_disk_is_not_elected() {
-    let image = image_with_brokers(&[(1, None, false), (2, None, true), (3, None, true)]);
-    let topic = TopicRecord { name: "t".into(), topic_id: Uuid([9; 16]), ..TopicRecord::default() };
-    let partition = PartitionRecord {
-        topic_id: Uuid([9; 16]),
-        replicas: vec![3, 1, 2],
-        directories: vec![directory(3), directory(1), directory(2)],
-        leader: -1,
-        last_known_elr: Some(vec![3]),
-        ..PartitionRecord::default()
-    };
-    let image = after(&image, &[v0(topic), versioned(partition, 2)]);
-    let leader_with = |image: &Image, log_dirs: Vec<Uuid>| {
-        let request = BrokerRegistrationRequest { broker_id: 3, log_dirs, ..registration(9, -1) };
-        let proposal =
-            register_broker(&params(), image, &request, 500, false).expect("valid registration");
-        let image = after(image, &proposal.records);
-        let topic = image.topic_by_name("t").expect("exists");
-        let partition = topic.partitions.values().next().expect("exists").clone();
-        (partition.leader.0, partition.isr.clone(), partition.last_known_elr.clone())
-    };
-    assert_eq!(leader_with(&image, vec![directory(3)]), (-1, vec![], vec![NodeId(3)]));
-    assert_eq!(leader_with(&image, vec![directory(7)]), (1, vec![NodeId(1)], vec![]));
-    // An offline disk may return with its data.
-    let broker = BrokerRegistrationChangeRecord {
-        broker_id: 3,
-        broker_epoch: 103,
-        log_dirs: vec![directory(3), directory(7)],
-        ..BrokerRegistrationChangeRecord::default()
-    };
-    let image = after(&image, &[versioned(broker, 2)]);
-    assert_eq!(leader_with(&image, vec![directory(7)]), (-1, vec![], vec![NodeId(3)]));
-}
-
 #[test]
 fn registrations_are_rejected_with_kafkas_codes() {
     let image = image_with_brokers(&[(1, None, false), (2, None, false)]);
@@ -960,7 +923,7 @@ fn records_per_request_are_limited() {
     let topic =
         TopicPartitions { topic: "t".into(), partitions: vec![0; many], ..Default::default() };
     let request = ElectLeadersRequest { topic_partitions: Some(vec![topic]), ..Default::default() };
-    let proposal = elect_leaders(&params(), &image, &request);
+    let proposal = elect_leaders(&params(), &image, &Default::default(), &request);
     assert_eq!(
         (proposal.records.len(), proposal.response.error_code),
         (0, ErrorCode::POLICY_VIOLATION)

@@ -120,6 +120,30 @@ impl Image {
         owned.collect()
     }
 
+    /// The new and changed partitions since any older image, by topic.
+    pub fn partitions_changed_since<'a>(
+        &'a self,
+        old: &'a Image,
+    ) -> impl Iterator<Item = (&'a Topic, Vec<ChangedPartition<'a>>)> {
+        let partition = |change: Change<'a, PartitionIndex, Arc<Partition>>| match change {
+            Change::Added(index, new) => Some((*index, None, &**new)),
+            Change::Changed { key, old, new } => Some((*key, Some(&**old), &**new)),
+            Change::Removed(..) => None,
+        };
+        self.topics.changes_since(&old.topics).into_iter().filter_map(move |change| {
+            let (topic, changes) = match change {
+                Change::Added(_, new) => {
+                    (new, new.partitions.iter().map(|it| Change::Added(it.0, it.1)).collect())
+                }
+                Change::Changed { old, new, .. } => {
+                    (new, new.partitions.changes_since(&old.partitions))
+                }
+                Change::Removed(..) => return None,
+            };
+            Some((&**topic, changes.into_iter().filter_map(partition).collect()))
+        })
+    }
+
     /// A registered broker.
     pub fn broker(&self, id: NodeId) -> Option<&Arc<Broker>> {
         self.brokers.get(&id)
@@ -232,6 +256,9 @@ impl Image {
 pub(crate) fn unified_name(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }
+
+/// A partition's index, its previous state unless it is new, and its current state.
+type ChangedPartition<'a> = (PartitionIndex, Option<&'a Partition>, &'a Partition);
 
 /// A topic's difference between two images.
 #[derive(Clone, Debug, PartialEq, Eq)]

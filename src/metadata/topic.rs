@@ -136,6 +136,11 @@ impl Partition {
         }
     }
 
+    /// Whether it has no leader, and the next one is chosen by comparing its replicas' logs.
+    pub fn awaits_log_reports(&self) -> bool {
+        self.leader == NodeId::NONE && self.replicas.len() > 1
+    }
+
     /// The record that creates this partition. Older versions cannot carry its directories.
     pub fn to_record(
         &self,

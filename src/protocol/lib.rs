@@ -16,7 +16,9 @@ mod families;
 mod frame;
 mod messages;
 mod metadata;
+pub mod replica_logs;
 pub mod safe_stop;
+mod tagged_field;
 mod throttle;
 
 /// The `client_software_name` of Corelane nodes, and a feature that they advertise only to each

@@ -3,7 +3,9 @@
 //! Brokers forward it to the active controller. Kafka and earlier releases ignore it, so their
 //! responses lack the field.
 
-use base::wire::{DecodeError, Reader, UnknownTags, Writer};
+use base::wire::{Reader, UnknownTags, Writer};
+
+use crate::tagged_field::{add, array, find, variant};
 
 /// The tag in both the request and the response. Another format needs another tag.
 const TAG: u32 = 10_004;
@@ -88,7 +90,7 @@ impl StopRequest {
         for number in [self.mode as u32, self.settle_seconds, self.min_isr] {
             writer.unsigned_varint(number);
         }
-        add_field(tags, writer);
+        add(tags, TAG, writer);
     }
 }
 
@@ -106,8 +108,8 @@ impl StopResponse {
         Some(Self {
             verdict: variant(reader, [Unsafe, Confirming, Safe])?,
             expires_in_ms: reader.unsigned_varint().ok()?,
-            obstacles: lines(reader).ok()?,
-            warnings: lines(reader).ok()?,
+            obstacles: lines(reader)?,
+            warnings: lines(reader)?,
         })
     }
 
@@ -120,26 +122,14 @@ impl StopResponse {
             writer.array(lines.len(), true, "lines");
             lines.iter().for_each(|line| writer.string(line, true, "line"));
         }
-        add_field(tags, writer);
+        add(tags, TAG, writer);
     }
 }
 
 fn field(tags: &UnknownTags) -> Option<Reader> {
-    let mut reader = Reader::new(tags.0.iter().find(|it| it.0 == TAG)?.1.clone());
-    reader.limit_elements(LINES_MAX);
-    Some(reader)
+    find(tags, TAG, LINES_MAX)
 }
 
-fn add_field(tags: &mut UnknownTags, writer: Writer) {
-    tags.0.push((TAG, writer.into_bytes().expect("the lines are short")));
-}
-
-/// `all` has the variants in the order of their declaration.
-fn variant<T: Copy>(reader: &mut Reader, all: [T; 3]) -> Option<T> {
-    all.get(reader.unsigned_varint().ok()? as usize).copied()
-}
-
-fn lines(reader: &mut Reader) -> Result<Vec<String>, DecodeError> {
-    let count = reader.array(true, "lines")?;
-    (0..count).map(|_| Ok(reader.string(true, "line")?.to_string())).collect()
+fn lines(reader: &mut Reader) -> Option<Vec<String>> {
+    array(reader, |it| Some(it.string(true, "line").ok()?.to_string()))
 }

@@ -91,6 +91,10 @@ impl Machine for Quorum {
         if self.publisher.track_election(self.driver.raft()) {
             self.post(effects);
         }
+        if let Some(image) = self.publisher.shared_image() {
+            let published = (image, self.publisher.placement());
+            self.broker.log_reporter().poll(now.mono, published, effects);
+        }
         self.listeners.authenticate(now, self.publisher.image(), effects);
         self.listeners.end_of_turn(now, effects);
         if self.reports.take_due(now.mono) {
@@ -106,6 +110,7 @@ impl Machine for Quorum {
             self.registration.next_timer(now.mono),
             self.active.as_ref().and_then(|it| it.next_timer(&self.driver)),
             self.disk_usage.next_timer(),
+            self.broker.log_reporter().next_timer(),
             self.broker.next_timer(self.is_controller_available()),
             self.queue.end_of_turn(now.mono, self.awaits_commit()),
         ];
@@ -227,6 +232,9 @@ impl Quorum {
                 }
             }
             Message::Reply { body: Reply::LogSizes(sizes), .. } => self.disk_usage.on_sizes(sizes),
+            Message::Reply { body: Reply::LogReports(reports), .. } => {
+                self.broker.log_reporter().on_reply(shard, *reports);
+            }
             Message::Reply { body: Reply::MoveReplicas(_), .. } => {}
             other => base::unexpected(&other),
         }

@@ -33,7 +33,7 @@ pub use metadata::Endpoint;
 pub use partition::*;
 pub use parts::Parts;
 pub use placement::{PartitionKey, Placement, ShardMove};
-pub use quorum::{ProducerIdBlock, QuorumReply, QuorumRequest};
+pub use quorum::{LogReports, ProducerIdBlock, QuorumReply, QuorumRequest};
 pub use receiver::ReplyReceiver;
 pub use registration::Registration;
 pub use remote_log::TieringNotice;

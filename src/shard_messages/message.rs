@@ -16,7 +16,7 @@ use crate::partition::{
     PartitionUpdate, RemotePartition, ReplicaMove,
 };
 use crate::placement::{PartitionKey, Placement};
-use crate::quorum::{QuorumReply, QuorumRequest};
+use crate::quorum::{LogReports, QuorumReply, QuorumRequest};
 use crate::registration::Registration;
 use crate::session::{SessionFetch, SessionReport};
 use crate::shard_move::MoveNotice;
@@ -81,6 +81,13 @@ pub struct Published {
     pub is_obsolete: bool,
 }
 
+impl Published {
+    /// Whether `image` has the registration of this process, which is broker `node`.
+    pub fn is_registered(&self, node: NodeId) -> bool {
+        self.broker_epoch.zip(self.image.broker(node)).is_some_and(|(epoch, it)| it.epoch >= epoch)
+    }
+}
+
 /// The body of a request. [`crate::typed`] pairs the variants with those of [`Reply`].
 #[derive(Debug)]
 pub enum Request {
@@ -124,6 +131,8 @@ pub enum Request {
     ShardMove(Box<MoveNotice>),
     /// Sizes of all logs of the shard.
     LogSizes,
+    /// Reports on the logs of partitions that have no leader in these leader epochs.
+    LogReports(Vec<(PartitionKey, LeaderEpoch)>),
     /// The traffic of the shard during the last minutes.
     RecentTraffic,
     /// Keep replicas in other log directories.
@@ -196,6 +205,8 @@ pub enum Reply {
     Progress(Progress),
     /// The sizes.
     LogSizes(Vec<LogSize>),
+    /// The reports.
+    LogReports(Box<LogReports>),
     /// The samples, oldest first.
     RecentTraffic(Vec<telemetry::TrafficSample>),
     /// The results for the replicas that the replying shard owns, by index in the request.

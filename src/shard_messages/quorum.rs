@@ -72,3 +72,12 @@ pub enum QuorumReply {
     /// The controller's response. It may arrive before the image that shows the change.
     AlterPartition(AlterPartitionResponse),
 }
+
+/// A data shard's reply to [`crate::Request::LogReports`].
+#[derive(Debug)]
+pub struct LogReports {
+    /// The reports for the controller.
+    pub reports: Vec<protocol::replica_logs::LogReport>,
+    /// The logs that are loading, on another shard or in another leader epoch.
+    pub not_ready: Vec<(PartitionKey, base::LeaderEpoch)>,
+}

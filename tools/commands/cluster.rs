@@ -4,6 +4,7 @@ mod config;
 mod decommission;
 mod elect;
 mod maintenance;
+mod offline;
 mod quorum;
 mod reassign;
 mod rebalance;

@@ -26,13 +26,25 @@ pub(crate) struct Confirmation {
 impl Confirmation {
     /// Whether to apply the plan. `action` is a verb phrase. A declined plan is an error.
     pub(crate) fn approves(self, plan: &Table, action: &str) -> Result<bool> {
+        self.approves_with(plan, None, action)
+    }
+
+    /// Like [`Self::approves`], and shows `details` below the plan.
+    pub(crate) fn approves_with(
+        self,
+        plan: &Table,
+        details: Option<&Table>,
+        action: &str,
+    ) -> Result<bool> {
+        let tables = [plan].into_iter().chain(details.filter(|it| !it.is_empty()));
+        let text = || Vec::from_iter(tables.map(Table::text)).join("\n");
         if self.dry_run || plan.is_empty() {
             Ok(false)
         } else if self.yes {
             Ok(true)
         } else if !terminal::is_interactive() {
             Err(fatal(format!("pass --yes to {action}, or --dry-run to see the changes")))
-        } else if terminal::confirm(&plan.text(), &format!("Really {action}?")) {
+        } else if terminal::confirm(&text(), &format!("Really {action}?")) {
             Ok(true)
         } else {
             Err(fatal("cancelled; nothing was changed"))

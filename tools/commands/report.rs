@@ -58,6 +58,11 @@ impl Report {
         self
     }
 
+    /// Adds a table unless it is empty.
+    pub(crate) fn with_details(self, table: Table) -> Self {
+        if table.is_empty() { self } else { self.with(table) }
+    }
+
     /// Makes the command fail after printing. The first error is kept.
     pub(crate) fn fail(&mut self, error: Error) {
         self.error.get_or_insert(error);

@@ -4,7 +4,8 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use base::{Duration, Instant, Now, Offset};
-use commitlog::{Checkpoints, Durability, Log, LogEffects, LogState};
+use commitlog::{Case, Cases, Checkpoints, Durability, Log, LogEffects, LogState};
+use protocol::replica_logs::Integrity;
 use shard_messages::{DiskSpace, LogPosition, PartitionKey, Registration};
 
 use super::config::PartitionConfig;
@@ -40,6 +41,7 @@ pub struct ManagedLog {
     config: Arc<PartitionConfig>,
     /// `None` once the log has opened.
     stored: Option<StoredLog>,
+    integrity: Integrity,
     high_watermark: Offset,
     last_stable_offset: Offset,
     flush: FlushState,
@@ -102,6 +104,7 @@ impl ManagedLog {
             registration: Registration::default(),
             config,
             stored: Some(stored),
+            integrity: Integrity::Lost,
             high_watermark: Offset(0),
             last_stable_offset: Offset(0),
             flush: FlushState::default(),
@@ -210,6 +213,27 @@ impl ManagedLog {
     pub(super) fn on_truncated(&mut self) {
         (self.truncation, self.flush.awaited_end) = (None, Offset(0));
         self.on_loaded(self.high_watermark);
+    }
+
+    /// Whether the log that this process found ended where the previous one had left it.
+    pub(crate) fn integrity(&self) -> Integrity {
+        self.integrity
+    }
+
+    /// Takes the findings of recovery, before [`Self::on_opened`]. A new log counts as lost.
+    pub(super) fn judge_integrity(&mut self, cases: Cases) {
+        let Some(StoredLog::Existing(found, high_watermark)) = self.stored else { return };
+        let has = |any: &[Case]| any.iter().any(|case| cases.contains(*case));
+        let was_synced = found.clean_shutdown || self.syncs_every_record();
+        let is_short = was_synced && self.end_offset() < high_watermark;
+        self.integrity = if is_short || has(&[Case::EndMissing, Case::SegmentMissing]) {
+            Integrity::Lost
+        } else if !was_synced || has(&[Case::Corrupt, Case::BatchesMissing, Case::EndsBeforeStart])
+        {
+            Integrity::Unverified
+        } else {
+            Integrity::Intact
+        };
     }
 
     /// Starts from the checkpointed high watermark.

@@ -679,6 +679,7 @@ impl LogManager {
             tracing::info!(logs, shard, "recovered unflushed segments after an unclean shutdown");
         }
         let log = &mut self.logs[token];
+        log.judge_integrity(cases);
         log.on_opened();
         self.events.push(ReplicaEvent::Opened(log.key(), log.directory()));
         self.updates.push_back((token, LogUpdate::Opened));

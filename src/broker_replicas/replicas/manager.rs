@@ -30,6 +30,7 @@ use super::expiry::Expiry;
 use super::fetch_purgatory::FetchPurgatory;
 use super::follower::Followers;
 use super::isr::IsrChanges;
+use super::log_reports;
 use super::operations::{Operations, Slice, delete_records};
 use super::partitions::Partitions;
 use super::produce_purgatory::ProducePurgatory;
@@ -119,6 +120,10 @@ impl ReplicaManager {
             Request::CancelDelayedFetch(connection) => self.fetches.cancel(from.shard, connection),
             Request::Expire => self.expiry.expire(cx.now.mono, from),
             Request::LogSizes => cx.reply(from, Reply::LogSizes(self.storage.sizes())),
+            Request::LogReports(wanted) => {
+                let reports = log_reports::collect(self.logs(), &self.partitions, wanted);
+                cx.reply(from, Reply::LogReports(reports));
+            }
             Request::RemoteRead => {}
             other => base::unexpected(&other),
         }

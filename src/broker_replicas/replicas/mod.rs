@@ -16,6 +16,7 @@ mod follower;
 mod follower_logs;
 mod guards;
 mod isr;
+mod log_reports;
 mod manager;
 mod markers;
 mod operation_purgatory;

@@ -27,6 +27,8 @@ pub(super) struct Partition {
     /// Without the replicas that a reassignment is adding.
     replication_factor: usize,
     is_in_sync: bool,
+    /// Whether it has been in the ISR of a leader since this process registered.
+    has_been_in_sync: bool,
     /// Whether an internal topic's ISR has been too small since this replica was last in it.
     is_needed_in_isr: bool,
     /// The followers' progress, while this broker leads a replicated partition.
@@ -59,6 +61,7 @@ impl Default for Partition {
             replica_count: 0,
             replication_factor: 0,
             is_in_sync: false,
+            has_been_in_sync: false,
             is_needed_in_isr: false,
             followers: None,
             leader_high_watermark: None,
@@ -82,6 +85,9 @@ impl Partition {
         let (now, node) = (cx.now.mono, cx.setup.node);
         self.is_leader = state.leader == node;
         self.is_in_sync = state.isr.contains(&node);
+        self.has_been_in_sync |= self.is_in_sync
+            && state.leader != NodeId::NONE
+            && cx.view.is_some_and(|view| view.is_registered(node));
         let is_short =
             is_internal(&log.partition().topic) && state.isr.len() < log.config().isr_min;
         // It stays set until the replica joins, or the high watermark would wait for it in vain.
@@ -175,6 +181,10 @@ impl Partition {
 
     pub(super) fn is_in_sync(&self) -> bool {
         self.is_in_sync
+    }
+
+    pub(super) fn has_been_in_sync(&self) -> bool {
+        self.has_been_in_sync
     }
 
     pub(super) fn is_needed_in_isr(&self) -> bool {

@@ -21,5 +21,5 @@ pub(crate) use outbox::LOCAL_REQUESTS_MAX;
 pub(crate) use outbox::REQUEST_TIMEOUT;
 pub use outbox::{BATCH_ITEMS_MAX, Destination, Item, Outbox, Route};
 pub(crate) use produce::Append;
-pub use publisher::{AssignedReplica, MetadataPublisher, ReplicaChange, is_registered};
+pub use publisher::{AssignedReplica, MetadataPublisher, ReplicaChange};
 pub use shard_balancer::{Movable, ShardBalancer};

@@ -157,7 +157,7 @@ impl MetadataPublisher {
             } else if std::mem::take(&mut self.retries_deferred) {
                 self.deferred_changes(view, &mut configs, is_hosted).into()
             } else {
-                self.has_registered |= is_registered(view, self.node);
+                self.has_registered |= view.is_registered(self.node);
                 self.has_work = false;
                 VecDeque::new()
             };
@@ -314,11 +314,6 @@ impl MetadataPublisher {
         }
         additions
     }
-}
-
-/// Whether the image of `view` has the registration of this process.
-pub fn is_registered(view: &Published, node: NodeId) -> bool {
-    view.broker_epoch.zip(view.image.broker(node)).is_some_and(|(epoch, it)| it.epoch >= epoch)
 }
 
 /// Builds a config once for all topics that have the same overrides, as most do.

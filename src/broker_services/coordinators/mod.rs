@@ -36,7 +36,6 @@ use self::host::{CoordinatorHost, HostOutput, Hosted};
 use self::log::ReplicaLogs;
 use self::offset_verifier::{Commit, OffsetVerifier};
 use self::rebalances::{Rebalances, waiting_bytes};
-use crate::cluster::is_registered;
 
 /// The limit on pending requests at one host, as a multiple of [`Setup::coordinator_requests_max`].
 /// Excess requests get a retriable error.
@@ -270,7 +269,7 @@ impl Coordinators {
     /// repeat old markers, ending newer transactions, and reuse offsets within the leader epoch.
     pub fn poll(&mut self, cx: &mut Context<'_>, replicas: &mut CoordinatorLogs<'_>) {
         self.has_registered =
-            self.has_registered || cx.view.is_some_and(|view| is_registered(view, cx.setup.node));
+            self.has_registered || cx.view.is_some_and(|view| view.is_registered(cx.setup.node));
         while self.has_registered
             && let Some((key, event)) = replicas.next_event()
         {

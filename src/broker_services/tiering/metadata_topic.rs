@@ -26,7 +26,7 @@ use tiering::{
 use super::metadata_files::MetadataFiles;
 use super::metadata_reads::{CHUNK_BYTES, Read, failure, fetch_failure};
 use super::notify;
-use crate::cluster::{Destination, Outbox, Route, is_registered};
+use crate::cluster::{Destination, Outbox, Route};
 
 type Append = crate::cluster::Append<{ Channel::RemoteMetadataWrites as usize }>;
 
@@ -290,7 +290,7 @@ impl MetadataTopic {
 }
 
 fn has_current_image(cx: &Context<'_>) -> bool {
-    cx.view.is_some_and(|view| is_registered(view, cx.setup.node) && !view.is_obsolete)
+    cx.view.is_some_and(|view| view.is_registered(cx.setup.node) && !view.is_obsolete)
 }
 
 #[cfg(test)]

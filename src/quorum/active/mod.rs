@@ -8,7 +8,7 @@ mod periodic;
 use base::{Instant, NodeId, Now, Offset, Uuid, millis};
 use controller::balancing::Balancer;
 use controller::safe_stop::{ClusterView, SafeStops};
-use controller::{Activation, ApiError, MutationQuotas, Params, Proposal};
+use controller::{Activation, ApiError, MutationQuotas, OfflinePartitions, Params, Proposal};
 use io_api::{Tunable, Tuning};
 use metadata::{Draft, Image, VersionedRecord};
 use protocol::safe_stop::{StopRequest, StopResponse};
@@ -64,7 +64,8 @@ fn split(result: Encoded) -> (Vec<VersionedRecord>, ResponseFrame) {
     }
 }
 
-fn may_balance(driver: &RaftDriver) -> bool {
+/// Whether background work may append records.
+fn may_append(driver: &RaftDriver) -> bool {
     driver.is_leader() && !driver.is_disk_full() && !driver.is_congested()
 }
 
@@ -82,6 +83,7 @@ pub(crate) struct ActiveController {
     schedule: Schedule,
     mutation_quotas: MutationQuotas,
     balancer: Balancer,
+    offline: OfflinePartitions,
     stops: SafeStops,
 }
 
@@ -123,6 +125,7 @@ impl ActiveController {
             heartbeats,
             mutation_quotas: MutationQuotas::new(&config.simple),
             balancer: Balancer::new(now.mono, params, driver.timeline().applied(), activation_end),
+            offline: OfflinePartitions::new(params, activation_end),
             stops: SafeStops::default(),
         }
     }
@@ -138,6 +141,10 @@ impl ActiveController {
 
     pub(crate) fn balancer(&mut self) -> &mut Balancer {
         &mut self.balancer
+    }
+
+    pub(crate) fn offline_partitions(&mut self) -> &mut OfflinePartitions {
+        &mut self.offline
     }
 
     pub(crate) fn mutation_quotas(&mut self) -> &mut MutationQuotas {
@@ -246,8 +253,9 @@ impl ActiveController {
         if self.has_staged() {
             return Some(Instant::ZERO);
         }
-        let balancer = self.balancer.next_timer().filter(|_| may_balance(driver));
-        Instant::earliest([self.schedule.next_timer(), balancer])
+        let elections = self.offline.next_timer(driver.timeline().applied());
+        let background = Instant::earliest([elections, self.balancer.next_timer()]);
+        Instant::earliest([self.schedule.next_timer(), background.filter(|_| may_append(driver))])
     }
 
     pub(crate) fn run_periodic_tasks(
@@ -272,7 +280,14 @@ impl ActiveController {
             }
             self.schedule.reschedule(now.mono, task, has_more);
         }
-        if may_balance(driver) {
+        if may_append(driver) {
+            let records = self.offline.poll(now.mono, params, driver.timeline().applied());
+            if !records.is_empty() {
+                driver.append(now, records);
+                self.offline.observe(params, driver.timeline().applied());
+            }
+        }
+        if may_append(driver) {
             let records = self.balancer.poll(now.mono, params, driver.timeline().applied());
             if !records.is_empty() {
                 driver.append(now, records);
@@ -308,7 +323,10 @@ impl ActiveController {
                 proposal
             }
             Task::BalanceLeaders => controller::balance_leaders(params, image),
-            Task::ElectUncleanLeaders => controller::elect_unclean_leaders(params, image),
+            Task::ElectUncleanLeaders => {
+                self.offline.reconsider();
+                controller::elect_unclean_leaders(params, image)
+            }
             Task::RemoveExpiredTokens => controller::remove_expired_tokens(image, now.wall_ms),
         }
     }

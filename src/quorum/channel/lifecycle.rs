@@ -29,6 +29,7 @@ use protocol::broker_registration_request::{Feature, Listener};
 use protocol::{BrokerHeartbeatRequest, BrokerRegistrationRequest, ErrorCode};
 use shard_messages::{Endpoint, QuorumReply};
 
+use super::log_reports::LogReporter;
 use crate::params::QuorumParams;
 use crate::request::{ControllerRequest, Purpose, Requester};
 
@@ -103,6 +104,7 @@ pub(crate) struct BrokerLifecycle {
     /// The part of a disk usage report for the next heartbeat.
     page: Option<Page>,
     instructions: Option<Instructions>,
+    log_reporter: LogReporter,
     is_in_flight: bool,
     /// The requests that have timed out since the last response.
     timeouts: u32,
@@ -151,6 +153,7 @@ impl BrokerLifecycle {
             cordoned_directories: Vec::new(),
             page: None,
             instructions: None,
+            log_reporter: LogReporter::new(params),
             is_in_flight: false,
             timeouts: 0,
             is_idle: false,
@@ -163,6 +166,10 @@ impl BrokerLifecycle {
 
     pub(crate) fn incarnation(&self) -> Uuid {
         self.registration.incarnation_id
+    }
+
+    pub(crate) fn log_reporter(&mut self) -> &mut LogReporter {
+        &mut self.log_reporter
     }
 
     /// The epoch of the last registration.
@@ -337,7 +344,9 @@ impl BrokerLifecycle {
         let offset = image.map_or(-1, |image| image.provenance().last_offset.0);
         // The broker can be unfenced as soon as it has replayed its own registration.
         let is_urgent = self.epoch.is_some_and(|epoch| {
-            self.has_unreported_change || (self.reported_offset < epoch && offset >= epoch)
+            self.has_unreported_change
+                || self.log_reporter.is_urgent()
+                || (self.reported_offset < epoch && offset >= epoch)
         });
         if !self.may_send() || (now < self.next_request_at && !is_urgent) {
             return None;
@@ -368,6 +377,7 @@ impl BrokerLifecycle {
         if let Some(page) = self.page.take() {
             page.write(&mut heartbeat.unknown_tags);
         }
+        self.log_reporter.write(&mut heartbeat.unknown_tags);
         Some(
             ControllerRequest::new(Purpose::Heartbeat, heartbeat)
                 .with_timeout(self.request_timeout()),
@@ -458,6 +468,7 @@ impl BrokerLifecycle {
             error if error == previous_error => return,
             error => return tracing::info!(%error, "broker heartbeat was rejected"),
         }
+        self.log_reporter.on_response(&response.unknown_tags, self.epoch);
         if response.is_fenced != self.is_fenced {
             self.is_fenced = response.is_fenced;
             if self.is_stalled {

@@ -3,6 +3,7 @@
 pub(crate) mod disk_usage;
 pub(crate) mod forwarding;
 pub(crate) mod lifecycle;
+pub(crate) mod log_reports;
 pub(crate) mod queue;
 pub(crate) mod registration;
 mod translation;

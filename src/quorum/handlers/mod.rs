@@ -161,6 +161,7 @@ impl Handlers {
         request: PendingRequest,
     ) {
         active.append_staged(now, driver);
+        active.offline_partitions().observe(&self.params, driver.timeline().applied());
         let QuorumRequest::Api(frame, caller) = &*request.body else { base::unexpected(&request) };
         let mut cx = WriteContext {
             now,
@@ -192,6 +193,7 @@ impl Handlers {
             }
             Err(message) => active.submit(now, driver, request, Err(message)),
         }
+        active.offline_partitions().observe(&self.params, driver.timeline().applied());
     }
 }
 

@@ -1,7 +1,9 @@
-//! DescribeQuorum, with the request for a safe stop that it can carry (decision 0077).
+//! DescribeQuorum, which can also ask for a safe stop (decision 0077) or for the replicas of
+//! offline partitions (decision 0082).
 
-use acl::Operation;
+use acl::{Operation, Resource};
 use controller::{ApiError, Proposal};
+use protocol::replica_logs::OfflinePartition;
 use protocol::safe_stop::StopRequest;
 use protocol::{DescribeQuorumRequest, DescribeQuorumResponse, ErrorCode};
 
@@ -14,6 +16,16 @@ pub(super) fn as_active(
     version: i16,
 ) -> Result<Proposal<DescribeQuorumResponse>, ApiError> {
     let mut response = describe::quorum(&cx.local(), request, version);
+    if let Some(ids) = OfflinePartition::read_request(&request.unknown_tags) {
+        let offline = cx.active.offline_partitions();
+        let found = ids.into_iter().filter_map(|id| offline.describe(cx.now.mono, id));
+        let mut found = Vec::from_iter(found);
+        found.retain(|it| {
+            let name = cx.image().topic_name(it.partition.0);
+            name.is_some_and(|name| cx.access().allows(Operation::Describe, Resource::Topic, name))
+        });
+        OfflinePartition::write(&found, &mut response.unknown_tags);
+    }
     let Some(stop) = validated(&cx.local(), request).map_err(ApiError::plain)? else {
         return Ok(Proposal::no_records(response));
     };

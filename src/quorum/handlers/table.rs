@@ -11,7 +11,7 @@ use metadata::{Image, ResourceType, Responder};
 use network::{ApiDescriptor, apis};
 use protocol::{
     ApiVersionsRequest, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, ErrorCode,
+    DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, ElectLeadersRequest, ErrorCode,
     IncrementalAlterConfigsRequest, Request, RequestFrame, encode_response,
 };
 
@@ -126,7 +126,7 @@ pub(super) static APIS: &[Entry] = &[
         &apis::EXPIRE_DELEGATION_TOKEN,
         WriteTokens(|cx, frame| write(frame, |request| tokens(cx, frame).expire(request))),
     ),
-    (&apis::ELECT_LEADERS, Write(|cx, frame| write_later(cx, frame, controller::elect_leaders))),
+    (&apis::ELECT_LEADERS, Write(elect_leaders)),
     (
         &apis::INCREMENTAL_ALTER_CONFIGS,
         WriteOrNode {
@@ -343,6 +343,18 @@ fn incremental_alter_configs(cx: &mut WriteContext<'_>, frame: &RequestFrame) ->
     })
 }
 
+fn elect_leaders(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
+    let request: ElectLeadersRequest = decode(frame)?;
+    let choices = match request.election_type {
+        controller::UNCLEAN_ELECTION => cx.active.offline_partitions().unclean_choices(cx.now.mono),
+        _ => Default::default(),
+    };
+    let (params, image) = (cx.params.clone(), cx.image().clone());
+    propose_in_slices::<ElectLeadersRequest>(frame, frame.decoded_elements(), move || {
+        Some(Ok(controller::elect_leaders(&params, &image, &choices, &request)))
+    })
+}
+
 fn alter_reassignments(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
     let mut proposal = Some(Proposal::no_records(Default::default()));
     let limit = RECORDS_PER_TURN.count(cx.driver.tuning());
@@ -373,6 +385,7 @@ fn broker_heartbeat(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteRes
         let heartbeats = cx.active.heartbeats();
         let mut proposal = heartbeats.heartbeat(cx.now.mono, cx.params, image, log_end, request);
         cx.active.balancer().on_heartbeat(request, &mut proposal.response);
+        cx.active.offline_partitions().on_heartbeat(request, &mut proposal.response);
         proposal
     })
 }

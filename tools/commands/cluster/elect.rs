@@ -4,6 +4,7 @@ use clap::Args;
 use client::Result;
 
 use super::Scope;
+use super::offline::Offline;
 use crate::moves;
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row};
@@ -13,8 +14,8 @@ use crate::session::{ByPartition, Session, metadata_request};
 pub(crate) struct Elect {
     #[command(flatten)]
     scope: Scope,
-    /// Give each offline partition any live replica as its leader. Can lose acknowledged records,
-    /// and so asks first.
+    /// Give each offline partition the live replica with the best log as its leader. Can lose
+    /// acknowledged records, and so shows the replicas' logs and asks first.
     #[arg(long)]
     unclean: bool,
     #[command(flatten)]
@@ -35,8 +36,14 @@ impl Elect {
         }
         let yes = self.confirmation.yes || !self.unclean;
         let action = format!("risk losing records of {}", counted(table.len(), "partition"));
-        if !(Confirmation { yes, ..self.confirmation }).approves(&table, &action)? {
-            return Ok(plan::unapplied(table));
+        let offline = Offline::find(&session.metadata, &|it| previous.contains_key(it));
+        let replicas = offline.replicas(session);
+        if !(Confirmation { yes, ..self.confirmation }).approves_with(
+            &table,
+            Some(&replicas),
+            &action,
+        )? {
+            return Ok(plan::unapplied(table).with_details(replicas));
         }
         let partitions = Vec::from_iter(previous.keys().cloned());
         let outcomes =
@@ -49,6 +56,6 @@ impl Elect {
                 states.all(|it| (it.partition_index, it.leader_id) != (last.1, previous[last]))
             });
         }
-        Ok(plan::applied(table, "elected", &outcomes))
+        Ok(plan::applied(table, "elected", &outcomes).with_details(replicas))
     }
 }

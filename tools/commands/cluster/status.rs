@@ -5,6 +5,7 @@ use client::Result;
 use cluster_query::{Quorum, Scope, Survey};
 use cluster_state::{BrokerHealth, Condition, Health};
 
+use super::offline::Offline;
 use crate::error::is_denied;
 use crate::moves::records;
 use crate::report::{Report, Table, row};
@@ -32,7 +33,8 @@ pub(super) fn run(session: &mut Session) -> Result<Report> {
     for it in &assessment.problems {
         problems.push(row![it.severity().name(), &*it.message]);
     }
-    let mut report = Report::from(brokers(&survey)).with(problems);
+    let offline = Offline::find(&survey.metadata, &|_| controller.is_some()).replicas(session);
+    let mut report = Report::from(brokers(&survey)).with(problems).with(offline);
     report.exit_status = match assessment.health() {
         Health::Healthy => 0,
         Health::Degraded => 3,

@@ -123,3 +123,29 @@ fn an_unclean_election_revives_a_partition_with_a_stale_replica() {
     run("cluster elect --unclean --yes").ok().says("elected");
     run("consume stale -e").ok().prints("kept");
 }
+
+/// Follows "Elect a leader for an offline partition" of `docs/recovery.md`.
+#[test]
+fn the_logs_of_an_offline_partition_are_shown_and_the_best_is_elected() {
+    let mut cluster = Cluster::start(1, 3, &[]);
+    let (client, address) = (cluster.client(), cluster.node(2).address());
+    client.create_assigned_topic("t", &[&[1, 2, 3]], &[("min.insync.replicas", "1")]);
+    for (value, node) in [("first", 2), ("second", 3), ("third", 1)] {
+        client.produce("t", 0, &[value]);
+        cluster.node(node).stop();
+    }
+    cluster.node(2).start_and_wait();
+    cluster.node(3).start_and_wait();
+    let run = |line: &str| {
+        Running::start(Command::new(corelane()).args(line.split(' ')).args(["-b", &address]))
+            .finish()
+    };
+    let columns = "{broker} {log} {was_in_sync} {end_offset} {would_lose} {best}";
+    let replicas = |line: &str| rows(&run(line), "offline_replicas", columns);
+    let expected =
+        ["1 absent true - - false", "2 intact - 1 1+unknown false", "3 intact - 2 0+unknown true"];
+    await_that("both have reported", || replicas("cluster status --json") == expected);
+    assert_eq!(replicas("cluster elect --unclean --dry-run --json"), expected);
+    run("cluster elect --unclean --yes").ok().says("elected");
+    run("consume t -e").ok().prints("first\nsecond");
+}

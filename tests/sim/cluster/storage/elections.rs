@@ -88,15 +88,15 @@ impl Leadership {
         leader: NodeId,
         is_requested: bool,
     ) -> Result<Option<Excuse>, Violation> {
-        let is_last = leader == self.last_leader;
-        if is_last && !self.incomplete.contains_key(&leader) {
+        // Without a request, a complete last leader has reported, and the best log continues its.
+        let has_reported = leader == self.last_leader || !is_requested;
+        if has_reported && !self.incomplete.contains_key(&self.last_leader) {
             return Ok(None);
         } else if is_requested {
             return Ok(Some(Excuse::UncleanElection));
         }
         let complete = candidates.iter().find(|id| !self.incomplete.contains_key(id));
-        let is_due = is_last || self.has_replaced_disk(self.last_leader);
-        ensure(is_due && complete.is_none(), || {
+        ensure(complete.is_none(), || {
             let last = self.last_leader;
             format!("wrong election: {leader} follows {last}, with the candidates {candidates:?}")
         })?;

@@ -4,6 +4,7 @@ mod balancer;
 mod brokers;
 mod elections;
 mod metadata_log;
+mod offline_partitions;
 mod producers;
 mod quorum;
 mod replication;

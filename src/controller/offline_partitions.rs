@@ -1,0 +1,257 @@
+//! Elects the leaders of replicated partitions that have none, by their replicas' logs (the unclean
+//! recovery of KIP-966, decision 0082).
+
+mod choice;
+mod evidence;
+
+use base::{Duration, Instant, NodeId, Offset, SortedMap, SortedSet, millis};
+use metadata::{Image, Partition, ResourceType, Topic, VersionedRecord};
+use protocol::replica_logs::{LogReport, OfflinePartition, PartitionId, ReplicaState};
+use protocol::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, ErrorCode};
+
+use self::choice::Replica;
+use self::evidence::Evidence;
+use crate::elections::{ELECTIONS_PER_BATCH_MAX, UncleanChoices};
+use crate::params::Params;
+use crate::partition_change::{Election, PartitionChange};
+
+/// The configs that decide what an acknowledgement has promised.
+const DURABILITY_CONFIGS: [&str; 3] =
+    ["min.insync.replicas", "flush.messages", "log.flush.interval.messages"];
+/// Each batch of elections logs this many by name.
+const LOGGED_ELECTIONS_MAX: usize = 10;
+
+#[derive(Debug, Default)]
+struct Entry {
+    evidence: Evidence,
+    /// Since when an election has been possible, but has waited for more replicas.
+    electable_since: Option<Instant>,
+    /// Since when a running broker's report has been outstanding.
+    loading_since: Option<Instant>,
+}
+
+/// The active controller's state for these elections. A new controller collects it again.
+#[derive(Debug)]
+pub struct OfflinePartitions {
+    activation: Offset,
+    timeout: Duration,
+    /// The image that the entries reflect.
+    image: Image,
+    /// The replicated partitions that are offline or below their minimum ISR.
+    entries: SortedMap<PartitionId, Entry>,
+    /// The epoch of each broker whose heartbeats have no reports.
+    silent: SortedMap<NodeId, i64>,
+    /// The partitions to decide now, and later.
+    due: SortedSet<PartitionId>,
+    delayed: SortedSet<(Instant, PartitionId)>,
+}
+
+impl OfflinePartitions {
+    /// `activation` is the end offset of this controller's first records.
+    pub fn new(params: &Params, activation: Offset) -> Self {
+        Self {
+            activation,
+            timeout: millis(params.config.simple.corelane_unclean_recovery_timeout_ms),
+            image: Image::default(),
+            entries: SortedMap::new(),
+            silent: SortedMap::new(),
+            due: SortedSet::new(),
+            delayed: SortedSet::new(),
+        }
+    }
+
+    /// Takes the latest image. It must see the one before and the one after each request, because
+    /// an ISR that has reached its minimum in between can have committed records.
+    pub fn observe(&mut self, params: &Params, image: &Image) {
+        if self.has_observed(image) {
+            return;
+        }
+        let before = std::mem::replace(&mut self.image, image.clone());
+        for (topic, changes) in image.partitions_changed_since(&before) {
+            let min_isr = params.topic_settings(image, topic).min_isr();
+            for (index, old, new) in changes {
+                let id = (topic.id, index);
+                let is_short = new.isr.len() < min_isr.min(new.replicas.len());
+                let had_leader = old.is_none_or(|it| it.leader != NodeId::NONE);
+                if !(new.awaits_log_reports() || (is_short && had_leader && new.replicas.len() > 1))
+                {
+                    self.entries.remove(&id);
+                    continue;
+                }
+                let evidence = &mut self.entries.entry(id).or_default().evidence;
+                evidence.on_change((&before, old.unwrap_or(new)), (image, new));
+                self.due.insert(id);
+            }
+        }
+        self.observe_configs(&before);
+        let has_fewer_topics = image.topics().len() < before.topics().len();
+        if has_fewer_topics || !image.brokers().changes_since(before.brokers()).is_empty() {
+            self.silent.retain(|id, epoch| image.broker(*id).is_some_and(|it| it.epoch == *epoch));
+            self.reconsider();
+        }
+    }
+
+    /// Decides every partition again, for example by a new `unclean.leader.election.enable`.
+    pub fn reconsider(&mut self) {
+        self.due = self.entries.keys().copied().collect();
+    }
+
+    /// Takes the reports of a heartbeat, unless it was rejected.
+    pub fn on_heartbeat(
+        &mut self,
+        request: &BrokerHeartbeatRequest,
+        response: &mut BrokerHeartbeatResponse,
+    ) {
+        if response.error_code != ErrorCode::NONE {
+            return;
+        }
+        let from = (NodeId(request.broker_id), request.broker_epoch);
+        let Some(reports) = LogReport::read(&request.unknown_tags) else {
+            if self.silent.insert(from.0, from.1) != Some(from.1) {
+                self.reconsider();
+            }
+            return;
+        };
+        LogReport::write_activation(self.activation, &mut response.unknown_tags);
+        for LogReport { partition: id, leader_epoch, log } in reports {
+            if let Some((_, partition)) = offline(&self.image, id)
+                && partition.leader_epoch == leader_epoch
+                && partition.has_replica(from.0)
+                && let Some(entry) = self.entries.get_mut(&id)
+            {
+                entry.evidence.on_report(from, log);
+                self.due.insert(id);
+            }
+        }
+    }
+
+    /// When [`Self::poll`] has work.
+    pub fn next_timer(&self, image: &Image) -> Option<Instant> {
+        match self.due.is_empty() && self.has_observed(image) {
+            true => self.delayed.first().map(|it| it.0),
+            false => Some(Instant::ZERO),
+        }
+    }
+
+    /// Decides one turn's partitions, and returns their records.
+    pub fn poll(&mut self, now: Instant, params: &Params, image: &Image) -> Vec<VersionedRecord> {
+        self.observe(params, image);
+        let mut records = Vec::new();
+        while self.delayed.first().is_some_and(|it| it.0 <= now) {
+            self.due.extend(self.delayed.pop_first().map(|it| it.1));
+        }
+        for _ in 0..ELECTIONS_PER_BATCH_MAX.count(params.tuning) {
+            let Some(id) = self.due.pop_first() else { break };
+            if image.topic(id.0).is_none() {
+                self.entries.remove(&id);
+            }
+            records.extend(self.decide(now, params, id, records.len() < LOGGED_ELECTIONS_MAX));
+        }
+        records
+    }
+
+    /// The leaders that an ElectLeaders request may elect uncleanly now.
+    pub fn unclean_choices(&self, now: Instant) -> UncleanChoices {
+        let choice = |id: &PartitionId| Some((*id, self.unclean_choice(now, *id)?));
+        self.entries.keys().filter_map(choice).collect()
+    }
+
+    /// `None` if the partition is unknown, has a leader, or has only one replica.
+    pub fn describe(&self, now: Instant, id: PartitionId) -> Option<OfflinePartition> {
+        let replicas = self.replicas(id)?.into_iter();
+        Some(OfflinePartition {
+            partition: id,
+            choice: self.unclean_choice(now, id).unwrap_or(NodeId::NONE),
+            replicas: replicas.map(|it| (it.id, it.was_in_sync(), it.state)).collect(),
+        })
+    }
+
+    fn has_observed(&self, image: &Image) -> bool {
+        self.image.provenance() == image.provenance()
+    }
+
+    fn observe_configs(&mut self, before: &Image) {
+        // A new controller's first image changes nothing.
+        if self.entries.is_empty() || before.topics().is_empty() {
+            return;
+        }
+        let (image, mut topics, mut is_for_all) = (&self.image, SortedSet::new(), false);
+        for it in image.configs_changed_since(before) {
+            if DURABILITY_CONFIGS
+                .iter()
+                .any(|key| image.config(&it, key) != before.config(&it, key))
+            {
+                is_for_all |= it.resource_type == ResourceType::Broker;
+                topics.extend(before.topic_id(&it.name));
+            }
+        }
+        if is_for_all || !topics.is_empty() {
+            let affected =
+                self.entries.iter_mut().filter(|it| is_for_all || topics.contains(&it.0.0));
+            affected.for_each(|(_, entry)| entry.evidence.on_reconfigured());
+        }
+    }
+
+    fn replicas(&self, id: PartitionId) -> Option<Vec<Replica>> {
+        let (_, partition) = offline(&self.image, id)?;
+        Some(self.entries.get(&id)?.evidence.replicas(&self.image, partition, &self.silent))
+    }
+
+    fn decide(
+        &mut self,
+        now: Instant,
+        params: &Params,
+        id: PartitionId,
+        is_logged: bool,
+    ) -> Option<VersionedRecord> {
+        let replicas = self.replicas(id)?;
+        let ((topic, partition), entry) = (offline(&self.image, id)?, self.entries.get_mut(&id)?);
+        let is_loading = replicas.iter().any(|it| it.state == ReplicaState::Loading);
+        entry.loading_since = is_loading.then(|| entry.loading_since.unwrap_or(now));
+        let mut change = PartitionChange::new(params, &self.image, topic, id.1, partition);
+        if let Some(lost) = entry.evidence.lost_candidate(partition) {
+            change.disqualify(lost);
+            return change.versioned();
+        }
+        let choice = choice::choose(&replicas, change.election == Election::Unclean, self.timeout);
+        entry.electable_since = choice.map(|_| entry.electable_since.unwrap_or(now));
+        let choice = choice?;
+        let at = entry.electable_since? + choice.delay;
+        if now < at {
+            self.delayed.insert((at, id));
+            return None;
+        }
+        let (leader, is_complete) = (choice.leader, choice.is_complete);
+        if is_logged && !(is_complete && partition.elr.contains(&leader)) {
+            let ends = replicas.iter().map(|it| match it.state.log() {
+                Some(log) => format!("{}:{}", it.id, log.end),
+                None => format!("{}:unknown", it.id),
+            });
+            tracing::info!(
+                partition = %format_args!("{}-{}", topic.name, id.1), %leader, is_complete,
+                end_offsets = %Vec::from_iter(ends).join(","),
+                "electing the replica with the best log"
+            );
+        }
+        change.election = Election::Chosen { leader, is_complete };
+        change.versioned()
+    }
+
+    /// It waits for the reports of running brokers, unless there is nothing to compare.
+    fn unclean_choice(&self, now: Instant, id: PartitionId) -> Option<NodeId> {
+        let mut replicas = self.replicas(id)?;
+        replicas.retain(|it| it.state != ReplicaState::Absent);
+        if let [only] = &replicas[..] {
+            return Some(only.id);
+        }
+        let is_overdue =
+            self.entries.get(&id)?.loading_since.is_some_and(|it| it + self.timeout <= now);
+        let is_known = is_overdue || replicas.iter().all(|it| it.state != ReplicaState::Loading);
+        choice::best(&replicas).filter(|_| is_known).map(|it| it.id)
+    }
+}
+
+fn offline(image: &Image, (topic, index): PartitionId) -> Option<(&Topic, &Partition)> {
+    let topic = image.topic(topic)?;
+    Some((topic, topic.partition(index).filter(|it| it.awaits_log_reports())?))
+}

@@ -1,0 +1,28 @@
+//! The encoding that Corelane's own tagged fields share.
+
+use base::wire::{Reader, UnknownTags, Writer};
+
+/// A reader of the field, which accepts `elements_max` array elements in total.
+pub(crate) fn find(tags: &UnknownTags, tag: u32, elements_max: usize) -> Option<Reader> {
+    let mut reader = Reader::new(tags.0.iter().find(|it| it.0 == tag)?.1.clone());
+    reader.limit_elements(elements_max);
+    Some(reader)
+}
+
+/// Keeps the tags in ascending order.
+pub(crate) fn add(tags: &mut UnknownTags, tag: u32, writer: Writer) {
+    let value = writer.into_bytes().expect("the strings and arrays are short");
+    tags.0.insert(tags.0.partition_point(|it| it.0 < tag), (tag, value));
+}
+
+/// `all` has the variants in the order of their declaration.
+pub(crate) fn variant<T: Copy>(reader: &mut Reader, all: [T; 3]) -> Option<T> {
+    all.get(reader.unsigned_varint().ok()? as usize).copied()
+}
+
+pub(crate) fn array<T>(
+    reader: &mut Reader,
+    element: impl Fn(&mut Reader) -> Option<T>,
+) -> Option<Vec<T>> {
+    (0..reader.array(true, "elements").ok()?).map(|_| element(reader)).collect()
+}
