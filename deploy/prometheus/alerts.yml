@@ -116,6 +116,13 @@ groups:
         annotations:
           summary: "Replicas are out of sync. Look for a stopped or slow broker."
 
+      - alert: CorelaneReplicaDamaged
+        expr: corelane_damaged_replicas > 0 or increase(corelane_replica_damages_total[1h]) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has found corrupt or missing records."
+
       - alert: CorelaneLogDirectoryOffline
         expr: |-
           kafka_log_logmanager_offlinelogdirectorycount > 0

@@ -197,6 +197,44 @@ impl OpenFile {
         self.read_with(0, buffer, position, length)
     }
 
+    /// Like [`Self::read`], but bypasses the page cache. Afterwards the file must be read in no
+    /// other way. Without `O_DIRECT`, a range that was not cached is evicted again.
+    ///
+    /// # Errors
+    /// The file system's error.
+    pub fn read_uncached(
+        &self,
+        buffer: &mut BytesMut,
+        position: u64,
+        length: usize,
+    ) -> io::Result<usize> {
+        let skipped = (position % DIRECT_ALIGNMENT as u64) as usize;
+        let span = (skipped + length).next_multiple_of(DIRECT_ALIGNMENT);
+        let mut aligned = BytesMut::with_capacity(span + DIRECT_ALIGNMENT);
+        let padding = aligned.as_ptr().addr().wrapping_neg() % DIRECT_ALIGNMENT;
+        aligned.resize(padding, 0);
+        let flags = rustix::fs::fcntl_getfl(&*self.file)?;
+        let direct = fcntl_setfl(&*self.file, flags | OFlags::DIRECT).map_err(io::Error::from);
+        match direct.and_then(|()| self.read(&mut aligned, position - skipped as u64, span)) {
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
+                fcntl_setfl(&*self.file, flags - OFlags::DIRECT)?;
+                let was_cold = self.residency(position, length as u64) == Residency::Cold;
+                let read = self.read(buffer, position, length)?;
+                if was_cold {
+                    self.advise(position, length as u64, io_api::Advice::DontNeed);
+                }
+                Ok(read)
+            }
+            result => {
+                let read = result?.saturating_sub(skipped).min(length);
+                buffer.extend_from_slice(
+                    aligned.get(padding + skipped..).map_or(&[], |it| &it[..read]),
+                );
+                Ok(read)
+            }
+        }
+    }
+
     /// Fails with `Unsupported` if the file system lacks one of the flags.
     fn read_with(
         &self,

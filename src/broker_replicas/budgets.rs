@@ -3,7 +3,7 @@
 mod disk_load;
 mod logs;
 
-use base::{Burst, Duration, SharedMemory, SharedRate};
+use base::{Burst, Duration, Instant, SharedMemory, SharedRate};
 use config::BrokerConfig;
 use network::{LogLimits, NodeUsage, RequestMemory};
 use tiering::TaskBudgets;
@@ -60,6 +60,10 @@ pub struct Budgets {
     pub follower_throttle: SharedRate,
     /// `replica.alter.log.dirs.io.max.bytes.per.second`.
     pub directory_moves: SharedRate,
+    /// `corelane.log.scrub.rate`.
+    pub(crate) scrub: SharedRate,
+    /// Other checks and repairs, which get what one cold reader is guaranteed.
+    pub(crate) repairs: SharedRate,
     /// `max.incremental.fetch.session.cache.slots`.
     pub fetch_sessions: FetchCache,
     /// Partitions in the sessions that the broker keeps for consumers without one.
@@ -104,11 +108,19 @@ impl Budgets {
             leader_throttle: SharedRate::default(),
             follower_throttle: SharedRate::default(),
             directory_moves: SharedRate::new(Burst::Saved(MOVE_SAVINGS)),
+            scrub: fixed_rate(settings.corelane_log_scrub_rate),
+            repairs: fixed_rate(settings.corelane_cold_read_min_rate),
             remote_tasks: remote_tasks(resources),
             remote_reads: remote_reads(resources).with_windows(windows.clone()),
             windows,
         }
     }
+}
+
+fn fixed_rate(bytes_per_second: i64) -> SharedRate {
+    let rate = SharedRate::default();
+    rate.set_rate(Instant::ZERO, Some(bytes_per_second as f64));
+    rate
 }
 
 fn remote_tasks(resources: Resources<'_>) -> TaskBudgets {

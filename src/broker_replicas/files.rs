@@ -25,6 +25,10 @@ pub enum FileStep {
     /// A request's query for the disk space of the log directory with this index.
     Space(Token, u16),
     Tiering(TieringStep),
+    /// A read that checks a segment.
+    Check {
+        is_scrub: bool,
+    },
 }
 
 /// A file effect for the remote log metadata.

@@ -67,6 +67,8 @@ pub struct LogDir {
     pub replicas: usize,
     /// Its current replicas if it is full, and otherwise none.
     pub blocked: SortedSet<PartitionId>,
+    /// Its replicas with corrupt or missing records.
+    pub damaged: SortedSet<PartitionId>,
 }
 
 /// A broker that is registered or has replicas.
@@ -111,6 +113,7 @@ enum Kind {
     UnreachableBroker,
     OfflineDirectory,
     FullDirectory,
+    DamagedReplica,
     UnderReplicated,
     DownBroker,
     LaggingVoter,
@@ -184,6 +187,9 @@ impl LogDir {
     /// The tagged field of DescribeLogDirs by which Corelane marks a full directory. Other clients
     /// skip it, and Kafka counts its tags from 0.
     pub const FULL_TAG: u32 = 10_406;
+    /// The tagged field of a partition there: an INT8 that is 1 if the replica is damaged, and 0 if
+    /// it only has pending checks.
+    pub const DAMAGE_TAG: u32 = 10_408;
 }
 
 impl Nodes {
@@ -254,6 +260,14 @@ impl Nodes {
         for (id, broker) in &self.brokers {
             match broker {
                 BrokerHealth::Up(directories) => {
+                    let mut damaged = Examples::default();
+                    for (topic, index) in directories.iter().flat_map(|it| &it.damaged) {
+                        damaged.add(topic, *index);
+                    }
+                    if damaged.count > 0 {
+                        let Problem { kind, message } = damaged.problem(Kind::DamagedReplica);
+                        add(kind, format!("broker {id} has {message}"));
+                    }
                     for it in directories.iter().filter(|it| !it.is_online || it.is_full) {
                         let (kind, state) = match it.is_online {
                             true => (Kind::FullDirectory, "full"),
@@ -305,6 +319,7 @@ impl Assessment {
             Kind::OfflineDirectory => "Log directory offline".to_owned(),
             Kind::FullDirectory => "Log directory full".to_owned(),
             Kind::UnderReplicated => "Under-replicated".to_owned(),
+            Kind::DamagedReplica => "Damaged replicas".to_owned(),
             Kind::DownBroker => format!("{count} down"),
             Kind::LaggingVoter => "Controller down".to_owned(),
         }
@@ -335,6 +350,7 @@ impl Examples {
             Kind::Offline => "without a reachable leader",
             Kind::UnderMinIsr => "below min.insync.replicas",
             Kind::FullLeader => "with a leader on a full disk",
+            Kind::DamagedReplica => "with a damaged log",
             _ => "under-replicated",
         };
         let names = self.own.iter().chain(&self.internal).take(EXAMPLES_MAX);

@@ -2,6 +2,7 @@
 //!
 //! `selection` decides whether a log is due. `round` takes the segments through their stages,
 //! `scan` processes the batches that it reads, and the other modules decide about single records.
+//! A round also installs the replacement of a damaged segment, which `patch` writes.
 
 mod budget;
 mod filter;
@@ -9,6 +10,7 @@ mod key;
 mod offset_map;
 mod ordered;
 mod output;
+mod patch;
 mod round;
 mod scan;
 mod selection;
@@ -24,6 +26,7 @@ use records::{BatchHeader, HEADER_BYTES};
 use crate::aborted::Aborted;
 use crate::config::LogConfig;
 use crate::deleter::SegmentDeleter;
+use crate::integrity::Integrity;
 use crate::producers::Producers;
 use crate::sealer::Sealer;
 use crate::searcher::Searcher;
@@ -37,6 +40,8 @@ pub(crate) use key::{KeyHash, KeyHasher};
 pub(crate) use offset_map::OffsetMap;
 pub(crate) use ordered::{Corruption, KeyedRecord, Ordered, OrderedKeys, check_offsets};
 pub(crate) use output::CleanedSegment;
+pub use patch::CopiedBatches;
+pub(crate) use patch::{Patch, is_intact};
 pub(crate) use transactions::{Fate, OpenTransactions};
 
 use round::Round;
@@ -95,6 +100,7 @@ pub(crate) struct CleanerContext<'a> {
     pub(crate) deleter: &'a mut SegmentDeleter,
     pub(crate) searcher: &'a mut Searcher,
     pub(crate) tail: &'a mut Tail,
+    pub(crate) integrity: &'a mut Integrity,
     pub(crate) is_log_deleted: bool,
 }
 
@@ -204,6 +210,34 @@ impl Cleaner {
         self.advance(now, cx, out, events);
     }
 
+    /// Starts a round that replaces one damaged segment.
+    pub(crate) fn repair(
+        &mut self,
+        now: Now,
+        patch: Patch,
+        rate: SharedRate,
+        out: &mut LogEffects,
+    ) {
+        // The other replica may have records that were already compacted here.
+        self.truncate_to(patch.remaining.start);
+        self.round = Some(Box::new(Round::repairing(now, patch, rate, out)));
+    }
+
+    pub(crate) fn is_repairing(&self) -> bool {
+        self.round.as_ref().is_some_and(|round| round.is_repair())
+    }
+
+    pub(crate) fn waiting_patch(&self) -> Option<&Patch> {
+        self.round.as_ref()?.waiting_patch()
+    }
+
+    /// [`Self::advance`] must follow.
+    pub(crate) fn supply(&mut self, cx: &CleanerContext<'_>, batches: CopiedBatches) {
+        if let Some(patch) = self.round.as_mut().and_then(|round| round.patch_mut()) {
+            patch.supply(cx, batches, self.first_dirty.is_some());
+        }
+    }
+
     /// Takes an outcome of the round. [`Self::advance`] follows, unless the log fails.
     pub(crate) fn on_file(
         &mut self,
@@ -224,7 +258,10 @@ impl Cleaner {
     ) {
         let Some(round) = &mut self.round else { return };
         let is_finished = round.advance(now, cx, out);
-        self.uncleanable = round.take_uncleanable().or(self.uncleanable);
+        if let Some(base) = round.take_uncleanable() {
+            self.uncleanable = Some(base);
+            cx.integrity.suspects.insert(base);
+        }
         if is_finished {
             let first_dirty = round.report(cx.segments);
             (self.first_dirty, self.round) = (first_dirty.or(self.first_dirty), None);

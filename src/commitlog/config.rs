@@ -42,6 +42,10 @@ pub struct LogConfig {
     pub tiering: Tiering,
     /// Whether the broker has remote storage, so that the topic can be tiered at any time.
     pub may_become_tiered: bool,
+    /// `remote.log.delete.on.disable`, without which tiering cannot have been turned off.
+    pub may_have_been_tiered: bool,
+    /// Whether other replicas can restore missing segments. See [`crate::Log::set_replicated`].
+    pub is_replicated: bool,
     /// The sizes of its reads and slices of work. They are fixed when the log opens.
     pub tuning: Tuning,
 }
@@ -92,6 +96,8 @@ impl Default for LogConfig {
             producer_id_expiration_ms: 24 * 3600 * 1000,
             tiering: Tiering::Off,
             may_become_tiered: false,
+            may_have_been_tiered: false,
+            is_replicated: false,
             tuning: Tuning::DEFAULT,
         }
     }

@@ -5,12 +5,14 @@
 
 mod append;
 mod caches;
+mod checks;
 mod future_replica;
 mod group_commit;
 mod invariants;
 mod maintenance;
 mod operations;
 mod read;
+mod repair;
 mod tiering;
 
 use base::{Instant, LeaderEpoch, Now, Offset, TopicId, TopicPartition};
@@ -26,6 +28,7 @@ use crate::deleter::SegmentDeleter;
 use crate::epoch_cache::EpochCache;
 use crate::eviction::Eviction;
 use crate::index_writer::IndexWriter;
+use crate::integrity::Integrity;
 use crate::lifecycle::{Deletion, Input, Lifecycle, LogState, Operation};
 use crate::producers::Producers;
 use crate::recovery::Recovery;
@@ -43,6 +46,7 @@ pub use append::{AppendError, AppendInfo};
 pub use future_replica::{CopyPosition, CopyRead};
 pub use maintenance::OffsetOutOfRange;
 use maintenance::Pacing;
+pub use repair::ReplicaCopy;
 pub use tiering::{ClosedSegment, NextSegment};
 
 /// A level of durability for the records below an offset.
@@ -77,6 +81,7 @@ pub struct Log {
     cache_allowance: CacheAllowance,
     searcher: Searcher,
     cleaner: Cleaner,
+    integrity: Integrity,
     deleter: SegmentDeleter,
     pacing: Pacing,
     eviction: Eviction,
@@ -145,6 +150,7 @@ impl Log {
             cache_allowance: CacheAllowance::new(None, tuning),
             searcher: Searcher::new(tuning),
             cleaner: Cleaner::default(),
+            integrity: Integrity::default(),
             deleter: SegmentDeleter::default(),
             pacing: Pacing::Off,
             eviction: Eviction::default(),
@@ -188,13 +194,7 @@ impl Log {
             Step::Index => self.on_index_written(outcome.done(), out),
             Step::TransactionIndex(base) => self.on_aborted_written(now, base, outcome.done(), out),
             Step::Epochs => self.on_epochs_written(now, outcome.done(), out),
-            Step::Search(token) => {
-                let (read, is_deleted) = ((token, outcome.read()), self.lifecycle.is_deleted());
-                self.searcher
-                    .on_read(&mut self.segments, read, is_deleted, out, events)
-                    .map(|()| self.limit_caches())
-                    .map_err(Failure::Io)
-            }
+            Step::Search(token) => self.on_search_read(token, outcome.read(), out, events),
             Step::Upload => self.on_upload_read(now, outcome.read(), out, events),
             Step::Clean => self.on_cleaning(now, outcome, out, events),
             Step::FirstTimestamp => self
@@ -277,6 +277,7 @@ impl Log {
         self.searcher = Searcher::new(self.segments.tuning());
         self.uploads = UploadLoader::default();
         self.cleaner.abandon();
+        self.integrity = Integrity::default();
         self.deleter.abandon();
         self.retry_at = None;
     }
@@ -316,10 +317,11 @@ impl Log {
 
     /// Applies new settings. The log keeps the tuning with which it was created.
     pub fn set_config(&mut self, config: LogConfig) {
-        if !config.compact {
+        if !config.compact && !self.is_repairing() {
             self.cleaner.abort();
         }
-        self.config = LogConfig { tuning: self.config.tuning, ..config };
+        let LogConfig { tuning, is_replicated, .. } = self.config;
+        self.config = LogConfig { tuning, is_replicated, ..config };
         if self.state() == LogState::Open {
             self.apply_tiering_config();
         }

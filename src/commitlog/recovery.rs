@@ -9,6 +9,7 @@ mod completion;
 mod gap;
 mod indexes;
 mod listing;
+mod missing;
 mod producers;
 mod rebuild;
 mod remote;
@@ -19,7 +20,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::path::PathBuf;
 
-use base::{Now, Offset};
+use base::{Now, Offset, SortedSet};
 use bytes::Bytes;
 use io_api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult};
 use records::BatchHeader;
@@ -72,6 +73,8 @@ pub(crate) struct Recovered {
     pub(crate) flushed_end_offset: Offset,
     /// Files that were renamed to `.deleted`, and must be unlinked later.
     pub(crate) deleted_files: Vec<FileRef>,
+    /// The segments that must be checked for a gap after them.
+    pub(crate) unchecked_ends: SortedSet<Offset>,
     pub(crate) cases: Cases,
 }
 
@@ -113,6 +116,10 @@ pub(crate) struct Recovery {
     deleted_files: Vec<FileRef>,
     /// Files to remove before the log opens, because a new segment could reuse their names.
     leftovers: Vec<String>,
+    /// The base offsets of indexes without a segment.
+    orphans: SortedSet<Offset>,
+    /// The log start offset, if it stays although its segment may be missing.
+    kept_start: Option<Offset>,
     /// Whether changes are in progress that must be durable before the log is open.
     must_sync_directory: bool,
     cases: Cases,
@@ -258,6 +265,8 @@ impl Recovery {
             recovered: Vec::new(),
             deleted_files: Vec::new(),
             leftovers: Vec::new(),
+            orphans: SortedSet::new(),
+            kept_start: None,
             must_sync_directory: false,
             cases: Cases::default(),
         }

@@ -136,6 +136,8 @@ pub enum LogEvent {
     },
     /// A call that returned [`crate::NextSegment::Loading`] can be repeated.
     SegmentPrepared,
+    /// The owner queues this itself, when the log has due checks or damage.
+    NeedsCare,
     /// A cleaning round has ended.
     Cleaned {
         /// Whether the first dirty offset has advanced, so that another round may be due.

@@ -10,6 +10,7 @@ mod indexes;
 mod journal;
 mod legacy_messages;
 mod lifecycle;
+mod repair;
 mod rolls;
 mod slices;
 mod tiering;

@@ -137,6 +137,8 @@ simple_settings! {
     corelane_fast_fencing_enable: bool = "corelane.fast.fencing.enable",
     corelane_io_backend: Option<String> = "corelane.io.backend",
     corelane_log_dir_reserve_bytes: i64 = "corelane.log.dir.reserve.bytes",
+    corelane_log_scrub_interval_ms: i64 = "corelane.log.scrub.interval.ms",
+    corelane_log_scrub_rate: i64 = "corelane.log.scrub.rate",
     corelane_quorum_cores: CountOrAuto = "corelane.quorum.cores",
     corelane_remote_fetch_cache_bytes: i64 = "corelane.remote.fetch.cache.bytes",
     corelane_replica_streaming_enable: bool = "corelane.replica.streaming.enable",

@@ -62,6 +62,8 @@ impl PartitionConfig {
             producer_id_expiration_ms: i64::from(broker.simple.producer_id_expiration_ms),
             tiering: if has_remote_storage { tiering_of(config) } else { Tiering::Off },
             may_become_tiered: has_remote_storage,
+            may_have_been_tiered: config.remote_log_delete_on_disable,
+            is_replicated: false,
             tuning: Tuning::DEFAULT,
         };
         Self {

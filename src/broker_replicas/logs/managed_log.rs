@@ -52,6 +52,10 @@ pub struct ManagedLog {
     /// The highest offset that the checkpoints found at startup may still hold for this log. After
     /// a clean shutdown that is its end.
     stale_checkpoint: Offset,
+    /// Committed records up to here were durable in this log, and were gone when it opened.
+    lost_end: Option<Offset>,
+    /// Whether its current damage is counted in the metrics.
+    pub(super) is_damage_counted: bool,
 }
 
 /// The highest offsets that may be checkpointed while a truncation waits or runs.
@@ -112,6 +116,8 @@ impl ManagedLog {
             is_paused: false,
             is_overdue: false,
             truncation: None,
+            lost_end: None,
+            is_damage_counted: false,
             stale_checkpoint: match stored {
                 StoredLog::Existing(found, high_watermark) => {
                     let compacted_end = found.first_dirty.unwrap_or_default();
@@ -238,6 +244,10 @@ impl ManagedLog {
 
     /// Starts from the checkpointed high watermark.
     pub(super) fn on_opened(&mut self) {
+        if let Some(StoredLog::Existing(found, committed)) = self.stored {
+            let durable = if found.clean_shutdown { committed } else { found.recovery_point };
+            self.lost_end = Some(committed.min(durable)).filter(|it| *it > self.end_offset());
+        }
         let checkpointed = match self.stored.take() {
             Some(StoredLog::Existing(_, high_watermark)) => high_watermark,
             _ => Offset(0),
@@ -289,9 +299,32 @@ impl ManagedLog {
             partition: self.partition().clone(),
             recovery_point: recovery_point.min(highest_point),
             log_start_offset: limit(log_start_offset),
-            high_watermark: limit(high_watermark),
+            // The next start must still know what is lost.
+            high_watermark: limit(high_watermark.max(self.lost_end.unwrap_or_default())),
             first_dirty: self.first_dirty_offset().map(limit),
         })
+    }
+}
+
+/// Damage.
+impl ManagedLog {
+    /// Whether records are corrupt or missing, or are being repaired.
+    pub fn is_damaged(&self) -> bool {
+        self.has_damaged_segments() || self.is_repairing() || self.lost_end.is_some()
+    }
+
+    /// Where the log has ended before it lost committed records, until it is in sync again.
+    pub(crate) fn lost_end(&self) -> Option<Offset> {
+        self.lost_end
+    }
+
+    pub(crate) fn forget_lost_end(&mut self) {
+        self.lost_end = None;
+    }
+
+    #[inline]
+    pub(super) fn needs_care(&self) -> bool {
+        self.is_damaged() || self.has_due_checks() || self.is_damage_counted
     }
 }
 

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use base::{
     Instant, Loan, LogRateLimiter, Map, MemoryWaiter, Offset, Random, SortedSet, Token, Uuid,
 };
-use commitlog::{Case, Cases, FoundTimestamp, LogEvent, LogState, RestartPoint, Ticket};
+use commitlog::{
+    Case, Cases, CopiedBatches, FoundTimestamp, LogEvent, LogState, RestartPoint, Ticket,
+};
 use config::SimpleSettings;
 use io_api::{FileOutcome, IoError};
 use protocol::ErrorCode;
@@ -81,6 +83,10 @@ pub enum ReplicaEvent {
     FollowerAppendFailed(PartitionKey),
     /// A follower's fetch position may have changed for another reason than an append.
     FollowerChanged(PartitionKey),
+    /// A log has due checks or damage, or no longer has.
+    NeedsCare(PartitionKey),
+    /// The leader has sent records that this follower cannot append.
+    CopyRejected(PartitionKey),
     /// Every log has closed or failed to close.
     AllClosed,
     /// A write to this log directory did not fit.
@@ -225,6 +231,24 @@ impl LogManager {
         tracing::info!(%partition, %log_end, %log_start, %offset, "skipping remote records");
         let extent = Extent::Restart(Box::new(point));
         self.start_truncation(cx, Truncation { token, offset: log_start, extent });
+    }
+
+    /// See [`commitlog::Log::start_repair`]. Returns whether the repair runs.
+    pub(crate) fn start_repair(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        start: (Offset, Option<&CopiedBatches>),
+    ) -> bool {
+        let rate = cx.setup.budgets.repairs.clone();
+        self.logs
+            .run(cx, token, |log, now, effects, _| log.start_repair(now, start, rate, effects));
+        let is_repairing = self.logs[token].is_repairing();
+        if is_repairing {
+            // A move has a position in the old segment.
+            self.futures.restart(cx, &mut self.logs, token);
+        }
+        is_repairing
     }
 
     fn start_truncation(&mut self, cx: &mut Context<'_>, truncation: Truncation) {
@@ -612,6 +636,7 @@ impl LogManager {
                 self.logs.set_loading(token, false);
                 return Some(LogUpdate::Truncated);
             }
+            LogEvent::NeedsCare => return self.on_care_needed(token),
             LogEvent::Renamed => self.release_name(token),
             // A shutdown does not wait for disk space.
             LogEvent::DeletionDelayed => self.on_closed(token),
@@ -646,6 +671,14 @@ impl LogManager {
             LogEvent::Truncated { .. } => {}
         }
         None
+    }
+
+    fn on_care_needed(&mut self, token: Token) -> Option<LogUpdate> {
+        self.logs.count_damage(token);
+        let log = &self.logs[token];
+        self.events.push(ReplicaEvent::NeedsCare(log.key()));
+        // An upload may have waited.
+        (log.is_tiered() && !log.awaits_repair()).then_some(LogUpdate::SegmentPrepared)
     }
 
     fn on_move_event(&mut self, cx: &mut Context<'_>, token: Token, event: MoveEvent) {
@@ -758,7 +791,17 @@ impl LogManager {
 
 fn size_of_log(log: &ManagedLog, offset_lag: i64, is_future: bool) -> LogSize {
     let (key, directory, size_bytes) = (log.key(), log.directory(), log.size_bytes());
-    LogSize { key, directory, size_bytes, offset_lag, is_future, tiering: None }
+    let (is_damaged, is_checking) = (log.is_damaged(), log.has_due_checks());
+    LogSize {
+        key,
+        directory,
+        size_bytes,
+        offset_lag,
+        is_future,
+        is_damaged,
+        is_checking,
+        tiering: None,
+    }
 }
 
 fn search_error(is_corrupt: bool) -> ErrorCode {

@@ -215,6 +215,7 @@ impl Log {
             self.deleter.delete_oldest(&mut self.segments, due, out);
             self.searcher.clear_cache();
             self.aborted.truncate_from_start(self.segments[0].base);
+            self.integrity.retain(&self.segments);
         }
     }
 
@@ -297,7 +298,8 @@ impl Log {
         out: &mut LogEffects,
     ) -> Option<Cleanable> {
         let is_compacted = self.config.compact && !self.awaits_tiering_config();
-        if !is_compacted || !self.lifecycle.is_idle() || self.is_cleaning() {
+        if !is_compacted || !self.lifecycle.is_idle() || self.is_cleaning() || self.awaits_repair()
+        {
             return None;
         }
         let (cleaner, mut cx) = self.cleaner();
@@ -362,7 +364,7 @@ impl Log {
         }
     }
 
-    fn cleaner(&mut self) -> (&mut Cleaner, CleanerContext<'_>) {
+    pub(super) fn cleaner(&mut self) -> (&mut Cleaner, CleanerContext<'_>) {
         let cx = CleanerContext {
             config: &self.config,
             producers: &self.producers,
@@ -372,6 +374,7 @@ impl Log {
             deleter: &mut self.deleter,
             searcher: &mut self.searcher,
             tail: &mut self.tail,
+            integrity: &mut self.integrity,
             is_log_deleted: self.lifecycle.is_deleted(),
         };
         (&mut self.cleaner, cx)

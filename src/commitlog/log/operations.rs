@@ -144,6 +144,12 @@ impl Log {
             self.appender.assume_preallocated();
         }
         self.cleaner.truncate_to(end_offset);
+        if is_reload {
+            self.reload_damage();
+        } else {
+            self.integrity.unchecked_ends = recovered.unchecked_ends;
+            self.integrity.is_start_in_doubt = self.segments.has_remote_part();
+        }
         self.apply_tiering_config();
         let log_start_offset = self.log_start_offset();
         match is_reload {

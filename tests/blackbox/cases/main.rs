@@ -19,6 +19,7 @@ mod consumer_groups;
 mod controller;
 mod coordinator_limits;
 mod corruption;
+mod damaged_replicas;
 mod data_interchange;
 mod deployment;
 mod descriptors;
