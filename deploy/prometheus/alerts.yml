@@ -158,6 +158,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write its metadata log."
 
+      - alert: CorelaneClockDisagrees
+        expr: max_over_time(corelane_clock_disagrees[5m]) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} disagrees with other nodes."
+
       - alert: CorelaneTlsReloadFailed
         expr: corelane_tls_reload_failed > 0
         for: 5m

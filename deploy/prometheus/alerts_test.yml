@@ -214,6 +214,21 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'corelane_clock_disagrees{job="events", instance="a"}'
+        values: 0 1 0x58
+      - series: 'corelane_clock_disagrees{job="healthy", instance="a"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneClockDisagrees, eval_time: 10m, exp_alerts: [] }
+      - alertname: CorelaneClockDisagrees
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: events, instance: a, severity: warning }
+            exp_annotations:
+              summary: "The clock of a disagrees with other nodes."
+
+  - interval: 1m
+    input_series:
       - series: 'corelane_ready{job="events", instance="a"}'
         values: 1x60
       - series: 'corelane_ready{job="healthy", instance="a"}'

@@ -101,6 +101,8 @@ pub struct Nodes {
     pub brokers: SortedMap<i32, BrokerHealth>,
     /// The controllers.
     pub quorum: QuorumHealth,
+    /// The nodes whose clocks disagree with the others, and the milliseconds that each is ahead.
+    pub clock_skews: SortedMap<i32, i64>,
 }
 
 /// The kinds of problems. The most urgent are ordered first.
@@ -117,6 +119,7 @@ enum Kind {
     UnderReplicated,
     DownBroker,
     LaggingVoter,
+    WrongClock,
 }
 
 /// Something that is wrong with a cluster.
@@ -196,7 +199,7 @@ impl Nodes {
     /// For a caller that has only the metadata, and takes these brokers to be up.
     pub fn of_unfenced(brokers: Vec<i32>) -> Self {
         let brokers = brokers.into_iter().map(|id| (id, BrokerHealth::Up(Vec::new())));
-        Self { brokers: brokers.collect(), quorum: QuorumHealth::Unknown }
+        Self { brokers: brokers.collect(), ..Self::default() }
     }
 
     /// Counts a partition's replicas. `online_isr` omits those in offline directories. A dead
@@ -280,6 +283,14 @@ impl Nodes {
                 BrokerHealth::Down => add(Kind::DownBroker, format!("broker {id} is down")),
             }
         }
+        for (id, ahead_ms) in &self.clock_skews {
+            let side = if *ahead_ms < 0 { "behind" } else { "ahead of" };
+            let seconds = (ahead_ms.unsigned_abs() + 500) / 1_000;
+            add(
+                Kind::WrongClock,
+                format!("the clock of node {id} is {seconds} s {side} the others"),
+            );
+        }
         problems
     }
 }
@@ -322,6 +333,7 @@ impl Assessment {
             Kind::DamagedReplica => "Damaged replicas".to_owned(),
             Kind::DownBroker => format!("{count} down"),
             Kind::LaggingVoter => "Controller down".to_owned(),
+            Kind::WrongClock => "Clocks disagree".to_owned(),
         }
     }
 }
@@ -371,7 +383,7 @@ mod tests {
         let mut brokers = SortedMap::from([1, 2, 3].map(|id| (id, BrokerHealth::Up(Vec::new()))));
         brokers.insert(4, BrokerHealth::Unreachable("broker 4: refused".to_owned()));
         brokers.insert(5, BrokerHealth::Down);
-        Nodes { brokers, quorum: QuorumHealth::Led(Vec::new()) }
+        Nodes { brokers, quorum: QuorumHealth::Led(Vec::new()), ..Nodes::default() }
     }
 
     #[test]

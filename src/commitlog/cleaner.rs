@@ -18,7 +18,7 @@ mod selection;
 mod tests;
 mod transactions;
 
-use base::{Instant, Loan, Now, Offset, SharedRate};
+use base::{ExpiryGuard, Instant, Loan, Now, Offset, SharedRate};
 use bytes::Bytes;
 use io_api::{FileEffect, FileOutcome, IoError, IoResult};
 use records::{BatchHeader, HEADER_BYTES};
@@ -92,6 +92,7 @@ pub(crate) struct Cleaner {
 
 /// The components that cleaning reads, or updates when it replaces segments.
 pub(crate) struct CleanerContext<'a> {
+    pub(crate) expiry: ExpiryGuard,
     pub(crate) config: &'a LogConfig,
     pub(crate) producers: &'a Producers,
     pub(crate) sealer: &'a Sealer,
@@ -206,7 +207,8 @@ impl Cleaner {
             end == 0 || dirty.end <= up_to.min(cx.sealer.sealed_end(cx.segments)),
             "compaction covers only sealed segments below the last stable offset"
         );
-        self.round = Some(Box::new(Round::new(now, cx.segments, dirty, high_watermark, limits)));
+        self.round =
+            Some(Box::new(Round::new(now, cx.expiry, cx.segments, dirty, high_watermark, limits)));
         self.advance(now, cx, out, events);
     }
 

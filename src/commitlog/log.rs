@@ -15,7 +15,7 @@ mod read;
 mod repair;
 mod tiering;
 
-use base::{Instant, LeaderEpoch, Now, Offset, TopicId, TopicPartition};
+use base::{ExpiryGuard, Instant, LeaderEpoch, Now, Offset, TopicId, TopicPartition};
 use io_api::{FileOutcome, IoError, IoErrorKind};
 
 use crate::aborted::Aborted;
@@ -84,6 +84,7 @@ pub struct Log {
     integrity: Integrity,
     deleter: SegmentDeleter,
     pacing: Pacing,
+    expiry: ExpiryGuard,
     eviction: Eviction,
     uploads: UploadLoader,
     highest_remote: Option<Offset>,
@@ -153,6 +154,7 @@ impl Log {
             integrity: Integrity::default(),
             deleter: SegmentDeleter::default(),
             pacing: Pacing::Off,
+            expiry: ExpiryGuard::Off,
             eviction: Eviction::default(),
             uploads: UploadLoader::default(),
             highest_remote: None,

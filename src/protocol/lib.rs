@@ -10,6 +10,7 @@
 #![deny(clippy::indexing_slicing)]
 
 mod api_key;
+pub mod clocks;
 mod coordinator;
 mod error_code;
 mod families;

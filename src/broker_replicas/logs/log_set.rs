@@ -270,6 +270,7 @@ impl LogSet {
         let mut log = open(&mut self.new_effects);
         log.set_space(self.space(log.directory()));
         log.pace_maintenance();
+        log.guard_expiry(cx.expiry_guard());
         log.share_cache_memory(&cx.setup.budgets.logs.caches);
         if log.is_opening_existing() {
             *self.opened_existing.entry(log.directory()).or_default() += 1;

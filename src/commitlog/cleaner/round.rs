@@ -18,7 +18,7 @@
 
 use std::ops::Range;
 
-use base::{Duration, Instant, Now, Offset, SharedRate};
+use base::{Duration, ExpiryGuard, Instant, Now, Offset, SharedRate};
 use bytes::Bytes;
 use io_api::{FileEffect, FileOutcome, FileRef, FileSlice, IoErrorKind, Tunable};
 
@@ -105,6 +105,7 @@ struct Swapped {
 impl Round {
     pub(super) fn new(
         now: Now,
+        expiry: ExpiryGuard,
         segments: &Segments,
         dirty: Range<Offset>,
         high_watermark: Offset,
@@ -113,7 +114,7 @@ impl Round {
         let (partition, first_dirty, limit) = (segments.partition(), dirty.start, dirty.end);
         tracing::info!(%partition, %first_dirty, %limit, "compaction started");
         let first = segments[segments.index_containing(first_dirty)].base;
-        let scan = Scan::new(now, first, dirty, high_watermark, &limits);
+        let scan = Scan::new(now, expiry, first, dirty, high_watermark, &limits);
         Self::in_stage(now, scan, Stage::Mapping(Cursor::at(segments, first)), limits)
     }
 
@@ -127,7 +128,7 @@ impl Round {
         let (base, rate) = (patch.remaining.start, Some(rate));
         let limits =
             CleaningLimits { map_bytes: 0, map_load_factor: 0.5, loan: None, rate, hash_seed: 0 };
-        let scan = Scan::new(now, base, base..base, base, &limits);
+        let scan = Scan::new(now, ExpiryGuard::Paused, base, base..base, base, &limits);
         patch.output.create_files(STEP, out);
         Self {
             outstanding: 1,

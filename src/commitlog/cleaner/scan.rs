@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use base::{Map, Now, Offset, ProducerId};
+use base::{ExpiryGuard, Map, Now, Offset, ProducerId};
 use bytes::Bytes;
 use io_api::Tunable;
 use records::{Batch, BatchHeader, HEADER_BYTES, StoredBatch};
@@ -21,7 +21,8 @@ const TURN_PLAIN_BYTES: Tunable = Tunable::new("cleaner turn", 30, 256 << 10);
 
 #[derive(Debug)]
 pub(super) struct Scan {
-    started_ms: i64,
+    started: Now,
+    expiry: ExpiryGuard,
     /// The offsets whose keys are mapped. No segment at or after the end is cleaned. A full map or
     /// a corrupt segment lowers the end.
     dirty: Range<Offset>,
@@ -98,6 +99,7 @@ impl Cursor {
 impl Scan {
     pub(super) fn new(
         now: Now,
+        expiry: ExpiryGuard,
         first_segment: Offset,
         dirty: Range<Offset>,
         high_watermark: Offset,
@@ -105,7 +107,8 @@ impl Scan {
     ) -> Self {
         let records_max = u64::try_from(dirty.end.0 - dirty.start.0).unwrap_or(0);
         Self {
-            started_ms: now.wall_ms,
+            started: now,
+            expiry,
             dirty,
             high_watermark,
             hash_seed: limits.hash_seed,
@@ -265,8 +268,11 @@ impl Scan {
     ) -> Result<Option<Work>, String> {
         let filter = Filter {
             map: &self.map,
-            now_ms: self.started_ms,
-            delete_retention_ms: cx.config.delete_retention_ms,
+            now_ms: self.expiry.earliest_ms(self.started),
+            new_horizon: self
+                .expiry
+                .latest_ms(self.started)
+                .map(|it| it.saturating_add(cx.config.delete_retention_ms)),
             last_records: &output.last_records,
             high_watermark: self.high_watermark,
         };

@@ -160,12 +160,12 @@ impl Log {
 
     /// A producer has last written no later than the segment with its last record was modified.
     fn load_producers(&mut self, now: Now, mut producers: Producers) {
-        producers.estimate_write_times(&self.producers, |offset| {
+        producers.estimate_write_times(now.wall_ms, &self.producers, |offset| {
             let modified_ms = self.segments[self.segments.index_containing(offset)].modified_ms;
             // Some tools reset the times of the files that they copy.
             if modified_ms > 0 { modified_ms.min(now.wall_ms) } else { now.wall_ms }
         });
-        producers.expire(now.wall_ms, self.config.producer_id_expiration_ms);
+        producers.expire(self.expiry.earliest_ms(now), self.config.producer_id_expiration_ms);
         self.producers = producers;
     }
 }

@@ -342,7 +342,7 @@ impl Log {
         up_to: Offset,
         out: &mut LogEffects,
     ) {
-        let expired = retention::expired_count(now, &self.segments, limits);
+        let expired = retention::expired_count(now, self.expiry, &self.segments, limits);
         let (active, end) = (self.segments.active().base, self.end_offset());
         let mut limit = self.copied_end().min(up_to).min(self.sealer.sealed_end(&self.segments));
         // Without the segments, recovery could not restore an epoch that the file lacks.

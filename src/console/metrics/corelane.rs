@@ -61,6 +61,7 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History, pr
     stages(out, sample);
     followers(out, sample);
     quorum_lag(out, sample);
+    clock(out, sample);
     disks(out, sample);
     super::moves::write(out, sample);
     if !sample.node.data.is_empty() {
@@ -163,6 +164,14 @@ fn stages(out: &mut Exposition, sample: &Sample) {
         })
     });
     out.histograms("corelane_request_stage_seconds", "Request time by stage.", each.collect());
+}
+
+fn clock(out: &mut Exposition, sample: &Sample) {
+    let report = sample.node.quorum.as_ref();
+    let disagrees = report.map(|it| f64::from(u8::from(it.clock_disagrees)));
+    out.single("corelane_clock_disagrees", "1 if other nodes have another time.", disagrees);
+    let skew = report.map(|it| it.clock_skew_ms as f64 / 1e3);
+    out.single("corelane_clock_skew_seconds", "How far it is ahead of the cluster's time.", skew);
 }
 
 fn disks(out: &mut Exposition, sample: &Sample) {

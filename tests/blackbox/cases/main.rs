@@ -9,6 +9,7 @@ mod bad_input;
 mod bench;
 mod campaign;
 mod cleaning;
+mod clocks;
 mod cluster;
 mod commands;
 mod compaction;
