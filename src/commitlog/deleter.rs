@@ -163,7 +163,11 @@ impl SegmentDeleter {
 
     /// Unlinks `files` at `due`, if they have the `.deleted` suffix by then.
     pub(crate) fn schedule(&mut self, due: Instant, files: impl IntoIterator<Item = FileRef>) {
-        self.scheduled.extend(files.into_iter().map(|file| (due, file)));
+        // Earlier files are due later if `file.delete.delay.ms` was lowered since.
+        let first = self.scheduled.partition_point(|(other, _)| *other <= due);
+        for (index, file) in (first..).zip(files) {
+            self.scheduled.insert(index, (due, file));
+        }
     }
 
     /// Revokes the scheduled files that `files` will replace when they get the `.deleted` suffix.

@@ -112,3 +112,28 @@ fn a_truncation_survives_each_step_that_a_full_disk_refuses() {
         }
     }
 }
+
+#[test]
+fn a_lowered_delete_delay_applies_to_later_deletions() {
+    let config = |seconds| LogConfig {
+        segment_bytes: 100,
+        file_delete_delay: Duration::from_secs(seconds),
+        ..LogConfig::default()
+    };
+    let mut bench = Bench::create(config(0));
+    for _ in 0..4 {
+        bench.append(1, 10, 1_000).expect("there is room");
+        bench.run();
+    }
+    for (start, seconds) in [(1, 86_400), (2, 1), (3, 60)] {
+        bench.log.set_config(config(seconds));
+        bench.log.delete_records(bench.now, Offset(start), &mut bench.out).expect("it is in range");
+        bench.run();
+    }
+    for expected in [&[0, 2][..], &[0], &[]] {
+        bench.run_timer();
+        let path = |base| Bench::path(&format!("{base:020}.log.deleted"));
+        let left = (0..3).filter(|base| bench.disk.files.contains_key(&path(*base)));
+        assert_eq!(Vec::from_iter(left), expected);
+    }
+}
