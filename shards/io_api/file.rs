@@ -59,7 +59,8 @@ impl FileRef {
         self.with(|slot| slot.is_write_through)
     }
 
-    /// Names a file that is only read. Its reads go to the disk, and leave the page cache as it is.
+    /// Names a file that is only read, and from the disk itself. After a failed sync, the page
+    /// cache can hold clean pages that the disk lacks. Dirty pages are written before they are read.
     pub fn uncached(path: impl Into<PathBuf>) -> Self {
         let file = Self::new(path);
         file.with(|slot| slot.is_uncached = true);
@@ -209,6 +210,8 @@ pub struct FileSlice {
 #[derive(Clone, Debug)]
 pub enum FileEffect<T> {
     /// Reads up to `length` bytes; fewer only where the file ends. → [`FileOutcome::Read`]
+    ///
+    /// A machine that could discard data after a short read checks it with [`crate::ExpectedRead`].
     Read {
         /// Returned with the outcome.
         token: T,

@@ -389,7 +389,6 @@ impl Files {
             }
             let cached = match left {
                 0 => Ok(0),
-                _ if read.file.is_uncached() => break (position, left),
                 _ => read.open.read_cached(&mut buffer, position, left as usize),
             };
             match cached {
@@ -403,10 +402,7 @@ impl Files {
         let range = position..position + u64::from(length);
         self.busy_mut(&read.file).reads.push(range.clone());
         let job: Job = Box::new(move |shared| {
-            let call = || match read.file.is_uncached() {
-                true => read.open.read_uncached(&mut buffer, position, length as usize),
-                false => read.open.read(&mut buffer, position, length as usize),
-            };
+            let call = || read.open.read(&mut buffer, position, length as usize);
             let result = despite_shortages(shared, call);
             JobResult::Read(token, read, range, result, buffer)
         });

@@ -296,6 +296,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.nodes[node].storage.truncations.refilled_bytes()
     }
 
+    /// Makes every read of one file end at a position, whatever its size. `None` ends the fault.
+    pub fn end_reads_at(&mut self, node: NodeId, end: Option<(&Path, u64)>) {
+        self.nodes[node].storage.short_reads.false_end = end.map(|(path, at)| (path.into(), at));
+    }
+
     /// Sets the wall clock of a node back or forward.
     pub fn set_wall_clock(&mut self, node: NodeId, skew_ms: i64) {
         self.nodes[node].wall_skew_ms = skew_ms;

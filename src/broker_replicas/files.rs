@@ -2,7 +2,7 @@
 
 use base::{Slab, Token};
 use commitlog::{DirectoryStep, JournalStep, LogStep};
-use io_api::{Effects, FileEffect, FileOutcome};
+use io_api::{Effects, FileEffect, FileOutcome, ReadRetries};
 use shard_messages::{Message, PartitionKey};
 
 /// A few for each partition that opens or closes.
@@ -88,11 +88,12 @@ pub enum MoveStep {
 #[derive(Debug)]
 pub struct PendingFileSteps {
     steps: Slab<FileStep>,
+    reads: ReadRetries,
 }
 
 impl Default for PendingFileSteps {
     fn default() -> Self {
-        Self { steps: Slab::new(FILE_STEPS_MAX) }
+        Self { steps: Slab::new(FILE_STEPS_MAX), reads: ReadRetries::default() }
     }
 }
 
@@ -105,7 +106,21 @@ impl PendingFileSteps {
         effect: FileEffect<T>,
         name: impl FnOnce(T) -> FileStep,
     ) {
-        effects.file(effect.map(|step| self.register(name(step))));
+        let effect = effect.map(|step| self.register(name(step)));
+        self.reads.observe(&effect);
+        effects.file(effect);
+    }
+
+    /// Returns whether the outcome is that of a short read, and another one will replace it.
+    #[inline(always)]
+    pub fn reads_again(
+        &mut self,
+        effects: &mut Effects<Message>,
+        token: Token,
+        outcome: &mut FileOutcome,
+    ) -> bool {
+        matches!(outcome, FileOutcome::Read(_))
+            && self.reads.follow_up(token, outcome).map(|read| effects.file(read)).is_some()
     }
 
     /// The token for an effect that the caller submits.

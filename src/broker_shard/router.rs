@@ -334,7 +334,10 @@ impl Router {
     }
 
     #[inline(always)]
-    pub(super) fn on_file(&mut self, cx: &mut Context<'_>, token: Token, outcome: FileOutcome) {
+    pub(super) fn on_file(&mut self, cx: &mut Context<'_>, token: Token, mut outcome: FileOutcome) {
+        if cx.files.reads_again(cx.effects, token, &mut outcome) {
+            return;
+        }
         let step = cx.files.done(token);
         if !matches!(step, FileStep::Replica(_)) {
             self.background.wake();

@@ -20,6 +20,9 @@ pub struct LogConfig {
     pub index_interval_bytes: u32,
     /// `file.delete.delay.ms`: the delay before a deleted file is unlinked.
     pub file_delete_delay: Duration,
+    /// Whether records are promised to survive a power loss. Recovery then bypasses the page cache,
+    /// which can hold the pages of a failed sync.
+    pub is_durable: bool,
     /// `retention.ms`; `None` is unlimited.
     pub retention_ms: Option<i64>,
     /// `retention.bytes`; `None` is unlimited.
@@ -85,6 +88,7 @@ impl Default for LogConfig {
             segment_index_bytes: 10 << 20,
             index_interval_bytes: 4096,
             file_delete_delay: Duration::from_secs(60),
+            is_durable: false,
             retention_ms: Some(7 * 24 * 3600 * 1000),
             retention_bytes: None,
             delete_by_retention: true,

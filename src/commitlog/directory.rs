@@ -6,7 +6,8 @@ use std::path::PathBuf;
 
 use base::{Offset, SortedMap, TopicId, TopicPartition};
 use io_api::{
-    DirectoryEntry, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, Tunable, Tuning,
+    DirectoryEntry, ExpectedRead, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind,
+    ListedSizes, Tunable, Tuning,
 };
 
 use crate::atomic_file::AtomicFile;
@@ -144,6 +145,9 @@ pub struct Renaming {
 pub struct Directory {
     path: PathBuf,
     reading: Option<Reading>,
+    sizes: ListedSizes,
+    /// What the read of a checkpoint or of the clean shutdown marker must return.
+    expected: Option<ExpectedRead>,
     tuning: Tuning,
     found: FoundDirectory,
     /// Directories of deleted logs that an earlier process has left.
@@ -207,6 +211,8 @@ impl Directory {
         Self {
             path,
             reading: Some(Reading::Listing),
+            sizes: ListedSizes::default(),
+            expected: None,
             tuning,
             found: FoundDirectory::default(),
             deleted: Vec::new(),
@@ -373,6 +379,7 @@ impl Directory {
         events: &mut Vec<DirectoryEvent>,
     ) -> Result<(), IoError> {
         let reading = self.reading.expect("the directory is being read");
+        let outcome = ExpectedRead::check(self.expected.take(), outcome);
         let next = match reading {
             Reading::Listing => {
                 self.on_listing(outcome)?;
@@ -399,7 +406,7 @@ impl Directory {
             }
         };
         self.reading = Some(Reading::Checkpoint(next));
-        self.read_file(Step::Open, next.file_name(), out);
+        self.read_listed(next.file_name(), out);
         Ok(())
     }
 
@@ -437,11 +444,16 @@ impl Directory {
         }
         self.reading = Some(match in_flight + end - started {
             0 => {
-                self.read_file(Step::Open, CLEAN_SHUTDOWN, out);
+                self.read_listed(CLEAN_SHUTDOWN, out);
                 Reading::CleanShutdown
             }
             in_flight => Reading::TopicIds { started: end, in_flight },
         });
+    }
+
+    fn read_listed(&mut self, name: &str, out: &mut Out) {
+        self.read_file(Step::Open, name, out);
+        self.expected = out.last().and_then(|read| self.sizes.observe(read));
     }
 
     fn read_file(&self, step: Step, name: &str, out: &mut Out) {
@@ -451,6 +463,7 @@ impl Directory {
 
     fn on_listing(&mut self, outcome: FileOutcome) -> Result<(), IoError> {
         let entries = outcome.listed()?;
+        self.sizes = ListedSizes::new(&self.path, &entries);
         let journals = self.journals(&entries);
         let mut logs = Vec::new();
         for entry in entries.into_iter().filter(|entry| entry.is_directory) {
@@ -475,7 +488,7 @@ impl Directory {
             }
         }
         if !journals.is_empty() {
-            self.replay = Some(Replay::new(journals, logs, self.tuning));
+            self.replay = Some(Replay::new(journals, self.sizes.clone(), logs, self.tuning));
         }
         Ok(())
     }

@@ -196,7 +196,10 @@ impl Log {
             Step::Index => self.on_index_written(outcome.done(), out),
             Step::TransactionIndex(base) => self.on_aborted_written(now, base, outcome.done(), out),
             Step::Epochs => self.on_epochs_written(now, outcome.done(), out),
-            Step::Search(token) => self.on_search_read(token, outcome.read(), out, events),
+            Step::Search(token) => {
+                let read = self.check_search_read(token, outcome.read());
+                self.on_search_read(token, read, out, events)
+            }
             Step::Upload => self.on_upload_read(now, outcome.read(), out, events),
             Step::Clean => self.on_cleaning(now, outcome, out, events),
             Step::FirstTimestamp => self

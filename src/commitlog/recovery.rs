@@ -22,7 +22,10 @@ use std::path::PathBuf;
 
 use base::{Now, Offset, SortedSet};
 use bytes::Bytes;
-use io_api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult};
+use io_api::{
+    DirectoryEntry, ExpectedRead, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult,
+    ListedSizes,
+};
 use records::BatchHeader;
 
 use crate::aborted::{self, Aborted};
@@ -100,6 +103,9 @@ pub(crate) struct Recovery {
     found: Checkpoints,
     waits_for_space: bool,
     in_flight: usize,
+    sizes: ListedSizes,
+    /// What the read in flight must return. Less would look like a torn or damaged file.
+    expected: Option<ExpectedRead>,
     stage: Stage,
     waiting: VecDeque<SegmentFiles>,
     has_metadata: bool,
@@ -252,6 +258,8 @@ impl Recovery {
             found,
             waits_for_space: false,
             in_flight: 1,
+            sizes: ListedSizes::default(),
+            expected: None,
             stage,
             waiting: VecDeque::new(),
             has_metadata: false,
@@ -284,7 +292,11 @@ impl Recovery {
             return Ok(Progress::NoSpace(None));
         }
         let before = out.len();
+        let outcome = ExpectedRead::check(self.expected.take(), outcome);
         let progress = self.advance(now, outcome, out);
+        for effect in &out[before..] {
+            self.expected = self.sizes.observe(effect);
+        }
         self.in_flight += out.len() - before;
         match progress {
             Err(cause) if cause.kind == IoErrorKind::NoSpace => {
@@ -373,6 +385,7 @@ impl Recovery {
         entries: &[DirectoryEntry],
         out: &mut Out,
     ) -> IoResult<Progress> {
+        self.sizes = ListedSizes::new(&self.params.directory, entries);
         if let Some(mut swap) = Swap::found(&self.params.directory, entries) {
             self.note(Case::CompactionInterrupted, format_args!("{swap}"));
             swap.begin(out);
@@ -573,8 +586,10 @@ impl Recovery {
         recovers: bool,
     ) -> Box<Walk> {
         let follows = scanner.position() == 0 && files.base <= self.rebuild.end;
+        let path = names::segment_file(&self.params.directory, files.base, names::LOG);
         Box::new(Walk {
-            log: FileRef::new(names::segment_file(&self.params.directory, files.base, names::LOG)),
+            uncached: (recovers && self.params.config.is_durable).then(|| FileRef::uncached(&path)),
+            log: FileRef::new(path),
             end: files.base,
             valid_bytes: scanner.position(),
             files,
@@ -601,7 +616,7 @@ impl Recovery {
                 if self.must_write_indexes(&walk) {
                     return Ok(self.write_indexes(walk, out));
                 }
-                let file = walk.log.clone();
+                let file = walk.uncached.as_ref().unwrap_or(&walk.log).clone();
                 out.push(FileEffect::Read { token: STEP, file, position, length });
                 self.stage = Stage::Walking(walk);
                 return Ok(Progress::Pending);

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use base::{Offset, Slab, Token};
 use bytes::Bytes;
-use io_api::{FileEffect, FileRef, IoResult, Tunable, Tuning};
+use io_api::{FileEffect, FileRef, IoError, IoResult, Tunable, Tuning};
 use records::{BatchHeader, HEADER_BYTES};
 
 use crate::index::{self, OffsetEntry};
@@ -239,6 +239,23 @@ impl Searcher {
         };
         out.push(FileEffect::Read { token: LogStep(Step::Search(token)), file, position, length });
         Some(Ticket(token))
+    }
+
+    /// Fails if a search for an offset has read nothing where its segment has batches.
+    pub(crate) fn require_bytes(
+        &self,
+        segments: &Segments,
+        token: Token,
+        bytes: Bytes,
+    ) -> IoResult<Bytes> {
+        if bytes.is_empty()
+            && let Some(Search::Offset(it)) = self.searches.get(token).and_then(Option::as_deref)
+            && (it.is_walking() && segments.index_of(it.segment()).is_some())
+            && let Next::Read { file, position, .. } = it.next_read(segments)
+        {
+            return Err(IoError::short_read(&file, position));
+        }
+        Ok(bytes)
     }
 
     /// Takes the outcome of a search's read. With `is_abandoned` the search ends.

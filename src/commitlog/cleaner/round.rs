@@ -19,7 +19,6 @@
 use std::ops::Range;
 
 use base::{Duration, ExpiryGuard, Instant, Now, Offset, SharedRate};
-use bytes::Bytes;
 use io_api::{FileEffect, FileOutcome, FileRef, FileSlice, IoErrorKind, Tunable};
 
 use super::scan::{Cursor, Output, Scan};
@@ -225,7 +224,7 @@ impl Round {
             FileOutcome::Read(result) => result.map(|bytes| {
                 self.bytes_read += bytes.len() as u64;
                 self.throttle(now, bytes.len());
-                self.scan.set_unprocessed(bytes);
+                self.scan.on_read(bytes);
             }),
             outcome => outcome.done(),
         };
@@ -312,7 +311,7 @@ impl Round {
             Stage::Copying(group) if !self.is_aborted => {
                 (&mut group.cursor, Some(&mut group.output))
             }
-            _ => return self.scan.set_unprocessed(Bytes::new()),
+            _ => return self.scan.drop_unprocessed(),
         };
         let (segment, is_mapping) = (cursor.segment, output.is_none());
         if let Err(reason) = self.scan.process(cx, cursor, output) {

@@ -35,6 +35,8 @@ pub(super) struct Scan {
     unprocessed: Bytes,
     /// The size of the read that they are from.
     read_length: usize,
+    /// Whether the last read returned nothing, although the segment has more batches.
+    is_read_empty: bool,
     /// Their first batch, if it has taken more than one turn.
     current: Option<(StoredBatch, Work)>,
 }
@@ -117,6 +119,7 @@ impl Scan {
             transactions: OpenTransactions::new(first_segment),
             unprocessed: Bytes::new(),
             read_length: 0,
+            is_read_empty: false,
             current: None,
         }
     }
@@ -151,7 +154,12 @@ impl Scan {
         self.transactions = OpenTransactions::new(first_segment);
     }
 
-    pub(super) fn set_unprocessed(&mut self, bytes: Bytes) {
+    pub(super) fn drop_unprocessed(&mut self) {
+        (self.unprocessed, self.is_read_empty) = (Bytes::new(), false);
+    }
+
+    pub(super) fn on_read(&mut self, bytes: Bytes) {
+        self.is_read_empty = bytes.is_empty();
         self.read_length = bytes.len();
         self.unprocessed = bytes;
     }
@@ -168,6 +176,9 @@ impl Scan {
         cursor: &mut Cursor,
         mut output: Option<&mut Output>,
     ) -> Result<(), String> {
+        if std::mem::take(&mut self.is_read_empty) {
+            return Err(format!("cannot read beyond byte {}", cursor.position));
+        }
         let mut rest = std::mem::take(&mut self.unprocessed);
         let mut budget = CleaningBudget::new(TURN_PLAIN_BYTES.count(cx.segments.tuning()));
         while !rest.is_empty() && (output.is_some() || !self.is_map_complete) {

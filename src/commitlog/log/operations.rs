@@ -1,6 +1,7 @@
 //! Drives the operations of `lifecycle.rs`: recovery, truncation, renaming, closing and deletion.
 
-use base::{Now, Offset, Uuid};
+use base::{Now, Offset, Token, Uuid};
+use bytes::Bytes;
 use io_api::{FileOutcome, IoResult};
 
 use super::{Handled, Log};
@@ -203,6 +204,10 @@ impl Log {
     ) {
         let offset = self.truncation_offset(offset);
         self.lifecycle.apply(Input::Truncate(TruncationTarget { offset, is_full: false }));
+        if self.searcher.cached(offset).is_err() {
+            // That search may have failed on a short read.
+            self.searcher.clear_cache();
+        }
         self.advance_lifecycle(now, out, events);
     }
 
@@ -260,6 +265,21 @@ impl Log {
         } else {
             // Any search outcome leads here again, so a refusal needs no retry timer.
             self.searcher.locate(&self.segments, target.offset, out);
+        }
+    }
+
+    /// A truncation removes the whole segment if it cannot find its position there. A short read
+    /// must not cause that.
+    pub(super) fn check_search_read(
+        &self,
+        search: Token,
+        read: IoResult<Bytes>,
+    ) -> IoResult<Bytes> {
+        match self.lifecycle.operation() {
+            Some(Operation::Draining(_)) => {
+                self.searcher.require_bytes(&self.segments, search, read?)
+            }
+            _ => read,
         }
     }
 

@@ -138,7 +138,7 @@ impl Recovery {
                     let (partition, log) = (&self.params.partition, replay.log.path());
                     tracing::warn!(%partition, ?invalid, log = %log.display(), "invalid batch");
                 }
-                match walked.is_err() || bytes.is_empty() {
+                match walked.is_err() {
                     true => self.replay_from(now, replay.at + 1, out),
                     false => self.continue_replay(now, replay, out),
                 }

@@ -26,6 +26,8 @@ pub(crate) struct Disk {
     /// How often each kind of effect was performed.
     pub(crate) performed: BTreeMap<&'static str, usize>,
     pub(crate) bytes_read: usize,
+    /// Reads of this file end at this position, whatever its size.
+    pub(crate) false_end: Option<(PathBuf, usize)>,
 }
 
 impl Disk {
@@ -119,6 +121,8 @@ impl Disk {
 
     fn read(&self, path: &Path, position: u64, length: u32) -> IoResult<Bytes> {
         let content = self.files.get(path).ok_or_else(|| io_error(IoErrorKind::NotFound))?;
+        let false_end = self.false_end.as_ref().filter(|(file, _)| file == path);
+        let content = false_end.and_then(|(_, end)| content.get(..*end)).unwrap_or(content);
         let begin = usize::try_from(position).expect("small").min(content.len());
         let end = (begin + length as usize).min(content.len());
         Ok(Bytes::copy_from_slice(&content[begin..end]))
