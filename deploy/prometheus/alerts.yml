@@ -139,6 +139,12 @@ groups:
         annotations:
           summary: "{{ $labels.path }} of {{ $labels.instance }} is full and takes no records."
 
+      - alert: CorelaneCommittedRecordsTruncated
+        expr: corelane_log_dir_set_aside_files > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has truncated committed records in {{ $labels.path }}."
+
       - alert: CorelaneDiskFillingUp
         expr: |-
           corelane_disk_usable_bytes / corelane_disk_total_bytes < 0.1

@@ -199,6 +199,21 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'corelane_log_dir_set_aside_files{job="events", instance="a", path="/d"}'
+        values: 0 2x60
+      - series: 'corelane_log_dir_set_aside_files{job="healthy", instance="a", path="/d"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneCommittedRecordsTruncated, eval_time: 0m, exp_alerts: [] }
+      - alertname: CorelaneCommittedRecordsTruncated
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: events, instance: a, path: /d, severity: critical }
+            exp_annotations:
+              summary: "a has truncated committed records in /d."
+
+  - interval: 1m
+    input_series:
       - series: 'corelane_metadata_stalled{job="events", instance="a"}'
         values: 1x60
       - series: 'corelane_metadata_stalled{job="healthy", instance="a"}'

@@ -60,7 +60,7 @@ impl FileRef {
     }
 
     /// Names a file that is only read, and from the disk itself. After a failed sync, the page
-    /// cache can hold clean pages that the disk lacks. Dirty pages are written before they are read.
+    /// cache can hold clean pages that the disk lacks. Dirty pages are written first.
     pub fn uncached(path: impl Into<PathBuf>) -> Self {
         let file = Self::new(path);
         file.with(|slot| slot.is_uncached = true);

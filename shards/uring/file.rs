@@ -235,7 +235,7 @@ impl OpenFile {
         Err(io::Error::new(io::ErrorKind::UnexpectedEof, message))
     }
 
-    /// Makes reads bypass the page cache, or else evicts the file. It must not be written afterwards.
+    /// Makes reads bypass the page cache, or else evicts the file. No write may follow.
     pub fn set_uncached(&mut self) {
         self.is_uncached = true;
         if fcntl_setfl(&*self.file, OFlags::DIRECT).is_err() {

@@ -4,6 +4,7 @@ mod disk_load;
 mod logs;
 
 use base::{Burst, Duration, Instant, SharedMemory, SharedRate};
+use commitlog::SetAsideFiles;
 use config::BrokerConfig;
 use network::{LogLimits, NodeUsage, RequestMemory};
 use tiering::TaskBudgets;
@@ -44,6 +45,8 @@ pub struct Resources<'a> {
 pub struct Budgets {
     /// Of the logs and their disks.
     pub(crate) logs: LogBudgets,
+    /// `corelane.set.aside.bytes`, and the files that use it.
+    pub set_aside: SetAsideFiles,
     /// The memory for requests and responses.
     pub requests: RequestMemory,
     /// The memory for JoinGroup and SyncGroup requests at their coordinators.
@@ -97,6 +100,7 @@ impl Budgets {
             producer_ids: ProducerIds::default(),
             log_limits: LogLimits::default(),
             logs: LogBudgets::new(resources),
+            set_aside: SetAsideFiles::new(settings.corelane_set_aside_bytes.unsigned_abs()),
             requests: RequestMemory::new(resources.memory_bytes, resources.data_shards),
             rebalances: SharedMemory::new(REBALANCE_BYTES_MIN.max(resources.memory_bytes / 2)),
             client_usage: NodeUsage::default(),

@@ -16,6 +16,8 @@ pub enum FileStep {
     Directory(u16, DirectoryStep),
     /// The free space and the reserve of the log directory with this index.
     Reserve(u16, ReserveStep),
+    /// The records that are set aside in the log directory with this index.
+    SetAside(u16),
     /// Of a coordinator that loads, by its partition and its tag.
     Load(PartitionKey, u64),
     /// A read of the dead-letter task with this token.

@@ -356,6 +356,7 @@ impl Router {
                 let event = self.log_dir_manager.on_reserve_file(cx, index, (step, outcome));
                 self.route_log_dir_events(cx, event);
             }
+            FileStep::SetAside(index) => self.log_dir_manager.on_set_aside_file(cx, index, outcome),
             FileStep::DeadLetters(task) => {
                 self.dead_letters.on_file_read(task, outcome.read().ok())
             }

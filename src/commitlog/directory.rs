@@ -14,6 +14,7 @@ use crate::atomic_file::AtomicFile;
 use crate::checkpoint_format;
 use crate::journal::{Replay, ReplayStep, is_journal_name};
 use crate::names::{self, DirectoryName, parse_directory_name};
+use crate::set_aside::SetAsideFile;
 
 /// The largest checkpoint that is read, in bytes.
 const TEXT_BYTES_MAX: u32 = 64 << 20;
@@ -116,6 +117,8 @@ pub struct FoundDirectory {
     pub logs: Vec<(TopicPartition, Option<TopicId>)>,
     /// The future replicas.
     pub futures: Vec<FoundFuture>,
+    /// The files with truncated committed records.
+    pub set_aside: Vec<SetAsideFile>,
 }
 
 /// A future replica, which is to replace a log in another log directory.
@@ -464,6 +467,7 @@ impl Directory {
     fn on_listing(&mut self, outcome: FileOutcome) -> Result<(), IoError> {
         let entries = outcome.listed()?;
         self.sizes = ListedSizes::new(&self.path, &entries);
+        self.found.set_aside = entries.iter().filter_map(SetAsideFile::parse).collect();
         let journals = self.journals(&entries);
         let mut logs = Vec::new();
         for entry in entries.into_iter().filter(|entry| entry.is_directory) {

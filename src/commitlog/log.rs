@@ -13,6 +13,7 @@ mod maintenance;
 mod operations;
 mod read;
 mod repair;
+mod set_aside;
 mod tiering;
 
 use base::{ExpiryGuard, Instant, LeaderEpoch, Now, Offset, TopicId, TopicPartition};
@@ -47,6 +48,7 @@ pub use future_replica::{CopyPosition, CopyRead};
 pub use maintenance::OffsetOutOfRange;
 use maintenance::Pacing;
 pub use repair::ReplicaCopy;
+use set_aside::Committed;
 pub use tiering::{ClosedSegment, NextSegment};
 
 /// A level of durability for the records below an offset.
@@ -94,6 +96,8 @@ pub struct Log {
     epoch_of_failed_checks: Option<LeaderEpoch>,
     /// What the running truncation continues from.
     restart: Option<Box<RestartPoint>>,
+    /// The committed records that it removes.
+    committed: Option<Box<Committed>>,
     /// Whether a full disk may have left the active segment without its file.
     was_creation_refused: bool,
     /// Whether deleted files are unlinked without waiting for `file.delete.delay.ms`.
@@ -161,6 +165,7 @@ impl Log {
             last_expired_remote: None,
             epoch_of_failed_checks: None,
             restart: None,
+            committed: None,
             was_creation_refused: false,
             needs_space: false,
             retry_at: None,
@@ -215,6 +220,7 @@ impl Log {
                 .on_unlinked(self.segments.partition(), outcome.done())
                 .map_err(Failure::Io),
             Step::Truncate => self.on_truncation_step(now, outcome.done(), out, events),
+            Step::SetAside => self.on_set_aside(now, outcome, out, events),
             Step::Rename => self.on_rename_step(now, outcome.done(), out, events),
             Step::DeleteLog => self.on_deletion_step(now, outcome.done(), out, events),
         };
@@ -284,6 +290,7 @@ impl Log {
         self.cleaner.abandon();
         self.integrity = Integrity::default();
         self.deleter.abandon();
+        self.committed = None;
         self.retry_at = None;
     }
 

@@ -56,6 +56,7 @@ pub(crate) enum Step {
     SyncDeletion,
     Unlink,
     Truncate,
+    SetAside,
     Rename,
     DeleteLog,
 }
@@ -124,6 +125,8 @@ pub enum LogEvent {
         /// search can be retried.
         is_corrupt: bool,
     },
+    /// A truncation has removed committed records, and waits for [`crate::Log::finish_truncation`].
+    CommittedRemoved,
     /// [`crate::Log::truncate_to`] is done.
     Truncated {
         /// The end of the log.

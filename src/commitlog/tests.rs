@@ -12,6 +12,7 @@ mod legacy_messages;
 mod lifecycle;
 mod repair;
 mod rolls;
+mod set_aside;
 mod short_reads;
 mod slices;
 mod tiering;

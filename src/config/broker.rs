@@ -142,6 +142,8 @@ simple_settings! {
     corelane_quorum_cores: CountOrAuto = "corelane.quorum.cores",
     corelane_remote_fetch_cache_bytes: i64 = "corelane.remote.fetch.cache.bytes",
     corelane_replica_streaming_enable: bool = "corelane.replica.streaming.enable",
+    corelane_set_aside_bytes: i64 = "corelane.set.aside.bytes",
+    corelane_set_aside_retention_ms: i64 = "corelane.set.aside.retention.ms",
     corelane_shard_balancing_enable: bool = "corelane.shard.balancing.enable",
     corelane_unclean_recovery_timeout_ms: i32 = "corelane.unclean.recovery.timeout.ms",
     corelane_shards: CountOrAuto = "corelane.shards",

@@ -442,5 +442,9 @@ summable! {
         compactions,
         /// Bytes of deleted files that are being freed.
         pending_removal_bytes,
+        /// Files that stand for truncated committed records.
+        set_aside_files,
+        /// Their size.
+        set_aside_bytes,
     }
 }

@@ -63,6 +63,9 @@ pub struct ManagedLog {
 struct CheckpointLimits {
     recovery_point: Offset,
     others: Offset,
+    /// The high watermark, until the committed records above `others` are set aside. A replica that
+    /// crashes before that must still know them to be committed.
+    committed_end: Option<Offset>,
 }
 
 #[derive(Debug, Default)]
@@ -201,11 +204,13 @@ impl ManagedLog {
 
     /// Lowers the offsets to checkpoint for a truncation to `offset`. Returns whether the files may
     /// hold higher ones, and so must be rewritten before the log changes.
-    pub(super) fn start_truncation(&mut self, offset: Offset) -> bool {
+    pub(super) fn start_truncation(&mut self, offset: Offset, loses_records: bool) -> bool {
         // Local retention must not pass the offset while the truncation waits.
         self.set_highest_remote_offset(None);
         let recovery_point = self.recovery_point_after_truncation(offset);
-        self.truncation = Some(CheckpointLimits { recovery_point, others: offset });
+        let committed_end = Some(self.high_watermark.min(self.written_end_offset()))
+            .filter(|end| loses_records && *end > offset.max(self.local_log_start_offset()));
+        self.truncation = Some(CheckpointLimits { recovery_point, others: offset, committed_end });
         let compacted_end = self.first_dirty_offset().unwrap_or_default();
         let current = [self.recovery_point(), self.log_start_offset(), self.high_watermark];
         let highest = current.into_iter().fold(compacted_end, Offset::max);
@@ -214,6 +219,16 @@ impl ManagedLog {
             self.stale_checkpoint = Offset(0);
         }
         must_rewrite
+    }
+
+    /// The end of the committed records that the truncation has yet to set aside.
+    pub(super) fn committed_end(&self) -> Option<Offset> {
+        self.truncation?.committed_end
+    }
+
+    /// Lowers the high watermark to checkpoint.
+    pub(super) fn on_committed_removed(&mut self) {
+        self.truncation.iter_mut().for_each(|limits| limits.committed_end = None);
     }
 
     pub(super) fn on_truncated(&mut self) {
@@ -292,6 +307,8 @@ impl ManagedLog {
         };
         let limit = |offset: Offset| self.truncation.map_or(offset, |it| it.others.min(offset));
         let highest_point = self.truncation.map_or(recovery_point, |it| it.recovery_point);
+        // The next start must still know what is lost.
+        let high_watermark = high_watermark.max(self.lost_end.unwrap_or_default());
         Some(LogPosition {
             registration: self.registration.clone(),
             report: self.registration.next_report(),
@@ -299,8 +316,7 @@ impl ManagedLog {
             partition: self.partition().clone(),
             recovery_point: recovery_point.min(highest_point),
             log_start_offset: limit(log_start_offset),
-            // The next start must still know what is lost.
-            high_watermark: limit(high_watermark.max(self.lost_end.unwrap_or_default())),
+            high_watermark: self.committed_end().unwrap_or(limit(high_watermark)),
             first_dirty: self.first_dirty_offset().map(limit),
         })
     }

@@ -25,7 +25,7 @@ use super::log_set::LogSet;
 use super::managed_log::ManagedLog;
 use super::retention::Retention;
 use super::time_slices::{SEARCHES_MAX, Slice, SliceQueue};
-use super::truncations::{Extent, Truncation, Truncations};
+use super::truncations::{Deferred, Extent, Truncation, Truncations};
 use crate::context::Context;
 use crate::files::ReplicaStep;
 use crate::setup::Setup;
@@ -256,9 +256,20 @@ impl LogManager {
         // A future replica would keep the truncated records.
         self.futures.restart(cx, &mut self.logs, token);
         self.logs.set_loading(token, true);
-        if !self.logs[token].start_truncation(offset) {
+        // A restart replaces the records with their copies in remote storage.
+        let loses_records = !matches!(truncation.extent, Extent::Restart(_));
+        if !self.logs[token].start_truncation(offset, loses_records) {
             truncation.run(cx, &mut self.logs);
-        } else if self.truncations.defer(truncation) {
+        } else if self.truncations.defer(Deferred::Start(truncation)) {
+            self.events.push(ReplicaEvent::CheckpointNeeded);
+        }
+    }
+
+    fn on_committed_removed(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.logs[token].on_committed_removed();
+        if self.closing.contains(&token) {
+            Deferred::Finish(token).run(cx, &mut self.logs);
+        } else if self.truncations.defer(Deferred::Finish(token)) {
             self.events.push(ReplicaEvent::CheckpointNeeded);
         }
     }
@@ -308,6 +319,8 @@ impl LogManager {
                 && !cancelled.contains(it)
         });
         self.closing.extend(deleting.chain(&open));
+        // These logs take no more records, so the final checkpoint is early enough for them.
+        self.closing.iter().for_each(|token| Deferred::Finish(*token).run(cx, &mut self.logs));
         if self.closing.is_empty() {
             self.events.push(ReplicaEvent::AllClosed);
         }
@@ -637,6 +650,7 @@ impl LogManager {
                 return Some(LogUpdate::Truncated);
             }
             LogEvent::NeedsCare => return self.on_care_needed(token),
+            LogEvent::CommittedRemoved => self.on_committed_removed(cx, token),
             LogEvent::Renamed => self.release_name(token),
             // A shutdown does not wait for disk space.
             LogEvent::DeletionDelayed => self.on_closed(token),

@@ -253,6 +253,7 @@ impl Log {
         }
         if target.offset >= self.end_offset() && !target.is_full {
             self.lifecycle.apply(Input::Finish);
+            self.committed = None;
             // An epoch without records may start here.
             self.epochs.truncate_from_end(target.offset);
             self.write_epochs(now, out);
@@ -260,7 +261,7 @@ impl Log {
         } else if let Some(plan) = target.plan(&self.segments, &self.searcher) {
             if self.invalidate_entries(self.segments.active().base, out) {
                 self.start_truncation(plan, target.is_full);
-                self.advance_truncation(now, out);
+                self.advance_truncation(now, out, events);
             }
         } else {
             // Any search outcome leads here again, so a refusal needs no retry timer.
@@ -324,7 +325,7 @@ impl Log {
         let was_waiting = truncation.waits_for_space();
         match truncation.on_done(result, out)? {
             TruncationProgress::Pending => {}
-            TruncationProgress::StageDone => self.advance_truncation(now, out),
+            TruncationProgress::StageDone => self.advance_truncation(now, out, events),
             TruncationProgress::Postponed(_) if is_deleted => self.lifecycle.apply(Input::Finish),
             TruncationProgress::Postponed(cause) => {
                 events.extend((!was_waiting).then_some(LogEvent::NoSpace { cause }));
@@ -335,12 +336,31 @@ impl Log {
     }
 
     /// Takes the next step on the files, and reloads the log after the last one.
-    fn advance_truncation(&mut self, now: Now, out: &mut LogEffects) {
+    pub(super) fn advance_truncation(
+        &mut self,
+        now: Now,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        if self.start_transfer(now, out) {
+            return;
+        }
         let Some(Operation::Truncating(truncation)) = self.lifecycle.operation_mut() else {
             return;
         };
         let delay = self.config.file_delete_delay;
         if !truncation.advance(now, delay, &mut self.segments, &mut self.deleter, out) {
+            return;
+        }
+        match self.committed.take() {
+            Some(_) if !self.lifecycle.is_deleted() => events.push(LogEvent::CommittedRemoved),
+            _ => self.finish_truncation(out),
+        }
+    }
+
+    /// Reloads the log after [`LogEvent::CommittedRemoved`]. At any other time it does nothing.
+    pub fn finish_truncation(&mut self, out: &mut LogEffects) {
+        if !matches!(self.lifecycle.operation(), Some(Operation::Truncating(it)) if it.is_done()) {
             return;
         }
         // The reload deletes the remaining segments if the log now ends below its start offset.

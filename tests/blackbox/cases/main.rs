@@ -60,6 +60,7 @@ mod safe_stop;
 mod sasl;
 mod secured_cluster;
 mod separate_roles;
+mod set_aside;
 mod share_failover;
 mod share_fetch;
 mod share_membership;
