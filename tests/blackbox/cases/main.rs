@@ -48,6 +48,7 @@ mod mixed;
 mod monitoring;
 mod perf;
 mod platform;
+mod procedures;
 mod python;
 mod quorum;
 mod quotas;
