@@ -77,6 +77,13 @@ impl Content {
         self.mark_dirty(from, end);
     }
 
+    pub(crate) fn flip_bit(&mut self, position: usize) {
+        self.current[position] ^= 1;
+        if let Some(byte) = self.durable.get_mut(position) {
+            *byte ^= 1;
+        }
+    }
+
     pub(crate) fn truncate(&mut self, length: usize) {
         let before = self.current.len();
         self.current.resize(length, 0);

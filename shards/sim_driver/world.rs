@@ -12,7 +12,9 @@ use io_api::{
 };
 
 use crate::disk::Disk;
-use crate::fault::{Crash, CrashPoint, DirectoryFault, DriverBug, FaultPlan, Survivors, occurs};
+use crate::fault::{
+    Crash, CrashPoint, DirectoryFault, DiskFaults, DriverBug, FaultPlan, Survivors, occurs,
+};
 use crate::network::{ClientSocket, Disks, NetEvent, Network, Recipient, Route, ShardAddr};
 use crate::object_store::{ObjectStore, StoreFaults};
 use crate::process::{Exit, Input, PinnedMachine, Process};
@@ -314,6 +316,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
             node.storage.faults = faults.disk.clone();
         }
         self.faults = faults;
+    }
+
+    /// The latencies and error rates of one node's disk, until [`Self::set_faults`].
+    pub fn disk_faults(&mut self, node: NodeId) -> &mut DiskFaults {
+        &mut self.nodes[node].storage.faults
     }
 
     /// Sets or clears the fault of a directory tree.
