@@ -22,8 +22,18 @@ const POWER_LOSSES: &[&str] = &[
     "campaign::power_with_journals",
 ];
 
+/// The sections that only explain messages or introduce others.
+const OTHER_HEADINGS: [&str; 3] = ["Startup errors", "Log recovery", "Procedures"];
+
 /// The page's headings, each with the tests that follow its instructions.
 const PROCEDURES: &[(&str, &[&str])] = &[
+    (
+        "Damaged replicas",
+        &[
+            "damaged_replicas::removed_segments_are_restored_and_no_other_replica_drops_them",
+            "damaged_replicas::a_leader_with_a_flipped_bit_hands_over_and_is_repaired",
+        ],
+    ),
     (
         "Replace a failed disk",
         &[
@@ -32,6 +42,10 @@ const PROCEDURES: &[(&str, &[&str])] = &[
             "procedures::disks::lost_disk_is_removed",
             "directories::removing_and_restoring_a_log_dir_is_reported",
         ],
+    ),
+    (
+        "Elect a leader for an offline partition",
+        &["commands::failures::the_logs_of_an_offline_partition_are_shown_and_the_best_is_elected"],
     ),
     (
         "Drain a log directory",
@@ -59,6 +73,10 @@ const PROCEDURES: &[(&str, &[&str])] = &[
             "procedures::logs::segments_after_a_gap_are_restored_in_another_topic",
         ],
     ),
+    (
+        "Read records that were set aside",
+        &["set_aside::truncated_committed_records_are_reported_and_can_be_read"],
+    ),
     ("Repair a tiered log", &["procedures::logs::tiered_log_gets_its_epochs_back"]),
     (
         "Restore a voter",
@@ -85,8 +103,8 @@ mod campaign {
     #[test]
     #[ignore = "a campaign"]
     fn power_cases_cover_every_procedure() {
-        let (_, procedures) = PAGE.split_once("\n## Procedures\n").expect("the section");
-        let headings = procedures.lines().filter_map(|line| line.strip_prefix("### "));
+        let headings = PAGE.lines().filter_map(|line| line.strip_prefix("##")?.split_once(' '));
+        let headings = headings.map(|it| it.1).filter(|it| !OTHER_HEADINGS.contains(it));
         let covered = PROCEDURES.iter().filter(|it| !it.1.is_empty()).map(|it| it.0);
         assert_eq!(Vec::from_iter(headings), Vec::from_iter(covered));
         let mut binary = Command::new(std::env::current_exe().expect("the test binary"));
