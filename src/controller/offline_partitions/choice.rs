@@ -72,7 +72,12 @@ impl Replica {
 /// `corelane.unclean.recovery.timeout.ms`.
 pub(super) fn choose(all: &[Replica], may_be_unclean: bool, timeout: Duration) -> Option<Choice> {
     let best = best(all)?;
-    let is_complete = all.iter().any(Replica::is_complete);
+    // A crashed log that has lost all its files before its first checkpoint looks unwritten.
+    let is_emptied = |it: &Replica| {
+        let logs = it.state.log().zip(best.state.log());
+        logs.is_some_and(|(own, best)| own.start == own.end && own.end < best.end)
+    };
+    let is_complete = all.iter().any(|it| it.is_complete() && !is_emptied(it));
     let is_loading = all.iter().any(|it| it.state == ReplicaState::Loading);
     let ready = all.iter().filter(|it| it.is_ready()).count();
     let unless = |is_certain| if is_certain && !is_loading { Duration::ZERO } else { timeout };
@@ -204,6 +209,8 @@ mod tests {
             isr intact 0@0 9, unknown absent => 1 clean 0
             unknown intact 0@0 1, restarted intact 0@0 9, elr absent => 2 clean 0
             unknown intact 0@0 11, restarted intact 0@0 9, elr absent => 1 clean 0
+            unknown intact 0@0 11, restarted intact 0, elr absent => none
+            unknown intact 0, restarted intact 0, elr absent => 2 clean 0
             unknown absent, restarted intact 0@0 9, elr absent => 2 clean 10
             unknown intact 0@0 9, restarted crashed 0@0 9, elr absent => none
             unknown intact 0@0 9, lost crashed 0, elr absent => none
