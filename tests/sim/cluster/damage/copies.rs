@@ -36,8 +36,8 @@ pub(super) fn segments(disk: &Disk, partition: i32) -> Vec<PathBuf> {
 }
 
 /// The batches of each log, up to its first gap or invalid batch. After a power loss, that includes
-/// the entries of the journals.
-pub(super) fn in_logs(disk: &Disk, has_lost_power: bool) -> BTreeSet<Stored> {
+/// the entries of the journals. A repaired first segment may lack the batches below `trimmed_to`.
+pub(super) fn in_logs(disk: &Disk, trimmed_to: i64, has_lost_power: bool) -> BTreeSet<Stored> {
     let mut found = BTreeSet::new();
     for partition in PARTITIONS {
         let read = |path: PathBuf| disk.peek(&path).map(|bytes| (path, bytes.to_vec()));
@@ -45,9 +45,11 @@ pub(super) fn in_logs(disk: &Disk, has_lost_power: bool) -> BTreeSet<Stored> {
             true => journal::durable_files(disk, |path| is_segment(path, partition)),
             false => segments(disk, partition).into_iter().filter_map(read).collect(),
         };
-        let mut next = files.keys().next().and_then(|path| base_offset(path));
+        let start = files.keys().next().and_then(|path| base_offset(path)).unwrap_or(0);
+        let mut next = start..=start.max(if partition == 0 { trimmed_to } else { 0 });
         let log = files.values().flat_map(|bytes| intact(bytes)).take_while(|batch| {
-            next.replace(batch.header().next_offset().0) == Some(batch.header().base_offset.0)
+            let end = batch.header().next_offset().0;
+            std::mem::replace(&mut next, end..=end).contains(&batch.header().base_offset.0)
         });
         found.extend(log.map(|batch| Stored::of(partition, &batch)));
     }

@@ -15,6 +15,8 @@ pub(super) struct Ledger {
     pub(super) acknowledged: BTreeMap<Stored, u64>,
     /// The number of the next batch.
     pub(super) next_batch: u64,
+    /// The highest offset of a DeleteRecords request. Only the first partition gets those.
+    pub(super) trimmed_to: i64,
     /// What the readers of the current audit have fetched.
     pub(super) readable: BTreeSet<Stored>,
     pub(super) excuses: Excuses,
@@ -30,8 +32,9 @@ pub(super) struct Census {
     pub(super) next_batch: u64,
     /// Whether all replicas of a topic without `flush.messages=1` have lost power.
     pub(super) lost_unsynced: bool,
-    /// The partitions that the operator had elected uncleanly, with the broker that was absent.
-    pub(super) elected_without: BTreeMap<i32, usize>,
+    pub(super) absent: Option<usize>,
+    /// The partitions that may get an incomplete leader while that broker is absent, and why.
+    pub(super) elections: BTreeMap<i32, Excuse>,
 }
 
 impl Ledger {
@@ -68,10 +71,10 @@ impl Census {
         let holders = BROKERS.into_iter().filter(|node| self.copies[*node].contains(batch));
         let holders: Vec<usize> = holders.collect();
         let broken = |rule| Violation(format!("{rule}: {batch:?} was intact on nodes {holders:?}"));
-        match holders[..] {
-            [] if self.lost_unsynced => Ok(Excuse::NoCopyLeft),
-            [only] if self.elected_without.get(&batch.partition) == Some(&only) => {
-                is_set_aside.then_some(Excuse::SetAside).ok_or_else(|| broken("not set aside"))
+        match (&holders[..], self.elections.get(&batch.partition)) {
+            ([], _) if self.lost_unsynced => Ok(Excuse::NoCopyLeft),
+            (&[only], Some(&excuse)) if self.absent == Some(only) => {
+                is_set_aside.then_some(excuse).ok_or_else(|| broken("not set aside"))
             }
             _ => Err(broken("lost record")),
         }

@@ -1,7 +1,5 @@
 //! Takes a cluster through the incidents of a seed, and audits it after each.
 
-use std::collections::BTreeMap;
-
 use base::{Duration, PartitionIndex, Random};
 use metadata::{Image, Partition, Resource};
 use protocol::{ElectLeadersRequest, Request};
@@ -16,6 +14,7 @@ use crate::cluster::limits::pick;
 use crate::cluster::plan::{Plan, TopicPlan};
 use crate::cluster::requests::{self, CREATE_VERSION};
 use crate::cluster::storage::{UNCLEAN_ELECTION, alter, delete_records, node_id};
+use crate::excuses::Excuse;
 use crate::history::Counts;
 use crate::planted_faults::PlantedFault;
 use crate::violation::{Violation, ensure};
@@ -88,7 +87,7 @@ impl Script<'_> {
             self.run.run_for(Duration::from_millis(1_000 + self.rng.below(3_000)))?;
             if let Some(election) = incident.election {
                 let elected = self.elect_uncleanly(election)?;
-                census.elected_without.extend(elected.into_iter().map(|it| (it, absent)));
+                census.elections.extend(elected.into_iter().map(|it| (it, Excuse::SetAside)));
                 self.run.run_for(Duration::from_millis(self.rng.below(1_000)))?;
             }
             self.note(&format!("n{absent} returns"));
@@ -103,6 +102,8 @@ impl Script<'_> {
         let own = Vec::from_iter(acknowledged.keys().filter(|it| it.partition == 0));
         let offset = own.get(own.len() / 2).map_or(0, |it| it.offset);
         acknowledged.retain(|it, _| it.partition != 0 || it.offset >= offset);
+        let trimmed_to = &mut self.run.workload.ledger.trimmed_to;
+        *trimmed_to = offset.max(*trimmed_to);
         let request = delete_records(TOPIC, offset);
         let pipeline = Pipeline::new(Target::CurrentLeader((TOPIC, 0)), 1, &request);
         self.run.workload.spawn(LatePipeline(Some(pipeline)));
@@ -120,18 +121,22 @@ impl Script<'_> {
         if let Some(absent) = incident.absent {
             self.run.crash(absent, Crash::Kill)?;
         }
-        self.run.damage(self.plan, incident, &mut self.rng);
+        let shortened = self.run.damage(self.plan, incident, &mut self.rng);
+        let has_crashed = matches!(incident.outage, Outage::PowerLoss | Outage::Victim(Some(_)));
+        let unnoticed = shortened.into_iter().filter(|_| has_crashed && self.scenario.is_synced);
+        let trimmed_to = self.run.workload.ledger().trimmed_to;
         let all_lost_power = incident.outage == Outage::PowerLoss;
         let victim_lost_power = incident.outage == Outage::Victim(Some(Crash::PowerLoss));
         let copies = BROKERS.map(|node| {
             let has_lost_power = all_lost_power || victim_lost_power && node == incident.victim;
-            copies::in_logs(self.run.env.world.peek_disk(node), has_lost_power)
+            copies::in_logs(self.run.env.world.peek_disk(node), trimmed_to, has_lost_power)
         });
         Ok(Census {
             copies,
             next_batch: self.run.workload.ledger().next_batch,
             lost_unsynced: all_lost_power && !self.scenario.is_synced,
-            elected_without: BTreeMap::new(),
+            absent: incident.absent,
+            elections: unnoticed.map(|it| (it, Excuse::UnnoticedLoss)).collect(),
         })
     }
 
@@ -200,8 +205,9 @@ impl Script<'_> {
         self.run.workload.ledger.check_readable(census, &set_aside)?;
         let deadline = self.run.now() + DEADLINE;
         while let Err(violation) = BROKERS.into_iter().try_for_each(|node| {
-            let copies = copies::in_logs(self.run.env.world.peek_disk(node), false);
-            self.run.workload.ledger().check_repaired(node, &copies)
+            let (disk, ledger) = (self.run.env.world.peek_disk(node), self.run.workload.ledger());
+            let copies = copies::in_logs(disk, ledger.trimmed_to, false);
+            ledger.check_repaired(node, &copies)
         }) {
             ensure(self.run.now() < deadline, || violation.0)?;
             self.run.run_for(POLL)?;

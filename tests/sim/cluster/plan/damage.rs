@@ -32,6 +32,8 @@ impl Plan {
             ("replica.fetch.backoff.ms", "200"),
             ("auto.leader.rebalance.enable", "false"),
             ("unclean.leader.election.interval.ms", "500"),
+            // Longer than any absence.
+            ("corelane.unclean.recovery.timeout.ms", "15000"),
             ("log.initial.task.delay.ms", "0"),
             ("log.retention.check.interval.ms", "300"),
             ("log.segment.delete.delay.ms", "100"),
