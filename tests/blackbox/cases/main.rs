@@ -28,6 +28,7 @@ mod dev;
 mod directories;
 mod disk_faults;
 mod durability;
+mod epoch_bumps;
 mod failover;
 mod faultfs_semantics;
 mod fetch;
