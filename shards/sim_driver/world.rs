@@ -206,6 +206,13 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         }
     }
 
+    /// The host of a stopped node loses power, and with it everything that is not synced.
+    pub fn lose_unsynced(&mut self, node: usize) {
+        debug_assert!(!self.is_running(node), "a process does not survive a power loss");
+        let wall_ms = self.clock_of(node).wall_ms;
+        self.nodes[node].storage.crash(wall_ms, Crash::PowerLoss, Survivors::Nothing, None);
+    }
+
     /// Crashes a node after `effects` more effects, possibly within a turn or a write.
     pub fn crash_after_effects(&mut self, node: NodeId, effects: u64, crash: Crash) {
         if let Some(process) = &mut self.nodes[node].process {

@@ -8,6 +8,14 @@ use records::{Compression, ProduceRules, TimestampType};
 
 use crate::topics::is_internal;
 
+/// What a topic syncs before the acknowledgement, besides what its `flush.messages` makes due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Syncs {
+    AsConfigured,
+    Transactions,
+    EveryRecord,
+}
+
 /// Shared by the partitions of one topic.
 #[derive(Clone, Debug)]
 pub struct PartitionConfig {
@@ -28,8 +36,10 @@ pub struct PartitionConfig {
     pub(crate) compression: Option<Compression>,
     /// `min.insync.replicas`.
     pub(crate) isr_min: usize,
-    /// `flush.messages`.
+    /// `flush.messages`, or 1 if a synced topic depends on this one.
     pub(crate) flush_messages: i64,
+    /// Whether the batches and markers of transactions are synced regardless of that.
+    pub(crate) syncs_transactions: bool,
     /// `flush.ms`; `None` leaves flushing to the kernel.
     pub(crate) flush_after: Option<Duration>,
     pub(crate) remote: tiering::Policy,
@@ -81,10 +91,21 @@ impl PartitionConfig {
             compression: compression_of(config),
             isr_min: usize::try_from(config.min_insync_replicas).unwrap_or(0),
             flush_messages: config.flush_messages,
+            syncs_transactions: false,
             flush_after: (config.flush_ms != i64::MAX).then(|| millis(config.flush_ms)),
             remote: remote_policy(config),
             follower_skips_copied: broker.simple.follower_fetch_last_tiered_offset_enable,
         }
+    }
+
+    /// Adds the syncs that the cluster's synced topics need from this one (decision 0086).
+    pub fn with_syncs(mut self, syncs: Syncs) -> Self {
+        match syncs {
+            Syncs::AsConfigured => {}
+            Syncs::Transactions => self.syncs_transactions = true,
+            Syncs::EveryRecord => self.flush_messages = 1,
+        }
+        self
     }
 
     /// The settings of one log. Unless this config `is_current`, the topic may have become tiered.

@@ -149,8 +149,11 @@ impl ManagedLog {
         if config.flush_after != self.config.flush_after {
             self.flush.sync_at = None;
         }
-        self.config = config;
+        let previous = std::mem::replace(&mut self.config, config);
         self.count_unsynced_tail();
+        if !previous.syncs_transactions {
+            self.sync_earlier_transactions();
+        }
     }
 
     /// Takes the state of its log directory.
@@ -274,6 +277,7 @@ impl ManagedLog {
         let (start, end) = (self.log_start_offset(), self.written_end_offset());
         self.set_high_watermark(high_watermark.max(self.local_log_start_offset()).min(end));
         self.count_unsynced_tail();
+        self.sync_earlier_transactions();
         let offsets = [start, self.last_stable_offset(), self.high_watermark, end];
         assert!(
             offsets.is_sorted(),
@@ -373,17 +377,22 @@ impl ManagedLog {
     /// Counts the records just appended from `base_offset` on, and returns the durability that
     /// their acknowledgement needs.
     #[inline(always)]
-    pub(crate) fn count_appended(&mut self, base_offset: Offset) -> Durability {
+    pub(crate) fn count_appended(
+        &mut self,
+        base_offset: Offset,
+        has_transaction: bool,
+    ) -> Durability {
         let end = self.end_offset();
         // A rollback may have removed the awaited records.
         self.flush.awaited_end = self.flush.awaited_end.min(base_offset);
         self.flush.unsynced_records += end.0 - base_offset.0;
-        self.require(end, self.flush.unsynced_records >= self.config.flush_messages)
+        let is_due = self.flush.unsynced_records >= self.config.flush_messages;
+        self.require(end, is_due || (has_transaction && self.config.syncs_transactions))
     }
 
     /// The durability that the acknowledgement of an earlier batch needs.
     pub(crate) fn require_stored(&mut self, end: Offset) -> Durability {
-        self.require(end, self.syncs_every_record())
+        self.require(end, self.counts_only_synced())
     }
 
     /// Whether the log, and a future replica that is in step with it, have reached `durability`.
@@ -395,9 +404,10 @@ impl ManagedLog {
             })
     }
 
-    /// The end of what is written and, under `flush.messages=1`, synced.
+    /// The end of what is written and, under `flush.messages=1` or for a transaction, synced.
+    #[inline]
     pub(crate) fn stored_end(&self) -> Offset {
-        match self.syncs_every_record() {
+        match self.counts_only_synced() {
             true => self.durable_end_offset(),
             false => self.written_end_offset(),
         }
@@ -418,8 +428,7 @@ impl ManagedLog {
 
     /// Whether every append is written, and every sync that `flush.messages` made due has ended.
     pub(crate) fn meets_flush_policy(&self) -> bool {
-        let end = self.end_offset();
-        self.stored_end() == end && self.flush.awaited_end.min(end) <= self.durable_end_offset()
+        self.stored_end() == self.end_offset() && !self.awaits_sync()
     }
 
     pub(super) fn set_ack_limit(&mut self, limit: Option<AckLimit>) {
@@ -444,9 +453,12 @@ impl ManagedLog {
     /// [`Self::on_flush_timer`] must be called, if a new timer is needed.
     pub(super) fn flush(&mut self, now: Now, effects: &mut LogEffects) -> Option<Instant> {
         let is_forced = std::mem::take(&mut self.flush.is_forced);
-        if is_forced || self.flush.unsynced_records >= self.config.flush_messages {
+        let is_due = self.flush.unsynced_records >= self.config.flush_messages;
+        if is_forced || is_due {
             self.flush.unsynced_records = 0;
-            if self.syncs_every_record() && self.flush.avoids_journal_until <= now.mono {
+            let is_frequent =
+                self.syncs_every_record() || (self.config.syncs_transactions && !is_due);
+            if is_frequent && self.flush.avoids_journal_until <= now.mono {
                 self.log.request_group_commit(effects);
             } else {
                 self.log.request_sync(effects);
@@ -486,6 +498,27 @@ impl ManagedLog {
 
     fn syncs_every_record(&self) -> bool {
         self.config.flush_messages <= 1
+    }
+
+    #[inline(always)]
+    fn counts_only_synced(&self) -> bool {
+        self.syncs_every_record() || (self.config.syncs_transactions && self.awaits_sync())
+    }
+
+    #[inline]
+    fn awaits_sync(&self) -> bool {
+        self.flush.awaited_end.min(self.end_offset()) > self.durable_end_offset()
+    }
+
+    /// Schedules a sync of transactions that were recovered, or written before they needed one.
+    fn sync_earlier_transactions(&mut self) {
+        let end = self.end_offset();
+        let needs_sync = self.config.syncs_transactions
+            && self.durable_end_offset() < end
+            && self
+                .producers()
+                .any(|it| it.transaction_start.is_some() || it.coordinator_epoch >= 0);
+        self.require(end, needs_sync);
     }
 
     /// Schedules a sync of records that no append has counted, such as recovered ones.

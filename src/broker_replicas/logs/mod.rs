@@ -19,7 +19,7 @@ pub mod testing;
 mod time_slices;
 mod truncations;
 
-pub use self::config::PartitionConfig;
+pub use self::config::{PartitionConfig, Syncs};
 pub(crate) use batches::{Batches, InvalidBatches};
 pub use group_commit::{JOURNAL_BYTES_MAX, JOURNALED_LOGS_MIN};
 pub use log_set::{LogSet, NewLog};

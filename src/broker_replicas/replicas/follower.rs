@@ -272,23 +272,25 @@ fn append(
     }
     let log = &mut logs[token];
     let end = log.end_offset();
-    if let Ok(Some(batch)) = Batch::read(records)
+    let has_transaction = if let Ok(Some(batch)) = Batch::read(records)
         && batch.size() == records.len()
     {
         Batches::check(&batch, end, true)?;
         check_epoch(batch.header().leader_epoch, fetch_epoch)?;
         log.append_one_copied(now, &batch).map_err(refused)?;
+        batch.header().is_transactional()
     } else {
-        append_all(now, log, fetch_epoch, records, spares)?;
-    }
+        append_all(now, log, fetch_epoch, records, spares)?
+    };
     if log.end_offset() > end {
-        log.count_appended(end);
+        log.count_appended(end, has_transaction);
         logs.schedule_flush(token);
     }
     Ok(())
 }
 
-/// Appends the complete batches among `records`, or none if one is invalid.
+/// Appends the complete batches among `records`, or none if one is invalid. Returns whether any
+/// belongs to a transaction.
 #[inline(never)]
 fn append_all(
     now: Now,
@@ -296,7 +298,7 @@ fn append_all(
     fetch_epoch: LeaderEpoch,
     records: &Bytes,
     spares: &mut Spares<AppendBatch>,
-) -> Result<(), InvalidBatches> {
+) -> Result<bool, InvalidBatches> {
     let batches = Batches::parse_into(spares.take(), records, log.end_offset())?.batches;
     let epochs = batches.iter().map(|batch| batch.header().leader_epoch);
     // A leader sends the first batch whole or not at all, so its length must be damaged.
@@ -304,8 +306,9 @@ fn append_all(
     let epoch = epochs.max().ok_or_else(incomplete)?;
     check_epoch(epoch, fetch_epoch)?;
     log.append_copied(now, &batches).map_err(refused)?;
+    let has_transaction = batches.iter().any(|batch| batch.header().is_transactional());
     spares.recycle(batches);
-    Ok(())
+    Ok(has_transaction)
 }
 
 #[inline(always)]

@@ -408,7 +408,7 @@ impl Partition {
             waiter,
             base_offset,
             end_offset: log.end_offset(),
-            durability: log.count_appended(base_offset),
+            durability: log.count_appended(base_offset, batch.header().is_transactional()),
             needs_all,
             log_append_time_ms: match max_timestamp {
                 MaxTimestamp::LogAppendTime(time) => time,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::NodeId;
 use base::{SortedMap, SortedSet};
-use broker_replicas::logs::PartitionConfig;
+use broker_replicas::logs::{PartitionConfig, Syncs};
 use broker_replicas::setup::Setup;
 use config::{BrokerConfig, Layers, Pairs};
 use metadata::{Image, Resource, ResourceType};
@@ -16,6 +16,8 @@ const MOVE_RATE_KEY: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 pub struct DynamicConfig {
     layers: Layers,
     move_rate: Option<u64>,
+    /// Whether `log.flush.interval.messages` is 1.
+    is_default_synced: bool,
     /// Why overrides are ignored. Each reason is logged once.
     warnings: SortedSet<String>,
 }
@@ -23,7 +25,8 @@ pub struct DynamicConfig {
 impl DynamicConfig {
     pub fn new(setup: &Setup) -> Self {
         let layers = Layers::new(BrokerConfig::clone(&setup.config));
-        Self { layers, move_rate: None, warnings: SortedSet::new() }
+        let is_default_synced = is_default_synced(layers.current());
+        Self { layers, move_rate: None, is_default_synced, warnings: SortedSet::new() }
     }
 
     pub fn layers(&self) -> &Layers {
@@ -56,6 +59,7 @@ impl DynamicConfig {
         self.move_rate = rate.map(|rate| rate.max(1));
 
         let invalid = self.layers.alter(cluster, own);
+        self.is_default_synced = is_default_synced(self.current());
         let unsupported = self.layers.ignored_dynamic_keys().into_iter();
         let unsupported = unsupported.map(|name| match name.starts_with("listener.name.") {
             true => format!("{name} has no effect on an open listener"),
@@ -78,8 +82,26 @@ impl DynamicConfig {
         for error in errors {
             tracing::error!(topic, ?error, "ignoring invalid topic config");
         }
-        Arc::new(PartitionConfig::new(&config, broker))
+        Arc::new(PartitionConfig::new(&config, broker).with_syncs(self.syncs(image, topic)))
     }
+
+    pub(crate) fn syncs(&self, image: &Image, topic: &str) -> Syncs {
+        if image.is_topic_synced(topic, self.is_default_synced) {
+            Syncs::EveryRecord
+        } else if self.has_synced_topics(image) {
+            Syncs::Transactions
+        } else {
+            Syncs::AsConfigured
+        }
+    }
+
+    pub(crate) fn has_synced_topics(&self, image: &Image) -> bool {
+        image.has_synced_topics(self.is_default_synced)
+    }
+}
+
+fn is_default_synced(broker: &BrokerConfig) -> bool {
+    broker.stored_topic_config(&Pairs::new()).0.flush_messages == 1
 }
 
 fn resource_of(node: NodeId) -> Resource {

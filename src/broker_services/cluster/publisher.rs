@@ -12,7 +12,7 @@ use std::sync::Arc;
 use base::{
     Map, NodeId, Offset, PartitionIndex, ShardId, SortedMap, SortedSet, TopicId, TopicPartition,
 };
-use broker_replicas::logs::PartitionConfig;
+use broker_replicas::logs::{PartitionConfig, Syncs};
 use broker_replicas::setup::Setup;
 use io_api::Tunable;
 use metadata::{Change, Configs, Image, Partition, Resource, ResourceType, Topic, TopicChange};
@@ -262,7 +262,9 @@ impl MetadataPublisher {
         is_hosted: IsHosted<'_>,
     ) -> Vec<ReplicaChange> {
         let image = config.image;
-        let topics: Vec<_> = if DynamicConfig::differs(self.node, old, image) {
+        let affects_all = DynamicConfig::differs(self.node, old, image)
+            || config.config.has_synced_topics(old) != config.config.has_synced_topics(image);
+        let topics: Vec<_> = if affects_all {
             image.topics().values().collect()
         } else {
             let topics = changed.iter().filter(|it| it.resource_type == ResourceType::Topic);
@@ -320,7 +322,7 @@ impl MetadataPublisher {
 struct TopicConfigs<'a> {
     image: &'a Image,
     config: &'a DynamicConfig,
-    by_overrides: SortedMap<Option<&'a Arc<Configs>>, Arc<PartitionConfig>>,
+    by_overrides: SortedMap<(Option<&'a Arc<Configs>>, Syncs), Arc<PartitionConfig>>,
 }
 
 impl<'a> TopicConfigs<'a> {
@@ -330,7 +332,8 @@ impl<'a> TopicConfigs<'a> {
 
     fn of(&mut self, topic: &Topic) -> Arc<PartitionConfig> {
         let overrides = self.image.configs(&Resource::topic(Arc::clone(&topic.name)));
-        let shared = self.by_overrides.entry(overrides);
+        let shared =
+            self.by_overrides.entry((overrides, self.config.syncs(self.image, &topic.name)));
         Arc::clone(shared.or_insert_with(|| self.config.topic(self.image, &topic.name)))
     }
 }

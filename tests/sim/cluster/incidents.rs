@@ -115,6 +115,14 @@ impl Script {
             };
             self.add(rng.below(length_ms), fault);
         }
+        if plan.loses_power && rng.chance(70) {
+            // Replication hides a missing sync, unless all nodes lose power together.
+            let (at, crash) = (rng.below(length_ms), Crash::PowerLoss);
+            for node in 0..plan.members.len() {
+                let down = ms(500 + rng.below(2_000));
+                self.add(at, Fault::Crash { node, after_effects: 0, crash, down });
+            }
+        }
     }
 
     fn overload(&mut self, plan: &Plan, tp: TopicPartition, replicas: &[usize], rng: &mut Random) {

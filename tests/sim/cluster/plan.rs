@@ -144,11 +144,11 @@ impl Plan {
         let groups = GroupSettings::draw(&mut random.fork("group settings"));
         if focus == Focus::Transactions {
             let own = transaction_settings(&mut rng);
-            settings.extend(coordinator_settings(own, &mut rng, loses_power));
+            settings.extend(coordinator_settings(own, &mut rng));
             features.push((TRANSACTION_VERSION.to_owned(), pick(&mut rng, &[0, 1, 2, 2])));
         } else if focus == Focus::Groups {
             let own = groups.broker_settings(&mut rng);
-            settings.extend(coordinator_settings(own, &mut rng, loses_power));
+            settings.extend(coordinator_settings(own, &mut rng));
         } else {
             settings.push(("offsets.topic.num.partitions", "1".to_owned()));
         }
@@ -271,12 +271,8 @@ fn transaction_settings(rng: &mut Random) -> Vec<(&'static str, i32)> {
 fn coordinator_settings(
     mut settings: Vec<(&'static str, i32)>,
     rng: &mut Random,
-    loses_power: bool,
 ) -> Vec<(&'static str, String)> {
     settings.push(("offsets.topic.num.partitions", WORKLOAD_PARTITIONS));
-    if loses_power {
-        settings.push(("log.flush.interval.messages", 1));
-    }
     if rng.chance(50) {
         // Coordinators then reload from compacted logs.
         settings.extend([("log.roll.ms", 1_500), ("log.cleaner.backoff.ms", 500)]);

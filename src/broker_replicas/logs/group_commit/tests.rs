@@ -43,7 +43,7 @@ impl Test {
             let end = logs[token].end_offset();
             let parsed = Batches::parse(&stamped(&batch(&vec![0; bytes]), end.0, 0), end).unwrap();
             logs[token].append(self.logs.shard.now, &parsed.batches).unwrap();
-            logs[token].count_appended(end);
+            logs[token].count_appended(end, false);
             logs.schedule_flush(token);
         }
         self.logs.flush();

@@ -19,6 +19,8 @@ pub(crate) trait Topics {
     const TOPICS: &[&str];
     /// Those whose batches can exceed a small segment.
     const LARGE_BATCH_TOPICS: &[&str] = &[];
+    /// Those that need no `flush.messages` of their own to survive a power loss.
+    const DEPENDENT_TOPICS: &[&str] = &[];
 }
 
 /// Exits when the metadata has all topics.
@@ -49,8 +51,10 @@ impl<L: Topics> Actor<L> for Setup {
             Some(name) => {
                 // Small segments make transactions span several.
                 let small = if L::LARGE_BATCH_TOPICS.contains(&name) { 1 << 20 } else { 2_000 };
-                let topic =
-                    TopicPlan { segment_bytes: pick(cx.random, &[small, 1 << 30]), ..self.topic };
+                let segment_bytes = pick(cx.random, &[small, 1 << 30]);
+                let is_synced = self.topic.is_synced
+                    && (!L::DEPENDENT_TOPICS.contains(&name) || cx.random.chance(30));
+                let topic = TopicPlan { segment_bytes, is_synced, ..self.topic };
                 Pipeline::new(self.broker, CREATE_VERSION, &requests::create_topic(name, topic))
             }
         })

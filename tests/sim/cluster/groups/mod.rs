@@ -67,6 +67,7 @@ impl Ledger {
 impl actors::Topics for Ledger {
     const TOPICS: &[&str] = &[ORDERS, PAYMENTS, DEAD_LETTERS, OFFSETS_TOPIC];
     const LARGE_BATCH_TOPICS: &[&str] = &[DEAD_LETTERS];
+    const DEPENDENT_TOPICS: &[&str] = &[DEAD_LETTERS];
 }
 
 pub(super) fn run(plan: &Plan, options: Options) -> Report {

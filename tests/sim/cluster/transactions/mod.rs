@@ -28,6 +28,7 @@ type Transactions = Clients<Ledger>;
 
 impl Topics for Ledger {
     const TOPICS: &[&str] = &[INPUT, OUTPUT, OFFSETS_TOPIC, STATE_TOPIC];
+    const DEPENDENT_TOPICS: &[&str] = &[OUTPUT];
 }
 
 pub(super) fn run(plan: &Plan, options: Options) -> Report {

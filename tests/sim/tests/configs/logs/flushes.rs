@@ -122,10 +122,14 @@ fn seconds_until_synced(cluster: &mut Cluster, node: usize) -> Option<u64> {
     cluster.time_until(8_000, 100, |it| is_synced(it, node)).map(|ms| (ms + 500) / 1_000)
 }
 
-/// Whether the whole segment would survive a power loss.
 fn is_synced(cluster: &mut Cluster, node: usize) -> bool {
-    let (name, bytes) = cluster.files(node, PARTITION, ".log").remove(0);
+    is_segment_synced(cluster, node, PARTITION)
+}
+
+/// Whether the whole segment would survive a power loss.
+pub(super) fn is_segment_synced(cluster: &mut Cluster, node: usize, partition: &str) -> bool {
+    let (name, bytes) = cluster.files(node, partition, ".log").remove(0);
     let (files, segment) =
-        (cluster.world().disk(node).durable_files(), [PARTITION, &name].join("/"));
+        (cluster.world().disk(node).durable_files(), [partition, &name].join("/"));
     files.iter().any(|(path, durable)| path.ends_with(&segment) && durable.len() == bytes)
 }

@@ -8,5 +8,6 @@ mod limits;
 mod retention;
 mod routes;
 mod segments;
+mod synced_topics;
 mod topic;
 mod validation;
