@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use blackbox::{Cluster, Finished, Running, await_that, corelane, free_port, segments};
+use blackbox::{Cluster, Finished, Running, Target, await_that, corelane, free_port, segments};
 
 const DAMAGED: &str = "the log is damaged";
 /// Each record gets a segment.
@@ -14,7 +14,7 @@ const CONFIGS: [(&str, &str); 2] = [("segment.bytes", "1048576"), ("min.insync.r
 #[test]
 fn removed_segments_are_restored_and_no_other_replica_drops_them() {
     let mut cluster = Cluster::start(1, 2, &[]);
-    let cases = [("leading", 0..2), ("middle", 1..3), ("all", 0..4), ("both", 0..2)];
+    let cases = [("leading", 0..2), ("middle", 1..3), ("all", 0..4), ("both", 0..2), ("gap", 1..3)];
     cases.iter().for_each(|(topic, _)| fill(&cluster, topic));
     // The last leader returns first, and so leads what it can before the other has started.
     cluster.node(2).stop();
@@ -23,14 +23,20 @@ fn removed_segments_are_restored_and_no_other_replica_drops_them() {
         files(&mut cluster, 1, topic)[removed].iter().for_each(|it| fs::remove_file(it).unwrap());
     }
     fs::remove_file(&files(&mut cluster, 2, "both")[0]).unwrap();
+    fs::remove_file(&files(&mut cluster, 2, "gap")[2]).unwrap();
     cluster.node(1).start_and_wait();
-    await_status(&mut cluster, "broker 1 has 4 partitions with a damaged log");
+    await_status(&mut cluster, "broker 1 has 5 partitions with a damaged log");
     cluster.node(2).start_and_wait();
 
     await_status(&mut cluster, "healthy");
     for (topic, _) in cases {
-        let lost = usize::from(topic == "both");
-        assert!(cluster.client().read_values(topic, 0) == values()[lost..], "{topic}");
+        let mut expected = values().to_vec();
+        match topic {
+            "both" => _ = expected.remove(0),
+            "gap" => _ = expected.remove(2),
+            _ => {}
+        }
+        assert!(cluster.client().read_values(topic, 0) == expected, "{topic}");
         cluster.assert_identical_replicas(topic, 0);
     }
     cluster.node(1).await_log("no replica has these records");
@@ -86,6 +92,22 @@ fn the_scrub_finds_damage_and_the_only_copy_is_kept() {
     flip(&mut cluster, 2, "orders", 1);
     await_status(&mut cluster, "healthy");
     cluster.assert_identical_replicas("orders", 0);
+}
+
+#[test]
+#[ignore = "starts Kafka"]
+fn a_leader_under_a_kafka_controller_is_repaired_from_a_kafka_follower() {
+    let mut cluster = Cluster::prepare(1, 2, &[]);
+    cluster.node(101).set_program(Target::Kafka);
+    cluster.node(2).set_program(Target::Kafka);
+    cluster.start_all();
+    fill(&cluster, "orders");
+    flip(&mut cluster, 1, "orders", 1);
+    run(&mut cluster, "cluster repair --broker 1").ok();
+    cluster.node(1).await_log("repaired a segment");
+    await_status(&mut cluster, "healthy");
+    assert!(cluster.client().read_values("orders", 0) == values());
+    run(&mut cluster, "cluster repair --broker 2").fails().says("needs Corelane 0.4");
 }
 
 fn values() -> [String; 4] {
