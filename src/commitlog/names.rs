@@ -30,7 +30,8 @@ pub const FUTURE_MARKER: &str = "00000000000000000000.moving.deleted";
 
 const DELETE_SUFFIX: &str = "-delete";
 const FUTURE_SUFFIX: &str = "-future";
-const SET_ASIDE_SUFFIX: &str = ".set-aside";
+pub(crate) const SET_ASIDE_SUFFIX: &str = ".set-aside";
+pub(crate) const UNCONFIRMED_SUFFIX: &str = ".unconfirmed";
 const OFFSET_DIGITS: usize = 20;
 /// Kafka's limit for a file name.
 const NAME_BYTES_MAX: usize = 255;
@@ -108,13 +109,19 @@ pub fn future_directory_name(partition: &TopicPartition, unique: Uuid) -> Option
 }
 
 /// The name of a file with records of the segment at `base`, which were truncated at `time_ms`.
-pub(crate) fn set_aside_name(partition: &TopicPartition, base: Offset, time_ms: i64) -> String {
-    name_with_topic(partition, &format!("{:020}.{time_ms}{SET_ASIDE_SUFFIX}", base.0))
+pub(crate) fn set_aside_name(
+    partition: &TopicPartition,
+    base: Offset,
+    time_ms: i64,
+    suffix: &str,
+) -> String {
+    name_with_topic(partition, &format!("{:020}.{time_ms}{suffix}", base.0))
 }
 
 /// The time in a [`set_aside_name`].
 pub(crate) fn parse_set_aside_name(name: &str) -> Option<i64> {
-    name.strip_suffix(SET_ASIDE_SUFFIX)?.rsplit_once('.')?.1.parse().ok()
+    let stem = name.strip_suffix(SET_ASIDE_SUFFIX).or(name.strip_suffix(UNCONFIRMED_SUFFIX))?;
+    stem.rsplit_once('.')?.1.parse().ok()
 }
 
 fn hex(unique: Uuid) -> String {

@@ -39,6 +39,8 @@ impl SetAsideFile {
 #[derive(Clone, Debug)]
 pub struct SetAsideFiles {
     bytes_max: u64,
+    /// See [`Self::for_unconfirmed`].
+    is_unconfirmed: bool,
     state: Arc<Locked<State>>,
 }
 
@@ -51,6 +53,7 @@ struct State {
 #[derive(Debug, Default)]
 struct Charges {
     files: SortedMap<Arc<str>, u64>,
+    committed_files: u64,
     bytes: u64,
     /// See [`SetAsideFiles::take_new`].
     new: Vec<SetAsideFile>,
@@ -62,6 +65,10 @@ impl Charges {
             Some(bytes) => self.files.insert(Arc::clone(name), bytes),
             None => self.files.remove(name),
         };
+        if name.ends_with(names::SET_ASIDE_SUFFIX) {
+            self.committed_files += u64::from(bytes.is_some());
+            self.committed_files -= u64::from(old.is_some());
+        }
         self.bytes = self.bytes.saturating_sub(old.unwrap_or(0)).saturating_add(bytes.unwrap_or(0));
     }
 }
@@ -69,12 +76,23 @@ impl Charges {
 impl SetAsideFiles {
     /// `bytes_max` limits the files of all log directories together.
     pub fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, state: Arc::default() }
+        Self { bytes_max, is_unconfirmed: false, state: Arc::default() }
     }
 
-    /// The number and the size of the files in a log directory, including unfinished ones.
+    /// The same budget, for records that may never have been committed. Any crash of a leader can
+    /// leave such records, so they raise no alert, and fit only into the first half of the limits.
+    pub fn for_unconfirmed(&self) -> Self {
+        Self { is_unconfirmed: true, ..self.clone() }
+    }
+
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.is_unconfirmed
+    }
+
+    /// The number of a log directory's files with committed records, and the size of all its files.
+    /// Both include unfinished ones.
     pub fn usage(&self, directory: &Path) -> (u64, u64) {
-        let usage = |it: &Charges| (it.files.len() as u64, it.bytes);
+        let usage = |it: &Charges| (it.committed_files, it.bytes);
         self.state.with(|state| state.directories.get(directory).map_or((0, 0), usage))
     }
 
@@ -98,16 +116,21 @@ impl SetAsideFiles {
         now_ms: i64,
         bytes: u64,
     ) -> Option<Reservation> {
+        let suffix =
+            if self.is_unconfirmed { names::UNCONFIRMED_SUFFIX } else { names::SET_ASIDE_SUFFIX };
         let file = self.state.with(|state| {
             let needed =
                 state.directories.values().map(|it| it.bytes).fold(bytes, u64::saturating_add);
             let bytes = if needed <= self.bytes_max { bytes } else { 0 };
             let charges = state.directories.entry(directory.into()).or_default();
-            if charges.files.len() >= FILES_MAX {
+            let is_half_used = needed > self.bytes_max / 2 || charges.files.len() >= FILES_MAX / 2;
+            if charges.files.len() >= FILES_MAX || (self.is_unconfirmed && is_half_used) {
                 return None;
             }
             let (name, created_ms) = (now_ms..i64::MAX)
-                .map(|ms| (Arc::<str>::from(names::set_aside_name(partition, base, ms)), ms))
+                .map(|ms| {
+                    (Arc::<str>::from(names::set_aside_name(partition, base, ms, suffix)), ms)
+                })
                 .find(|(name, _)| !charges.files.contains_key(name))?;
             charges.set(&name, Some(bytes));
             state.reservations += 1;

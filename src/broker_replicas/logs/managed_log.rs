@@ -54,6 +54,7 @@ pub struct ManagedLog {
     stale_checkpoint: Offset,
     /// Committed records up to here were durable in this log, and were gone when it opened.
     lost_end: Option<Offset>,
+    unconfirmed_end: Offset,
     /// Whether its current damage is counted in the metrics.
     pub(super) is_damage_counted: bool,
 }
@@ -120,6 +121,7 @@ impl ManagedLog {
             is_overdue: false,
             truncation: None,
             lost_end: None,
+            unconfirmed_end: Offset(0),
             is_damage_counted: false,
             stale_checkpoint: match stored {
                 StoredLog::Existing(found, high_watermark) => {
@@ -229,6 +231,12 @@ impl ManagedLog {
         self.truncation?.committed_end
     }
 
+    /// The end of the records from before a crash. The checkpointed high watermark lags, so any of
+    /// them may have been committed.
+    pub(super) fn unconfirmed_end(&self) -> Offset {
+        self.unconfirmed_end
+    }
+
     /// Lowers the high watermark to checkpoint.
     pub(super) fn on_committed_removed(&mut self) {
         self.truncation.iter_mut().for_each(|limits| limits.committed_end = None);
@@ -236,6 +244,7 @@ impl ManagedLog {
 
     pub(super) fn on_truncated(&mut self) {
         (self.truncation, self.flush.awaited_end) = (None, Offset(0));
+        self.unconfirmed_end = self.unconfirmed_end.min(self.end_offset());
         self.on_loaded(self.high_watermark);
     }
 
@@ -263,6 +272,9 @@ impl ManagedLog {
     /// Starts from the checkpointed high watermark.
     pub(super) fn on_opened(&mut self) {
         if let Some(StoredLog::Existing(found, committed)) = self.stored {
+            if !found.clean_shutdown {
+                self.unconfirmed_end = self.end_offset();
+            }
             let durable = if found.clean_shutdown { committed } else { found.recovery_point };
             self.lost_end = Some(committed.min(durable)).filter(|it| *it > self.end_offset());
         }

@@ -40,7 +40,7 @@ impl SetAsideRetention {
         }
         if !found.is_empty() {
             let (directory, files) = (path.display(), found.len());
-            tracing::warn!(%directory, files, "found committed records that were set aside");
+            tracing::warn!(%directory, files, "found truncated records that were set aside");
         }
         found.sort_by_key(|file| file.created_ms);
         let files = found.into_iter().map(|file| (file, now)).collect();

@@ -353,7 +353,9 @@ impl Log {
             return;
         }
         match self.committed.take() {
-            Some(_) if !self.lifecycle.is_deleted() => events.push(LogEvent::CommittedRemoved),
+            Some(it) if it.is_confirmed() && !self.lifecycle.is_deleted() => {
+                events.push(LogEvent::CommittedRemoved)
+            }
             _ => self.finish_truncation(out),
         }
     }

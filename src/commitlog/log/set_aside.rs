@@ -18,10 +18,16 @@ pub(super) struct Committed {
     transfer: Option<Transfer>,
 }
 
+impl Committed {
+    pub(super) fn is_confirmed(&self) -> bool {
+        !self.files.is_unconfirmed()
+    }
+}
+
 impl Log {
     /// Declares that the next truncation removes these committed offsets. It then keeps all batches
     /// that it removes, because later ones may be committed too, and reports
-    /// [`LogEvent::CommittedRemoved`].
+    /// [`LogEvent::CommittedRemoved`], unless `files` are [`SetAsideFiles::for_unconfirmed`].
     pub fn set_truncated_aside(&mut self, offsets: Range<Offset>, files: SetAsideFiles) {
         self.committed =
             Some(Box::new(Committed { offsets: Some(offsets), files, transfer: None }));
@@ -37,10 +43,18 @@ impl Log {
             if let Some(Range { start: offset, end: high_watermark }) = committed.offsets.take() {
                 let (partition, log) = (self.segments.partition(), self.segments.directory());
                 let directory = log.parent().unwrap_or(log).display();
-                tracing::error!(
-                    %partition, %offset, %high_watermark, %directory,
-                    "truncating committed records that the leader lacks; see the .set-aside files"
-                );
+                if committed.is_confirmed() {
+                    tracing::error!(
+                        %partition, %offset, %high_watermark, %directory,
+                        "truncating committed records that the leader lacks; \
+                         see the .set-aside files"
+                    );
+                } else {
+                    tracing::warn!(
+                        %partition, %offset, %directory,
+                        "truncating records from before a crash; see the .unconfirmed files"
+                    );
+                }
             }
             committed.transfer = Transfer::start(now, &committed.files, &self.segments, piece, out);
             return committed.transfer.is_some();

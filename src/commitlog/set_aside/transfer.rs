@@ -18,7 +18,7 @@ const CHUNK_BYTES: Tunable = Tunable::new("set-aside chunk", 500, 1 << 20);
 /// The memory that the node's transfers divide among them, and the smallest share of it.
 const BUFFER_BYTES: usize = 32 << 20;
 const SHARE_BYTES_MIN: usize = 16 << 10;
-const NOT_KEPT: &str = "cannot set committed records aside";
+const NOT_KEPT: &str = "cannot set truncated records aside";
 
 /// The batches that a truncation removes from one segment.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ enum Stage {
 }
 
 impl Transfer {
-    /// `None` if the log directory has too many such files.
+    /// `None` if the log directory has too many such files, or unconfirmed records do not fit.
     pub(crate) fn start(
         now: Now,
         files: &SetAsideFiles,
@@ -69,7 +69,12 @@ impl Transfer {
         let bytes = piece.range.len() as u64;
         let reserved = files.reserve(directory, (partition, piece.base), now.wall_ms, bytes);
         let Some(reservation) = reserved else {
-            tracing::error!(%partition, bytes, "{NOT_KEPT}: too many files are set aside");
+            match files.is_unconfirmed() {
+                true => tracing::warn!(%partition, bytes, "no room for unconfirmed records"),
+                false => {
+                    tracing::error!(%partition, bytes, "{NOT_KEPT}: too many files are set aside");
+                }
+            }
             return None;
         };
         let stage = if reservation.file.bytes == 0 {

@@ -20,13 +20,17 @@ const LOST: [i64; 3] = [1, 2, 3];
 
 /// The old leader is stopped. Only it has the end of its first segment, and the second one.
 fn diverged(configs: Configs<'_>) -> Cluster {
+    diverged_after(configs, |it| it.stop(OLD))
+}
+
+fn diverged_after(configs: Configs<'_>, end: impl FnOnce(&mut Cluster)) -> Cluster {
     let mut cluster = Cluster::with_brokers(2, configs);
     let topic = [("unclean.leader.election.enable", "true"), ("internal.segment.bytes", "200")];
     cluster.create_topic("t", &[OLD, NEW], &topic);
     cluster.write("t", ("replicated", None));
     cluster.stop(NEW);
     assert_eq!(LOST.map(|_| cluster.write("t", ("lost", None))), LOST);
-    cluster.stop(OLD);
+    end(&mut cluster);
     cluster.start(NEW);
     cluster.wait_until("it leads", |it| it.partition("t", 0).leader.0 == NEW as i32 + 1);
     cluster.run_ms(100);
@@ -48,7 +52,12 @@ fn files(cluster: &mut Cluster) -> Vec<PathBuf> {
 }
 
 fn durable_offsets(disk: &Disk) -> Vec<i64> {
-    let files = disk.durable_files().into_iter().filter(|(path, _)| is_set_aside(path));
+    offsets_in(disk, "set-aside")
+}
+
+fn offsets_in(disk: &Disk, extension: &str) -> Vec<i64> {
+    let files =
+        disk.durable_files().into_iter().filter(|it| it.0.extension() == Some(extension.as_ref()));
     let batches =
         files.flat_map(|(_, it)| Batches::new(Bytes::copy_from_slice(it)).map_while(Result::ok));
     let intact = batches.filter(|batch| batch.check_crc().is_ok());
@@ -92,6 +101,21 @@ fn a_power_loss_at_any_step_of_the_truncation_loses_no_committed_record() {
         if has_crashed.try_recv().is_err() {
             break;
         }
+    }
+}
+
+#[test]
+fn records_above_the_checkpoint_of_a_crashed_replica_are_kept_without_an_alert() {
+    for (limit, expected) in [("1000", &LOST[..]), ("100", &[])] {
+        let configs = [
+            ("replica.high.watermark.checkpoint.interval.ms", "600000"),
+            ("corelane.set.aside.bytes", limit),
+        ];
+        let mut cluster = diverged_after(&configs, |it| it.runner.crash(OLD, Crash::Kill).unwrap());
+        rejoin(&mut cluster);
+        assert_eq!(offsets_in(cluster.world().disk(OLD), "unconfirmed"), expected);
+        let (files, bytes) = metrics(&mut cluster);
+        assert_eq!((files, bytes == 0), (0, expected.is_empty()));
     }
 }
 

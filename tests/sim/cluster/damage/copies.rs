@@ -59,7 +59,8 @@ pub(super) fn in_logs(disk: &Disk, trimmed_to: i64, has_lost_power: bool) -> BTr
 /// The batches that the broker has set aside.
 pub(super) fn set_aside(disk: &Disk) -> BTreeSet<Stored> {
     let batches = |path: PathBuf| {
-        let name = path.file_name()?.to_str()?.strip_suffix(".set-aside")?;
+        let name = path.file_name()?.to_str()?;
+        let name = name.strip_suffix(".set-aside").or(name.strip_suffix(".unconfirmed"))?;
         let partition =
             PARTITIONS.into_iter().find(|it| name.starts_with(&format!("{TOPIC}-{it}.")))?;
         Some(intact(disk.peek(&path)?).map(move |batch| Stored::of(partition, &batch)))
