@@ -34,6 +34,8 @@ fn truncated_committed_records_are_reported_and_can_be_read() {
     let offset = file.to_str().unwrap().rsplit('.').nth(2).unwrap();
     let copy = node.path(&format!("{offset}.log"));
     fs::copy(&file, &copy).unwrap();
+    // In the power campaign, the disk loses power when the node stops.
+    fs::File::open(&copy).unwrap().sync_all().unwrap();
     let dump = node.tool(&format!("dump-log --print-data-log --files {}", copy.display()));
     dump.ok().says("payload: lost").says("payload: too");
 
