@@ -73,7 +73,10 @@ impl Census {
         let broken = |rule| Violation(format!("{rule}: {batch:?} was intact on nodes {holders:?}"));
         match (&holders[..], self.elections.get(&batch.partition)) {
             ([], _) if self.lost_unsynced => Ok(Excuse::NoCopyLeft),
-            (&[only], Some(&excuse)) if self.absent == Some(only) => {
+            // An automatic election can also precede a broker that merely starts last.
+            (&[only], Some(&excuse))
+                if self.absent == Some(only) || excuse == Excuse::UnnoticedLoss =>
+            {
                 is_set_aside.then_some(excuse).ok_or_else(|| broken("not set aside"))
             }
             _ => Err(broken("lost record")),
