@@ -399,12 +399,12 @@ impl OpenFile {
         self.file.set_len(length)
     }
 
-    /// `fdatasync`. A failure evicts the file, so that no later process reads what the disk lacks.
+    /// `fdatasync`.
     ///
     /// # Errors
     /// The file system's error. The kernel reports it only once, so the call must not be repeated.
     pub fn sync(&self) -> io::Result<()> {
-        retry(|| fdatasync(&*self.file)).inspect_err(|_| self.evict())
+        retry(|| fdatasync(&*self.file))
     }
 
     /// `sync_file_range`: writes a range's dirty pages and waits, without a journal commit.
@@ -420,7 +420,7 @@ impl OpenFile {
             // SAFETY: the call takes only numbers, and the file stays open during it.
             checked(unsafe { libc::sync_file_range(fd, offset, length.into(), FLAGS) } as isize)
         };
-        retry(call).map(drop).inspect_err(|_| self.evict())
+        retry(call).map(drop)
     }
 
     /// `posix_fadvise`, which can block. A `length` of 0 means up to the end of the file.

@@ -13,6 +13,7 @@ mod missing;
 mod producers;
 mod rebuild;
 mod remote;
+mod rewrite;
 mod swap;
 mod walk;
 
@@ -47,6 +48,7 @@ use indexes::IndexStage;
 use producers::{ProducersStage, Resume};
 use rebuild::Rebuild;
 use remote::RestartStage;
+use rewrite::RewriteStage;
 use swap::{Swap, SwapProgress};
 use walk::Walk;
 
@@ -164,6 +166,7 @@ enum Stage {
     Indexes(IndexStage),
     LoadingFirst(Box<Walk>),
     Walking(Box<Walk>),
+    Rewriting(Box<Walk>, RewriteStage),
     /// A gap follows this segment, whose `.timeindex` is being read.
     CheckingGap(Box<Walk>),
     /// The log ends in this segment, and the later ones are renamed to `.deleted`.
@@ -350,6 +353,10 @@ impl Recovery {
                 let header = BatchHeader::stored(&bytes);
                 walk.first_timestamp = header.map(|header| header.max_timestamp);
                 return self.continue_walk(now, walk, out);
+            }
+            Stage::Walking(walk) if walk.needs_rewrite(&outcome) => self.begin_rewrite(walk, out),
+            Stage::Rewriting(walk, stage) => {
+                return self.on_rewrite(now, walk, stage, outcome, out);
             }
             Stage::Walking(mut walk) => {
                 let bytes = outcome.read()?;
@@ -600,6 +607,7 @@ impl Recovery {
             first_timestamp: None,
             invalid: None,
             is_index_refused: false,
+            rewritten: None,
             follows,
         })
     }

@@ -19,6 +19,8 @@ pub(super) struct Walk {
     pub(super) log: FileRef,
     /// The same file, if its batches must be read from the disk itself.
     pub(super) uncached: Option<FileRef>,
+    /// The position and length of the last read whose bytes were written again.
+    pub(super) rewritten: Option<(u64, u32)>,
     pub(super) scanner: Scanner,
     pub(super) recovers: bool,
     pub(super) index: SegmentIndex,

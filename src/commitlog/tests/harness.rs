@@ -8,7 +8,8 @@ use std::sync::Arc;
 use base::{Instant, Now, Offset, PartitionIndex, TopicPartition, Uuid};
 use bytes::Bytes;
 use io_api::{
-    DirectoryEntry, FileEffect, FileOutcome, FileSlice, IoError, IoErrorKind, IoResult, Part,
+    DirectoryEntry, FileEffect, FileOutcome, FileRef, FileSlice, IoError, IoErrorKind, IoResult,
+    Part,
 };
 use records::{Batch, BatchBuilder, Batches, Compression, HEADER_BYTES, NewRecord};
 
@@ -26,6 +27,8 @@ pub(crate) struct Disk {
     /// How often each kind of effect was performed.
     pub(crate) performed: BTreeMap<&'static str, usize>,
     pub(crate) bytes_read: usize,
+    /// How many of the next reads that bypass the page cache fail.
+    pub(crate) failing_uncached_reads: usize,
     /// Reads of this file end at this position, whatever its size.
     pub(crate) false_end: Option<(PathBuf, usize)>,
 }
@@ -42,7 +45,8 @@ impl Disk {
     pub(crate) fn perform<T>(&mut self, effect: FileEffect<T>) -> Option<(T, FileOutcome)> {
         let (kind, token, outcome) = match effect {
             FileEffect::Read { token, file, position, length } => {
-                let result = self.read(&file.path(), position, length);
+                let result =
+                    self.check_uncached(&file).and(self.read(&file.path(), position, length));
                 self.bytes_read += result.as_ref().map_or(0, Bytes::len);
                 ("read", token, FileOutcome::Read(result))
             }
@@ -117,6 +121,12 @@ impl Disk {
         let bytes = read.expect("a slice names a file that is there");
         assert_eq!(bytes.len(), slice.length as usize, "the file has all of a slice");
         bytes
+    }
+
+    fn check_uncached(&mut self, file: &FileRef) -> IoResult<()> {
+        let fails = file.is_uncached() && self.failing_uncached_reads > 0;
+        self.failing_uncached_reads -= usize::from(fails);
+        if fails { Err(io_error(IoErrorKind::Other)) } else { Ok(()) }
     }
 
     fn read(&self, path: &Path, position: u64, length: u32) -> IoResult<Bytes> {

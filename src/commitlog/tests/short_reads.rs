@@ -33,3 +33,16 @@ fn a_truncation_fails_if_it_cannot_read_up_to_its_offset() {
     assert_eq!(bench.log.state(), LogState::Failed);
     assert!(bench.disk.batches() == fixture().batches());
 }
+
+#[test]
+fn recovery_rewrites_a_range_that_only_the_page_cache_has_once() {
+    let open = |failing_uncached_reads| {
+        let config = LogConfig { is_durable: true, ..fixture_config() };
+        Bench::open(Disk { failing_uncached_reads, ..fixture() }, config, Checkpoints::default())
+    };
+    let [intact, rewritten, failed] = [0, 1, 2].map(open);
+    assert_eq!(rewritten.disk.count("write"), intact.disk.count("write") + 1);
+    assert!(rewritten.disk.files == intact.disk.files);
+    assert_eq!([rewritten.log.state(), failed.log.state()], [LogState::Open, LogState::Failed]);
+    assert!(failed.disk.batches() == fixture().batches());
+}
