@@ -13,7 +13,7 @@ use crate::partition_change::{Election, PartitionChange};
 use crate::{ApiError, Proposal};
 
 /// The election type of an unclean election in ElectLeaders.
-pub const UNCLEAN_ELECTION: i8 = 1;
+pub(crate) const UNCLEAN_ELECTION: i8 = 1;
 
 /// The best available replica of each replicated partition without a leader.
 pub type UncleanChoices = SortedMap<PartitionId, NodeId>;

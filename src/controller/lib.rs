@@ -56,9 +56,7 @@ pub use configs::{
 pub use controllers::{register_controller, unregister_controller};
 pub use describe_configs::{DescribeBudget, OwnConfig, describe_configs};
 pub use directories::assign_replicas;
-pub use elections::{
-    UNCLEAN_ELECTION, UncleanChoices, balance_leaders, elect_leaders, elect_unclean_leaders,
-};
+pub use elections::{UncleanChoices, balance_leaders, elect_leaders, elect_unclean_leaders};
 pub use features::{QuorumVersion, update_features};
 pub use metadata::METADATA_TOPIC;
 pub use mutation_quota::{MutationQuota, MutationQuotas};

@@ -4,20 +4,19 @@
 mod choice;
 mod evidence;
 
-use base::{Duration, Instant, NodeId, Offset, SortedMap, SortedSet, millis};
+use base::{Duration, Instant, NodeId, Offset, PartitionIndex, SortedMap, SortedSet, millis};
 use metadata::{Image, Partition, ResourceType, Topic, VersionedRecord};
 use protocol::replica_logs::{LogReport, OfflinePartition, PartitionId, ReplicaState};
-use protocol::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, ErrorCode};
+use protocol::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, ElectLeadersRequest, ErrorCode};
 
 use self::choice::Replica;
 use self::evidence::Evidence;
-use crate::elections::{ELECTIONS_PER_BATCH_MAX, UncleanChoices};
+use crate::elections::{ELECTIONS_PER_BATCH_MAX, UNCLEAN_ELECTION, UncleanChoices};
 use crate::params::Params;
 use crate::partition_change::{Election, PartitionChange};
 
-/// The configs that decide what an acknowledgement has promised.
-const DURABILITY_CONFIGS: [&str; 3] =
-    ["min.insync.replicas", "flush.messages", "log.flush.interval.messages"];
+/// These also decide whether the internal topics are synced.
+const FLUSH_CONFIGS: [&str; 2] = ["flush.messages", "log.flush.interval.messages"];
 /// Each batch of elections logs this many by name.
 const LOGGED_ELECTIONS_MAX: usize = 10;
 
@@ -150,10 +149,20 @@ impl OfflinePartitions {
         records
     }
 
-    /// The leaders that an ElectLeaders request may elect uncleanly now.
-    pub fn unclean_choices(&self, now: Instant) -> UncleanChoices {
-        let choice = |id: &PartitionId| Some((*id, self.unclean_choice(now, *id)?));
-        self.entries.keys().filter_map(choice).collect()
+    /// The leaders that this request may elect uncleanly now.
+    pub fn unclean_choices(&self, now: Instant, request: &ElectLeadersRequest) -> UncleanChoices {
+        if request.election_type != UNCLEAN_ELECTION {
+            return UncleanChoices::new();
+        }
+        let choice = |id: PartitionId| Some((id, self.unclean_choice(now, id)?));
+        let Some(topics) = &request.topic_partitions else {
+            return self.entries.keys().copied().filter_map(choice).collect();
+        };
+        let ids = topics.iter().flat_map(|it| {
+            let topic = self.image.topic_id(&it.topic);
+            it.partitions.iter().filter_map(move |index| Some((topic?, PartitionIndex(*index))))
+        });
+        ids.filter_map(choice).collect()
     }
 
     /// `None` if the partition is unknown, has a leader, or has only one replica.
@@ -170,17 +179,18 @@ impl OfflinePartitions {
         self.image.provenance() == image.provenance()
     }
 
+    /// Finds the changes of what an acknowledgement promises.
     fn observe_configs(&mut self, before: &Image) {
-        // A new controller's first image changes nothing.
-        if self.entries.is_empty() || before.topics().is_empty() {
+        if self.entries.is_empty() {
             return;
         }
-        let (image, mut topics, mut is_for_all) = (&self.image, SortedSet::new(), false);
+        // A new controller cannot know what has changed since these partitions were last written.
+        let mut is_for_all = before.brokers().is_empty();
+        let (image, mut topics) = (&self.image, SortedSet::new());
         for it in image.configs_changed_since(before) {
-            if DURABILITY_CONFIGS
-                .iter()
-                .any(|key| image.config(&it, key) != before.config(&it, key))
-            {
+            let has_changed = |key: &str| image.config(&it, key) != before.config(&it, key);
+            is_for_all |= FLUSH_CONFIGS.into_iter().any(has_changed);
+            if has_changed("min.insync.replicas") {
                 is_for_all |= it.resource_type == ResourceType::Broker;
                 topics.extend(before.topic_id(&it.name));
             }

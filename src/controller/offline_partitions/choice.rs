@@ -46,6 +46,15 @@ impl Replica {
         self.standing >= Standing::LastLeader
     }
 
+    /// Whether Kafka would wait for it, or elect it without looking at its log.
+    fn is_kafkas_choice(&self) -> bool {
+        self.standing >= Standing::InSync || (self.is_last_leader && self.was_in_sync())
+    }
+
+    fn may_have_records(&self) -> bool {
+        self.state.log().map_or(self.standing != Standing::Lost, |log| log.end.0 > 0)
+    }
+
     fn is_ready(&self) -> bool {
         matches!(self.state, ReplicaState::Reported(_) | ReplicaState::Unreported)
     }
@@ -81,18 +90,23 @@ pub(super) fn choose(all: &[Replica], may_be_unclean: bool, timeout: Duration) -
     let is_loading = all.iter().any(|it| it.state == ReplicaState::Loading);
     let ready = all.iter().filter(|it| it.is_ready()).count();
     let unless = |is_certain| if is_certain && !is_loading { Duration::ZERO } else { timeout };
-    let delay = if ready == all.len() || (best.standing >= Standing::InSync && best.is_complete()) {
+    let loading_timeout = timeout.max(LOADING_TIMEOUT);
+    let has_reference = all.iter().any(|it| it.was_in_sync() && it.is_ready());
+    let mut awaited = all.iter().filter(|it| it.is_kafkas_choice() && !it.is_ready());
+    let is_settled = ready == all.len() && (has_reference || are_comparable(all));
+    let delay = if is_settled || (best.standing >= Standing::InSync && best.is_complete()) {
         Duration::ZERO
     } else if is_complete {
         // A second log can expose a loss that the first one's recovery has not noticed.
         unless(ready > 1)
     } else if may_be_unclean {
-        unless(best.is_intact() || best.state == ReplicaState::Unreported)
-    } else if all.iter().any(|it| it.standing >= Standing::InSync && !it.is_ready()) {
-        return None;
-    } else if all.iter().any(|it| it.was_in_sync() && it.is_ready()) {
+        match awaited.any(|it| it.state == ReplicaState::Loading) {
+            true => loading_timeout,
+            false => unless(best.is_intact() || best.state == ReplicaState::Unreported),
+        }
+    } else if has_reference && awaited.next().is_none() {
         // Kafka would elect the last leader here, so the wait is limited.
-        if is_loading { timeout.max(LOADING_TIMEOUT) } else { timeout }
+        if is_loading { loading_timeout } else { timeout }
     } else {
         return None;
     };
@@ -119,9 +133,14 @@ pub(super) fn best(all: &[Replica]) -> Option<&Replica> {
         base.is_none_or(|base| it.state.log().is_some_and(|log| continues(log, base)))
     });
     candidates.max_by_key(|it| {
-        let is_empty = it.state.log().map_or(it.standing == Standing::Lost, |log| log.end.0 == 0);
-        (!is_empty, position(it), !it.is_damaged(), it.is_last_leader, it.standing)
+        (it.may_have_records(), position(it), !it.is_damaged(), it.is_last_leader, it.standing)
     })
+}
+
+/// Whether the reports show which log is best.
+fn are_comparable(all: &[Replica]) -> bool {
+    let mut rivals = all.iter().filter(|it| it.may_have_records());
+    rivals.clone().count() <= 1 || rivals.all(|it| it.state.log().is_some())
 }
 
 fn position(replica: &Replica) -> Option<impl Ord + use<>> {
@@ -217,6 +236,7 @@ mod tests {
             unknown intact 0@0 9, lost crashed 0, unknown absent => none
             unknown intact 0@0 9, elr loading => none
             leader crashed 0@0 9, elr absent => none
+            restarted crashed 0@0 5, leader absent => none
             leader crashed 0@0 9, unknown absent => 1 unclean 10
             isr crashed 0@0 9, unknown absent => 1 unclean 10
             leader crashed 0@0 9, unknown loading => 1 unclean 300";
@@ -228,6 +248,7 @@ mod tests {
         let table = "
             unknown intact 0@0 1, unknown intact 0@0 9, elr absent => 2 unclean 0
             unknown intact 0@0 1, unknown loading, elr absent => 1 unclean 10
+            unknown intact 0@0 1, elr loading => 1 unclean 300
             lost crashed 0, elr absent => 1 unclean 10
             unknown kafka, unknown kafka, elr absent => 1 unclean 0
             unknown loading, elr absent => none";
@@ -242,6 +263,7 @@ mod tests {
             unknown crashed 0@0 9, leader kafka => 2 unclean 0
             restarted intact 0@0 9, leader kafka => 1 clean 0
             unknown intact 0@0 1, restarted kafka, lost crashed 0 => 2 unclean 0
+            unknown intact 0@0 1, unknown kafka, lost crashed 0 => none
             lost crashed 0, lost kafka, unknown kafka => 3 unclean 0";
         check(false, table);
     }

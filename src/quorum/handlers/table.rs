@@ -345,10 +345,7 @@ fn incremental_alter_configs(cx: &mut WriteContext<'_>, frame: &RequestFrame) ->
 
 fn elect_leaders(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
     let request: ElectLeadersRequest = decode(frame)?;
-    let choices = match request.election_type {
-        controller::UNCLEAN_ELECTION => cx.active.offline_partitions().unclean_choices(cx.now.mono),
-        _ => Default::default(),
-    };
+    let choices = cx.active.offline_partitions().unclean_choices(cx.now.mono, &request);
     let (params, image) = (cx.params.clone(), cx.image().clone());
     propose_in_slices::<ElectLeadersRequest>(frame, frame.decoded_elements(), move || {
         Some(Ok(controller::elect_leaders(&params, &image, &choices, &request)))

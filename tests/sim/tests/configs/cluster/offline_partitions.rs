@@ -111,12 +111,16 @@ fn a_synced_topic_does_not_wait_for_its_last_leader() {
 
 #[test]
 fn without_proof_a_partition_waits_and_an_unclean_election_takes_the_best_log() {
-    for is_synced_afterwards in [false, true] {
+    for (is_synced_afterwards, fails_over) in [(false, false), (true, false), (true, true)] {
         let mut cluster = with_stale_replica(&[], UNSYNCED);
         crash_the_isr(&mut cluster, Crash::Kill);
         start(&mut cluster, &[0]);
         if is_synced_afterwards {
             cluster.alter(Entity::Topic("t"), &[("flush.messages", "1")]);
+        }
+        if fails_over {
+            cluster.stop(CONTROLLER);
+            cluster.start(CONTROLLER);
         }
         start(&mut cluster, &[1]);
         assert_eq!(time_to_leader(&mut cluster), None);
