@@ -37,7 +37,7 @@ pub enum Integrity {
 pub struct LogSummary {
     /// What its broker knows about its end.
     pub integrity: Integrity,
-    /// Whether it awaits the repair of records before its end.
+    /// Whether it is known to lack records before its end.
     pub is_damaged: bool,
     /// The log start offset.
     pub start: Offset,

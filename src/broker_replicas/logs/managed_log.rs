@@ -13,6 +13,15 @@ use super::config::PartitionConfig;
 /// A move that has not asked again within this time has been cancelled.
 const AVOID_JOURNAL_FOR: Duration = Duration::from_secs(1);
 
+/// The findings of recovery which show that a log was once longer.
+const SHORTENED: [Case; 5] = [
+    Case::Corrupt,
+    Case::BatchesMissing,
+    Case::EndsBeforeStart,
+    Case::EpochsAboveEnd,
+    Case::IndexAlone,
+];
+
 /// What exists of a log before it is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoredLog {
@@ -261,8 +270,7 @@ impl ManagedLog {
         let is_short = was_synced && self.end_offset() < high_watermark;
         self.integrity = if is_short || has(&[Case::EndMissing, Case::SegmentMissing]) {
             Integrity::Lost
-        } else if !was_synced || has(&[Case::Corrupt, Case::BatchesMissing, Case::EndsBeforeStart])
-        {
+        } else if !was_synced || has(&SHORTENED) {
             Integrity::Unverified
         } else {
             Integrity::Intact
