@@ -58,11 +58,13 @@ fn metadata_lists_the_registered_brokers_while_all_are_fenced() {
     let configs =
         [("broker.heartbeat.interval.ms", "60000"), ("broker.session.timeout.ms", "3000")];
     let mut cluster = Cluster::with_brokers(2, &configs);
-    cluster.create_topic("orders", &[0, 1], &[]);
+    // An offline partition with several replicas would make them send a heartbeat at once.
+    cluster.create_partitions("orders", &[&[0], &[1]], &[]);
     cluster.wait_until("all are fenced", |it| it.image().alive_brokers().count() == 0);
     cluster.run_ms(100);
     let response = cluster.call(0, &MetadataRequest { topics: None, ..Default::default() });
     assert_eq!((response.brokers.len(), response.controller_id), (2, -1));
-    let partition = &response.topics[0].partitions[0];
-    assert_eq!((partition.leader_id, &partition.offline_replicas), (-1, &vec![1, 2]));
+    let partitions = response.topics[0].partitions.iter();
+    let states = Vec::from_iter(partitions.map(|it| (it.leader_id, it.offline_replicas.clone())));
+    assert_eq!(states, [(-1, vec![1]), (-1, vec![2])]);
 }
