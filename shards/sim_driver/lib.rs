@@ -18,7 +18,6 @@ mod object_store;
 mod process;
 mod queue;
 mod sendfile;
-mod short_reads;
 mod storage;
 mod trace;
 mod world;

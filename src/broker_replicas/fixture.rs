@@ -69,7 +69,6 @@ impl Fixture {
             setup: setup(settings),
             view: Published {
                 is_obsolete: false,
-                time: Default::default(),
                 is_electing: false,
                 image: Arc::default(),
                 authorizer: Default::default(),

@@ -10,7 +10,6 @@
 
 mod active;
 mod channel;
-mod clock;
 mod envelope;
 mod exit_detector;
 pub mod format;

@@ -98,10 +98,7 @@ pub enum RequestBody {
         voter: Voter,
     },
     /// Queries a replica's `kraft.version` range before it is added as a voter.
-    ApiVersions {
-        /// The node that must respond.
-        voter: NodeId,
-    },
+    ApiVersions,
 }
 
 /// A Vote or PreVote request.

@@ -143,8 +143,7 @@ impl Survey {
             }
             _ => QuorumHealth::Unknown,
         };
-        let skews = self.quorum.iter().flatten().flat_map(|it| it.clock_skews.clone());
-        Nodes { brokers, quorum, clock_skews: skews.collect() }
+        Nodes { brokers, quorum }
     }
 }
 

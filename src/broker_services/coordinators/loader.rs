@@ -81,8 +81,7 @@ impl Loader {
                 }
                 None => {
                     replayed_bytes += self.chunk.len();
-                    let next = replay(std::mem::take(&mut self.chunk).freeze())
-                        .inspect_err(|_| logs.suspect(self.key, self.next_offset.max(log.start)))?;
+                    let next = replay(std::mem::take(&mut self.chunk).freeze())?;
                     if next <= self.next_offset {
                         return Ok(at_end);
                     }

@@ -8,7 +8,6 @@ mod inventory;
 mod ledger;
 mod manager;
 mod reserve;
-mod set_aside;
 mod state;
 mod strays;
 

@@ -8,12 +8,11 @@ use base::{Duration, HostPort, Instant, NodeId, Random, Token};
 use bytes::Bytes;
 use config::BrokerConfig;
 use io_api::{CloseReason, Effects, IoResult, SocketId};
-use network::{PeerError, PeerEvent, PeerRequest, PeerResponse, PeerSettings, Peers};
+use network::{PeerError, PeerEvent, PeerResponse, PeerSettings, Peers};
 use raft::{LeaderInfo, Peer, Raft, Rejection, Reply, RequestId};
 use shard_messages::Message;
 
 use super::wire;
-use crate::clock::{self, Verdict};
 use crate::params::controller_listener;
 use crate::request::{ControllerRequest, Purpose, Traffic};
 
@@ -27,7 +26,6 @@ pub(crate) enum PeerUpdate {
         from: Peer,
         id: RequestId,
         reply: Option<Reply>,
-        clock: Verdict,
     },
     /// A request to the active controller has completed.
     Controller {
@@ -53,8 +51,7 @@ impl Connection {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InFlight {
-    /// With the time at which it was sent.
-    Raft(RequestId, Instant),
+    Raft(RequestId),
     Controller(Purpose),
 }
 
@@ -84,14 +81,14 @@ impl ControllerPeers {
         raft: &Raft,
         to: Peer,
         id: RequestId,
-        request: PeerRequest,
+        request: &raft::Request,
         effects: &mut Effects<Message>,
     ) {
         let connection = Connection { traffic: Traffic::Raft, to };
         self.update_address(raft, connection, effects);
         // Raft has its own backoff, so skip that of the connection.
         self.peers.probe(now, connection, effects);
-        let request = (InFlight::Raft(id, now), request);
+        let request = (InFlight::Raft(id), wire::encode_request(request));
         self.peers.send(now, connection, request, raft.timing().request_timeout, effects);
     }
 
@@ -134,10 +131,10 @@ impl ControllerPeers {
                     if peer.is_address_probe() {
                         self.peers.forget(peer, effects);
                     }
-                    return Some(self.complete(now, peer.to, token, Ok(response)));
+                    return Some(self.complete(peer.to, token, Ok(response)));
                 }
                 PeerEvent::Failed { peer, token, error } => {
-                    return Some(self.complete(now, peer.to, token, Err(error)));
+                    return Some(self.complete(peer.to, token, Err(error)));
                 }
                 PeerEvent::Lost(peer) if peer.is_address_probe() => {}
                 // Reconnecting shows whether the process has exited.
@@ -199,17 +196,16 @@ impl ControllerPeers {
 
     fn complete(
         &self,
-        now: Instant,
         from: Peer,
         request: InFlight,
         response: Result<PeerResponse, PeerError>,
     ) -> PeerUpdate {
-        let (id, sent_at) = match request {
-            InFlight::Raft(id, sent_at) => (id, sent_at),
+        let id = match request {
+            InFlight::Raft(id) => id,
             InFlight::Controller(purpose) => return PeerUpdate::Controller { purpose, response },
         };
-        let reply = match &response {
-            Ok(response) => wire::decode_response(response, &self.listener)
+        let reply = match response {
+            Ok(response) => wire::decode_response(&response, &self.listener)
                 .inspect_err(|error| tracing::warn!(?from, error, "invalid raft response"))
                 .ok(),
             Err(PeerError::Unsupported | PeerError::NotCarried) => Some(Reply {
@@ -218,9 +214,7 @@ impl ControllerPeers {
             }),
             Err(_) => None,
         };
-        let verdict = response.ok().and_then(|it| wire::decode_clock(&it, reply.as_ref()?));
-        let clock = verdict.map_or(Verdict::Pending, |it| clock::received(it, sent_at, now));
-        PeerUpdate::Raft { from, id, reply, clock }
+        PeerUpdate::Raft { from, id, reply }
     }
 
     fn update_address(

@@ -43,11 +43,10 @@ use std::sync::Arc;
 use base::NodeId;
 use controller::ApiError;
 use network::{PeerRequest, PeerResponse};
-use protocol::clocks::{ClockReport, ClockVerdict};
 use protocol::{
-    AddRaftVoterRequest, AddRaftVoterResponse, ApiKey, ApiVersionsRequest, BeginQuorumEpochRequest,
+    AddRaftVoterRequest, ApiKey, ApiVersionsRequest, BeginQuorumEpochRequest,
     EndQuorumEpochRequest, ErrorCode, FetchRequest, FetchSnapshotRequest, RemoveRaftVoterRequest,
-    RemoveRaftVoterResponse, Request, RequestFrame, UpdateRaftVoterRequest, VoteRequest,
+    Request, RequestFrame, UpdateRaftVoterRequest, VoteRequest,
 };
 use raft::{LeaderInfo, Rejection, Reply, VoterEndpoint};
 
@@ -61,25 +60,17 @@ pub(crate) type Decoded = Result<raft::Request, ErrorCode>;
 pub(crate) struct Codec {
     /// Fails if the frame is malformed.
     pub(crate) decode_request: fn(&RequestFrame) -> Result<Decoded, String>,
-    pub(crate) encode_response: EncodeResponse,
+    /// Takes the request, the listener for the leader's endpoint, and the reply with its payload.
+    pub(crate) encode_response: fn(&RequestFrame, &str, &Result<Reply, ErrorCode>) -> ResponseFrame,
 }
-
-/// Takes the request, the listener for the leader's endpoint, the reply with its payload, and the
-/// verdict on the sender's clock.
-type EncodeResponse =
-    fn(&RequestFrame, &str, &Result<Reply, ErrorCode>, Option<ClockVerdict>) -> ResponseFrame;
 
 /// `$first` is the first version whose response has the leader's endpoint.
 macro_rules! codec {
     ($decode:path, $encode:path, $first:literal) => {
         Codec {
             decode_request: |frame| Ok($decode(&decode(frame)?, frame.version)),
-            encode_response: |frame, listener, reply, clock| {
-                let mut response = $encode((frame.version >= $first).then_some(listener), reply);
-                if let Some(verdict) = clock {
-                    verdict.write(&mut response.0.unknown_tags);
-                }
-                response.encode(frame)
+            encode_response: |frame, listener, reply| {
+                $encode((frame.version >= $first).then_some(listener), reply).encode(frame)
             },
         }
     };
@@ -103,8 +94,8 @@ impl<R: Request> Response<R> {
     }
 }
 
-/// Converts an outbound request. A Fetch carries `clock`.
-pub(crate) fn encode_request(request: &raft::Request, clock: ClockReport) -> PeerRequest {
+/// Converts an outbound request.
+pub(crate) fn encode_request(request: &raft::Request) -> PeerRequest {
     use raft::RequestBody::{
         AddVoter, ApiVersions, BeginQuorumEpoch, EndQuorumEpoch, Fetch, FetchSnapshot, RemoveVoter,
         UpdateVoter, Vote,
@@ -118,11 +109,7 @@ pub(crate) fn encode_request(request: &raft::Request, clock: ClockReport) -> Pee
         EndQuorumEpoch { epoch, leader, endpoints, successors } => {
             PeerRequest::new(election::end(cluster_id, *epoch, *leader, endpoints, successors))
         }
-        Fetch(fetch) => {
-            let mut request = log::fetch(cluster_id, fetch);
-            clock.write(&mut request.unknown_tags);
-            PeerRequest::new(request)
-        }
+        Fetch(fetch) => PeerRequest::new(log::fetch(cluster_id, fetch)),
         FetchSnapshot { epoch, replica, id, position, bytes_max } => {
             let part = (*id, *position, *bytes_max);
             PeerRequest::new(log::fetch_snapshot(cluster_id, *epoch, *replica, part))
@@ -139,7 +126,7 @@ pub(crate) fn encode_request(request: &raft::Request, clock: ClockReport) -> Pee
         }
         RemoveVoter { voter } => PeerRequest::new(voters::remove(cluster_id, *voter)),
         UpdateVoter { epoch, voter } => PeerRequest::new(voters::update(cluster_id, *epoch, voter)),
-        ApiVersions { voter } => PeerRequest::new(voters::api_versions(cluster_id, *voter)),
+        ApiVersions => PeerRequest::new(voters::api_versions()),
     }
 }
 
@@ -176,12 +163,6 @@ pub(crate) fn decode_response(
     }
 }
 
-/// The verdict on the clocks, if this is a successful Fetch, which only the leader can serve.
-pub(crate) fn decode_clock(response: &PeerResponse, reply: &Reply) -> Option<ClockVerdict> {
-    let Ok(raft::ReplyBody::Fetch { .. }) = reply.body else { return None };
-    Some(ClockVerdict::read(&response.decode::<FetchRequest>().ok()?.unknown_tags))
-}
-
 fn convert<R: Request>(
     response: &PeerResponse,
     reply: impl FnOnce(R::Response) -> Reply,
@@ -214,17 +195,6 @@ pub(crate) fn upgrade_error(level: i16, rejection: Rejection) -> ApiError {
     }
     let message = format!("kraft.version {level} needs support from every voter.");
     ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message)
-}
-
-/// The response to an AddRaftVoter or a RemoveRaftVoter that the controller has refused.
-pub(super) fn refuse_voter_change(frame: &RequestFrame, error: &ApiError) -> ResponseFrame {
-    let (error_code, error_message) = (error.code, error.message.as_deref().map(Into::into));
-    if frame.api_key == Some(ApiKey::AddRaftVoter) {
-        let response = AddRaftVoterResponse { error_code, error_message, ..Default::default() };
-        return encode::<AddRaftVoterRequest>(frame, &response);
-    }
-    let response = RemoveRaftVoterResponse { error_code, error_message, ..Default::default() };
-    encode::<RemoveRaftVoterRequest>(frame, &response)
 }
 
 fn code_of(rejection: Rejection) -> ErrorCode {
